@@ -22,9 +22,6 @@ struct Tally {
 /// Runs all seeds and tells what was found, with the command that shows it again.
 ///
 /// Tells whether it is as it should be: nothing was found, or the mutant was.
-///
-/// # Errors
-/// When runs can't be started.
 pub(crate) fn run_all(args: &Args, seeds: Range<u64>) -> Result<bool> {
     let next = AtomicU64::new(seeds.start);
     let tally = Mutex::new(Tally::default());

@@ -199,7 +199,9 @@ fn check_formats(root: &Path, faults: &mut Vec<String>) -> Result<()> {
         }
         for golden in goldens {
             if !root.join(golden).exists() {
-                faults.push(format!("docs/internals/formats/{name} names {golden}, which does not exist"));
+                faults.push(format!(
+                    "docs/internals/formats/{name} names {golden}, which does not exist"
+                ));
             }
         }
     }

@@ -7,6 +7,9 @@
 //! `Option` or has a default, and is omitted from requests unless it is used. Responses ignore unknown fields, and their
 //! enums keep unknown values. Types that hold a secret do not implement `Debug`.
 
+// These doc comments are published as the OpenAPI document.
+#![warn(missing_docs)]
+
 #[macro_use]
 mod open_enum;
 #[macro_use]

@@ -69,7 +69,6 @@ pub struct CatalogApi {
 /// A warehouse that is there.
 #[derive(Clone, Debug)]
 pub struct Warehouse {
-    /// Its UUID.
     pub id: Uuid,
     /// Its row in control state.
     pub row: WarehouseRow,
@@ -204,9 +203,6 @@ impl Warehouse {
     /// The folder of a namespace, for clients that choose the places of new tables themselves. It is not called
     /// after the namespace: a folder of that name may be a Delta table, and what cleans up there knows no
     /// others.
-    ///
-    /// # Errors
-    /// As [`Self::new_place`].
     pub(crate) fn folder(&self, levels: &[String]) -> Result<Place, Error> {
         let mut hasher = blake3::Hasher::new();
         hasher.update(self.id.as_bytes());

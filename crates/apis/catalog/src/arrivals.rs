@@ -79,9 +79,6 @@ impl CatalogApi {
     }
 
     /// Whether the table was registered in this place. Those that an earlier version registered have no marker.
-    ///
-    /// # Errors
-    /// The place can't be listed now.
     pub(crate) async fn was_registered(
         &self,
         bucket: &BucketHandle,
@@ -95,9 +92,6 @@ impl CatalogApi {
     }
 
     /// Whether any table was registered in this place after this position in the bucket's order, even if it is gone again.
-    ///
-    /// # Errors
-    /// The place can't be listed now.
     pub(crate) async fn was_any_registered_after(
         &self,
         bucket: &BucketHandle,
@@ -126,9 +120,6 @@ impl CatalogApi {
     }
 
     /// Reads the marks in a place for a table that lies there, or is to.
-    ///
-    /// # Errors
-    /// They can't be listed now.
     pub async fn arrivals(
         &self,
         bucket: &BucketHandle,

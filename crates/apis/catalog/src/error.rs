@@ -23,7 +23,6 @@ const QUOTA_EXCEEDED: &str = "the warehouse's quota is exceeded: expire snapshot
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
-    /// What it is.
     pub kind: Kind,
     /// For people. Never a secret.
     pub message: String,

@@ -65,9 +65,6 @@ impl OwnedPlaces {
     }
 
     /// Checks every path that updates bring into the table.
-    ///
-    /// # Errors
-    /// As [`Place::inside`].
     pub(crate) fn check_updates(&self, updates: &[TableUpdate]) -> Result<(), Error> {
         let others = updates.iter().filter(|u| !matches!(u, TableUpdate::SetLocation(_)));
         let mut paths = others.flat_map(TableUpdate::locations);

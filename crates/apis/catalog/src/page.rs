@@ -57,9 +57,6 @@ impl Page {
     }
 
     /// The answer: the items under `field`, and where the next page begins.
-    ///
-    /// # Errors
-    /// The first items can't be read.
     pub(crate) fn answer(self, field: &'static str, items: Items) -> Result<Response, Error> {
         let head = Bytes::from(format!("{{\"{field}\":["));
         let body = match self.size {

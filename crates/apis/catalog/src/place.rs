@@ -62,9 +62,6 @@ impl Place {
     }
 
     /// A place in a bucket.
-    ///
-    /// # Errors
-    /// As [`Self::parse`].
     pub(crate) fn new(bucket: &str, key: &str) -> Result<Self, Error> {
         Self::parse(&format!("s3://{bucket}/{key}"))
     }
@@ -91,9 +88,6 @@ impl Place {
     }
 
     /// A file in this folder.
-    ///
-    /// # Errors
-    /// As [`Self::parse`].
     pub(crate) fn join(&self, rest: &str) -> Result<Self, Error> {
         Self::new(&self.bucket, &format!("{}/{rest}", self.key))
     }
@@ -133,9 +127,6 @@ impl Place {
     }
 
     /// Checks every path that updates bring into a table at this place.
-    ///
-    /// # Errors
-    /// As [`Self::inside`].
     pub(crate) fn check_updates(&self, updates: &[TableUpdate]) -> Result<(), Error> {
         let mut paths = updates.iter().flat_map(TableUpdate::locations);
         paths.try_for_each(|path| self.inside(path).map(drop))

@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 /// What a handler is given.
 pub struct CatalogRequest {
-    /// The catalog.
     pub api: Arc<CatalogApi>,
     /// Who sent the request.
     pub caller: Caller,

@@ -31,7 +31,6 @@ use std::sync::Arc;
 pub struct ConsoleSettings {
     /// `scheme://host[:port]` at which browsers reach the console; `None` if they reach this node directly.
     pub url: Option<String>,
-    /// The port of the APIs.
     pub api_port: u16,
     /// Requested from identity providers, separated by spaces.
     pub oidc_scopes: String,

@@ -192,9 +192,6 @@ impl Gateway {
     }
 
     /// Verifies a SigV4 request with its body, as clients of services other than S3 sign.
-    ///
-    /// # Errors
-    /// As [`Self::verify_sigv4`].
     pub fn verify_sigv4_with_body<'a>(
         &'a self,
         parts: &'a Parts,
@@ -209,9 +206,6 @@ impl Gateway {
 
     /// Reads who a signed request claims to come from. Nothing is proven before
     /// [`Claimed::check_with_body`] says so.
-    ///
-    /// # Errors
-    /// As [`Self::verify_sigv4`].
     pub(crate) async fn claimed(
         &self,
         parts: &Parts,

@@ -30,7 +30,6 @@ pub(crate) struct Alias {
     pub(crate) url: String,
     /// Access key id.
     pub(crate) access_key: String,
-    /// Secret key.
     pub(crate) secret_key: String,
     /// Absolute path of further CA certificates, for commands without `--ca-file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

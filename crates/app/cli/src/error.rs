@@ -28,7 +28,6 @@ pub enum ClientError {
     NotFound {
         /// Kind of thing.
         what: &'static str,
-        /// Its name.
         name: String,
     },
     /// A command that is known and not part of this version.
@@ -48,27 +47,16 @@ pub enum ClientError {
     /// A local file that can't be understood.
     #[error("{path}: {message}")]
     Malformed {
-        /// The file.
         path: String,
         /// What is wrong with it.
         message: String,
     },
     /// The server was not reached, or a request that changes nothing got no answer.
     #[error("{url} can't be reached: {cause}")]
-    Network {
-        /// The endpoint.
-        url: String,
-        /// Why.
-        cause: String,
-    },
+    Network { url: String, cause: String },
     /// The request may or may not have been carried out.
     #[error("{url} did not respond, so the outcome of the request is unknown: {cause}")]
-    OutcomeUnknown {
-        /// The endpoint.
-        url: String,
-        /// Why.
-        cause: String,
-    },
+    OutcomeUnknown { url: String, cause: String },
     /// The server said no.
     #[error("{message}")]
     Refused {
@@ -76,7 +64,6 @@ pub enum ClientError {
         status: u16,
         /// Stable code of the server.
         code: String,
-        /// For people.
         message: String,
         /// What to do; may be empty.
         remedy: String,
@@ -84,7 +71,6 @@ pub enum ClientError {
     /// An answer that no Lakeport server gives.
     #[error("{url} sent a response (status {status}) that is not Lakeport's: {cause}")]
     Foreign {
-        /// The endpoint.
         url: String,
         /// HTTP status.
         status: u16,
@@ -94,7 +80,6 @@ pub enum ClientError {
     /// A job that ended badly.
     #[error("{job} failed: {message}")]
     JobFailed {
-        /// Which one.
         job: String,
         /// Its own words.
         message: String,

@@ -48,9 +48,6 @@ pub struct Options {
 }
 
 /// Reads the certificates of a PEM file.
-///
-/// # Errors
-/// A message for the user.
 pub fn read_authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let certificates = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
     certificates.map_err(|error| format!("can't read the CA certificates: {error}"))

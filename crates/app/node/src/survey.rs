@@ -21,7 +21,6 @@ use std::path::PathBuf;
 pub(crate) enum Plan {
     /// All drives are new.
     Found {
-        /// The drives.
         layouts: Vec<Layout>,
         /// The bootstrap over them that was broken off.
         begun: Option<Bootstrap>,

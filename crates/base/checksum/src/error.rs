@@ -6,7 +6,6 @@ pub enum Error {
     /// A block is not the one that was written in this place.
     #[error("block {block} of shard {shard} does not match its hash")]
     BlockMismatch {
-        /// The shard.
         shard: ShardId,
         /// Number of the block in the shard.
         block: u64,
@@ -14,7 +13,6 @@ pub enum Error {
     /// There are not as many hashes as blocks.
     #[error("shard {shard} came with {hashes} hashes for {blocks} blocks")]
     BlockCount {
-        /// The shard.
         shard: ShardId,
         /// Hashes given.
         hashes: usize,

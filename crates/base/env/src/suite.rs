@@ -39,7 +39,6 @@ const HANGING_AFTER: Duration = Duration::from_secs(120);
 
 /// An empty drive under test.
 pub struct Subject {
-    /// The drive.
     pub io: Arc<dyn DriveIo>,
     // After `io`, so that a directory goes after its drive.
     _keep: Box<dyn Any + Send>,

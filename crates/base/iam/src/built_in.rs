@@ -1,7 +1,6 @@
 /// A policy that comes with Lakeport.
 #[derive(Clone, Copy, Debug)]
 pub struct BuiltInPolicy {
-    /// Its name.
     pub name: &'static str,
     /// JSON; [`crate::Policy::parse_new`] takes it.
     pub document: &'static str,

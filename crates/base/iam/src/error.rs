@@ -6,7 +6,6 @@ pub enum Error {
     /// Longer than any document may be.
     #[error("the policy has {bytes} bytes; the limit is {max}")]
     TooLarge {
-        /// Its size.
         bytes: usize,
         /// Largest size.
         max: usize,

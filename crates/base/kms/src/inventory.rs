@@ -25,7 +25,6 @@ pub trait Ledger: Sync {
 pub struct Version {
     /// The key's name.
     pub name: String,
-    /// Its number.
     pub number: u64,
     /// The start of the key's SHA-256; `None` for a key in Vault.
     pub fingerprint: Option<String>,
@@ -87,7 +86,6 @@ pub enum Presence {
 /// A version that the store needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Needed {
-    /// Which one.
     pub version: Version,
     /// Buckets whose key it has wrapped.
     pub n_buckets: u64,

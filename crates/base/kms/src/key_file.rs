@@ -65,7 +65,6 @@ impl KeyFile {
         Ok(Self { path, keys: Mutex::new(keys), peers })
     }
 
-    /// Where it is.
     pub fn path(&self) -> Option<&Path> {
         self.path.as_deref().ok()
     }
@@ -75,9 +74,6 @@ impl KeyFile {
     }
 
     /// Durably adds the keys of another node, and returns all keys.
-    ///
-    /// # Errors
-    /// The file can't be written.
     pub async fn merge(&self, keys: &Secret<String>) -> Result<Secret<String>, Error> {
         self.store(parse(keys.expose()).map_err(Error::Unavailable)?).await?;
         Ok(self.encode())

@@ -43,7 +43,6 @@ type Cached = Arc<Mutex<Option<(Result<Key, Error>, Instant)>>>;
 /// A master key, without its material.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyInfo {
-    /// Its name.
     pub name: String,
     /// The version that wraps new keys.
     pub version: u64,

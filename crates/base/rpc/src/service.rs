@@ -71,9 +71,6 @@ impl Frames {
 
     /// As [`Self::next`], for who hands the body to a drive. What comes over a connection for shards was put into its
     /// buffer as it arrived.
-    ///
-    /// # Errors
-    /// As [`Self::next`].
     pub async fn next_aligned(&mut self) -> Result<Option<AlignedFrame>, String> {
         Ok(self.arrived().await?.map(AlignedFrame::from))
     }

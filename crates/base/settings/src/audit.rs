@@ -12,11 +12,9 @@ const NAME_BYTES_MAX: usize = 250;
 /// The Iceberg table that receives audit records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditTable {
-    /// Its warehouse.
     pub warehouse: String,
     /// Its namespace, of one level.
     pub namespace: String,
-    /// Its name.
     pub name: String,
 }
 

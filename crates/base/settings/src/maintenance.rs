@@ -102,15 +102,11 @@ impl Number {
 pub struct JobConfig {
     /// Whether the job runs.
     pub is_enabled: Option<bool>,
-    /// Its parameters.
     pub numbers: BTreeMap<Number, u64>,
 }
 
 impl JobConfig {
     /// Parses a line, which may be empty.
-    ///
-    /// # Errors
-    /// A message for the user.
     pub fn parse(job: Job, line: &str) -> Result<Self, String> {
         let mut config = Self::default();
         for word in line.split_whitespace() {

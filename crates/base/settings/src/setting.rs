@@ -8,9 +8,6 @@ pub trait Source {
     type Error;
 
     /// The stored text of a setting; `None` if it is not set.
-    ///
-    /// # Errors
-    /// The store can't be read.
     fn setting_text(&self, name: &str) -> Result<Option<String>, Self::Error>;
 }
 
@@ -36,9 +33,6 @@ impl<T> Setting<T> {
     }
 
     /// As [`Self::get`], for callers that must not mistake an unreadable value for the default.
-    ///
-    /// # Errors
-    /// The source can't be read.
     pub fn try_get<S: Source>(&self, source: &S) -> Result<T, S::Error> {
         let text = source.setting_text(self.name)?;
         let value = text.and_then(|text| self.parse(&text).ok());

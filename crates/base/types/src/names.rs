@@ -67,7 +67,6 @@ impl BucketName {
         Self::INTERNAL.contains(&name)
     }
 
-    /// The name.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -112,7 +111,6 @@ impl ObjectKey {
         Ok(Self(key))
     }
 
-    /// The key.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -55,7 +55,6 @@ impl fmt::Display for WriteId {
 /// One shard of one write: what a drive stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ShardId {
-    /// The write.
     pub write: WriteId,
     /// Position in the placement group: data shards first, then parity.
     pub index: u8,

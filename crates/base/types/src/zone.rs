@@ -22,7 +22,6 @@ impl Zone {
         self.0[0] == 0
     }
 
-    /// The label.
     pub fn as_str(&self) -> &str {
         let label = self.0.split(|byte| *byte == 0).next();
         std::str::from_utf8(label.unwrap_or_default()).unwrap_or_default()

@@ -11,7 +11,6 @@ const PAGE_ROWS: u32 = 1_000;
 /// Changes in commit order.
 #[derive(Debug, Default)]
 pub struct Page {
-    /// The changes.
     pub changes: Vec<Change>,
     /// Rows before or among them that were gone.
     pub n_missed: u64,
@@ -37,9 +36,6 @@ impl Reader {
     }
 
     /// The next page; `None` at the end.
-    ///
-    /// # Errors
-    /// A group does not respond.
     pub async fn next(&mut self) -> Result<Option<Page>, MetadataError> {
         let mut page = Page::default();
         for (&group, &end) in &self.end {

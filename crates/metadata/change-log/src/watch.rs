@@ -22,9 +22,6 @@ pub struct Watch {
 
 impl Watch {
     /// Every change that is committed after this has returned will be seen, or counted as missed.
-    ///
-    /// # Errors
-    /// A group does not respond.
     pub async fn begin(logs: Logs, bucket: String, id: BucketId) -> Result<Self, MetadataError> {
         let at = renew(&logs).await?.positions();
         let reader = Reader::new(&logs, at, Positions::new());
@@ -32,9 +29,6 @@ impl Watch {
     }
 
     /// The next changes, which may be none. `None`: the bucket is gone, or the listener was away for longer than its lease.
-    ///
-    /// # Errors
-    /// A group does not respond.
     pub async fn poll(&mut self) -> Result<Option<Page>, MetadataError> {
         if self.renewed.elapsed() > Duration::from_millis(LEASE_MS) {
             return Ok(None);

@@ -11,31 +11,19 @@ pub enum Error {
     NotBootstrapped,
     /// Bootstrap was asked for where there is a cluster already.
     #[error("the metadata store already belongs to node {node} of cluster {cluster}")]
-    AlreadyBootstrapped {
-        /// Its cluster.
-        cluster: ClusterId,
-        /// Its node.
-        node: NodeId,
-    },
+    AlreadyBootstrapped { cluster: ClusterId, node: NodeId },
     /// What was to be bootstrapped makes no sense.
     #[error("bootstrap refused: {reason}")]
-    BootstrapRefused {
-        /// Why.
-        reason: String,
-    },
+    BootstrapRefused { reason: String },
     /// The cluster does not let this node begin an incarnation: it was removed, or is too old.
     #[error("the cluster rejected this node: {reason}")]
-    NotWanted {
-        /// Why.
-        reason: String,
-    },
+    NotWanted { reason: String },
     /// The metadata store failed.
     #[error("metadata store: {0}")]
     Kv(#[from] lakeport_kv::Error),
     /// A row of the Raft log or its marks is damaged.
     #[error("{plane}: {source}. Restore an intact copy of the metadata, or remove this node")]
     Damaged {
-        /// The group.
         plane: Plane,
         /// What is wrong with the row.
         source: FormatError,
@@ -49,7 +37,6 @@ pub enum Error {
          This node can't start until an intact copy of its metadata is restored"
     )]
     Hole {
-        /// The group.
         plane: Plane,
         /// The first index missing.
         missing: u64,
@@ -65,7 +52,6 @@ pub enum Error {
          started once with --accept-log-loss, which loses the latest writes"
     )]
     Amnesiac {
-        /// The group.
         plane: Plane,
         /// The end of the log, for people.
         found: String,
@@ -74,14 +60,7 @@ pub enum Error {
     },
     /// A vote guard of another node: a drive in the wrong machine, or a copied directory.
     #[error("{} is the Raft vote file of another node: node {node} of cluster {cluster}", path.display())]
-    GuardForeign {
-        /// The file.
-        path: PathBuf,
-        /// Its cluster.
-        cluster: ClusterId,
-        /// Its node.
-        node: NodeId,
-    },
+    GuardForeign { path: PathBuf, cluster: ClusterId, node: NodeId },
     /// Guard directories were given, and none can be used.
     #[error("no Raft vote file is usable: {reason}")]
     GuardUnusable {
@@ -93,13 +72,11 @@ pub enum Error {
     TooManyGroups {
         /// Groups there would be.
         n: usize,
-        /// The limit.
         max: usize,
     },
     /// openraft refused to start or has stopped.
     #[error("{plane}: raft: {reason}")]
     Raft {
-        /// The group.
         plane: Plane,
         /// What it said.
         reason: String,

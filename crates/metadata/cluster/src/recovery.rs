@@ -29,11 +29,8 @@ use uuid::Uuid;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NodeCopies {
-    /// The cluster.
     pub cluster: Uuid,
-    /// The node.
     pub node: u64,
-    /// Its copies.
     pub copies: Vec<GroupCopy>,
     /// Every index group, as far as the node has heard.
     pub index_groups: Vec<u32>,

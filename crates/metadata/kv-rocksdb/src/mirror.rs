@@ -26,9 +26,6 @@ pub struct RocksMirrorOptions {
 
 /// Opens the store whose copies are in these directories, one per drive. A missing directory is an
 /// absent drive and is not created.
-///
-/// # Errors
-/// As [`MirroredKv::open_places`].
 pub fn open_mirror(
     copies: Vec<PathBuf>,
     families: &[Family],

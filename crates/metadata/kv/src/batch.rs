@@ -22,23 +22,15 @@ pub struct WriteBatch {
 pub enum Op {
     /// Sets a key's value.
     Put {
-        /// Where.
         family: Family,
-        /// The key.
         key: Bytes,
         /// Its new value.
         value: Bytes,
     },
     /// Removes a key, if there.
-    Delete {
-        /// Where.
-        family: Family,
-        /// The key.
-        key: Bytes,
-    },
+    Delete { family: Family, key: Bytes },
     /// Removes the keys of a half-open range.
     DeleteRange {
-        /// Where.
         family: Family,
         /// The first key removed.
         from: Bytes,

@@ -14,7 +14,6 @@ pub enum Error {
     BatchTooLarge {
         /// Size of the refused batch.
         bytes: usize,
-        /// The limit.
         limit: usize,
     },
     /// Too little space is left on the file system. Nothing was changed, and writes go on once
@@ -69,20 +68,15 @@ pub enum Error {
     },
     /// None of the directories of a mirror holds a copy, and bootstrap one was not allowed.
     #[error("no metadata copy found in {places}")]
-    NotFormatted {
-        /// The directories.
-        places: String,
-    },
+    NotFormatted { places: String },
     /// Copies of different sets were given to one mirror. None was changed.
     #[error("{store} belongs to set {set}, {other_store} to set {other_set}")]
     ForeignCopy {
         /// One copy's directory.
         store: String,
-        /// Its set.
         set: String,
         /// Another copy's directory.
         other_store: String,
-        /// Its set.
         other_set: String,
     },
     /// Two copies went on without each other. None was changed; an operator must say which counts.
@@ -108,7 +102,6 @@ pub enum Error {
     Open {
         /// The store's directory.
         store: String,
-        /// Why.
         reason: String,
     },
 }

@@ -83,9 +83,6 @@ pub trait Kv: Send + Sync + 'static {
     fn write(&self, batch: WriteBatch, durability: Durability) -> Result<(), Error>;
 
     /// Makes every batch written before this call durable.
-    ///
-    /// # Errors
-    /// As [`Kv::write`].
     fn flush(&self) -> Result<(), Error>;
 
     /// Tells whether a small write would be refused for lack of space now. Reads and writes no file.

@@ -60,17 +60,13 @@ pub enum ApplyError {
         "unknown {machine} command (version {version}), written by a newer release: upgrade this node"
     )]
     UnknownCommand {
-        /// Which machine.
         machine: &'static str,
         /// Format version that the command states; 0 when it states none.
         version: u32,
     },
     /// Asked by a newer version. Never returned by `apply`.
     #[error("unknown {machine} query, sent by a newer release: upgrade this node")]
-    UnknownQuery {
-        /// Which machine.
-        machine: &'static str,
-    },
+    UnknownQuery { machine: &'static str },
     /// A row or a command does not decode, or rows contradict each other.
     #[error("corrupt {what} at row {}", hex(.key))]
     Corrupt {

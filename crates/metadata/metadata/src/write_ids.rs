@@ -67,7 +67,6 @@ pub struct WriteIdGuard {
 }
 
 impl WriteIdGuard {
-    /// The id.
     pub fn id(&self) -> WriteId {
         self.id
     }

@@ -37,7 +37,6 @@ pub type Homes = Arc<dyn Fn() -> Vec<PathBuf> + Send + Sync>;
 pub struct Deps {
     /// Control state, the clock and the sealing key.
     pub gateway: Arc<Gateway>,
-    /// This node.
     pub node: NodeId,
     /// Whether it was started before, so that a missing journal is a gap.
     pub has_run_before: bool,

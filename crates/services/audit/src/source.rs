@@ -26,8 +26,6 @@ impl Source {
         Self { location: Some(name.clone()), name, id: None }
     }
 
-    /// # Errors
-    /// The catalog can't be read.
     pub fn of_table(view: &ControlView, table: &TableSource) -> Result<Self, ReadError> {
         let shared = match table {
             TableSource::Delta { bucket, location } => return Ok(Self::folder(bucket, location)),
@@ -78,9 +76,6 @@ pub struct SourceFilter {
 
 impl SourceFilter {
     /// Parses a source, and looks it up in the catalog. `None` if the text names none.
-    ///
-    /// # Errors
-    /// The catalog can't be read.
     pub fn new(view: &ControlView, text: &str) -> Result<Option<Self>, ReadError> {
         let mut filter = Self { name: normalised(text), ..Self::default() };
         if filter.name.starts_with("s3://") {

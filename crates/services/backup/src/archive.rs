@@ -62,9 +62,6 @@ impl<'a> Writer<'a> {
     }
 
     /// Appends a frame: first all of the control group, then those of each index group in the summary's order.
-    ///
-    /// # Errors
-    /// The location can't be written.
     pub async fn frame(&mut self, plane: Plane, frame: &[u8]) -> Result<(), Error> {
         let len = u32::try_from(frame.len()).ok();
         let len = len.filter(|_| frame.len() <= FRAME_BYTES_MAX);
@@ -83,9 +80,6 @@ impl<'a> Writer<'a> {
     ///
     /// # Durability
     /// On `Ok` the backup is flushed to its folder, or acknowledged by its S3 endpoint.
-    ///
-    /// # Errors
-    /// The location can't be written.
     pub async fn finish(mut self, sealing_keys: &Secret<String>) -> Result<Summary, Error> {
         if !self.part.is_empty() {
             self.write_part().await?;

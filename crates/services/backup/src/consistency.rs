@@ -21,9 +21,7 @@ pub enum Changes {
 /// A query to a frozen index group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Probe {
-    /// The group.
     pub group: IndexGroupId,
-    /// The query.
     pub query: query::Kind,
 }
 
@@ -40,9 +38,6 @@ impl Probe {
 
 impl Changes {
     /// Compares the control state in the backup with one read after the index groups were frozen. Blocks.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn between(frozen: &ControlView, later: &ControlView) -> Result<Self, ReadError> {
         let groups = |view: &ControlView| {
             let map = view.map()?;

@@ -10,19 +10,13 @@ pub enum Error {
     Invalid(String),
     /// The folder or bucket can't be read or written.
     #[error("backup location {location}: {cause}")]
-    Location {
-        /// Which one.
-        location: String,
-        /// Why.
-        cause: String,
-    },
+    Location { location: String, cause: String },
     /// There is no such backup.
     #[error("{0}")]
     NotFound(String),
     /// The backup was encrypted for another key.
     #[error("backup {backup} needs the key with ID {needed}, but this key has ID {given}")]
     WrongKey {
-        /// The backup.
         backup: String,
         /// ID of its key.
         needed: String,
@@ -32,7 +26,6 @@ pub enum Error {
     /// A file is missing, truncated, modified or out of place.
     #[error("backup {backup} is damaged: {what}")]
     Damaged {
-        /// The backup.
         backup: String,
         /// What is wrong.
         what: String,

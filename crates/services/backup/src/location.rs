@@ -12,7 +12,6 @@ const TEXT_BYTES_MAX: usize = 1_024;
 /// A validated location. Its serialised form contains the secret key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "camelCase", rename_all_fields = "camelCase")]
-#[allow(missing_docs)]
 pub enum Location {
     Folder {
         path: PathBuf,
@@ -29,7 +28,6 @@ pub enum Location {
 
 /// What an `s3://` location needs besides its URL.
 #[derive(Clone, Default)]
-#[allow(missing_docs)]
 pub struct S3Options {
     pub endpoint: Option<String>,
     pub region: Option<String>,

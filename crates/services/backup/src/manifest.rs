@@ -95,9 +95,7 @@ pub fn print_time(time: TimestampMs) -> String {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Summary {
-    /// Its name.
     pub id: BackupId,
-    /// The store.
     pub cluster: ClusterId,
     /// When it started. It has every change that was acknowledged before.
     pub created_ms: u64,

@@ -31,7 +31,6 @@ pub struct Repository {
 /// A backup in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// Its name.
     pub id: BackupId,
     /// What its manifest says, or why that can't be read. Not authenticated.
     pub summary: Result<Summary, Error>,
@@ -66,9 +65,6 @@ impl Repository {
     }
 
     /// The store and the prefix of a location.
-    ///
-    /// # Errors
-    /// As [`Self::open`].
     pub fn connect(
         location: &Location,
         authorities: Option<&[u8]>,
@@ -102,9 +98,6 @@ impl Repository {
     }
 
     /// Writes an empty first part, with the name of a backup that is never made. [`Self::remove`] deletes it.
-    ///
-    /// # Errors
-    /// The location can't be written.
     pub async fn write_probe(&self, id: &BackupId) -> Result<(), Error> {
         self.write(id, Some(0), Vec::new()).await
     }
@@ -130,9 +123,6 @@ impl Repository {
     }
 
     /// The backups of all stores, oldest first.
-    ///
-    /// # Errors
-    /// The location can't be read.
     pub async fn list(&self) -> Result<Vec<Listed>, Error> {
         let (complete, _) = self.ids().await?;
         let read = futures::stream::iter(complete).map(|id| async move {
@@ -188,9 +178,6 @@ impl Repository {
     }
 
     /// Deletes a backup, its manifest first.
-    ///
-    /// # Errors
-    /// The location can't be written.
     pub async fn remove(&self, id: &BackupId) -> Result<(), Error> {
         self.delete(&self.path(id, None)).await?;
         let folder = self.prefix.clone().join(id.to_string());

@@ -15,7 +15,6 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 pub struct Error {
     /// Stable, for programs.
     pub code: String,
-    /// The cause.
     pub message: String,
     /// What to do about it; may be empty.
     pub remedy: String,

@@ -24,7 +24,6 @@ pub struct Deps {
     pub gateway: Arc<Gateway>,
     /// Objects.
     pub engine: Engine,
-    /// This node.
     pub node: NodeId,
     /// The other nodes, if there are any.
     pub peers: Option<Arc<Peers>>,

@@ -11,7 +11,6 @@ pub enum Error {
     AlreadyFormatted {
         /// The cluster it belongs to.
         cluster: ClusterId,
-        /// The drive it is.
         drive: DriveId,
     },
     /// Segments without a superblock: nothing here may be overwritten, nothing can be read.
@@ -61,7 +60,6 @@ pub enum Error {
     /// The drive knows a later epoch of the placement group. Nothing was changed.
     #[error("stale write: placement group {group} is at epoch {known}, not {given}")]
     StaleEpoch {
-        /// The group.
         group: PlacementGroupId,
         /// The epoch known here.
         known: u64,
@@ -73,23 +71,16 @@ pub enum Error {
     OutOfSpace,
     /// A caller broke a rule of the interface. Nothing was changed.
     #[error("misuse: {rule}")]
-    Misuse {
-        /// The rule.
-        rule: &'static str,
-    },
+    Misuse { rule: &'static str },
     /// More shards are being written than may be. Nothing was changed.
     #[error("too many concurrent shard writes (limit {limit})")]
-    TooManyWriters {
-        /// The limit.
-        limit: usize,
-    },
+    TooManyWriters { limit: usize },
     /// The shard was deleted while it was being written.
     #[error("the shard was deleted while it was written")]
     Deleted,
     /// A device operation failed. For a write: the shard is not on the drive.
     #[error("{operation} failed: {reason}")]
     Io {
-        /// The operation.
         operation: &'static str,
         /// What the device said.
         reason: String,
@@ -99,10 +90,7 @@ pub enum Error {
     Map(#[from] lakeport_kv::Error),
     /// A row of the extent map, or a table on the drive, contradicts itself.
     #[error("damaged: {what}")]
-    Corrupt {
-        /// What.
-        what: &'static str,
-    },
+    Corrupt { what: &'static str },
 }
 
 impl Error {

@@ -18,7 +18,6 @@ pub struct Identity {
 /// Who a drive must be to be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expect {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The drive, when a certain one belongs in this place.
     pub drive: Option<DriveId>,

@@ -71,7 +71,6 @@ impl Codec {
         Kernel::chosen().name()
     }
 
-    /// The geometry.
     pub fn geometry(&self) -> Geometry {
         self.inner.geometry
     }

@@ -57,7 +57,6 @@ pub struct Report {
     pub scanned: u64,
     /// Versions and delete markers that were expired or deleted.
     pub expired: u64,
-    /// Their size.
     pub expired_bytes: u64,
     /// Versions that were due and stayed, by the table or lock that they stayed for.
     pub spared: BTreeMap<String, u64>,

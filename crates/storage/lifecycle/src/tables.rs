@@ -21,9 +21,6 @@ pub type Imports = Box<dyn Fn(&ObjectInfo) -> Option<String> + Send + Sync>;
 #[async_trait]
 pub trait ImportedFiles: Send + Sync {
     /// The files of a bucket that tables of any warehouse use, or may use, outside their own locations.
-    ///
-    /// # Errors
-    /// They can't be determined now.
     async fn in_bucket(&self, name: &str) -> Result<Imports, String>;
 }
 
@@ -103,9 +100,6 @@ pub fn folders_of(key: &str) -> std::vec::IntoIter<&str> {
 }
 
 /// Whether one of [`folders_of`] has anything in a `_delta_log`.
-///
-/// # Errors
-/// It can't be listed now.
 pub async fn has_delta_log(
     engine: &Engine,
     bucket: &BucketHandle,
@@ -123,9 +117,6 @@ pub async fn has_delta_log(
 }
 
 /// The catalog's table, view or staged table in one of whose locations a key is, as the reason to keep it.
-///
-/// # Errors
-/// The catalog's rows can't be read.
 pub fn catalog_table_at(
     view: &ControlView,
     bucket: &BucketHandle,

@@ -13,9 +13,7 @@ use lakeport_types::ObjectKey;
 /// Which attributes are asked for.
 #[derive(Clone, Debug)]
 pub struct AttributesRequest<'a> {
-    /// Where.
     pub bucket: &'a BucketHandle,
-    /// Which key.
     pub key: ObjectKey,
     /// Which version; the current one when none is named.
     pub version_id: Option<String>,
@@ -28,7 +26,6 @@ pub struct AttributesRequest<'a> {
 /// What an object is, with its parts.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Attributes {
-    /// The object.
     pub info: ObjectInfo,
     /// Its parts, when it was completed from some.
     pub parts: Vec<PartEntry>,
@@ -38,9 +35,6 @@ pub struct Attributes {
 
 impl Engine {
     /// Looks an object up with a page of its parts. Linearizable.
-    ///
-    /// # Errors
-    /// As [`Engine::head`].
     pub fn attributes<'a>(
         &'a self,
         request: &'a AttributesRequest<'a>,

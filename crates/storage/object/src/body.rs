@@ -42,7 +42,6 @@ pub enum BodyError {
     /// The bytes come from this store itself (a copy), and can't be read.
     #[error("the source can't be read: {what}")]
     Source {
-        /// Why.
         what: String,
         /// Class of the reason.
         class: ErrorClass,

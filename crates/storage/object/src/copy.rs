@@ -20,9 +20,7 @@ use lakeport_types::{HasClass, ObjectKey, TimestampMs};
 /// The object that is copied.
 #[derive(Clone, Debug)]
 pub struct CopySource<'a> {
-    /// Where it is.
     pub bucket: &'a BucketHandle,
-    /// Its key.
     pub key: ObjectKey,
     /// Which version; the current one when none is named.
     pub version_id: Option<String>,
@@ -56,7 +54,6 @@ impl CopySource<'_> {
 /// A copy to be made.
 #[derive(Clone, Debug)]
 pub struct CopyRequest<'a> {
-    /// Of what.
     pub source: CopySource<'a>,
     /// Where to.
     pub bucket: &'a BucketHandle,

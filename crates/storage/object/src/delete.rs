@@ -12,9 +12,7 @@ use lakeport_types::ObjectKey;
 /// An object or version to be deleted.
 #[derive(Clone, Debug)]
 pub struct DeleteRequest<'a> {
-    /// Where.
     pub bucket: &'a BucketHandle,
-    /// What.
     pub item: DeleteItem,
     /// The principal that deletes; owns the delete marker.
     pub owner: String,
@@ -25,7 +23,6 @@ pub struct DeleteRequest<'a> {
 /// One key of a deletion.
 #[derive(Clone, Debug)]
 pub struct DeleteItem {
-    /// The key.
     pub key: ObjectKey,
     /// This version for good; else the current one, which a versioned bucket keeps behind a marker.
     pub version_id: Option<String>,

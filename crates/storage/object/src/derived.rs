@@ -162,9 +162,6 @@ impl SourceEncryption {
 
 impl Engine {
     /// What applies to a new object at `key`.
-    ///
-    /// # Errors
-    /// Control state is unavailable.
     pub fn encryption_target<'a>(
         &'a self,
         bucket: &'a BucketHandle,

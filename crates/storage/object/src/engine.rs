@@ -22,11 +22,9 @@ use std::sync::{Arc, OnceLock, Weak};
 pub struct Deps {
     /// Both metadata planes.
     pub metadata: Arc<dyn MetadataClient>,
-    /// The drives.
     pub shards: Arc<dyn ShardStore>,
     /// Names for writes.
     pub write_ids: Arc<WriteIds>,
-    /// The time.
     pub clock: Arc<dyn Clock>,
     /// Chance.
     pub random: Arc<dyn Randomness>,

@@ -15,17 +15,13 @@ pub enum Error {
     /// The bucket's name is taken.
     #[error("bucket '{bucket}' already exists")]
     BucketExists {
-        /// The name.
         bucket: String,
         /// Who owns it.
         owner: String,
     },
     /// The bucket still holds versions or uploads.
     #[error("bucket '{bucket}' is not empty")]
-    BucketNotEmpty {
-        /// The name.
-        bucket: String,
-    },
+    BucketNotEmpty { bucket: String },
     /// The key has no current version.
     #[error("there is no such key")]
     NoSuchKey {
@@ -37,10 +33,7 @@ pub enum Error {
     NoSuchVersion,
     /// The version named is a delete marker.
     #[error("this version is a delete marker")]
-    IsDeleteMarker {
-        /// The marker.
-        marker: DeleteMarker,
-    },
+    IsDeleteMarker { marker: DeleteMarker },
     /// No upload of this id, and no object that came of it.
     #[error("there is no such upload")]
     NoSuchUpload,
@@ -119,10 +112,7 @@ pub enum Error {
     },
     /// A limit of this node is reached; nothing was changed.
     #[error("too busy: {limit}")]
-    Busy {
-        /// The limit.
-        limit: &'static str,
-    },
+    Busy { limit: &'static str },
     /// Object Lock protects the version; nothing was changed.
     #[error("the object version is protected by Object Lock: {why}")]
     Locked {
@@ -154,10 +144,7 @@ pub enum Error {
     },
     /// A broken expectation of our own.
     #[error("internal error: {what}")]
-    Internal {
-        /// Which.
-        what: String,
-    },
+    Internal { what: String },
 }
 
 impl Error {
@@ -170,7 +157,6 @@ impl Error {
 /// A delete marker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteMarker {
-    /// Its version id.
     pub version_id: String,
     /// When it was made.
     pub modified: TimestampMs,

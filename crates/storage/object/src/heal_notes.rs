@@ -8,11 +8,9 @@ use tokio::sync::Notify;
 /// A shard that a reader or a writer found to be missing or bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct HealNote {
-    /// The write.
     pub write: WriteId,
     /// Where its shards lie.
     pub group: PlacementGroupId,
-    /// The shard.
     pub shard: u8,
     /// What was found.
     pub finding: Finding,

@@ -60,9 +60,6 @@ impl Engine {
     /// nobody reads it faster. None for what lies in its record or is not there. Good for choosing a
     /// node, nothing else: it may be an hour old, and shards that heal has still to bring back count as
     /// there.
-    ///
-    /// # Errors
-    /// When metadata can't be asked.
     pub fn holders<'a>(
         &'a self,
         bucket: &'a BucketHandle,

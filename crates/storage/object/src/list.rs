@@ -14,7 +14,6 @@ const ROUNDS_PER_PAGE: usize = 16;
 /// Which objects to list.
 #[derive(Clone, Debug)]
 pub struct ListObjects<'a> {
-    /// Where.
     pub bucket: &'a BucketHandle,
     /// Only keys that begin so.
     pub prefix: String,
@@ -56,7 +55,6 @@ impl ObjectsPage {
 /// Which versions to list.
 #[derive(Clone, Debug)]
 pub struct ListVersions<'a> {
-    /// Where.
     pub bucket: &'a BucketHandle,
     /// Only keys that begin so.
     pub prefix: String,
@@ -125,9 +123,6 @@ impl Engine {
 
     /// Lists for the store's own use: one range scan behind `request.after`, not clamped to a
     /// client's page. `max_keys` 0 means as many as the group's scan budget allows.
-    ///
-    /// # Errors
-    /// As [`Engine::list_objects`].
     pub fn scan_objects<'a>(
         &'a self,
         request: &'a ListObjects<'a>,
@@ -166,9 +161,6 @@ impl Engine {
     }
 
     /// Lists versions and delete markers.
-    ///
-    /// # Errors
-    /// As [`Engine::list_objects`].
     pub fn list_versions<'a>(
         &'a self,
         request: &'a ListVersions<'a>,

@@ -8,7 +8,6 @@ use lakeport_types::TimestampMs;
 /// One version of an object, without its bytes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ObjectInfo {
-    /// The key.
     pub key: String,
     /// `null` for the null version.
     pub version_id: String,
@@ -28,7 +27,6 @@ pub struct ObjectInfo {
     pub headers: Vec<(String, String)>,
     /// Names without `x-amz-meta-`.
     pub user_metadata: Vec<(String, String)>,
-    /// Tags.
     pub tags: Vec<(String, String)>,
     /// Checksums stored with it.
     pub checksums: Vec<ObjectChecksum>,
@@ -52,7 +50,6 @@ pub struct ObjectInfo {
 /// A checksum as a client sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectChecksum {
-    /// Which.
     pub algorithm: Algorithm,
     /// Raw digest.
     pub value: Bytes,

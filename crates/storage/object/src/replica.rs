@@ -22,15 +22,11 @@ pub struct StoredBody<'a> {
     pub size: u64,
     /// Their checksum, unless they are encrypted.
     pub crc64nvme: Option<u64>,
-    /// The bytes.
     pub bytes: BodyStream,
 }
 
 impl Engine {
     /// Whether the cluster has the feature level [`REPLICATION`].
-    ///
-    /// # Errors
-    /// The control state can't be read now.
     pub async fn has_change_log(&self) -> Result<bool, Error> {
         self.has_level(REPLICATION).await
     }
@@ -60,9 +56,6 @@ impl Engine {
     }
 
     /// Stores a body, and proposes the command that `make` builds for it.
-    ///
-    /// # Errors
-    /// As [`Self::put`].
     pub fn commit_stored<'a>(
         &'a self,
         bucket: &'a BucketHandle,

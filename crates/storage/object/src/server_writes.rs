@@ -65,9 +65,6 @@ impl Engine {
 
     /// The same for a job's status or a marker, which holds nothing of a table. It is never refused, because a job must be
     /// able to report a refusal, and to free space.
-    ///
-    /// # Errors
-    /// Control state is unavailable.
     pub async fn bookkeeping_encryption(
         &self,
         bucket: &BucketHandle,

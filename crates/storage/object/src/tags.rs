@@ -11,9 +11,7 @@ use lakeport_types::ObjectKey;
 /// Tags of one version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectTags {
-    /// The version.
     pub version_id: String,
-    /// Its tags.
     pub tags: Vec<(String, String)>,
 }
 

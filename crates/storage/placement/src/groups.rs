@@ -21,7 +21,6 @@ pub const MAX_GROUPS: u32 = 65_536;
 /// A drive and where it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DrivePlace {
-    /// The drive.
     pub drive: DriveId,
     /// The node it is plugged into.
     pub node: NodeId,

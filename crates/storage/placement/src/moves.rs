@@ -38,7 +38,6 @@ pub struct PoolDrive {
 /// A placement group as it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlacedGroup {
-    /// Its id.
     pub group: PlacementGroupId,
     /// s: the most positions on one node.
     pub most_per_node: u8,
@@ -69,7 +68,6 @@ pub struct Move {
     pub group: PlacementGroupId,
     /// The shard number.
     pub position: u8,
-    /// Where it is.
     pub from: DriveId,
     /// Where it should be.
     pub to: DriveId,

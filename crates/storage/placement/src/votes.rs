@@ -29,9 +29,7 @@ pub fn n_voters(n_nodes: usize) -> usize {
 /// A node as the planner of votes sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VotingNode {
-    /// The node.
     pub node: NodeId,
-    /// Its zone.
     pub zone: Zone,
     /// It answers.
     pub is_up: bool,

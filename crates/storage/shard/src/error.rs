@@ -14,7 +14,6 @@ pub enum Error {
     /// The drive has as much to do as it may have.
     #[error("drive {drive} is busy: {limit} requests are open")]
     Busy {
-        /// The drive.
         drive: DriveId,
         /// The limit reached.
         limit: usize,
@@ -22,7 +21,6 @@ pub enum Error {
     /// No answer in time; the drive may still finish the work.
     #[error("drive {drive} did not finish {operation} within {after:?}")]
     Deadline {
-        /// The drive.
         drive: DriveId,
         /// What was asked of it.
         operation: &'static str,
@@ -32,31 +30,23 @@ pub enum Error {
     /// The drive knows a later epoch of the placement group.
     #[error("stale write: drive {drive} is at epoch {seen} of the placement group")]
     StaleEpoch {
-        /// The drive.
         drive: DriveId,
         /// The epoch it was told.
         seen: u64,
     },
     /// No space for shards; deletes still work.
     #[error("drive {drive} has no space for shards")]
-    Full {
-        /// The drive.
-        drive: DriveId,
-    },
+    Full { drive: DriveId },
     /// The drive failed, or is not ready.
     #[error("drive {drive} is unavailable: {reason}")]
     Failed {
-        /// The drive.
         drive: DriveId,
         /// In the drive's words.
         reason: String,
     },
     /// The writer broke the rules of [`crate::ShardWrite`].
     #[error("misuse of a shard writer: {rule}")]
-    Misuse {
-        /// The rule.
-        rule: &'static str,
-    },
+    Misuse { rule: &'static str },
 }
 
 impl Error {

@@ -5,9 +5,7 @@ use std::sync::Arc;
 /// A drive as its shard store sees it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DriveStatus {
-    /// The drive.
     pub drive: DriveId,
-    /// How it is.
     pub state: DriveState,
     /// Bytes that shards may use.
     pub total_bytes: u64,

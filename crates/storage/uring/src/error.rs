@@ -9,21 +9,16 @@ pub enum Error {
     /// A system call on the directory failed.
     #[error("can't use the drive directory {}: {source}", path.display())]
     Directory {
-        /// The directory.
         path: PathBuf,
         /// What the system said.
         source: io::Error,
     },
     /// The path names something else.
     #[error("{} is not a directory", path.display())]
-    NotADirectory {
-        /// The path.
-        path: PathBuf,
-    },
+    NotADirectory { path: PathBuf },
     /// Another process, or another part of this one, holds the drive.
     #[error("the drive {} is in use{}", path.display(), by_process(*holder_pid))]
     InUse {
-        /// The directory.
         path: PathBuf,
         /// The holder as it wrote itself into the lock file.
         holder_pid: Option<u32>,

@@ -8,7 +8,6 @@ use std::path::Path;
 pub struct DeviceId {
     /// Kind of device.
     pub major: u32,
-    /// Which one.
     pub minor: u32,
 }
 

@@ -57,7 +57,6 @@ pub struct Settings {
 
 /// An open drive.
 pub struct Opened {
-    /// The drive.
     pub io: Arc<dyn DriveIo>,
     /// The way that was taken.
     pub backend: Backend,
@@ -68,9 +67,6 @@ pub struct Opened {
 }
 
 /// Opens the drive in a directory under its path as the label. Blocks for some milliseconds.
-///
-/// # Errors
-/// As [`open_drive_io_with`].
 pub fn open_drive_io(dir: &Path, choice: Choice) -> Result<Opened, Error> {
     let settings = Settings { label: dir.display().to_string(), ..Settings::default() };
     open_drive_io_with(dir, choice, settings)

@@ -38,7 +38,6 @@ impl DeletedRows {
         self.0.contains(position)
     }
 
-    /// The cardinality.
     pub fn len(&self) -> u64 {
         self.0.len()
     }
@@ -82,9 +81,6 @@ impl DeletedRows {
     }
 
     /// Reads an inline deletion vector, as [`Self::to_inline`] writes it.
-    ///
-    /// # Errors
-    /// It is malformed.
     pub fn from_inline(text: &str) -> Result<Self, FileError> {
         let vector = z85::decode(text);
         let invalid = |_| FileError::invalid("a deletion vector is not Z85".to_owned());

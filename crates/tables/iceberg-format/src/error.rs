@@ -29,9 +29,7 @@ pub enum Error {
     TooMany {
         /// The path to it.
         path: String,
-        /// Its length.
         found: usize,
-        /// The limit.
         max: usize,
     },
     /// An unknown update. The REST specification requires that it is refused, never skipped.
@@ -49,7 +47,6 @@ pub enum Error {
     /// A well-formed update that this table or view must not take.
     #[error("{action}: {reason}")]
     Refused {
-        /// The update.
         action: &'static str,
         /// Why not.
         reason: String,
@@ -63,7 +60,6 @@ pub enum Error {
     /// The requirements hold, but the update was made for an older state of the table.
     #[error("Cannot commit {action}, which was made for an older state of the table: {reason}")]
     Stale {
-        /// The update.
         action: &'static str,
         /// What has changed.
         reason: String,

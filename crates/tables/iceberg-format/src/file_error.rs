@@ -15,10 +15,7 @@ pub enum FileError {
     },
     /// It may be valid, but uses a feature that is not supported.
     #[error("{what} is not supported")]
-    Unsupported {
-        /// The feature.
-        what: String,
-    },
+    Unsupported { what: String },
 }
 
 impl FileError {

@@ -24,7 +24,6 @@ pub struct PartitionField {
     pub id: i32,
     /// The field ids of its source columns.
     pub source_ids: Vec<i32>,
-    /// Its name.
     pub name: Box<str>,
     /// Its transform: `identity`, `day`, `bucket[16]`, or an unknown one.
     pub transform: Box<str>,

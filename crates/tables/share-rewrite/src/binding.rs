@@ -201,9 +201,6 @@ impl Rewriter {
     }
 
     /// The id in the metadata of a table, and its latest version.
-    ///
-    /// # Errors
-    /// The table can't be read.
     pub fn identify<'a>(
         self: &'a Arc<Self>,
         source: &'a TableSource,

@@ -21,7 +21,6 @@ const WITHOUT_ENTRY_MAX: Duration = Duration::from_secs(600);
 /// The rewritten files that were deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Erased {
-    /// Their number.
     pub files: u64,
     /// Their bytes, before erasure coding.
     pub bytes: u64,

@@ -69,9 +69,6 @@ impl SourceFiles {
     }
 
     /// As [`FileStream::read_ahead`], for the files of a snapshot.
-    ///
-    /// # Errors
-    /// As [`Self::next`].
     pub fn read_ahead(&mut self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             match &mut self.0 {

@@ -19,9 +19,6 @@ fn lacks_numbering(source: &TableSource, options: &TableOptions) -> bool {
 
 impl Rewriter {
     /// Ties the version numbers of a Delta table to its present log, unless `options` has one.
-    ///
-    /// # Errors
-    /// The table can't be read.
     pub fn record_numbering<'a>(
         &'a self,
         source: &'a TableSource,

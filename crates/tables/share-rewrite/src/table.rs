@@ -90,9 +90,6 @@ impl Rewriter {
     }
 
     /// The last version of a shared table.
-    ///
-    /// # Errors
-    /// As [`Self::open`].
     pub fn latest_version<'a>(
         &'a self,
         table: &'a ResolvedTable,
@@ -234,9 +231,6 @@ impl SourceTable {
     }
 
     /// As [`lakeport_table_read::TableReader::is_renumbered`].
-    ///
-    /// # Errors
-    /// As there.
     pub fn is_renumbered(&self) -> BoxFuture<'_, Result<bool, Error>> {
         let reader = &self.rewriter.reader;
         reader.is_renumbered(self.snapshot(), &self.table.options)
@@ -249,9 +243,6 @@ impl SourceTable {
 
     /// The commits from a first to a last version. All are looked at, so that a fault of one is known before a response
     /// begins.
-    ///
-    /// # Errors
-    /// As [`lakeport_table_read::TableReader::commits_for`].
     pub fn commits(
         &self,
         versions: (u64, u64),
@@ -265,9 +256,6 @@ impl SourceTable {
     }
 
     /// Whether the changes of a commit have rows of the version before it.
-    ///
-    /// # Errors
-    /// As [`Self::commits`].
     pub fn changes_earlier_rows(
         &self,
         version: u64,
@@ -367,9 +355,6 @@ impl SourceTable {
     }
 
     /// Its files in the order of pages, from a position on; and itself as the listing has it, with known totals.
-    ///
-    /// # Errors
-    /// As [`lakeport_table_read::TableReader::list_from`].
     pub fn list_from(
         &self,
         id: ListingId,

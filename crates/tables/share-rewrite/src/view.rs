@@ -85,17 +85,11 @@ impl TableView {
     }
 
     /// Whether a live file that recipients get may have a deletion vector.
-    ///
-    /// # Errors
-    /// When the table's files can't be listed.
     pub fn uses_deletion_vectors(&self) -> BoxFuture<'_, Result<bool, Error>> {
         self.reader.uses_deletion_vectors(self.snapshot())
     }
 
     /// As [`TableReader::for_power_bi`], for the files that recipients get.
-    ///
-    /// # Errors
-    /// When the table's files can't be listed.
     pub async fn for_power_bi(&self) -> Result<Readability, Error> {
         if !self.is_identity() && self.uses_deletion_vectors().await? {
             return Ok(Readability::Unreadable(Readability::VECTORS_ARE_NO_FILES));
@@ -190,9 +184,6 @@ impl TableView {
 
     /// The totals for recipients, which [`TableSnapshot::known_totals`] of [`Self::snapshot`] has afterwards. They are
     /// [`Totals::UNKNOWN`] if counting would take rewriting a large table.
-    ///
-    /// # Errors
-    /// As [`Self::files`].
     pub fn count(&self) -> BoxFuture<'_, Result<Totals, Error>> {
         Box::pin(async move {
             let Some(mapping) = &self.mapping else {

@@ -330,9 +330,6 @@ impl Sweep<'_> {
 }
 
 /// How long a file waits once it is marked, in milliseconds.
-///
-/// # Errors
-/// The settings can't be read now.
 pub(crate) async fn waiting_ms(
     api: &CatalogApi,
     config: &Config,

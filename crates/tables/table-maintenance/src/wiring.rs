@@ -31,7 +31,6 @@ impl MaintainedCatalog {
         Self { api, board }
     }
 
-    /// The catalog.
     pub fn api(&self) -> &Arc<CatalogApi> {
         &self.api
     }

@@ -31,7 +31,6 @@ pub struct TableReport {
     pub version: u64,
     /// Live files; `None` when there are too many to be counted here.
     pub n_files: Option<u64>,
-    /// Bytes of them.
     pub bytes: Option<u64>,
     /// What plain Parquet readers would get wrong.
     pub features: Vec<Feature>,
@@ -45,7 +44,6 @@ pub struct TableReport {
     pub tableau: Readability,
     /// Those of the warnings that are about clients which fail on the files of an Iceberg table. They name the client.
     pub client_faults: Vec<String>,
-    /// For people.
     pub warnings: Vec<String>,
 }
 

@@ -134,9 +134,6 @@ fn stored_columns(files: &Files, key: &str, size: u64) -> Option<Fields> {
 
 impl TableReader {
     /// Whether Power BI can use the files of a snapshot in the delta format.
-    ///
-    /// # Errors
-    /// As [`Self::files`].
     pub fn for_power_bi<'a>(
         self: &'a Arc<Self>,
         snapshot: &'a Arc<TableSnapshot>,

@@ -22,7 +22,6 @@ pub struct Field {
     pub physical: String,
     /// Its field id, only where data files are read by field id.
     pub id: Option<i32>,
-    /// Its type.
     pub kind: Kind,
     /// Whether it may be null.
     pub is_nullable: bool,

@@ -63,15 +63,11 @@ pub enum Error {
     NoSuchTimestamp {
         /// Milliseconds since the epoch.
         timestamp: i64,
-        /// Why.
         reason: String,
     },
     /// The table needs what is not known here.
     #[error("the table can't be read: {what}")]
-    Unsupported {
-        /// What.
-        what: String,
-    },
+    Unsupported { what: String },
     /// An Iceberg table has columns that recipients can't read. It can be shared without them.
     #[error("recipients can't read {columns}")]
     UnreadableColumns {
@@ -132,10 +128,7 @@ pub enum Error {
     Cancelled,
     /// A broken expectation of our own.
     #[error("internal error: {what}")]
-    Internal {
-        /// Which.
-        what: String,
-    },
+    Internal { what: String },
 }
 
 impl Error {

@@ -107,9 +107,6 @@ impl TableSnapshot {
 impl TableReader {
     /// Whether a live file has a deletion vector. Looks at the files until one has, and only when
     /// the protocol allows for it.
-    ///
-    /// # Errors
-    /// As [`TableReader::files`].
     pub fn uses_deletion_vectors<'a>(
         self: &'a Arc<Self>,
         snapshot: &'a Arc<TableSnapshot>,

@@ -62,9 +62,6 @@ impl FileStream {
 
     /// Reads until about a batch's worth of files is buffered. For a smaller table that is all of them: its errors
     /// show here, and [`TableSnapshot::known_totals`] has a value afterwards.
-    ///
-    /// # Errors
-    /// As [`Self::next`].
     pub async fn read_ahead(&mut self) -> Result<(), Error> {
         let Reading::Scan { ahead, files } = &mut self.0 else {
             return Ok(());

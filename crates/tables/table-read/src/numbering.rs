@@ -11,9 +11,6 @@ impl TableReader {
     /// Whether `snapshot` is of a table that was written in place of the shared one, and so counts its versions again. A
     /// commit that gives a table another id does not, as long as the log has a version with the former id. A table that is
     /// shared by name is replaced in its share instead.
-    ///
-    /// # Errors
-    /// The log can't be read now.
     pub fn is_renumbered<'a>(
         &'a self,
         snapshot: &'a TableSnapshot,

@@ -20,7 +20,6 @@ const RECENT_SNAPSHOTS: usize = 1_000;
 /// The version that is the latest for recipients.
 #[derive(Clone, Debug, Default)]
 pub struct Head {
-    /// Its number.
     pub version: u64,
     /// Whether it is that of an Iceberg branch or tag. Versions are then snapshots, and the catalog's numbers don't apply.
     pub is_reference: bool,
@@ -67,9 +66,6 @@ impl Head {
 
 impl TableReader {
     /// The branch or tag with this name, if the table has it.
-    ///
-    /// # Errors
-    /// The table's metadata can't be read.
     pub fn reference(
         &self,
         latest: IcebergState,
@@ -86,9 +82,6 @@ impl TableReader {
     }
 
     /// The last version of a Delta table that was committed by a time, in milliseconds since the epoch.
-    ///
-    /// # Errors
-    /// As [`Self::open`].
     pub fn committed_by<'a>(
         &'a self,
         table: &'a TableRef,

@@ -82,9 +82,6 @@ impl Weighter<Name, Arc<TableSnapshot>> for ByMemory {
 
 impl TableReader {
     /// A reader over a store, whose reads run on the runtime of `handle`, a multi-threaded one.
-    ///
-    /// # Errors
-    /// When the threads can't be started.
     pub fn new(
         store: Arc<dyn TableStore>,
         settings: Settings,
@@ -187,9 +184,6 @@ impl TableReader {
     }
 
     /// The same for a client, who gets no more than its part of the threads.
-    ///
-    /// # Errors
-    /// As [`TableReader::files`].
     pub fn files_for<'a>(
         self: &'a Arc<Self>,
         snapshot: &'a Arc<TableSnapshot>,
@@ -199,9 +193,6 @@ impl TableReader {
     }
 
     /// The same for a client who takes only the first files, and must get the same ones from every node.
-    ///
-    /// # Errors
-    /// As [`TableReader::files`].
     pub fn first_files_for<'a>(
         self: &'a Arc<Self>,
         snapshot: &'a Arc<TableSnapshot>,

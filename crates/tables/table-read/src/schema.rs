@@ -46,7 +46,6 @@ pub struct Column {
 /// The schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TableSchema {
-    /// Its leaves.
     pub columns: Vec<Column>,
     /// Every type name that appears anywhere.
     pub types: Vec<String>,

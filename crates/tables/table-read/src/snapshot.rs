@@ -29,13 +29,10 @@ pub struct TableProtocol {
 pub struct TableMetadata {
     /// The table's id, given by who made it.
     pub id: String,
-    /// Its name.
     pub name: Option<String>,
-    /// For people.
     pub description: Option<String>,
     /// `parquet`
     pub format_provider: String,
-    /// Options of the format.
     pub format_options: BTreeMap<String, String>,
     /// The schema, as JSON.
     pub schema_string: String,
@@ -78,16 +75,12 @@ pub struct Log {
 
 /// A table as it was at one version. Cheap to share.
 pub struct TableSnapshot {
-    /// Where it is.
     pub table: TableRef,
-    /// Its version.
     pub version: u64,
     /// When that was committed, in milliseconds since the epoch; `None` when the commit itself was
     /// cleaned up.
     pub timestamp: Option<i64>,
-    /// Protocol.
     pub protocol: TableProtocol,
-    /// Metadata.
     pub metadata: TableMetadata,
     /// The schema, read.
     pub schema: TableSchema,

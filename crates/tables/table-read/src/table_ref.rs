@@ -31,7 +31,6 @@ pub fn rewrites_files(options: &TableOptions) -> bool {
 /// Where a table is.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct TableRef {
-    /// The bucket.
     pub bucket: String,
     /// Prefix of its keys, without slashes at the ends; empty for a table that fills its bucket.
     pub prefix: String,
@@ -172,9 +171,6 @@ impl TableRef {
     }
 
     /// The record of a deletion vector alone, without those that share its object; `None` for an inline one.
-    ///
-    /// # Errors
-    /// As [`Self::resolve_vector`].
     pub fn own_record(&self, vector: &DeletionVector<'_>) -> Result<Option<VirtualVector>, Error> {
         let (bucket, key) = match self.vector_in_other_bucket(vector) {
             Some(place) => place,

@@ -60,9 +60,6 @@ impl TableSnapshot {
 
 impl TableReader {
     /// The totals of a snapshot. If they are not known, its files are scanned, once for all concurrent callers.
-    ///
-    /// # Errors
-    /// As [`TableReader::files`].
     pub fn totals<'a>(
         self: &'a Arc<Self>,
         snapshot: &'a Arc<TableSnapshot>,

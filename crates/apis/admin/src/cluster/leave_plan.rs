@@ -13,7 +13,6 @@ use std::sync::Arc;
 /// How full a drive is, as far as this node knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DriveSpace {
-    /// The drive.
     pub drive: DriveId,
     /// Bytes that shards take.
     pub used_bytes: u64,

@@ -24,7 +24,6 @@ use uuid::Uuid;
 pub struct Neighbours {
     /// Calls the others.
     pub peers: Arc<Peers>,
-    /// This node.
     pub node: NodeId,
     /// Who leads the control plane, as far as this node knows.
     pub leader: Box<dyn Fn() -> Option<NodeId> + Send + Sync>,

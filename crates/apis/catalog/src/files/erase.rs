@@ -57,9 +57,6 @@ impl Eraser<'_> {
     }
 
     /// The same for those versions that `goes` chooses.
-    ///
-    /// # Errors
-    /// As [`Self::folder`].
     pub(crate) async fn some_of_folder(
         self,
         folder: &str,

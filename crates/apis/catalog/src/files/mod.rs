@@ -149,9 +149,6 @@ impl MetadataFiles {
 
     /// The metadata of a table whose pointer has this revision. Old tables that were registered without
     /// an identity get the one that the catalog gave them.
-    ///
-    /// # Errors
-    /// The file can't be read.
     pub(crate) async fn table(
         &self,
         bucket: &BucketHandle,
@@ -176,9 +173,6 @@ impl MetadataFiles {
     }
 
     /// The metadata of a view, likewise.
-    ///
-    /// # Errors
-    /// The file can't be read.
     pub(crate) async fn view(
         &self,
         bucket: &BucketHandle,

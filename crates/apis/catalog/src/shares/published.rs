@@ -84,9 +84,6 @@ fn needed(
 
 impl Published {
     /// `reading` is how long a version stays after the next one is published.
-    ///
-    /// # Errors
-    /// Control state can't be read.
     pub fn of(
         view: &ControlView,
         (warehouse, entry): (&str, &EntryRow),

@@ -90,9 +90,6 @@ struct Search<'a> {
 
 impl Borrowed {
     /// Finds what tables other than `table` use in the location of `site`.
-    ///
-    /// # Errors
-    /// Something can't be read now.
     pub async fn find(
         api: &CatalogApi,
         warehouse: &Warehouse,
@@ -115,9 +112,6 @@ impl Borrowed {
     }
 
     /// Finds the files of a bucket that any table uses outside its own and added locations.
-    ///
-    /// # Errors
-    /// As [`Self::find`].
     pub async fn in_bucket(api: &CatalogApi, bucket: &str) -> Result<Self, Error> {
         Box::pin(Self::search(api, bucket, None)).await
     }

@@ -25,9 +25,6 @@ const UNMARKED_MS: u64 = 24 * HOUR_MS;
 #[async_trait]
 pub trait RemovalCheck: Send + Sync {
     /// Whether the marked file may be deleted before the change to `target` is committed. If so, the change is refused.
-    ///
-    /// # Errors
-    /// That can't be determined now.
     async fn may_remove(
         &self,
         target: &Target<'_>,
@@ -50,7 +47,6 @@ pub(crate) enum Fate {
 /// A table that a change is about to lead elsewhere.
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
-    /// The catalog.
     pub api: &'a CatalogApi,
     /// The control state that the change is validated against.
     pub view: &'a ControlView,

@@ -47,7 +47,6 @@ pub struct Site<'a> {
     pub engine: &'a Engine,
     /// The bucket of the warehouse.
     pub bucket: &'a BucketHandle,
-    /// The location.
     pub place: &'a Place,
     /// Owns what is written.
     pub owner: &'a str,
@@ -78,9 +77,6 @@ impl Site<'_> {
     }
 
     /// The same; `None` if it is not there.
-    ///
-    /// # Errors
-    /// As [`Self::read`].
     pub(crate) async fn find<T: Default + DeserializeOwned>(
         &self,
         name: &str,

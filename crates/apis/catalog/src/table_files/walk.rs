@@ -7,9 +7,6 @@ use lakeport_iceberg_format::{Entry, ManifestFile, ManifestReader, Snapshot, rea
 
 impl Site<'_> {
     /// The manifests of a snapshot.
-    ///
-    /// # Errors
-    /// Its manifest list can't be read.
     pub(crate) async fn manifests(&self, snapshot: &Snapshot) -> Result<Vec<ManifestFile>, Error> {
         let Some(list) = snapshot.manifest_list() else {
             let paths = snapshot.manifests().into_iter();
@@ -20,9 +17,6 @@ impl Site<'_> {
     }
 
     /// What `pick` returns for the entries of a manifest.
-    ///
-    /// # Errors
-    /// The manifest can't be read.
     pub(crate) async fn pick_entries<T: Send + 'static>(
         &self,
         manifest: ManifestFile,
@@ -49,9 +43,6 @@ impl Site<'_> {
 
 /// `None` for a file that is missing, damaged or encrypted with a key that the server lacks. What it names is then
 /// unknown, which never means that it names nothing.
-///
-/// # Errors
-/// The file can't be read now.
 pub(crate) fn if_readable<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
     match read {
         Ok(read) => Ok(Some(read)),

@@ -112,9 +112,6 @@ pub fn place_of(row: &EntryRow) -> Result<Place, Error> {
 
 impl crate::api::CatalogApi {
     /// The metadata of a table that is there.
-    ///
-    /// # Errors
-    /// The file can't be read.
     pub async fn table(
         &self,
         warehouse: &Warehouse,

@@ -21,9 +21,6 @@ pub(crate) async fn report_metrics(req: CatalogRequest) -> Result<Response, Erro
 }
 
 /// Counts a report of whoever may make one.
-///
-/// # Errors
-/// It can't be read.
 pub(crate) fn count_report(req: &CatalogRequest) -> Result<Response, Error> {
     if req.body.len() > REPORT_BYTES_MAX {
         return Err(Error::invalid("a metrics report is limited to 1 MiB"));

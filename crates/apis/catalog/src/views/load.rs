@@ -45,9 +45,6 @@ pub(crate) async fn drop_view(req: CatalogRequest) -> Result<Response, Error> {
 
 impl crate::api::CatalogApi {
     /// The metadata of a view that is there.
-    ///
-    /// # Errors
-    /// The file can't be read.
     pub(crate) async fn view_of(
         &self,
         warehouse: &Warehouse,

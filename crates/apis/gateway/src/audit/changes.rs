@@ -23,7 +23,6 @@ pub struct Changes {
 pub struct LockChange {
     /// Bucket name.
     pub bucket: String,
-    /// Bucket ID.
     pub bucket_id: u64,
     /// Object key.
     pub key: String,

@@ -82,7 +82,6 @@ pub struct Event {
     pub request_id: u64,
     /// The client's address.
     pub address: Option<IpAddr>,
-    /// Which API.
     pub api: Api,
     /// HTTP method.
     pub method: Method,
@@ -104,7 +103,6 @@ pub struct Event {
     pub principal: Option<String>,
     /// The access key that the request named, if it exists.
     pub access_key: Option<String>,
-    /// The recipient.
     pub recipient_id: Option<Uuid>,
     /// The recipient's token.
     pub token_id: Option<Uuid>,

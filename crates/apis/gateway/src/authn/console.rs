@@ -30,9 +30,6 @@ pub struct ConsoleCaller {
 
 impl Gateway {
     /// Starts a session, and returns its token with its end.
-    ///
-    /// # Errors
-    /// See [`SessionError`].
     pub fn start_console_session<'a>(
         &'a self,
         principal: &'a Principal,

@@ -36,7 +36,6 @@ pub enum AuthError {
     /// A valid credential of a recipient that may not use it now, or from there.
     #[error("{}", why.message(recipient))]
     Restricted {
-        /// Whose it is.
         recipient: Box<RecipientInfo>,
         /// What keeps it out.
         why: Restriction,

@@ -63,9 +63,6 @@ impl IssueRate {
     }
 
     /// Whether a refused token of an address is worth another look, which takes nothing from who brings good ones.
-    ///
-    /// # Errors
-    /// As [`Self::take`].
     pub(crate) fn check_token(&self, address: IpAddr) -> Result<(), Duration> {
         until_filled(self.spend(address, 0.0))
     }

@@ -18,16 +18,10 @@ pub enum Resource {
     /// A bucket.
     Bucket(String),
     /// An object, or all below a prefix when a listing names one.
-    Object {
-        /// Bucket.
-        bucket: String,
-        /// Key.
-        key: String,
-    },
+    Object { bucket: String, key: String },
     /// Every object whose key begins with a prefix, whether or not it exists yet. It is allowed only if all of them are, and
     /// a Deny that overlaps it wins.
     Folder {
-        /// Bucket.
         bucket: String,
         /// Ends in a slash; empty for the whole bucket.
         prefix: String,

@@ -26,7 +26,6 @@ const WRITING: &[Action] = &[
 /// The files that credentials are asked for.
 #[derive(Clone, Copy, Debug)]
 pub struct TableFiles<'a> {
-    /// Their bucket.
     pub bucket: &'a str,
     /// What their keys begin with: ends in a slash, or it would be the beginning of a neighbour's too.
     pub prefix: &'a str,

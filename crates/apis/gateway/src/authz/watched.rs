@@ -222,7 +222,6 @@ pub(crate) fn unconfirmed() -> AuthError {
 pub struct Allowed {
     /// Who asked.
     pub principal: Principal,
-    /// For what.
     pub action: Action,
     /// On what.
     pub resource: Resource,

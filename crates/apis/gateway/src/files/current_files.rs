@@ -32,7 +32,6 @@ pub enum GeneratedFile {
     Metadata(Bytes),
     /// The rewritten copy of a data file.
     Copy {
-        /// Its content.
         file: Box<dyn VirtualFile>,
         /// The MD5 of that.
         etag: String,
@@ -72,9 +71,6 @@ impl Gateway {
     }
 
     /// As [`CurrentFiles::generate`], for credentials that were allowed to read the key.
-    ///
-    /// # Errors
-    /// As there.
     pub fn generated_file<'a>(
         &'a self,
         grant: &'a Grant,

@@ -19,11 +19,8 @@ use uuid::Uuid;
 /// A table or a volume, as it is shared now.
 #[derive(Clone, Copy, Debug)]
 pub struct SharedAsset {
-    /// Its share.
     pub share: Uuid,
-    /// Its id.
     pub id: Uuid,
-    /// Its generation.
     pub generation: u64,
 }
 

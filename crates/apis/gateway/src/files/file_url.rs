@@ -38,7 +38,6 @@ pub struct FileUrl<'a> {
     pub endpoint: &'a str,
     /// Decoded path, `/BUCKET/KEY`.
     pub path: &'a str,
-    /// What it is for.
     pub grant: Grant,
     /// Life in seconds, at most [`MAX_URL_TTL_S`].
     pub expires_s: u64,

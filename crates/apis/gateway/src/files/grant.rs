@@ -29,7 +29,6 @@ const LEN: usize = 85;
 pub struct Grant {
     /// The token the URL was made for; its removal ends the URL.
     pub token_id: Uuid,
-    /// The share.
     pub share_id: Uuid,
     /// The shared table.
     pub table_id: Uuid,

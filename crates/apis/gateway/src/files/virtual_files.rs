@@ -36,9 +36,6 @@ pub trait VirtualFiles: Send + Sync {
     async fn find(&self, grant: &Grant, path: &str) -> Result<Box<dyn VirtualFile>, ErrorClass>;
 
     /// The same below [`REWRITTEN_FILES`].
-    ///
-    /// # Errors
-    /// As [`Self::find`].
     async fn find_rewritten(
         &self,
         grant: &Grant,
@@ -56,9 +53,6 @@ pub trait VirtualFile: Send + Sync {
     fn source(&self) -> (&str, &str);
 
     /// Some of its bytes; the range lies in it.
-    ///
-    /// # Errors
-    /// When they can't be had.
     async fn read(
         &self,
         range: ByteRange,

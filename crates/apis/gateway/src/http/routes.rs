@@ -57,9 +57,7 @@ pub enum Proof {
 /// A proven caller of one route.
 #[derive(Clone)]
 pub struct Caller {
-    /// Who.
     pub principal: Principal,
-    /// The request.
     pub info: RequestInfo,
     /// What the client calls the store.
     host: Option<String>,
@@ -69,9 +67,6 @@ pub struct Caller {
 
 impl Caller {
     /// The same request as if another identity had made it, to find out what that may do.
-    ///
-    /// # Errors
-    /// Its policies can't be read.
     pub fn simulating(
         &self,
         view: &lakeport_metadata::control::ControlView,
@@ -90,18 +85,12 @@ impl Caller {
     }
 
     /// Asks for a further action that this request implies.
-    ///
-    /// # Errors
-    /// As [`Self::authorize`].
     pub async fn authorize_also(&self, action: Action, resource: &Resource) -> Result<(), Denied> {
         self.authorize_in(action, resource, &self.context()).await
     }
 
     /// Asks for an action where conditions may know more than the request itself says: begin with
     /// [`Self::context`].
-    ///
-    /// # Errors
-    /// As [`Self::authorize`].
     pub async fn authorize_in(
         &self,
         action: Action,
@@ -112,9 +101,6 @@ impl Caller {
     }
 
     /// Checks only that no policy explicitly denies an action that this request implies.
-    ///
-    /// # Errors
-    /// As [`Self::authorize`].
     pub async fn refuse_if_denied(
         &self,
         action: Action,
@@ -125,25 +111,16 @@ impl Caller {
     }
 
     /// Whether this caller may perform this route's action on `resource`, for responses that leave out the rest.
-    ///
-    /// # Errors
-    /// As [`Gateway::allows`].
     pub async fn allows(&self, resource: &Resource) -> Result<bool, Denied> {
         self.allows_also(self.action, resource).await
     }
 
     /// As [`Self::allows`], for another action.
-    ///
-    /// # Errors
-    /// As [`Gateway::allows`].
     pub async fn allows_also(&self, action: Action, resource: &Resource) -> Result<bool, Denied> {
         self.gateway.allows(&self.principal, action, resource, &self.context()).await
     }
 
     /// The items on whose resource this caller may perform `action`.
-    ///
-    /// # Errors
-    /// As [`Gateway::allows`].
     pub async fn allowed<T>(
         &self,
         action: Action,

@@ -107,9 +107,6 @@ impl StateLines {
     }
 
     /// `metaData`
-    ///
-    /// # Errors
-    /// A schema that can't be read.
     pub(crate) fn metadata(
         &self,
         out: &mut Vec<u8>,

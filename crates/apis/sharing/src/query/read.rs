@@ -54,7 +54,6 @@ pub(super) struct Read<'a> {
     pub(super) api: &'a Arc<SharingApi>,
     caller: &'a Caller,
     pub(super) found: &'a FoundTable,
-    /// The recipient.
     pub(super) client: Uuid,
     pub(super) capabilities: Capabilities,
     pub(super) request: QueryRequest,

@@ -10,9 +10,7 @@ use serde_json::{Value, json};
 /// A namespace of a warehouse.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Namespace {
-    /// The store.
     pub(crate) alias: String,
-    /// The warehouse.
     pub(crate) warehouse: String,
     /// Its levels, the outermost first.
     pub(crate) levels: Vec<String>,
@@ -21,9 +19,7 @@ pub(crate) struct Namespace {
 /// A table or view.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
-    /// Where it is.
     pub(crate) namespace: Namespace,
-    /// Its name.
     pub(crate) name: String,
 }
 

@@ -334,7 +334,6 @@ impl Forming<'_> {
 /// What keeps a store from being bootstrapped.
 #[derive(Debug, PartialEq, Eq)]
 struct Waiting {
-    /// For people.
     what: String,
     /// Waiting alone may not help.
     is_unexpected: bool,

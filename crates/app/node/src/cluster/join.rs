@@ -24,13 +24,9 @@ pub(crate) enum Standing {
     /// Its drives are empty.
     Blank,
     /// Its drives are made for a cluster that does not exist yet.
-    Prepared {
-        /// Which.
-        cluster: ClusterId,
-    },
+    Prepared { cluster: ClusterId },
     /// It belongs to a cluster.
     Member {
-        /// Which.
         cluster: ClusterId,
         /// And which node of it this is.
         node: NodeId,

@@ -33,7 +33,6 @@ impl Hasher {
         Self { algorithm, state }
     }
 
-    /// The algorithm.
     pub fn algorithm(&self) -> Algorithm {
         self.algorithm
     }

@@ -24,9 +24,6 @@ pub struct BucketPolicy {
 impl BucketPolicy {
     /// Reads the policy of `bucket`. Every statement names its principals and is about the bucket
     /// or what is in it. One without a `Sid` gets its position as that.
-    ///
-    /// # Errors
-    /// As [`Policy::parse`].
     pub fn parse(document: &str, bucket: &str) -> Result<Self, Error> {
         let (mut everybody, mut users) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         let mut principals = BTreeSet::new();
@@ -61,9 +58,6 @@ impl BucketPolicy {
     }
 
     /// As [`Self::parse`], and refuses unknown actions like [`Policy::parse_new`].
-    ///
-    /// # Errors
-    /// As [`Policy::parse_new`].
     pub fn parse_new(document: &str, bucket: &str) -> Result<Self, Error> {
         let policy = Self::parse(document, bucket)?;
         check_actions(document)?;

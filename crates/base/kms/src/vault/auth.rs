@@ -49,7 +49,6 @@ impl Credential {
 pub struct AppRole {
     /// Path of the method, such as `auth/approle`, after the namespace if there is one.
     pub path: String,
-    /// The role ID.
     pub role_id: Secret<String>,
 }
 

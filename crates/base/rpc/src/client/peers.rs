@@ -182,9 +182,6 @@ impl Peers {
 
     /// As [`Self::call`], for who needs the body of the answer in a buffer for drives. Over [`Lane::Bulk`] it is put
     /// there as it arrives.
-    ///
-    /// # Errors
-    /// As [`Self::call`].
     pub async fn call_aligned(
         &self,
         to: NodeId,
@@ -298,9 +295,6 @@ impl Peers {
     }
 
     /// Calls whoever is at an address and knows the join secret.
-    ///
-    /// # Errors
-    /// As [`Self::call`].
     pub fn call_joining<'a>(
         &'a self,
         address: &'a str,

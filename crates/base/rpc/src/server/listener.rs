@@ -78,9 +78,6 @@ pub struct Server {
 
 impl Server {
     /// Binds `address`. It answers after [`Self::serve`].
-    ///
-    /// # Errors
-    /// When the address can't be bound.
     pub async fn bind(
         address: SocketAddr,
         settings: ServerSettings,

@@ -47,7 +47,6 @@ pub enum FormatError {
     Malformed {
         /// Kind of record.
         what: &'static str,
-        /// The field.
         field: &'static str,
     },
 }

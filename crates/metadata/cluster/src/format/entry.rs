@@ -15,7 +15,6 @@ const MEMBERSHIP: u8 = 2;
 /// An entry as it lies in the log.
 #[derive(Clone, Debug)]
 pub(crate) struct StoredEntry {
-    /// The entry.
     pub(crate) entry: Entry,
     /// About how many bytes all entries of the group's log take up to and including this one, since
     /// the log was begun: the difference of two tells how much lies between them. This node's own

@@ -39,7 +39,6 @@ use tokio::task::JoinError;
 pub struct Deps {
     /// The node's metadata store, opened with [`crate::FAMILIES`].
     pub kv: Arc<dyn Kv>,
-    /// The time.
     pub clock: Arc<dyn Clock>,
     /// How peers are reached; [`crate::NoPeers`] on a single node.
     pub transport: Arc<dyn PeerTransport>,
@@ -241,7 +240,6 @@ impl ClusterNode {
         self.identity.cluster
     }
 
-    /// This node.
     pub fn node(&self) -> NodeId {
         self.identity.node
     }

@@ -19,7 +19,6 @@ const JOINING: u8 = 2;
 /// Whose metadata a store holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeIdentity {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The node: never used by another, nor again after its metadata was lost.
     pub node: NodeId,

@@ -51,9 +51,6 @@ impl<'a> Import<'a> {
     }
 
     /// Writes a row of a group; `None` deletes it.
-    ///
-    /// # Errors
-    /// The store can't be written.
     pub fn put(&mut self, plane: Plane, key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
         let key = [&keys::rows(plane, 0)[..], key].concat();
         match value {
@@ -67,9 +64,6 @@ impl<'a> Import<'a> {
     }
 
     /// The rows of a group that were written so far.
-    ///
-    /// # Errors
-    /// The store can't be written.
     pub fn rows(&mut self, plane: Plane) -> Result<Box<dyn Rows>, Error> {
         self.write()?;
         Ok(Box::new(GroupRows::new(self.kv.rows(keys::ROWS), plane, 0)))
@@ -114,9 +108,6 @@ impl<'a> Import<'a> {
     ///
     /// # Durability
     /// On `Ok` everything is synced, and the node can start.
-    ///
-    /// # Errors
-    /// The store can't be written.
     pub fn finish(mut self, identity: NodeIdentity) -> Result<(), Error> {
         self.groups.sort_by_key(|plane| keys::prefix(*plane));
         let row = IdentityRow { identity, groups: self.groups, beginning: Beginning::Over };

@@ -32,7 +32,6 @@ impl Readiness {
 /// One group on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupReadiness {
-    /// The group.
     pub plane: Plane,
     /// This node leads it, and has applied everything acknowledged before.
     pub leads: bool,

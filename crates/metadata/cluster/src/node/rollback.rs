@@ -21,9 +21,6 @@ const ROLLED_BACK: u8 = 2;
 
 impl StartRecord {
     /// Reads it. Blocks.
-    ///
-    /// # Errors
-    /// When the store can't be read.
     pub fn read(kv: &dyn Kv) -> Result<Self, Error> {
         let row = kv.rows(keys::META).get(keys::START)?;
         Ok(match row.as_deref() {
@@ -35,9 +32,6 @@ impl StartRecord {
     }
 
     /// Writes it, durably. Blocks.
-    ///
-    /// # Errors
-    /// When the store can't be written.
     pub fn write(self, kv: &dyn Kv) -> Result<(), Error> {
         let row = match self {
             Self::Unknown => vec![0],

@@ -10,7 +10,6 @@ use std::sync::Arc;
 /// A group of the metadata, as the node sees it that leads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LedGroup {
-    /// The group.
     pub plane: Plane,
     /// Of two nodes that both say that they lead it, the one with the higher term does.
     pub term: u64,

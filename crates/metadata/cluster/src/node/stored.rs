@@ -38,27 +38,18 @@ impl Stored {
     }
 
     /// The cluster map as this node knew it last.
-    ///
-    /// # Errors
-    /// When a row can't be read.
     pub fn map(&self) -> Result<Option<Arc<ClusterMap>>, Error> {
         let map = self.control.as_ref().map(ControlView::map).transpose();
         Ok(map.map_err(unreadable)?.flatten())
     }
 
     /// Every index group that control state names.
-    ///
-    /// # Errors
-    /// When a row can't be read.
     pub fn index_groups(&self) -> Result<Vec<IndexGroupId>, Error> {
         let map = self.map()?;
         Ok(map.map_or_else(Vec::new, |map| map.index_groups.keys().copied().collect()))
     }
 
     /// A sealed key of the cluster, as it was put last, or as the node was given it at its beginning.
-    ///
-    /// # Errors
-    /// When its row can't be read.
     pub fn sealed_secret(&self, name: &str) -> Result<Option<Bytes>, Error> {
         if let Some(view) = &self.control
             && let Some(secret) = view.sealed_secret(name).map_err(unreadable)?

@@ -36,18 +36,12 @@ pub trait WitnessPlace: Send + Sync + 'static {
     fn name(&self) -> String;
 
     /// Returns the file's content, `None` when there is none.
-    ///
-    /// # Errors
-    /// When the place can't be read.
     fn read_witness(&self) -> Result<Option<Vec<u8>>, Error>;
 
     /// Replaces the file.
     ///
     /// # Durability
     /// Durable when `Ok`; after a crash in between the old or the new content is there.
-    ///
-    /// # Errors
-    /// When the place can't be written.
     fn write_witness(&self, content: &[u8]) -> Result<(), Error>;
 
     /// The set that the file names, as in [`crate::MirrorReport::set`]; `None` without a readable file.
@@ -70,9 +64,6 @@ pub trait CopyPlace: WitnessPlace {
     fn is_in_place(&self) -> bool;
 
     /// Makes an empty store beside the one that `look` finds. Leftovers of an earlier build go.
-    ///
-    /// # Errors
-    /// When the place can't be written.
     fn build(&self) -> Result<Arc<dyn Kv>, Error>;
 
     /// Makes the store built last the one that `look` finds. Its handle stays valid.

@@ -16,7 +16,6 @@ pub struct MirrorReport {
 /// One place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyReport {
-    /// The directory.
     pub place: String,
     /// What it holds.
     pub state: CopyState,
@@ -56,10 +55,7 @@ pub enum CopyState {
         reason: String,
     },
     /// Was live until an error; it will be filled again.
-    Lost {
-        /// The error.
-        reason: String,
-    },
+    Lost { reason: String },
     /// Holds something that must not be overwritten: another set's copy, or one whose history has
     /// parted from this one's. Needs an operator.
     Refused {

@@ -39,17 +39,11 @@ impl OfflineControl {
     }
 
     /// The present state. It is valid until the next change.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn view(&self) -> Result<ControlView, ReadError> {
         ControlView::new(self.kv.rows(ROWS), 0)
     }
 
     /// Applies a command at the backup's time, so that every node gets the same rows. Returns a refusal.
-    ///
-    /// # Errors
-    /// The rows are corrupt.
     pub fn apply(&mut self, command: command::Kind) -> Result<Option<Refused>, ApplyError> {
         let context = ApplyContext { index: 0, term: 0, stamp: self.view()?.committed_time() };
         let rows = self.kv.rows(ROWS);
@@ -66,9 +60,6 @@ impl OfflineControl {
     }
 
     /// Sets the expiry of a token. The only command that does this also issues another token.
-    ///
-    /// # Errors
-    /// The rows are corrupt.
     pub fn end_token(&mut self, id: Uuid, end: TimestampMs) -> Result<(), ApplyError> {
         let key = key::uuid(key::TOKEN, id);
         let Some(mut row) = lookup::<TokenRow>(&*self.kv.rows(ROWS), "token", &key)? else {

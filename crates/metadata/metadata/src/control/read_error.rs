@@ -13,7 +13,6 @@ pub enum ReadError {
     Corrupt {
         /// Kind of row.
         what: &'static str,
-        /// Its key.
         key: Vec<u8>,
     },
 }

@@ -75,7 +75,6 @@ pub fn owner_of(row_key: &[u8]) -> Option<Owner<'_>> {
 }
 
 /// A row whose secret each site seals with its own key.
-#[allow(missing_docs, reason = "named after their rows")]
 pub enum SecretRow {
     AccessKey(AccessKeyRow),
     SigningKey(SigningKeyRow),
@@ -84,9 +83,6 @@ pub enum SecretRow {
 
 impl SecretRow {
     /// Decodes a row if it is one of these.
-    ///
-    /// # Errors
-    /// The row is corrupt.
     pub fn of(row_key: &[u8], value: Bytes) -> Result<Option<Self>, ReadError> {
         Ok(match row_key.first() {
             Some(&key::ACCESS_KEY) => Some(Self::AccessKey(decode("access key", row_key, value)?)),
@@ -111,9 +107,6 @@ impl SecretRow {
 }
 
 /// A row with `offset` added to the ids of the buckets that it names, modulo 2^64.
-///
-/// # Errors
-/// The row is corrupt.
 pub fn shift_bucket_ids(row_key: &[u8], value: Bytes, offset: u64) -> Result<Bytes, ReadError> {
     fn edit<M: Message + Default>(
         key: &[u8],

@@ -18,7 +18,6 @@ pub const RESTORE_SETTING: &str = "restore.pending";
 /// The rows that describe the cluster itself. Their number does not grow with what it stores.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterRows {
-    /// The counters.
     pub counters: Counters,
     /// Nodes by id.
     pub nodes: BTreeMap<u64, NodeRow>,

@@ -149,7 +149,6 @@ impl TableLocations {
 /// A location that a table has added.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddedLocation {
-    /// The table.
     pub table: Uuid,
     /// `s3://…`, without a trailing slash.
     pub location: String,

@@ -59,9 +59,6 @@ impl IndexMachine {
     }
 
     /// Applies a decoded command; see [`StateMachine::apply`].
-    ///
-    /// # Errors
-    /// See [`ApplyError`].
     pub fn apply_command(
         &self,
         rows: &mut Overlay<'_>,

@@ -16,9 +16,6 @@ type RowChange = (Vec<u8>, Option<Vec<u8>>);
 
 /// Moves write epochs and commit orders past those that the store handed out after the backup: `skip` maps the last
 /// value in the backup to one that was never used. All writes that were in flight are over.
-///
-/// # Errors
-/// The rows can't be read.
 pub fn restore_changes(
     rows: &dyn Rows,
     skip: impl Fn(u64) -> u64,
@@ -55,9 +52,6 @@ impl<'a> RestoredRow<'a> {
     }
 
     /// The name of a bucket, and its row with Object Lock and versioning enabled; `None` if they are already.
-    ///
-    /// # Errors
-    /// The row is corrupt.
     pub fn enable_lock(key: &[u8], value: Bytes) -> Result<Option<(String, Bytes)>, ApplyError> {
         let mut row =
             BucketRow::decode(value).map_err(|_| ApplyError::corrupt_row("bucket", key))?;
@@ -72,9 +66,6 @@ impl<'a> RestoredRow<'a> {
     }
 
     /// Gives `edit` the ID and the lock of a version. Returns the new row if the lock was changed.
-    ///
-    /// # Errors
-    /// The row is corrupt.
     pub fn edit_lock(
         key: &[u8],
         value: Bytes,

@@ -47,9 +47,6 @@ pub async fn refresh_flushed(
 }
 
 /// Answers `ListBodies` in one group, with the parts that other groups have of its versions.
-///
-/// # Errors
-/// A group did not answer.
 pub async fn list_bodies(
     client: &dyn MetadataClient,
     group: IndexGroupId,

@@ -118,9 +118,6 @@ async fn usages(
 }
 
 /// The usage of a bucket over all its groups; `None` if none is kept. Groups that are still counting count one step on.
-///
-/// # Errors
-/// A group did not answer.
 pub async fn usage(
     client: &dyn MetadataClient,
     map: &RangeMap,
@@ -151,9 +148,6 @@ pub async fn usage(
 }
 
 /// Before a write of `size` bytes: tells `group` what the bucket's other groups hold, if that can change its decision.
-///
-/// # Errors
-/// A group did not answer.
 pub async fn prepare_quota(
     client: &dyn MetadataClient,
     map: &RangeMap,
@@ -211,9 +205,6 @@ pub async fn close_bucket(
 
 /// Calls off the attempts to delete a bucket up to this one. Returns `false` if it is too late: the bucket is then sealed
 /// in all its groups.
-///
-/// # Errors
-/// As [`close_bucket`].
 pub async fn reopen_bucket(
     client: &dyn MetadataClient,
     map: &RangeMap,
@@ -261,9 +252,6 @@ pub struct BackupStamp {
 }
 
 /// The present [`BackupStamp`].
-///
-/// # Errors
-/// A group did not answer.
 pub async fn backup_stamp(client: &dyn MetadataClient) -> Result<BackupStamp, RangeError> {
     let view = client.control(Freshness::Linearizable).await?;
     let mut stamp = BackupStamp::default();

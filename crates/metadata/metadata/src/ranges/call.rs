@@ -17,12 +17,7 @@ pub enum RangeError {
     Metadata(#[from] MetadataError),
     /// The control plane refused.
     #[error("{detail}")]
-    Refused {
-        /// Why.
-        reason: control::Reason,
-        /// For people.
-        detail: String,
-    },
+    Refused { reason: control::Reason, detail: String },
     /// An index group refused a step.
     #[error("{0}")]
     Step(String),

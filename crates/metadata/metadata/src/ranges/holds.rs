@@ -90,9 +90,6 @@ pub(super) async fn cancel(client: &dyn MetadataClient, holder: IndexGroupId, ho
 ///
 /// After `STALE_RANGE` or `STALE_REVISION` call it again, even if the key is then back at the write's home. The shards of a new write are collected
 /// if it is not committed: the caller must not remove them.
-///
-/// # Errors
-/// As [`MetadataClient::propose_index`].
 pub async fn commit_shared(
     client: &dyn MetadataClient,
     group: IndexGroupId,

@@ -16,9 +16,6 @@ use lakeport_proto::index::{ListRange, query, range_query};
 /// Answers `ListObjects`, `ListVersions` or `ListUploads` over the ranges of a bucket. Any other query goes to its home.
 ///
 /// The answer is `Missing` with `STALE_RANGE` if the map is out of date.
-///
-/// # Errors
-/// A group did not answer.
 pub async fn list(
     client: &dyn MetadataClient,
     map: &RangeMap,

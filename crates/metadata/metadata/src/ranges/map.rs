@@ -43,7 +43,6 @@ pub struct RangeMove {
 pub struct RangeMap {
     /// The bucket's name.
     pub bucket: String,
-    /// The bucket.
     pub bucket_id: BucketId,
     /// The group that decides about the bucket's settings and its deletion.
     pub home: IndexGroupId,

@@ -35,7 +35,6 @@ impl Period {
 /// A validated query.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Filter {
-    /// When.
     pub period: Period,
     /// Only records of shares with these IDs; `None` for no such limit.
     pub share_ids: Option<BTreeSet<String>>,
@@ -57,8 +56,6 @@ pub struct Page {
 }
 
 impl Page {
-    /// # Errors
-    /// A message for the user.
     pub fn new(limit: Option<u32>, token: Option<String>) -> Result<Self, String> {
         let limit = limit.unwrap_or(PAGE_DEFAULT);
         if !(1..=AUDIT_PAGE_MAX).contains(&limit) {
@@ -79,9 +76,6 @@ pub(super) fn time_of_id(id: &str) -> Option<u64> {
 
 impl Filter {
     /// Validates a query. Its paging is ignored.
-    ///
-    /// # Errors
-    /// A message for the user.
     pub fn new(mut query: AuditQuery, now_ms: u64) -> Result<Self, String> {
         let moment = |name: &str, text: Option<String>| {
             text.map(|text| parse_time(name, &text, now_ms)).transpose()

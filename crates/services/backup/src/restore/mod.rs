@@ -37,13 +37,11 @@ pub struct StoppedNode {
 
 /// A restore of one node.
 pub struct Request {
-    /// The node.
     pub node: StoppedNode,
     /// Where the backup is.
     pub repository: Repository,
     /// The backup; by default the newest one of the drives' store.
     pub id: Option<BackupId>,
-    /// Its key.
     pub key: BackupKey,
     /// The surveys of all surviving nodes. A single node needs none.
     pub surveys: Vec<Survey>,
@@ -60,11 +58,9 @@ pub struct Request {
 /// What a restore did, or would do.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The backup.
     pub backup: Summary,
     /// Identifies the plan. It must be the same on all nodes.
     pub plan: String,
-    /// This node.
     pub node: u64,
     /// What the backup has, and how the drives differ from it.
     pub findings: Findings,

@@ -13,9 +13,7 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NewDrives {
-    /// The backup.
     pub backup: BackupId,
-    /// The node.
     pub node: u64,
     /// All nodes of the backup.
     pub nodes: Vec<u64>,

@@ -21,11 +21,9 @@ const IDS_PER_MS: u64 = 1_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PendingRestore {
-    /// The backup.
     pub backup: BackupId,
     /// The ID of the plan.
     pub plan: String,
-    /// When it was restored.
     pub restored_ms: u64,
 }
 

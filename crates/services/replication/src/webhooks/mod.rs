@@ -47,9 +47,6 @@ impl Replication {
     }
 
     /// All webhooks.
-    ///
-    /// # Errors
-    /// The metadata can't be read.
     pub fn webhooks(&self) -> BoxFuture<'_, Result<WebhookList>> {
         Box::pin(async move {
             let (view, mut list) = (self.view().await?, WebhookList::default());

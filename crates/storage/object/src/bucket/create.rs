@@ -12,7 +12,6 @@ use prost::Message;
 /// A bucket to be made.
 #[derive(Clone, Debug)]
 pub struct CreateBucket {
-    /// Its name.
     pub name: BucketName,
     /// Who makes it.
     pub owner: String,

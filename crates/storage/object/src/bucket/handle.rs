@@ -40,7 +40,6 @@ impl Versioning {
 /// A bucket that was found. Holds nothing open; a call with a handle whose bucket is gone says so.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketHandle {
-    /// Its name.
     pub name: BucketName,
     /// The bucket for incarnation.
     pub id: BucketId,

@@ -12,20 +12,17 @@ const SCAN_CHUNK: usize = 1_000;
 /// A bucket in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketEntry {
-    /// Its name.
     pub name: String,
     /// The bucket for incarnation.
     pub id: BucketId,
     /// Who made it.
     pub owner: String,
-    /// When.
     pub created: TimestampMs,
 }
 
 /// A page of buckets in the order of their names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BucketPage {
-    /// The buckets.
     pub buckets: Vec<BucketEntry>,
     /// Where the next page begins, behind this name; `None` when there are no more.
     pub next_after: Option<String>,

@@ -52,9 +52,6 @@ impl Engine {
     }
 
     /// Counts the next keys of a bucket that has got a quota. Returns whether its usage is complete.
-    ///
-    /// # Errors
-    /// The bucket's group can't be reached.
     pub async fn count_usage(&self, bucket: &BucketHandle) -> Result<bool, Error> {
         if self.has_ranges(bucket) {
             let usage = Box::pin(self.usage(bucket)).await?;

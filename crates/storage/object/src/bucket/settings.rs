@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 pub struct BucketSettings {
     /// Whether it keeps former versions.
     pub versioning: Versioning,
-    /// Its tags.
     pub tags: Vec<(String, String)>,
     /// Further sub-resources by name, as the API wrote them.
     pub documents: BTreeMap<String, Bytes>,
@@ -41,12 +40,7 @@ pub enum SettingsChange {
     /// All tags again; none removes them.
     Tags(Vec<(String, String)>),
     /// A sub-resource again; `None` removes it.
-    Document {
-        /// Its name.
-        name: String,
-        /// Its body.
-        body: Option<Bytes>,
-    },
+    Document { name: String, body: Option<Bytes> },
     /// Enables Object Lock for ever, with this default retention.
     ObjectLock(index::LockConfiguration),
     /// A quota in bytes; 0 removes it.
@@ -81,9 +75,6 @@ impl Engine {
     }
 
     /// Changes a setting that nodes apply from their caches, and returns when none has the former value any more.
-    ///
-    /// # Errors
-    /// As [`Self::set_bucket_settings`].
     pub async fn configure_bucket(
         &self,
         bucket: &BucketHandle,

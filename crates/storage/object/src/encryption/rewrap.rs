@@ -24,9 +24,6 @@ pub struct Rewrapped {
 
 impl Engine {
     /// Rewraps the keys of all buckets under this master key. No object is read or written.
-    ///
-    /// # Errors
-    /// The buckets can't be listed.
     pub fn rewrap_keys<'a>(
         &'a self,
         master_key: &'a str,

@@ -31,7 +31,6 @@ const TRIAL_LATE: u32 = 2;
 /// A read of a drive that was also sought elsewhere, or came so soon that it was not.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Outcome {
-    /// When it began.
     pub(super) began: Instant,
     /// Whether others had the bytes first, though they were asked later.
     pub(super) late: bool,

@@ -15,9 +15,7 @@ use lakeport_types::{ByteRange, ObjectKey};
 /// An object to be read.
 #[derive(Clone, Debug)]
 pub struct GetRequest<'a> {
-    /// Where.
     pub bucket: &'a BucketHandle,
-    /// Which key.
     pub key: ObjectKey,
     /// Which version; the current one when none is named.
     pub version_id: Option<String>,
@@ -52,7 +50,6 @@ impl<'a> GetRequest<'a> {
 /// A part of a multipart object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartInfo {
-    /// Its number.
     pub number: u32,
     /// Parts of the object.
     pub n_parts: u32,
@@ -63,7 +60,6 @@ pub struct PartInfo {
 /// An object that was found.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HeadAnswer {
-    /// What it is.
     pub info: ObjectInfo,
     /// The bytes asked for.
     pub range: ByteRange,
@@ -75,7 +71,6 @@ pub struct HeadAnswer {
 
 /// An object and its bytes.
 pub struct GetAnswer {
-    /// What it is.
     pub info: ObjectInfo,
     /// The bytes that follow.
     pub range: ByteRange,
@@ -89,9 +84,6 @@ pub struct GetAnswer {
 
 impl Engine {
     /// Looks an object up without reading its bytes. Linearizable.
-    ///
-    /// # Errors
-    /// As [`Engine::get`].
     pub fn head<'a>(
         &'a self,
         request: &'a GetRequest<'a>,

@@ -96,9 +96,6 @@ impl Engine {
     }
 
     /// The bytes of a write as they are stored, so encrypted ones stay encrypted.
-    ///
-    /// # Errors
-    /// As [`Engine::get`].
     pub fn read_stored<'a>(
         &'a self,
         write: &'a index::Striped,

@@ -62,9 +62,6 @@ impl ShardFinding {
 
 impl Engine {
     /// Looks at every shard of a write. Those found missing or damaged go into the heal backlog.
-    ///
-    /// # Errors
-    /// When the map can't be had.
     pub fn census<'a>(
         &'a self,
         write: &'a WriteRef,

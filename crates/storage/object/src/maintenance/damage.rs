@@ -101,9 +101,6 @@ impl Engine {
 
     /// A page of the heal backlog of a home group, the least redundant writes first. Needs feature level 11, and omits
     /// writes that have not changed since before that.
-    ///
-    /// # Errors
-    /// As [`Engine::references`].
     pub fn writes_at_risk<'a>(
         &'a self,
         home: IndexGroupId,

@@ -50,9 +50,6 @@ impl Engine {
     ///
     /// # Durability
     /// A drive that was told keeps it.
-    ///
-    /// # Errors
-    /// When the map can't be had.
     pub fn tell_epochs(&self) -> BoxFuture<'_, Result<Vec<DriveId>, Error>> {
         Box::pin(async move {
             let map = self.map(Freshness::Linearizable).await?;

@@ -42,9 +42,6 @@ impl Engine {
     /// Whether all of these writes are over: committed, or never to be. What they refer to is seen by
     /// every question that is asked from then on. Takes minutes to come true, and as long as the longest
     /// upload among them.
-    ///
-    /// # Errors
-    /// When a group can't be asked.
     pub fn are_over<'a>(
         &'a self,
         writes: &'a mut BegunWrites,

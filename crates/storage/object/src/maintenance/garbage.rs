@@ -124,9 +124,6 @@ impl Engine {
     }
 
     /// How much garbage a group has. For operators: nothing rests on it.
-    ///
-    /// # Errors
-    /// When the group can't be asked.
     pub fn garbage_queue(&self, home: IndexGroupId) -> BoxFuture<'_, Result<GarbageQueue, Error>> {
         Box::pin(async move {
             let writes = self.status_of(home).await?.n_garbage;

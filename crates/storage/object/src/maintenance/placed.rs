@@ -17,12 +17,10 @@ impl Placed {
         Some(Self { group: Arc::new(Group::of(map, row)) })
     }
 
-    /// The group.
     pub fn id(&self) -> PlacementGroupId {
         self.group.id
     }
 
-    /// Its epoch.
     pub fn epoch(&self) -> u64 {
         self.group.epoch
     }

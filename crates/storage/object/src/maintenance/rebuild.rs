@@ -58,9 +58,6 @@ impl Engine {
     /// As [`Engine::rebuild_write`], of shards that certainly are not where the positions of one epoch have
     /// them: nobody looks whether they are. Nor are they read again, just as what clients write: that would
     /// take half of what a disk can do, and the next scrub does it.
-    ///
-    /// # Errors
-    /// As [`Engine::rebuild_write`].
     pub fn rebuild_missing<'a>(
         &'a self,
         write: &'a WriteRef,
@@ -83,9 +80,6 @@ impl Engine {
 
     /// As [`Engine::rebuild_write`], by the positions of one epoch. `depth` says how closely a shard is
     /// looked at that is there already.
-    ///
-    /// # Errors
-    /// As [`Engine::rebuild_write`].
     pub fn bring_home<'a>(
         &'a self,
         write: &'a WriteRef,

@@ -29,7 +29,6 @@ impl WriteRef {
         Ok(Self { stripes: Arc::new(Stripes::parse(&write)?), n_holders: reference.n_holders })
     }
 
-    /// Its name.
     pub fn id(&self) -> WriteId {
         self.stripes.write
     }
@@ -80,7 +79,6 @@ impl WriteRef {
 /// Writes in the order of their ids.
 #[derive(Clone, Debug, Default)]
 pub struct ReferencesPage {
-    /// The writes.
     pub writes: Vec<WriteRef>,
     /// Behind which the next page begins; `None` when there is no more.
     pub next_after: Option<WriteId>,
@@ -122,9 +120,6 @@ impl Engine {
 
     /// Placement groups in which writes of a home group lack shards. Linearizable; one question for each 500 writes or
     /// group that lack some, and one when none do.
-    ///
-    /// # Errors
-    /// As [`Engine::references`].
     pub fn owing_groups(
         &self,
         home: IndexGroupId,
@@ -152,9 +147,6 @@ impl Engine {
     }
 
     /// One write, if its home group refers to it.
-    ///
-    /// # Errors
-    /// As [`Engine::references`].
     pub fn reference(
         &self,
         write: WriteId,

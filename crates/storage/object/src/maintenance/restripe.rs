@@ -42,7 +42,6 @@ impl HeldWrite {
 /// A page of what lies in some placement groups.
 #[derive(Clone, Debug, Default)]
 pub struct HeldWrites {
-    /// The writes.
     pub writes: Vec<HeldWrite>,
     /// Versions that were looked at for them.
     pub n_objects: u64,
@@ -77,17 +76,11 @@ impl MovedCopies {
 
 impl Engine {
     /// Versions of objects in an index group, without delete markers. For operators: nothing rests on it.
-    ///
-    /// # Errors
-    /// When the group can't be asked.
     pub fn n_objects(&self, home: IndexGroupId) -> BoxFuture<'_, Result<u64, Error>> {
         Box::pin(async move { Ok(self.status_of(home).await?.n_objects) })
     }
 
     /// Lists what a bucket's versions in the index group `host` have in these placement groups, some `max` writes behind `after`.
-    ///
-    /// # Errors
-    /// When the bucket's group can't be asked.
     pub fn held_writes<'a>(
         &'a self,
         (bucket, host): (&'a BucketHandle, IndexGroupId),

@@ -10,9 +10,6 @@ impl Engine {
     /// The block hashes of all shards of a write that is being healed. Parity shards carry them;
     /// when all of these are lost, the data shards must all be there, and the hashes are made again
     /// from what was stored.
-    ///
-    /// # Errors
-    /// As [`Engine::rebuild_write`].
     pub(super) async fn trailer_to_heal(
         &self,
         target: &Target,

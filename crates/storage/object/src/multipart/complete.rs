@@ -12,7 +12,6 @@ use lakeport_types::ObjectKey;
 /// A part that a client names to complete its upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedPart {
-    /// Its number.
     pub number: u32,
     /// Without quotes.
     pub etag: String,
@@ -23,11 +22,9 @@ pub struct NamedPart {
 /// An upload to be completed.
 #[derive(Clone, Debug)]
 pub struct CompleteUpload<'a> {
-    /// Where.
     pub bucket: &'a BucketHandle,
     /// The key of the upload.
     pub key: ObjectKey,
-    /// The upload.
     pub upload: UploadId,
     /// Its parts, in order.
     pub parts: Vec<NamedPart>,

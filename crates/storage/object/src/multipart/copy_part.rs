@@ -23,11 +23,9 @@ pub struct CopyPart<'a> {
     pub source: CopySource<'a>,
     /// The bytes of it; all when none are named.
     pub range: Option<RangeSpec>,
-    /// Where.
     pub bucket: &'a BucketHandle,
     /// The key of the upload.
     pub key: ObjectKey,
-    /// The upload.
     pub upload: UploadId,
     /// 1 to 10,000.
     pub number: u32,

@@ -13,7 +13,6 @@ use lakeport_types::ObjectKey;
 /// An upload to be begun.
 #[derive(Clone, Debug)]
 pub struct CreateUpload<'a> {
-    /// Where.
     pub bucket: &'a BucketHandle,
     /// The key of the object to be.
     pub key: ObjectKey,

@@ -13,11 +13,9 @@ use lakeport_types::{ObjectKey, TimestampMs};
 /// Which parts to list.
 #[derive(Clone, Debug)]
 pub struct ListParts<'a> {
-    /// Where.
     pub bucket: &'a BucketHandle,
     /// The key of the upload.
     pub key: ObjectKey,
-    /// The upload.
     pub upload: UploadId,
     /// Only parts with higher numbers.
     pub after: u32,
@@ -28,7 +26,6 @@ pub struct ListParts<'a> {
 /// A part of an upload or of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartEntry {
-    /// Its number.
     pub number: u32,
     /// Bytes.
     pub size: u64,
@@ -43,7 +40,6 @@ pub struct PartEntry {
 /// Parts in the order of their numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartsPage {
-    /// The parts.
     pub parts: Vec<PartEntry>,
     /// The number behind which the next page begins; `None` when there are no more.
     pub next_after: Option<u32>,
@@ -54,7 +50,6 @@ pub struct PartsPage {
 /// Which uploads to list.
 #[derive(Clone, Debug)]
 pub struct ListUploads<'a> {
-    /// Where.
     pub bucket: &'a BucketHandle,
     /// Only keys that begin so.
     pub prefix: String,
@@ -73,7 +68,6 @@ pub struct ListUploads<'a> {
 pub struct UploadEntry {
     /// The key of the object to be.
     pub key: String,
-    /// The upload.
     pub upload: UploadId,
     /// When it began.
     pub created: TimestampMs,
@@ -94,7 +88,6 @@ pub struct UploadEntry {
 /// Uploads in the order of their keys, and of their ids within a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UploadsPage {
-    /// The uploads.
     pub uploads: Vec<UploadEntry>,
     /// Rolled up prefixes.
     pub common_prefixes: Vec<String>,

@@ -15,11 +15,9 @@ use lakeport_types::{ObjectKey, TimestampMs};
 
 /// A part to be written.
 pub struct PutPart<'a> {
-    /// Where.
     pub bucket: &'a BucketHandle,
     /// The key of the upload.
     pub key: ObjectKey,
-    /// The upload.
     pub upload: UploadId,
     /// 1 to 10,000.
     pub number: u32,

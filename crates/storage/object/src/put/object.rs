@@ -17,7 +17,6 @@ use lakeport_types::{ObjectKey, TimestampMs};
 
 /// An object to be written.
 pub struct PutRequest<'a> {
-    /// Where.
     pub bucket: &'a BucketHandle,
     /// Under which key.
     pub key: ObjectKey,
@@ -190,17 +189,11 @@ impl Engine {
     }
 
     /// Whether the cluster has the feature level [`PROTECTION`].
-    ///
-    /// # Errors
-    /// The control state can't be read now.
     pub async fn has_protection_level(&self) -> Result<bool, Error> {
         self.has_level(PROTECTION).await
     }
 
     /// Whether the cluster has reached a feature level.
-    ///
-    /// # Errors
-    /// The control state can't be read now.
     pub async fn has_level(&self, level: u32) -> Result<bool, Error> {
         let view = self.metadata().control(Freshness::Confirmed).await?;
         let map = view.map().map_err(MetadataError::from)?;

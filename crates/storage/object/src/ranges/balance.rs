@@ -81,9 +81,6 @@ impl Engine {
     }
 
     /// The group in which a new range of the bucket adds the least load; `None` if there is none but `except`.
-    ///
-    /// # Errors
-    /// Control state can't be read.
     pub async fn least_loaded_group(
         &self,
         map: &RangeMap,

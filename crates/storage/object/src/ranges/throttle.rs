@@ -43,9 +43,6 @@ impl Throttles {
 
 impl Engine {
     /// Finds the moves for which this node has to delay its writes. Every node calls it regularly.
-    ///
-    /// # Errors
-    /// Control state can't be read.
     pub async fn update_range_throttles(&self) -> Result<(), Error> {
         let view = self.metadata().control(Freshness::Confirmed).await?;
         let mut moves = Vec::new();

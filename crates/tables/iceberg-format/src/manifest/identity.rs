@@ -10,7 +10,6 @@ use std::fmt::Write as _;
 pub struct IdentityField {
     /// Its partition field id.
     pub id: i32,
-    /// Its name.
     pub name: String,
     /// The type of its source column.
     pub kind: SimpleType,

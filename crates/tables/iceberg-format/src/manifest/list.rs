@@ -98,9 +98,6 @@ pub fn read_manifest_list(
 }
 
 /// The same with all fields, for writing the next manifest list.
-///
-/// # Errors
-/// As [`read_manifest_list`].
 pub fn read_listed_manifests(
     input: impl Read,
     manifests_max: usize,

@@ -32,7 +32,6 @@ pub struct ColumnFacts {
     pub n_nans: Option<i64>,
     /// The lower bound, in the single-value serialization: see [`crate::SingleValue`].
     pub lower_bound: Option<Vec<u8>>,
-    /// The upper bound.
     pub upper_bound: Option<Vec<u8>>,
 }
 
@@ -49,13 +48,11 @@ mod tests {
     struct NewFiles<'a> {
         /// The snapshot that adds them.
         snapshot_id: i64,
-        /// Its sequence number.
         sequence_number: i64,
         /// The schema they were written with, as JSON.
         schema: &'a str,
         /// The id of that schema.
         schema_id: i32,
-        /// The files.
         files: &'a [NewDataFile],
     }
 

@@ -12,7 +12,6 @@ pub struct Column<'a> {
     pub name: &'a str,
     /// Whether it is never null.
     pub required: bool,
-    /// Its type.
     pub kind: ColumnType<'a>,
     /// Its documentation string.
     pub doc: Option<&'a str>,

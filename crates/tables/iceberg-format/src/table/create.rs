@@ -55,9 +55,6 @@ pub struct NewTable<'a> {
 
 impl CreateTable {
     /// Parses the body of a request.
-    ///
-    /// # Errors
-    /// It is malformed.
     pub fn parse(body: &[u8]) -> Result<Self, Error> {
         let json = Json::parse_request(body)?;
         let schema = Schema::read(json.need::<&Object>("schema")?.clone());

@@ -69,7 +69,6 @@ pub struct TableMetadata {
 pub struct SnapshotLogEntry {
     /// Milliseconds since the Unix epoch.
     pub timestamp_ms: i64,
-    /// The snapshot.
     pub snapshot_id: i64,
     pub(crate) json: Arc<Object>,
 }
@@ -79,7 +78,6 @@ pub struct SnapshotLogEntry {
 pub struct MetadataLogEntry {
     /// When it was written, in milliseconds since the Unix epoch.
     pub timestamp_ms: i64,
-    /// Its location.
     pub file: Box<str>,
     pub(crate) json: Arc<Object>,
 }
@@ -133,7 +131,6 @@ impl TableMetadata {
         self.schemas.iter().find(|s| s.id() == id)
     }
 
-    /// The current schema.
     pub fn current_schema(&self) -> &Schema {
         let current = self.schema(self.current_schema_id);
         current.expect("the current schema is checked when metadata is made")
@@ -203,7 +200,6 @@ impl TableMetadata {
         self.snapshot(self.current_snapshot_id()?)
     }
 
-    /// Its id.
     pub fn current_snapshot_id(&self) -> Option<i64> {
         self.refs.get(MAIN).map(|main| main.snapshot_id)
     }

@@ -15,9 +15,7 @@ pub struct TableSummary {
     pub last_sequence_number: i64,
     /// The next row id of row lineage.
     pub next_row_id: i64,
-    /// The current snapshot.
     pub current_snapshot_id: Option<i64>,
-    /// The current schema.
     pub current_schema_id: i32,
     /// When the metadata was written, in milliseconds since the Unix epoch.
     pub last_updated_ms: i64,

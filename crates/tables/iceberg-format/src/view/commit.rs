@@ -15,9 +15,6 @@ pub enum CommittedView {
 }
 
 /// Builds the next metadata of a view, as [`crate::commit`] does for tables.
-///
-/// # Errors
-/// See [`Error`].
 pub fn commit_view(
     current: Option<&ViewMetadata>,
     requirements: &[ViewRequirement],

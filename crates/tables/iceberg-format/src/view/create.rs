@@ -24,9 +24,6 @@ pub struct CreateView {
 
 impl CreateView {
     /// Parses the body of a request.
-    ///
-    /// # Errors
-    /// It is malformed.
     pub fn parse(body: &[u8]) -> Result<Self, Error> {
         let json = Json::parse_request(body)?;
         Ok(Self {

@@ -74,7 +74,6 @@ impl ViewMetadata {
         &self.versions
     }
 
-    /// The current version.
     pub fn current_version(&self) -> &ViewVersion {
         let current = self.versions.iter().find(|v| v.id == self.current_version_id);
         current.expect("the current version is checked when metadata is made")

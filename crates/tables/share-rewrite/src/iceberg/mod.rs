@@ -174,9 +174,6 @@ impl IcebergCopies {
 
 impl Rewriter {
     /// Opens a version of a restricted table for Iceberg clients.
-    ///
-    /// # Errors
-    /// As [`Self::open`].
     pub fn open_for_iceberg(
         self: &Arc<Self>,
         mut table: ResolvedTable,

@@ -17,7 +17,6 @@ pub struct Change {
     pub version: u64,
     /// When, in milliseconds since the epoch.
     pub timestamp: i64,
-    /// What.
     pub what: Changed,
 }
 
@@ -88,9 +87,6 @@ impl TableReader {
     }
 
     /// As [`Self::changes_for`] for a Delta table, but only the protocols and metadata. `None` if no commit has metadata.
-    ///
-    /// # Errors
-    /// As [`Self::changes_for`].
     pub fn states_for<'a>(
         self: &'a Arc<Self>,
         commits: &'a Arc<Commits>,

@@ -29,9 +29,6 @@ pub struct CatalogTable<'a> {
 
 impl<'a> CatalogTable<'a> {
     /// Finds the table behind a shared one; `None` when it was removed.
-    ///
-    /// # Errors
-    /// The catalog can't be read.
     pub fn find(view: &'a ControlView, shared: &IcebergSource) -> Result<Option<Self>, Error> {
         let Some((warehouse, entry)) = view.shared_entry(shared)? else {
             return Ok(None);
@@ -80,9 +77,6 @@ impl<'a> CatalogTable<'a> {
     }
 
     /// The last version that the store had committed by a time, whatever its writer's clock said.
-    ///
-    /// # Errors
-    /// The catalog can't be read.
     pub fn committed_by(&self, time: i64) -> Result<Option<u64>, Error> {
         let later = self.first_later(time, |row| match row.committed_ms {
             0 => row.timestamp_ms,
@@ -92,9 +86,6 @@ impl<'a> CatalogTable<'a> {
     }
 
     /// The snapshots and schemas of the retained versions from one on.
-    ///
-    /// # Errors
-    /// The catalog can't be read.
     pub fn versions_from(&self, version: u64) -> Result<Vec<DeltaVersionRow>, Error> {
         let versions = version.max(self.entry.first_delta_version)..=self.latest();
         versions.map(|version| self.row(version)).collect()
@@ -146,9 +137,6 @@ impl<'a> CatalogTable<'a> {
     }
 
     /// The retained states from a version to the latest, or the last ones if these are too many for one query.
-    ///
-    /// # Errors
-    /// The catalog can't be read.
     pub fn states_from(&self, version: u64) -> Result<Vec<IcebergState>, Error> {
         let first = self.entry.first_delta_version.max(self.latest().saturating_sub(COMMITS_MAX));
         let versions = version.max(first)..=self.latest();

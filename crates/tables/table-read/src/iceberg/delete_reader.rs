@@ -15,9 +15,6 @@ pub struct DeleteReader(pub(crate) Arc<DeleteCaches>);
 
 impl DeleteReader {
     /// The rows of a data file that its deletion vector and position deletes remove.
-    ///
-    /// # Errors
-    /// When a delete file cannot be read.
     pub fn by_position(
         &self,
         files: &Files,

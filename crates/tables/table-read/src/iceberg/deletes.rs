@@ -16,7 +16,6 @@ const PATH_COLUMN: i32 = 2_147_483_546;
 /// A delete file, or a deletion vector in one.
 #[derive(Debug)]
 pub struct DeleteFile {
-    /// Its location.
     pub uri: Box<str>,
     pub(crate) size: u64,
     /// Its data sequence number.
@@ -50,7 +49,6 @@ struct Bounds {
 
 /// A data file, as far as deletes look at it.
 pub struct DeleteTarget<'a> {
-    /// Its location.
     pub uri: &'a str,
     /// Its size in bytes.
     pub size: u64,
@@ -60,7 +58,6 @@ pub struct DeleteTarget<'a> {
     pub sequence_number: i64,
     /// Its partition spec.
     pub spec_id: i32,
-    /// Its partition.
     pub partition: PartitionKey,
 }
 

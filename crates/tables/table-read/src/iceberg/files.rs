@@ -25,7 +25,6 @@ const TAIL_BYTES: u64 = 16 * 1024;
 /// Reads files of one table. Iceberg names them by URIs, which are not encoded.
 #[derive(Clone)]
 pub struct Files {
-    /// The store.
     pub store: ReadOnlyStore,
     /// The runtime on which reads wait.
     pub handle: Handle,

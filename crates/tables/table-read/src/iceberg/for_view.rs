@@ -79,7 +79,6 @@ impl IcebergOrigin {
         })
     }
 
-    /// Its partition.
     pub fn partition(&self) -> Option<PartitionKey> {
         let bytes = hex::decode(&self.partition).ok()?;
         Some(PartitionKey::from_bytes(bytes))

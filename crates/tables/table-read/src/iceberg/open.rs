@@ -160,9 +160,6 @@ impl TableReader {
     }
 
     /// Some bytes of a virtual deletion vector; the range must lie in it.
-    ///
-    /// # Errors
-    /// As [`crate::TableStore::read`].
     pub fn read_vector<'a>(
         &'a self,
         vector: &'a VectorObject,

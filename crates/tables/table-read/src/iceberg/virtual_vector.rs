@@ -40,7 +40,6 @@ pub enum VirtualVector {
 /// What has to be known of a data file to find its deletes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatheredFor {
-    /// Its key.
     pub key: String,
     /// How its URI begins, before `://`: deletes name it by its URI.
     pub scheme: String,
@@ -52,7 +51,6 @@ pub struct GatheredFor {
     pub sequence_number: i64,
     /// Its partition spec.
     pub spec_id: i32,
-    /// Its partition.
     pub partition: PartitionKey,
 }
 

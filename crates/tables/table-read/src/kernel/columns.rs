@@ -56,7 +56,6 @@ pub struct DeletionVector<'a> {
     pub path_or_inline: &'a str,
     /// Where it begins in its file.
     pub offset: Option<i32>,
-    /// Bytes.
     pub size_in_bytes: i32,
     /// Rows deleted.
     pub cardinality: i64,
@@ -187,7 +186,6 @@ impl FileBatch {
         self.len() == 0
     }
 
-    /// The files.
     pub fn rows(&self) -> impl Iterator<Item = FileRow<'_>> {
         (0..self.len()).map(|row| self.row(row))
     }
@@ -254,7 +252,6 @@ impl<'a> FileRow<'a> {
         })
     }
 
-    /// Tags.
     pub fn tags(&self) -> impl Iterator<Item = (&'a str, Option<&'a str>)> + use<'a> {
         self.batch.tags.iter().flat_map({
             let row = self.row;

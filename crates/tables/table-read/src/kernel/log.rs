@@ -48,9 +48,6 @@ impl Log {
     }
 
     /// Writes a checkpoint of this version to an empty temporary file.
-    ///
-    /// # Errors
-    /// See [`CheckpointError`].
     pub fn write_checkpoint(&self, file: &LocalFile) -> Result<CheckpointFile, CheckpointError> {
         write_checkpoint(&*self.engine, &self.kernel, file)
     }

@@ -206,9 +206,6 @@ fn sidecars(engine: &dyn Engine, kernel: &KernelSnapshot) -> Result<Vec<String>,
 impl TableReader {
     /// What a published version of a Delta table needs, and `with_later` all versions after it. `known` is an earlier
     /// result with the same `with_later`.
-    ///
-    /// # Errors
-    /// As [`TableReader::open`].
     pub fn published_files<'a>(
         &'a self,
         table: &'a TableRef,
@@ -236,9 +233,6 @@ impl TableReader {
 
     /// What the latest version of a Delta table needs. `known` is an earlier result, which is returned again if it is
     /// still right for all of `keys`.
-    ///
-    /// # Errors
-    /// As [`TableReader::open`].
     pub fn needed_files<'a>(
         &'a self,
         table: &'a TableRef,

@@ -29,7 +29,6 @@ pub struct ViewFile {
 /// The deletion vector of a [`ViewFile`].
 #[derive(Clone, Debug)]
 pub struct ViewVector {
-    /// Where it is.
     pub content: VectorContent,
     /// Bytes of the vector alone.
     pub size: u64,

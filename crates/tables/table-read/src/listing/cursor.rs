@@ -36,9 +36,6 @@ pub struct ListingCursor {
 impl TableReader {
     /// The files of a subject from a position on. Unless a listing with this id is cached, the subject is scanned, once
     /// for all callers. The scan goes on when the call is dropped.
-    ///
-    /// # Errors
-    /// As [`TableReader::files`].
     pub fn list_from<'a>(
         self: &'a Arc<Self>,
         id: ListingId,

@@ -8,7 +8,6 @@ use super::{Kind, Value, ValueType};
 pub struct Literal {
     /// Without quotes. A number keeps its type suffix.
     pub text: String,
-    /// Its syntax.
     pub written_as: LiteralType,
 }
 

@@ -81,7 +81,6 @@ pub enum Predicate {
     Compare {
         /// The left side.
         column: ColumnRef,
-        /// The operator.
         comparison: Comparison,
         /// The right side.
         literal: Literal,

@@ -11,7 +11,6 @@ const PIECE_BYTES: u64 = 1 << 20;
 /// The beginning of a local file, followed by a new end.
 #[derive(Clone, Debug)]
 pub struct Content {
-    /// The file.
     pub file: LocalFile,
     /// How many of its bytes are used.
     pub kept: u64,

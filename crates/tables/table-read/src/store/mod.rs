@@ -38,7 +38,6 @@ pub type Body = BoxStream<'static, Result<Bytes, StoreError>>;
 /// An object, without its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectFacts {
-    /// The key.
     pub key: String,
     /// Bytes.
     pub size: u64,
@@ -51,7 +50,6 @@ pub struct ObjectFacts {
 /// Which objects to list.
 #[derive(Clone, Debug)]
 pub struct ListFrom<'a> {
-    /// The bucket.
     pub bucket: &'a str,
     /// Only keys that begin so.
     pub prefix: &'a str,
@@ -66,7 +64,6 @@ pub struct ListFrom<'a> {
 /// Objects in the order of their keys' bytes.
 #[derive(Clone, Debug, Default)]
 pub struct ListPage {
-    /// The objects.
     pub objects: Vec<ObjectFacts>,
     /// Where the next page begins; `None` when there is no more.
     pub next_after: Option<String>,
@@ -111,21 +108,12 @@ pub trait TableStore: Send + Sync + 'static {
     ) -> Result<(ObjectFacts, Range<u64>, Body), StoreError>;
 
     /// Lists one page in one ordered scan.
-    ///
-    /// # Errors
-    /// When the list can't be complete.
     async fn list(&self, request: &ListFrom<'_>) -> Result<ListPage, StoreError>;
 
     /// How an object is encrypted.
-    ///
-    /// # Errors
-    /// As [`TableStore::head`].
     async fn encryption(&self, bucket: &str, key: &str) -> Result<SourceEncryption, StoreError>;
 
     /// How these objects are encrypted. A missing one is left out: whoever reads it reports that.
-    ///
-    /// # Errors
-    /// It can't be known.
     async fn encryption_of(
         &self,
         bucket: &str,
@@ -284,24 +272,13 @@ pub enum StoreError {
     },
     /// Larger than anything sensible at this place.
     #[error("'{key}' has more than {limit} bytes")]
-    TooLarge {
-        /// The key.
-        key: String,
-        /// The limit.
-        limit: u64,
-    },
+    TooLarge { key: String, limit: u64 },
     /// A conditional write found an object, or collided with another write.
     #[error("another writer created '{key}' first")]
-    Exists {
-        /// The key.
-        key: String,
-    },
+    Exists { key: String },
     /// A write may or may not have taken effect.
     #[error("{what}")]
-    OutcomeUnknown {
-        /// The cause.
-        what: String,
-    },
+    OutcomeUnknown { what: String },
     /// The object would be less protected than its inputs, or the bucket's policy or quota denies it.
     #[error("{what}")]
     Refused {
@@ -310,16 +287,10 @@ pub enum StoreError {
     },
     /// Not now.
     #[error("unavailable: {what}")]
-    Unavailable {
-        /// What.
-        what: String,
-    },
+    Unavailable { what: String },
     /// The bytes are lost.
     #[error("damaged: {what}")]
-    Damaged {
-        /// What.
-        what: String,
-    },
+    Damaged { what: String },
 }
 
 impl StoreError {

@@ -135,7 +135,6 @@ pub struct WrittenFile<W> {
     pub sink: W,
     /// Bytes.
     pub size: u64,
-    /// Its partition.
     pub partition: Partition,
     /// What its footer says.
     pub stats: FileStats,

@@ -125,9 +125,6 @@ pub struct CopiedTable {
 
 impl CopiedTable {
     /// `files` has the URI, size and metrics of each copy, and `uri_of` gives a manifest's URI for its name.
-    ///
-    /// # Errors
-    /// As [`CopyLayout::new`].
     pub fn new(
         view: &TableSnapshot,
         mut files: Vec<(String, u64, String)>,

@@ -10,7 +10,6 @@ const HINT: &str = "_delta_log/_last_checkpoint";
 /// A checkpoint of the last version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpointed {
-    /// The version.
     pub version: u64,
     /// Live files in it, and its bytes; `None` when it was there already.
     pub written: Option<(u64, u64)>,

@@ -24,11 +24,9 @@ pub struct Compacted {
     pub version: Option<u64>,
     /// Files that the table no longer has.
     pub n_removed: u64,
-    /// Bytes of them.
     pub removed_bytes: u64,
     /// Files in their place.
     pub n_added: u64,
-    /// Bytes of them.
     pub added_bytes: u64,
     /// Files that stay as they are, since others have changed some of them meanwhile.
     pub n_left: u64,

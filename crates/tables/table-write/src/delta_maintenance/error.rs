@@ -35,13 +35,11 @@ pub enum MaintenanceError {
     Unknown {
         /// The version that it would be.
         version: u64,
-        /// Why.
         what: String,
     },
     /// A file of this machine.
     #[error("{path}: {source}")]
     Local {
-        /// The file.
         path: String,
         /// Why it failed.
         source: io::Error,

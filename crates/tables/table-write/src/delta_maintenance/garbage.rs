@@ -31,7 +31,6 @@ const LOG: &str = "_delta_log/";
 pub struct Garbage {
     /// How many.
     pub n_files: u64,
-    /// Bytes of them.
     pub bytes: u64,
     /// Files that stay since somebody may be about to commit them.
     pub n_uncommitted: u64,

@@ -59,9 +59,6 @@ pub struct DeltaMaintenance {
 impl DeltaMaintenance {
     /// Nothing is read yet. `scratch` is a folder for anonymous temporary files, as large as some of the table's.
     /// Reads run on the runtime of `handle`, a multi-threaded one.
-    ///
-    /// # Errors
-    /// When the threads can't be started.
     pub fn new(
         store: Arc<dyn TableStore>,
         table: TableRef,

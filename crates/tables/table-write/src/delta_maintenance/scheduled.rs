@@ -27,7 +27,6 @@ pub struct ScheduledRun {
     pub ended_ms: Option<u64>,
     /// Files that compaction replaced.
     pub removed_files: u64,
-    /// Their bytes.
     pub removed_bytes: u64,
     /// Files in their place.
     pub added_files: u64,
@@ -43,9 +42,6 @@ pub struct ScheduledRun {
 
 impl ScheduledRun {
     /// The record of a table; `None` if it has no valid one.
-    ///
-    /// # Errors
-    /// The store can't be read.
     pub async fn read(store: &ReadOnlyStore, table: &TableRef) -> Result<Option<Self>, StoreError> {
         let key = table.key(RECORD);
         match store.read_all(&table.bucket, &key, RECORD_BYTES_MAX).await {

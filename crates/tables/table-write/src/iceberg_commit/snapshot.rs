@@ -37,9 +37,6 @@ pub struct SnapshotCommit {
 }
 
 /// The manifests of a table's current snapshot that have live files.
-///
-/// # Errors
-/// The manifest list can't be read.
 pub async fn current_manifests(
     table: &TableMetadata,
     io: &FileIo,

@@ -28,7 +28,6 @@ use std::sync::{Arc, OnceLock};
 /// An object in the bucket of some [`Files`].
 #[derive(Clone, Debug)]
 pub struct StoredFile {
-    /// Its key.
     pub key: String,
     /// Bytes.
     pub size: u64,

@@ -27,7 +27,6 @@ const WORN_TENTHS: u128 = 3;
 pub struct Survey {
     /// The snapshot that was looked at.
     pub snapshot_id: i64,
-    /// Its sequence number.
     pub sequence_number: i64,
     /// All of its manifests.
     pub manifests: HashSet<Arc<str>>,
@@ -81,7 +80,6 @@ pub struct SurveyedFile {
     pub sequence_number: i64,
     /// Its partition spec.
     pub spec_id: i32,
-    /// Its partition.
     pub partition: PartitionKey,
     /// The manifest that names it.
     pub manifest: Arc<str>,

@@ -8,7 +8,6 @@ pub enum ImportError {
     /// The options are invalid, or do not fit the files.
     #[error("{message}")]
     Usage {
-        /// The cause.
         message: String,
         /// What to do.
         remedy: String,
@@ -26,15 +25,11 @@ pub enum ImportError {
     Local {
         /// The file, or what was being done.
         what: String,
-        /// The cause.
         source: io::Error,
     },
     /// The table to create exists.
     #[error("table '{table}' already exists")]
-    TableExists {
-        /// Its name.
-        table: String,
-    },
+    TableExists { table: String },
     /// The Delta table to append to does not exist.
     #[error(transparent)]
     NoSuchTable(lakeport_table_read::Error),
@@ -44,21 +39,16 @@ pub enum ImportError {
     /// The table has rules that an append would break.
     #[error("cannot write to table '{table}': {reason}")]
     Unsupported {
-        /// Its name.
         table: String,
         /// The feature in the way.
         reason: String,
     },
     /// The table to overwrite forbids the removal of rows.
     #[error("cannot overwrite table '{table}': it is append-only (delta.appendOnly)")]
-    AppendOnly {
-        /// Its name.
-        table: String,
-    },
+    AppendOnly { table: String },
     /// Other writers changed the table.
     #[error("nothing was appended to or replaced in table '{table}': {reason}")]
     Conflict {
-        /// Its name.
         table: String,
         /// What changed.
         reason: String,
@@ -66,7 +56,6 @@ pub enum ImportError {
     /// The commit may or may not have taken effect.
     #[error("{message}")]
     OutcomeUnknown {
-        /// The cause.
         message: String,
         /// How to find out.
         remedy: String,

@@ -137,9 +137,6 @@ impl Import {
     }
 
     /// Checks the files for a new table of this format, and writes nothing.
-    ///
-    /// # Errors
-    /// The first file that cannot be imported.
     pub fn preview(mut self, format: Format) -> LocalBoxFuture<'static, Outcome> {
         self.preparation.format = format;
         self.preparation.is_dry = true;
@@ -147,9 +144,6 @@ impl Import {
     }
 
     /// Imports into a Delta table. Messages call it `name`.
-    ///
-    /// # Errors
-    /// See [`ImportError`].
     pub fn into_delta<'a>(
         mut self,
         name: &'a str,
@@ -165,9 +159,6 @@ impl Import {
     }
 
     /// Imports into an Iceberg table. Messages call it `name`.
-    ///
-    /// # Errors
-    /// See [`ImportError`].
     pub fn into_iceberg<'a>(
         self,
         name: &'a str,

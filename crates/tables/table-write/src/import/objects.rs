@@ -28,9 +28,7 @@ const PAGE_KEYS: u32 = 1_000;
 pub struct ObjectInput {
     /// The input as it was typed. It ends with `key`.
     pub word: String,
-    /// Its store.
     pub store: Arc<dyn TableStore>,
-    /// Its bucket.
     pub bucket: String,
     /// The key, prefix or pattern.
     pub key: String,

@@ -52,7 +52,6 @@ pub(super) struct Preparation {
     pub(super) format: Format,
     /// The schema of the table, if it exists.
     pub(super) table: Option<Target>,
-    /// Its properties.
     pub(super) properties: Properties,
     pub(super) spec_for: Option<SpecFor>,
     /// Set once the columns are known.

@@ -27,7 +27,6 @@ pub struct Summary {
 /// A column of the table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SchemaColumn {
-    /// Its name.
     pub name: String,
     /// Its type, spelled as in [`super::ImportOptions::types`].
     pub type_name: String,
@@ -38,7 +37,6 @@ pub struct SchemaColumn {
 pub struct Imported {
     /// Data files.
     pub n_files: usize,
-    /// Their size.
     pub n_bytes: u64,
     /// The table's location, as a URL.
     pub location: String,

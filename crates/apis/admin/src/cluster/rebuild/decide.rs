@@ -32,9 +32,6 @@ pub struct Rules {
 
 impl Rules {
     /// Reads the settings and the holds that are in force.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn read(view: &ControlView) -> Result<Self, ReadError> {
         Ok(Self {
             delay: REBUILD_AFTER.try_get(view)?,

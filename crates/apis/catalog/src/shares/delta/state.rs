@@ -162,9 +162,6 @@ impl State {
     }
 
     /// What is written down of it. If there is nothing yet, it is written now, or else converted in memory.
-    ///
-    /// # Errors
-    /// The table can't be read now.
     pub(in crate::shares) async fn record(self, api: &Arc<CatalogApi>) -> Result<Record, Error> {
         let bucket = self.table.handle(api).await?;
         if !self.is_held_back
@@ -209,9 +206,6 @@ impl State {
     }
 
     /// This or an earlier version, converted in memory.
-    ///
-    /// # Errors
-    /// It can't be read.
     pub(in crate::shares) async fn conversion(
         &self,
         api: &CatalogApi,

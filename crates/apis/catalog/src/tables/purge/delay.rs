@@ -29,7 +29,6 @@ pub(super) struct Obstacles {
 pub struct Delay {
     /// Object versions under retention or a legal hold.
     pub locked_files: u64,
-    /// For people.
     pub message: String,
     /// When the attempt was made, milliseconds since the epoch.
     pub tried_ms: u64,
@@ -87,9 +86,6 @@ impl Obstacles {
 }
 
 /// What to tell the client that requested a purge, if Object Lock may delay it.
-///
-/// # Errors
-/// The locations can't be listed now.
 pub(super) async fn forecast(
     engine: &Engine,
     bucket: &BucketHandle,

@@ -40,7 +40,6 @@ pub struct OauthError {
     pub status: StatusCode,
     /// Code of the RFC.
     pub error: &'static str,
-    /// For people.
     pub description: String,
     /// When to ask again.
     pub retry_after: Option<Duration>,

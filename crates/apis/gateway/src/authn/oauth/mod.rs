@@ -38,9 +38,6 @@ impl Gateway {
     ///
     /// The token is good as `Authorization: Bearer` on routes with [`crate::Proof::Tables`]. Answer and
     /// error are complete answers in the form of the RFC.
-    ///
-    /// # Errors
-    /// See [`OauthError`].
     pub fn oauth_token<'a>(
         &'a self,
         info: &'a RequestInfo,

@@ -36,9 +36,6 @@ impl SignIn<'_> {
     }
 
     /// The provider's page that the browser is sent to.
-    ///
-    /// # Errors
-    /// A message for the user.
     pub fn url<'a>(
         &'a self,
         gateway: &'a Gateway,
@@ -63,9 +60,6 @@ impl SignIn<'_> {
     }
 
     /// Exchanges the code that the browser came back with for an ID token, and verifies that.
-    ///
-    /// # Errors
-    /// A message for the user.
     pub fn finish<'a>(
         &'a self,
         gateway: &'a Gateway,

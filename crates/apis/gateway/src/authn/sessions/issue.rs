@@ -48,10 +48,7 @@ pub enum SessionError {
     Ttl,
     /// A session policy that would not fit into requests.
     #[error("the session policy has {bytes} bytes; the limit is {SESSION_POLICY_MAX}")]
-    PolicyTooLarge {
-        /// Its size.
-        bytes: usize,
-    },
+    PolicyTooLarge { bytes: usize },
     /// The name of a table that is being made would not fit either.
     #[error("the names of the table and its namespace are too long for temporary credentials")]
     NameTooLong,
@@ -88,9 +85,6 @@ impl Gateway {
     /// Makes credentials that act for whoever asks, for `life` ([`SESSION_TTL`] when `None`), and that
     /// may do only what `policy` allows as well, when there is one. Those of a web identity end with the
     /// token that proved it at the latest, and just then when no `life` is given.
-    ///
-    /// # Errors
-    /// See [`SessionError`].
     pub fn assume_role<'a>(
         &'a self,
         principal: &'a Principal,

@@ -26,9 +26,6 @@ pub enum Requester {
 
 impl Requester {
     /// The user with this name, or else the access key with this ID.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn named(view: &ControlView, name: &str) -> Result<Option<Self>, ReadError> {
         if let Some(user) = view.user(name)? {
             return Ok(Some(Self::User(user)));
@@ -75,9 +72,6 @@ pub struct Explanation {
 
 impl Gateway {
     /// Evaluates a request without making it.
-    ///
-    /// # Errors
-    /// What it depends on can't be read.
     pub fn explain<'a>(
         &'a self,
         requester: &'a Requester,

@@ -7,7 +7,6 @@ use lakeport_types::{BucketId, IndexGroupId, TimestampMs};
 /// Where a bucket name leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bucket {
-    /// The name.
     pub name: String,
     /// The bucket, for incarnation.
     pub id: BucketId,

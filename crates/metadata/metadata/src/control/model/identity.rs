@@ -14,7 +14,6 @@ pub struct User {
     pub policies: Vec<String>,
     /// Names of the user's groups.
     pub groups: Vec<String>,
-    /// For people.
     pub description: String,
     /// When the user was made.
     pub created: TimestampMs,
@@ -33,7 +32,6 @@ pub struct Group {
     pub enabled: bool,
     /// Names of the policies attached to the group.
     pub policies: Vec<String>,
-    /// For people.
     pub description: String,
     /// When the group was made.
     pub created: TimestampMs,
@@ -54,11 +52,9 @@ pub struct AccessKey {
     pub policy: Option<String>,
     /// Name of the key that sealed the secret.
     pub sealed_by: String,
-    /// The sealed secret.
     pub sealed_secret: Bytes,
     /// A disabled key opens nothing.
     pub enabled: bool,
-    /// For people.
     pub description: String,
     /// When it was made.
     pub created: TimestampMs,
@@ -82,7 +78,6 @@ impl AccessKey {
 /// A policy document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyDocument {
-    /// Its name.
     pub name: String,
     /// JSON; `lakeport_iam` parses it.
     pub document: String,

@@ -32,7 +32,6 @@ pub struct IdentityProvider {
     pub jwks: String,
     /// Whether `/NAME` in the claim, as Keycloak writes a top-level group, names the policy `NAME`.
     pub group_paths: bool,
-    /// For people.
     pub description: String,
     /// When it was added.
     pub created: TimestampMs,

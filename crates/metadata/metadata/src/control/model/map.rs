@@ -12,9 +12,7 @@ use std::collections::BTreeMap;
 /// What a cluster is for incarnation, and what all its nodes understand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterInfo {
-    /// Its id.
     pub id: ClusterId,
-    /// When it was bootstrapped.
     pub bootstrapped: TimestampMs,
     /// Commands above this level are not proposed.
     pub feature_level: u32,
@@ -23,7 +21,6 @@ pub struct ClusterInfo {
 /// A node, as committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its id.
     pub id: NodeId,
     /// `host:port` that other nodes call.
     pub cluster_address: String,
@@ -35,7 +32,6 @@ pub struct Node {
     pub incarnation: u64,
     /// Begin of its present incarnation; `TimestampMs(0)` before the first.
     pub started: TimestampMs,
-    /// When it joined.
     pub joined: TimestampMs,
     /// What its binary understands.
     pub feature_level: u32,
@@ -72,7 +68,6 @@ impl Node {
 /// A drive, as committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Drive {
-    /// Its id.
     pub id: DriveId,
     /// The node it is plugged into.
     pub node: NodeId,
@@ -80,15 +75,12 @@ pub struct Drive {
     pub pool: PoolId,
     /// Where it is mounted, for people.
     pub label: String,
-    /// Its size.
     pub capacity_bytes: u64,
-    /// Its state.
     pub state: DriveState,
     /// Hardware serial number, when known.
     pub serial: String,
     /// Why it is in this state, for people.
     pub reason: String,
-    /// Since when.
     pub state_since: TimestampMs,
     /// The drive that took its place.
     pub replaced_by: Option<DriveId>,
@@ -112,9 +104,7 @@ impl Drive {
 /// A set of drives that placement groups are made of.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pool {
-    /// Its id.
     pub id: PoolId,
-    /// Its name.
     pub name: String,
 }
 
@@ -130,7 +120,6 @@ pub struct Position {
 /// An ordered list of k+m positions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlacementGroup {
-    /// Its id.
     pub id: PlacementGroupId,
     /// The pool of its drives.
     pub pool: PoolId,
@@ -163,7 +152,6 @@ impl PlacementGroup {
 /// A Raft group that holds the records of whole buckets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexGroup {
-    /// Its id.
     pub id: IndexGroupId,
     /// The nodes that are to vote in it.
     pub voters: Vec<NodeId>,
@@ -180,7 +168,6 @@ pub struct IndexGroup {
 /// The whole map at one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterMap {
-    /// The cluster.
     pub cluster: ClusterInfo,
     /// Revision of the last change of anything in here.
     pub revision: u64,
@@ -188,11 +175,8 @@ pub struct ClusterMap {
     pub nodes: BTreeMap<NodeId, Node>,
     /// Drives, replaced ones included.
     pub drives: BTreeMap<DriveId, Drive>,
-    /// Pools.
     pub pools: BTreeMap<PoolId, Pool>,
-    /// Placement groups.
     pub placement_groups: BTreeMap<PlacementGroupId, PlacementGroup>,
-    /// Index groups.
     pub index_groups: BTreeMap<IndexGroupId, IndexGroup>,
     /// Index groups that were added and have not begun. They hold nothing, and nobody asks them anything.
     pub unbegun_groups: BTreeMap<IndexGroupId, IndexGroup>,

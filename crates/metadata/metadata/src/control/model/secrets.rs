@@ -14,9 +14,7 @@ pub struct SettingEntry {
     pub value: Option<String>,
     /// Who gave it: `admin`, `founding`.
     pub source: String,
-    /// The principal.
     pub changed_by: String,
-    /// When.
     pub changed: TimestampMs,
     /// Revision of this change.
     pub revision: u64,
@@ -25,7 +23,6 @@ pub struct SettingEntry {
 /// A setting that was ever set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
-    /// Its key.
     pub key: String,
     /// What it is now.
     pub current: SettingEntry,
@@ -36,13 +33,11 @@ pub struct Setting {
 /// A key that signs data-file URLs. Its secret is sealed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SigningKey {
-    /// Its number.
     pub number: u64,
     /// Its access key id, `LPSHARE` and the number.
     pub access_key_id: String,
     /// Name of the key that sealed the secret.
     pub sealed_by: String,
-    /// The sealed secret.
     pub sealed_secret: Bytes,
     /// Added, signing or retired; every one verifies.
     pub state: SigningKeyState,
@@ -57,11 +52,9 @@ pub struct SigningKey {
 /// A sealed key of the cluster itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealedSecret {
-    /// What it is for.
     pub name: String,
     /// Name of the key that sealed it.
     pub sealed_by: String,
-    /// The sealed secret.
     pub sealed_secret: Bytes,
     /// When it was put.
     pub changed: TimestampMs,

@@ -16,7 +16,6 @@ pub struct Share {
     pub id: Uuid,
     /// Its name as it was written; unique without case.
     pub name: String,
-    /// For people.
     pub description: String,
     /// When it was made.
     pub created: TimestampMs,
@@ -41,7 +40,6 @@ pub struct Share {
 pub struct Schema {
     /// Its name as it was written; unique in its share without case.
     pub name: String,
-    /// For people.
     pub description: String,
     /// Tables in it.
     pub n_tables: u32,
@@ -54,7 +52,6 @@ pub struct Schema {
 pub enum TableSource {
     /// A Delta table in a bucket of this store.
     Delta {
-        /// The bucket.
         bucket: String,
         /// Prefix of its keys, without slashes at the ends.
         location: String,
@@ -76,7 +73,6 @@ impl TableSource {
 /// An Iceberg table of this store's catalog: [`crate::control::ControlView::shared_entry`] finds it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IcebergSource {
-    /// The warehouse.
     pub warehouse: String,
     /// The levels of its namespace when it was added to the share.
     pub namespace: Vec<String>,
@@ -114,9 +110,7 @@ pub struct SharedTable {
     pub start_version: u64,
     /// Changes whenever what is shared of it changes. URLs carry it.
     pub generation: u64,
-    /// When it was added.
     pub added: TimestampMs,
-    /// For people.
     pub description: String,
     /// Filters and other options.
     pub options: TableOptions,
@@ -182,7 +176,6 @@ impl SharedTable {
 pub struct Volume {
     /// Its id in this share. A volume that is removed and added again gets a new one.
     pub id: Uuid,
-    /// Its schema.
     pub schema: String,
     /// The name that recipients see; unique among the schema's tables and volumes, ignoring case.
     pub name: String,
@@ -196,18 +189,14 @@ pub struct Volume {
     pub description: String,
     /// Revision at which it was added.
     pub generation: u64,
-    /// When it was added.
     pub added: TimestampMs,
 }
 
 /// Where a shared table or volume is found by its id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TablePlace {
-    /// Its share.
     pub share: Uuid,
-    /// Its schema.
     pub schema: String,
-    /// Its name.
     pub name: String,
     /// Its present generation.
     pub generation: u64,

@@ -25,7 +25,6 @@ pub struct Recipient {
     pub id: Uuid,
     /// The name, unique without case; `None`: made for one token of one share, and goes with it.
     pub name: Option<String>,
-    /// For people.
     pub description: String,
     /// When it was made.
     pub created: TimestampMs,
@@ -56,15 +55,12 @@ pub struct Recipient {
 pub struct Token {
     /// The id, for incarnation.
     pub id: Uuid,
-    /// Whose it is.
     pub recipient: Uuid,
     /// The one share it was made for; `None`: of a named recipient.
     pub share: Option<Uuid>,
-    /// For people.
     pub description: String,
     /// The principal that made it.
     pub created_by: String,
-    /// When.
     pub created: TimestampMs,
     /// When it ends; `None`: never.
     pub expires: Option<TimestampMs>,
@@ -87,7 +83,6 @@ pub struct Token {
 /// Whose a removed token was.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemovedToken {
-    /// Its ID.
     pub id: Uuid,
     /// Its recipient, which may have been removed too.
     pub recipient: Uuid,
@@ -121,7 +116,6 @@ pub enum TokenKind {
 /// Rate limits. Each is `None` for the store's default, and 0 for unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RateLimits {
-    /// Requests per second.
     pub requests_per_second: Option<u64>,
     /// Requests in progress.
     pub concurrency: Option<u64>,
@@ -145,7 +139,6 @@ pub struct Federation {
 /// When and from where a token was used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastUse {
-    /// When.
     pub at: TimestampMs,
     /// The client's address.
     pub address: IpAddr,

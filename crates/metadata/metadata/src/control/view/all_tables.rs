@@ -9,9 +9,6 @@ const PAGE: usize = 1_000;
 
 impl ControlView {
     /// Visits every table of every share, except those whose bucket is gone: their options say nothing about a later one.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn for_each_shared_table(
         &self,
         visit: impl FnMut(&Share, SharedTable),
@@ -20,9 +17,6 @@ impl ControlView {
     }
 
     /// The same for the shares that don't publish every commit at once.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn for_each_held_back_table(
         &self,
         visit: impl FnMut(&Share, SharedTable),

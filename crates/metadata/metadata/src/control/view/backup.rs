@@ -19,9 +19,6 @@ impl ControlView {
     }
 
     /// The number of buckets, without the store's own.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn n_user_buckets(&self) -> Result<u64, ReadError> {
         let mut n_buckets = self.counters().n_buckets;
         for name in lakeport_types::BucketName::INTERNAL {
@@ -31,9 +28,6 @@ impl ControlView {
     }
 
     /// The tables and views of this view that are different or gone in a later one.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn entries_changed_in(&self, later: &Self) -> Result<Vec<EntryRow>, ReadError> {
         match self.catalog_revision() == later.catalog_revision() {
             true => Ok(Vec::new()),
@@ -42,9 +36,6 @@ impl ControlView {
     }
 
     /// The buckets of this view that are different or gone in a later one.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn buckets_changed_in(&self, later: &Self) -> Result<Vec<BucketRow>, ReadError> {
         match self.buckets_revision() == later.buckets_revision() {
             true => Ok(Vec::new()),

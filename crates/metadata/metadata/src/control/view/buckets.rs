@@ -8,17 +8,11 @@ use lakeport_proto::control::{BucketAccessRow, BucketRangesRow, BucketRow};
 
 impl ControlView {
     /// Where a bucket name leads, in any state: see [`Bucket::is_visible`].
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn bucket(&self, name: &str) -> Result<Option<Bucket>, ReadError> {
         self.get::<BucketRow, _>("bucket", &key::name(key::BUCKET, name))
     }
 
     /// Which index groups have the keys of a bucket of this view.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn range_map(&self, bucket: &Bucket) -> Result<RangeMap, ReadError> {
         if bucket.range_epoch == 0 {
             return Ok(RangeMap::single(&bucket.name, bucket.id, bucket.index_group));
@@ -30,26 +24,17 @@ impl ControlView {
     }
 
     /// The range maps of all buckets that ever had a move, in name order.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn ranged_buckets(&self) -> Result<Vec<RangeMap>, ReadError> {
         let prefix = key::single(key::BUCKET_RANGES);
         self.list::<BucketRangesRow, _>("bucket ranges", &prefix, None, usize::MAX)
     }
 
     /// The policy and public access block of a bucket; `None` if it has neither.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn bucket_access(&self, name: &str) -> Result<Option<BucketAccessRow>, ReadError> {
         self.get::<BucketAccessRow, _>("bucket access", &key::name(key::BUCKET_ACCESS, name))
     }
 
     /// Bucket names in order that begin with `prefix`, in any state, from behind `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn buckets(
         &self,
         prefix: &str,
@@ -70,9 +55,6 @@ impl ControlView {
 
     /// Buckets whose creation or deletion was begun and not finished, in name order. Anybody may
     /// finish them.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn pending_buckets(&self, max: usize) -> Result<Vec<Bucket>, ReadError> {
         let prefix = key::single(key::PENDING_BUCKET);
         let mut pending = Vec::new();

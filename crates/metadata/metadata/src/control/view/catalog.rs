@@ -16,9 +16,6 @@ use uuid::Uuid;
 impl ControlView {
     /// A warehouse by its name. Its bucket is the one with the row's id, not one that has its name
     /// since.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn warehouse(&self, name: &str) -> Result<Option<WarehouseRow>, ReadError> {
         let name_key = key::name(key::WAREHOUSE_NAME, name);
         match lookup_uuid(self.rows(), "warehouse name", &name_key)? {
@@ -31,17 +28,11 @@ impl ControlView {
     }
 
     /// A warehouse by its id.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn warehouse_by_id(&self, id: Uuid) -> Result<Option<WarehouseRow>, ReadError> {
         self.get::<WarehouseRow, _>("warehouse", &key::uuid(key::WAREHOUSE, id))
     }
 
     /// Warehouses in name order, from behind the name `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn warehouses(
         &self,
         after: Option<&str>,
@@ -58,9 +49,6 @@ impl ControlView {
     }
 
     /// A namespace by its levels, from the outermost one.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn namespace(
         &self,
         warehouse: Uuid,
@@ -71,9 +59,6 @@ impl ControlView {
 
     /// Namespaces directly in `parent` (no levels: those of the warehouse itself) in name order,
     /// from behind the one whose last level is `after`. Whether there is such a parent is not asked.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn namespaces(
         &self,
         warehouse: Uuid,
@@ -86,9 +71,6 @@ impl ControlView {
     }
 
     /// The table or the view with this name: there is never both.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn entry(
         &self,
         warehouse: Uuid,
@@ -105,9 +87,6 @@ impl ControlView {
     }
 
     /// A table or view by its uuid, whatever it is called now.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn entry_by_uuid(
         &self,
         warehouse: Uuid,
@@ -123,9 +102,6 @@ impl ControlView {
 
     /// The table behind a shared one, with its warehouse. `None` when it was removed, be there another one of its
     /// name or not, and when the warehouse's bucket was deleted and another one made.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn shared_entry(
         &self,
         shared: &IcebergSource,
@@ -154,9 +130,6 @@ impl ControlView {
 
     /// The tables, or the views, directly in a namespace in name order, from behind the name `after`.
     /// Whether there is such a namespace is not asked.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn entries(
         &self,
         warehouse: Uuid,
@@ -171,9 +144,6 @@ impl ControlView {
 
     /// The table or view whose location is or holds this path (`s3://…`), judged by whole segments:
     /// `s3://lake/a` does not hold `s3://lake/ab`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn entry_at(&self, warehouse: Uuid, path: &str) -> Result<Option<EntryRow>, ReadError> {
         match locations::around(self.rows(), warehouse, path)? {
             Some(uuid) => {
@@ -185,18 +155,12 @@ impl ControlView {
     }
 
     /// Whether a table or view lies at this place (`s3://…`), in it or around it.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn is_taken(&self, warehouse: Uuid, location: &str) -> Result<bool, ReadError> {
         let there = locations::overlapping(self.rows(), warehouse, location)?;
         Ok(there.is_some())
     }
 
     /// The tables and views with a location at or inside this one (`s3://…`), at most `n_max`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn entries_within(
         &self,
         warehouse: Uuid,
@@ -212,9 +176,6 @@ impl ControlView {
     }
 
     /// The locations that any table of the warehouse has added at, inside or around this one (`s3://…`).
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn added_locations_overlapping(
         &self,
         warehouse: Uuid,
@@ -228,9 +189,6 @@ impl ControlView {
     }
 
     /// The tables that may read the object at `path` (`s3://…`) through an added location.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn tables_reading(&self, warehouse: Uuid, path: &str) -> Result<Vec<EntryRow>, ReadError> {
         let mut added = locations::added_around(self.rows(), warehouse, path)?;
         added.extend(locations::added(self.rows(), &key::added_at(warehouse, path))?);
@@ -247,9 +205,6 @@ impl ControlView {
 
     /// Whether the object at `path` (`s3://…`) is in one of a table's locations. A location that was added around
     /// another table does not include that table's files: it may have been created there later.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn may_read(
         &self,
         warehouse: Uuid,
@@ -274,9 +229,6 @@ impl ControlView {
     /// What a table was at a version that recipients of a share were told of; `None` when there was
     /// no such version, or when it is no longer kept: [`EntryRow::delta_version`] is the last one
     /// given out.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn delta_version(
         &self,
         warehouse: Uuid,
@@ -289,9 +241,6 @@ impl ControlView {
 
     /// The versions that are kept of a table with their numbers, in order, `from` and later ones.
     /// Between the first and the last none is missing.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn delta_versions(
         &self,
         warehouse: Uuid,
@@ -314,9 +263,6 @@ impl ControlView {
     /// What a request with this idempotency key was answered, as long as that is kept. `None` is no
     /// proof that the request came to nothing: it may still be on its way. To propose it again with
     /// the same key tells for sure. `warehouse` is nil for requests that make or remove one.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn once(
         &self,
         warehouse: Uuid,

@@ -10,43 +10,28 @@ use lakeport_types::TimestampMs;
 
 impl ControlView {
     /// A user.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn user(&self, name: &str) -> Result<Option<User>, ReadError> {
         self.get::<UserRow, _>("user", &key::name(key::USER, name))
     }
 
     /// Users in name order, from behind `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn users(&self, after: Option<&str>, max: usize) -> Result<Vec<User>, ReadError> {
         let after = after.map(str::as_bytes);
         self.list::<UserRow, _>("user", &key::single(key::USER), after, max)
     }
 
     /// A group.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn group(&self, name: &str) -> Result<Option<Group>, ReadError> {
         self.get::<GroupRow, _>("group", &key::name(key::GROUP, name))
     }
 
     /// Groups in name order, from behind `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn groups(&self, after: Option<&str>, max: usize) -> Result<Vec<Group>, ReadError> {
         let after = after.map(str::as_bytes);
         self.list::<GroupRow, _>("group", &key::single(key::GROUP), after, max)
     }
 
     /// Names of a group's members in order, from behind `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn members(
         &self,
         group: &str,
@@ -61,17 +46,11 @@ impl ControlView {
 
     /// An access key, in any state: see [`AccessKey::is_valid`]. URL signing keys are not among
     /// them.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn access_key(&self, id: &str) -> Result<Option<AccessKey>, ReadError> {
         self.get::<AccessKeyRow, _>("access key", &key::name(key::ACCESS_KEY, id))
     }
 
     /// The access keys of all users and of the root, in order of their ids, from behind `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn access_keys(
         &self,
         after: Option<&str>,
@@ -82,26 +61,17 @@ impl ControlView {
     }
 
     /// The access keys of a user in order of their ids.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn access_keys_of(&self, user: &str) -> Result<Vec<AccessKey>, ReadError> {
         self.access_keys_held_by(user)
     }
 
     /// The root's access key, when one was made; roots from the environment are not here.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn root_key(&self) -> Result<Option<AccessKey>, ReadError> {
         Ok(self.access_keys_held_by("")?.into_iter().next())
     }
 
     /// A policy, built-in ones included. One that was put before a built-in one got its name is
     /// still the one with that name.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn policy(&self, name: &str) -> Result<Option<PolicyDocument>, ReadError> {
         let built_in = lakeport_iam::built_in_policy(name);
         // Those of the first level were never anybody else's.
@@ -114,9 +84,6 @@ impl ControlView {
 
     /// Policies that were put, in name order, from behind `after`; built-in ones are not among them
     /// (`lakeport_iam::BUILT_IN_POLICIES`).
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn policies(
         &self,
         after: Option<&str>,
@@ -152,18 +119,12 @@ impl ControlView {
     }
 
     /// An identity provider, enabled or not.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn identity_provider(&self, name: &str) -> Result<Option<IdentityProvider>, ReadError> {
         let key = key::name(key::IDENTITY_PROVIDER, name);
         self.get::<IdentityProviderRow, _>("identity provider", &key)
     }
 
     /// The identity providers in name order, enabled or not.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn identity_providers(&self) -> Result<Vec<IdentityProvider>, ReadError> {
         let (what, prefix) = ("identity provider", key::single(key::IDENTITY_PROVIDER));
         self.list::<IdentityProviderRow, _>(what, &prefix, None, IDENTITY_PROVIDERS_MAX)

@@ -16,9 +16,6 @@ impl Source for ControlView {
 
 impl ControlView {
     /// The value of a setting; `None` when it was never set or set back to its default.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn setting_value(&self, key: &str) -> Result<Option<String>, ReadError> {
         Ok(self.setting(key)?.and_then(|s| s.current.value))
     }
@@ -30,44 +27,29 @@ impl ControlView {
     }
 
     /// A setting with its history; `None` when it was never set.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn setting(&self, name: &str) -> Result<Option<Setting>, ReadError> {
         self.get::<SettingRow, _>("setting", &key::name(key::SETTING, name))
     }
 
     /// Every setting that was ever set, in order of keys.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn settings(&self) -> Result<Vec<Setting>, ReadError> {
         let prefix = key::single(key::SETTING);
         self.list::<SettingRow, _>("setting", &prefix, None, usize::MAX)
     }
 
     /// A URL signing key, in any state: every one that is there verifies.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn signing_key(&self, number: u64) -> Result<Option<SigningKey>, ReadError> {
         let key = key::number64(key::SIGNING_KEY, number);
         self.get::<SigningKeyRow, _>("signing key", &key)
     }
 
     /// The URL signing keys in order of their numbers.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn signing_keys(&self) -> Result<Vec<SigningKey>, ReadError> {
         let prefix = key::single(key::SIGNING_KEY);
         self.list::<SigningKeyRow, _>("signing key", &prefix, None, SIGNING_KEYS_MAX)
     }
 
     /// The key that signs new URLs.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn current_signing_key(&self) -> Result<Option<SigningKey>, ReadError> {
         let signing = |k: &SigningKey| k.state == SigningKeyState::SigningKeySigning;
         Ok(self.signing_keys()?.into_iter().find(signing))
@@ -79,9 +61,6 @@ impl ControlView {
     }
 
     /// A sealed key of the cluster itself.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn sealed_secret(&self, name: &str) -> Result<Option<SealedSecret>, ReadError> {
         self.get::<SealedSecretRow, _>("sealed secret", &key::name(key::SEALED_SECRET, name))
     }

@@ -7,9 +7,6 @@ use uuid::Uuid;
 impl ControlView {
     /// The name of the key that a new object must have: that of the table which owns its location, or else that of the
     /// warehouse.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn kms_key_at(&self, bucket: &str, key: &str) -> Result<Option<String>, ReadError> {
         let Some(warehouse) = self.warehouse(bucket)? else {
             return Ok(None);

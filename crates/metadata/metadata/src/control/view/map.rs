@@ -8,9 +8,6 @@ use std::sync::Arc;
 
 impl ControlView {
     /// The whole cluster map; `None` before the cluster is bootstrapped. Decoded once per revision.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn map(&self) -> Result<Option<Arc<ClusterMap>>, ReadError> {
         let revision = self.map_revision();
         if let Some(map) = self.inner.cache.map(revision) {
@@ -42,17 +39,11 @@ impl ControlView {
     }
 
     /// A node.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn node(&self, id: NodeId) -> Result<Option<Node>, ReadError> {
         self.get::<NodeRow, _>("node", &key::number64(key::NODE, id.0))
     }
 
     /// A drive.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn drive(&self, id: DriveId) -> Result<Option<Drive>, ReadError> {
         self.get::<DriveRow, _>("drive", &key::uuid(key::DRIVE, id.0))
     }

@@ -54,17 +54,11 @@ struct Inner {
 
 impl ControlView {
     /// A view over a consistent snapshot of the control rows that reflects raft index `index`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn new(rows: Arc<dyn Rows>, index: u64) -> Result<Self, ReadError> {
         Self::with_cache(rows, index, &ControlCache::default())
     }
 
     /// As [`Self::new`], sharing what was decoded with earlier views of the same cluster.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn with_cache(
         rows: Arc<dyn Rows>,
         index: u64,
@@ -85,9 +79,6 @@ impl ControlView {
     }
 
     /// Whether every node understands a feature level.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn has_level(&self, level: u32) -> Result<bool, ReadError> {
         Ok(self.cluster()?.is_some_and(|cluster| cluster.feature_level >= level))
     }
@@ -170,9 +161,6 @@ impl ControlView {
     }
 
     /// The cluster; `None` before it is bootstrapped.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn cluster(&self) -> Result<Option<ClusterInfo>, ReadError> {
         self.get::<ClusterRow, _>("cluster", &key::single(key::CLUSTER))
     }

@@ -33,9 +33,6 @@ impl Rows for Previewed {
 impl ControlView {
     /// The view after a command, if it were applied to this one at the time `now`; `None` if it would be refused.
     /// Nothing is stored.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn preview(
         &self,
         command: &command::Kind,
@@ -45,9 +42,6 @@ impl ControlView {
     }
 
     /// As [`Self::preview`], with the reason of a refusal.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn try_preview(
         &self,
         command: &command::Kind,

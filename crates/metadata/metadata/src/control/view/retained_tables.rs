@@ -9,9 +9,6 @@ use uuid::Uuid;
 
 impl ControlView {
     /// A dropped table that has not been released.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn retained_table(
         &self,
         warehouse: Uuid,
@@ -22,9 +19,6 @@ impl ControlView {
     }
 
     /// Those of a warehouse in the order of their UUIDs, from behind `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn retained_tables(
         &self,
         warehouse: Uuid,
@@ -37,9 +31,6 @@ impl ControlView {
     }
 
     /// One that had the object at `path` (`s3://…`) in any of its locations.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn retained_table_at(
         &self,
         warehouse: Uuid,
@@ -61,9 +52,6 @@ impl ControlView {
     }
 
     /// The record of a table's last drop from the warehouse of this name, unless it is back or forgotten.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn last_drop(
         &self,
         warehouse: &str,

@@ -13,9 +13,6 @@ pub const FIRST_SEALING_KEY: &str = "1";
 
 impl ControlView {
     /// Which sealing key is current.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn sealing_key(&self) -> Result<SealingKeyRow, ReadError> {
         let row = lookup(self.rows(), "sealing key", &key::single(key::SEALING_KEY))?;
         Ok(row.unwrap_or_else(|| SealingKeyRow {
@@ -26,18 +23,12 @@ impl ControlView {
     }
 
     /// The latest recorded version of each master key.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn master_keys(&self) -> Result<Vec<MasterKeyRow>, ReadError> {
         let prefix = key::single(key::MASTER_KEY);
         self.list::<MasterKeyRow, _>("master key", &prefix, None, MASTER_KEYS_MAX)
     }
 
     /// All sealed secrets of the cluster itself.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn sealed_secrets(&self) -> Result<Vec<SealedSecret>, ReadError> {
         let prefix = key::single(key::SEALED_SECRET);
         self.list::<SealedSecretRow, _>("sealed secret", &prefix, None, SEALED_SECRETS_MAX)

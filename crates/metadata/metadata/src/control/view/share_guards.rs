@@ -28,9 +28,6 @@ pub fn folder_contains(outer: &str, inner: &str) -> bool {
 impl ControlView {
     /// The name of a bucket of a shared table that was deleted since the table was shared. A later bucket of that name may
     /// have another owner, so nothing of the table may be served.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn lost_bucket(&self, table: &SharedTable) -> Result<Option<String>, ReadError> {
         for bound in &table.buckets {
             let bucket = self.bucket(&bound.name)?;
@@ -48,9 +45,6 @@ impl ControlView {
     }
 
     /// Whether the bucket of a volume was deleted since it was shared.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn has_lost_bucket(&self, volume: &Volume) -> Result<bool, ReadError> {
         let bucket = self.bucket(&volume.bucket)?;
         Ok(bucket.is_none_or(|bucket| match volume.bucket_id {
@@ -60,9 +54,6 @@ impl ControlView {
     }
 
     /// Whether a share has the table or volume with this id and generation, in the buckets that it was shared from.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn is_shared(&self, share: Uuid, id: Uuid, generation: u64) -> Result<bool, ReadError> {
         if self.is_ahead_of_data(generation) {
             return Ok(false);
@@ -82,9 +73,6 @@ impl ControlView {
     }
 
     /// The Iceberg table that has taken the name under which a table was shared.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn successor(&self, shared: &IcebergSource) -> Result<Option<EntryRow>, ReadError> {
         let by_name = IcebergSource { uuid: None, ..shared.clone() };
         let Some((_, named)) = self.shared_entry(&by_name)? else {
@@ -96,9 +84,6 @@ impl ControlView {
     }
 
     /// The folders (`s3://BUCKET/PREFIX`) in which a shared table may have files. A dropped Iceberg table has none.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn folders_of(&self, table: &SharedTable) -> Result<Vec<String>, ReadError> {
         let mut folders = table.options.allowed_locations.clone();
         match &table.source {
@@ -118,9 +103,6 @@ impl ControlView {
     }
 
     /// A filtered table of a share whose own files credentials for these folders would open.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn filtered_table_in(
         &self,
         share: Uuid,

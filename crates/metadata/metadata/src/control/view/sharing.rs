@@ -9,9 +9,6 @@ use uuid::Uuid;
 
 impl ControlView {
     /// A share by its name, without regard to case.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn share(&self, name: &str) -> Result<Option<Share>, ReadError> {
         let name_key = key::folded(key::SHARE_NAME, name);
         match lookup_uuid(self.rows(), "share name", &name_key)? {
@@ -24,17 +21,11 @@ impl ControlView {
     }
 
     /// A share by its id.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn share_by_id(&self, id: Uuid) -> Result<Option<Share>, ReadError> {
         self.get::<ShareRow, _>("share", &key::uuid(key::SHARE, id))
     }
 
     /// Shares in order of their folded names, from behind the name `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn shares(&self, after: Option<&str>, max: usize) -> Result<Vec<Share>, ReadError> {
         let after = after.map(fold_name);
         let after = after.as_ref().map(String::as_bytes);
@@ -48,17 +39,11 @@ impl ControlView {
     }
 
     /// A schema of a share, without regard to case.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn schema(&self, share: Uuid, name: &str) -> Result<Option<Schema>, ReadError> {
         self.get::<SchemaRow, _>("schema", &key::schema(share, name))
     }
 
     /// Schemas of a share in order of their folded names, from behind the name `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn schemas(
         &self,
         share: Uuid,
@@ -71,9 +56,6 @@ impl ControlView {
     }
 
     /// A shared table, without regard to case.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn table(
         &self,
         share: Uuid,
@@ -84,9 +66,6 @@ impl ControlView {
     }
 
     /// Tables of one schema in order of their folded names, from behind the name `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn tables_of_schema(
         &self,
         share: Uuid,
@@ -101,9 +80,6 @@ impl ControlView {
     }
 
     /// All tables of a share in order of folded (schema, name), from behind that pair in `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn tables(
         &self,
         share: Uuid,
@@ -117,34 +93,22 @@ impl ControlView {
     }
 
     /// Where the shared table with this id is; `None` when it is shared no more.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn table_by_id(&self, id: Uuid) -> Result<Option<TablePlace>, ReadError> {
         self.get::<TableIdRow, _>("table id", &key::uuid(key::TABLE_ID, id))
     }
 
     /// Whether shared tables of the catalog are left that go by the names of theirs, though the cluster has come to the
     /// level from which on they need not.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn has_unbound_tables(&self) -> Result<bool, ReadError> {
         exists(self.rows(), &key::single(key::UNBOUND_TABLES))
     }
 
     /// A recipient by its id.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn recipient(&self, id: Uuid) -> Result<Option<Recipient>, ReadError> {
         self.get::<RecipientRow, _>("recipient", &key::uuid(key::RECIPIENT, id))
     }
 
     /// A named recipient, without regard to case.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn recipient_by_name(&self, name: &str) -> Result<Option<Recipient>, ReadError> {
         let name_key = key::folded(key::RECIPIENT_NAME, name);
         match lookup_uuid(self.rows(), "recipient name", &name_key)? {
@@ -157,9 +121,6 @@ impl ControlView {
     }
 
     /// Named recipients in order of their folded names, from behind the name `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn recipients(&self, after: Option<&str>, max: usize) -> Result<Vec<Recipient>, ReadError> {
         let after = after.map(fold_name);
         let after = after.as_ref().map(String::as_bytes);
@@ -173,18 +134,12 @@ impl ControlView {
     }
 
     /// Whether a recipient may read a share.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn is_granted(&self, recipient: Uuid, share: Uuid) -> Result<bool, ReadError> {
         let grant = key::uuid_pair(key::GRANT, recipient, share);
         exists(self.rows(), &grant)
     }
 
     /// Ids of the shares a recipient may read, in order of ids, from behind `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn shares_of_recipient(
         &self,
         recipient: Uuid,
@@ -196,9 +151,6 @@ impl ControlView {
     }
 
     /// Ids of the recipients that may read a share, in order of ids, from behind `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn recipients_of_share(
         &self,
         share: Uuid,
@@ -210,17 +162,11 @@ impl ControlView {
     }
 
     /// A token by its id, in any state: see [`Token::is_expired`].
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn token(&self, id: Uuid) -> Result<Option<Token>, ReadError> {
         self.get::<TokenRow, _>("token", &key::uuid(key::TOKEN, id))
     }
 
     /// A token by the hash of its secret, in any state: see [`Token::is_expired`].
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn token_by_hash(&self, hash: &[u8; 32]) -> Result<Option<Token>, ReadError> {
         let hash_key = key::hash(key::TOKEN_HASH, hash);
         match lookup_uuid(self.rows(), "token hash", &hash_key)? {
@@ -233,9 +179,6 @@ impl ControlView {
     }
 
     /// The tokens of a recipient in order of ids.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn tokens_of_recipient(&self, recipient: Uuid) -> Result<Vec<Token>, ReadError> {
         let prefix = key::uuid(key::TOKEN_OF_RECIPIENT, recipient);
         let ids = scan_uuids(self.rows(), "token of a recipient", &prefix, None, usize::MAX)?;
@@ -247,9 +190,6 @@ impl ControlView {
     }
 
     /// Every token that opens a share, those of named recipients included, oldest first.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn tokens_of_share(&self, share: Uuid) -> Result<Vec<Token>, ReadError> {
         let mut tokens = Vec::new();
         for recipient in self.recipients_of_share(share, None, usize::MAX)? {

@@ -14,9 +14,6 @@ use std::time::Duration;
 
 impl ControlView {
     /// The store's part in replication. One that never had any is a primary without a family.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn site(&self) -> Result<SiteRow, ReadError> {
         Ok(lookup(self.rows(), "site", &key::single(key::SITE))?.unwrap_or_default())
     }
@@ -48,34 +45,22 @@ impl ControlView {
     }
 
     /// Rows of the change log after this number.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn changes(&self, after: u64, max: usize) -> Result<Vec<ControlChange>, ReadError> {
         let after = after.max(self.counters().log.unwrap_or_default().trimmed);
         self.list::<ControlChange, _>("change", &[key::CHANGE], Some(&after.to_be_bytes()), max)
     }
 
     /// The readers of the change log.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn cursors(&self) -> Result<Vec<ControlCursor>, ReadError> {
         self.list::<ControlCursor, _>("cursor", &[key::CURSOR], None, usize::MAX)
     }
 
     /// A row as it is stored.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn raw_row(&self, row_key: &[u8]) -> Result<Option<Bytes>, ReadError> {
         Ok(self.rows().get(row_key)?)
     }
 
     /// The next rows of a lane after a key, until they have this many bytes. None: that was the end.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn lane_rows(
         &self,
         lane: Lane,

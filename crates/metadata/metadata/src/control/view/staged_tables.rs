@@ -9,9 +9,6 @@ use uuid::Uuid;
 
 impl ControlView {
     /// Whether a path (`s3://…`) is in the location of a table that is staged, and neither created nor abandoned at `now`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn is_staged(
         &self,
         warehouse: Uuid,
@@ -22,9 +19,6 @@ impl ControlView {
     }
 
     /// The table that is being replaced at a new location, if a path (`s3://…`) is in `data/` or `metadata/` there.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn table_replaced_at(
         &self,
         warehouse: Uuid,

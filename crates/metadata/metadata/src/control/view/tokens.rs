@@ -10,26 +10,17 @@ use uuid::Uuid;
 
 impl ControlView {
     /// All tokens in order of ids, from behind `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn tokens(&self, after: Option<Uuid>, max: usize) -> Result<Vec<Token>, ReadError> {
         let after = after.as_ref().map(|id| id.as_bytes().as_slice());
         self.list::<TokenRow, _>("token", &key::single(key::TOKEN), after, max)
     }
 
     /// One of the most recently removed tokens, by its ID or the hash of its secret.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn removed_token(&self, id_or_hash: &[u8]) -> Result<Option<RemovedToken>, ReadError> {
         self.get::<RemovedTokenRow, _>("removed token", &key::hash(key::REMOVED_TOKEN, id_or_hash))
     }
 
     /// The federation policies of an issuer, oldest first.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn tokens_of_issuer(&self, issuer: &str) -> Result<Vec<Token>, ReadError> {
         let (what, prefix) = ("token of an issuer", key::tokens_of_issuer(issuer));
         let mut tokens = Vec::new();
@@ -41,9 +32,6 @@ impl ControlView {
     }
 
     /// One federation policy, if all policies of the store have the same issuer. Reads at most three rows.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn token_of_only_issuer(&self) -> Result<Option<Token>, ReadError> {
         let prefix = key::single(key::TOKEN_OF_ISSUER);
         let Some((first, _)) = scan(self.rows(), &prefix, None, 1)?.pop() else {

@@ -10,9 +10,6 @@ use uuid::Uuid;
 
 impl ControlView {
     /// A volume, ignoring case.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn volume(
         &self,
         share: Uuid,
@@ -23,9 +20,6 @@ impl ControlView {
     }
 
     /// Volumes of one schema in order of their folded names, starting after the name `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn volumes_of_schema(
         &self,
         share: Uuid,
@@ -40,9 +34,6 @@ impl ControlView {
     }
 
     /// All volumes of a share in order of folded (schema, name), starting after the pair `after`.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn volumes(
         &self,
         share: Uuid,
@@ -56,9 +47,6 @@ impl ControlView {
     }
 
     /// Where the volume with this id is; `None` if it is no longer shared.
-    ///
-    /// # Errors
-    /// The rows can't be read.
     pub fn volume_by_id(&self, id: Uuid) -> Result<Option<TablePlace>, ReadError> {
         self.get::<TableIdRow, _>("volume id", &key::uuid(key::VOLUME_ID, id))
     }

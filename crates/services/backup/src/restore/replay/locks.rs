@@ -106,9 +106,6 @@ impl LockReplay {
     }
 
     /// The new value of an index row; `None` if it stays.
-    ///
-    /// # Errors
-    /// The row is corrupt.
     pub fn row(&mut self, key: &[u8], value: &Bytes) -> Result<Option<Bytes>, ApplyError> {
         match RestoredRow::of(key) {
             Some(RestoredRow::Bucket(id)) if self.buckets.contains_key(&id) => {

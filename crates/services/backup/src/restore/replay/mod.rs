@@ -36,7 +36,6 @@ const MARGIN_MS: u64 = 5 * 60_000;
 pub struct Restriction {
     /// What kind of object it is about; `request` if only the request is known.
     pub object: String,
-    /// The object.
     pub name: String,
     /// What is done to it, or has to be done by hand.
     pub change: String,
@@ -120,9 +119,6 @@ impl Replay {
     }
 
     /// Repeats the revocations in the control rows of a backup, which had this revision. `locks` has seen all its index rows.
-    ///
-    /// # Errors
-    /// The rows are corrupt.
     pub fn run(
         self,
         control: &mut OfflineControl,

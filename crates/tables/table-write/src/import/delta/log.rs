@@ -17,9 +17,6 @@ const SPECIAL_IN_NAMES: [char; 9] = [' ', ',', ';', '{', '}', '(', ')', '\t', '=
 
 /// Checks that a Delta table can have these columns. Names are kept as they are and without column mapping, which recipients
 /// that only read Parquet cannot follow.
-///
-/// # Errors
-/// As [`schema`].
 pub(crate) fn check_columns(columns: &[Column], notes: &Notes) -> Result<(), ImportError> {
     let names = columns.iter().map(|column| column.name.as_str());
     let mut special = names.filter(|name| name.contains(SPECIAL_IN_NAMES)).peekable();
@@ -85,9 +82,6 @@ pub(super) fn new_metadata(
 }
 
 /// How the files of a table are written before it exists.
-///
-/// # Errors
-/// As [`new_metadata`].
 pub(crate) fn new_spec(columns: &[Column], by: &PartitionBy) -> Result<WriteSpec, ImportError> {
     let spec = WriteSpec::delta(&new_metadata(columns, by)?);
     let spec = spec.and_then(|spec| spec.is_partitioned().map(|_| spec));

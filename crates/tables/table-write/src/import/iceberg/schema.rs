@@ -6,9 +6,6 @@ use super::super::types::parse_kind;
 use serde_json::{Value, json};
 
 /// The columns of an existing table.
-///
-/// # Errors
-/// A type that cannot be written.
 pub(super) fn target(schema: &Value) -> Result<Target, String> {
     let mut target = Target::default();
     target.columns = columns(schema, &[], &mut target)?;
