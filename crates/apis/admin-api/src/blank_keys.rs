@@ -33,13 +33,13 @@ pub struct NoBlankKeys;
 
 impl<'de> Deserialize<'de> for NoBlankKeys {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Place::Key("config").deserialize(deserializer).map(|_| Self)
+        Location::Key("config").deserialize(deserializer).map(|_| Self)
     }
 }
 
 /// Where a value is. Visiting it returns whether it is blank.
 #[derive(Clone, Copy)]
-enum Place<'a> {
+enum Location<'a> {
     Key(&'a str),
     Item(&'a str),
 }
@@ -50,7 +50,7 @@ fn no_value<E: de::Error>(key: &str) -> E {
     ))
 }
 
-impl Place<'_> {
+impl Location<'_> {
     fn blank<E: de::Error>(self) -> Result<bool, E> {
         match self {
             Self::Key(key) if MAY_BE_BLANK.contains(&key) || NEVER_EMPTY.contains(&key) => Ok(true),
@@ -62,7 +62,7 @@ impl Place<'_> {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Place<'_> {
+impl<'de> DeserializeSeed<'de> for Location<'_> {
     type Value = bool;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<bool, D::Error> {
@@ -78,7 +78,7 @@ macro_rules! scalars {
     };
 }
 
-impl<'de> Visitor<'de> for Place<'_> {
+impl<'de> Visitor<'de> for Location<'_> {
     type Value = bool;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -109,14 +109,14 @@ impl<'de> Visitor<'de> for Place<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<bool, A::Error> {
         let (Self::Key(key) | Self::Item(key)) = self;
-        while items.next_element_seed(Place::Item(key))?.is_some() {}
+        while items.next_element_seed(Location::Item(key))?.is_some() {}
         Ok(false)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<bool, A::Error> {
         let (mut has_source, mut has_blank_tables) = (false, false);
         while let Some(key) = map.next_key::<String>()? {
-            let is_blank = map.next_value_seed(Place::Key(&key))?;
+            let is_blank = map.next_value_seed(Location::Key(&key))?;
             has_source |= key == "source" && !is_blank;
             has_blank_tables |= key == "tables" && is_blank;
         }

@@ -127,8 +127,8 @@ impl Capabilities {
 
     /// Adds to what [`Self::echo`] said that the query is asynchronous.
     pub(crate) fn echo_async(headers: &mut HeaderMap) {
-        let said = headers.get(CAPABILITIES).map(HeaderValue::as_bytes);
-        let text = [said.unwrap_or_default(), b";asyncquery=true"].concat();
+        let echoed = headers.get(CAPABILITIES).map(HeaderValue::as_bytes);
+        let text = [echoed.unwrap_or_default(), b";asyncquery=true"].concat();
         if let Ok(value) = HeaderValue::from_bytes(&text) {
             headers.insert(CAPABILITIES, value);
         }

@@ -105,9 +105,9 @@ async fn set(args: SetArgs, context: &Context) -> Result<(), ClientError> {
     if !args.no_check {
         check(&alias, context).await?;
     }
-    let rendered = json!({ "alias": args.name, "url": alias.url, "accessKey": alias.access_key });
+    let summary = json!({ "alias": args.name, "url": alias.url, "accessKey": alias.access_key });
     AliasFile::of_this_user()?.change(|aliases| Ok(aliases.insert(args.name.clone(), alias)))?;
-    context.out.done("Alias", &rendered, &format!("Added alias '{}'.", args.name))
+    context.out.done("Alias", &summary, &format!("Added alias '{}'.", args.name))
 }
 
 fn check_name(name: &str) -> Result<(), ClientError> {
@@ -163,12 +163,12 @@ async fn check(alias: &Alias, context: &Context) -> Result<(), ClientError> {
 }
 
 fn list(name: Option<&str>, context: &Context) -> Result<(), ClientError> {
-    let rendered: Vec<Value> = AliasFile::of_this_user()?
+    let summaries: Vec<Value> = AliasFile::of_this_user()?
         .read()?
         .into_iter()
         .map(|(name, a)| json!({ "alias": name, "url": a.url, "accessKey": a.access_key }))
         .collect();
-    context.out.list_or_item(name, "Alias", &rendered, &["ALIAS", "URL", "ACCESS KEY"], |v| {
+    context.out.list_or_item(name, "Alias", &summaries, &["ALIAS", "URL", "ACCESS KEY"], |v| {
         vec![text(v, "alias"), text(v, "url"), text(v, "accessKey")]
     })
 }

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_said_and_kept() {
+    fn a_damaged_file_is_reported_and_kept() {
         let home = tempfile::tempdir().unwrap();
         let file = AliasFile { folder: home.path().to_owned() };
         for text in ["{", "{\"version\":2,\"aliases\":{}}"] {

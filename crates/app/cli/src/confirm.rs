@@ -5,12 +5,12 @@ use std::io::{IsTerminal, Write};
 
 /// Asks for a yes. Where nobody can answer it must be given in the command, by `flag`.
 pub(crate) async fn confirm(question: &str, flag: &str) -> Result<(), ClientError> {
-    let unsaid = |what: &str| {
+    let unconfirmed = |what: &str| {
         let remedy = format!("pass {flag} to skip the confirmation prompt");
         Err(ClientError::usage(format!("{what}: nothing was done"), remedy))
     };
     if !std::io::stdin().is_terminal() {
-        return unsaid("confirmation is required, but standard input is not a terminal");
+        return unconfirmed("confirmation is required, but standard input is not a terminal");
     }
     // Nowhere is left to ask when stderr is gone; the answer is then no.
     let _ = write!(std::io::stderr(), "{question} [y/N] ");
@@ -24,6 +24,6 @@ pub(crate) async fn confirm(question: &str, flag: &str) -> Result<(), ClientErro
     let line = answered.await.unwrap_or_default();
     match line.trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => unsaid("not confirmed"),
+        _ => unconfirmed("not confirmed"),
     }
 }

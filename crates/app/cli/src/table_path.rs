@@ -3,7 +3,7 @@
 //! A path that fits both formats means the table of the catalog.
 
 use crate::alias_file::AliasFile;
-use crate::catalog::{Entry, Namespace, Place, parse_entry};
+use crate::catalog::{Entry, EntryRoute, Namespace, parse_entry};
 use crate::target::check_word;
 use crate::{ClientError, Context};
 use lakeport_admin_api::{self as api, InventoryQuery, TableRef, TableView};
@@ -106,8 +106,8 @@ pub(crate) async fn resolve(
     let in_catalog = async {
         let entry = iceberg_table(&[word.to_owned()], FORM, context).await?;
         let catalog = context.catalog(&entry.namespace.alias)?;
-        let place = Place::of(&catalog, &entry, "tables").await?;
-        catalog.get(&place.path(), &[("snapshots", "refs")]).await?;
+        let route = EntryRoute::of(&catalog, &entry, "tables").await?;
+        catalog.get(&route.path(), &[("snapshots", "refs")]).await?;
         Ok(view_of(entry))
     };
     match Box::pin(in_catalog).await {
@@ -175,7 +175,7 @@ pub(crate) async fn to_source(
     Ok(Some(
         existing(path, context)
             .await?
-            .map_or_else(|| rest.to_owned(), |source| crate::share::names::place(&source)),
+            .map_or_else(|| rest.to_owned(), |source| crate::share::names::location_of(&source)),
     ))
 }
 

@@ -147,13 +147,13 @@ pub(crate) async fn successful(response: Response) -> Result<Response, Failure> 
 /// The message of an error of Delta Sharing, Iceberg, OAuth2 or S3.
 fn message_of(body: &str) -> Option<String> {
     if let Ok(json) = serde_json::from_str::<Value>(body) {
-        let places = [
+        let candidates = [
             &json["message"],
             &json["error"]["message"],
             &json["error_description"],
             &json["error"],
         ];
-        return places.into_iter().find_map(Value::as_str).map(str::to_owned);
+        return candidates.into_iter().find_map(Value::as_str).map(str::to_owned);
     }
     let (_, rest) = body.split_once("<Error><Code>")?;
     Some(rest.split_once("</Code>")?.0.to_owned())

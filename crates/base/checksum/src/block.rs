@@ -34,11 +34,11 @@ pub const fn n_blocks(shard_len: u64) -> u64 {
 /// prefix would put all of them off the boundaries that BLAKE3's vector code works on.
 pub fn block_hash(write: &WriteId, shard: u8, block: u64, bytes: &[u8]) -> Hash {
     const LEN: usize = WriteId::ENCODED_LEN;
-    let mut place = [0; LEN + 9];
-    place[..LEN].copy_from_slice(&write.to_bytes());
-    place[LEN] = shard;
-    place[LEN + 1..].copy_from_slice(&block.to_be_bytes());
-    let key = blake3::keyed_hash(&BLOCK_DOMAIN, &place);
+    let mut position = [0; LEN + 9];
+    position[..LEN].copy_from_slice(&write.to_bytes());
+    position[LEN] = shard;
+    position[LEN + 1..].copy_from_slice(&block.to_be_bytes());
+    let key = blake3::keyed_hash(&BLOCK_DOMAIN, &position);
     blake3::keyed_hash(key.as_bytes(), bytes).into()
 }
 
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn every_place_has_its_own_hash() {
+    fn every_position_has_its_own_hash() {
         let mut seen = HashSet::new();
         for counter in 0..4 {
             for index in 0..4 {

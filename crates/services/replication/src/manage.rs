@@ -82,12 +82,12 @@ impl Replication {
         }
         let mut config = ReplicaConfig::of(&spec.address)?;
         let others = self.replicas(view)?;
-        let place = |config: &ReplicaConfig| {
+        let destination = |config: &ReplicaConfig| {
             (config.endpoint.clone(), config.location.as_ref().map(Location::to_string))
         };
         if let Some(other) = others
             .iter()
-            .find(|other| other.name() == name || place(&other.value) == place(&config))
+            .find(|other| other.name() == name || destination(&other.value) == destination(&config))
         {
             return Err(Error::conflict(
                 format!("the replica '{}' has this name or address already", other.name()),

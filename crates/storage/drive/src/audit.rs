@@ -12,7 +12,7 @@
 use crate::drive::Drive;
 use crate::error::Error;
 use crate::map::{SegmentStatus, SegmentUse};
-use crate::recovery::{Judged, identify_one};
+use crate::recovery::{Identified, identify_one};
 use crate::segment::{Segment, file_name};
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ impl Drive {
         for number in listed {
             // A new file has its row by now.
             if self.map.with_segments(|rows| rows.get(number).is_none())
-                && let Judged::Segment(_) = identify_one(self, number, None).await?
+                && let Identified::Segment(_) = identify_one(self, number, None).await?
             {
                 return Err(self.mismatch(number, "is not in the extent map").await);
             }
@@ -86,10 +86,12 @@ impl Drive {
             return Ok(());
         };
         let problem = match identify_one(self, number, Some(&row)).await? {
-            Judged::Segment(found) if found.header.incarnation == row.incarnation => return Ok(()),
-            Judged::Segment(_) => "is older or newer than the extent map",
-            Judged::Gone => "is missing or empty",
-            Judged::Damaged => "is not a segment of this drive",
+            Identified::Segment(found) if found.header.incarnation == row.incarnation => {
+                return Ok(());
+            }
+            Identified::Segment(_) => "is older or newer than the extent map",
+            Identified::Gone => "is missing or empty",
+            Identified::Damaged => "is not a segment of this drive",
         };
         Err(self.mismatch(number, problem).await)
     }

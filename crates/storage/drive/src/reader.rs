@@ -130,8 +130,8 @@ impl Drive {
     }
 
     async fn pin(&self, extent: &ExtentRecord) -> Result<Pin, Miss> {
-        let place = extent.location;
-        let found = self.pin_segment((place.segment, place.incarnation));
+        let location = extent.location;
+        let found = self.pin_segment((location.segment, location.incarnation));
         let pin = found.ok_or(Miss::Moved)?;
         match self.open_file(&pin).await {
             Ok(true) => Ok(pin),

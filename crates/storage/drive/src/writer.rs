@@ -47,7 +47,7 @@ struct Append {
     data: AlignedBuf,
     hashes: Vec<Hash>,
     /// The right to be held back.
-    place: Option<OwnedSemaphorePermit>,
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Drive {
@@ -114,16 +114,16 @@ impl ShardWriter {
         let was_ended = std::mem::replace(&mut self.ended, true);
         debug_assert!(!was_ended, "checked above");
         let is_whole = data.len().is_multiple_of(BLOCK);
-        let mut append = Append { data, hashes, place: None };
+        let mut append = Append { data, hashes, permit: None };
         if let Some(held) = self.held.take() {
             self.send_data(held, &[]).await?;
         }
         let is_first = self.len == 0;
         self.len += append.data.len() as u64;
         if is_first && append.data.len() <= HOLD_BYTES {
-            append.place = self.drive.holding.clone().try_acquire_owned().ok();
+            append.permit = self.drive.holding.clone().try_acquire_owned().ok();
         }
-        if append.place.is_some() {
+        if append.permit.is_some() {
             self.held = Some(append);
         } else {
             self.send_data(append, &[]).await?;

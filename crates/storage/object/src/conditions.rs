@@ -40,7 +40,7 @@ impl ReadConditions {
     ///
     /// # Errors
     /// [`Error::PreconditionFailed`] or [`Error::NotModified`].
-    pub fn judge(&self, etag: &str, modified: TimestampMs) -> Result<(), Error> {
+    pub fn evaluate(&self, etag: &str, modified: TimestampMs) -> Result<(), Error> {
         match (&self.if_match, self.if_unmodified_since) {
             (Some(set), _) if !set.matches(etag) => return Err(Error::PreconditionFailed),
             (None, Some(since)) if modified.secs() > since.secs() => {
@@ -60,8 +60,8 @@ impl ReadConditions {
     }
 
     /// As conditions on the source of a copy, where "not modified" is a failed precondition too.
-    pub(crate) fn judge_source(&self, etag: &str, modified: TimestampMs) -> Result<(), Error> {
-        match self.judge(etag, modified) {
+    pub(crate) fn evaluate_source(&self, etag: &str, modified: TimestampMs) -> Result<(), Error> {
+        match self.evaluate(etag, modified) {
             Err(Error::NotModified { .. }) => Err(Error::PreconditionFailed),
             other => other,
         }
@@ -79,7 +79,7 @@ mod tests {
     }
 
     fn check(conditions: &ReadConditions, expected: &str) {
-        let got = match conditions.judge("a", NOW) {
+        let got = match conditions.evaluate("a", NOW) {
             Ok(()) => "200",
             Err(Error::PreconditionFailed) => "412",
             Err(Error::NotModified { .. }) => "304",

@@ -29,8 +29,8 @@ pub struct CopySource<'a> {
 }
 
 impl CopySource<'_> {
-    pub(crate) fn judge(&self, record: &index::ObjectVersion) -> Result<(), Error> {
-        self.conditions.judge_source(&record.etag, TimestampMs(record.modified_ms))?;
+    pub(crate) fn evaluate(&self, record: &index::ObjectVersion) -> Result<(), Error> {
+        self.conditions.evaluate_source(&record.etag, TimestampMs(record.modified_ms))?;
         check_customer_key(record.encryption.as_ref(), self.conditions.customer_key.as_ref())
     }
 
@@ -46,8 +46,8 @@ impl CopySource<'_> {
         }
     }
 
-    pub(crate) fn judge_info(&self, info: &ObjectInfo) -> Result<(), Error> {
-        self.conditions.judge_source(&info.etag, info.modified)
+    pub(crate) fn evaluate_info(&self, info: &ObjectInfo) -> Result<(), Error> {
+        self.conditions.evaluate_source(&info.etag, info.modified)
     }
 }
 
@@ -124,7 +124,7 @@ impl Engine {
         let source = &request.source;
         let version = source.version_id.as_deref();
         let record = self.lookup(source.bucket, &source.key, version).await?;
-        source.judge(&record)?;
+        source.evaluate(&record)?;
         if record.size > MAX_PUT_BYTES {
             return Err(Error::TooLarge { limit: MAX_PUT_BYTES });
         }
@@ -226,7 +226,7 @@ impl Engine {
         };
         let via = match is_across {
             true => Via::KeySharing,
-            false => Via::KeyBeside(request.source.bucket, request.source.key.as_str()),
+            false => Via::KeyWithSource(request.source.bucket, request.source.key.as_str()),
         };
         match self.commit_via(request.bucket, via, None, make).await {
             Err(Error::SourceGone) => Ok(None),

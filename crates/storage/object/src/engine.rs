@@ -2,7 +2,7 @@ use crate::bucket::BucketCache;
 use crate::encryption::DefaultCache;
 use crate::get::{BlockCache, HedgeClock, SlowDrives, TrailerCache};
 use crate::heal_notes::HealNotes;
-use crate::holders::PlaceCache;
+use crate::holders::LocationCache;
 use crate::md5_queue::Md5Queue;
 use crate::memory::Budget;
 use crate::ranges::RangeState;
@@ -52,7 +52,7 @@ struct Inner {
     ranges: RangeState,
     default_encryption: DefaultCache,
     write_policy: OnceLock<Weak<dyn WritePolicy>>,
-    places: PlaceCache,
+    location_cache: LocationCache,
     trailers: TrailerCache,
     blocks: Option<BlockCache>,
     md5_queue: Arc<Md5Queue>,
@@ -98,7 +98,7 @@ impl Engine {
                 ranges: RangeState::default(),
                 default_encryption: DefaultCache::default(),
                 write_policy: OnceLock::new(),
-                places: PlaceCache::new(settings.cache_bytes / 2),
+                location_cache: LocationCache::new(settings.cache_bytes / 2),
                 trailers: TrailerCache::new(settings.cache_bytes / 2),
                 blocks: BlockCache::new(settings.block_cache_bytes),
                 md5_queue: Md5Queue::new(),
@@ -191,8 +191,8 @@ impl Engine {
         &self.inner.default_encryption
     }
 
-    pub(crate) fn places(&self) -> &PlaceCache {
-        &self.inner.places
+    pub(crate) fn location_cache(&self) -> &LocationCache {
+        &self.inner.location_cache
     }
 
     pub(crate) fn trailers(&self) -> &TrailerCache {

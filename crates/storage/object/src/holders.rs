@@ -6,7 +6,7 @@
 use crate::bucket::BucketHandle;
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::limits::{LOCATED_AT_ONCE, PLACE_BYTES, PLACE_CACHE_AGE};
+use crate::limits::{LOCATED_AT_ONCE, LOCATION_CACHE_AGE, LOCATION_HINT_BYTES};
 use futures::future::BoxFuture;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ClusterMap, Position};
@@ -20,12 +20,12 @@ use std::time::Duration;
 
 /// Where the first bytes of an object lie, and in how many cells: as far as there can be data shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Place {
+struct LocationHint {
     group: PlacementGroupId,
     n_cells: u8,
 }
 
-impl Place {
+impl LocationHint {
     fn of(location: &Location) -> Self {
         let n_cells = location.size.div_ceil(location.cell_bytes.max(1).into());
         Self {
@@ -38,20 +38,20 @@ impl Place {
 
 /// Places found a while ago, under a hash of bucket and key. Two keys with the same hash, and a key that is
 /// written again, get a wrong one: it is a hint.
-pub(crate) struct PlaceCache(Cache<u64, (Duration, Place)>);
+pub(crate) struct LocationCache(Cache<u64, (Duration, LocationHint)>);
 
-impl PlaceCache {
+impl LocationCache {
     pub(crate) fn new(bytes: usize) -> Self {
-        Self(Cache::new(bytes / PLACE_BYTES))
+        Self(Cache::new(bytes / LOCATION_HINT_BYTES))
     }
 
     fn slot(bucket: BucketId, key: &str) -> u64 {
         BuildHasherDefault::<DefaultHasher>::default().hash_one((bucket, key))
     }
 
-    fn get(&self, slot: u64, now: Duration) -> Option<Place> {
-        let (at, place) = self.0.get(&slot)?;
-        (now.saturating_sub(at) < PLACE_CACHE_AGE).then_some(place)
+    fn get(&self, slot: u64, now: Duration) -> Option<LocationHint> {
+        let (at, hint) = self.0.get(&slot)?;
+        (now.saturating_sub(at) < LOCATION_CACHE_AGE).then_some(hint)
     }
 }
 
@@ -67,38 +67,38 @@ impl Engine {
     ) -> BoxFuture<'a, Result<Vec<Arc<[NodeId]>>, Error>> {
         Box::pin(async move {
             let now = self.clock().monotonic();
-            let slots = keys.iter().map(|key| PlaceCache::slot(bucket.id, key));
+            let slots = keys.iter().map(|key| LocationCache::slot(bucket.id, key));
             let slots: Vec<u64> = slots.collect();
-            let known = slots.iter().map(|slot| self.places().get(*slot, now));
-            let mut places: Vec<Option<Place>> = known.collect();
-            let unknown = (0..keys.len()).filter(|n| places[*n].is_none());
+            let known = slots.iter().map(|slot| self.location_cache().get(*slot, now));
+            let mut hints: Vec<Option<LocationHint>> = known.collect();
+            let unknown = (0..keys.len()).filter(|n| hints[*n].is_none());
             let unknown: Vec<usize> = unknown.collect();
             for some in unknown.chunks(LOCATED_AT_ONCE) {
                 let requested = some.iter().map(|n| keys[*n].clone()).collect();
                 for (n, location) in some.iter().zip(self.locate(bucket, requested).await?) {
-                    let place = Place::of(&location);
-                    self.places().0.insert(slots[*n], (now, place));
-                    places[*n] = Some(place);
+                    let hint = LocationHint::of(&location);
+                    self.location_cache().0.insert(slots[*n], (now, hint));
+                    hints[*n] = Some(hint);
                 }
             }
             let map = self.map(Freshness::Confirmed).await?;
             // Many objects share a place.
-            let mut holders: HashMap<Place, Arc<[NodeId]>> = HashMap::new();
-            let found = places.into_iter().flatten().map(|place| {
-                let nodes = holders.entry(place);
-                Arc::clone(nodes.or_insert_with(|| holders_of(&map, place).into()))
+            let mut holders: HashMap<LocationHint, Arc<[NodeId]>> = HashMap::new();
+            let found = hints.into_iter().flatten().map(|hint| {
+                let nodes = holders.entry(hint);
+                Arc::clone(nodes.or_insert_with(|| holders_of(&map, hint).into()))
             });
             Ok(found.collect())
         })
     }
 }
 
-fn holders_of(map: &ClusterMap, place: Place) -> Vec<NodeId> {
-    let Some(group) = map.placement_groups.get(&place.group) else {
+fn holders_of(map: &ClusterMap, hint: LocationHint) -> Vec<NodeId> {
+    let Some(group) = map.placement_groups.get(&hint.group) else {
         return Vec::new();
     };
     // Cells are dealt to the data shards in turn: a small object lies on the first ones alone.
-    let n_shards = place.n_cells.min(group.geometry.data);
+    let n_shards = hint.n_cells.min(group.geometry.data);
     let mut nodes = Vec::new();
     for position in group.positions.iter().take(n_shards.into()) {
         if let Some(node) = node_of(map, position)

@@ -49,10 +49,10 @@ impl Budget {
 
     /// Waits, in order of arrival, until `bytes` are free. A request larger than the whole budget
     /// gets all of it.
-    pub(crate) async fn take(&self, bytes: usize, patience: Duration) -> Result<Share, Error> {
+    pub(crate) async fn take(&self, bytes: usize, max_wait: Duration) -> Result<Share, Error> {
         let want = pages_of(bytes).min(self.total_pages);
         let permit = Arc::clone(&self.pages).acquire_many_owned(want);
-        match tokio::time::timeout(patience, permit).await {
+        match tokio::time::timeout(max_wait, permit).await {
             Ok(Ok(permit)) => Ok(Share { permit }),
             Ok(Err(_)) | Err(_) => Err(Error::Busy { limit: self.name }),
         }
@@ -62,13 +62,13 @@ impl Budget {
     pub(crate) async fn take_in_turn(
         &self,
         bytes: usize,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Result<Share, Error> {
         let want = pages_of(bytes).min(self.total_pages);
         let mut permit = pin!(Arc::clone(&self.pages).acquire_many_owned(want));
         loop {
             let served = self.served.load(Ordering::Relaxed);
-            match tokio::time::timeout(patience, &mut permit).await {
+            match tokio::time::timeout(max_wait, &mut permit).await {
                 Ok(Ok(permit)) => {
                     self.served.fetch_add(1, Ordering::Relaxed);
                     return Ok(Share { permit });

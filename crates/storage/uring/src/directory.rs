@@ -105,7 +105,7 @@ impl Directory {
         match retry_on_intr(|| fsync(&fd)) {
             // Nobody's data is lost by that: the file is new.
             Err(errno) if is_out_of_space(errno) => return Err(io::ErrorKind::StorageFull.into()),
-            result => self.health.judge("fsync of a new file", result.map_err(Into::into))?,
+            result => self.health.record("fsync of a new file", result.map_err(Into::into))?,
         }
         let flags = RenameFlags::NOREPLACE;
         retry_on_intr(|| renameat_with(&self.fd, new_name, &self.fd, name.as_str(), flags))?;

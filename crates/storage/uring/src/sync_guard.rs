@@ -62,7 +62,7 @@ impl SyncGuard {
     pub(crate) fn end(mut self, result: io::Result<()>) -> Option<Self> {
         let common = &self.file.common;
         let result = result.and_then(|()| still_has_a_name(&self.file));
-        let result = common.health.judge("fdatasync", result);
+        let result = common.health.record("fdatasync", result);
         let took = self.started.elapsed();
         common.metrics.observe(Op::Sync, took, &result);
         let round = self.round.take()?;

@@ -30,12 +30,12 @@ impl SyncHealth {
         flush: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
         self.check()?;
-        self.judge(what, flush())
+        self.record(what, flush())
     }
 
     /// Takes note of how a flush ended. A success that comes after another's failure is one no
     /// more.
-    pub(crate) fn judge(&self, what: &'static str, result: io::Result<()>) -> io::Result<()> {
+    pub(crate) fn record(&self, what: &'static str, result: io::Result<()>) -> io::Result<()> {
         if let Err(error) = &result
             && self.failed.set(format!("{what}: {error}")).is_ok()
         {
@@ -60,7 +60,7 @@ mod tests {
         let later = health.flush("fdatasync", || Ok(())).unwrap_err();
         assert!(later.to_string().contains("earlier flush"), "{later}");
         // One that was under way when the other failed.
-        health.judge("fdatasync", Ok(())).unwrap_err();
+        health.record("fdatasync", Ok(())).unwrap_err();
         health.check().unwrap_err();
     }
 }

@@ -6,7 +6,7 @@
 
 use crate::authn::principal::Principal;
 use crate::authz::authorize::{Denied, is_allowed, noted};
-use crate::authz::decision::{Check, Place, Request};
+use crate::authz::decision::{Check, Location, Request};
 use crate::authz::resource::{Context, Resource};
 use crate::gateway::Gateway;
 use futures::future::BoxFuture;
@@ -60,9 +60,11 @@ impl Gateway {
         let view = self.metadata.control(freshness).await;
         let view =
             view.map_err(|_| Denied::unavailable("table metadata is temporarily unavailable"))?;
-        let place = Place::find(&view, request.resource, request.context);
-        let place = place.map_err(|_| Denied::unavailable("failed to read table metadata"))?;
-        let is_table_file = matches!(place, Place::Table(table) if table.owns(request.resource));
+        let location = Location::find(&view, request.resource, request.context);
+        let location =
+            location.map_err(|_| Denied::unavailable("failed to read table metadata"))?;
+        let is_table_file =
+            matches!(location, Location::Table(table) if table.owns(request.resource));
         match is_table_file && !is_allowed(self.decide(request).await)? {
             true => Err(Denied::of_table()),
             false => Ok(()),

@@ -4,7 +4,7 @@
 use crate::authn::principal::Principal;
 use crate::authn::sessions::{SESSION_TTL, SessionError, TemporaryCredentials, Use};
 use crate::authz::authorize::is_allowed;
-use crate::authz::decision::{Place, Request, StagedTable};
+use crate::authz::decision::{Location, Request, StagedTable};
 use crate::authz::resource::{Context, Resource};
 use crate::gateway::Gateway;
 use futures::future::BoxFuture;
@@ -127,9 +127,9 @@ impl Gateway {
         }
         let folder =
             Resource::Object { bucket: files.bucket.to_owned(), key: files.prefix.to_owned() };
-        let place = self.place_of(&folder, context).await?;
-        let is_there = matches!(place, Place::Table(_));
-        let called = place.called(context);
+        let location = self.location_of(&folder, context).await?;
+        let is_there = matches!(location, Location::Table(_));
+        let called = location.called(context);
         let may = async |action, resource: &Resource, context: &Context| {
             let request = Request {
                 staged: called.as_ref(),
@@ -171,18 +171,23 @@ impl Gateway {
     }
 
     /// What there is where the files lie.
-    async fn place_of(&self, folder: &Resource, context: &Context) -> Result<Place, VendError> {
-        let mut place = Place::Elsewhere;
+    async fn location_of(
+        &self,
+        folder: &Resource,
+        context: &Context,
+    ) -> Result<Location, VendError> {
+        let mut location = Location::Elsewhere;
         // The table may be a moment old.
         for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
             let view = self.metadata.control(freshness).await;
             let view = view.map_err(|_| VendError::Unavailable)?;
-            place = Place::find(&view, folder, context).map_err(|_| VendError::Unavailable)?;
-            if matches!(place, Place::Table(_)) {
+            location =
+                Location::find(&view, folder, context).map_err(|_| VendError::Unavailable)?;
+            if matches!(location, Location::Table(_)) {
                 break;
             }
         }
-        Ok(place)
+        Ok(location)
     }
 }
 

@@ -66,12 +66,12 @@ impl Directory {
     fn of_grant(view: &ControlView, grant: &Grant) -> Result<Option<Self>, ReadError> {
         let is_granted =
             |id, generation| (id, generation) == (grant.table_id, grant.table_generation);
-        Ok(if let Some(place) = view.table_by_id(grant.table_id)? {
-            let table = view.table(place.share, &place.schema, &place.name)?;
+        Ok(if let Some(table_ref) = view.table_by_id(grant.table_id)? {
+            let table = view.table(table_ref.share, &table_ref.schema, &table_ref.name)?;
             let table = table.filter(|table| is_granted(table.id, table.generation));
             table.and_then(|table| Self::of_table(&table))
-        } else if let Some(place) = view.volume_by_id(grant.table_id)? {
-            let volume = view.volume(place.share, &place.schema, &place.name)?;
+        } else if let Some(table_ref) = view.volume_by_id(grant.table_id)? {
+            let volume = view.volume(table_ref.share, &table_ref.schema, &table_ref.name)?;
             let volume = volume.filter(|volume| is_granted(volume.id, volume.generation));
             volume.map(|volume| Self::of_volume(&volume))
         } else {

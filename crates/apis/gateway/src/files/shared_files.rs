@@ -205,11 +205,13 @@ pub(super) fn table_of(
     view: &ControlView,
     grant: &Grant,
 ) -> Result<Option<SharedTable>, ReadError> {
-    let place = view.table_by_id(grant.table_id)?;
-    let Some(place) = place.filter(|place| place.generation == grant.table_generation) else {
+    let table_ref = view.table_by_id(grant.table_id)?;
+    let Some(table_ref) =
+        table_ref.filter(|table_ref| table_ref.generation == grant.table_generation)
+    else {
         return Ok(None);
     };
-    view.table(place.share, &place.schema, &place.name)
+    view.table(table_ref.share, &table_ref.schema, &table_ref.name)
 }
 
 /// The table behind a shared one, if an object is in one of its locations.

@@ -19,9 +19,9 @@ impl Traffic {
     }
 
     /// Returns when nothing has moved for so long. Cancel safe.
-    pub(crate) async fn stands_still(&self, patience: Duration) {
+    pub(crate) async fn stands_still(&self, timeout: Duration) {
         let (mut before, mut since) = (self.0.load(Ordering::Relaxed), Instant::now());
-        while since.elapsed() < patience {
+        while since.elapsed() < timeout {
             tokio::time::sleep(LOOK_EVERY).await;
             let now = self.0.load(Ordering::Relaxed);
             if now != before {

@@ -378,8 +378,8 @@ impl Connection {
 
 /// Resolves when nothing was asked within `patience`. The timeout of headers begins only when the
 /// version of HTTP is known, which a client that sends nothing never lets us know.
-async fn silence(requested: &SetOnce<()>, patience: Duration) {
-    tokio::time::sleep(patience).await;
+async fn silence(requested: &SetOnce<()>, timeout: Duration) {
+    tokio::time::sleep(timeout).await;
     if requested.initialized() {
         std::future::pending::<()>().await;
     }
@@ -503,13 +503,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_client_that_asks_nothing_is_cut_off() {
         // Nothing, and the beginning of what every HTTP/2 connection begins with.
-        for said in ["", "PRI * HT"] {
+        for sent in ["", "PRI * HT"] {
             let mut client = serve(Duration::ZERO);
             let started = Instant::now();
-            client.write_all(said.as_bytes()).await.unwrap();
-            assert_eq!(client.read(&mut [0; 8]).await.unwrap(), 0, "{said}");
-            let patience = ListenerSettings::default().timeouts.header;
-            assert!(started.elapsed() < 2 * patience, "{said}");
+            client.write_all(sent.as_bytes()).await.unwrap();
+            assert_eq!(client.read(&mut [0; 8]).await.unwrap(), 0, "{sent}");
+            let timeout = ListenerSettings::default().timeouts.header;
+            assert!(started.elapsed() < 2 * timeout, "{sent}");
         }
     }
 

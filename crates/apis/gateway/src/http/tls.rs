@@ -22,7 +22,7 @@ use std::time::{Duration, SystemTime};
 const POLL: Duration = Duration::from_secs(5);
 
 /// Days before the end of a certificate on which the log says so.
-const SAID_BEFORE: [i64; 3] = [1, 7, 30];
+const EXPIRY_WARNING_DAYS: [i64; 3] = [1, 7, 30];
 const DAY: i64 = 24 * 3_600;
 
 /// Where certificate chain and key lie.
@@ -106,15 +106,15 @@ impl TlsReloader {
         let ends = self.ends.load(Ordering::Relaxed);
         let now = i64::try_from(self.clock.wall().0 / 1_000).unwrap_or(i64::MAX);
         let left = (ends - now).div_euclid(DAY);
-        let is_near = SAID_BEFORE.iter().any(|days| left < *days);
+        let is_near = EXPIRY_WARNING_DAYS.iter().any(|days| left < *days);
         (ends != 0 && is_near).then_some(left)
     }
 
     /// Says that the certificate ends soon, whenever that has come closer by one of the steps.
-    fn warn(&self, said: &mut Option<i64>) {
+    fn warn(&self, last_warned: &mut Option<i64>) {
         let left = self.days_left();
-        let step = left.and_then(|left| SAID_BEFORE.into_iter().find(|days| left < *days));
-        if let Some(left) = left.filter(|_| step != *said) {
+        let step = left.and_then(|left| EXPIRY_WARNING_DAYS.into_iter().find(|days| left < *days));
+        if let Some(left) = left.filter(|_| step != *last_warned) {
             let certificate = self.files.certificate.display();
             tracing::error!(
                 %certificate,
@@ -123,7 +123,7 @@ impl TlsReloader {
                  restart"
             );
         }
-        *said = step;
+        *last_warned = step;
     }
 
     /// Starts the job that reloads the files when they change.
@@ -131,9 +131,9 @@ impl TlsReloader {
         // A restarted job compares with the start too, so that it misses no change.
         let loaded = self.files.stamp();
         jobs.spawn("tls-reload", self, move |tls, job: Job| async move {
-            let (mut seen, mut said) = (loaded, None);
+            let (mut seen, mut last_warned) = (loaded, None);
             loop {
-                tls.warn(&mut said);
+                tls.warn(&mut last_warned);
                 job.round_after(POLL, async {
                     let now = tls.files.stamp();
                     if now.is_some() && now != seen {
@@ -181,7 +181,7 @@ mod tests {
         assert!(!Arc::ptr_eq(&before, &tls.config()));
     }
     #[test]
-    fn the_end_is_said_in_time() {
+    fn expiry_is_reported_in_time() {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let dir = tempfile::tempdir().unwrap();
         let clock = Arc::new(SystemClock::new());

@@ -211,12 +211,12 @@ mod tests {
     proptest! {
         /// Whatever a client sends, the proxy's own word comes last and holds.
         #[test]
-        fn a_client_can_not_hide(said in "[ -~]{0,60}", peer in "10\\.[0-9]\\.0\\.1") {
-            let list = format!("{said}, 203.0.113.7");
-            check(&peer, &[&said, &list], "203.0.113.7");
+        fn a_client_can_not_hide(claimed in "[ -~]{0,60}", peer in "10\\.[0-9]\\.0\\.1") {
+            let list = format!("{claimed}, 203.0.113.7");
+            check(&peer, &[&claimed, &list], "203.0.113.7");
             let stranger = [203, 0, 113, 9].into();
             let origin = Origin { address: stranger, secure: false };
-            prop_assert_eq!(trusted().origin(origin, &headers(FORWARDED_FOR, &[&said])), origin);
+            prop_assert_eq!(trusted().origin(origin, &headers(FORWARDED_FOR, &[&claimed])), origin);
         }
     }
 }

@@ -52,7 +52,7 @@ struct Published {
 
 pub(crate) struct Provider {
     pub(crate) issuer: String,
-    rendered: Arc<Mutex<Published>>,
+    published: Arc<Mutex<Published>>,
 }
 
 impl Provider {
@@ -60,27 +60,27 @@ impl Provider {
     pub(crate) async fn new(key: &Key) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let issuer = format!("http://{}/realm", listener.local_addr().unwrap());
-        let rendered =
+        let published =
             Arc::new(Mutex::new(Published { issuer: issuer.clone(), ..Published::default() }));
         let routes = Router::new()
             .route("/realm/{*document}", get(answer))
-            .with_state(Arc::clone(&rendered));
+            .with_state(Arc::clone(&published));
         tokio::spawn(async move { axum::serve(listener, routes).await });
-        let provider = Self { issuer, rendered };
+        let provider = Self { issuer, published };
         provider.has(&[key]);
         provider
     }
 
     pub(crate) fn has(&self, keys: &[&Key]) {
-        self.rendered.lock().keys = keys.iter().map(|key| key.public()).collect();
+        self.published.lock().keys = keys.iter().map(|key| key.public()).collect();
     }
 
     pub(crate) fn set_down(&self, is_down: bool) {
-        self.rendered.lock().is_down = is_down;
+        self.published.lock().is_down = is_down;
     }
 
     pub(crate) fn n_requested(&self) -> usize {
-        self.rendered.lock().n_requested
+        self.published.lock().n_requested
     }
 
     /// The provider as the store knows it, with the application `lakeport` and the claim `policy`, which may
@@ -122,18 +122,18 @@ pub(crate) fn put(row: IdentityProviderRow) -> command::Kind {
 }
 
 async fn answer(
-    State(rendered): State<Arc<Mutex<Published>>>,
+    State(published): State<Arc<Mutex<Published>>>,
     Path(document): Path<String>,
 ) -> Response {
-    let mut rendered = rendered.lock();
-    if rendered.is_down {
+    let mut published = published.lock();
+    if published.is_down {
         return StatusCode::BAD_GATEWAY.into_response();
     }
-    let issuer = &rendered.issuer;
+    let issuer = &published.issuer;
     match document.as_str() {
         "keys" => {
-            rendered.n_requested += 1;
-            Json(json!({ "keys": rendered.keys })).into_response()
+            published.n_requested += 1;
+            Json(json!({ "keys": published.keys })).into_response()
         }
         ".well-known/openid-configuration" => {
             Json(json!({"issuer": issuer, "jwks_uri": format!("{issuer}/keys")})).into_response()

@@ -97,7 +97,7 @@ pub(crate) async fn get(
         None => api.engine.get(&request).await,
     };
     let answer = answer.map_err(from_engine)?;
-    let place = (input.bucket.as_str(), input.key.as_str());
+    let bucket_and_key = (input.bucket.as_str(), input.key.as_str());
     let head = HeadAnswer {
         info: answer.info,
         range: answer.range,
@@ -107,7 +107,7 @@ pub(crate) async fn get(
     metrics::counter!("lakeport_s3_bytes_total", "direction" => "out").increment(head.range.len());
     let info = &head.info;
     let mut output = output!(GetObjectOutput, bucket, head, input);
-    output.body = Some(body_for(api, &s3_caller, place, answer.body));
+    output.body = Some(body_for(api, &s3_caller, bucket_and_key, answer.body));
     output.tag_count = i32::try_from(info.tags.len()).ok().filter(|n| *n > 0);
     let headers = governance(api, &s3_caller, &bucket, info, &req.headers).await?;
     Ok(S3Response::with_headers(output, headers))

@@ -159,8 +159,8 @@ pub(crate) async fn upload_part(
         customer_key: sse::customer_key(&req.headers)?,
     };
     let sent = body::stream(req.input.body.take());
-    let place = (req.input.bucket.as_str(), req.input.key.as_str());
-    let stream = body::watched(&api.gateway, &s3_caller, place, sent);
+    let bucket_and_key = (req.input.bucket.as_str(), req.input.key.as_str());
+    let stream = body::watched(&api.gateway, &s3_caller, bucket_and_key, sent);
     let done = api.engine.put_part(request, stream).await.map_err(from_engine)?;
     metrics::counter!("lakeport_s3_bytes_total", "direction" => "in").increment(done.size);
     let mut output =

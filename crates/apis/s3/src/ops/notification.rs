@@ -126,7 +126,7 @@ fn rule_of(view: &ControlView, queue: &QueueConfiguration) -> S3Result<Notificat
     let filters =
         queue.filter.as_ref().and_then(|filter| filter.key.as_ref()?.filter_rules.as_ref());
     for filter in filters.into_iter().flatten() {
-        let place =
+        let field =
             match filter.name.as_ref().map(|name| name.as_str().to_ascii_lowercase()).as_deref() {
                 Some("prefix") if rule.prefix.is_empty() => &mut rule.prefix,
                 Some("suffix") if rule.suffix.is_empty() => &mut rule.suffix,
@@ -137,7 +137,7 @@ fn rule_of(view: &ControlView, queue: &QueueConfiguration) -> S3Result<Notificat
                     ));
                 }
             };
-        *place = filter.value.clone().unwrap_or_default();
+        *field = filter.value.clone().unwrap_or_default();
     }
     Ok(rule)
 }

@@ -27,8 +27,8 @@ pub(crate) async fn run(
         body::checks(&req, req.input.content_md5.as_ref(), req.input.checksum_algorithm.as_ref())?;
     let (tagging, class) = (req.input.tagging.as_deref(), req.input.storage_class.as_ref());
     let meta = meta::build(&req, tagging, class, owner)?;
-    let place = (req.input.bucket.as_str(), req.input.key.as_str());
-    object_lock::authorize_new(api, &s3_caller, place, meta.lock).await?;
+    let bucket_and_key = (req.input.bucket.as_str(), req.input.key.as_str());
+    object_lock::authorize_new(api, &s3_caller, bucket_and_key, meta.lock).await?;
     let extracts = meta::header(&meta.user_metadata, "snowball-auto-extract");
     if extracts.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         return Err(s3_error!(
@@ -48,7 +48,7 @@ pub(crate) async fn run(
         checks,
     };
     let sent = body::stream(req.input.body.take());
-    let sent = body::watched(&api.gateway, &s3_caller, place, sent);
+    let sent = body::watched(&api.gateway, &s3_caller, bucket_and_key, sent);
     let (stream, content) = over.noted(sent);
     let is_import = origin.is_some();
     let put = api.engine.put_from(request, stream, Exemption::None, origin);

@@ -24,7 +24,7 @@ pub(crate) async fn get_object(
     let found = api.engine.tags(&bucket, &key, version.as_deref()).await.map_err(from_engine)?;
     Ok(S3Response::new(GetObjectTaggingOutput {
         tag_set: meta::to_tags(&found.tags),
-        version_id: rendered(found.version_id),
+        version_id: non_empty(found.version_id),
     }))
 }
 
@@ -35,7 +35,7 @@ pub(crate) async fn put_object(
     let input = req.input;
     let tags = meta::tags_of(input.tagging.tag_set, OBJECT_TAGS_MAX)?;
     let version = set(api, &input.bucket, &input.key, input.version_id.as_ref(), &tags).await?;
-    Ok(S3Response::new(PutObjectTaggingOutput { version_id: rendered(version) }))
+    Ok(S3Response::new(PutObjectTaggingOutput { version_id: non_empty(version) }))
 }
 
 pub(crate) async fn delete_object(
@@ -44,7 +44,7 @@ pub(crate) async fn delete_object(
 ) -> S3Result<S3Response<DeleteObjectTaggingOutput>> {
     let input = req.input;
     let version = set(api, &input.bucket, &input.key, input.version_id.as_ref(), &[]).await?;
-    let output = DeleteObjectTaggingOutput { version_id: rendered(version) };
+    let output = DeleteObjectTaggingOutput { version_id: non_empty(version) };
     Ok(S3Response::with_status(output, http::StatusCode::NO_CONTENT))
 }
 
@@ -61,7 +61,7 @@ async fn set(
     api.engine.set_tags(&bucket, &key, version.as_deref(), tags).await.map_err(from_engine)
 }
 
-fn rendered(version: String) -> Option<String> {
+fn non_empty(version: String) -> Option<String> {
     (!version.is_empty()).then_some(version)
 }
 

@@ -30,7 +30,7 @@ pub(super) fn credentials(issued: &Issued, id: &str) -> Response<Body> {
     let expires = OffsetDateTime::from_unix_timestamp(secs).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let expires = expires.format(&Rfc3339).unwrap_or_default();
     let (action, holder) = match identity {
-        Some(identity) => (WEB_IDENTITY, rendered(identity)),
+        Some(identity) => (WEB_IDENTITY, identity_xml(identity)),
         None => ("AssumeRole", String::new()),
     };
     let text = format!(
@@ -64,7 +64,7 @@ pub(super) fn caller_identity(caller: &Principal, id: &str) -> Response<Body> {
     document(StatusCode::OK, text)
 }
 
-fn rendered(identity: &WebIdentity) -> String {
+fn identity_xml(identity: &WebIdentity) -> String {
     format!(
         "<SubjectFromWebIdentityToken>{}</SubjectFromWebIdentityToken>\
          <Audience>{}</Audience><Provider>{}</Provider>",

@@ -86,13 +86,13 @@ async fn buckets_are_shown_to_who_may_see_them() {
     ];
     world.user("analyst", &allowed).await;
     assert_eq!(world.ask("analyst", "PUT", "/own", &[], "").await.0, 200);
-    let rendered = async |who| {
+    let visible_buckets = async |who| {
         let (status, answer) = world.ask(who, "GET", "/", &[], "").await;
         assert_eq!(status, 200, "{answer}");
         ["hidden", "listed", "own", "placed"].map(|b| answer.contains(&format!("<Name>{b}</Name>")))
     };
-    assert_eq!(rendered("analyst").await, [false, true, true, true]);
-    assert_eq!(rendered(ROOT).await, [true; 4]);
+    assert_eq!(visible_buckets("analyst").await, [false, true, true, true]);
+    assert_eq!(visible_buckets(ROOT).await, [true; 4]);
     let (_, page) = world.ask("analyst", "GET", "/?max-buckets=2", &[], "").await;
     assert!(page.contains("<ContinuationToken>own<"), "{page}");
 }

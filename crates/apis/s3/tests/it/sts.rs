@@ -95,7 +95,7 @@ async fn from_the_form_to_the_object() {
 }
 
 #[tokio::test]
-async fn refusals_are_said_in_the_form_of_the_service() {
+async fn errors_use_the_sts_format() {
     let world = World::new().await;
     world.user("anna", &[("s3:GetObject", "lake/*")]).await;
     let check = async |who: &str, fields: &[(&str, &str)], status: u16, code: &str| {

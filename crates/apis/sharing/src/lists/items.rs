@@ -65,9 +65,9 @@ pub(crate) async fn shares(
     request: &Parts,
 ) -> Result<Response, Error> {
     let page = Page::of(request, "shares".to_owned())?;
-    let place = |item: &ShareItem| vec![item.id.clone()];
+    let position = |item: &ShareItem| vec![item.id.clone()];
     let Principal::Recipient(recipient) = &caller.principal else {
-        return Ok(page.respond(None, place));
+        return Ok(page.respond(None, position));
     };
     let after = match page.behind::<1>()? {
         None => None,
@@ -86,7 +86,7 @@ pub(crate) async fn shares(
             found.push(ShareItem::of(share));
         }
     }
-    Ok(page.respond(found, place))
+    Ok(page.respond(found, position))
 }
 
 /// One share.

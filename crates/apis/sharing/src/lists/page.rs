@@ -83,7 +83,7 @@ impl Page {
         let has_more = found.len() > self.max;
         found.truncate(self.max);
         let start = self.after.clone().unwrap_or_default();
-        let last = found.last().map_or(start, |(place, _)| place.clone());
+        let last = found.last().map_or(start, |(position, _)| position.clone());
         PageOf {
             next_page_token: has_more.then(|| self.token(&last)),
             items: found.into_iter().map(|(_, item)| item).collect(),
@@ -94,9 +94,9 @@ impl Page {
     pub(crate) fn respond<T: Serialize>(
         &self,
         items: impl IntoIterator<Item = T>,
-        place: impl Fn(&T) -> Vec<String>,
+        position: impl Fn(&T) -> Vec<String>,
     ) -> Response {
-        let found = items.into_iter().map(|item| (place(&item), item));
+        let found = items.into_iter().map(|item| (position(&item), item));
         let page = self.answer(found.collect());
         match self.omits_empty && page.items.is_empty() && page.next_page_token.is_none() {
             true => json(StatusCode::OK, &serde_json::Map::new()),
@@ -123,19 +123,19 @@ impl Page {
 mod tests {
     use super::*;
 
-    fn place(n: usize) -> (Vec<String>, usize) {
+    fn position(n: usize) -> (Vec<String>, usize) {
         (vec![n.to_string()], n)
     }
 
     #[test]
     fn pages_follow_each_other() {
         let page = Page::parse(Some("maxResults=2"), "a".into()).unwrap();
-        let answer = page.answer(vec![place(1), place(2), place(3)]);
+        let answer = page.answer(vec![position(1), position(2), position(3)]);
         assert_eq!(answer.items, [1, 2]);
         let token = answer.next_page_token.unwrap();
         let next = Page::parse(Some(&format!("pageToken={token}")), "a".into()).unwrap();
         assert_eq!(next.behind::<1>().unwrap(), Some(["2"]));
-        assert!(next.answer(vec![place(3)]).next_page_token.is_none());
+        assert!(next.answer(vec![position(3)]).next_page_token.is_none());
         let elsewhere = Page::parse(Some(&format!("pageToken={token}")), "b".into());
         assert_eq!(elsewhere.unwrap_err().message, "invalid 'nextPageToken'");
     }
@@ -143,14 +143,14 @@ mod tests {
     #[test]
     fn a_list_without_a_size_is_complete() {
         let page = Page::parse(None, "a".into()).unwrap();
-        let answer = page.answer((0..20_000).map(place).collect());
+        let answer = page.answer((0..20_000).map(position).collect());
         assert_eq!((answer.items.len(), answer.next_page_token), (20_000, None));
     }
 
     #[test]
     fn no_results_may_be_asked_for() {
         let page = Page::parse(Some("maxResults=0"), "a".into()).unwrap();
-        let answer = page.answer(vec![place(1)]);
+        let answer = page.answer(vec![position(1)]);
         assert!(answer.items.is_empty());
         let token = answer.next_page_token.unwrap();
         let next = Page::parse(Some(&format!("pageToken={token}")), "a".into()).unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// Longest wait for one answer about holders.
-const PATIENCE: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// What all questions of one query may take beyond their share: the tables of most queries are done by then.
 const ALLOWANCE: Duration = Duration::from_millis(200);
 /// After it they may take one part in so many of the time. The records of a million files that nobody
@@ -42,7 +42,7 @@ impl HolderFinder {
             return HashMap::new();
         }
         let requested = Instant::now();
-        let found = timeout(PATIENCE, self.ask(&keys)).await;
+        let found = timeout(LOOKUP_TIMEOUT, self.ask(&keys)).await;
         self.spent += requested.elapsed();
         let found = match found {
             Ok(Ok(found)) => found,

@@ -154,12 +154,12 @@ impl Selection {
                 Box::pin(mapped)
             }
         };
-        let Ok(rendered) = tokio::time::timeout(SILENCE_MAX, &mut rewriting).await else {
+        let Ok(rewritten) = tokio::time::timeout(SILENCE_MAX, &mut rewriting).await else {
             self.rewriting = Some(rewriting);
             return Ok(Selected::Waiting);
         };
-        let mut rendered = rendered?;
-        for Chosen { batch, rows, .. } in &mut rendered {
+        let mut rewritten = rewritten?;
+        for Chosen { batch, rows, .. } in &mut rewritten {
             rows.retain(|row| {
                 let row = batch.row(*row);
                 let is_kept = self.view_pruning.keeps(&row);
@@ -171,7 +171,7 @@ impl Selection {
                 is_listed
             });
         }
-        Ok(Selected::Files(rendered))
+        Ok(Selected::Files(rewritten))
     }
 
     /// The next files of the table that hints keep. When the page is full, it finds the first file of the next one.

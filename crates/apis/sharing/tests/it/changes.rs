@@ -169,7 +169,7 @@ async fn the_change_data_feed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_can_not_be_followed_is_said_with_the_reason() {
+async fn changes_that_cannot_be_followed_are_refused_with_the_reason() {
     let world = orders().await;
     for (parameters, reason) in [
         ("", "must be given"),

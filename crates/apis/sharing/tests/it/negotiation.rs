@@ -164,7 +164,7 @@ fn end_of(answer: &crate::support::Answer) -> Option<Value> {
 
 /// Clients that did not ask for it fail on it; clients that did fail without it.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_end_is_said_to_whoever_asked_for_it() {
+async fn the_end_stream_action_is_sent_on_request() {
     let world = orders().await;
     let requested = [(CAPABILITIES, "includeendstreamaction=true")];
     let echo = "responseformat=parquet;includeendstreamaction=true";

@@ -173,20 +173,20 @@ async fn find(api: &Api, id: &str) -> Result<Job, ClientError> {
 /// Looks at a job until it ends. While the store or its node can't be reached it is asked again; a job that is gone with
 /// the process that did it has failed.
 async fn wait(api: &Api, id: &str, context: &Context) -> Result<Job, ClientError> {
-    let mut said = String::new();
+    let mut last_printed = String::new();
     let mut n_unreached = 0;
     loop {
         match find(api, id).await {
             Ok(job) if job.state == JobState::Running => {
                 n_unreached = 0;
                 let line = progress(&job);
-                if line != said {
+                if line != last_printed {
                     context.out.note(&line);
-                    said = line;
+                    last_printed = line;
                 }
             }
             Err(error) if error.exit_code() == 3 && n_unreached < UNREACHED_MAX => n_unreached += 1,
-            Err(error) if error.code() == "NoSuchJob" && !said.is_empty() => {
+            Err(error) if error.code() == "NoSuchJob" && !last_printed.is_empty() => {
                 let message = "its node restarted before it finished; start it again";
                 return Err(ClientError::job_failed(format!("job {id}"), message));
             }

@@ -211,14 +211,14 @@ fn haproxy(front: &Front<'_>, nodes: &[Node]) -> String {
     let secure =
         secure.map(|(address, file)| format!("    bind {address} ssl crt {file} alpn h2,http/1.1"));
     let listen: Vec<_> = plain.into_iter().chain(secure).collect();
-    let places: [(&str, &str); 5] = [
+    let placeholders: [(&str, &str); 5] = [
         ("LISTEN", &listen.join("\n")),
         ("SERVERS", &lines(nodes, |node| server(node, "tcp-ut 2s"))),
         ("UPLOADS", &lines(nodes, upload)),
         ("TLS", if is_secure { HAPROXY_TLS } else { "" }),
         ("AUTHORITIES", front.authorities.unwrap_or("@system-ca")),
     ];
-    fill(HAPROXY, &places)
+    fill(HAPROXY, &placeholders)
 }
 
 fn nginx(front: &Front<'_>, nodes: &[Node]) -> String {
@@ -253,7 +253,7 @@ fn nginx(front: &Front<'_>, nodes: &[Node]) -> String {
     let listen: Vec<_> = plain.into_iter().chain(secure).collect();
     let tls_name = nodes.iter().find_map(|node| node.tls_name.as_deref());
     let system = "/etc/ssl/certs/ca-certificates.crt";
-    let places: [(&str, &str); 9] = [
+    let placeholders: [(&str, &str); 9] = [
         ("LISTEN", &listen.join("\n")),
         ("SERVERS", &lines(nodes, first)),
         ("BACKUPS", &lines(nodes, backup)),
@@ -264,7 +264,7 @@ fn nginx(front: &Front<'_>, nodes: &[Node]) -> String {
         ("NAME", tls_name.unwrap_or_default()),
         ("AUTHORITIES", front.authorities.unwrap_or(system)),
     ];
-    fill(NGINX, &places)
+    fill(NGINX, &placeholders)
 }
 
 /// nginx takes a port alone for what others write as `:80`, and `[::]` for IPv6 alone.
@@ -282,9 +282,9 @@ fn lines(nodes: &[Node], line: impl Fn(&Node) -> String) -> String {
 }
 
 /// Puts texts at the places that are marked by their names in double braces.
-fn fill(template: &str, places: &[(&str, &str)]) -> String {
+fn fill(template: &str, placeholders: &[(&str, &str)]) -> String {
     let mut filled = template.trim_end().to_owned();
-    for (name, text) in places {
+    for (name, text) in placeholders {
         filled = filled.replace(&format!("{{{{{name}}}}}"), text);
     }
     filled
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn every_place_is_filled() {
+    fn every_placeholder_is_filled() {
         for scheme in ["http", "https"] {
             let nodes = nodes(scheme);
             for config in [haproxy(&at(":80"), &nodes), nginx(&at(":80"), &nodes)] {

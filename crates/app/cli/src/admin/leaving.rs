@@ -278,7 +278,7 @@ struct Progress<'a> {
     context: &'a Context,
     total: u64,
     bar: Option<ProgressBar>,
-    said: Value,
+    last_printed: Value,
 }
 
 impl<'a> Progress<'a> {
@@ -286,7 +286,7 @@ impl<'a> Progress<'a> {
         // It has to fit a line of 80 characters to be drawn over.
         let style = "{bar:24} {pos} of {len} positions{msg}";
         let bar = context.out.bar(style, total);
-        Self { context, total, bar, said: Value::Null }
+        Self { context, total, bar, last_printed: Value::Null }
     }
 
     fn show(&mut self, now: &Remaining) -> Result<(), ClientError> {
@@ -307,10 +307,10 @@ impl<'a> Progress<'a> {
             return Ok(());
         }
         let line = json!({ "id": now.id, "positionsLeft": left, "votes": votes });
-        if self.said == line {
+        if self.last_printed == line {
             return Ok(());
         }
-        self.said = line.clone();
+        self.last_printed = line.clone();
         if self.context.out.json {
             return self.context.out.result("Progress", &line, String::new);
         }

@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_after_many_tries() {
+    fn the_error_reported_after_many_retries() {
         let (url, cause) = (String::new(), String::new());
         let gone = || ClientError::Network { url: url.clone(), cause: cause.clone() };
         let lost = || ClientError::OutcomeUnknown { url: url.clone(), cause: cause.clone() };

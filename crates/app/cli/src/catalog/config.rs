@@ -128,7 +128,7 @@ fn config(
     vends: bool,
 ) -> Result<String, ClientError> {
     let url = parse_url(&alias.url)?;
-    let place = alias.url.trim_end_matches('/');
+    let base_url = alias.url.trim_end_matches('/');
     let name = identifier(warehouse);
     let fill_in = |field: &str| {
         let text = match field {
@@ -139,10 +139,10 @@ fn config(
             "DELEGATION" if vends => "vended_credentials".to_owned(),
             "DELEGATION" => "none".to_owned(),
             "NAME" => name.clone(),
-            "URL" => place.to_owned(),
+            "URL" => base_url.to_owned(),
             "HOST" => authority(&url),
-            "CATALOG" => format!("{place}/_iceberg"),
-            "TOKENS" => format!("{place}/_iceberg/v1/oauth/tokens"),
+            "CATALOG" => format!("{base_url}/_iceberg"),
+            "TOKENS" => format!("{base_url}/_iceberg/v1/oauth/tokens"),
             "WAREHOUSE" => warehouse.to_owned(),
             "BUCKET" => format!("s3://{warehouse}"),
             "KEY" => alias.access_key.clone(),

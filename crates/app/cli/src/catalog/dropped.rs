@@ -208,8 +208,8 @@ pub(crate) async fn undrop(args: &UndropArgs, context: &Context) -> Result<(), C
     })?;
     let mut object = to.identifier();
     object["uuid"] = uuid.into();
-    let said = format!("Table '{}' undropped.", to.rendered());
-    context.out.done("TableUndropped", &object, &said)?;
+    let message = format!("Table '{}' undropped.", to.rendered());
+    context.out.done("TableUndropped", &object, &message)?;
     if let Some(shares) = shares_of(&to, context).await {
         context.out.note(&format!("Recipients can read it again: {shares}"));
     }
@@ -229,6 +229,6 @@ async fn release(args: &ReleaseArgs, context: &Context) -> Result<(), ClientErro
     let path = [name.namespace.warehouse.as_str(), DROPPED, &uuid];
     catalog.change(Method::DELETE, &path, &[], &()).await?;
     let files = if purges { "are being deleted" } else { "stay" };
-    let said = format!("Table '{rendered}' released; its files {files}.");
-    context.out.done("TableReleased", &table, &said)
+    let message = format!("Table '{rendered}' released; its files {files}.");
+    context.out.done("TableReleased", &table, &message)
 }

@@ -1,6 +1,6 @@
 //! `lakeport table encrypt set|info|clear`: the KMS key of a warehouse or table.
 
-use super::Place;
+use super::EntryRoute;
 use super::names::parse;
 use crate::table_path::{iceberg_table, is_location};
 use crate::{ClientError, Context};
@@ -80,14 +80,14 @@ pub(crate) async fn run(args: EncryptArgs, context: &Context) -> Result<(), Clie
         true => None,
         false => Some(parse(&target.words, &form)?).filter(|parsed| parsed.levels.is_empty()),
     };
-    let (catalog, table, place);
+    let (catalog, table, route);
     let (mut path, name): (Vec<&str>, String) = if let Some(parsed) = &warehouse {
         catalog = context.catalog(&parsed.alias)?;
         (vec!["warehouses", parsed.warehouse.as_str()], format!("Warehouse '{}'", parsed.warehouse))
     } else {
         table = iceberg_table(&target.words, &form, context).await?;
-        (catalog, place) = Place::open(&table, "tables", context).await?;
-        (place.path().to_vec(), format!("Table '{}'", table.rendered()))
+        (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
+        (route.path().to_vec(), format!("Table '{}'", table.rendered()))
     };
     path.push("encryption");
     if method == Method::GET {

@@ -1,6 +1,6 @@
 //! `lakeport table location add|list|remove`: the locations in which a table has files.
 
-use super::Place;
+use super::EntryRoute;
 use super::names::Entry;
 use super::shared::shares_of;
 use crate::admin::{items, text};
@@ -85,9 +85,9 @@ pub(crate) async fn run(args: LocationArgs, context: &Context) -> Result<(), Cli
 
 async fn add(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
     let (table, location) = args.parse("add", context).await?;
-    let (catalog, place) = Place::open(&table, "tables", context).await?;
+    let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
     let body = json!({ "location": location });
-    let all = catalog.change(Method::POST, &path(&place), &[], &body).await?;
+    let all = catalog.change(Method::POST, &path(&route), &[], &body).await?;
     let text = format!("Table '{}' can read files in {location}.", table.rendered());
     context.out.done("TableLocations", &all, &text)?;
     if let Some(shares) = shares_of(&table, context).await {
@@ -99,16 +99,16 @@ async fn add(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
 async fn list(args: &ListArgs, context: &Context) -> Result<(), ClientError> {
     let form = "table location list ALIAS/WAREHOUSE/NAMESPACE/TABLE";
     let table = iceberg_table(&args.words, form, context).await?;
-    let (catalog, place) = Place::open(&table, "tables", context).await?;
-    let all = catalog.get(&path(&place), &[]).await?;
+    let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
+    let all = catalog.get(&path(&route), &[]).await?;
     context.out.result("TableLocations", &all, || lines(&all))
 }
 
 async fn remove(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
     let (table, location) = args.parse("remove", context).await?;
-    let (catalog, place) = Place::open(&table, "tables", context).await?;
+    let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
     let query = [("location", location)];
-    let all = catalog.change(Method::DELETE, &path(&place), &query, &()).await?;
+    let all = catalog.change(Method::DELETE, &path(&route), &query, &()).await?;
     let text = format!(
         "Location {location} removed from table '{}'. Its files stay, but snapshots that use them can't be read through \
          shares or vended credentials.",
@@ -117,8 +117,8 @@ async fn remove(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
     context.out.done("TableLocations", &all, &text)
 }
 
-fn path<'a>(place: &'a Place<'_>) -> Vec<&'a str> {
-    place.path().into_iter().chain(["locations"]).collect()
+fn path<'a>(route: &'a EntryRoute<'_>) -> Vec<&'a str> {
+    route.path().into_iter().chain(["locations"]).collect()
 }
 
 fn lines(all: &Value) -> String {

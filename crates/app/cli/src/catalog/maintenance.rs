@@ -8,7 +8,7 @@ use super::maintenance_args::{LookArgs, SetArgs, UpdateArgs, Verb};
 use super::maintenance_run::run_now;
 use super::maintenance_status::status;
 use super::names::parse_warehouse;
-use super::{Catalog, Place};
+use super::{Catalog, EntryRoute};
 use crate::admin::text;
 use crate::table_path::iceberg_table;
 use crate::{ClientError, Context};
@@ -31,7 +31,7 @@ pub(crate) async fn run(args: MaintenanceArgs, context: &Context) -> Result<(), 
             let subject = Subject::of(&of.words, context).await?;
             subject.change(Method::DELETE, job, &Value::Null).await?;
             let object = json!({ "type": job, "of": subject.level });
-            let text = format!("{}: {job} settings removed.", subject.rendered);
+            let text = format!("{}: {job} settings removed.", subject.label);
             context.out.done("MaintenanceRemoved", &object, &text)
         }
         Verb::Status(args) => status(&args, context).await,
@@ -43,7 +43,7 @@ pub(crate) async fn run(args: MaintenanceArgs, context: &Context) -> Result<(), 
 pub(super) struct Subject {
     pub(super) catalog: Catalog,
     /// For people, at the beginning of a sentence.
-    pub(super) rendered: String,
+    pub(super) label: String,
     /// As answers name who has said something.
     level: &'static str,
     path: Vec<String>,
@@ -57,7 +57,7 @@ impl Subject {
         let path = ["warehouses", &warehouse, "maintenance"];
         Ok(Self {
             catalog: context.catalog(&alias)?,
-            rendered: format!("Warehouse '{warehouse}'"),
+            label: format!("Warehouse '{warehouse}'"),
             level: "warehouse",
             path: path.map(str::to_owned).to_vec(),
         })
@@ -69,16 +69,11 @@ impl Subject {
         context: &Context,
     ) -> Result<Self, ClientError> {
         let table = iceberg_table(words, form, context).await?;
-        let (catalog, place) = Place::open(&table, "tables", context).await?;
+        let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
         let mut path = vec!["warehouses".to_owned()];
-        path.extend(place.path().map(str::to_owned));
+        path.extend(route.path().map(str::to_owned));
         path.push("maintenance".to_owned());
-        Ok(Self {
-            catalog,
-            rendered: format!("Table '{}'", table.rendered()),
-            level: "table",
-            path,
-        })
+        Ok(Self { catalog, label: format!("Table '{}'", table.rendered()), level: "table", path })
     }
 
     /// The path of its maintenance, or of what stands below.
@@ -115,25 +110,25 @@ impl Subject {
         numbers: Map<String, Value>,
         context: &Context,
     ) -> Result<(), ClientError> {
-        let said = json!({ "status": "enabled", "settings": { job: numbers } });
-        self.change(Method::PUT, job, &json!({ "value": said })).await?;
-        let text = format!("{} has {job} enabled.", self.rendered);
-        self.tell(job, &said, &text, context)
+        let config = json!({ "status": "enabled", "settings": { job: numbers } });
+        self.change(Method::PUT, job, &json!({ "value": config })).await?;
+        let text = format!("{} has {job} enabled.", self.label);
+        self.tell(job, &config, &text, context)
     }
 
     /// Says what it has been told.
     fn tell(
         &self,
         job: &str,
-        said: &Value,
+        config: &Value,
         text: &str,
         context: &Context,
     ) -> Result<(), ClientError> {
         let object = json!({
             "type": job,
             "of": self.level,
-            "jobStatus": said["status"],
-            "settings": said["settings"][job],
+            "jobStatus": config["status"],
+            "settings": config["settings"][job],
         });
         context.out.done("MaintenanceSet", &object, text)
     }
@@ -149,14 +144,14 @@ async fn update(args: &UpdateArgs, context: &Context) -> Result<(), ClientError>
     }
     let subject = Subject::of(&args.of.words, context).await?;
     let changes = changes(status, &numbers);
-    let mut said = json!({ "settings": { job: numbers } });
+    let mut config = json!({ "settings": { job: numbers } });
     if let Some(status) = status {
-        said["status"] = status.into();
+        config["status"] = status.into();
     }
-    let body = json!({ "value": said });
+    let body = json!({ "value": config });
     subject.change(Method::PATCH, job, &body).await?;
-    let text = format!("{}: {job} updated: {changes}.", subject.rendered);
-    subject.tell(job, &said, &text, context)
+    let text = format!("{}: {job} updated: {changes}.", subject.label);
+    subject.tell(job, &config, &text, context)
 }
 
 fn changes(status: Option<&str>, numbers: &Map<String, Value>) -> String {

@@ -16,7 +16,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// restart is shorter.
 const LOST_AFTER: u32 = 60;
 /// Between two lines where there is no terminal.
-const SAID_EVERY: Duration = Duration::from_secs(10);
+const PRINT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// `lakeport table optimize` for an Iceberg table.
 pub(crate) async fn compact(table: &str, context: &Context) -> Result<(), ClientError> {
@@ -39,23 +39,23 @@ pub(super) async fn run_now(args: &RunArgs, context: &Context) -> Result<(), Cli
     let form = "table maintenance run ALIAS/WAREHOUSE/NAMESPACE/TABLE --type TYPE";
     let subject = Subject::table(&args.words, form, context).await?;
     let mut before = subject.status_of(job).await?;
-    let mut rendered = ProgressDisplay::new(context.out);
+    let mut display = ProgressDisplay::new(context.out);
     // The run that is in progress may be an ordinary one.
     while args.rewrite_all && before["status"] == "Running" {
         context.out.note("waiting for the compaction in progress");
-        before = end_of(&subject, job, &before, &mut rendered).await?;
+        before = end_of(&subject, job, &before, &mut display).await?;
     }
     let ended = if before["status"] == "Running" {
         context.out.note("the job is already running");
         None
     } else {
-        start(&subject, job, args, &mut rendered).await?
+        start(&subject, job, args, &mut display).await?
     };
     let ended = match ended {
         Some(ended) => ended,
-        None => end_of(&subject, job, &before, &mut rendered).await?,
+        None => end_of(&subject, job, &before, &mut display).await?,
     };
-    drop(rendered);
+    drop(display);
     // The status of a job that is disabled otherwise says so, and not how its last run ended.
     let run = ended.get("lastRun").unwrap_or(&ended);
     if !run["failureMessage"].is_null() {
@@ -75,7 +75,7 @@ pub(super) async fn run_now(args: &RunArgs, context: &Context) -> Result<(), Cli
         done if done.is_empty() => String::new(),
         done => format!(": {done}"),
     };
-    let text = format!("{}: {job} is done{done}.", subject.rendered);
+    let text = format!("{}: {job} is done{done}.", subject.label);
     context.out.done("MaintenanceRun", &object, &text)
 }
 
@@ -85,7 +85,7 @@ async fn start(
     subject: &Subject,
     job: &str,
     args: &RunArgs,
-    rendered: &mut ProgressDisplay,
+    display: &mut ProgressDisplay,
 ) -> Result<Option<Value>, ClientError> {
     let path = subject.path(&[job, "run"]);
     let nothing = json!({});
@@ -102,7 +102,7 @@ async fn start(
             () = tokio::time::sleep(LOOK_EVERY) => {
                 // Who can't be told how far it is still waits for the answer.
                 if let Ok(status) = subject.status_of(job).await {
-                    rendered.look(&status);
+                    display.look(&status);
                 }
             }
         }
@@ -123,14 +123,14 @@ async fn end_of(
     subject: &Subject,
     job: &str,
     before: &Value,
-    rendered: &mut ProgressDisplay,
+    display: &mut ProgressDisplay,
 ) -> Result<Value, ClientError> {
     let mut n_lost = 0;
     while n_lost < LOST_AFTER {
         n_lost += 1;
         match subject.status_of(job).await {
             Ok(now) if now["status"] == "Running" => {
-                rendered.look(&now);
+                display.look(&now);
                 if now["running"]["message"].is_null() {
                     n_lost = 0;
                 }
@@ -160,13 +160,13 @@ fn is_another(before: &Value, now: &Value) -> bool {
 struct ProgressDisplay {
     out: Output,
     bar: Option<ProgressBar>,
-    said: Instant,
+    last_printed: Instant,
 }
 
 impl ProgressDisplay {
     fn new(out: Output) -> Self {
         let bar = out.bar("{bar:16} {wide_msg}", 1);
-        Self { out, bar, said: Instant::now() }
+        Self { out, bar, last_printed: Instant::now() }
     }
 
     fn look(&mut self, status: &Value) {
@@ -179,8 +179,8 @@ impl ProgressDisplay {
             bar.set_length(running["bytesTotal"].as_u64().unwrap_or(0).max(1));
             bar.set_position(running["bytesDone"].as_u64().unwrap_or(0));
             bar.set_message(how_far(running));
-        } else if self.said.elapsed() >= SAID_EVERY {
-            self.said = Instant::now();
+        } else if self.last_printed.elapsed() >= PRINT_INTERVAL {
+            self.last_printed = Instant::now();
             if self.out.json {
                 // That nobody reads it any more is said by the result.
                 let _ = self.out.result("Progress", running, || how_far(running));

@@ -134,17 +134,17 @@ fn cells(row: &Value) -> Vec<String> {
     let seconds = row["lastRunTimestamp"].as_i64();
     let ms = seconds.map(|seconds| seconds.saturating_mul(1_000));
     let (running, last) = (&row["running"], &row["lastRun"]);
-    let mut said = Vec::new();
-    said.push(match running.is_null() {
+    let mut details = Vec::new();
+    details.push(match running.is_null() {
         true => result(last),
         false => {
             let since = local_ms(&running["startedMs"]);
             format!("since {since}: {}", how_far(running))
         }
     });
-    said.extend(["failureMessage", "warningMessage"].map(|name| text(row, name)));
-    said.retain(|text| !text.is_empty());
-    vec![text(row, "type"), text(row, "jobStatus"), local_ms(&json!(ms)), said.join("; ")]
+    details.extend(["failureMessage", "warningMessage"].map(|name| text(row, name)));
+    details.retain(|text| !text.is_empty());
+    vec![text(row, "type"), text(row, "jobStatus"), local_ms(&json!(ms)), details.join("; ")]
 }
 
 /// How far a run is.
@@ -239,8 +239,8 @@ mod tests {
         let rows = rows_of(&found, &[JOB, "icebergSnapshotManagement"]);
         assert_eq!(rows.len(), 1);
         assert_eq!((table(&rows[0]), moment(&rows[0])), ("a.b.t".into(), 7_000));
-        let rendered = cells(&rows[0]);
-        assert_eq!([&rendered[0], &rendered[1], &rendered[3]], [JOB, "Failed", "no luck"]);
+        let first_row = cells(&rows[0]);
+        assert_eq!([&first_row[0], &first_row[1], &first_row[3]], [JOB, "Failed", "no luck"]);
         assert!(rows_of(&found, &["icebergSnapshotManagement"]).is_empty());
 
         let unknown = json!({ "namespace": ["a"], "name": "t", "message": "not now" });

@@ -23,7 +23,7 @@ pub(crate) mod warehouse;
 pub(crate) use api::Catalog;
 pub(crate) use maintenance_run::compact;
 pub(crate) use names::{Entry, Namespace, parse_entry};
-pub(crate) use table::Place;
+pub(crate) use table::EntryRoute;
 
 use super::ClientError;
 use serde_json::{Map, Value};

@@ -11,7 +11,7 @@ const NAMED_MAX: usize = 10;
 /// the store tells them of none.
 pub(super) async fn shares_of(table: &Entry, context: &Context) -> Option<String> {
     let list = all_shares(&table.namespace.alias, context).await?;
-    rendered(&list, |shared| is_same(shared, table))
+    list_matches(&list, |shared| is_same(shared, table))
 }
 
 /// The same for the tables of a warehouse; with its bucket also for the Delta tables there.
@@ -22,14 +22,14 @@ pub(super) async fn shares_in(
     context: &Context,
 ) -> Option<String> {
     let list = all_shares(alias, context).await?;
-    rendered(&list, |shared| is_in(shared, warehouse, with_bucket))
+    list_matches(&list, |shared| is_in(shared, warehouse, with_bucket))
 }
 
 async fn all_shares(alias: &str, context: &Context) -> Option<ShareList> {
     context.api(alias).ok()?.get(&LIST_SHARES, []).await.ok()
 }
 
-fn rendered(list: &ShareList, is_meant: impl Fn(&TableView) -> bool) -> Option<String> {
+fn list_matches(list: &ShareList, is_meant: impl Fn(&TableView) -> bool) -> Option<String> {
     let mut names = Vec::new();
     for share in &list.shares {
         for schema in &share.schemas {
@@ -51,10 +51,10 @@ fn is_same(shared: &TableView, table: &Entry) -> bool {
     let TableRef::Uniform { warehouse, namespace, table: name, .. } = &shared.source else {
         return false;
     };
-    let place = &table.namespace;
+    let wanted = &table.namespace;
     !shared.removed
-        && (warehouse, name) == (&place.warehouse, &table.name)
-        && *namespace == place.rendered()
+        && (warehouse, name) == (&wanted.warehouse, &table.name)
+        && *namespace == wanted.rendered()
 }
 
 fn is_in(shared: &TableView, name: &str, with_bucket: bool) -> bool {
@@ -87,7 +87,7 @@ mod tests {
             let list = serde_json::from_value(json!({ "shares": shares })).unwrap();
             let words = ["here/lake/eu.tpch/orders".to_owned()];
             let requested = parse_entry(&words, "").unwrap();
-            let found = rendered(&list, |shared| is_same(shared, &requested));
+            let found = list_matches(&list, |shared| is_same(shared, &requested));
             assert_eq!(found.as_deref(), expected);
         };
         let delta = json!({"name": "d", "sourceType": "delta", "bucket": "lake", "location": "x"});
@@ -104,7 +104,7 @@ mod tests {
         for (with_bucket, expected) in
             [(false, "x (as s.b), x (as s.c)"), (true, "x (as s.d), x (as s.b), x (as s.c)")]
         {
-            let found = rendered(&all, |shared| is_in(shared, "lake", with_bucket));
+            let found = list_matches(&all, |shared| is_in(shared, "lake", with_bucket));
             assert_eq!(found.as_deref(), Some(expected));
         }
         let one = share("sales", vec![table("sold", orders, false)]);

@@ -113,9 +113,9 @@ pub(crate) async fn create(args: CreateArgs, context: &Context) -> Result<(), Cl
         schema: parse_schema(args.schema)?,
         properties: parse_properties("--attr", &args.attr)?,
     };
-    let (catalog, place) = Place::open(&table, "tables", context).await?;
-    let (beside, path) = (place.list(), place.path());
-    let made = catalog.change(Method::POST, &beside, &[], &requested).await;
+    let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
+    let (list_path, path) = (route.list(), route.path());
+    let made = catalog.change(Method::POST, &list_path, &[], &requested).await;
     let look = catalog.get(&path, &[]);
     let (made, done) = or_existing(made, args.ignore_existing, look).await?;
     let text = format!("Table '{}' {done}.", table.rendered());
@@ -132,7 +132,7 @@ pub(super) fn parse_schema(text: String) -> Result<Box<RawValue>, ClientError> {
 }
 
 /// Where the catalog has a table or view.
-pub(crate) struct Place<'a> {
+pub(crate) struct EntryRoute<'a> {
     warehouse: &'a str,
     joined: String,
     /// `tables` or `views`
@@ -140,7 +140,7 @@ pub(crate) struct Place<'a> {
     name: &'a str,
 }
 
-impl<'a> Place<'a> {
+impl<'a> EntryRoute<'a> {
     pub(crate) async fn of(
         catalog: &Catalog,
         entry: &'a Entry,
@@ -158,8 +158,8 @@ impl<'a> Place<'a> {
         context: &Context,
     ) -> Result<(Catalog, Self), ClientError> {
         let catalog = context.catalog(&entry.namespace.alias)?;
-        let place = Self::of(&catalog, entry, kind).await?;
-        Ok((catalog, place))
+        let route = Self::of(&catalog, entry, kind).await?;
+        Ok((catalog, route))
     }
 
     /// Path of all tables or views beside it.
@@ -202,8 +202,8 @@ pub(super) async fn list_of(
 pub(crate) async fn show(words: &[String], context: &Context) -> Result<(), ClientError> {
     let form = "table show ALIAS/WAREHOUSE/NAMESPACE/TABLE";
     let name = iceberg_table(words, form, context).await?;
-    let (catalog, place) = Place::open(&name, "tables", context).await?;
-    let table = catalog.get(&place.path(), &[]).await?;
+    let (catalog, route) = EntryRoute::open(&name, "tables", context).await?;
+    let table = catalog.get(&route.path(), &[]).await?;
     context.out.result("Table", &table, || table_text(&name.rendered(), &table))
 }
 
@@ -252,12 +252,12 @@ async fn names(args: &RenameArgs, context: &Context) -> Result<(Entry, Entry), C
 pub(crate) async fn register(args: &RegisterArgs, context: &Context) -> Result<(), ClientError> {
     let form = "table register ALIAS/WAREHOUSE/NAMESPACE/TABLE --metadata-location s3://...";
     let table = parse_entry(&args.words, form)?;
-    let (catalog, place) = Place::open(&table, "tables", context).await?;
-    let [warehouse, namespaces, joined, _] = place.list();
+    let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
+    let [warehouse, namespaces, joined, _] = route.list();
     let path = [warehouse, namespaces, joined, "register"];
     let requested = json!({ "name": table.name, "metadata-location": args.metadata_location });
     let made = catalog.change(Method::POST, &path, &[], &requested).await;
-    let path = place.path();
+    let path = route.path();
     let look = catalog.get(&path, &[]);
     let (made, done) = or_existing(made, args.ignore_existing, look).await?;
     let done = done.replace("created", "registered");
@@ -278,9 +278,9 @@ pub(crate) async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), C
         };
         confirm(&question, "--force").await?;
     }
-    let (catalog, place) = Place::open(&table, "tables", context).await?;
+    let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
     let query = [("purgeRequested", if args.purge { "true" } else { "false" })];
-    let path = place.path();
+    let path = route.path();
     let done = catalog.change(Method::DELETE, &path, &query, &()).await?;
     // The store may have a reason to leave them where they are.
     let kept = done["filesKept"].as_str();

@@ -1,7 +1,7 @@
 //! `lakeport table view`: queries with a name.
 
 use super::names::parse_entry;
-use super::table::{Place, list_of, parse_schema};
+use super::table::{EntryRoute, list_of, parse_schema};
 use super::table_text::{current, definition_lines};
 use super::{or_existing, parse_properties};
 use crate::admin::{items, text};
@@ -122,8 +122,8 @@ pub(crate) async fn run(args: ViewArgs, context: &Context) -> Result<(), ClientE
         Verb::Drop(args) => {
             let form = "table view drop ALIAS/WAREHOUSE/NAMESPACE/VIEW";
             let view = parse_entry(&args.words, form)?;
-            let (catalog, place) = Place::open(&view, "views", context).await?;
-            let path = place.path();
+            let (catalog, route) = EntryRoute::open(&view, "views", context).await?;
+            let path = route.path();
             catalog.change(Method::DELETE, &path, &[], &()).await?;
             let text = format!("View '{}' removed.", view.rendered());
             context.out.done("ViewRemoved", &view.identifier(), &text)
@@ -139,8 +139,8 @@ async fn load(
 ) -> Result<(String, Value), ClientError> {
     let form = format!("table view {verb} ALIAS/WAREHOUSE/NAMESPACE/VIEW");
     let view = parse_entry(&args.words, &form)?;
-    let (catalog, place) = Place::open(&view, "views", context).await?;
-    Ok((view.rendered(), catalog.get(&place.path(), &[]).await?))
+    let (catalog, route) = EntryRoute::open(&view, "views", context).await?;
+    Ok((view.rendered(), catalog.get(&route.path(), &[]).await?))
 }
 
 async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> {
@@ -165,9 +165,9 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
         }),
         properties: parse_properties("--attr", &args.attr)?,
     };
-    let place = Place::of(&catalog, &view, "views").await?;
-    let (beside, path) = (place.list(), place.path());
-    let made = catalog.change(Method::POST, &beside, &[], &requested).await;
+    let route = EntryRoute::of(&catalog, &view, "views").await?;
+    let (list_path, path) = (route.list(), route.path());
+    let made = catalog.change(Method::POST, &list_path, &[], &requested).await;
     let look = catalog.get(&path, &[]);
     let (made, done) = or_existing(made, args.ignore_existing, look).await?;
     let text = format!("View '{}' {done}.", view.rendered());

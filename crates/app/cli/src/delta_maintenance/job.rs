@@ -172,11 +172,11 @@ impl Job {
         maintenance: &DeltaMaintenance,
         sweep: Sweep,
     ) -> Result<(), ClientError> {
-        let said = maintenance.retention().await;
-        let said = said.map_err(|error| self.explain(&error))?;
-        let retention = sweep.retain.unwrap_or(said);
+        let configured = maintenance.retention().await;
+        let configured = configured.map_err(|error| self.explain(&error))?;
+        let retention = sweep.retain.unwrap_or(configured);
         if let Some(least) = sweep.at_least.filter(|least| retention < *least) {
-            let (kept, least) = (rendered(retention), rendered(least));
+            let (kept, least) = (format_duration(retention), format_duration(least));
             let what = format!(
                 "recipients of shares may still read files that were removed {kept} ago: nothing was deleted"
             );
@@ -198,7 +198,7 @@ impl Job {
             return Ok(());
         }
         if garbage.n_files > 0 && !sweep.is_agreed {
-            let kept = rendered(retention);
+            let kept = format_duration(retention);
             let question = format!(
                 "Delete {many} of table '{}', which no version of the last {kept} needs?",
                 self.name
@@ -225,7 +225,7 @@ impl Job {
     /// long they stay.
     fn tell_of_uncommitted(&self, garbage: &Garbage, kept: Duration) {
         if garbage.n_uncommitted > 0 {
-            let (n_files, kept) = (garbage.n_uncommitted, rendered(kept));
+            let (n_files, kept) = (garbage.n_uncommitted, format_duration(kept));
             self.out.note(&format!(
                 "{n_files} uncommitted files are kept until they are {kept} old: jobs may be about to commit them"
             ));
@@ -278,8 +278,8 @@ impl Job {
             }
             MaintenanceError::Table(error) => match error.class() {
                 ErrorClass::Unavailable | ErrorClass::Throttled | ErrorClass::OutcomeUnknown => {
-                    if let Some(said) = self.store.take_refusal() {
-                        return said;
+                    if let Some(refusal) = self.store.take_refusal() {
+                        return refusal;
                     }
                     (503, "Unavailable", "")
                 }
@@ -306,7 +306,7 @@ impl Job {
 }
 
 /// A duration as users write it, in the largest unit that fits.
-pub(crate) fn rendered(duration: Duration) -> String {
+pub(crate) fn format_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let units = [(86_400, 'd'), (3_600, 'h'), (60, 'm')];
     let unit = units.iter().find(|(unit, _)| seconds.is_multiple_of(*unit));
@@ -321,7 +321,7 @@ mod tests {
     fn durations() {
         for text in ["7d", "3h", "26h", "90m", "45s"] {
             let duration = lakeport_types::parse_duration(text).unwrap();
-            assert_eq!(rendered(duration), text);
+            assert_eq!(format_duration(duration), text);
         }
     }
 }

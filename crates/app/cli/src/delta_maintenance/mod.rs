@@ -6,7 +6,7 @@
 mod job;
 mod reading_time;
 
-pub(crate) use job::rendered as format_duration;
+pub(crate) use job::format_duration;
 
 use super::api::HealthResponse;
 use super::s3::RemoteTables;
@@ -194,11 +194,11 @@ async fn look_after_one(
         sweep.at_least = Some(reading_time(&named.alias, context).await?);
     }
     let store = Store::new(alias_of(&named.alias)?, &context.trust)?;
-    let word = named.rendered.clone();
+    let word = named.full_path.clone();
     let job = Job {
         store: Arc::new(RemoteTables::new(store, kms_key.map(str::to_owned))),
         table: named.table,
-        name: named.rendered,
+        name: named.full_path,
         scratch: std::env::temp_dir(),
         out: context.out,
     };
@@ -214,14 +214,14 @@ async fn look_after_one(
 struct Named {
     alias: String,
     table: TableRef,
-    rendered: String,
+    full_path: String,
 }
 
 /// Reads `ALIAS/BUCKET/PATH`. A table may fill its bucket.
 fn parse_table(word: &str) -> Result<Named, ClientError> {
     let path = crate::table_path::with_alias(word)?;
-    let rendered = path.trim_end_matches('/');
-    let mut parts = rendered.splitn(3, '/');
+    let full_path = path.trim_end_matches('/');
+    let mut parts = full_path.splitn(3, '/');
     let (Some(alias), Some(bucket)) = (parts.next(), parts.next()) else {
         let what = format!("'{word}' is not a table path in a bucket");
         return Err(ClientError::usage(what, "write ALIAS/BUCKET/PATH"));
@@ -235,7 +235,7 @@ fn parse_table(word: &str) -> Result<Named, ClientError> {
     Ok(Named {
         alias: alias.to_owned(),
         table: TableRef::new(bucket, path),
-        rendered: rendered.to_owned(),
+        full_path: full_path.to_owned(),
     })
 }
 

@@ -231,7 +231,7 @@ impl Demo {
         profile: &Path,
         out: Output,
     ) -> Result<(), ClientError> {
-        let (access_key, secret_key, rendered) =
+        let (access_key, secret_key, profile_path) =
             (&self.access_key, &self.secret_key, profile.display());
         let object = json!({
             "endpoint": endpoint, "console": console, "accessKey": access_key, "secretKey": secret_key, "profile": profile,
@@ -246,10 +246,10 @@ The share 'sales' has a Delta table (retail.orders) and an Iceberg table (retail
   S3 and APIs: {endpoint}
   Access key:  {access_key}
   Secret key:  {secret_key}
-  Profile:     {rendered}
+  Profile:     {profile_path}
 
 Read it as its recipient, after `pip install delta-sharing`:
-  python3 -c \"import delta_sharing; print(delta_sharing.load_as_pandas('{rendered}#sales.retail.orders'))\"
+  python3 -c \"import delta_sharing; print(delta_sharing.load_as_pandas('{profile_path}#sales.retail.orders'))\"
 
 Use the command line:
   lakeport alias set demo {endpoint} {access_key} {secret_key}

@@ -1,7 +1,7 @@
 //! The catalog as an import uses it, and its errors as the command reports them.
 
 use crate::ClientError;
-use crate::catalog::{Catalog, Place};
+use crate::catalog::{Catalog, EntryRoute};
 use crate::s3::RemoteTables;
 use async_trait::async_trait;
 use lakeport_table_read::StoreError;
@@ -12,7 +12,7 @@ use serde_json::Value;
 /// A table of the catalog.
 pub(super) struct CatalogTable<'a> {
     pub(super) catalog: &'a Catalog,
-    pub(super) place: Place<'a>,
+    pub(super) route: EntryRoute<'a>,
     pub(super) name: &'a str,
 }
 
@@ -30,9 +30,9 @@ pub(super) fn explain(error: ImportError, store: &RemoteTables, endpoint: &str) 
 #[async_trait(?Send)]
 impl CatalogClient for CatalogTable<'_> {
     async fn exists(&self) -> Result<bool, RequestError> {
-        let [namespace @ .., _] = self.place.list();
+        let [namespace @ .., _] = self.route.list();
         self.catalog.get(&namespace, &[]).await?;
-        match self.catalog.get(&self.place.path(), &[("snapshots", "refs")]).await {
+        match self.catalog.get(&self.route.path(), &[("snapshots", "refs")]).await {
             Ok(_) => Ok(true),
             Err(error) if error.code() == "NoSuchTableException" => Ok(false),
             Err(error) => Err(error.into()),
@@ -40,7 +40,7 @@ impl CatalogClient for CatalogTable<'_> {
     }
 
     async fn load(&self) -> Result<Value, RequestError> {
-        let loaded = self.catalog.get(&self.place.path(), &[]).await;
+        let loaded = self.catalog.get(&self.route.path(), &[]).await;
         let mut table = loaded.map_err(|error| match error.code() {
             "NoSuchTableException" => error.with_remedy(CREATE_INSTEAD),
             _ => error,
@@ -49,14 +49,14 @@ impl CatalogClient for CatalogTable<'_> {
     }
 
     async fn create(&self, mut request: Value) -> Result<Value, RequestError> {
-        let path = self.place.list();
+        let path = self.route.list();
         request["name"] = self.name.into();
         let mut table = self.catalog.change(Method::POST, &path, &[], &request).await?;
         Ok(table["metadata"].take())
     }
 
     async fn commit(&self, request: &Value) -> Result<(), RequestError> {
-        let path = self.place.path();
+        let path = self.route.path();
         self.catalog.change(Method::POST, &path, &[], request).await?;
         Ok(())
     }

@@ -10,7 +10,7 @@ mod words;
 pub(crate) use args::ImportArgs;
 pub(super) use progress::Progress;
 
-use super::catalog::{Place, parse_entry};
+use super::catalog::{EntryRoute, parse_entry};
 use super::s3::RemoteTables;
 use super::store::Store;
 use super::target::check_word;
@@ -129,7 +129,7 @@ async fn into_iceberg(
     let store = Arc::new(RemoteTables::new(store, kms_key));
     let table = CatalogTable {
         catalog: &catalog,
-        place: Place::of(&catalog, &entry, "tables").await?,
+        route: EntryRoute::of(&catalog, &entry, "tables").await?,
         name: &entry.name,
     };
     let done = import.into_iceberg(&entry.rendered(), &table, store.clone()).await;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// Between two lines.
-const SAID_EVERY: Duration = Duration::from_secs(10);
+const PRINT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Bytes on their way.
 pub(crate) struct Progress {
@@ -20,7 +20,7 @@ pub(crate) struct Progress {
     total: u64,
     done: AtomicU64,
     bar: Option<ProgressBar>,
-    said: Mutex<Instant>,
+    last_printed: Mutex<Instant>,
 }
 
 impl Progress {
@@ -39,7 +39,7 @@ impl Progress {
             total,
             done: AtomicU64::new(0),
             bar,
-            said: Mutex::new(Instant::now()),
+            last_printed: Mutex::new(Instant::now()),
         }
     }
 
@@ -61,9 +61,9 @@ impl Progress {
             bar.set_position(done);
             return;
         }
-        let mut said = self.said.lock();
-        if said.elapsed() >= SAID_EVERY {
-            *said = Instant::now();
+        let mut last_printed = self.last_printed.lock();
+        if last_printed.elapsed() >= PRINT_INTERVAL {
+            *last_printed = Instant::now();
             let (doing, total) = (self.doing, self.total);
             let mut line = json!({ "bytes": done, "totalBytes": total });
             if !doing.is_empty() {

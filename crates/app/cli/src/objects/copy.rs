@@ -43,14 +43,14 @@ pub struct CopyArgs {
     recursive: bool,
 }
 
-enum Place {
+enum Location {
     Local(PathBuf),
     Remote(Remote),
 }
 
 /// A file or object to copy.
 struct Item {
-    from: Place,
+    from: Location,
     /// Its path below the target, if that is a folder.
     name: String,
     size: u64,
@@ -63,21 +63,21 @@ fn local_error(path: &Path) -> impl Fn(io::Error) -> ClientError + use<> {
 
 pub(super) async fn run(args: CopyArgs, context: &Context) -> Result<(), ClientError> {
     let aliases = AliasFile::of_this_user()?.read()?;
-    let place = |text: &str| match aliases.contains_key(text.split('/').next().unwrap_or_default())
-    {
-        true => Remote::parse(text, context)?.in_bucket().map(Place::Remote),
-        false => Ok(Place::Local(text.into())),
-    };
-    let target = place(&args.target)?;
+    let parse_location =
+        |text: &str| match aliases.contains_key(text.split('/').next().unwrap_or_default()) {
+            true => Remote::parse(text, context)?.in_bucket().map(Location::Remote),
+            false => Ok(Location::Local(text.into())),
+        };
+    let target = parse_location(&args.target)?;
     let is_into_folder = args.target.ends_with('/')
         || match &target {
-            Place::Local(path) => path.is_dir(),
-            Place::Remote(remote) => remote.key.is_empty(),
+            Location::Local(path) => path.is_dir(),
+            Location::Remote(remote) => remote.key.is_empty(),
         };
     let (mut found, mut input) = (Found::default(), None);
     for source in &args.sources {
-        match (place(source)?, &target) {
-            (Place::Local(_), Place::Local(_)) => {
+        match (parse_location(source)?, &target) {
+            (Location::Local(_), Location::Local(_)) => {
                 let message =
                     format!("neither '{source}' nor '{}' begins with an alias", args.target);
                 return Err(ClientError::usage(message, "`lakeport alias list` lists the aliases"));
@@ -91,8 +91,8 @@ pub(super) async fn run(args: CopyArgs, context: &Context) -> Result<(), ClientE
             _ if source == "-" => {
                 found.local(input.insert(read_input().await?).path(), "-", false)?
             }
-            (Place::Local(path), _) => found.local(&path, source, args.recursive)?,
-            (Place::Remote(remote), _) => found.remote(remote, source, args.recursive).await?,
+            (Location::Local(path), _) => found.local(&path, source, args.recursive)?,
+            (Location::Remote(remote), _) => found.remote(remote, source, args.recursive).await?,
         }
     }
     let is_into_folder = is_into_folder || found.has_folder || args.sources.len() > 1;
@@ -100,8 +100,8 @@ pub(super) async fn run(args: CopyArgs, context: &Context) -> Result<(), ClientE
     let progress = Progress::new(bytes, context.out);
     let add = |bytes| progress.add(bytes);
     match &target {
-        Place::Local(path) => to_files(found.items, path, is_into_folder, &add).await?,
-        Place::Remote(remote) => to_objects(found.items, remote, is_into_folder, &add).await?,
+        Location::Local(path) => to_files(found.items, path, is_into_folder, &add).await?,
+        Location::Remote(remote) => to_objects(found.items, remote, is_into_folder, &add).await?,
     }
     drop(progress);
     let files = counted(n_files as u64, "file");
@@ -135,7 +135,7 @@ struct Found {
 }
 
 impl Found {
-    fn add(&mut self, from: Place, name: String, size: u64) -> Result<(), ClientError> {
+    fn add(&mut self, from: Location, name: String, size: u64) -> Result<(), ClientError> {
         if self.items.len() == FILES_MAX {
             return Err(ClientError::usage(
                 format!("more than {FILES_MAX} files"),
@@ -180,7 +180,7 @@ impl Found {
         let failed = local_error(&path);
         let metadata = fs::metadata(&path).map_err(&failed)?;
         if metadata.is_file() {
-            return self.add(Place::Local(path), name, metadata.len());
+            return self.add(Location::Local(path), name, metadata.len());
         }
         if !metadata.is_dir() {
             return Err(ClientError::usage(
@@ -213,7 +213,7 @@ impl Found {
             && let Some(size) = remote.size().await?
         {
             remote.refuse_if_also_folder(is_recursive).await?;
-            return self.add(Place::Remote(remote), last_segment(source).to_owned(), size);
+            return self.add(Location::Remote(remote), last_segment(source).to_owned(), size);
         }
         let (mut entries, mut token) = remote.first_objects().await?;
         let base = self.enter(source, is_recursive)?;
@@ -225,7 +225,11 @@ impl Found {
             {
                 let name =
                     format!("{base}{}", entry.key.strip_prefix(&folder).unwrap_or(&entry.key));
-                self.add(Place::Remote(remote.with_key(entry.key)), name, entry.size.unwrap_or(0))?;
+                self.add(
+                    Location::Remote(remote.with_key(entry.key)),
+                    name,
+                    entry.size.unwrap_or(0),
+                )?;
             }
             if token.is_none() {
                 return Ok(());
@@ -277,7 +281,7 @@ async fn to_files(
         ));
     }
     let downloads = items.iter().map(|item| async move {
-        let Place::Remote(from) = &item.from else {
+        let Location::Remote(from) = &item.from else {
             return Ok(());
         };
         let path = if is_folder { target.join(&item.name) } else { target.to_owned() };
@@ -319,8 +323,8 @@ async fn to_objects(
     for Item { from, name, size } in items {
         let key = if is_folder { format!("{}{name}", target.folder()) } else { target.key.clone() };
         match from {
-            Place::Local(path) => files.push((Content::of_file(path, size), key)),
-            Place::Remote(from) => {
+            Location::Local(path) => files.push((Content::of_file(path, size), key)),
+            Location::Remote(from) => {
                 let failed = |error| ClientError::local("a temporary file", error);
                 let mut file = LocalFile::anonymous(&std::env::temp_dir()).map_err(failed)?;
                 download(&from, &mut file, "a temporary file", &|_| {}).await?;

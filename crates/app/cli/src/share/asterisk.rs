@@ -7,8 +7,8 @@ use lakeport_admin_api::{self as api, ShareChange, SourceView, TableChange, Tabl
 /// The table named `*`, if the prefix is itself a Delta table.
 pub(super) async fn table_at(store: &Api, source: &SourceView) -> Option<TableView> {
     let (bucket, location) = source.delta.as_ref()?.strip_prefix("s3://")?.split_once('/')?;
-    let place = TableRef::Delta { bucket: bucket.to_owned(), location: location.to_owned() };
-    let table = TableView::new("*", place);
+    let table_ref = TableRef::Delta { bucket: bucket.to_owned(), location: location.to_owned() };
+    let table = TableView::new("*", table_ref);
     store.call(&api::DESCRIBE_TABLE, [], &table).await.ok()?;
     Some(table)
 }

@@ -30,11 +30,11 @@ pub(crate) async fn replace_paths(
 }
 
 async fn name_of(path: &str, name: &ShareName, context: &Context) -> Result<String, ClientError> {
-    let wanted = place(&resolve_in(&name.alias, path, context).await?.source);
+    let wanted = location_of(&resolve_in(&name.alias, path, context).await?.source);
     let share = context.api(&name.alias)?.get(&api::GET_SHARE, [&name.share]).await?;
     let mut found = Vec::new();
     for schema in &share.schemas {
-        let tables = schema.tables.iter().filter(|table| place(&table.source) == wanted);
+        let tables = schema.tables.iter().filter(|table| location_of(&table.source) == wanted);
         found.extend(tables.map(|table| format!("{}/{}", schema.name, table.name)));
     }
     match &found[..] {
@@ -56,7 +56,7 @@ async fn name_of(path: &str, name: &ShareName, context: &Context) -> Result<Stri
 }
 
 /// `s3://BUCKET/PATH` or `WAREHOUSE/NAMESPACE/TABLE`, as the audit log names a source.
-pub(crate) fn place(source: &TableRef) -> String {
+pub(crate) fn location_of(source: &TableRef) -> String {
     match source {
         TableRef::Delta { bucket, location } => {
             format!("{SCHEME}{bucket}/{}", location.trim_matches('/'))

@@ -234,7 +234,7 @@ fn variables() {
 // An allow that names everything but a place that can't be told allowed everything to requests
 // without the variable.
 #[test]
-fn what_cannot_be_judged_is_not_allowed_and_is_denied() {
+fn what_cannot_be_evaluated_is_not_allowed_and_is_denied() {
     let decide = |effect: &str, part: &str, resource: &str| {
         let document = format!(
             r#"{{"Version":"2012-10-17","Statement":[

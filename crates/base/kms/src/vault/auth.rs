@@ -34,7 +34,7 @@ impl Credential {
         let text = match self {
             Self::Fixed(secret) => secret.expose().clone(),
             Self::File(path) => tokio::fs::read_to_string(path).await.map_err(|error| Failure {
-                place: path.display().to_string(),
+                location: path.display().to_string(),
                 message: error.to_string(),
                 ..Failure::default()
             })?,
@@ -149,7 +149,7 @@ impl Auth {
         if Instant::now() >= lease.renew_at {
             let (path, body) = ("auth/token/renew-self", json!({}));
             let renewed = transport.send(Method::POST, path, Some(&lease.token), Some(&body)).await;
-            let obstacle = match renewed {
+            let renewal_problem = match renewed {
                 Ok(response) if lease.extend(&response) => None,
                 Ok(_) => Some("it is near its maximum lifetime".to_owned()),
                 Err(failure) if failure.is_refusal() => {
@@ -158,7 +158,7 @@ impl Auth {
                 }
                 Err(failure) => return Err(failure),
             };
-            match (obstacle, &self.app_role) {
+            match (renewal_problem, &self.app_role) {
                 (Some(_), Some(role)) => drop(self.log_in(transport, role, &mut state).await?),
                 (Some(why), None) if !lease.has_warned => {
                     lease.has_warned = true;
@@ -193,7 +193,7 @@ impl Auth {
             Ok(response) => {
                 let token = response["auth"]["client_token"].as_str();
                 let token = token.ok_or_else(|| Failure {
-                    place: path,
+                    location: path,
                     message: "the response has no token".to_owned(),
                     ..Failure::default()
                 })?;

@@ -18,7 +18,7 @@ const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Failure {
     /// The URL, or the file of a credential.
-    pub(super) place: String,
+    pub(super) location: String,
     /// `None` without a response.
     pub(super) status: Option<StatusCode>,
     pub(super) message: String,
@@ -36,8 +36,8 @@ impl Failure {
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         let status = failure.status.map(|status| format!("{status} "));
-        let (place, status) = (failure.place, status.unwrap_or_default());
-        Self::Unavailable(format!("{place}: {status}{}", failure.message))
+        let (location, status) = (failure.location, status.unwrap_or_default());
+        Self::Unavailable(format!("{location}: {status}{}", failure.message))
     }
 }
 
@@ -80,7 +80,7 @@ impl Transport {
     ) -> Result<Value, Failure> {
         let url = format!("{}/{path}", self.base);
         let failed =
-            |message: String| Failure { place: url.clone(), message, ..Failure::default() };
+            |message: String| Failure { location: url.clone(), message, ..Failure::default() };
         let mut request = self.client.request(method, &url);
         if let Some(token) = token {
             let mut token = HeaderValue::from_str(token.expose())

@@ -202,13 +202,13 @@ pub(crate) fn entries_in(warehouse: Uuid, levels: &[String], kind: EntryKind) ->
 }
 
 /// What an ENTRY_UUID row says: the rest of an entry's key behind the warehouse.
-pub(crate) fn place_of_entry(entry_key: &[u8]) -> &[u8] {
+pub(crate) fn entry_suffix(entry_key: &[u8]) -> &[u8] {
     &entry_key[1 + size_of::<Uuid>()..]
 }
 
 /// The key of the entry whose ENTRY_UUID row says `place`.
-pub(crate) fn entry_at_place(warehouse: Uuid, place: &[u8]) -> Vec<u8> {
-    join(ENTRY, &[warehouse.as_bytes(), place])
+pub(crate) fn entry_with_suffix(warehouse: Uuid, suffix: &[u8]) -> Vec<u8> {
+    join(ENTRY, &[warehouse.as_bytes(), suffix])
 }
 
 /// The path of a location ends in a slash, so that one that begins with another lies in it.

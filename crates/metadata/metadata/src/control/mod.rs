@@ -42,7 +42,7 @@ pub use model::{
     AccessKey, Bucket, ClusterInfo, ClusterMap, Drive, Federation, Group, IcebergSource,
     IdentityProvider, IndexGroup, LastUse, MetadataCopies, Node, PlacementGroup, PolicyDocument,
     Pool, Position, Properties, Publishing, RateLimits, Recipient, RemovedToken, RowShapeError,
-    Schema, SealedSecret, Setting, SettingEntry, Share, SharedTable, SigningKey, TablePlace,
+    Schema, SealedSecret, Setting, SettingEntry, Share, SharedTable, SharedTableRef, SigningKey,
     TableSource, Token, TokenKind, User, Volume, properties_row,
 };
 pub use names::{

@@ -80,7 +80,7 @@ pub(super) fn usage(rows: &dyn Rows, bucket_id: u64) -> Result<BucketUsage, Appl
 
 /// Where a version's row lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum VersionSlot {
     /// The newest version of the key.
     Current,
     /// An older one, by its commit order.
@@ -131,12 +131,12 @@ pub(super) fn version(
     bucket_id: u64,
     key: &str,
     id: VersionId,
-) -> Result<Option<(Place, VersionRow)>, ApplyError> {
+) -> Result<Option<(VersionSlot, VersionRow)>, ApplyError> {
     let newest = current(rows, bucket_id, key)?;
     if let Some(row) = newest
         && VersionId::of(&row.summary()?) == id
     {
-        return Ok(Some((Place::Current, row)));
+        return Ok(Some((VersionSlot::Current, row)));
     }
     let order = match id {
         VersionId::Sequence { sequence, .. } => Some(sequence),
@@ -145,7 +145,9 @@ pub(super) fn version(
     };
     let Some(order) = order else { return Ok(None) };
     match older(rows, bucket_id, key, order)? {
-        Some(row) if VersionId::of(&row.summary()?) == id => Ok(Some((Place::Older(order), row))),
+        Some(row) if VersionId::of(&row.summary()?) == id => {
+            Ok(Some((VersionSlot::Older(order), row)))
+        }
         _ => Ok(None),
     }
 }
@@ -189,14 +191,14 @@ pub(super) fn version_of_order(
     bucket_id: u64,
     key: &str,
     commit_order: u64,
-) -> Result<Option<(Place, VersionRow)>, ApplyError> {
+) -> Result<Option<(VersionSlot, VersionRow)>, ApplyError> {
     if let Some(row) = current(rows, bucket_id, key)?
         && row.summary()?.commit_order == commit_order
     {
-        return Ok(Some((Place::Current, row)));
+        return Ok(Some((VersionSlot::Current, row)));
     }
     let older = older(rows, bucket_id, key, commit_order)?;
-    Ok(older.map(|row| (Place::Older(commit_order), row)))
+    Ok(older.map(|row| (VersionSlot::Older(commit_order), row)))
 }
 
 /// What a row of an incarnation is called in errors.

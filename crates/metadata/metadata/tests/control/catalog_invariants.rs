@@ -86,8 +86,8 @@ fn entries(world: &World, counters: &Counters) {
         );
         let namespace = joined(&[warehouse, &path[..path.len() - 1]]);
         assert!(namespaces.contains(&namespace), "an entry in no namespace");
-        let place = Bytes::copy_from_slice(&key[16..]);
-        by_uuid.insert(joined(&[warehouse, &row.uuid]), place);
+        let suffix = Bytes::copy_from_slice(&key[16..]);
+        by_uuid.insert(joined(&[warehouse, &row.uuid]), suffix);
         let (previous, added): (Vec<_>, Vec<_>) =
             (row.locations.iter()).partition(|l| l.kind() == TableLocationKind::LocationPrevious);
         let previous = previous.iter().map(|l| &l.location);
@@ -105,8 +105,8 @@ fn entries(world: &World, counters: &Counters) {
     assert_eq!(by_uuid, raw(world, 0x74));
     assert_eq!(by_location, raw(world, 0x75));
     assert_eq!(by_added, keys(&raw(world, 0x79)));
-    let places: Vec<_> = by_location.keys().collect();
-    for pair in places.windows(2) {
+    let locations: Vec<_> = by_location.keys().collect();
+    for pair in locations.windows(2) {
         assert!(!pair[1].starts_with(pair[0]), "an entry lies in another");
     }
 }

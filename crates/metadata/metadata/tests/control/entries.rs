@@ -48,7 +48,7 @@ fn tables_and_views_share_names_and_are_listed_apart() {
 }
 
 #[test]
-fn a_commit_moves_the_pointer_from_where_it_was_judged() {
+fn a_commit_moves_the_pointer_only_from_the_expected_location() {
     let mut world = lake();
     world.entries(vec![table("a.t", new(1, "t"))]);
     let row = world.entries(vec![table("a.t", commit(1, "t", 1))]).remove(0);
@@ -212,27 +212,27 @@ fn path() -> impl Strategy<Value = String> {
 proptest! {
     /// The index of locations answers as a look at all tables would.
     #[test]
-    fn places_are_judged_by_whole_segments(
-        places in prop::collection::vec(path(), 1..12),
+    fn locations_are_compared_by_whole_segments(
+        locations in prop::collection::vec(path(), 1..12),
         requested in path(),
     ) {
-        let holds = |place: &str, path: &str| format!("{path}/").starts_with(&format!("{place}/"));
+        let holds = |location: &str, path: &str| format!("{path}/").starts_with(&format!("{location}/"));
         let mut world = lake();
         let mut there: Vec<(u128, String)> = Vec::new();
-        for (n, place) in (1..).zip(places) {
-            if place.ends_with('/') {
+        for (n, location) in (1..).zip(locations) {
+            if location.ends_with('/') {
                 continue;
             }
-            let new = change(vec![table(&format!("a.t{n}"), new(n, &place))]);
-            if there.iter().any(|(_, t)| holds(t, &place) || holds(&place, t)) {
+            let new = change(vec![table(&format!("a.t{n}"), new(n, &location))]);
+            if there.iter().any(|(_, t)| holds(t, &location) || holds(&location, t)) {
                 world.refused(new, Reason::LocationTaken);
             } else {
                 world.done(new);
-                there.push((n, place));
+                there.push((n, location));
             }
         }
         let requested = requested.trim_end_matches('/');
-        let expected = there.iter().find(|(_, place)| holds(place, requested));
+        let expected = there.iter().find(|(_, location)| holds(location, requested));
         let found = world.view().entry_at(lake_id(), &format!("s3://lake/{requested}")).unwrap();
         prop_assert_eq!(found.map(|e| e.uuid), expected.map(|(n, _)| id(*n)));
     }

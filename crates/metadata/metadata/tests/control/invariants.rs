@@ -184,13 +184,13 @@ fn shares(world: &World, counters: &Counters) {
         assert_eq!(*key, expected);
         let schema = &schemas[&joined(&[&key[..16], folded[0].as_bytes()])];
         assert_eq!(schema.name, table.schema, "one spelling of a schema");
-        let place = TableIdRow {
+        let id_row = TableIdRow {
             share_id: Bytes::copy_from_slice(&key[..16]),
             schema: table.schema.clone(),
             name: table.name.clone(),
             generation: table.generation,
         };
-        (table.table_id.to_vec(), place)
+        (table.table_id.to_vec(), id_row)
     });
     assert_eq!(ids.collect::<Rows<_>>(), rows::<TableIdRow>(world, 0x54));
 }

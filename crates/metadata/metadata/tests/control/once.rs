@@ -74,7 +74,7 @@ fn a_key_belongs_to_one_request_of_one_principal() {
 
 /// A refusal changed nothing and is not kept: the same request may succeed later.
 #[test]
-fn a_refused_request_is_judged_again() {
+fn a_refused_request_is_validated_again() {
     let mut world = lake();
     let create = keyed(vec![table("c.t", new(1, "t"))], request(1, 1));
     world.refused(create.clone(), Reason::NoSuchNamespace);

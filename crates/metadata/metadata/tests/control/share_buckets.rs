@@ -82,7 +82,7 @@ fn served(world: &World) -> [bool; 2] {
     let table = view.table_by_id(uuid(10)).unwrap().unwrap();
     let volume = view.volume_by_id(uuid(20)).unwrap().unwrap();
     [(10, table), (20, volume)]
-        .map(|(n, place)| view.is_shared(uuid(1), uuid(n), place.generation).unwrap())
+        .map(|(n, table_ref)| view.is_shared(uuid(1), uuid(n), table_ref.generation).unwrap())
 }
 
 #[test]

@@ -55,8 +55,8 @@ fn a_share_is_found_by_its_name_in_any_case() {
         panic!("{found:?}");
     };
     assert_eq!((&bucket[..], &location[..]), ("analytics", "tpch/orders"));
-    let place = world.view().table_by_id(uuid(10)).unwrap().unwrap();
-    assert_eq!((place.share, place.generation), (uuid(1), found.generation));
+    let table_ref = world.view().table_by_id(uuid(10)).unwrap().unwrap();
+    assert_eq!((table_ref.share, table_ref.generation), (uuid(1), found.generation));
     assert_eq!(world.view().share("other").unwrap(), None);
     assert_eq!(world.view().table_by_id(uuid(12)).unwrap(), None);
 }
@@ -192,8 +192,8 @@ fn an_altered_table_gets_a_new_generation_and_others_keep_theirs() {
     assert_eq!(altered.source, a.source);
     assert!(altered.generation > a.generation);
     assert_eq!(table(&world, "hr", "b").unwrap(), b);
-    let place = world.view().table_by_id(uuid(10)).unwrap().unwrap();
-    assert_eq!(place.generation, altered.generation);
+    let table_ref = world.view().table_by_id(uuid(10)).unwrap().unwrap();
+    assert_eq!(table_ref.generation, altered.generation);
 }
 
 #[test]

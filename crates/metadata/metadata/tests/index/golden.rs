@@ -151,13 +151,13 @@ fn check_versions(rows: &dyn Rows) {
     let Answer::Versions(page) = ask(rows, Query::ListVersions(query)) else {
         panic!("no versions")
     };
-    let rendered: Vec<(String, bool)> = page
+    let listed: Vec<(String, bool)> = page
         .versions
         .iter()
         .map(|v| (v.key.clone(), v.object.as_ref().unwrap().delete_marker))
         .collect();
     let expected = [("gone", true), ("k", true), ("k", false), ("k", false)];
-    assert_eq!(rendered, expected.map(|(key, marker)| (key.to_owned(), marker)));
+    assert_eq!(listed, expected.map(|(key, marker)| (key.to_owned(), marker)));
 
     let Answer::Object(inline) = lookup(rows, VERSIONED, "k", &page.versions[2].version_id) else {
         panic!("no inline version")

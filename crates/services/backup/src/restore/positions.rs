@@ -25,7 +25,7 @@ pub(super) struct Drives<'a> {
 
 /// A position while its group is worked on.
 #[derive(Clone, Copy)]
-struct Place {
+struct Assignment {
     drive: Uuid,
     previous: Option<Uuid>,
     has_moved: bool,
@@ -61,30 +61,30 @@ impl<'a> Drives<'a> {
         let found = self.by_group.get(&group.placement_group);
         let found = found.map_or(&[][..], Vec::as_slice);
         let positions = group.positions.iter().zip(0u8..);
-        let places =
-            positions.map(|(position, shard)| self.place(position, shard, group.epoch, found));
-        let mut places: Vec<Place> = places.collect();
-        if places.iter().any(|place| place.has_moved) {
-            self.spread(group, &mut places);
+        let assignments =
+            positions.map(|(position, shard)| self.assign(position, shard, group.epoch, found));
+        let mut assignments: Vec<Assignment> = assignments.collect();
+        if assignments.iter().any(|assignment| assignment.has_moved) {
+            self.spread(group, &mut assignments);
         }
         let mut moved = 0;
-        for (position, place) in group.positions.iter_mut().zip(places) {
-            moved += usize::from(id_of(&position.drive_id) != Some(place.drive));
-            position.drive_id = bytes_of(place.drive);
-            position.previous_drive_id = place.previous.map(bytes_of).unwrap_or_default();
+        for (position, assignment) in group.positions.iter_mut().zip(assignments) {
+            moved += usize::from(id_of(&position.drive_id) != Some(assignment.drive));
+            position.drive_id = bytes_of(assignment.drive);
+            position.previous_drive_id = assignment.previous.map(bytes_of).unwrap_or_default();
         }
         let epochs = found.iter().map(|(_, found)| found.epoch);
         group.epoch = epochs.fold(group.epoch, u64::max) + EPOCH_GAP;
         moved
     }
 
-    fn place(
+    fn assign(
         &self,
         position: &Position,
         shard: u8,
         epoch: u64,
         found: &[(Uuid, &GroupOnDrive)],
-    ) -> Place {
+    ) -> Assignment {
         let drive = id_of(&position.drive_id).unwrap_or_default();
         let previous = id_of(&position.previous_drive_id);
         let mut holders: Vec<_> = found.to_vec();
@@ -96,7 +96,7 @@ impl<'a> Drives<'a> {
         let newer = newer.find(|(id, _)| *id != drive && Some(*id) != previous);
         let successor = self.rows.get(&drive).and_then(|row| id_of(&row.replaced_by));
         let Some(new) = newer.map(|(id, _)| *id).or(successor) else {
-            return Place {
+            return Assignment {
                 drive,
                 previous,
                 has_moved: false,
@@ -106,7 +106,7 @@ impl<'a> Drives<'a> {
         };
         let other = holders.iter().map(|(id, _)| *id).find(|id| *id != new);
         let missing = previous.into_iter().chain([drive]).find(|id| !self.usable.contains(id));
-        Place {
+        Assignment {
             drive: new,
             previous: other.or(missing),
             has_moved: true,
@@ -116,7 +116,7 @@ impl<'a> Drives<'a> {
 
     /// A position without shards leaves no trace of its move, so its old drive or node may be taken by now. Gives such
     /// positions another drive, as the map's rules demand.
-    fn spread(&self, group: &PlacementGroupRow, places: &mut [Place]) {
+    fn spread(&self, group: &PlacementGroupRow, assignments: &mut [Assignment]) {
         let node_of = |drive: Uuid| self.rows.get(&drive).map_or(0, |row| row.node_id);
         let on_node =
             |drives: &BTreeSet<Uuid>, node| drives.iter().filter(|d| node_of(**d) == node).count();
@@ -129,13 +129,15 @@ impl<'a> Drives<'a> {
             !used.contains(&drive) && on_node(used, node_of(drive)) < most
         };
 
-        let mut order: Vec<&mut Place> = places.iter_mut().collect();
-        order.sort_by_key(|place| Reverse((place.has_shards, place.has_moved)));
+        let mut order: Vec<&mut Assignment> = assignments.iter_mut().collect();
+        order.sort_by_key(|assignment| Reverse((assignment.has_shards, assignment.has_moved)));
         let mut used = BTreeSet::new();
-        order.retain(|place| !(fits(&used, place.drive) && used.insert(place.drive)));
-        for place in order {
+        order
+            .retain(|assignment| !(fits(&used, assignment.drive) && used.insert(assignment.drive)));
+        for assignment in order {
             // Moving it once more would lose sight of one of two drives with its shards.
-            if place.has_shards && place.previous.is_some_and(|drive| self.usable.contains(&drive))
+            if assignment.has_shards
+                && assignment.previous.is_some_and(|drive| self.usable.contains(&drive))
             {
                 continue;
             }
@@ -147,9 +149,10 @@ impl<'a> Drives<'a> {
                 })
             };
             if let Some(drive) = free.find(takes_shards) {
-                place.previous = place.has_shards.then_some(place.drive).or(place.previous);
-                place.previous = place.previous.filter(|previous| *previous != drive);
-                place.drive = drive;
+                assignment.previous =
+                    assignment.has_shards.then_some(assignment.drive).or(assignment.previous);
+                assignment.previous = assignment.previous.filter(|previous| *previous != drive);
+                assignment.drive = drive;
                 used.insert(drive);
             }
         }

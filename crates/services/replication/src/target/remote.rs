@@ -112,7 +112,7 @@ impl Remote {
     }
 
     async fn exchange(&self, session: u64, call: Call, rest: BodyStream) -> Result<Response> {
-        let patience = match &call {
+        let idle_timeout = match &call {
             Call::Probe(probe) if probe.with_data => READING_MAX,
             _ => SILENCE_MAX,
         };
@@ -128,7 +128,7 @@ impl Remote {
             self.client.post(format!("{}{PATH}", self.endpoint)).header(AUTHORIZATION, token);
         let mut sent = Box::pin(self.send(request.body(reqwest::Body::wrap_stream(body))));
         let (status, body) = loop {
-            let deadline = *heard.lock() + patience;
+            let deadline = *heard.lock() + idle_timeout;
             if deadline <= Instant::now() {
                 return Err(Error::failed(format!("{} does not respond", self.endpoint)));
             }

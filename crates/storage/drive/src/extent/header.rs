@@ -90,7 +90,7 @@ pub(crate) fn decode_header<'a>(
     page: &'a [u8],
     key: &MacKey,
     drive: DriveId,
-    place: Location,
+    location: Location,
 ) -> Option<(ExtentRecord, &'a [u8])> {
     if !has_magic(page) || !is_sealed(page, key) {
         return None;
@@ -102,5 +102,5 @@ pub(crate) fn decode_header<'a>(
         return None;
     }
     let inline = page.get(inline_at..inline_at + record.inline_len as usize)?;
-    (record.location == place).then_some((record, inline))
+    (record.location == location).then_some((record, inline))
 }

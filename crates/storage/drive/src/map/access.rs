@@ -11,12 +11,12 @@ use tokio::sync::Semaphore;
 /// All drives share those threads, and a drive that hangs keeps each one that asks it, also when
 /// nobody waits for the answer any more. So a drive gets a few of them, the thread itself gives its
 /// place back, and who finds none waits where it costs nobody else anything.
-pub(super) struct Places {
+pub(super) struct ThreadPermits {
     looks: Arc<Semaphore>,
     changes: Arc<Semaphore>,
 }
 
-impl Default for Places {
+impl Default for ThreadPermits {
     fn default() -> Self {
         Self {
             looks: Arc::new(Semaphore::new(MAP_LOOKS_AT_ONCE)),
@@ -49,7 +49,7 @@ impl ExtentMap {
         self: &Arc<Self>,
         question: impl FnOnce(&Self) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        self.wait(&self.places.looks, question).await
+        self.wait(&self.permits.looks, question).await
     }
 
     /// Changes the map, or makes its changes durable. When the future is dropped, the change is
@@ -58,22 +58,22 @@ impl ExtentMap {
         self: &Arc<Self>,
         change: impl FnOnce(&Self) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        self.wait(&self.places.changes, change).await
+        self.wait(&self.permits.changes, change).await
     }
 
     async fn wait<T: Send + 'static>(
         self: &Arc<Self>,
-        places: &Arc<Semaphore>,
+        permits: &Arc<Semaphore>,
         work: impl FnOnce(&Self) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         if self.kv.is_in_memory() {
             return work(self);
         }
-        let place = places.clone().acquire_owned().await;
-        let place = place.expect("the semaphore is never closed");
+        let permit = permits.clone().acquire_owned().await;
+        let permit = permit.expect("the semaphore is never closed");
         let map = self.clone();
         let waiting = tokio::task::spawn_blocking(move || {
-            let _place = place;
+            let _permit = permit;
             work(&map)
         });
         waiting

@@ -1,4 +1,4 @@
-use super::access::Places;
+use super::access::ThreadPermits;
 use super::attempt::Attempt;
 use super::change::Change;
 use super::lookup::View;
@@ -24,7 +24,7 @@ pub(crate) struct ExtentMap {
     pub(super) rows: View,
     pub(super) in_memory: Option<View>,
     pub(super) staged: Arc<dyn Rows>,
-    pub(super) places: Places,
+    pub(super) permits: ThreadPermits,
     /// Held from the first look of a change to its end: the order of all changes.
     pub(super) guard: Mutex<()>,
     /// What is kept in memory. Never held while the store is asked, as everybody waits for it.
@@ -60,7 +60,7 @@ impl ExtentMap {
             rows: View::whole(&*kv),
             in_memory: View::in_memory(&*kv),
             staged: kv.rows(keys::STAGED),
-            places: Places::default(),
+            permits: ThreadPermits::default(),
             guard: Mutex::default(),
             sums: state.segments.sums(),
             state: Mutex::new(state),
@@ -137,7 +137,7 @@ impl ExtentMap {
 
     /// Whether the store takes changes, for all that space has to do with it.
     pub(crate) fn check_space(&self) -> Result<(), Error> {
-        self.kv.check_space().map_err(|error| self.judge(error))
+        self.kv.check_space().map_err(|error| self.record_error(error))
     }
 
     /// Makes a shard readable, all of whose extents are durable. After an error the attempt stays
@@ -220,7 +220,7 @@ impl ExtentMap {
 
     pub(super) fn load_shard(&self, shard: ShardId) -> Result<Option<ShardRow>, Error> {
         self.rows.shard(shard).map_err(|error| match error {
-            Error::Map(error) => self.judge(error),
+            Error::Map(error) => self.record_error(error),
             error => error,
         })
     }
@@ -228,15 +228,15 @@ impl ExtentMap {
     /// Writes a batch. A store that has failed makes the drive failed: what is finished from then
     /// on could not be found.
     pub(super) fn write(&self, batch: WriteBatch, durability: Durability) -> Result<(), Error> {
-        self.kv.write(batch, durability).map_err(|e| self.judge(e))
+        self.kv.write(batch, durability).map_err(|e| self.record_error(e))
     }
 
     /// Makes all changes so far durable.
     pub(crate) fn flush(&self) -> Result<(), Error> {
-        self.kv.flush().map_err(|e| self.judge(e))
+        self.kv.flush().map_err(|e| self.record_error(e))
     }
 
-    fn judge(&self, error: lakeport_kv::Error) -> Error {
+    fn record_error(&self, error: lakeport_kv::Error) -> Error {
         if error.is_final() {
             self.health.fail(format!("extent map: {error}"));
         }

@@ -47,14 +47,14 @@ impl Drive {
                 None => survey.dead.push(record),
             }
         }
-        let judging = self.map.ask(move |map| {
-            let mut judged = Vec::new();
+        let classifying = self.map.ask(move |map| {
+            let mut classified = Vec::new();
             for record in extents {
-                judged.push((map.liveness(&record)?, record));
+                classified.push((map.liveness(&record)?, record));
             }
-            Ok(judged)
+            Ok(classified)
         });
-        for (liveness, record) in judging.await? {
+        for (liveness, record) in classifying.await? {
             survey.shards.insert(record.shard);
             match liveness {
                 Liveness::Live => survey.live.push(record),

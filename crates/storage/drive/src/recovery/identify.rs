@@ -24,7 +24,7 @@ pub(super) async fn identify(
     let mut found = BTreeMap::new();
     for number in numbers.iter().copied() {
         let known = known.and_then(|rows| rows.get(&number));
-        if let Judged::Segment(candidate) = identify_one(drive, number, known).await? {
+        if let Identified::Segment(candidate) = identify_one(drive, number, known).await? {
             found.insert(number, candidate);
         }
     }
@@ -32,7 +32,7 @@ pub(super) async fn identify(
 }
 
 /// What was found under a segment's name.
-pub(crate) enum Judged {
+pub(crate) enum Identified {
     Segment(Candidate),
     /// There is no such file, or it held nothing and was removed.
     Gone,
@@ -44,17 +44,17 @@ pub(crate) async fn identify_one(
     drive: &Drive,
     number: u32,
     known: Option<&SegmentRow>,
-) -> Result<Judged, Error> {
+) -> Result<Identified, Error> {
     let (device, name) = (&drive.device, file_name(number));
     let Some((file, len)) = device.open(&name).await? else {
-        return Ok(Judged::Gone);
+        return Ok(Identified::Gone);
     };
     drive.segments.note_number(number);
     let mut header = SegmentHeader { number, incarnation: 0, len };
     if len == drive.sizes.segment_bytes {
         if let Some(header) = read_header(drive, file.id, number, len).await {
             let header_is_whole = true;
-            return Ok(Judged::Segment(Candidate { header, header_is_whole }));
+            return Ok(Identified::Segment(Candidate { header, header_is_whole }));
         }
         // The row of an unused segment does not prove that a header was ever written.
         let known = known.filter(|row| !row.is_unused());
@@ -63,7 +63,7 @@ pub(crate) async fn identify_one(
             device.count_bitrot();
             header.incarnation = incarnation;
             let header_is_whole = false;
-            return Ok(Judged::Segment(Candidate { header, header_is_whole }));
+            return Ok(Identified::Segment(Candidate { header, header_is_whole }));
         }
     }
     // Nothing speaks of extents in it. A crash while it was made leaves a file with nothing but
@@ -71,11 +71,11 @@ pub(crate) async fn identify_one(
     if is_zero_behind_header(drive, header, file.id).await? {
         file.close().await?;
         device.remove(&name).await?;
-        return Ok(Judged::Gone);
+        return Ok(Identified::Gone);
     }
     tracing::error!(name, len, "unrecognised segment file; leaving it in place");
     device.count_bitrot();
-    Ok(Judged::Damaged)
+    Ok(Identified::Damaged)
 }
 
 async fn read_header(drive: &Drive, file: FileId, number: u32, len: u64) -> Option<SegmentHeader> {

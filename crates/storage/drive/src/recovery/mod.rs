@@ -20,6 +20,6 @@ mod identify;
 mod run;
 mod stage;
 
-pub(crate) use identify::{Judged, identify_one};
+pub(crate) use identify::{Identified, identify_one};
 pub(crate) use run::recover;
 pub(crate) use stage::read_tombstones;

@@ -70,13 +70,13 @@ impl Scanner<'_> {
                 continue;
             };
             report.all_zero = report.all_zero && page.iter().all(|b| *b == 0);
-            let place = Location {
+            let location = Location {
                 segment: self.header.number,
                 incarnation: self.header.incarnation,
                 offset,
             };
             let (key, drive) = (&self.keyring.mac_key, self.keyring.drive);
-            let header = decode_header(page, key, drive, place)
+            let header = decode_header(page, key, drive, location)
                 .filter(|(record, _)| record.end() <= self.header.len)
                 .map(|(record, inline)| (record, inline.to_vec()));
             let Some((record, inline)) = header else {
@@ -85,12 +85,12 @@ impl Scanner<'_> {
             };
             offset = record.end();
             report.end = offset;
-            report.found.push(self.judge(&mut window, record, &inline).await?);
+            report.found.push(self.classify(&mut window, record, &inline).await?);
         }
         Ok(report)
     }
 
-    async fn judge(
+    async fn classify(
         &self,
         window: &mut Window,
         record: ExtentRecord,
@@ -132,9 +132,10 @@ impl Scanner<'_> {
             let page = self.bytes(&mut window, offset, ALIGN).await?;
             if let Some(page) = page.filter(|page| has_magic(page)) {
                 let stated = ExtentRecord::stated_incarnation(page);
-                let place = Location { segment: self.header.number, incarnation: stated, offset };
+                let location =
+                    Location { segment: self.header.number, incarnation: stated, offset };
                 let (key, drive) = (&self.keyring.mac_key, self.keyring.drive);
-                if decode_header(page, key, drive, place).is_some() {
+                if decode_header(page, key, drive, location).is_some() {
                     latest = latest.max(Some(stated));
                 }
             }

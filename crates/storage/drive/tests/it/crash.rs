@@ -45,14 +45,14 @@ enum Step {
 /// What the caller of the drive knows.
 #[derive(Clone, Debug, Default)]
 struct Known {
-    shards: BTreeMap<u64, Fate>,
+    shards: BTreeMap<u64, ShardHistory>,
     epoch: u64,
     formatted: bool,
     opened: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Fate {
+struct ShardHistory {
     len: usize,
     put_acknowledged: bool,
     delete_tried: bool,
@@ -190,15 +190,15 @@ impl Known {
 
     /// The promise.
     async fn check(&self, drive: &Drive) {
-        for (number, fate) in &self.shards {
+        for (number, history) in &self.shards {
             let shard = id(*number);
-            if fate.delete_acknowledged {
+            if history.delete_acknowledged {
                 assert_gone(drive, shard).await;
-            } else if fate.put_acknowledged && !fate.delete_tried {
-                assert_here(drive, shard, fate.len).await;
+            } else if history.put_acknowledged && !history.delete_tried {
+                assert_here(drive, shard, history.len).await;
             } else {
                 match get(drive, shard).await {
-                    Ok(bytes) => assert!(bytes == contents(shard, fate.len), "{shard} torn"),
+                    Ok(bytes) => assert!(bytes == contents(shard, history.len), "{shard} torn"),
                     Err(answer) => assert!(answer.is_gone(), "{shard}: {answer}"),
                 }
             }
@@ -208,11 +208,11 @@ impl Known {
 
     /// From now on what was found is the truth: what was under way came out one way or the other.
     async fn settle(&mut self, drive: &Drive) {
-        for (number, fate) in &mut self.shards {
+        for (number, history) in &mut self.shards {
             let here = drive.stat(id(*number)).await.is_ok();
-            fate.put_acknowledged = here;
-            fate.delete_tried = !here;
-            fate.delete_acknowledged = !here;
+            history.put_acknowledged = here;
+            history.delete_tried = !here;
+            history.delete_acknowledged = !here;
         }
         self.epoch = drive.epoch(PlacementGroupId(77));
     }
@@ -220,7 +220,7 @@ impl Known {
 
 /// What becomes of the map in the crash.
 #[derive(Clone, Copy, Debug)]
-enum MapFate {
+enum MapOutcome {
     /// Unsynced batches are lost.
     Synced,
     /// Half of them.
@@ -231,9 +231,10 @@ enum MapFate {
     Lost,
 }
 
-const MAP_FATES: [MapFate; 4] = [MapFate::Synced, MapFate::Half, MapFate::All, MapFate::Lost];
+const MAP_OUTCOMES: [MapOutcome; 4] =
+    [MapOutcome::Synced, MapOutcome::Half, MapOutcome::All, MapOutcome::Lost];
 
-impl MapFate {
+impl MapOutcome {
     fn apply(self, kv: &MemKv) -> MemKv {
         match self {
             Self::Synced => kv.crash(),
@@ -264,7 +265,7 @@ fn enumerate_with(
     for cut in 0.. {
         let mut reached = false;
         for seed in seeds.clone() {
-            for fate in MAP_FATES {
+            for map_outcome in MAP_OUTCOMES {
                 let disk = SimDrive::new(CAPACITY);
                 prepare(&disk);
                 disk.shuffle(seed, u32::try_from(seed % 3).unwrap());
@@ -272,8 +273,8 @@ fn enumerate_with(
                 let kv = MemKv::with_crashes();
                 let known = boot(run(steps, &disk, &kv, settings));
                 reached |= disk.is_off();
-                let case = format!("cut at {cut}, survival {seed}, map {fate:?}");
-                let found = (disk.crash(seed), fate.apply(&kv));
+                let case = format!("cut at {cut}, survival {seed}, map {map_outcome:?}");
+                let found = (disk.crash(seed), map_outcome.apply(&kv));
                 let checked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
                     after_crash(known, found.0, found.1, settings, &prepare);
                 }));
@@ -322,8 +323,8 @@ fn after_crash(
         let victim = live.map(|(number, _)| *number).next();
         if let Some(number) = victim {
             drive.delete(&[id(number)]).await.unwrap();
-            let fate = known.shards.get_mut(&number).unwrap();
-            (fate.delete_tried, fate.delete_acknowledged) = (true, true);
+            let history = known.shards.get_mut(&number).unwrap();
+            (history.delete_tried, history.delete_acknowledged) = (true, true);
         }
         maintenance(&drive).await.unwrap();
         known.check(&drive).await;
@@ -530,7 +531,7 @@ fn crash_during_recovery() {
         Step::Delete(1, 1),
         Step::Abort(9),
     ]);
-    for fate in MAP_FATES {
+    for map_outcome in MAP_OUTCOMES {
         for cut in 0.. {
             let disk = SimDrive::new(CAPACITY);
             let kv = MemKv::with_crashes();
@@ -543,7 +544,7 @@ fn crash_during_recovery() {
                 }
                 known
             });
-            let (disk, kv) = (disk.crash(3), fate.apply(&kv));
+            let (disk, kv) = (disk.crash(3), map_outcome.apply(&kv));
             disk.cut_power_at(cut);
             let reached = boot(async {
                 if let Ok(drive) = open(&disk, &kv).await {

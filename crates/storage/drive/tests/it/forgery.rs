@@ -89,7 +89,7 @@ async fn the_image_of_the_drive_as_a_shard() {
 
 /// Pages are put where the drive will look for headers: in the free space of a segment in use.
 #[tokio::test]
-async fn headers_of_other_places_are_refused() {
+async fn headers_of_other_locations_are_refused() {
     let rig = Rig::new().await;
     for n in 0..3 {
         put(&rig.drive, id(n), 9000).await.unwrap();

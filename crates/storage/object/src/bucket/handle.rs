@@ -79,7 +79,7 @@ impl BucketHandle {
 pub(crate) struct BucketCache {
     handles: Cache<BucketId, (Duration, BucketHandle)>,
     /// By the revision of all bucket names that it was read at.
-    places: Cache<BucketName, (u64, BucketId, IndexGroupId)>,
+    locations: Cache<BucketName, (u64, BucketId, IndexGroupId)>,
     /// How often a handle was forgotten.
     generation: Mutex<u64>,
 }
@@ -88,7 +88,7 @@ impl Default for BucketCache {
     fn default() -> Self {
         Self {
             handles: Cache::new(BUCKET_CACHE),
-            places: Cache::new(BUCKET_CACHE),
+            locations: Cache::new(BUCKET_CACHE),
             generation: Mutex::default(),
         }
     }
@@ -96,22 +96,22 @@ impl Default for BucketCache {
 
 impl BucketCache {
     /// Where a name leads at a revision of the bucket names, if that is known.
-    pub(crate) fn place(
+    pub(crate) fn location(
         &self,
         name: &BucketName,
         revision: u64,
     ) -> Option<(BucketId, IndexGroupId)> {
-        let (at, id, group) = self.places.get(name)?;
+        let (at, id, group) = self.locations.get(name)?;
         (at == revision).then_some((id, group))
     }
 
-    pub(crate) fn keep_place(
+    pub(crate) fn keep_location(
         &self,
         name: &BucketName,
         revision: u64,
         (id, group): (BucketId, IndexGroupId),
     ) {
-        self.places.insert(name.clone(), (revision, id, group));
+        self.locations.insert(name.clone(), (revision, id, group));
     }
 
     pub(crate) fn get(&self, id: BucketId, now: Duration) -> Option<BucketHandle> {

@@ -38,8 +38,8 @@ impl Engine {
         name: &BucketName,
     ) -> Result<Option<(BucketId, IndexGroupId)>, Error> {
         let revision = view.buckets_revision();
-        if let Some(place) = self.bucket_cache().place(name, revision) {
-            return Ok(Some(place));
+        if let Some(location) = self.bucket_cache().location(name, revision) {
+            return Ok(Some(location));
         }
         let found = view.bucket(name.as_str()).map_err(MetadataError::from)?;
         let Some(bucket) = found.filter(|b| b.is_visible()) else {
@@ -49,9 +49,9 @@ impl Engine {
             let map = view.range_map(&bucket).map_err(MetadataError::from)?;
             self.ranges().learn(map);
         }
-        let place = (bucket.id, bucket.index_group);
-        self.bucket_cache().keep_place(name, revision, place);
-        Ok(Some(place))
+        let location = (bucket.id, bucket.index_group);
+        self.bucket_cache().keep_location(name, revision, location);
+        Ok(Some(location))
     }
 
     /// The bucket as its group has it; `None` when the group says that it is gone.

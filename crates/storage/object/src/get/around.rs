@@ -49,8 +49,8 @@ impl Engine {
         drive: DriveId,
     ) -> Result<AlignedBuf, Error> {
         degraded("slow");
-        let place = self.slow_drives().try_out(drive);
-        let trial = place.map(|place| self.try_out(target, range, place));
+        let permit = self.slow_drives().try_out(drive);
+        let trial = permit.map(|permit| self.try_out(target, range, permit));
         let rebuilt = self.rebuild(target, range).await;
         if rebuilt.is_ok()
             && let Some(trial) = trial
@@ -66,26 +66,26 @@ impl Engine {
         }
     }
 
-    fn try_out(&self, target: &Target, range: CellRange, place: OwnedSemaphorePermit) -> Trial {
+    fn try_out(&self, target: &Target, range: CellRange, permit: OwnedSemaphorePermit) -> Trial {
         let (engine, target) = (self.clone(), target.clone());
         let read = async move {
             // Any answer will do: here it only matters when it comes.
             let _ = engine.read_direct(&target, range).await;
         };
-        Trial { began: Instant::now(), read: Task::spawn(read), place }
+        Trial { began: Instant::now(), read: Task::spawn(read), permit }
     }
 
     /// The drive of a shard answered before others had its bytes, though those were given less time.
     pub(super) fn was_in_time(&self, target: &Target, shard: u8, began: Instant) {
-        self.judge(target.group.only_drive_of(shard), began, false);
+        self.record_timing(target.group.only_drive_of(shard), began, false);
     }
 
     /// Others had the bytes of a shard before its drive, though they were asked later.
     pub(super) fn was_late(&self, target: &Target, shard: u8, began: Instant) {
-        self.judge(target.group.only_drive_of(shard), began, true);
+        self.record_timing(target.group.only_drive_of(shard), began, true);
     }
 
-    fn judge(&self, drive: Option<DriveId>, began: Instant, late: bool) {
+    fn record_timing(&self, drive: Option<DriveId>, began: Instant, late: bool) {
         // Of a shard that is moving it is not known which of two drives was slow.
         if let Some(drive) = drive {
             let apart = self.hedge().bound();
@@ -98,7 +98,7 @@ impl Engine {
 struct Trial {
     began: Instant,
     read: Task<()>,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 }
 
 impl Trial {
@@ -107,8 +107,8 @@ impl Trial {
     fn await_verdict(self, engine: Engine, drive: DriveId) {
         tokio::spawn(async move {
             let late = timeout(engine.hedge().bound(), self.read).await.is_err();
-            engine.judge(Some(drive), self.began, late);
-            drop(self.place);
+            engine.record_timing(Some(drive), self.began, late);
+            drop(self.permit);
         });
     }
 }

@@ -134,9 +134,9 @@ impl ObjectBody {
             self.own = self.wide_share();
             if self.own.is_none() {
                 let memory = self.engine.read_memory();
-                let patience = self.engine.settings().read_memory_wait;
+                let max_wait = self.engine.settings().read_memory_wait;
                 let bytes = own_bytes(&self.pieces, NARROW_BYTES);
-                self.own = Some(memory.take(bytes, patience).await?);
+                self.own = Some(memory.take(bytes, max_wait).await?);
                 self.is_narrow = true;
             }
             self.first = self.next().await.transpose()?;

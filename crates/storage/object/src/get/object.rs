@@ -166,7 +166,7 @@ impl Engine {
             bytes.clear();
         }
         let info = ObjectInfo::of(request.key.as_str(), for_info);
-        request.conditions.judge(&info.etag, info.modified)?;
+        request.conditions.evaluate(&info.etag, info.modified)?;
         let (range, part) = match (request.part_number, request.range) {
             (Some(number), _) => {
                 let (range, mut part) = self.part_range(request.bucket, &record, number).await?;

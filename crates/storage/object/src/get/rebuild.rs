@@ -98,8 +98,8 @@ impl Engine {
 
     async fn rebuild_here(&self, target: &Target, range: CellRange) -> Result<AlignedBuf, Error> {
         let memory = bytes_to_rebuild(target, range, 1);
-        let patience = self.settings().read_memory_wait;
-        let _memory = self.rebuild_memory().take(memory, patience).await?;
+        let max_wait = self.settings().read_memory_wait;
+        let _memory = self.rebuild_memory().take(memory, max_wait).await?;
         let bound = self.hedge().bound();
         let (rows, trailer) = futures::join!(
             self.collect_rows(target, range, 1 << range.shard, Reading::unchecked(bound)),

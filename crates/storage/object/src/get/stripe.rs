@@ -88,8 +88,8 @@ impl Engine {
             first_block: layout.cell_offset(stripe) / BLOCK as u64,
         };
         let memory = bytes_to_rebuild(target, range, lost.len());
-        let patience = self.settings().read_memory_wait;
-        let _memory = self.rebuild_memory().take(memory, patience).await?;
+        let max_wait = self.settings().read_memory_wait;
+        let _memory = self.rebuild_memory().take(memory, max_wait).await?;
         let how = Reading {
             bound: self.hedge().bound(),
             // They are given out as they are.

@@ -94,15 +94,15 @@ impl Engine {
             let requested = store.trailer(drive, stripes.shard(shard));
             async move { (shard, requested.await) }
         };
-        let mut places = self.places_of_trailers(target).into_iter();
-        let mut requested: FuturesUnordered<_> = places.by_ref().take(1).map(ask).collect();
+        let mut locations = self.trailer_locations(target).into_iter();
+        let mut requested: FuturesUnordered<_> = locations.by_ref().take(1).map(ask).collect();
         let mut worst = Miss::Absent;
         loop {
-            let patience = match places.len() {
+            let max_wait = match locations.len() {
                 0 => Duration::MAX,
                 _ => self.hedge().bound(),
             };
-            let miss = match timeout(patience, requested.next()).await {
+            let miss = match timeout(max_wait, requested.next()).await {
                 Ok(None) => return Err(worst),
                 Ok(Some((shard, Ok(trailer)))) => match CheckedTrailer::check(stripes, trailer) {
                     Some(checked) => {
@@ -121,12 +121,12 @@ impl Engine {
                 Err(_) => Miss::Absent,
             };
             worst = worst.max(miss);
-            requested.extend(places.next().map(ask));
+            requested.extend(locations.next().map(ask));
         }
     }
 
     /// Parity shards and the drives that may have them, likeliest first.
-    fn places_of_trailers(&self, target: &Target) -> Vec<(u8, DriveId)> {
+    fn trailer_locations(&self, target: &Target) -> Vec<(u8, DriveId)> {
         let geometry = target.stripes.layout.geometry;
         let mut parity: Vec<u8> = (geometry.data..geometry.width()).collect();
         parity.sort_by_key(|shard| {
@@ -134,10 +134,10 @@ impl Engine {
             let is_slow = self.is_on_slow_drive(target, *shard);
             (is_degraded, is_slow, self.is_far(target, *shard))
         });
-        let places = parity.into_iter().flat_map(|shard| {
+        let locations = parity.into_iter().flat_map(|shard| {
             let drives = target.group.drives_of(shard);
             drives.map(move |drive| (shard, drive))
         });
-        places.collect()
+        locations.collect()
     }
 }

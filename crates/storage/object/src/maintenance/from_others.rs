@@ -11,7 +11,7 @@ use lakeport_shard::{Purpose, ShardPlace, ShardWrite, Trailer};
 use lakeport_types::DriveId;
 
 /// A shard being written again.
-struct Patient {
+struct ShardRepair {
     shard: u8,
     drive: DriveId,
     writer: Box<dyn ShardWrite>,
@@ -35,10 +35,10 @@ impl Engine {
         reads_back: bool,
         result: &mut Rebuilt,
     ) -> Result<(), Error> {
-        let mut patients = Vec::with_capacity(shards.len());
+        let mut repairs = Vec::with_capacity(shards.len());
         for shard in shards.iter().copied() {
-            match self.admit(target, shard).await {
-                Ok(patient) => patients.push(patient),
+            match self.begin_repair(target, shard).await {
+                Ok(repair) => repairs.push(repair),
                 Err(error) => {
                     let write = target.stripes.write;
                     tracing::info!(%write, shard, %error, "a shard can't be healed now");
@@ -46,14 +46,14 @@ impl Engine {
                 }
             }
         }
-        if patients.is_empty() {
+        if repairs.is_empty() {
             return Ok(());
         }
         let trailer = self.trailer_to_heal(target).await?;
-        self.treat(target, &trailer, &mut patients, result).await?;
-        for patient in patients {
-            let (shard, drive) = (patient.shard, patient.drive);
-            let ending = patient.writer.finish(trailer_of(target, &trailer, shard));
+        self.write_repairs(target, &trailer, &mut repairs, result).await?;
+        for repair in repairs {
+            let (shard, drive) = (repair.shard, repair.drive);
+            let ending = repair.writer.finish(trailer_of(target, &trailer, shard));
             let is_good = match ending.await {
                 Ok(()) if reads_back => {
                     let found = self.check_on(target, drive, shard, Depth::Verify).await;
@@ -75,26 +75,26 @@ impl Engine {
     }
 
     /// Opens a shard for writing.
-    async fn admit(&self, target: &Target, shard: u8) -> Result<Patient, Error> {
+    async fn begin_repair(&self, target: &Target, shard: u8) -> Result<ShardRepair, Error> {
         let unavailable = |what| Error::Unavailable { what };
         let drive = target.group.drives_of(shard).next();
         let drive = drive.ok_or_else(|| unavailable("no such position".to_owned()))?;
         let (id, place) = (target.stripes.shard(shard), place_of(target));
         let begun = self.shards().begin(drive, id, place, Purpose::Heal).await;
         let writer = begun.map_err(|e| unavailable(e.to_string()))?;
-        Ok(Patient { shard, drive, writer })
+        Ok(ShardRepair { shard, drive, writer })
     }
 
     /// Makes one stripe after the other: while the drives take one, the next is read and made. Who is still
     /// among the patients afterwards has all of its bytes.
-    async fn treat(
+    async fn write_repairs(
         &self,
         target: &Target,
         trailer: &CheckedTrailer,
-        patients: &mut Vec<Patient>,
+        repairs: &mut Vec<ShardRepair>,
         result: &mut Rebuilt,
     ) -> Result<(), Error> {
-        let shards: Vec<u8> = patients.iter().map(|patient| patient.shard).collect();
+        let shards: Vec<u8> = repairs.iter().map(|repair| repair.shard).collect();
         let n_stripes = target.stripes.layout.n_stripes();
         let make = async |stripe| match stripe < n_stripes {
             true => {
@@ -106,9 +106,9 @@ impl Engine {
         let mut made = make(0).await?;
         while let Some(stripe) = made {
             let next = make(stripe.number + 1);
-            let appending = append_all(patients, target, trailer, stripe, result);
+            let appending = append_all(repairs, target, trailer, stripe, result);
             let ((), following) = futures::join!(appending, next);
-            if patients.is_empty() {
+            if repairs.is_empty() {
                 return Ok(());
             }
             made = following?;
@@ -180,7 +180,7 @@ impl Engine {
 
 /// Hands the cells of a stripe to their drives. A patient whose drive does not take its cell is given up.
 async fn append_all(
-    patients: &mut Vec<Patient>,
+    repairs: &mut Vec<ShardRepair>,
     target: &Target,
     trailer: &CheckedTrailer,
     stripe: Stripe,
@@ -188,15 +188,15 @@ async fn append_all(
 ) {
     let Stripe { number, cells, _memory } = stripe;
     for (shard, cell) in cells {
-        let Some(at) = patients.iter().position(|patient| patient.shard == shard) else {
+        let Some(at) = repairs.iter().position(|repair| repair.shard == shard) else {
             continue;
         };
-        match append(&mut patients[at], target, trailer, number, cell).await {
+        match append(&mut repairs[at], target, trailer, number, cell).await {
             Ok(bytes) => result.bytes += bytes,
             Err(error) => {
                 tracing::warn!(write = %target.stripes.write, shard, %error, "healing a shard failed");
                 result.left |= 1 << shard;
-                patients.remove(at);
+                repairs.remove(at);
             }
         }
     }
@@ -208,7 +208,7 @@ pub(super) fn place_of(target: &Target) -> ShardPlace {
 }
 
 async fn append(
-    patient: &mut Patient,
+    repair: &mut ShardRepair,
     target: &Target,
     trailer: &CheckedTrailer,
     stripe: u64,
@@ -220,9 +220,9 @@ async fn append(
     let bytes = cell.len() as u64;
     let offset = target.stripes.layout.cell_offset(stripe);
     let first_block = offset / BLOCK as u64;
-    let hashes = trailer.hashes_of(patient.shard, first_block, cell.len());
+    let hashes = trailer.hashes_of(repair.shard, first_block, cell.len());
     let hashes = hashes.to_vec();
-    patient.writer.append(cell, hashes).await?;
+    repair.writer.append(cell, hashes).await?;
     Ok(bytes)
 }
 

@@ -69,7 +69,7 @@ impl Engine {
                 }
             }
             for (home, shards) in by_home {
-                self.judge_leftovers(&map, row, home, shards, &mut found).await?;
+                self.classify_leftovers(&map, row, home, shards, &mut found).await?;
             }
             Ok(found)
         })
@@ -93,7 +93,7 @@ impl Engine {
         })
     }
 
-    async fn judge_leftovers(
+    async fn classify_leftovers(
         &self,
         map: &ClusterMap,
         row: &PlacementGroup,
@@ -103,8 +103,8 @@ impl Engine {
     ) -> Result<(), Error> {
         let writes = shards.iter().map(|(shard, _)| shard.write);
         let states = self.states_of(home, writes).await?;
-        let judged = shards.into_iter().zip(states);
-        let judged = judged.map(|((shard, stat), state)| async move {
+        let classified = shards.into_iter().zip(states);
+        let classified = classified.map(|((shard, stat), state)| async move {
             let is_spent = match state {
                 WriteState::Orphan => true,
                 WriteState::Referenced => self.is_at_home(map, row, shard, stat).await,
@@ -112,8 +112,8 @@ impl Engine {
             };
             (shard, is_spent)
         });
-        let mut judged = futures::stream::iter(judged).buffered(REQUESTED_AT_ONCE);
-        while let Some((shard, is_spent)) = judged.next().await {
+        let mut classified = futures::stream::iter(classified).buffered(REQUESTED_AT_ONCE);
+        while let Some((shard, is_spent)) = classified.next().await {
             match is_spent {
                 true => found.spent.push(shard),
                 false => found.kept += 1,

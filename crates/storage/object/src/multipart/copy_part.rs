@@ -50,7 +50,7 @@ impl Engine {
             let source = &request.source;
             let version = source.version_id.as_deref();
             let record = self.lookup(source.bucket, &source.key, version).await?;
-            source.judge(&record)?;
+            source.evaluate(&record)?;
             let range = match request.range {
                 // Unlike a read, a copy is not cut to what is there (S3).
                 Some(RangeSpec::FromTo(_, last)) if last >= record.size => {
@@ -77,7 +77,7 @@ impl Engine {
             let answer = self.get(&get).await?;
             if answer.info.commit_order != record.commit_order {
                 // Replaced since the conditions were judged: judge what is copied.
-                source.judge_info(&answer.info)?;
+                source.evaluate_info(&answer.info)?;
                 if answer.range.len() != range.len() {
                     return Err(Error::RangeNotSatisfiable { size: answer.info.size });
                 }
@@ -162,7 +162,7 @@ impl Engine {
                 source_commit_order: record.commit_order,
             })
         };
-        let via = Via::KeyBeside(request.source.bucket, request.source.key.as_str());
+        let via = Via::KeyWithSource(request.source.bucket, request.source.key.as_str());
         match self.commit_via(request.bucket, via, None, make).await {
             Err(Error::SourceGone) => Ok(None),
             other => {

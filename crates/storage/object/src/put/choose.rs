@@ -105,7 +105,7 @@ pub(super) fn choose<'a>(
     let draw = |n: usize| usize::try_from(random.next_u64() % (n as u64)).unwrap_or(0);
     let field = |groups: &mut dyn Iterator<Item = &'a PlacementGroup>, enough| {
         let groups = groups.filter(|group| serves(group, class));
-        field_of(groups.map(|group| judge(known, group, &slow)), enough)
+        field_of(groups.map(|group| evaluate_group(known, group, &slow)), enough)
     };
     let mut found = Field::default();
     if groups.len() > DRAWN {
@@ -134,7 +134,7 @@ impl Engine {
         let slow = &SlowDrives::new("write");
         let known = Known { map, drives, slow };
         let groups = map.placement_groups.values().filter(|group| serves(group, STANDARD));
-        let mut candidates = groups.map(|group| judge(known, group, &HashMap::new()));
+        let mut candidates = groups.map(|group| evaluate_group(known, group, &HashMap::new()));
         candidates.any(|candidate| candidate.has_quorum())
     }
 }
@@ -191,7 +191,7 @@ fn take(known: Known<'_>, chosen: &Candidate<'_>, slow: &HashMap<DriveId, bool>)
     }
 }
 
-fn judge<'a>(
+fn evaluate_group<'a>(
     known: Known<'_>,
     group: &'a PlacementGroup,
     slow: &HashMap<DriveId, bool>,

@@ -51,7 +51,7 @@ pub(super) async fn collect(
             None => {}
         }
     }
-    let mut patience = None;
+    let mut straggler_deadline = None;
     loop {
         let flushed = count(bits);
         if flushed + waiting.len() < usize::from(floor) {
@@ -62,9 +62,9 @@ pub(super) async fn collect(
             if late & !slow == 0 {
                 break;
             }
-            patience.get_or_insert_with(|| Instant::now() + straggler_wait);
+            straggler_deadline.get_or_insert_with(|| Instant::now() + straggler_wait);
         }
-        let next = match patience {
+        let next = match straggler_deadline {
             None => waiting.next().await,
             Some(end) => match timeout_at(end, waiting.next()).await {
                 Ok(next) => next,

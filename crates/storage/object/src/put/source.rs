@@ -17,7 +17,7 @@ pub(crate) struct Source {
     /// How long the client was waited for since its speed was last judged.
     waited: Duration,
     /// Bytes received by then.
-    judged: u64,
+    received_at_check: u64,
 }
 
 impl Source {
@@ -27,7 +27,15 @@ impl Source {
         limit: u64,
         idle: Duration,
     ) -> Self {
-        Self { stream, announced, limit, idle, received: 0, waited: Duration::ZERO, judged: 0 }
+        Self {
+            stream,
+            announced,
+            limit,
+            idle,
+            received: 0,
+            waited: Duration::ZERO,
+            received_at_check: 0,
+        }
     }
 
     pub(crate) fn received(&self) -> u64 {
@@ -52,7 +60,7 @@ impl Source {
             if self.received > self.limit {
                 return Err(Error::TooLarge { limit: self.limit });
             }
-            self.judge_speed(requested.elapsed())?;
+            self.check_speed(requested.elapsed())?;
             if !bytes.is_empty() {
                 return Ok(Some(bytes));
             }
@@ -60,17 +68,17 @@ impl Source {
     }
 
     /// A client that sends a byte now and then is never idle, and never done.
-    fn judge_speed(&mut self, waited: Duration) -> Result<(), Error> {
+    fn check_speed(&mut self, waited: Duration) -> Result<(), Error> {
         self.waited += waited;
         if self.waited < BODY_SPEED_WINDOW {
             return Ok(());
         }
         let least = MIN_BODY_BYTES_PER_S * BODY_SPEED_WINDOW.as_secs();
-        if self.received - self.judged < least {
+        if self.received - self.received_at_check < least {
             return Err(BodyError::Idle.into());
         }
         self.waited = Duration::ZERO;
-        self.judged = self.received;
+        self.received_at_check = self.received;
         Ok(())
     }
 

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 
 /// How long an upload waits until a drive that is known to be slow takes a cell: longer than a busy machine needs to
 /// hand one on.
-const SLOW_DRIVE_PATIENCE: Duration = Duration::from_millis(50);
+const SLOW_DRIVE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Memory for block hashes is taken in steps of this size, enough for some 20 MiB of a body. The first step counts as
 /// part of the connection.
@@ -233,8 +233,8 @@ impl StripeWriter {
     /// Waits for memory that other cells free when their drives take them. A slow drive may have some of this upload's.
     async fn take_memory(&mut self, bytes: usize) -> Result<Share, Error> {
         let budget = self.engine.upload_memory().clone();
-        let patience = self.engine.settings().upload_memory_wait;
-        let mut share = pin!(budget.take_in_turn(bytes, patience));
+        let max_wait = self.engine.settings().upload_memory_wait;
+        let mut share = pin!(budget.take_in_turn(bytes, max_wait));
         loop {
             match timeout(self.stall, &mut share).await {
                 Ok(share) => return share,
@@ -247,9 +247,9 @@ impl StripeWriter {
     async fn account_for_hashes(&mut self) -> Result<(), Error> {
         let steps = all_block_bytes(self.group.geometry, self.size) / HASH_STEP_BYTES;
         while self.hash_memory.len() < steps {
-            let patience = self.engine.settings().upload_memory_wait;
+            let max_wait = self.engine.settings().upload_memory_wait;
             let budget = self.engine.receive_memory();
-            let share = budget.take_in_turn(HASH_STEP_BYTES, patience).await?;
+            let share = budget.take_in_turn(HASH_STEP_BYTES, max_wait).await?;
             self.hash_memory.push(share);
         }
         Ok(())
@@ -295,13 +295,13 @@ impl StripeWriter {
         let is_slow = self.slow & (1 << index) != 0;
         loop {
             let may_go = is_slow && self.may_spare_one();
-            let patience = match may_go {
-                true => self.stall.min(SLOW_DRIVE_PATIENCE),
+            let max_wait = match may_go {
+                true => self.stall.min(SLOW_DRIVE_TIMEOUT),
                 false => self.stall,
             };
-            match timeout(patience, queue.reserve()).await {
-                Ok(Ok(place)) => {
-                    place.send(work);
+            match timeout(max_wait, queue.reserve()).await {
+                Ok(Ok(permit)) => {
+                    permit.send(work);
                     return Ok(());
                 }
                 Ok(Err(_)) => return self.leave_out_failed(index).await,

@@ -24,7 +24,7 @@ pub(crate) enum Via<'a> {
     /// By its key. One without a key goes to the bucket's home.
     Key,
     /// As `Key`, for a copy that reads this source in the same group. Refused with `SourceGone` if it is in another.
-    KeyBeside(&'a BucketHandle, &'a str),
+    KeyWithSource(&'a BucketHandle, &'a str),
     /// As `Key`, with the body of a version that was looked up in another range.
     KeySharing,
     /// To this group, once.
@@ -256,7 +256,7 @@ impl Engine {
                 (_, None) => return client.propose_index(bucket.group, command).await,
                 (_, Some(key)) => (key, route.group_of(key)),
             };
-            if let Via::KeyBeside(source, key) = via
+            if let Via::KeyWithSource(source, key) = via
                 && self.group_of(source, key) != group
             {
                 return Ok(outcome::Kind::Refused(index::Refused {
@@ -295,7 +295,7 @@ impl Engine {
                 }
                 _ => return Ok(outcome),
             }
-            if let Via::KeyBeside(source, _) = via {
+            if let Via::KeyWithSource(source, _) = via {
                 Box::pin(self.route(source).refresh()).await?;
             }
             Box::pin(route.follow()).await?;

@@ -115,7 +115,7 @@ async fn any_m_lost_shards_are_written_again() {
 }
 
 #[tokio::test]
-async fn what_is_lost_for_good_is_said_and_nothing_is_invented() {
+async fn permanent_loss_is_reported_and_nothing_is_invented() {
     let world = Shape::new(3, 2).build().await;
     world.put("o", &pattern(1, 4 * MIB)).await.unwrap();
     let write = &writes(&world, false).await[0];

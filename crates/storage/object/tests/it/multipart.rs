@@ -129,8 +129,8 @@ async fn parts_become_one_object() {
         max_parts: 2,
     };
     let attributes = world.engine.attributes(&attributes).await.unwrap();
-    let rendered: Vec<_> = attributes.parts.iter().map(|p| (p.number, p.size)).collect();
-    assert_eq!(rendered, [(4, 10), (7, 100_000)]);
+    let listed: Vec<_> = attributes.parts.iter().map(|p| (p.number, p.size)).collect();
+    assert_eq!(listed, [(4, 10), (7, 100_000)]);
     assert_eq!(attributes.next_after, Some(7));
 
     world.delete("o").await.unwrap();

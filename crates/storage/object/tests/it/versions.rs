@@ -15,8 +15,8 @@ async fn versions(world: &World, bucket: &BucketHandle) -> Vec<(String, bool, bo
         max_keys: 1_000,
     };
     let page = world.engine.list_versions(&request).await.unwrap();
-    let rendered = page.versions.into_iter();
-    rendered.map(|v| (v.version_id, v.delete_marker, v.is_latest)).collect()
+    let listed = page.versions.into_iter();
+    listed.map(|v| (v.version_id, v.delete_marker, v.is_latest)).collect()
 }
 
 async fn get_version(world: &World, bucket: &BucketHandle, id: &str) -> Result<Bytes, Error> {
@@ -36,11 +36,11 @@ async fn former_versions_stay_until_they_are_named() {
 
     let marker = world.delete_version(&bucket, "o", None).await.unwrap();
     assert!(marker.delete_marker);
-    let Err(Error::NoSuchKey { marker: Some(rendered) }) = world.get_from(&bucket, "o").await
+    let Err(Error::NoSuchKey { marker: Some(reported) }) = world.get_from(&bucket, "o").await
     else {
         panic!("a marker hides the key");
     };
-    assert_eq!(rendered.version_id, marker.version_id);
+    assert_eq!(reported.version_id, marker.version_id);
     let got = get_version(&world, &bucket, &marker.version_id).await;
     assert!(matches!(got, Err(Error::IsDeleteMarker { .. })), "{got:?}");
     assert!(get_version(&world, &bucket, &b).await.unwrap() == pattern(2, LEN));

@@ -142,7 +142,7 @@ impl Fetcher {
     pub(super) async fn keys(&self, config_url: &str, issuer: &str) -> Result<KeySet, FetchError> {
         match self.ask(config_url).await? {
             (of, keys) if of == issuer => Ok(keys),
-            (of, _) => Err(FetchError::OtherIssuer(rendered(&of))),
+            (of, _) => Err(FetchError::OtherIssuer(sanitize(&of))),
         }
     }
 }
@@ -158,7 +158,7 @@ pub(super) fn config_url(text: &str) -> Result<String, FetchError> {
 }
 
 fn parse_url(text: &str) -> Result<Url, FetchError> {
-    let refused = |why| FetchError::Url { url: rendered(text), why };
+    let refused = |why| FetchError::Url { url: sanitize(text), why };
     if text.len() > URL_MAX {
         return Err(refused("it is too long"));
     }
@@ -182,7 +182,7 @@ fn keys_url(config_url: &Url, text: &str) -> Result<Url, FetchError> {
     let url = parse_url(text)?;
     match (config_url.scheme(), url.scheme()) {
         ("https", "http") => Err(FetchError::Url {
-            url: rendered(text),
+            url: sanitize(text),
             why: "jwks_uri and the other endpoints must use https when the provider does",
         }),
         _ => Ok(url),
@@ -190,7 +190,7 @@ fn keys_url(config_url: &Url, text: &str) -> Result<Url, FetchError> {
 }
 
 /// What somebody else wrote, for logs and people.
-fn rendered(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     let plain = text.chars().filter(|c| !c.is_control());
     plain.take(DISPLAY_MAX).collect()
 }
@@ -296,7 +296,7 @@ mod tests {
     /// A provider could write lines of its own into the log, or fill it.
     #[test]
     fn what_providers_say_is_one_short_line() {
-        assert_eq!(rendered("a\nb\u{1b}[31m"), "ab[31m");
-        assert_eq!(rendered(&"x".repeat(1_000)).len(), DISPLAY_MAX);
+        assert_eq!(sanitize("a\nb\u{1b}[31m"), "ab[31m");
+        assert_eq!(sanitize(&"x".repeat(1_000)).len(), DISPLAY_MAX);
     }
 }

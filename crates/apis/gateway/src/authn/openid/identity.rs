@@ -158,7 +158,7 @@ impl Gateway {
         claimed: &ClaimedIdentity,
         expires: TimestampMs,
     ) -> Result<Option<WebIdentity>, AuthError> {
-        let Some(provider) = standing(view, claimed)? else {
+        let Some(provider) = valid_provider(view, claimed)? else {
             return Ok(None);
         };
         Ok(Some(WebIdentity {
@@ -204,7 +204,7 @@ impl Gateway {
 }
 
 /// The provider on which an identity rests, while it does.
-fn standing(
+fn valid_provider(
     view: &ControlView,
     claimed: &ClaimedIdentity,
 ) -> Result<Option<IdentityProvider>, AuthError> {

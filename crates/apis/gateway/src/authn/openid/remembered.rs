@@ -139,9 +139,9 @@ impl ProviderKeys {
             let read = || KeySet::read(provider.jwks.as_bytes()).map(Arc::new).ok_or(());
             return self.stored.get_or_insert_with(provider.jwks, read).ok();
         }
-        let place = (provider.id, provider.config_url.to_owned());
+        let cache_key = (provider.id, provider.config_url.to_owned());
         let known =
-            self.providers.get_or_insert_with(&place, || Ok::<_, Infallible>(Arc::default()));
+            self.providers.get_or_insert_with(&cache_key, || Ok::<_, Infallible>(Arc::default()));
         let Ok(known) = known;
         let question = {
             let now = self.clock.monotonic();

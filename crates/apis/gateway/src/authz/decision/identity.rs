@@ -1,6 +1,6 @@
 //! What the policies of a principal, its access key and its session decide.
 
-use super::table_rights::{AskForTable, Holder, Ruling, judge, path_in_bucket, spares};
+use super::table_rights::{AskForTable, Holder, Ruling, evaluate_policies, path_in_bucket, spares};
 use crate::authn::openid::WebIdentity;
 use crate::authn::principal::{Principal, ServiceAccount, Session};
 use crate::authz::authorize::Denied;
@@ -32,7 +32,8 @@ pub(super) fn decide(
             "a session with a session policy can't grant permissions"
         }
         Principal::User { policies, .. } | Principal::WebIdentity(WebIdentity { policies, .. }) => {
-            let ruling = judge(&policies.0, principal, action, resource, context, holder)?;
+            let ruling =
+                evaluate_policies(&policies.0, principal, action, resource, context, holder)?;
             return Ok(outcome(action, &ruling));
         }
         Principal::ServiceAccount(account) => {
@@ -64,7 +65,7 @@ fn decide_key_policy(
         return Ok(Err(Denied::because(reason)));
     }
     let who = &account.owner;
-    let ruling = judge(from_ref(policy), who, action, resource, context, holder)?;
+    let ruling = evaluate_policies(from_ref(policy), who, action, resource, context, holder)?;
     Ok(outcome(action, &ruling).map_err(|denied| match ruling {
         Ruling::OfTable => denied,
         Ruling::By(_) => Denied::because("the access key's policy does not allow it"),
@@ -91,7 +92,7 @@ fn decide_session(
         return Ok(own);
     };
     let who = &session.holder;
-    let ruling = judge(from_ref(policy), who, action, resource, context, holder)?;
+    let ruling = evaluate_policies(from_ref(policy), who, action, resource, context, holder)?;
     // The policy of vended credentials names the location that their table had then. They are good in its other ones too,
     // for as long as it has them.
     if let Some(vended) = session.staged.as_ref().filter(|table| table.arn.is_some())

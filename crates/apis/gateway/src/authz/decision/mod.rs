@@ -20,7 +20,7 @@ pub(crate) use bucket_policy::BucketPolicies;
 pub use explain::{Explanation, MatchedStatement, Requester};
 pub use new_location::NewLocations;
 pub use policies::Policies;
-pub(crate) use table_rights::{Place, StagedTable};
+pub(crate) use table_rights::{Location, StagedTable};
 
 use crate::authn::principal::{Principal, RecipientInfo};
 use crate::authz::authorize::Denied;

@@ -4,7 +4,7 @@
 //! in a commit. So the first write stages the location for the table, if it is empty and the holder of the credentials could
 //! move the table there. From then on the table's credentials are valid in `data/` and `metadata/` of that location.
 
-use super::table_rights::{HoldingTable, Place, path_in_bucket, warehouse_at};
+use super::table_rights::{HoldingTable, Location, path_in_bucket, warehouse_at};
 use super::{Check, Request};
 use crate::authn::principal::{Principal, Session};
 use crate::authz::authorize::{Denied, is_allowed};
@@ -76,7 +76,8 @@ impl Request<'_> {
         bucket: &str,
         table: Uuid,
     ) -> Result<Option<EntryRow>, ReadError> {
-        let is_free = matches!(Place::find(view, self.resource, self.context)?, Place::Free { .. });
+        let is_free =
+            matches!(Location::find(view, self.resource, self.context)?, Location::Free { .. });
         match warehouse_at(view, bucket)? {
             Some(warehouse) if is_free && self.replaced_table(view)?.is_none() => {
                 view.entry_by_uuid(warehouse, table)

@@ -3,7 +3,9 @@
 
 use super::Request;
 use super::identity::decide;
-use super::table_rights::{Holder, HoldingTable, Place, path_in_bucket, taken_with, warehouse_at};
+use super::table_rights::{
+    Holder, HoldingTable, Location, path_in_bucket, taken_with, warehouse_at,
+};
 use crate::authz::authorize::Denied;
 use crate::authz::resource::Resource;
 use lakeport_iam::{Action, Effect, concern};
@@ -19,12 +21,12 @@ impl Request<'_> {
         &self,
         view: &ControlView,
     ) -> Result<Result<(), Denied>, ReadError> {
-        let place = Place::find(view, self.resource, self.context)?;
-        let replaced = match place {
-            Place::Free { .. } => self.replaced_table(view)?,
+        let location = Location::find(view, self.resource, self.context)?;
+        let replaced = match location {
+            Location::Free { .. } => self.replaced_table(view)?,
             _ => None,
         };
-        let owner = replaced.or_else(|| place.table(self.staged));
+        let owner = replaced.or_else(|| location.table(self.staged));
         let mut decided = self.decide(owner.as_ref().map_or(Holder::Nobody, Holder::Table));
         if decided.is_err()
             && self.action == Action::GetObject

@@ -69,7 +69,7 @@ pub(crate) struct HoldingTable {
 
 /// What there is where the object of a request lies.
 #[derive(Clone, Debug)]
-pub(crate) enum Place {
+pub(crate) enum Location {
     Table(HoldingTable),
     /// Somewhere in this warehouse, and in no table or view.
     Free {
@@ -102,7 +102,7 @@ pub(crate) enum Ruling {
 }
 
 /// What policies of `who` say to an action on a resource, rights to tables included.
-pub(super) fn judge(
+pub(super) fn evaluate_policies(
     policies: &[Arc<Policy>],
     who: &Principal,
     action: Action,
@@ -133,14 +133,14 @@ pub(super) fn judge(
     };
     let (arn, of_table) = (table.resource.arn(), table.context(who, context));
     let to_table = |right: Action| evaluate(policies(), right.as_str(), &arn, &of_table);
-    if let Some(said) = on_table.map(to_table) {
+    if let Some(table_decision) = on_table.map(to_table) {
         let decides = matches!(
-            (&plain, &said),
+            (&plain, &table_decision),
             (Decision::ImplicitDeny, Decision::Allow { .. })
                 | (Decision::Allow { .. }, Decision::ExplicitDeny { .. })
         );
         if decides {
-            return Ok(Ruling::By(said));
+            return Ok(Ruling::By(table_decision));
         }
     }
     // Engines delete files when they drop the table, and when they expire its snapshots.
@@ -173,7 +173,7 @@ fn deletes(action: Action) -> bool {
     matches!(action, Action::DeleteObject | Action::DeleteObjectVersion)
 }
 
-impl Place {
+impl Location {
     /// Looks up where the object of a request lies.
     pub(crate) fn find(
         view: &ControlView,
@@ -275,8 +275,8 @@ impl HoldingTable {
     pub(super) fn denies(&self, who: &Principal, action: Action, request: &Context) -> bool {
         taken_with(action).is_some_and(|on_table| {
             let context = self.context(who, request);
-            let said = self.resource.evaluate(who.policies(), on_table, &context);
-            matches!(said, Decision::ExplicitDeny { .. })
+            let table_decision = self.resource.evaluate(who.policies(), on_table, &context);
+            matches!(table_decision, Decision::ExplicitDeny { .. })
         })
     }
 

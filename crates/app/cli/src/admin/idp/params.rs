@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_said() {
+    fn invalid_parameters_are_reported() {
         for bad in [
             &["config_url"][..],
             &["client_secret=x"],

@@ -116,7 +116,7 @@ impl Comparison<'_> {
                 item,
                 format!(
                     "{} on /{}: {allowing} allows it, {denying} denies it",
-                    probe.operation, probe.place
+                    probe.operation, probe.location
                 ),
             );
             Ok(())

@@ -40,7 +40,7 @@ const BUCKET_WRITES: [(&str, &str); 3] = [
 
 pub(super) struct Probe {
     pub(super) operation: &'static str,
-    pub(super) place: String,
+    pub(super) location: String,
     pub(super) request: Request,
 }
 
@@ -51,8 +51,8 @@ pub(super) struct Probes {
     checks_deletes: bool,
 }
 
-fn probe(operation: &'static str, place: &str, request: Request) -> Probe {
-    Probe { operation, place: place.to_owned(), request }
+fn probe(operation: &'static str, location: &str, request: Request) -> Probe {
+    Probe { operation, location: location.to_owned(), request }
 }
 
 /// Each store refuses a write with one of these headers after it has authorised it: MinIO a delete with the first, and

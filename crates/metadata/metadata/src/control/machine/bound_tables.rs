@@ -107,12 +107,12 @@ pub(super) fn find(
     let Some((warehouse, uuid)) = warehouse.zip(Uuid::from_slice(&source.table_uuid).ok()) else {
         return Ok(None);
     };
-    let place = change.rows().get(&key::uuid_pair(key::ENTRY_UUID, warehouse, uuid));
-    let Some(place) = place.map_err(ReadError::from)? else {
+    let suffix = change.rows().get(&key::uuid_pair(key::ENTRY_UUID, warehouse, uuid));
+    let Some(suffix) = suffix.map_err(ReadError::from)? else {
         return Ok(None);
     };
     let entry: Option<EntryRow> =
-        change.lookup("table", &key::entry_at_place(warehouse, &place))?;
+        change.lookup("table", &key::entry_with_suffix(warehouse, &suffix))?;
     let entry = entry.filter(|entry| entry.created_revision <= source.shared_revision);
     Ok(entry.map(|entry| (warehouse, entry)))
 }

@@ -27,8 +27,8 @@ pub(super) fn named(what: &str, name: &str, verdict: Result<(), NameProblem>) ->
         _ => Reason::InvalidName,
     };
     // A name that is refused may be megabytes long.
-    let rendered: String = name.chars().take(64).collect();
-    Err(refuse(reason, format!("{what} name {rendered:?} {problem}")))
+    let truncated: String = name.chars().take(64).collect();
+    Err(refuse(reason, format!("{what} name {truncated:?} {problem}")))
 }
 
 pub(super) fn at_most(what: &str, len: usize, max: usize) -> Result<(), Stop> {

@@ -3,7 +3,7 @@
 
 use super::change::{Change, Stop, refuse};
 use super::check;
-use super::entry_edit::check_place;
+use super::entry_edit::check_location;
 use super::nodes::feature_level;
 use crate::control::keys as key;
 use crate::control::level::{PROTECTION, SHARING_RULES};
@@ -43,7 +43,7 @@ pub(super) fn begin(
         return Err(refuse(Reason::LimitReached, detail));
     }
     for row in &history {
-        check_place("the location of a version's metadata", &row.metadata_location)?;
+        check_location("the location of a version's metadata", &row.metadata_location)?;
         if row.timestamp_ms > DELTA_TIMESTAMP_MS_MAX {
             return Err(check::invalid("a version's timestamp is after the year 9999"));
         }

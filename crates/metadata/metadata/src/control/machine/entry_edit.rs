@@ -1,7 +1,7 @@
 //! The tables and views of one warehouse while a command edits them.
 
 use super::change::{Change, Stop, refuse};
-use super::namespaces::{get_namespace, rendered};
+use super::namespaces::{display_name, get_namespace};
 use super::nodes::feature_level;
 use super::warehouses::put_counted;
 use super::{check, delta_versions, entry_locations, retained_tables};
@@ -251,7 +251,7 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
         row.updated_ms = self.change.now_ms();
         row.revision = self.revision;
         let row_key = key::entry(self.warehouse_id, &row.levels, row.kind(), &row.name);
-        self.change.put_raw(&self.uuid_key(uuid), key::place_of_entry(&row_key));
+        self.change.put_raw(&self.uuid_key(uuid), key::entry_suffix(&row_key));
         self.change.put(&row_key, &row);
         Ok(row)
     }
@@ -273,23 +273,23 @@ fn remember_name(row: &mut EntryRow) {
 
 fn full_name(levels: &[String], name: &str) -> String {
     let name: String = name.chars().take(64).collect();
-    format!("{}.{name}", rendered(levels))
+    format!("{}.{name}", display_name(levels))
 }
 
 /// What the metadata say is the proposer's to know; here it is only held to its bounds.
 fn checked_facts(facts: Option<EntryFacts>) -> Result<EntryFacts, Stop> {
     let facts = facts.ok_or_else(|| check::invalid("the summary of the metadata is missing"))?;
-    check_place("the location of the metadata", &facts.metadata_location)?;
-    check_place("the location", &facts.location)?;
+    check_location("the location of the metadata", &facts.metadata_location)?;
+    check_location("the location", &facts.location)?;
     if u64::try_from(facts.data_ms).is_ok_and(|ms| ms > DELTA_TIMESTAMP_MS_MAX) {
         return Err(check::invalid("the timestamp of the data is after the year 9999"));
     }
     Ok(facts)
 }
 
-pub(super) fn check_place(what: &str, place: &str) -> Result<(), Stop> {
-    check::at_most(what, place.len(), CATALOG_LOCATION_BYTES_MAX)?;
-    if place.is_empty() || place.ends_with('/') || place.contains('\0') {
+pub(super) fn check_location(what: &str, location: &str) -> Result<(), Stop> {
+    check::at_most(what, location.len(), CATALOG_LOCATION_BYTES_MAX)?;
+    if location.is_empty() || location.ends_with('/') || location.contains('\0') {
         let detail = format!("{what} is missing, ends in a slash or contains a NUL");
         return Err(check::invalid(detail));
     }

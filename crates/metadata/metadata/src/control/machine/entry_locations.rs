@@ -5,7 +5,7 @@
 
 use super::change::{Change, Stop, refuse};
 use super::check;
-use super::entry_edit::check_place;
+use super::entry_edit::check_location;
 use super::nodes::feature_level;
 use crate::control::keys as key;
 use crate::control::level::TABLE_LOCATIONS;
@@ -103,7 +103,7 @@ pub(super) fn edit(
         return Err(refuse(Reason::InUse, detail));
     }
     for added in requested.add {
-        check_place("the location", &added.location)?;
+        check_location("the location", &added.location)?;
         if !matches!(added.kind(), LocationAddedFolder | LocationAddedFile) {
             return Err(check::invalid("an added location must be a folder or a file"));
         }

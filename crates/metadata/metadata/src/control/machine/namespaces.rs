@@ -20,7 +20,7 @@ pub(super) fn create_namespace(change: &mut Change<'_>, command: CreateNamespace
         let properties = properties::edited(&[], command.properties, &[])?;
         let row_key = key::namespace(warehouse_id, &levels);
         if change.exists(&row_key)? {
-            let detail = format!("namespace {} already exists", rendered(&levels));
+            let detail = format!("namespace {} already exists", display_name(&levels));
             return Err(refuse(Reason::NamespaceExists, detail));
         }
         if !parent.is_empty() {
@@ -64,7 +64,7 @@ pub(super) fn remove_namespace(change: &mut Change<'_>, command: &RemoveNamespac
         if row.n_namespaces + row.n_entries > 0 {
             let detail = format!(
                 "namespace {} has {} namespaces and {} tables and views",
-                rendered(levels),
+                display_name(levels),
                 row.n_namespaces,
                 row.n_entries
             );
@@ -91,11 +91,11 @@ pub(super) fn get_namespace(
 ) -> Result<NamespaceRow, Stop> {
     let row_key = key::namespace(warehouse, levels);
     let missing = Reason::NoSuchNamespace;
-    change.get("namespace", &row_key, missing, rendered(levels))
+    change.get("namespace", &row_key, missing, display_name(levels))
 }
 
 /// The levels for people. A refused command may hold a megabyte of them.
-pub(super) fn rendered(levels: &[String]) -> String {
+pub(super) fn display_name(levels: &[String]) -> String {
     let joined = levels.iter().take(NAMESPACE_LEVELS_MAX).cloned();
     let joined = joined.collect::<Vec<_>>().join(".");
     joined.chars().take(NAMESPACE_BYTES_MAX).collect()

@@ -134,13 +134,13 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         row.generation = self.revision;
         row.added_ms = self.change.now_ms();
         row.bucket_id = self.bind(&row.bucket)?.map_or(0, |bound| bound.bucket_id);
-        let place = TableIdRow {
+        let id_row = TableIdRow {
             share_id: Bytes::copy_from_slice(self.share_id.as_bytes()),
             schema: row.schema.clone(),
             name: row.name.clone(),
             generation: row.generation,
         };
-        self.change.put(&id_key, &place);
+        self.change.put(&id_key, &id_row);
         self.change.put(&key::volume(self.share_id, &row.schema, &row.name), &row);
         Ok(())
     }
@@ -300,13 +300,13 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
     }
 
     fn put_table(&mut self, table_key: &[u8], row: &TableRow) {
-        let place = TableIdRow {
+        let id_row = TableIdRow {
             share_id: Bytes::copy_from_slice(self.share_id.as_bytes()),
             schema: row.schema.clone(),
             name: row.name.clone(),
             generation: row.generation,
         };
-        self.change.put(&key::hash(key::TABLE_ID, &row.table_id), &place);
+        self.change.put(&key::hash(key::TABLE_ID, &row.table_id), &id_row);
         self.change.put(table_key, row);
     }
 

@@ -22,6 +22,6 @@ pub use map::{
 pub use publishing::Publishing;
 pub use secrets::{SealedSecret, Setting, SettingEntry, SigningKey};
 pub use shape::RowShapeError;
-pub use share::{IcebergSource, Schema, Share, SharedTable, TablePlace, TableSource, Volume};
+pub use share::{IcebergSource, Schema, Share, SharedTable, SharedTableRef, TableSource, Volume};
 pub use token::{Federation, LastUse, RateLimits, Recipient, RemovedToken, Token, TokenKind};
 pub use token::{Properties, properties_row};

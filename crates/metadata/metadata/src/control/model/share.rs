@@ -194,7 +194,7 @@ pub struct Volume {
 
 /// Where a shared table or volume is found by its id.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TablePlace {
+pub struct SharedTableRef {
     pub share: Uuid,
     pub schema: String,
     pub name: String,
@@ -304,7 +304,7 @@ impl TryFrom<VolumeRow> for Volume {
     }
 }
 
-impl TryFrom<TableIdRow> for TablePlace {
+impl TryFrom<TableIdRow> for SharedTableRef {
     type Error = RowShapeError;
 
     fn try_from(row: TableIdRow) -> Result<Self, RowShapeError> {

@@ -93,10 +93,10 @@ impl ControlView {
         uuid: Uuid,
     ) -> Result<Option<EntryRow>, ReadError> {
         let uuid_key = key::uuid_pair(key::ENTRY_UUID, warehouse, uuid);
-        let Some(place) = self.rows().get(&uuid_key)? else {
+        let Some(suffix) = self.rows().get(&uuid_key)? else {
             return Ok(None);
         };
-        let row = self.get::<EntryRow, _>("entry", &key::entry_at_place(warehouse, &place))?;
+        let row = self.get::<EntryRow, _>("entry", &key::entry_with_suffix(warehouse, &suffix))?;
         row.map(Some).ok_or_else(|| corrupt("uuid of an entry", &uuid_key))
     }
 

@@ -1,7 +1,9 @@
 //! Whether a shared table or volume is still what its owner shared, and whether a folder would open what a share withholds.
 
 use super::ControlView;
-use crate::control::model::{Bucket, IcebergSource, SharedTable, TablePlace, TableSource, Volume};
+use crate::control::model::{
+    Bucket, IcebergSource, SharedTable, SharedTableRef, TableSource, Volume,
+};
 use crate::control::read_error::ReadError;
 use crate::control::table_locations::TableLocations;
 use lakeport_proto::control::EntryRow;
@@ -58,14 +60,16 @@ impl ControlView {
         if self.is_ahead_of_data(generation) {
             return Ok(false);
         }
-        let is_meant = |place: &TablePlace| (place.share, place.generation) == (share, generation);
-        if let Some(place) = self.table_by_id(id)?.filter(is_meant)
-            && let Some(table) = self.table(share, &place.schema, &place.name)?
+        let is_meant = |table_ref: &SharedTableRef| {
+            (table_ref.share, table_ref.generation) == (share, generation)
+        };
+        if let Some(table_ref) = self.table_by_id(id)?.filter(is_meant)
+            && let Some(table) = self.table(share, &table_ref.schema, &table_ref.name)?
         {
             return Ok(self.lost_bucket(&table)?.is_none());
         }
-        if let Some(place) = self.volume_by_id(id)?.filter(is_meant)
-            && let Some(volume) = self.volume(share, &place.schema, &place.name)?
+        if let Some(table_ref) = self.volume_by_id(id)?.filter(is_meant)
+            && let Some(volume) = self.volume(share, &table_ref.schema, &table_ref.name)?
         {
             return Ok(!self.has_lost_bucket(&volume)?);
         }

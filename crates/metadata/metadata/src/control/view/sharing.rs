@@ -1,6 +1,6 @@
 use super::ControlView;
 use crate::control::keys as key;
-use crate::control::model::{Recipient, Schema, Share, SharedTable, TablePlace, Token};
+use crate::control::model::{Recipient, Schema, Share, SharedTable, SharedTableRef, Token};
 use crate::control::names::fold_name;
 use crate::control::read_error::ReadError;
 use crate::control::rows::{corrupt, exists, lookup_uuid, scan, scan_uuids};
@@ -93,7 +93,7 @@ impl ControlView {
     }
 
     /// Where the shared table with this id is; `None` when it is shared no more.
-    pub fn table_by_id(&self, id: Uuid) -> Result<Option<TablePlace>, ReadError> {
+    pub fn table_by_id(&self, id: Uuid) -> Result<Option<SharedTableRef>, ReadError> {
         self.get::<TableIdRow, _>("table id", &key::uuid(key::TABLE_ID, id))
     }
 

@@ -2,7 +2,7 @@
 
 use super::ControlView;
 use crate::control::keys as key;
-use crate::control::model::{TablePlace, Volume};
+use crate::control::model::{SharedTableRef, Volume};
 use crate::control::names::fold_name;
 use crate::control::read_error::ReadError;
 use lakeport_proto::control::{TableIdRow, VolumeRow};
@@ -47,7 +47,7 @@ impl ControlView {
     }
 
     /// Where the volume with this id is; `None` if it is no longer shared.
-    pub fn volume_by_id(&self, id: Uuid) -> Result<Option<TablePlace>, ReadError> {
+    pub fn volume_by_id(&self, id: Uuid) -> Result<Option<SharedTableRef>, ReadError> {
         self.get::<TableIdRow, _>("volume id", &key::uuid(key::VOLUME_ID, id))
     }
 }

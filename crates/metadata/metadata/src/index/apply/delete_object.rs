@@ -3,7 +3,7 @@ use super::{
     Step, Stop, Tx, buckets, expiration, object_lock, precondition, remembered, validate, versions,
 };
 use crate::index::limits::RETRY_TTL_MS;
-use crate::index::rows::{self, Place};
+use crate::index::rows::{self, VersionSlot};
 use crate::index::version_id::VersionId;
 use crate::index::version_row::VersionRow;
 use lakeport_proto::index::outcome::Kind as Outcome;
@@ -50,7 +50,7 @@ fn delete_current(
     let current = rows::current(tx.rows(), bucket.id, &c.key)?;
     let live = versions::live(current.as_ref())?;
     precondition::check(c.precondition.as_ref(), live.as_ref())?;
-    check_identity(tx, c, current.as_ref().map(|row| (Place::Current, row)))?;
+    check_identity(tx, c, current.as_ref().map(|row| (VersionSlot::Current, row)))?;
     let existed = live.is_some();
     if bucket.versioning == Versioning::Unversioned {
         if let Some(row) = &current {
@@ -73,15 +73,15 @@ fn delete_version(tx: &mut Tx<'_, '_>, bucket: &Bucket, c: &DeleteObject) -> Ste
         None => None,
     };
     precondition::check(c.precondition.as_ref(), live.as_ref())?;
-    check_identity(tx, c, found.as_ref().map(|(place, row)| (*place, row)))?;
+    check_identity(tx, c, found.as_ref().map(|(slot, row)| (*slot, row)))?;
     if let Some(version) = &live {
         object_lock::check_delete(tx, version, c.bypass_governance)?;
     }
     let mut deleted = Deleted { version_id: c.version_id.clone(), ..Deleted::default() };
-    if let Some((place, row)) = found {
+    if let Some((slot, row)) = found {
         deleted.delete_marker = row.is_delete_marker();
         deleted.existed = true;
-        versions::remove(tx, bucket, &c.key, place, &row)?;
+        versions::remove(tx, bucket, &c.key, slot, &row)?;
     }
     Ok(deleted)
 }
@@ -90,18 +90,18 @@ fn delete_version(tx: &mut Tx<'_, '_>, bucket: &Bucket, c: &DeleteObject) -> Ste
 fn check_identity(
     tx: &Tx<'_, '_>,
     c: &DeleteObject,
-    found: Option<(Place, &VersionRow)>,
+    found: Option<(VersionSlot, &VersionRow)>,
 ) -> Step<()> {
     let Some(wanted) = c.precondition.as_ref().filter(|p| p.if_commit_order != 0) else {
         return Ok(());
     };
     match found {
-        Some((place, row))
+        Some((slot, row))
             if row.summary()?.commit_order == wanted.if_commit_order
-                && !(wanted.if_noncurrent && place == Place::Current) =>
+                && !(wanted.if_noncurrent && slot == VersionSlot::Current) =>
         {
             let facts = wanted.if_expired.as_ref();
-            facts.map_or(Ok(()), |facts| expiration::check(tx, c, facts, place, row))
+            facts.map_or(Ok(()), |facts| expiration::check(tx, c, facts, slot, row))
         }
         _ => Err(Stop::refused(Reason::PreconditionFailed, "the version has changed")),
     }

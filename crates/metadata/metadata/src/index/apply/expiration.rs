@@ -3,7 +3,7 @@
 use super::{Step, Stop, Tx, buckets};
 use crate::index::keys;
 use crate::index::limits::ROWS_PER_COUNT;
-use crate::index::rows::{self, Place, any_with_prefix, scan_from, scan_prefix};
+use crate::index::rows::{self, VersionSlot, any_with_prefix, scan_from, scan_prefix};
 use crate::index::version_row::VersionRow;
 use lakeport_proto::index::{DeleteObject, Expiration, Reason};
 
@@ -12,7 +12,7 @@ pub(super) fn check(
     tx: &Tx<'_, '_>,
     c: &DeleteObject,
     facts: &Expiration,
-    place: Place,
+    slot: VersionSlot,
     row: &VersionRow,
 ) -> Step<()> {
     let require = |holds: bool, detail: &str| match holds {
@@ -31,7 +31,7 @@ pub(super) fn check(
         let has_older = any_with_prefix(tx.rows(), &keys::older_of(c.bucket_id, &c.key))?;
         require(!has_older, "the key has other versions")?;
     }
-    if let Place::Older(order) = place {
+    if let VersionSlot::Older(order) = slot {
         let has_stayed = has_newer(tx, c, order, facts.newest_commit_order)?;
         require(has_stayed, "the version has been current meanwhile")?;
         let has_enough = has_newer_noncurrent(tx, c, order, facts.newer_noncurrent)?;

@@ -21,7 +21,7 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: MoveBody) -> Step<Outcome> {
     };
     let id = validate::striped(tx, &write)?;
     let found = rows::version_of_order(tx.rows(), bucket.id, &c.key, c.commit_order)?;
-    let Some((place, row)) = found.filter(|(_, row)| !row.is_delete_marker()) else {
+    let Some((slot, row)) = found.filter(|(_, row)| !row.is_delete_marker()) else {
         return Err(gone());
     };
     let mut object = row.full()?;
@@ -32,7 +32,7 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: MoveBody) -> Step<Outcome> {
                 None => return Ok(Outcome::Done(Done {})),
             };
             object.body = Some(Body { kind: Some(kind) });
-            versions::rewrite(tx, bucket.id, &c.key, place, object);
+            versions::rewrite(tx, bucket.id, &c.key, slot, object);
         }
         body::Kind::Multipart(parts) if c.part_number != 0 => {
             if parts.home.is_some_and(|home| home != tx.home.0) {

@@ -98,7 +98,7 @@ pub(super) fn set(tx: &mut Tx<'_, '_>, c: &SetObjectLock) -> Step<Outcome> {
     validate::key(&c.key)?;
     let wanted = c.lock.unwrap_or_default();
     check_enabled(&bucket, Some(&wanted))?;
-    let (place, mut object) = versions::find_object(tx, &bucket, &c.key, &c.version_id)?;
+    let (slot, mut object) = versions::find_object(tx, &bucket, &c.key, &c.version_id)?;
     let lock = object.lock.get_or_insert_default();
     if wanted.legal_hold() == LegalHold::Unset {
         if wanted.mode != lock.mode || wanted.retain_until_ms < lock.retain_until_ms {
@@ -110,6 +110,6 @@ pub(super) fn set(tx: &mut Tx<'_, '_>, c: &SetObjectLock) -> Step<Outcome> {
     }
     let committed = versions::committed(&bucket, &object);
     super::change_log::record_update(tx, &bucket, &c.key, &object);
-    versions::rewrite(tx, bucket.id, &c.key, place, object);
+    versions::rewrite(tx, bucket.id, &c.key, slot, object);
     Ok(Outcome::Committed(committed))
 }

@@ -6,7 +6,7 @@ use super::{Step, Stop, Tx, object_lock, quota, validate, versions};
 use crate::index::hosted;
 use crate::index::keys::{self, table};
 use crate::index::limits::INITIAL_RANGE_EPOCH;
-use crate::index::rows::{self, Place};
+use crate::index::rows::{self, VersionSlot};
 use crate::index::version_id::VersionId;
 use lakeport_proto::index::outcome::Kind as Outcome;
 use lakeport_proto::index::replicate_change::Kind;
@@ -82,17 +82,17 @@ pub(super) fn change(tx: &mut Tx<'_, '_>, c: ReplicateChange) -> Step<Outcome> {
             put(tx, &bucket, &c.key, marker)?;
         }
         Some(Kind::Update(wanted)) => {
-            if let Some((place, row)) =
+            if let Some((slot, row)) =
                 rows::version_of_order(tx.rows(), bucket.id, &c.key, wanted.commit_order)?
             {
-                update(tx, &bucket, &c.key, (place, row.full()?), wanted);
+                update(tx, &bucket, &c.key, (slot, row.full()?), wanted);
             }
         }
         Some(Kind::Remove(order)) => {
-            if let Some((place, row)) = rows::version_of_order(tx.rows(), bucket.id, &c.key, order)?
+            if let Some((slot, row)) = rows::version_of_order(tx.rows(), bucket.id, &c.key, order)?
             {
                 object_lock::check_compliance(tx, &row.summary()?)?;
-                versions::remove(tx, &bucket, &c.key, place, &row)?;
+                versions::remove(tx, &bucket, &c.key, slot, &row)?;
             }
         }
         _ => return Err(Stop::invalid("not a change of a replica")),
@@ -113,13 +113,13 @@ pub(super) fn put(
     if current.is_none() {
         return versions::put_newest(tx, bucket, key, object, None);
     }
-    if let Some((place, row)) = rows::version_of_order(tx.rows(), bucket.id, key, order)? {
+    if let Some((slot, row)) = rows::version_of_order(tx.rows(), bucket.id, key, order)? {
         versions::release_body(tx, object.body.take())?;
-        update(tx, bucket, key, (place, row.full()?), object);
+        update(tx, bucket, key, (slot, row.full()?), object);
         return Ok(committed);
     }
     if object.is_null_version
-        && let Some((place, row)) = rows::version(tx.rows(), bucket.id, key, VersionId::Null)?
+        && let Some((slot, row)) = rows::version(tx.rows(), bucket.id, key, VersionId::Null)?
     {
         let there = row.summary()?;
         let is_forced = tx.origin.as_ref().is_some_and(|origin| origin.replaces_null);
@@ -129,13 +129,13 @@ pub(super) fn put(
             versions::release_body(tx, object.body)?;
             return Ok(committed);
         }
-        if place == Place::Current
+        if slot == VersionSlot::Current
             && (there.commit_order < order
                 || !rows::any_with_prefix(tx.rows(), &keys::older_of(bucket.id, key))?)
         {
             return versions::put_newest(tx, bucket, key, object, Some(&row));
         }
-        versions::remove(tx, bucket, key, place, &row)?;
+        versions::remove(tx, bucket, key, slot, &row)?;
         current = rows::current(tx.rows(), bucket.id, key)?;
     }
     match current {
@@ -151,7 +151,7 @@ fn update(
     tx: &mut Tx<'_, '_>,
     bucket: &Bucket,
     key: &str,
-    (place, there): (Place, ObjectVersion),
+    (slot, there): (VersionSlot, ObjectVersion),
     wanted: ObjectVersion,
 ) {
     let mut lock = wanted.lock;
@@ -163,5 +163,5 @@ fn update(
     }
     let object =
         ObjectVersion { tags: wanted.tags, modified_ms: wanted.modified_ms, lock, ..there };
-    versions::rewrite(tx, bucket.id, key, place, object);
+    versions::rewrite(tx, bucket.id, key, slot, object);
 }

@@ -13,7 +13,7 @@ use super::{
 use crate::ApplyError;
 use crate::index::delta_logs;
 use crate::index::keys::{self, UPLOAD_ID_LEN};
-use crate::index::rows::{self, Place, scan_prefix};
+use crate::index::rows::{self, VersionSlot, scan_prefix};
 use crate::index::version_id::VersionId;
 use crate::index::version_row::VersionRow;
 use bytes::Bytes;
@@ -33,11 +33,11 @@ pub(super) fn find_object(
     bucket: &Bucket,
     key: &str,
     version_id: &str,
-) -> Step<(Place, ObjectVersion)> {
+) -> Step<(VersionSlot, ObjectVersion)> {
     let (found, missing) = if version_id.is_empty() {
         let row = rows::current(tx.rows(), bucket.id, key)?;
         let live = row.filter(|row| !row.is_delete_marker());
-        (live.map(|row| (Place::Current, row)), Reason::NoSuchKey)
+        (live.map(|row| (VersionSlot::Current, row)), Reason::NoSuchKey)
     } else {
         let row =
             VersionId::parse(version_id).map(|id| rows::version(tx.rows(), bucket.id, key, id));
@@ -48,7 +48,7 @@ pub(super) fn find_object(
         Some((_, row)) if row.is_delete_marker() => {
             Err(Stop::refused(Reason::MethodNotAllowed, "it is a delete marker"))
         }
-        Some((place, row)) => Ok((place, row.full()?)),
+        Some((slot, row)) => Ok((slot, row.full()?)),
     }
 }
 
@@ -215,12 +215,12 @@ pub(super) fn remove(
     tx: &mut Tx<'_, '_>,
     bucket: &Bucket,
     key: &str,
-    place: Place,
+    slot: VersionSlot,
     row: &VersionRow,
 ) -> Step<()> {
-    match place {
-        Place::Older(order) => remove_older(tx, bucket, key, order, row),
-        Place::Current => {
+    match slot {
+        VersionSlot::Older(order) => remove_older(tx, bucket, key, order, row),
+        VersionSlot::Current => {
             let is_live = promote(tx, bucket.id, key)?;
             tx.cause.is_undelete = is_live && row.is_delete_marker();
             quota::count_current(tx, bucket, key, !row.is_delete_marker(), is_live)?;
@@ -278,12 +278,12 @@ pub(super) fn rewrite(
     tx: &mut Tx<'_, '_>,
     bucket_id: u64,
     key: &str,
-    place: Place,
+    slot: VersionSlot,
     object: ObjectVersion,
 ) {
-    let row_key = match place {
-        Place::Current => keys::current(bucket_id, key),
-        Place::Older(order) => keys::older(bucket_id, key, order),
+    let row_key = match slot {
+        VersionSlot::Current => keys::current(bucket_id, key),
+        VersionSlot::Older(order) => keys::older(bucket_id, key, order),
     };
     tx.put_raw(row_key, VersionRow::encode(object));
 }

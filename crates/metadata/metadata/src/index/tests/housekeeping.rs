@@ -140,7 +140,7 @@ fn parts_of_a_removed_object_stay_readable_for_a_while() {
 
 /// A drive that is down keeps its garbage waiting, but not what was queued behind it.
 #[test]
-fn garbage_is_listed_from_a_place_on() {
+fn garbage_is_listed_from_a_cursor() {
     let mut g = Group::new();
     for _ in 0..5 {
         g.put("k", "e");

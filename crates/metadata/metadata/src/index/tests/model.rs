@@ -67,8 +67,8 @@ impl Model {
         Some(etag)
     }
 
-    pub(super) fn judge(&self, bucket: u64, key: &str, condition: &Condition) -> Option<Reason> {
-        judge(self.live_etag(bucket, key), condition)
+    pub(super) fn evaluate(&self, bucket: u64, key: &str, condition: &Condition) -> Option<Reason> {
+        evaluate(self.live_etag(bucket, key), condition)
     }
 
     /// Holders of every write that has one.
@@ -164,7 +164,7 @@ impl Model {
     }
 }
 
-pub(super) fn judge(live: Option<&str>, condition: &Condition) -> Option<Reason> {
+pub(super) fn evaluate(live: Option<&str>, condition: &Condition) -> Option<Reason> {
     match (condition, live) {
         (Condition::None, _) | (Condition::Absent, None) => None,
         (Condition::Absent, Some(_)) => Some(Reason::PreconditionFailed),

@@ -3,7 +3,7 @@
 //! and must make the same rows.
 
 use super::harness::*;
-use super::model::{self, Condition, Model, Write, judge};
+use super::model::{self, Condition, Model, Write, evaluate};
 use crate::index::limits::INITIAL_RANGE_EPOCH;
 use bytes::Bytes;
 use lakeport_proto::index::answer::Kind as Answer;
@@ -180,22 +180,24 @@ impl Both {
                 self.m.buckets.get_mut(&BUCKETS[bucket]).unwrap().versioning = versioning;
             }
             Op::Put { at, inline, condition, retry } => {
-                self.put(place(at), inline, condition, retry)
+                self.put(bucket_and_key(at), inline, condition, retry)
             }
-            Op::Delete { at, condition } => self.delete(place(at), condition),
-            Op::DeleteVersion { at, nth } => self.delete_version(place(at), nth),
+            Op::Delete { at, condition } => self.delete(bucket_and_key(at), condition),
+            Op::DeleteVersion { at, nth } => self.delete_version(bucket_and_key(at), nth),
             Op::DeleteNull(at) => {
-                let (bucket, key) = place(at);
+                let (bucket, key) = bucket_and_key(at);
                 self.remove(bucket, key, "null");
             }
             Op::Copy { from, nth, to, condition } => {
-                self.copy(place(from), nth, place(to), condition)
+                self.copy(bucket_and_key(from), nth, bucket_and_key(to), condition)
             }
-            Op::Tags { at, nth } => self.tags(place(at), nth),
-            Op::Move { at, nth } => self.move_body(place(at), nth),
-            Op::Begin { upload, at } => self.begin(upload, place(at)),
+            Op::Tags { at, nth } => self.tags(bucket_and_key(at), nth),
+            Op::Move { at, nth } => self.move_body(bucket_and_key(at), nth),
+            Op::Begin { upload, at } => self.begin(upload, bucket_and_key(at)),
             Op::Part { upload, number, inline } => self.part(upload, number, inline),
-            Op::CopyPart { upload, number, from } => self.copy_part(upload, number, place(from)),
+            Op::CopyPart { upload, number, from } => {
+                self.copy_part(upload, number, bucket_and_key(from))
+            }
             Op::Complete { upload, skip, wrong, condition } => {
                 self.complete(upload, skip, wrong, condition);
             }
@@ -203,7 +205,7 @@ impl Both {
             Op::Fence => self.fence(),
             Op::Collect => self.collect(),
             Op::Orphans => self.orphans(),
-            Op::LatePut(at) => self.late_put(place(at)),
+            Op::LatePut(at) => self.late_put(bucket_and_key(at)),
             Op::Time(ms) => self.g.now_ms += u64::from(ms),
         }
     }
@@ -245,7 +247,7 @@ impl Both {
             }
             return;
         }
-        if let Some(reason) = self.m.judge(at.0, at.1, &wanted) {
+        if let Some(reason) = self.m.evaluate(at.0, at.1, &wanted) {
             return expect_refused(&outcome, reason);
         }
         let Outcome::Committed(committed) = outcome else { panic!("{outcome:?}") };
@@ -263,7 +265,7 @@ impl Both {
         let command =
             DeleteObject { bucket_id: bucket, precondition, ..self.g.delete_command(key, "") };
         let outcome = self.g.apply(Command::DeleteObject(command));
-        if let Some(reason) = self.m.judge(bucket, key, &wanted) {
+        if let Some(reason) = self.m.evaluate(bucket, key, &wanted) {
             return expect_refused(&outcome, reason);
         }
         let Outcome::Deleted(deleted) = outcome else { panic!("{outcome:?}") };
@@ -319,7 +321,7 @@ impl Both {
         let Some((etag, bytes)) = source.and_then(|v| v.object) else {
             return expect_refused(&outcome, Reason::SourceGone);
         };
-        if let Some(reason) = self.m.judge(to.0, to.1, &wanted) {
+        if let Some(reason) = self.m.evaluate(to.0, to.1, &wanted) {
             return expect_refused(&outcome, reason);
         }
         let Outcome::Committed(committed) = outcome else { panic!("{outcome:?}") };
@@ -406,7 +408,7 @@ impl Both {
             body::Kind::Striped(striped) => (striped.size, part::Body::Striped(striped)),
             body::Kind::Multipart(_) => unreachable!("bodies made here have no parts"),
         };
-        let (bucket, key) = self.upload_place(upload);
+        let (bucket, key) = self.upload_target(upload);
         let command = Command::CommitPart(CommitPart {
             bucket_id: bucket,
             range_epoch: INITIAL_RANGE_EPOCH,
@@ -427,7 +429,7 @@ impl Both {
         self.m.change(|m| m.uploads.get_mut(&upload).unwrap().parts.insert(number, (etag, bytes)));
     }
 
-    fn upload_place(&self, upload: u8) -> (u64, String) {
+    fn upload_target(&self, upload: u8) -> (u64, String) {
         match self.m.uploads.get(&upload) {
             Some(found) => (found.bucket, found.key.clone()),
             None => (BUCKETS[0], KEYS[0].into()),
@@ -438,7 +440,7 @@ impl Both {
         let Some(source) = self.nth(from.0, from.1, 0) else {
             return;
         };
-        let (bucket, key) = self.upload_place(upload);
+        let (bucket, key) = self.upload_target(upload);
         let command = Command::CopyPart(CopyPart {
             bucket_id: bucket,
             range_epoch: INITIAL_RANGE_EPOCH,
@@ -468,7 +470,7 @@ impl Both {
             let outcome = self.g.apply(Command::CompleteUpload(command));
             return assert_eq!(outcome, Outcome::Committed(replayed));
         }
-        let (bucket, key) = self.upload_place(upload);
+        let (bucket, key) = self.upload_target(upload);
         let (precondition, wanted) = self.condition((bucket, &key), condition);
         let mut named: Vec<NamedPart> = Vec::new();
         let found = self.m.uploads.get(&upload).cloned();
@@ -498,7 +500,7 @@ impl Both {
         if named.is_empty() || wrong {
             return expect_refused(&outcome, Reason::InvalidPart);
         }
-        if let Some(reason) = judge(self.m.live_etag(bucket, &key), &wanted) {
+        if let Some(reason) = evaluate(self.m.live_etag(bucket, &key), &wanted) {
             return expect_refused(&outcome, reason);
         }
         let Outcome::Committed(committed) = outcome else { panic!("{outcome:?}") };
@@ -516,7 +518,7 @@ impl Both {
     }
 
     fn abort(&mut self, upload: u8) {
-        let (bucket, key) = self.upload_place(upload);
+        let (bucket, key) = self.upload_target(upload);
         let command = Command::AbortUpload(AbortUpload {
             bucket_id: bucket,
             key,
@@ -575,7 +577,7 @@ impl Both {
     }
 }
 
-fn place((bucket, key): (usize, usize)) -> (u64, &'static str) {
+fn bucket_and_key((bucket, key): (usize, usize)) -> (u64, &'static str) {
     (BUCKETS[bucket], KEYS[key])
 }
 

@@ -95,8 +95,8 @@ fn parts_move_one_by_one() {
     let command = complete(1, &[(1, "e"), (2, "e"), (3, "e")]);
     g.ok(Command::CompleteUpload(command));
     let found = g.bodies(BUCKET, 1);
-    let places: Vec<(u32, u64)> = found.iter().map(|b| (b.part_number, b.start)).collect();
-    assert_eq!(places, [(1, 0), (2, 10), (3, 20)]);
+    let offsets: Vec<(u32, u64)> = found.iter().map(|b| (b.part_number, b.start)).collect();
+    assert_eq!(offsets, [(1, 0), (2, 10), (3, 20)]);
 
     let write = g.write();
     g.ok(move_command(BUCKET, &found[1], write.clone()));

@@ -277,17 +277,17 @@ fn etags_and_checksums_of_the_whole() {
             value: value.into(),
             composite_parts: n,
         };
-        let rendered = if algorithm == ChecksumAlgorithm::Unspecified {
+        let effective = if algorithm == ChecksumAlgorithm::Unspecified {
             ChecksumAlgorithm::Crc64nvme
         } else {
             algorithm
         };
-        let right = checksum(rendered, expected.clone(), composite_parts);
+        let right = checksum(effective, expected.clone(), composite_parts);
         let (mut g, command) = uploaded(algorithm, full);
         let mut wrong = command.clone();
         let mut value = expected;
         value[0] ^= 1;
-        wrong.expected_checksum = Some(checksum(rendered, value, composite_parts));
+        wrong.expected_checksum = Some(checksum(effective, value, composite_parts));
         g.refused(Command::CompleteUpload(wrong), Reason::ChecksumMismatch);
         let told = g.committed(Command::CompleteUpload(CompleteUpload {
             expected_checksum: Some(right.clone()),

@@ -53,7 +53,7 @@ fn check(steps: &[Step], versions: &str, garbage: &str) {
         }
     }
     for page in [1, 2, 1000] {
-        let listed: Vec<String> = g.versions(BUCKET, page).iter().map(rendered).collect();
+        let listed: Vec<String> = g.versions(BUCKET, page).iter().map(describe).collect();
         assert_eq!(listed.join(" "), versions, "page of {page}");
     }
     let listed = g.versions(BUCKET, 1000);
@@ -82,7 +82,7 @@ fn check(steps: &[Step], versions: &str, garbage: &str) {
     assert_eq!(g.status().n_garbage, dead.len() as u64);
 }
 
-fn rendered(version: &ListedObject) -> String {
+fn describe(version: &ListedObject) -> String {
     let object = version.object.as_ref().unwrap();
     let null = if object.is_null_version { "0" } else { "" };
     assert_eq!(object.is_null_version, version.version_id == "null");
@@ -179,7 +179,7 @@ fn one_entry_makes_two_versions() {
     let commands = [("a", &a), ("b", &b)]
         .map(|(etag, write)| Command::CommitVersion(g.put_command("k", etag, write)));
     g.batch(commands.into());
-    let etags: Vec<String> = g.versions(BUCKET, 10).iter().map(rendered).collect();
+    let etags: Vec<String> = g.versions(BUCKET, 10).iter().map(describe).collect();
     assert_eq!(etags, ["b", "a"]);
 }
 
@@ -218,7 +218,7 @@ fn lookups_that_find_nothing() {
 }
 
 #[test]
-fn preconditions_are_judged_where_the_order_is() {
+fn preconditions_are_evaluated_in_commit_order() {
     let mut g = Group::new();
     let put = |g: &mut Group, etag: &str, precondition: Option<Precondition>| {
         let write = g.write();

@@ -34,7 +34,7 @@ fn find_share(
 }
 
 /// The share of a table, volume or source, its schema, and its name there.
-fn place<'a>(
+fn locate<'a>(
     view: &ControlView,
     subject: &'a Subject,
 ) -> Result<Option<(Share, &'a str, &'a str)>, ReadError> {
@@ -242,7 +242,7 @@ impl Work<'_> {
         all: &[Subject],
     ) -> Step {
         let view = self.view()?;
-        let Some((share, schema, _)) = place(&view, subject)? else {
+        let Some((share, schema, _)) = locate(&view, subject)? else {
             return Ok(());
         };
         let Some(mut source) = view.schema(share.id, schema)?.and_then(|schema| schema.source)
@@ -291,7 +291,8 @@ impl Work<'_> {
     pub(super) fn table(&mut self, subject: &Subject, last: Option<&Access>) -> Step {
         let view = self.view()?;
         // Discovery follows the catalog and the buckets, which are restored too.
-        let Some((share, schema, name)) = place(&view, subject)?.filter(|_| !subject.is_discovered)
+        let Some((share, schema, name)) =
+            locate(&view, subject)?.filter(|_| !subject.is_discovered)
         else {
             return Ok(());
         };
@@ -328,7 +329,7 @@ impl Work<'_> {
 
     pub(super) fn volume(&mut self, subject: &Subject, last: Option<&Access>) -> Step {
         let view = self.view()?;
-        let Some((share, schema, name)) = place(&view, subject)? else {
+        let Some((share, schema, name)) = locate(&view, subject)? else {
             return Ok(());
         };
         let stays = last.is_some_and(|last| !has_other_source(subject, last));

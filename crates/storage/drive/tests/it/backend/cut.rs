@@ -11,14 +11,14 @@ use std::sync::Arc;
 
 /// What the caller of the drive knows of a shard.
 #[derive(Clone, Copy, Debug, Default)]
-struct Fate {
+struct ShardHistory {
     len: usize,
     put: bool,
     delete_tried: bool,
     deleted: bool,
 }
 
-type Known = BTreeMap<u64, Fate>;
+type Known = BTreeMap<u64, ShardHistory>;
 
 pub(super) fn killed_before_every_operation(subject: impl Fn() -> Subject) {
     let subject = subject();
@@ -86,16 +86,16 @@ async fn try_delete(drive: &Arc<Drive>, some: &[u64], known: &mut Known) -> Resu
 
 /// The promise. What was under way has come out one way or the other, and stays so.
 async fn check(drive: &Arc<Drive>, known: &mut Known) {
-    for (n, fate) in known {
+    for (n, history) in known {
         let shard = id(*n);
-        if fate.deleted {
+        if history.deleted {
             assert_gone(drive, shard).await;
-        } else if fate.put && !fate.delete_tried {
-            assert_here(drive, shard, fate.len).await;
+        } else if history.put && !history.delete_tried {
+            assert_here(drive, shard, history.len).await;
         } else {
             let here = match get(drive, shard).await {
                 Ok(bytes) => {
-                    assert!(bytes == contents(shard, fate.len), "{shard} torn");
+                    assert!(bytes == contents(shard, history.len), "{shard} torn");
                     true
                 }
                 Err(answer) => {
@@ -103,7 +103,7 @@ async fn check(drive: &Arc<Drive>, known: &mut Known) {
                     false
                 }
             };
-            (fate.put, fate.delete_tried, fate.deleted) = (here, !here, !here);
+            (history.put, history.delete_tried, history.deleted) = (here, !here, !here);
         }
     }
 }
