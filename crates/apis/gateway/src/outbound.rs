@@ -61,8 +61,8 @@ pub fn authorization(token: &str) -> Result<HeaderValue, String> {
     Ok(value)
 }
 
-/// It follows no redirect and uses no proxy, so the token goes only where the operator said. HTTP/1.1 gives each request a
-/// connection of its own, which a long link needs to be filled.
+/// It follows no redirect and uses no proxy, so the token goes only to the configured address.
+/// HTTP/1.1 gives each request a connection of its own, which a long link needs to be filled.
 pub fn client(ca_file: Option<&Path>) -> Result<Client, String> {
     let mut builder = Client::builder()
         .user_agent(concat!("lakeport/", env!("CARGO_PKG_VERSION")))

@@ -29,8 +29,8 @@ pub(crate) fn from_auth(error: AuthError) -> S3Error {
             tracing::error!(%error, "authentication failed with an internal error");
             s3_error!(InternalError)
         }
-        // Clients renew temporary credentials on these two. That a presigned URL is too old is said
-        // elsewhere.
+        // Clients renew temporary credentials on these two. That a presigned URL is too old is
+        // reported elsewhere.
         AuthError::Expired => s3_error!(ExpiredToken, "The provided token has expired."),
         AuthError::InvalidToken => {
             s3_error!(InvalidToken, "The provided token is malformed or otherwise invalid.")

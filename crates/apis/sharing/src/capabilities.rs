@@ -125,7 +125,7 @@ impl Capabilities {
         feature.wire_names().iter().any(|name| self.has(name))
     }
 
-    /// Adds to what [`Self::echo`] said that the query is asynchronous.
+    /// Adds to what [`Self::echo`] wrote that the query is asynchronous.
     pub(crate) fn echo_async(headers: &mut HeaderMap) {
         let echoed = headers.get(CAPABILITIES).map(HeaderValue::as_bytes);
         let text = [echoed.unwrap_or_default(), b";asyncquery=true"].concat();

@@ -49,7 +49,8 @@ enum Endpoint {
     AllVolumes,
     Volume,
     VolumeCredentials,
-    /// A part of the protocol that this version lacks: said plainly, so that clients fall back.
+    /// A part of the protocol that this version lacks: reported explicitly, so that clients fall
+    /// back.
     NotImplemented,
     Nothing,
 }

@@ -54,10 +54,10 @@ pub enum ClientError {
     /// The server was not reached, or a request that changes nothing got no answer.
     #[error("{url} can't be reached: {cause}")]
     Network { url: String, cause: String },
-    /// The request may or may not have been carried out.
+    /// The request may or may not have been executed.
     #[error("{url} did not respond, so the outcome of the request is unknown: {cause}")]
     OutcomeUnknown { url: String, cause: String },
-    /// The server said no.
+    /// The server refused the request.
     #[error("{message}")]
     Refused {
         /// HTTP status.

@@ -154,7 +154,7 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
     context.out.result("Token", &issued, || created_text(&name.share, &issued, local))
 }
 
-/// Where recipients are sent when nobody has said where they should be.
+/// Where recipients are sent when no address is configured.
 fn endpoint_note(alias: &str, endpoint: &str) -> String {
     format!(
         "the profile's endpoint is {endpoint} (from your alias). If recipients need another address, set it and \

@@ -19,7 +19,7 @@ pub enum Mutant {
     UnboundedFreshness,
     /// And is confirmed so seldom that a node just counts as ready.
     RareConfirmation,
-    /// Conditions of a write are not judged where it is applied.
+    /// Conditions of a write are not evaluated where it is applied.
     UnjudgedPrecondition,
     /// What a drive gives is taken for what was written.
     UnverifiedReads,
@@ -37,7 +37,8 @@ pub enum Mutant {
     ForgivenDebts,
     /// A table is read once, and never looked at again.
     StaleTable,
-    /// Whether an Iceberg table is still as a commit was judged by is not looked at where that is applied.
+    /// Applying an Iceberg commit skips the check that the table is unchanged since the commit was
+    /// validated.
     UnjudgedPointer,
     /// Nobody remembers what a request with an idempotency key has done.
     ForgottenKeys,

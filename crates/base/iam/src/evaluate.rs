@@ -37,8 +37,8 @@ impl Decision {
     }
 }
 
-/// Judges an action on a resource by the policies of a user, all together: their order does not
-/// matter. Action names are compared without case, resources with it.
+/// Evaluates an action on a resource against the policies of a user, all together: their order does
+/// not matter. Action names are compared without case, resources with it.
 pub fn evaluate<'p>(
     policies: impl IntoIterator<Item = &'p Policy>,
     action: &str,

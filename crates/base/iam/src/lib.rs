@@ -3,8 +3,8 @@
 //! [`Policy::parse`] reads a document strictly: what it does not understand it refuses, because a
 //! rule that is silently left out is an API left open. [`Policy::parse_new`] also refuses names of
 //! actions that there are not. [`evaluate`] decides: nothing is allowed unless a statement allows it,
-//! and a deny wins over every allow. Where a statement can't be judged, because it names a variable
-//! that the request has no value for, an allow does not count and a deny does.
+//! and a deny wins over every allow. Where a statement can't be evaluated, because it names a
+//! variable that the request has no value for, an allow does not count and a deny does.
 //!
 //! **Invariants:** no I/O, no clock, no state. A condition sees only what code of the server has
 //! put into the [`EvalContext`], under keys that are compile-time constants; no request header

@@ -55,7 +55,7 @@ pub struct Kms {
     vault: Option<Vault>,
     cache: Cache<String, Cached>,
     cache_ttl: Duration,
-    /// Held while the inventory is taken, and while a version is added on the strength of it.
+    /// Held while the inventory is taken, and while a version is added based on it.
     changing: Mutex<()>,
     known: parking_lot::Mutex<inventory::Known>,
 }

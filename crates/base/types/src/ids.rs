@@ -59,7 +59,8 @@ number_id!(
     PoolId(u32)
 );
 number_id!(
-    /// A bucket for life. Never reused, so that no stale row can meet a new bucket.
+    /// Identifies a bucket for its whole lifetime. Never reused, so that no stale row can meet a
+    /// new bucket.
     BucketId(u64)
 );
 uuid_id!(

@@ -2,7 +2,7 @@ use crate::ids::IndexGroupId;
 use std::fmt;
 
 /// Names the bytes of one write attempt, for ever. Never reused: the home index group hands out
-/// epochs, an incarnation is one life of a node, and the counter rises within it.
+/// epochs, an incarnation is one run of a node process, and the counter rises within it.
 ///
 /// Encoded as 28 bytes, big endian, in field order, so that byte order is field order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -136,8 +136,8 @@ impl WriteIds {
         })
     }
 
-    /// Ends the earlier lives of this node in a group: nobody but this process writes as this node,
-    /// so what they left uncommitted is over.
+    /// Ends the earlier incarnations of this node in a group: nobody but this process writes as
+    /// this node, so what they left uncommitted is over.
     ///
     /// # Errors
     /// What the group answered.
@@ -245,8 +245,8 @@ impl WriteIds {
                 Ok(())
             }
             Outcome::Refused(refused) if refused.reason() == Reason::UnknownIncarnation => {
-                // The cluster took this incarnation for over. What is in flight will be refused; the next
-                // id opens the group again, above the fence.
+                // The cluster considers this incarnation ended. What is in flight will be refused;
+                // the next id opens the group again, above the fence.
                 tracing::warn!(group = %group.id, incarnation = self.incarnation, "an index group ended this node's incarnation; writes in flight will fail, and the next write \
                  reopens it");
                 group.state.lock().epoch = None;

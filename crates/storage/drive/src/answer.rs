@@ -19,8 +19,8 @@ pub enum Answer {
         /// What is damaged.
         damage: Damage,
     },
-    /// Nothing can be said: the drive is starting, or its map can't be read. Never to be taken for
-    /// absent.
+    /// The answer is unknown: the drive is starting, or its map can't be read. Never to be taken
+    /// for absent.
     #[error("the shard's state is unknown: {reason}")]
     Unknown {
         /// Why not.

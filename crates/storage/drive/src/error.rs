@@ -82,7 +82,7 @@ pub enum Error {
     #[error("{operation} failed: {reason}")]
     Io {
         operation: &'static str,
-        /// What the device said.
+        /// The error that the device reported.
         reason: String,
     },
     /// The extent map refused.

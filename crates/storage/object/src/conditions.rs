@@ -36,7 +36,7 @@ pub struct ReadConditions {
 }
 
 impl ReadConditions {
-    /// Judges in the order of RFC 9110 §13.2.2: a match of ETags outranks a date.
+    /// Evaluates the conditions in the order of RFC 9110 §13.2.2: a match of ETags outranks a date.
     ///
     /// # Errors
     /// [`Error::PreconditionFailed`] or [`Error::NotModified`].
@@ -114,7 +114,7 @@ mod tests {
             ..none()
         };
         check(&both, "200");
-        // If-Match is judged before If-None-Match.
+        // If-Match is evaluated before If-None-Match.
         let both =
             ReadConditions { if_match: etags(&["b"]), if_none_match: etags(&["a"]), ..none() };
         check(&both, "412");

@@ -24,7 +24,7 @@ pub struct CopySource<'a> {
     pub key: ObjectKey,
     /// Which version; the current one when none is named.
     pub version_id: Option<String>,
-    /// Judged on it. "Not modified" is a failed precondition here.
+    /// Evaluated against the source. "Not modified" is a failed precondition here.
     pub conditions: ReadConditions,
 }
 
@@ -73,13 +73,13 @@ pub struct CopyRequest<'a> {
     pub lock: Option<index::ObjectLock>,
     /// A checksum the copy is to have; those of the source when absent.
     pub checksum: Option<Algorithm>,
-    /// Judged when the copy is committed.
+    /// Evaluated when the copy is committed.
     pub precondition: index::Precondition,
     /// Recognises this request when it is sent again.
     pub retry: Option<RetryToken>,
 }
 
-/// What is said about a copy instead of what was said about its source.
+/// The metadata that a copy gets instead of its source's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CopyMetadata {
     /// Lower-case names.

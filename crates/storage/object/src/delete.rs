@@ -26,7 +26,7 @@ pub struct DeleteItem {
     pub key: ObjectKey,
     /// This version for good; else the current one, which a versioned bucket keeps behind a marker.
     pub version_id: Option<String>,
-    /// Judged when the deletion is committed.
+    /// Evaluated when the deletion is committed.
     pub precondition: index::Precondition,
     /// Whether a governance retention is overridden.
     pub bypass_governance: bool,

@@ -1,7 +1,7 @@
 //! Which nodes have an object on drives of their own.
 //!
 //! Asked about every file of a table that is listed, so what is found out is remembered: where an object
-//! lies is settled for incarnation, and which nodes that means follows from the map at hand.
+//! lies is fixed for its lifetime, and which nodes that means follows from the map at hand.
 
 use crate::bucket::BucketHandle;
 use crate::engine::Engine;
@@ -36,8 +36,8 @@ impl LocationHint {
     }
 }
 
-/// Places found a while ago, under a hash of bucket and key. Two keys with the same hash, and a key that is
-/// written again, get a wrong one: it is a hint.
+/// Locations found a while ago, under a hash of bucket and key. Two keys with the same hash, and a
+/// key that is written again, get a wrong one: it is a hint.
 pub(crate) struct LocationCache(Cache<u64, (Duration, LocationHint)>);
 
 impl LocationCache {
@@ -82,7 +82,7 @@ impl Engine {
                 }
             }
             let map = self.map(Freshness::Confirmed).await?;
-            // Many objects share a place.
+            // Many objects share a location.
             let mut holders: HashMap<LocationHint, Arc<[NodeId]>> = HashMap::new();
             let found = hints.into_iter().flatten().map(|hint| {
                 let nodes = holders.entry(hint);

@@ -79,5 +79,5 @@ pub(crate) const HEAL_NOTES: usize = 4_096;
 /// Buckets whose settings are remembered for a moment.
 pub(crate) const BUCKET_CACHE: usize = 10_000;
 
-/// How long they are. Only what is shown rests on it; what governs writes is judged in the group.
+/// How long they are. Only what is shown rests on it; what governs writes is decided in the group.
 pub(crate) const BUCKET_CACHE_AGE: Duration = Duration::from_secs(1);

@@ -58,7 +58,8 @@ impl Budget {
         }
     }
 
-    /// As [`Self::take`], but keeps waiting while the queue ahead moves at least once in `patience`.
+    /// As [`Self::take`], but keeps waiting while the queue ahead moves at least once in
+    /// `max_wait`.
     pub(crate) async fn take_in_turn(
         &self,
         bytes: usize,

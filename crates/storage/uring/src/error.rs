@@ -10,7 +10,7 @@ pub enum Error {
     #[error("can't use the drive directory {}: {source}", path.display())]
     Directory {
         path: PathBuf,
-        /// What the system said.
+        /// The error that the operating system reported.
         source: io::Error,
     },
     /// The path names something else.
@@ -32,7 +32,7 @@ pub enum Error {
     /// The system gives no more threads.
     #[error("can't start the drive's I/O threads: {source}")]
     Threads {
-        /// What the system said.
+        /// The error that the operating system reported.
         source: io::Error,
     },
 }

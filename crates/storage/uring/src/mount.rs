@@ -17,7 +17,7 @@ impl fmt::Display for DeviceId {
     }
 }
 
-/// The device that holds a directory. Two drives on one device share its fate.
+/// The device that holds a directory. Two drives on one device fail together.
 ///
 /// # Errors
 /// What `statx` says.

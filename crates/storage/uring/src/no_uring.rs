@@ -50,7 +50,7 @@ pub enum NoUring {
     /// Something else.
     #[error("{source}")]
     Other {
-        /// What the system said.
+        /// The error that the operating system reported.
         source: io::Error,
     },
 }

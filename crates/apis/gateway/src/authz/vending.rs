@@ -51,7 +51,7 @@ pub enum VendError {
     /// They could not be made.
     #[error(transparent)]
     Failed(#[from] SessionError),
-    /// It can't be said now whether the files may be read.
+    /// It can't be determined right now whether the files may be read.
     #[error("permissions can't be checked now, try again")]
     Unavailable,
 }
@@ -94,10 +94,10 @@ impl Gateway {
     ///
     /// `context` is that of the request ([`crate::Caller::context`]). Some clients write the files of a
     /// table before they make it. So where no table is yet, rights are those to a table without an id,
-    /// with the namespace and the name that `context` says, and hold for the place until there is one.
-    /// That the caller may make it there, and that nothing of anybody else's lies there, is for the API
-    /// to know. The same holds once the table has been dropped: Spark deletes the files of one that goes for
-    /// good itself, and does so then.
+    /// with the namespace and the name that `context` says, and hold for the location until there
+    /// is one. That the caller may make it there, and that nothing of anybody else's lies there, is
+    /// for the API to know. The same holds once the table has been dropped: Spark deletes the files
+    /// of one that goes for good itself, and does so then.
     ///
     /// # Errors
     /// See [`VendError`]; each is counted.

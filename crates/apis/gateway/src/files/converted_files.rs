@@ -1,9 +1,10 @@
 //! Names by which clients of Iceberg read the files of shared Delta tables.
 //!
-//! An Iceberg table has a place of its own, and whoever may read the table may read what lies there. The folder of a Delta
-//! table is a folder like any other: removed files lie in it, the log with everything that the table ever was, and
-//! whatever somebody has put there. So the catalog tells recipients no keys, but names that this store alone can make,
-//! one for each file that the table has. A name is a key in the table's folder:
+//! An Iceberg table has a location of its own, and whoever may read the table may read what lies
+//! there. The folder of a Delta table is a folder like any other: removed files lie in it, the log
+//! with everything that the table ever was, and whatever somebody has put there. So the catalog
+//! tells recipients no keys, but names that this store alone can make, one for each file that the
+//! table has. A name is a key in the table's folder:
 //!
 //! `TABLE/.lakeport-shared/files/CHECK_AND_PATH.parquet`
 //!

@@ -92,7 +92,7 @@ impl UrlSigner {
         format!("{}{}?{query}", url.endpoint, encode_path(url.path))
     }
 
-    /// When URLs signed now with this life end, in milliseconds since the epoch.
+    /// When URLs signed now with this lifetime expire, in milliseconds since the epoch.
     pub fn expiry_ms(&self, expires_s: u64) -> u64 {
         (self.now.secs() + expires_s.clamp(1, MAX_URL_TTL_S)) * 1_000
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often it is looked whether something has moved: often enough beside the patience of half a minute.
+/// The interval of the progress check, which is short compared to the timeout of half a minute.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// Counts what moves on the connections of a listener.

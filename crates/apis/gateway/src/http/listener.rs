@@ -376,7 +376,7 @@ impl Connection {
     }
 }
 
-/// Resolves when nothing was asked within `patience`. The timeout of headers begins only when the
+/// Resolves when nothing was asked within `timeout`. The timeout of headers begins only when the
 /// version of HTTP is known, which a client that sends nothing never lets us know.
 async fn silence(requested: &SetOnce<()>, timeout: Duration) {
     tokio::time::sleep(timeout).await;

@@ -45,7 +45,7 @@ pub(crate) async fn read(stream: &mut TcpStream) -> io::Result<Option<Origin>> {
                 stream.read_exact(&mut bytes[..len]).await?;
                 return Ok(client);
             }
-            // Closed before it said anything.
+            // Closed before it sent anything.
             Beginning::Unfinished if n == 0 => return Ok(None),
             Beginning::Unfinished => tokio::time::sleep(PAUSE).await,
             Beginning::Other => return Ok(None),

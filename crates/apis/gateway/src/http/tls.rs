@@ -3,7 +3,7 @@
 //! The certificate and key are read as PEM. A change is noticed by modification time within
 //! [`POLL`]; new connections get the new certificate, open ones keep theirs. A pair that can't be
 //! read or does not fit together is refused and the old one stays, with an error in the log and in
-//! `lakeport_tls_reload_total{result="failed"}`. The end of a certificate is said beforehand.
+//! `lakeport_tls_reload_total{result="failed"}`. A warning is logged before a certificate expires.
 
 use crate::http::certificate_end::ends_at;
 use arc_swap::ArcSwap;
@@ -21,7 +21,7 @@ use std::time::{Duration, SystemTime};
 /// How often the files are looked at.
 const POLL: Duration = Duration::from_secs(5);
 
-/// Days before the end of a certificate on which the log says so.
+/// A warning is logged this many days before a certificate expires.
 const EXPIRY_WARNING_DAYS: [i64; 3] = [1, 7, 30];
 const DAY: i64 = 24 * 3_600;
 

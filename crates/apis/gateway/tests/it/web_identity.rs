@@ -245,7 +245,7 @@ async fn refused_tokens_are_limited_and_shut_out_nobody() {
     assert_eq!(refusals(&world, &good).await.0, 0);
 }
 
-/// Tokens are judged by what a node has heard of, which may be a moment old.
+/// Tokens are validated against what a node has heard of, which may be a moment old.
 #[tokio::test]
 async fn what_was_made_a_moment_ago_counts() {
     let (world, key) = (World::new().await, Key::new("one"));

@@ -56,7 +56,7 @@ pub(crate) fn read(
     }
 }
 
-/// The two conditions of a write, which the index group judges when it commits.
+/// The two conditions of a write, which the index group evaluates when it commits.
 pub(crate) fn write(
     if_match: Option<&ETagCondition>,
     if_none_match: Option<&ETagCondition>,

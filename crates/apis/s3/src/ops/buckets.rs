@@ -14,7 +14,7 @@ use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 /// Buckets of one answer when the client names no number (S3).
 const PAGE_MAX: usize = 10_000;
-/// Buckets judged by the policies of a user in one go: a few milliseconds.
+/// Buckets checked against the policies of a user in one go: a few milliseconds.
 const SLICE: usize = 1_000;
 /// Slices looked at for one answer. A client with few buckets among so many others gets a short
 /// page and asks on.

@@ -133,7 +133,7 @@ async fn apply_checksum_type(
 }
 
 /// The checksum that the finished object is to have, of all its bytes or of its parts' checksums
-/// (`digest-N`). It is judged when the upload is completed.
+/// (`digest-N`). It is validated when the upload is completed.
 fn object_checksum(headers: &http::HeaderMap) -> S3Result<Option<ObjectChecksum>> {
     let mut headers = headers.clone();
     let mut composite_parts = 0;

@@ -17,7 +17,7 @@ use s3s::{S3Request, S3Response, S3Result, s3_error};
 /// Most keys of a page (S3); more are asked for, this many are given.
 const PAGE_MAX: u32 = 1_000;
 
-/// Keys as the client asked for them: encoded when it said so.
+/// Keys as the client asked for them: encoded if it requested that.
 #[derive(Clone, Copy)]
 pub(crate) struct Encoding(bool);
 

@@ -1,9 +1,9 @@
 //! Writes to a key where a file of a table may lie.
 //!
 //! Who may not delete the files of a table in the catalog may not write others over them either. Whether one is there
-//! is judged when the write is committed, so that new files cost no look-up. Where one is, and has the content that is
-//! written, the write is made once more, over just that object: clients send a request again whose answer was lost, and
-//! some don't say so.
+//! is checked when the write is committed, so that new files cost no look-up. Where one is, and has
+//! the content that is written, the write is made once more, over just that object: clients send a
+//! request again whose answer was lost, and some don't say so.
 //!
 //! The same holds for everybody at the keys that delete protection keeps.
 

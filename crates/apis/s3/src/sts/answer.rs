@@ -16,7 +16,7 @@ use time::format_description::well_known::Rfc3339;
 
 const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
 
-/// Credentials, and for whom they are when an identity provider has said it.
+/// Credentials, and their holder's identity if an identity provider asserted one.
 #[derive(Debug)]
 pub(super) struct Issued {
     pub(super) made: TemporaryCredentials,

@@ -78,7 +78,7 @@ impl Page {
         URL_SAFE_NO_PAD.encode(text)
     }
 
-    /// The answer from up to one item more than the page has, each with its place in the list.
+    /// The answer from up to one item more than the page has, each with its position in the list.
     pub(crate) fn answer<T>(&self, mut found: Vec<(Vec<String>, T)>) -> PageOf<T> {
         let has_more = found.len() > self.max;
         found.truncate(self.max);
@@ -90,7 +90,8 @@ impl Page {
         }
     }
 
-    /// The response for up to one item more than the page has. `place` gives the names that order an item.
+    /// The response for up to one item more than the page has. `position` gives the names that
+    /// order an item.
     pub(crate) fn respond<T: Serialize>(
         &self,
         items: impl IntoIterator<Item = T>,

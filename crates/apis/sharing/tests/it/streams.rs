@@ -53,7 +53,7 @@ async fn an_answer_that_lacks_files_never_looks_whole() {
             assert!(serde_json::from_slice::<Value>(line).is_ok());
         }
     }
-    // A short one is read to its end before anything is said.
+    // A short one is read to its end before anything is sent.
     ends_badly(&world, 3);
     let answer = world.query(&json!({}), &[]).await;
     assert_eq!(error_code(&answer), (400, "UNSUPPORTED_OPERATION".into()));

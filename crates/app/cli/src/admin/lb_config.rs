@@ -281,7 +281,7 @@ fn lines(nodes: &[Node], line: impl Fn(&Node) -> String) -> String {
     nodes.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Puts texts at the places that are marked by their names in double braces.
+/// Replaces each placeholder, a name in double braces, with its text.
 fn fill(template: &str, placeholders: &[(&str, &str)]) -> String {
     let mut filled = template.trim_end().to_owned();
     for (name, text) in placeholders {

@@ -1,7 +1,7 @@
 //! Requests to the Iceberg REST catalog of a store.
 //!
 //! A change carries a key by which the store makes it once. So where an answer is lost, or a node goes
-//! away, it is sent again, and what is said in the end is what came of it.
+//! away, it is sent again, and the final outcome is what gets reported.
 
 use crate::ClientError;
 use crate::alias_file::Alias;
@@ -204,7 +204,7 @@ impl Catalog {
 #[derive(Default)]
 struct Tries {
     n_failed: u32,
-    /// An earlier try that may have been carried out.
+    /// An earlier try that may have been executed.
     unknown: Option<ClientError>,
     /// Whether a try that takes too long is the last one.
     are_short: bool,
@@ -214,7 +214,7 @@ impl Tries {
     /// Takes in one more failure.
     ///
     /// # Errors
-    /// What is to be said in the end, if another try would not help.
+    /// The error to report, if another try would not help.
     fn failed(&mut self, error: ClientError) -> Result<(), ClientError> {
         self.n_failed += 1;
         if self.are_short && matches!(error, ClientError::Refused { status: 504, .. }) {

@@ -44,7 +44,7 @@ pub(super) struct Subject {
     pub(super) catalog: Catalog,
     /// For people, at the beginning of a sentence.
     pub(super) label: String,
-    /// As answers name who has said something.
+    /// The name by which responses refer to the level that set a value.
     level: &'static str,
     path: Vec<String>,
 }
@@ -88,7 +88,7 @@ impl Subject {
         Ok(answer["status"][job].clone())
     }
 
-    /// What holds for it, and who has said so.
+    /// Its effective settings, and the level that set them.
     async fn configuration(&self) -> Result<Value, ClientError> {
         let answer = self.catalog.get(&self.path(&[]), &[]).await?;
         Ok(answer["configuration"].clone())
@@ -179,7 +179,7 @@ fn row(job: &str, now: &Value) -> Value {
     })
 }
 
-/// The same for people: each value with who has said it.
+/// The same for people: each value with the level that set it.
 fn cells(row: &Value) -> Vec<String> {
     let set_by = |name: &str| text(&row["setBy"], name);
     let settings = row["settings"].as_object().into_iter().flatten();

@@ -182,7 +182,7 @@ impl ProgressDisplay {
         } else if self.last_printed.elapsed() >= PRINT_INTERVAL {
             self.last_printed = Instant::now();
             if self.out.json {
-                // That nobody reads it any more is said by the result.
+                // A closed output is reported when the result is printed.
                 let _ = self.out.result("Progress", running, || how_far(running));
             } else {
                 self.out.note(&how_far(running));

@@ -122,7 +122,7 @@ pub(crate) async fn create(args: CreateArgs, context: &Context) -> Result<(), Cl
     context.out.done("Table", &made, &text)
 }
 
-/// Checks that a schema can be sent at all; what it says is for the store to judge.
+/// Checks that a schema can be sent at all; the store validates its content.
 pub(super) fn parse_schema(text: String) -> Result<Box<RawValue>, ClientError> {
     RawValue::from_string(text).map_err(|error| {
         let remedy = "write an Iceberg schema, such as \
@@ -151,7 +151,7 @@ impl<'a> EntryRoute<'a> {
         Ok(Self { warehouse: &namespace.warehouse, joined: joined.await?, kind, name: &entry.name })
     }
 
-    /// The catalog of a table or view, and its place there.
+    /// The catalog of a table or view, and its route there.
     pub(super) async fn open(
         entry: &'a Entry,
         kind: &'static str,
@@ -162,7 +162,7 @@ impl<'a> EntryRoute<'a> {
         Ok((catalog, route))
     }
 
-    /// Path of all tables or views beside it.
+    /// Path of all tables or views in its namespace.
     pub(crate) fn list(&self) -> [&str; 4] {
         [self.warehouse, "namespaces", &self.joined, self.kind]
     }

@@ -71,7 +71,7 @@ impl Progress {
             }
             let text = || format!("{doing} {} of {}", human_bytes(done), human_bytes(total));
             if self.out.json {
-                // That nobody reads it any more is said by the result.
+                // A closed output is reported when the result is printed.
                 let _ = self.out.result("Progress", &line, text);
             } else {
                 self.out.note(text().trim_start());

@@ -19,7 +19,7 @@ use statement::action_pattern;
 /// about many prefixes have grown beyond that.
 pub const POLICY_BYTES_MAX: usize = 64 * 1024;
 
-/// Most statements of one document: each is judged at each request.
+/// Most statements of one document: each is evaluated for each request.
 pub const STATEMENTS_MAX: usize = 256;
 
 const VERSION: &str = "2012-10-17";

@@ -126,7 +126,7 @@ impl Statement {
         })
     }
 
-    /// Whether it decides this request. What can't be judged doesn't allow, and does deny.
+    /// Whether it decides this request. What can't be evaluated doesn't allow, and does deny.
     pub(crate) fn applies(&self, action: Names<'_>, resource: &str, context: &EvalContext) -> bool {
         let verdict = self.verdict(action, resource, context);
         match self.effect {

@@ -206,7 +206,7 @@ pub(crate) fn entry_suffix(entry_key: &[u8]) -> &[u8] {
     &entry_key[1 + size_of::<Uuid>()..]
 }
 
-/// The key of the entry whose ENTRY_UUID row says `place`.
+/// The key of the entry whose ENTRY_UUID row holds `suffix`.
 pub(crate) fn entry_with_suffix(warehouse: Uuid, suffix: &[u8]) -> Vec<u8> {
     join(ENTRY, &[warehouse.as_bytes(), suffix])
 }

@@ -1,4 +1,7 @@
-//! From which feature level on a command may be proposed.
+//! Feature levels, which keep a cluster from using a feature until all its nodes support it.
+//!
+//! Each constant after [`FEATURE_LEVEL`] is the lowest level at which the behaviour that it
+//! describes is enabled.
 
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
@@ -6,49 +9,56 @@ use lakeport_proto::control::{
     UpdateShare, entry_change, new_table,
 };
 
-/// The feature level of this version: what its nodes understand.
+/// The highest feature level that this version supports.
 pub const FEATURE_LEVEL: u32 = 13;
-/// From this level on shares know the tables of the catalog by their UUIDs, and no longer by their names.
+/// Shares refer to catalog tables by UUID instead of by name.
 pub const SHARED_BY_UUID: u32 = 4;
-/// From this level on the positions of closed placement groups may stand closer than s, so that their drives can be
-/// emptied.
+/// A node may hold more positions of a closed placement group than the group's limit per node (s),
+/// so that the group's drives can be drained.
 pub const CLOSED_STAND_CLOSER: u32 = 5;
-/// From this level on a replaced drive is filled by the nodes that have most of what is read for that. Of older ones each
-/// takes the first drive of a placement group to say whose work it is, and all have to agree.
+/// A replaced drive is rebuilt, for each placement group, by the node that holds the most source
+/// shards. Older versions choose the node of the group's first healthy drive. The rule is gated
+/// because all nodes must choose the same node.
 pub const MOST_READ_FILLS: u32 = 5;
-/// From this level on objects leave closed placement groups of another geometry: commands and queries of index groups that older
-/// nodes don't know.
+/// Objects are re-encoded out of closed placement groups that have another geometry. This takes
+/// index commands and queries that older nodes don't support.
 pub const OBJECTS_RESTRIPED: u32 = 6;
-/// From this level on a store gets index groups beside those that it was bootstrapped with.
+/// Index groups can be added after bootstrap.
 pub const INDEX_GROUPS_ADDED: u32 = 7;
-/// From this level on a table can have further locations, and keeps its old location when it moves.
+/// A table can have additional locations, and keeps its previous location when it moves.
 pub const TABLE_LOCATIONS: u32 = 8;
-/// From this level on a table that is created under the UUID of a dropped one is not in that table's shares.
+/// A table that is created with the UUID of a dropped table does not inherit that table's shares.
 pub const SHARES_END_WITH_TABLE: u32 = 8;
-/// From this level on small objects are spread over cells below 64 KiB, and drives pack small shards into their header page.
+/// Small objects are striped over cells smaller than 64 KiB, and drives pack small shards into
+/// their header page.
 pub const SMALL_CELLS: u32 = 9;
-/// From this level on the rebuild of a replaced drive sets a placement fence in every index group.
+/// The rebuild of a replaced drive sets a placement fence in every index group.
 pub const PLACEMENT_FENCES: u32 = 9;
-/// From this level on the sealing key can be rotated.
+/// The sealing key can be rotated.
 pub const SEALING_KEY_ROTATED: u32 = 9;
-/// From this level on recipients and tokens have settings, and the last use of a token is recorded.
+/// Recipients and tokens have settings, and the last use of a token is recorded.
 pub const RECIPIENT_SETTINGS: u32 = 9;
-/// From this level on nodes report their metadata copies, rejoin after losing them, and take over drives of others.
+/// Nodes report their metadata copies, can rejoin after losing them, and can take over the drives
+/// of other nodes.
 pub const NODES_REJOIN: u32 = 9;
-/// From this level on shared tables have options, and shares have volumes and schemas with a source.
+/// Shared tables have options, and shares can contain volumes and schemas with a source.
 pub const SHARING_OPTIONS: u32 = 9;
 
-/// From this level on there are encryption, Object Lock, expiration rules, quotas and bucket policies.
+/// Buckets support encryption, Object Lock, expiration rules, quotas and bucket policies.
 pub const BUCKET_GOVERNANCE: u32 = 10;
-/// From this level on restrictions, version numbers and keys in use are recorded, and cluster time is guarded.
+/// Control state records restrictions, version numbers and the keys in use, and guards cluster
+/// time.
 pub const PROTECTION: u32 = 11;
-/// From this level on there are change logs, standbys, imported versions, counted buckets and policies of access keys.
+/// The cluster supports change logs, standbys, imported versions, usage counts of buckets and
+/// access key policies.
 pub const REPLICATION: u32 = 12;
-/// From this level on there are masks, recipient properties, owners and publishing of shares, and copies for Iceberg clients.
+/// Sharing supports masks, recipient properties, share owners, publishing, and copies for Iceberg
+/// clients.
 pub const SHARING_RULES: u32 = 13;
 
-/// The level that a cluster must have before anybody proposes `command`: a node of an older version
-/// would stop at it, or read past a part of it.
+/// Returns the feature level that the cluster must have reached before `command` may be proposed.
+/// Below that level, a node of an older version could stop at the command, or ignore fields that it
+/// does not know.
 pub fn level_of(command: &Kind) -> u32 {
     match command {
         Kind::AddNode(_)

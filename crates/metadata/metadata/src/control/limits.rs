@@ -171,7 +171,7 @@ pub const ONCE_BYTES_MAX: u64 = 1 << 30;
 /// Old answers that are forgotten when one comes: more than one, so that they become fewer.
 pub const ONCE_FORGOTTEN_MAX: usize = 8;
 /// How long the answer to a mutation of the catalog is kept for a client that asks for it again: what
-/// the catalog tells clients as the incarnation of their idempotency keys.
+/// the catalog tells clients as the lifetime of their idempotency keys.
 pub const ONCE_KEPT_MS: u64 = 30 * 60 * 1000;
 
 /// How long the location of a staged table is remembered if the table is never created: longer than any query runs.

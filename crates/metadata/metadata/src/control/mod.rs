@@ -6,8 +6,8 @@
 //! changes nothing, and every row carries the revision of its last change, on which the next change
 //! can be based. The rows are documented in `docs/internals/formats/control-rows.md`.
 //!
-//! Expiry is judged by readers, with [`ControlView::now`]; secrets are sealed by the gateway before
-//! they come here, and tokens come as hashes.
+//! Expiry is checked by readers, with [`ControlView::now`]; secrets are sealed by the gateway
+//! before they come here, and tokens come as hashes.
 
 mod basis;
 mod keys;

@@ -1,9 +1,9 @@
 //! The index plane's state: which object versions exist, and where their bytes lie.
 //!
 //! [`IndexMachine`] holds the records of buckets, or of key ranges of them: versions, uploads and parts, who holds which
-//! write, what is garbage, the write epochs and the fence. It judges preconditions and recognises
-//! retries in `apply`, so that the order of the log is the only order there is. The rows are
-//! documented in `docs/internals/formats/index-rows.md`.
+//! write, what is garbage, the write epochs and the fence. It evaluates preconditions and
+//! recognises retries in `apply`, so that the order of the log is the only order there is. The rows
+//! are documented in `docs/internals/formats/index-rows.md`.
 //!
 //! **Invariants:** a write id is unknown, referenced or garbage, never two of them, and its holders
 //! are counted in one row. A refusal changes no row. A page of a listing is complete or says that it

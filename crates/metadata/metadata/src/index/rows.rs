@@ -43,7 +43,7 @@ pub(super) fn scan_from<'r>(
     rows.scan(Bound::Included(from), to, Direction::Forward)
 }
 
-/// A bucket's row as kept: of its settings only what commands are judged by.
+/// A bucket's row as kept: of its settings only what commands are validated against.
 pub(super) fn bucket_head(
     rows: &dyn Rows,
     bucket_id: u64,
@@ -204,7 +204,7 @@ pub(super) fn version_of_order(
 /// What a row of an incarnation is called in errors.
 pub(super) const INCARNATION: &str = "incarnation row";
 
-/// All lives of nodes in this group, by incarnation.
+/// All node incarnations that this group knows, ordered by their number.
 pub(super) fn incarnation_rows(rows: &dyn Rows) -> Result<Vec<Incarnation>, ApplyError> {
     scan_prefix(rows, &[keys::table::INCARNATION])
         .map(|row| {

@@ -1,4 +1,4 @@
-//! Tables and views: their names, their places, and commits to them.
+//! Tables and views: their names, their locations, and commits to them.
 
 use crate::invariants;
 use crate::lake::{

@@ -1,4 +1,4 @@
-//! Requests that are repeated are carried out once.
+//! Requests that are repeated are executed once.
 
 use crate::invariants;
 use crate::lake::{LAKE, change_command, commit, create_namespace, lake, lake_id, levels, new};

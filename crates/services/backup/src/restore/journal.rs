@@ -10,7 +10,7 @@ use time::format_description::well_known::Rfc3339;
 /// Who adds and removes the tables of shared namespaces and prefixes.
 const DISCOVERY: &str = "lakeport:discovery";
 
-/// Actions that may take access away, and whose records have never said how.
+/// Actions that may take access away, and whose records have never described how.
 const OPAQUE_ACTIONS: [&str; 2] =
     ["s3:PutBucketPublicAccessBlock", "s3:PutBucketObjectLockConfiguration"];
 /// Parts of the actions that may take access away, and whose records say how from feature level 11 on.

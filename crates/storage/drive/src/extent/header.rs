@@ -84,7 +84,7 @@ pub(crate) fn encode_header(
     seal(&mut page[..ALIGN], key);
 }
 
-/// Reads the page found at a place: its record and inline bytes, or `None` when it is not the
+/// Reads the page found at a location: its record and inline bytes, or `None` when it is not the
 /// header that this drive wrote there in this incarnation.
 pub(crate) fn decode_header<'a>(
     page: &'a [u8],

@@ -6,11 +6,11 @@ use crate::limits::{MAP_CHANGES_AT_ONCE, MAP_LOOKS_AT_ONCE};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Places on the threads that may wait for the store of a map.
+/// Permits for the threads that may wait for the store of a map.
 ///
 /// All drives share those threads, and a drive that hangs keeps each one that asks it, also when
 /// nobody waits for the answer any more. So a drive gets a few of them, the thread itself gives its
-/// place back, and who finds none waits where it costs nobody else anything.
+/// permit back, and a caller that gets none waits without occupying a thread.
 pub(super) struct ThreadPermits {
     looks: Arc<Semaphore>,
     changes: Arc<Semaphore>,

@@ -41,14 +41,14 @@ impl Versioning {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketHandle {
     pub name: BucketName,
-    /// The bucket for incarnation.
+    /// Identifies the bucket for its whole lifetime, and is never reused.
     pub id: BucketId,
     /// Its home index group, which has its settings. [`crate::Engine::group_of`] names the group of a key.
     pub group: IndexGroupId,
     /// Epoch of its division into ranges, as last seen.
     pub range_epoch: u64,
     /// As last seen, at most a second ago: what is shown may rest on it, but what a write does is
-    /// judged in the group.
+    /// decided in the group.
     pub versioning: Versioning,
     /// When it was made.
     pub created: TimestampMs,

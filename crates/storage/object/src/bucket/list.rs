@@ -13,7 +13,7 @@ const SCAN_CHUNK: usize = 1_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketEntry {
     pub name: String,
-    /// The bucket for incarnation.
+    /// Identifies the bucket for its whole lifetime, and is never reused.
     pub id: BucketId,
     /// Who made it.
     pub owner: String,

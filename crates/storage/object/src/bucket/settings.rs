@@ -95,7 +95,8 @@ impl Engine {
     /// whatever they are.
     ///
     /// # Durability
-    /// When `Ok`, the change is committed, and every later write in the bucket is judged by it.
+    /// When `Ok`, the change is committed, and every later write in the bucket is validated against
+    /// it.
     ///
     /// # Errors
     /// [`Error::StaleRevision`] when another was faster; nothing was changed then.

@@ -23,7 +23,7 @@ pub struct GetRequest<'a> {
     pub range: Option<RangeSpec>,
     /// Which part instead of a range.
     pub part_number: Option<u32>,
-    /// Judged before anything is read.
+    /// Evaluated before anything is read.
     pub conditions: ReadConditions,
 }
 
@@ -91,9 +91,9 @@ impl Engine {
         Box::pin(async move { self.find(request).await.map(|(_, head)| head) })
     }
 
-    /// Reads an object. The record is read linearizably, conditions are judged on it, and when this
-    /// returns the first bytes are there and verified: an object whose beginning can't be read is
-    /// an error here, not a broken body.
+    /// Reads an object. The record is read linearizably, conditions are evaluated against it, and
+    /// when this returns the first bytes are there and verified: an object whose beginning can't be
+    /// read is an error here, not a broken body.
     ///
     /// # Errors
     /// [`Error::PreconditionFailed`], [`Error::NotModified`] and [`Error::RangeNotSatisfiable`] as

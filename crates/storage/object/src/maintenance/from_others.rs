@@ -86,7 +86,7 @@ impl Engine {
     }
 
     /// Makes one stripe after the other: while the drives take one, the next is read and made. Who is still
-    /// among the patients afterwards has all of its bytes.
+    /// in `repairs` afterwards has all of its bytes.
     async fn write_repairs(
         &self,
         target: &Target,
@@ -178,7 +178,8 @@ impl Engine {
     }
 }
 
-/// Hands the cells of a stripe to their drives. A patient whose drive does not take its cell is given up.
+/// Hands the cells of a stripe to their drives. A repair whose drive does not take its cell is
+/// given up.
 async fn append_all(
     repairs: &mut Vec<ShardRepair>,
     target: &Target,

@@ -28,7 +28,7 @@ pub struct CompleteUpload<'a> {
     pub upload: UploadId,
     /// Its parts, in order.
     pub parts: Vec<NamedPart>,
-    /// Judged when the object is committed.
+    /// Evaluated when the object is committed.
     pub precondition: index::Precondition,
     /// What the whole object must have.
     pub expected_checksum: Option<ObjectChecksum>,

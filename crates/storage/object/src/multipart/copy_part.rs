@@ -76,7 +76,8 @@ impl Engine {
             let get = GetRequest { range: request.range, ..source.read() };
             let answer = self.get(&get).await?;
             if answer.info.commit_order != record.commit_order {
-                // Replaced since the conditions were judged: judge what is copied.
+                // Replaced since the conditions were evaluated: evaluate them against what is
+                // copied.
                 source.evaluate_info(&answer.info)?;
                 if answer.range.len() != range.len() {
                     return Err(Error::RangeNotSatisfiable { size: answer.info.size });

@@ -16,7 +16,7 @@ pub struct CreateUpload<'a> {
     pub bucket: &'a BucketHandle,
     /// The key of the object to be.
     pub key: ObjectKey,
-    /// What is said about it.
+    /// The object's metadata.
     pub meta: ObjectMeta,
     /// The checksum that parts are to have, and whether the object's is over its whole bytes
     /// instead of over the parts' checksums.

@@ -51,7 +51,7 @@ impl Chosen {
 #[derive(Clone, Copy)]
 pub(super) struct Known<'a> {
     pub(super) map: &'a ClusterMap,
-    /// Says what they said last.
+    /// Says what they last reported.
     pub(super) drives: &'a dyn ShardStore,
     /// Those that writes had to wait for.
     pub(super) slow: &'a SlowDrives,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 /// Bytes on drives that no record refers to yet. Dropped before they are settled, they are deleted:
 /// the upload came to nothing, and no command that names them was ever proposed.
 ///
-/// Once a command was proposed, only the index may judge: [`Hold::settle`] leaves the bytes where
+/// Once a command was proposed, only the index may decide: [`Hold::settle`] leaves the bytes where
 /// they are, to be referenced, or to be found as orphans below the fence.
 pub(crate) struct Hold {
     lease: Option<WriteIdGuard>,
@@ -47,8 +47,8 @@ impl Hold {
     }
 }
 
-/// The means to delete a settled write after all, when the index has said that it never will refer
-/// to it.
+/// The means to delete a settled write after all, when the index has confirmed that it never will
+/// refer to it.
 pub(crate) struct Settled(Option<Cleanup>);
 
 impl Settled {

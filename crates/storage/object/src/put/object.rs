@@ -20,11 +20,11 @@ pub struct PutRequest<'a> {
     pub bucket: &'a BucketHandle,
     /// Under which key.
     pub key: ObjectKey,
-    /// What is said about it.
+    /// The object's metadata.
     pub meta: ObjectMeta,
     /// Size of the body, when announced.
     pub size: Option<u64>,
-    /// Judged when the record is committed.
+    /// Evaluated when the record is committed.
     pub precondition: index::Precondition,
     /// Recognises this request when it is sent again.
     pub retry: Option<RetryToken>,

@@ -14,7 +14,7 @@ pub(crate) struct Source {
     limit: u64,
     idle: Duration,
     received: u64,
-    /// How long the client was waited for since its speed was last judged.
+    /// How long the client was waited for since its speed was last checked.
     waited: Duration,
     /// Bytes received by then.
     received_at_check: u64,

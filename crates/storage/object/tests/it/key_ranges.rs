@@ -337,7 +337,7 @@ async fn set(world: &World, key: &str, value: &str) {
     assert!(!matches!(done, outcome::Kind::Refused(_)), "{done:?}");
 }
 
-/// Whether a round of the balancer began a move, which is then carried out.
+/// Whether a round of the balancer began a move, which is then executed.
 async fn balance(world: &World) -> bool {
     let round = world.engine.balance_ranges(true, Duration::from_secs(1));
     let has_begun = round.await.unwrap();

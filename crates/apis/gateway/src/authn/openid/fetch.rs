@@ -189,7 +189,7 @@ fn keys_url(config_url: &Url, text: &str) -> Result<Url, FetchError> {
     }
 }
 
-/// What somebody else wrote, for logs and people.
+/// Makes untrusted text safe to log: drops control characters and truncates it.
 fn sanitize(text: &str) -> String {
     let plain = text.chars().filter(|c| !c.is_control());
     plain.take(DISPLAY_MAX).collect()

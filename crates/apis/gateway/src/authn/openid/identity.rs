@@ -29,7 +29,8 @@ pub struct WebIdentity {
     pub expires: TimestampMs,
 }
 
-/// What a token said of somebody when it was checked. What it is worth is looked up at every request.
+/// The claims of a token at the time it was verified. The rights that they give are looked up at
+/// every request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClaimedIdentity {
     /// Name of the provider.
@@ -203,7 +204,7 @@ impl Gateway {
     }
 }
 
-/// The provider on which an identity rests, while it does.
+/// The provider that issued an identity, if it is still enabled and still accepts the identity.
 fn valid_provider(
     view: &ControlView,
     claimed: &ClaimedIdentity,

@@ -1,7 +1,7 @@
 //! Reads tokens of identity providers: JSON web tokens (RFC 7519) in their compact form.
 //!
-//! Nothing that is read here is true before [`KeySet::check`](super::keys::KeySet::check) has said so of
-//! [`Jwt::signed`].
+//! Nothing that is read here can be trusted before [`KeySet::check`](super::keys::KeySet::check)
+//! has verified [`Jwt::signed`].
 
 use super::error::WebIdentityError;
 use super::keys::{Algorithm, Signed};

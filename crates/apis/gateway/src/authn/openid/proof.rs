@@ -14,9 +14,9 @@ impl Gateway {
     /// names one ([`role_arn`](crate::role_arn)); ARNs of other kinds say nothing, since some clients can't
     /// do without.
     ///
-    /// `address` is the client's. After too many refused tokens from there, tokens are judged by what is known
-    /// here, and one that is no good by that is told to wait. Good ones are let in: others may be behind the same
-    /// address.
+    /// `address` is the client's. After too many refused tokens from there, tokens are validated
+    /// against what is known here, and one that is no good by that is told to wait. Good ones are
+    /// let in: others may be behind the same address.
     ///
     /// # Errors
     /// See [`WebIdentityError`]; each is counted.

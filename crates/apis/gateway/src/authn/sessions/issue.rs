@@ -52,7 +52,7 @@ pub enum SessionError {
     /// The name of a table that is being made would not fit either.
     #[error("the names of the table and its namespace are too long for temporary credentials")]
     NameTooLong,
-    /// What an identity provider said of the caller would not fit either.
+    /// The identity provider's claims about the caller would not fit either.
     #[error("the web identity token names too many policies, or its names are too long")]
     IdentityTooLong,
     /// A session policy that can't be read.
@@ -108,8 +108,9 @@ impl Gateway {
     }
 
     /// Makes a session of the access key that a principal came with, or that their session was made
-    /// with; or of what an identity provider said of them. Whether they may have one is for the caller to
-    /// know. An empty policy is none. It ends with what proved the principal at the latest ([`Principal::ends`]).
+    /// with; or of an identity provider's claims about them. Whether they may have one is for the
+    /// caller to know. An empty policy is none. It ends with what proved the principal at the
+    /// latest ([`Principal::ends`]).
     pub(crate) async fn new_session(
         &self,
         principal: &Principal,

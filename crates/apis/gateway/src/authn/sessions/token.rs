@@ -33,8 +33,8 @@
 //! | 28 + a + s | rest | session policy, JSON; empty: none |
 //!
 //! Whom an identity provider knows has no access key, so `a` is 0 and the check is zeros. The first byte is 4
-//! with signatures and 5 alone, and what the provider said stands before the session policy, as JSON with its
-//! length in two bytes.
+//! with signatures and 5 alone, and the provider's claim set precedes the session policy, as JSON
+//! with its length in two bytes.
 
 use crate::authn::openid::ClaimedIdentity;
 use crate::authz::decision::StagedTable;
@@ -51,7 +51,7 @@ pub const SESSION_POLICY_MAX: usize = 2_048;
 
 /// Longest name of a table that is being made, with its namespace, in bytes of JSON.
 const STAGED_MAX: usize = 1_024;
-/// Longest form of what an identity provider said of somebody, in bytes of JSON: a name or two, and thirty
+/// Longest form of an identity provider's claims, in bytes of JSON: a name or two, and thirty
 /// policies with names of forty characters.
 const IDENTITY_MAX: usize = 1_536;
 
@@ -122,7 +122,7 @@ pub(crate) struct Claims {
     pub(crate) policy: String,
 }
 
-/// What a provider said of somebody as it is sealed; `None` when it is too long for a token.
+/// A provider's claims in the form that is sealed; `None` when they are too long for a token.
 pub(super) fn sealed_identity(identity: &ClaimedIdentity) -> Option<Vec<u8>> {
     let json = serde_json::to_vec(identity).ok()?;
     (json.len() <= IDENTITY_MAX).then_some(json)
@@ -158,7 +158,7 @@ impl SessionKeys {
     }
 
     /// Seals a token; `None` when the name of the table that is being made is too long for one, or what an
-    /// identity provider said.
+    /// identity provider claimed.
     pub(crate) fn seal(&self, claims: &Claims) -> Option<Secret<String>> {
         let head = [&[VERSION], &claims.id.0[..]].concat();
         let parent = claims.parent.as_bytes();

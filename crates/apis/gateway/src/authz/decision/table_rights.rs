@@ -101,7 +101,7 @@ pub(crate) enum Ruling {
     OfTable,
 }
 
-/// What policies of `who` say to an action on a resource, rights to tables included.
+/// Evaluates the policies of `who` for an action on a resource, including rights to tables.
 pub(super) fn evaluate_policies(
     policies: &[Arc<Policy>],
     who: &Principal,

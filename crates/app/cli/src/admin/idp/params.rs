@@ -3,7 +3,7 @@
 use crate::ClientError;
 use lakeport_admin_api::{IdentityProvider, IdentityProviderSpec};
 
-/// What can be said of a provider.
+/// The parameters that can be set for a provider.
 const KEYS: [&str; 9] = [
     "config_url",
     "client_id",

@@ -39,7 +39,7 @@ pub(super) fn bind(
 }
 
 /// Binds the first tables that were shared before the cluster came to the level that knows of it. It does so once in
-/// its incarnation. What is shared stays the same, and with it generations and URLs.
+/// its lifetime. What is shared stays the same, and with it generations and URLs.
 pub(super) fn begin(change: &mut Change<'_>) -> Result<(), Stop> {
     bind_behind(change, Bytes::new())
 }

@@ -87,7 +87,8 @@ fn check_row(row: &IdentityProviderRow) -> Result<(), Stop> {
     check::description(&row.description)
 }
 
-/// What a provider can't give, and to whom, is said with each one: what is forgotten must not be open.
+/// What a provider can't give, and to whom, is stated for each one: what is forgotten must not be
+/// open.
 fn check_guards(row: &IdentityProviderRow) -> Result<(), Stop> {
     let has_claim = !row.policy_claim.is_empty();
     if has_claim == (row.allowed_policies.is_empty() && row.group_policies.is_empty()) {

@@ -88,7 +88,8 @@ fn added_before(
     Ok(Some(NodeAdded { node_id, revision }))
 }
 
-/// One address is that of one node. A node that joined and never began an incarnation has nothing: it goes.
+/// An address belongs to one node. A node that joined but never started holds no data, so it is
+/// removed.
 fn clear_address(change: &mut Change<'_>, nodes: &[NodeRow], new: &NodeRow) -> Result<(), Stop> {
     let is_there = |node: &&NodeRow| {
         node.state() != NodeState::NodeRemoved

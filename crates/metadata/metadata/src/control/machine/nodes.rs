@@ -14,7 +14,7 @@ pub(super) fn get_node(change: &Change<'_>, node_id: u64) -> Result<NodeRow, Sto
     change.get("node", &key, Reason::NoSuchNode, node_id)
 }
 
-/// Begins an incarnation of a node: a number for it, and that it is up.
+/// Starts a new incarnation of a node: assigns its number and marks the node as up.
 pub(super) fn start_incarnation(change: &mut Change<'_>, command: StartIncarnation) -> Applied {
     let mut row = get_node(change, command.node_id)?;
     if row.state() == NodeState::NodeRemoved {

@@ -1,7 +1,7 @@
 //! Mutations that happen once, however often they are asked for: what one answered is kept in the same
 //! entry as its deed, and a repeated request gets that answer.
 //!
-//! A refusal changes nothing, so it is not kept: the repeated request is judged again.
+//! A refusal changes nothing, so it is not kept: the repeated request is validated again.
 
 use super::change::{Applied, Area, Change, Stop, refuse};
 use super::check;
@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 const WHAT: &str = "answer";
 
-/// Carries out `mutate`, unless it was carried out for the same request before.
+/// Executes `mutate`, unless it was executed for the same request before.
 pub(super) fn once(
     change: &mut Change<'_>,
     warehouse: Uuid,

@@ -222,7 +222,7 @@ pub(super) fn delete_recipient(
     Ok(())
 }
 
-/// A recipient made for one token of one share has no incarnation of its own.
+/// A recipient made for one token of one share exists only with that token, and can't be changed.
 pub(super) fn check_named(recipient: &RecipientRow) -> Result<(), Stop> {
     if recipient.name.is_empty() {
         let detail = "the recipient belongs to a single token of one share, and can't be changed";

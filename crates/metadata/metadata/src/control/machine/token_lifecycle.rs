@@ -18,7 +18,8 @@ use lakeport_proto::control::{
 };
 use uuid::Uuid;
 
-/// Creates a token, and shortens the incarnation of the one that it replaces. A retry, known by id and hash, gets the token.
+/// Creates a token, and shortens the lifetime of the one that it replaces. A retry, known by id and
+/// hash, gets the token.
 pub(super) fn issue_token(change: &mut Change<'_>, command: IssueToken) -> Applied {
     let token = command.token.unwrap_or_default();
     let settings = command.settings.unwrap_or_default();
@@ -121,7 +122,7 @@ fn is_over(token: &TokenRow, now_ms: u64) -> bool {
     ends.iter().any(|&end| end != 0 && end <= now_ms)
 }
 
-/// A rotation never extends the old token's incarnation.
+/// A rotation never extends the old token's lifetime.
 fn replace(
     change: &mut Change<'_>,
     id: Uuid,

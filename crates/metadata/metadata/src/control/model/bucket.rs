@@ -8,7 +8,7 @@ use lakeport_types::{BucketId, IndexGroupId, TimestampMs};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bucket {
     pub name: String,
-    /// The bucket, for incarnation.
+    /// Identifies the bucket for its whole lifetime, and is never reused.
     pub id: BucketId,
     /// Its home: the index group that has its settings, and all keys that no move took elsewhere.
     pub index_group: IndexGroupId,

@@ -9,7 +9,7 @@ use lakeport_types::{
 };
 use std::collections::BTreeMap;
 
-/// What a cluster is for incarnation, and what all its nodes understand.
+/// The permanent identity of a cluster, and the feature level that all its nodes support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterInfo {
     pub id: ClusterId,

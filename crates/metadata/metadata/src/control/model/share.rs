@@ -12,7 +12,7 @@ use uuid::Uuid;
 /// A share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Share {
-    /// Its id, for incarnation.
+    /// Stays the same for the lifetime of the share.
     pub id: Uuid,
     /// Its name as it was written; unique without case.
     pub name: String,

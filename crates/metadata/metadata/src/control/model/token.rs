@@ -21,7 +21,7 @@ pub fn properties_row<Row: FromIterator<(String, PropertyValues)>>(properties: P
 /// Who may read shares.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recipient {
-    /// The id, for incarnation.
+    /// Stays the same for the lifetime of the recipient.
     pub id: Uuid,
     /// The name, unique without case; `None`: made for one token of one share, and goes with it.
     pub name: Option<String>,
@@ -53,7 +53,7 @@ pub struct Recipient {
 /// A credential of a recipient. The secret itself is nowhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
-    /// The id, for incarnation.
+    /// Stays the same for the lifetime of the token.
     pub id: Uuid,
     pub recipient: Uuid,
     /// The one share it was made for; `None`: of a named recipient.

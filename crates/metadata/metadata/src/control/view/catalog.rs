@@ -142,8 +142,8 @@ impl ControlView {
         self.list::<EntryRow, _>("entry", &prefix, after.map(str::as_bytes), n_max)
     }
 
-    /// The table or view whose location is or holds this path (`s3://…`), judged by whole segments:
-    /// `s3://lake/a` does not hold `s3://lake/ab`.
+    /// The table or view whose location is or holds this path (`s3://…`), compared by whole
+    /// segments: `s3://lake/a` does not hold `s3://lake/ab`.
     pub fn entry_at(&self, warehouse: Uuid, path: &str) -> Result<Option<EntryRow>, ReadError> {
         match locations::around(self.rows(), warehouse, path)? {
             Some(uuid) => {
@@ -154,7 +154,7 @@ impl ControlView {
         }
     }
 
-    /// Whether a table or view lies at this place (`s3://…`), in it or around it.
+    /// Whether a table or view lies at this location (`s3://…`), in it or around it.
     pub fn is_taken(&self, warehouse: Uuid, location: &str) -> Result<bool, ReadError> {
         let there = locations::overlapping(self.rows(), warehouse, location)?;
         Ok(there.is_some())

@@ -1,6 +1,6 @@
 //! Commands of the index plane, one file per command family.
 //!
-//! Every command judges first and writes after: a refusal leaves the rows as they were. What a
+//! Every command validates first and writes after: a refusal leaves the rows as they were. What a
 //! command needs of the group itself (commit order, fence, counts, the last stamp) lies in one row
 //! that [`Tx`] reads at the start and writes at the end.
 

@@ -2,7 +2,7 @@ use super::{Step, Stop};
 use lakeport_env::Mutant;
 use lakeport_proto::index::{ObjectVersion, Precondition, Reason};
 
-/// Judges a precondition against the live object; a delete marker counts as absent.
+/// Evaluates a precondition against the live object; a delete marker counts as absent.
 ///
 /// `If-None-Match` fails only on an object that is there, `If-Match` on an absent one is
 /// `NO_SUCH_KEY` (S3), and everything else that does not hold is `PRECONDITION_FAILED`.

@@ -291,7 +291,7 @@ pub(super) fn the_six_answers(subject: impl Fn() -> Subject) {
         subject.hand().break_device();
         let failed = drive.verify(id(4)).await;
         assert!(matches!(failed, Err(Answer::Failed { .. })), "{failed:?}");
-        // What the map alone says is still said.
+        // Queries that need only the map are still answered.
         assert_eq!(drive.verify(id(2)).await, Err(Answer::Deleted));
         Ok(())
     });
