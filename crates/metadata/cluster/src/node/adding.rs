@@ -1,9 +1,9 @@
-//! Index groups that a store gets after its bootstrap.
+//! Initialises index groups that are added after the bootstrap.
 //!
-//! The map names the first voters of such a group. Each of them makes the same first membership, as at a bootstrap, so the group
-//! begins when most of them are up, whichever these are. Whoever leads it then opens it, and only after that it gets buckets, and its
-//! votes may move. So a voter that comes late, however late, makes a membership that most of the others have gone past, and
-//! is elected by nobody.
+//! The map names the initial voters of such a group. As at bootstrap, each of them writes the same
+//! initial membership, so the group starts as soon as any majority is up. Its leader then opens it,
+//! and only an open group gets buckets or changes its voters. A voter that starts late therefore
+//! writes a membership that a majority has already moved past, and it can't win an election.
 
 use super::groups::Groups;
 use crate::error::Error;
@@ -17,7 +17,7 @@ use lakeport_proto::control::{
 use lakeport_types::NodeId;
 use std::collections::BTreeMap;
 
-/// The first membership of a group that was added, when `node` votes in it.
+/// Returns the initial membership of an added group, if `node` is one of its voters.
 pub(super) fn first_members(
     plane: Plane,
     node: NodeId,
@@ -36,8 +36,8 @@ pub(super) fn first_members(
     Some(row.voters.iter().map(member).collect())
 }
 
-/// One step for the groups that have not begun: this node begins those in which it votes, and opens those that it leads. Copies of
-/// abandoned ones go.
+/// Advances the groups that are not open yet. This node initialises those in which it votes, opens
+/// those that it leads, and removes its replicas of abandoned ones.
 pub(super) async fn step(groups: &Groups, map: &ClusterMap) {
     for row in map.unbegun_groups.values() {
         let done = match first_members(Plane::Index(row.id), groups.node, map) {
@@ -70,7 +70,8 @@ async fn begin(
     Ok(())
 }
 
-/// Gives up groups that a node was to begin which leaves: their votes can't move before there are any.
+/// Abandons unopened groups with an initial voter that is leaving or removed, because a group can't
+/// change its voters before it is initialised.
 pub(super) async fn abandon(groups: &Groups, map: &ClusterMap) {
     let stays = |node: &Node| node.state != NodeState::NodeRemoved && node.leaving_since.is_none();
     let stays = |id: &NodeId| map.nodes.get(id).is_some_and(stays);

@@ -1,5 +1,5 @@
-//! From a started node to one that lives: the bootstrap is finished, and the control plane gives this
-//! incarnation a number.
+//! The last steps of a start: the node completes an unfinished bootstrap, and gets its incarnation
+//! number from the control plane.
 
 use super::bootstrap::{bootstrap_refused, first_members};
 use super::groups::Groups;
@@ -20,14 +20,16 @@ use lakeport_types::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Pause between two tries of something that has to succeed at last.
+/// The pause between attempts at a step that must eventually succeed.
 pub(super) const RETRY: Duration = Duration::from_millis(100);
-/// How often a start that waits for other nodes says so.
+/// How often a start logs that it is waiting for other nodes.
 const SAY_EVERY: Duration = Duration::from_secs(15);
 
-/// Makes the first membership of a group that has voted and has none: its process died when the vote guard knew
-/// of the vote, and the log of nothing yet. openraft would take such a group for one that has begun, and wait
-/// for others for ever. Blocks.
+/// Writes the initial membership of a group that has a vote but an empty log. Blocks.
+///
+/// That state remains when the process dies after the vote guard has recorded the vote and before
+/// the log has an entry. openraft would consider the group initialised, and wait for its peers
+/// forever.
 pub(super) fn begin_log(
     log: &GroupLog,
     state: &GroupState,
@@ -55,8 +57,8 @@ pub(super) fn begin_log(
 }
 
 impl Groups {
-    /// Makes the groups' first memberships and proposes the first command. Every step may have been
-    /// done before.
+    /// Writes the groups' initial memberships and proposes the first command. Every step is
+    /// idempotent.
     pub(super) async fn finish_bootstrap(
         &self,
         row: &IdentityRow,
@@ -79,8 +81,8 @@ impl Groups {
         }
     }
 
-    /// Stores the hold of the feature level that this node was started with. It comes first: once the node has
-    /// announced its version, any leader may raise the level.
+    /// Stores the feature level hold that this node was started with. This must precede the new
+    /// incarnation, which announces the node's version and so lets any leader raise the level.
     async fn hold_level(&self, current: Option<u32>, settings: &Settings) -> Result<(), Error> {
         // A node without control state is new, and not part of an upgrade.
         let Some((level, current)) = settings.hold_feature_level.zip(current) else {
@@ -110,7 +112,8 @@ impl Groups {
         }
     }
 
-    /// Begins an incarnation of this node, and returns its number. `level` is the cluster's feature level as the node last knew it.
+    /// Starts an incarnation of this node and returns its number. `level` is the cluster's feature
+    /// level as the node last knew it.
     pub(super) async fn begin_incarnation(
         &self,
         level: Option<u32>,
@@ -135,7 +138,7 @@ impl Groups {
         }
     }
 
-    /// Waits until the copy of the control plane on this node has everything that was committed.
+    /// Waits until this node's control replica has applied everything that was committed.
     pub(super) async fn get_control_state(&self, settings: &Settings) -> Result<(), Error> {
         let started = tokio::time::Instant::now();
         loop {
@@ -154,7 +157,8 @@ impl Groups {
         }
     }
 
-    /// Proposes until there is an outcome. The command must bear being applied twice.
+    /// Retries a proposal until it has an outcome or the start times out. The command must be safe
+    /// to apply twice.
     async fn insist(
         &self,
         settings: &Settings,
@@ -186,7 +190,7 @@ impl Groups {
     }
 }
 
-/// From now on control state says all that the node was told at its beginning.
+/// Drops the bootstrap or join data from the identity row, because control state supersedes it.
 pub(super) fn end_beginning(row: &IdentityRow, kv: &dyn Kv) -> Result<(), Error> {
     let row = IdentityRow { beginning: Beginning::Over, ..row.clone() };
     row.store(kv)

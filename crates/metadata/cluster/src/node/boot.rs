@@ -1,4 +1,4 @@
-//! Opening what is stored of every group, and holding it against the vote guard.
+//! Opens the stored log and state of every group, and checks them against the vote guard.
 
 use crate::error::Error;
 use crate::fatal::FatalHook;
@@ -15,14 +15,14 @@ use lakeport_metadata::{Plane, StateMachine};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// What is stored of the groups of a node, found good.
+/// The stored groups of a node, after validation.
 pub(crate) struct Opened {
     pub(crate) groups: Vec<(Arc<GroupLog>, Arc<GroupState>)>,
     pub(crate) writer: Arc<LogWriter>,
 }
 
 impl Opened {
-    /// The newest stamp in any of the groups; 0 in a new store.
+    /// Returns the newest timestamp in any group, or 0 in a new store.
     pub(crate) fn last_stamp(&self) -> lakeport_types::TimestampMs {
         let stamps = self.groups.iter().map(|(_, state)| state.stamp());
         stamps.max().unwrap_or_default()
@@ -32,7 +32,7 @@ impl Opened {
 /// Opens all groups. Blocks.
 ///
 /// # Errors
-/// [`Error::Amnesiac`], [`Error::Hole`] or [`Error::Damaged`]: then this node must not vote.
+/// After [`Error::Amnesiac`], [`Error::Hole`] or [`Error::Damaged`], this node must not vote.
 pub(crate) fn open(
     identity: NodeIdentity,
     planes: &[Plane],
@@ -43,8 +43,8 @@ pub(crate) fn open(
     if planes.len() > GROUPS_MAX {
         return Err(Error::TooManyGroups { n: planes.len(), max: GROUPS_MAX });
     }
-    // What a killed process had written but not flushed is readable now. From here on it counts as
-    // flushed, so it has to be.
+    // Unflushed writes of a killed process are readable here. Raft will treat them as durable, so
+    // they must be flushed first.
     kv.flush()?;
     let NodeIdentity { cluster, node } = identity;
     let simulated = settings.simulated_drives.clone();
@@ -62,14 +62,15 @@ pub(crate) fn open(
     for plane in planes {
         let (log, state) = open_group(*plane, kv, fatal)?;
         let guarded = before.groups.get(plane).copied().unwrap_or_default();
-        // Where others vote too they would elect somebody on the word of this log, and lose what it has lost.
+        // Only a sole voter may accept the loss. Other voters could elect a leader with the vote of
+        // this truncated log, and lose the same entries.
         let accepts_loss =
             settings.accept_log_loss && membership(*plane, &log, &state)?.voter_ids().eq([node.0]);
         let guarded = check_against_guard(&log, &**kv, guarded, accepts_loss)?;
         record.groups.insert(*plane, guarded);
         groups.push((log, state));
     }
-    // Also brings a guard up to date that was empty or left out before.
+    // This also updates a guard file that was empty or had been skipped.
     guard.wait(guard.submit(&record));
     let (working, all) = guard.health();
     metrics::gauge!("lakeport_raft_vote_guards", "state" => "working").set(working as f64);
@@ -82,7 +83,7 @@ pub(crate) fn open(
     Ok(Opened { groups, writer })
 }
 
-/// Compares the logs of a node that has not started with its vote guard, as its start would. Blocks.
+/// Checks the logs of a stopped node against its vote guard, as a start would. Blocks.
 ///
 /// # Errors
 /// [`Error::Amnesiac`], or another reason why the node can't start.
@@ -99,7 +100,7 @@ pub fn check_vote_guard(kv: &Arc<dyn Kv>, guard_dirs: &[PathBuf]) -> Result<(), 
     Ok(())
 }
 
-/// Opens what is stored of one group, which may be nothing. Blocks.
+/// Opens the stored log and state of one group, which may both be empty. Blocks.
 ///
 /// # Errors
 /// [`Error::Hole`] or [`Error::Damaged`].

@@ -1,4 +1,4 @@
-//! What a bootstrap makes of each node.
+//! Derives each node's identity and initial memberships from the bootstrap command.
 
 use super::cluster_node::Bootstrap;
 use super::identity::{Beginning, IdentityRow, NodeIdentity};
@@ -19,7 +19,7 @@ use prost::Message;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// The first voters of the control plane.
+/// Returns the initial voters of the control plane.
 fn control_voters(command: &Initialize) -> Vec<u64> {
     let nodes = command.nodes.iter();
     let nodes = nodes.map(|n| (NodeId(n.node_id), n.zone.parse().unwrap_or_default()));
@@ -29,7 +29,7 @@ fn control_voters(command: &Initialize) -> Vec<u64> {
     voters.into_iter().map(|node| node.0).collect()
 }
 
-/// What the store of a node is to say of it.
+/// Builds the identity row of a node that takes part in the bootstrap.
 pub(super) fn identity_of(bootstrap: &Bootstrap) -> Result<IdentityRow, Error> {
     let refused = |reason: &str| Error::BootstrapRefused { reason: reason.into() };
     let command = &bootstrap.command;
@@ -55,8 +55,8 @@ pub(super) fn identity_of(bootstrap: &Bootstrap) -> Result<IdentityRow, Error> {
     })
 }
 
-/// What the store of a node says that a cluster has taken in: it has a copy of the control plane, and
-/// gets others when it is given votes.
+/// Builds the identity row of a node that joins an existing cluster. It starts with a control
+/// replica only, and gets index replicas when it is made a voter.
 pub(super) fn joined(identity: NodeIdentity, introduction: &Initialize) -> IdentityRow {
     IdentityRow {
         identity,
@@ -65,8 +65,8 @@ pub(super) fn joined(identity: NodeIdentity, introduction: &Initialize) -> Ident
     }
 }
 
-/// Applies the bootstrap to rows that nobody keeps: what would be refused must not leave a store that
-/// belongs to a cluster which never comes to be.
+/// Applies the bootstrap command to a throwaway store. A command that would be refused must not
+/// leave behind a store that belongs to a cluster which will never exist.
 pub(super) fn rehearse(command: Initialize, clock: &dyn Clock) -> Result<(), Error> {
     let rows = MemKv::new().rows(crate::keys::ROWS);
     let mut overlay = Overlay::new(&*rows);
@@ -84,8 +84,8 @@ pub(super) fn bootstrap_refused(refused: &Refused) -> Error {
     Error::BootstrapRefused { reason: format!("{:?}: {}", refused.reason(), refused.detail) }
 }
 
-/// The first membership of a group, when `node` votes in it. Every voter makes it, and it is the same one:
-/// so the group begins as soon as most of them are up, whichever these are.
+/// Returns the initial membership of a group, if `node` is one of its voters. Every voter writes
+/// the same one, so the group starts as soon as any majority is up.
 pub(super) fn first_members(
     plane: Plane,
     node: u64,
@@ -110,7 +110,6 @@ pub(super) fn first_members(
     Some(ids.into_iter().map(member).collect())
 }
 
-/// Where the nodes of a bootstrap are.
 pub(super) fn addresses(command: &Initialize) -> BTreeMap<NodeId, String> {
     let nodes = command.nodes.iter();
     let nodes = nodes.filter(|n| n.state() != NodeState::NodeRemoved);

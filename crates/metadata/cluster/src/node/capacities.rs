@@ -1,4 +1,4 @@
-//! Keeps track of which nodes can write metadata, and hands over leadership when this one can't.
+//! Tracks which nodes can write metadata, and transfers leadership when this node can't.
 
 use super::groups::Groups;
 use crate::group::{Capacity, OtherVoters, RaftGroup};
@@ -17,19 +17,19 @@ use tokio::time::timeout;
 
 const EVERY: Duration = Duration::from_secs(1);
 const ASK_LIMIT: Duration = Duration::from_millis(500);
-/// The voters of this node's groups are asked each time. Only health needs the other nodes, so
-/// they take turns.
+/// The voters of this node's groups are polled in every round. The other nodes matter only for
+/// health reports, so they are polled in rotation.
 const OTHERS_PER_ROUND: usize = 8;
-/// A report is forgotten when so many requests in a row failed.
+/// A report is discarded after this many consecutive failed requests.
 const MISSES_MAX: u8 = 3;
 
-/// What this node knows of the others. Nodes of earlier releases report nothing.
+/// The capacity that each node last reported. Nodes of earlier releases report nothing.
 #[derive(Default)]
 pub(super) struct Capacities(Mutex<Known>);
 
 #[derive(Default)]
 struct Known {
-    /// With the number of requests that failed since.
+    /// Each report is paired with the number of requests that have failed since.
     reports: BTreeMap<NodeId, (Capacity, u8)>,
     map: Option<Arc<ClusterMap>>,
 }
@@ -67,7 +67,7 @@ impl Known {
         }
     }
 
-    /// Whether it is for lack of capacity that a group takes no new objects.
+    /// Whether a lack of capacity keeps a group with these voters from accepting new objects.
     fn blocks(&self, voters: &[NodeId]) -> bool {
         let up = voters.iter().filter(|node| self.is_up(**node));
         let is_able = |node: &&NodeId| self.of(**node).is_none_or(|c| c == Capacity::Ready);
@@ -77,14 +77,14 @@ impl Known {
 }
 
 impl Capacities {
-    /// Whether a node is not known to be unable to lead.
+    /// Whether a node has the capacity to lead. A node without a report is assumed to have it.
     pub(super) fn may_lead(&self, node: NodeId) -> bool {
         self.0.lock().of(node).is_none_or(|c| c == Capacity::Ready)
     }
 }
 
 impl Groups {
-    /// Whether every group takes new objects, and what is wrong with any node's store.
+    /// Returns whether every group accepts new objects, and the storage problems of all nodes.
     pub(super) fn write_status(&self) -> (bool, Vec<String>) {
         let Some(control) = self.local(Plane::Control) else {
             return (true, Vec::new());
@@ -122,7 +122,8 @@ impl Groups {
         }
     }
 
-    /// Tells a group how its other voters are, and hands it over if they can do what this node can't.
+    /// Tells a group the capacity of its other voters, and transfers its leadership if they can
+    /// commit writes that this node can't.
     async fn steer(&self, group: &RaftGroup) {
         let (own, voters) = (group.capacity(), group.voters());
         let next = {
@@ -160,7 +161,8 @@ pub(super) async fn run(groups: Arc<Groups>, job: Job) {
 }
 
 async fn exchange(groups: &Arc<Groups>, round: usize) -> Result<(), Failure> {
-    // Without a new map the last one serves: this must go on when the node can't write.
+    // The previous map is used if no newer one is available, because this job must keep working
+    // when the node can't write.
     if let Ok(Ok(view)) = timeout(ASK_LIMIT, groups.control(Freshness::Confirmed)).await
         && let Ok(Some(map)) = view.map()
     {
@@ -172,7 +174,7 @@ async fn exchange(groups: &Arc<Groups>, round: usize) -> Result<(), Failure> {
     {
         let known = groups.capacities.0.lock();
         let nodes = known.map.iter().flat_map(|map| map.nodes.keys().copied());
-        // Also those that are down with a report, until that is forgotten.
+        // A node that is down is polled until its report has been discarded.
         let rest =
             nodes.filter(|n| !requested.contains(n) && (known.is_up(*n) || known.of(*n).is_some()));
         let rest: Vec<NodeId> = rest.collect();

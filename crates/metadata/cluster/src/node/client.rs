@@ -12,8 +12,8 @@ use std::pin::pin;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long the copy on this node may take before others are asked as well. Several times what a round
-/// through a busy cluster takes; a copy that waits for a slow drive takes longer.
+/// How long the local replica may take before a query is also sent to other nodes. This is several
+/// round trips in a busy cluster, but less than a replica on a slow drive takes.
 const HEDGED_AFTER: Duration = Duration::from_millis(50);
 
 #[async_trait]
@@ -36,7 +36,7 @@ impl MetadataClient for Groups {
         {
             return Ok(refused);
         }
-        // The time is recorded from the feature level on at which every node reads it.
+        // Commands carry the time only from the feature level at which every node can read it.
         let time = status.is_recorded.then(|| guard.command_time());
         let command = Bytes::from(IndexMachine::encode_timed(command, time));
         let outcome = self.propose(plane, command).await?;
@@ -69,7 +69,7 @@ impl MetadataClient for Groups {
         let command = Bytes::from(ControlMachine::encode(command));
         let outcome = self.propose(plane, command).await?;
         match ControlMachine::decode_outcome(&outcome).map_err(|e| corrupt(plane, &e))? {
-            // Any command can meet this, so no caller should have to know it.
+            // Any command can be refused for this reason, so it is handled here for all callers.
             control::outcome::Kind::Refused(refused)
                 if refused.reason() == control::Reason::ReadOnly =>
             {
@@ -88,8 +88,8 @@ impl MetadataClient for Groups {
 }
 
 impl Groups {
-    /// The answer of the copy on this node, unless there is none or it keeps us waiting: then of whichever
-    /// has it first.
+    /// Queries the local replica. If there is none, other nodes are asked. If it is slow, the query
+    /// is hedged and the first answer wins.
     async fn query(
         &self,
         plane: Plane,
@@ -116,7 +116,7 @@ impl Groups {
         }
     }
 
-    /// The answer of the copy on this node; `None` when another node has to be asked.
+    /// Queries the local replica. Returns `None` if another node must be asked.
     async fn query_here(
         &self,
         plane: Plane,
@@ -128,13 +128,14 @@ impl Groups {
         };
         let ask = || group.query_now(query);
         match if scans { blocking(ask) } else { ask() } {
-            // It was given up since.
+            // The replica was closed after it was confirmed.
             Err(MetadataError::Unavailable { .. }) if !group.is_alone() => Ok(None),
             answer => answer.map(Some),
         }
     }
 
-    /// Refuses a command that some node would stop at, because it runs an older version.
+    /// Refuses a command above the cluster's feature level, since it would halt a node that runs an
+    /// older version.
     async fn check_level(
         &self,
         command: &control::command::Kind,
@@ -143,7 +144,7 @@ impl Groups {
         if needed <= 1 {
             return Ok(None);
         }
-        // The level only rises.
+        // The level never falls, so a slightly stale view is safe.
         let cluster = self.control(Freshness::Confirmed).await?.cluster()?;
         if cluster.is_some_and(|cluster| cluster.feature_level >= needed) {
             return Ok(None);
@@ -158,8 +159,8 @@ impl Groups {
     }
 }
 
-/// Whether a query may read many rows: it is asked where it does not hold up other tasks. The rest
-/// reads a few rows, mostly from memory, for which a change of threads costs more than the answer.
+/// Whether a query may read many rows, and so must run where it doesn't block other tasks. The
+/// other queries read a few rows, mostly from memory, which costs less than switching threads.
 fn scans(query: &index::query::Kind) -> bool {
     use index::query::Kind;
     !matches!(query, Kind::GetBucket(_) | Kind::Lookup(_) | Kind::GetUpload(_))

@@ -1,7 +1,8 @@
 //! Watches this node's wall clock, and records the cluster time.
 //!
-//! A node whose clock differs from the others' refuses valid signatures and accepts expired tokens, so it reports
-//! that it is not ready and leads nothing. A clock that differs from the cluster time only pauses irreversible actions.
+//! A node whose clock differs from the others' refuses valid signatures and accepts expired tokens,
+//! so it reports that it is not ready and leads nothing. A clock that differs from the cluster time
+//! only pauses irreversible actions.
 
 use super::groups::Groups;
 use crate::group::RaftGroup;
@@ -20,12 +21,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const EVERY: Duration = Duration::from_secs(1);
-/// How often the clocks of the voters are compared while nothing is amiss.
+/// How often the voters' clocks are compared while the cluster time is not paused.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
-/// How often the cluster time is recorded: well within the step that a starting node accepts.
+/// How often the cluster time is recorded. This is well within the step that a starting node
+/// accepts.
 const RECORD_EVERY_MS: u64 = 60_000;
 
-/// By how much the clock of this node is wrong, in ms; 0 is right, as far as that is known.
+/// The error of this node's clock in milliseconds, or 0 if none is known.
 #[derive(Default)]
 pub(crate) struct ClockError(AtomicU64);
 
@@ -35,7 +37,7 @@ impl ClockError {
         (ms > 0).then(|| Duration::from_millis(ms))
     }
 
-    /// Keeps what was found, and says when that is news.
+    /// Stores the result of a comparison, and logs when the clock becomes wrong or correct.
     fn set(&self, wrong_by: Option<u64>) {
         let before = self.0.swap(wrong_by.unwrap_or(0), Ordering::Relaxed);
         match (before, wrong_by) {
@@ -81,8 +83,8 @@ impl Groups {
         }
     }
 
-    /// Ends a pause that has a plausible cause, and records the time when that is due. `was_paused` says that the clocks
-    /// were compared because of the pause.
+    /// Ends a pause that has a plausible cause, and records the cluster time when that is due.
+    /// `was_paused` means that the clocks were just compared because of the pause.
     async fn record_time(
         &self,
         control: &RaftGroup,
@@ -91,7 +93,8 @@ impl Groups {
     ) -> Result<(), Failure> {
         let guard = &self.deps.clock_guard;
         let recorded = view.counters().clock;
-        // An idle cluster of an earlier release has old stamps, and the other nodes vouch for this one's clock.
+        // An idle cluster of an earlier release has old timestamps, so the other nodes' clocks
+        // vouch for this one instead.
         let is_vouched_for = recorded.is_none() && !control.is_alone();
         let max_downtime = match is_vouched_for {
             true => Duration::MAX,
@@ -115,7 +118,7 @@ impl Groups {
         }
         let command =
             control::command::Kind::SetClock(SetClock { row: Some(row), is_confirmation: false });
-        // If it is refused, another record came first; the next round starts from that one.
+        // A refusal means that another record came first. The next round starts from that one.
         self.propose_control(command).await?;
         self.control(Freshness::Linearizable).await?;
         Ok(())
@@ -157,8 +160,9 @@ impl Groups {
         })
     }
 
-    /// Until the cluster time is recorded, the index ends retention by its stamps. While those are in doubt, this
-    /// refuses to end or weaken a retention that is still in force.
+    /// Refuses to end or weaken a retention that is still in force by the cluster time. This is
+    /// needed while the clock is in doubt and the cluster time is not recorded yet, because the
+    /// index then expires retention by its own timestamps.
     pub(super) async fn check_lock(
         &self,
         group: lakeport_types::IndexGroupId,

@@ -34,36 +34,35 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinError;
 
-/// What a node is given.
 #[derive(Clone)]
 pub struct Deps {
     /// The node's metadata store, opened with [`crate::FAMILIES`].
     pub kv: Arc<dyn Kv>,
     pub clock: Arc<dyn Clock>,
-    /// How peers are reached; [`crate::NoPeers`] on a single node.
+    /// The transport to other nodes, which is [`crate::NoPeers`] on a single node.
     pub transport: Arc<dyn PeerTransport>,
-    /// What peers reach: it gets the groups as they start.
+    /// The service that other nodes call. Each group is added to it when it starts.
     pub service: PeerService,
 }
 
 impl Deps {
-    /// Of a node that has no peers.
+    /// Returns the dependencies of a node without peers.
     pub fn alone(kv: Arc<dyn Kv>, clock: Arc<dyn Clock>) -> Self {
         Self { kv, clock, transport: Arc::new(NoPeers), service: PeerService::default() }
     }
 }
 
-/// A cluster to be bootstrapped. Every node of it is given the same command, and does its own part: what is
-/// done twice is done once.
+/// The parameters of a bootstrap. Every initial node is given the same command and does its own
+/// part, and steps that several nodes repeat take effect only once.
 #[derive(Clone, Debug)]
 pub struct Bootstrap {
-    /// This node, one of [`Found::nodes`].
+    /// This node, which must be one of [`Initialize::nodes`].
     pub node: NodeId,
-    /// The first command of the control plane: cluster, nodes, drives, groups.
+    /// The first command of the control plane, which lists the nodes, drives and groups.
     pub command: Initialize,
 }
 
-/// A node with its groups.
+/// A running node and its Raft groups.
 pub struct ClusterNode {
     identity: NodeIdentity,
     groups: Arc<Groups>,
@@ -73,17 +72,17 @@ pub struct ClusterNode {
 }
 
 impl ClusterNode {
-    /// Bootstraps a cluster in an empty metadata store and starts this node of it. With several nodes it
-    /// returns when enough of them do the same.
+    /// Bootstraps a cluster in an empty metadata store and starts this node. With several nodes, it
+    /// returns when enough of them have done the same.
     ///
-    /// A bootstrap that was broken off is finished by the next [`ClusterNode::start`].
+    /// The next [`ClusterNode::start`] completes an interrupted bootstrap.
     ///
     /// # Durability
-    /// On `Ok` the cluster exists: its first command is committed.
+    /// On `Ok` the cluster's first command is committed.
     ///
     /// # Errors
-    /// [`Error::AlreadyBootstrapped`] when the store belongs to somebody, [`Error::BootstrapRefused`] when
-    /// the command makes no sense; and as [`ClusterNode::start`].
+    /// [`Error::AlreadyBootstrapped`] if the store belongs to a node, [`Error::BootstrapRefused`]
+    /// if the command is invalid, and the errors of [`ClusterNode::start`].
     pub fn initialize(
         bootstrap: Bootstrap,
         settings: Settings,
@@ -95,14 +94,14 @@ impl ClusterNode {
         })
     }
 
-    /// Makes an empty metadata store that of a node of a cluster about to be: [`ClusterNode::start`] does
-    /// the rest. Blocks.
+    /// Assigns an empty metadata store to a node of a new cluster. [`ClusterNode::start`] completes
+    /// the bootstrap. Blocks.
     ///
     /// # Durability
     /// On `Ok` the store belongs to the node.
     ///
     /// # Errors
-    /// [`Error::AlreadyBootstrapped`], [`Error::BootstrapRefused`].
+    /// [`Error::AlreadyBootstrapped`] or [`Error::BootstrapRefused`].
     pub fn prepare(bootstrap: Bootstrap, kv: &dyn Kv, clock: &dyn Clock) -> Result<(), Error> {
         if let Some(row) = IdentityRow::load(kv)? {
             let NodeIdentity { cluster, node } = row.identity;
@@ -113,9 +112,9 @@ impl ClusterNode {
         row.store(kv)
     }
 
-    /// Makes an empty metadata store that of a node that a cluster has taken in. `introduction` names the
-    /// cluster, its nodes and its sealed keys: what the node needs until it has a copy of control state.
-    /// Blocks.
+    /// Assigns an empty metadata store to a node that a cluster has admitted. `introduction` holds
+    /// the cluster's id, nodes and sealed keys, which the node needs until it has a replica of the
+    /// control state. Blocks.
     ///
     /// # Durability
     /// On `Ok` the store belongs to the node.
@@ -134,23 +133,24 @@ impl ClusterNode {
         joined(identity, introduction).store(kv)
     }
 
-    /// Starts the node that the metadata store belongs to: opens and checks its groups, waits until
-    /// they can be used, and begins a new incarnation.
+    /// Starts the node that owns the metadata store. This opens and checks its groups, waits until
+    /// they are usable, and starts a new incarnation.
     ///
     /// # Errors
-    /// [`Error::NotBootstrapped`] for an empty store; [`Error::Amnesiac`], [`Error::Hole`] and
-    /// [`Error::Damaged`] when the node must not take part; [`Error::StartTimeout`].
+    /// [`Error::NotBootstrapped`] for an empty store, and [`Error::StartTimeout`]. After
+    /// [`Error::Amnesiac`], [`Error::Hole`] or [`Error::Damaged`], the node must not take part in
+    /// the cluster.
     pub fn start(settings: Settings, deps: Deps) -> BoxFuture<'static, Result<Arc<Self>, Error>> {
         Box::pin(async move {
             let Some(runtime) = settings.runtime.clone() else {
                 return Self::start_here(settings, deps).await;
             };
-            // What it starts stays there.
+            // The tasks that the start spawns stay on that runtime.
             let started = runtime.spawn(Self::start_here(settings, deps));
             match started.await.map_err(JoinError::try_into_panic) {
                 Ok(started) => started,
                 Err(Ok(panic)) => std::panic::resume_unwind(panic),
-                // The runtime was told to end, and the process with it.
+                // The runtime is shutting down, and so is the process.
                 Err(Err(_)) => std::future::pending().await,
             }
         })
@@ -176,7 +176,7 @@ impl ClusterNode {
             let beginning = decode_beginning(&row)?;
             let is_bootstrapper = matches!(row.beginning, Beginning::Bootstrap(_));
             let (mut groups, mut map) = (HashMap::new(), None);
-            // The control plane is the first of them.
+            // The control plane comes first, so the map is available for the index groups.
             for (log, state) in opened.groups {
                 if log.plane() == Plane::Control {
                     map = local_map(&state);
@@ -222,7 +222,8 @@ impl ClusterNode {
             let level = map.map(|map| map.cluster.feature_level);
             let incarnation = groups.begin_incarnation(level, &settings).await?;
             if row.beginning != Beginning::Over {
-                // A node without a vote gets its copy later than that, and would have forgotten everybody.
+                // A non-voter receives its replica later. If the join data were dropped before
+                // that, a restart would leave the node without any peer's address.
                 groups.get_control_state(&settings).await?;
                 end_beginning(&row, &*deps.kv)?;
             }
@@ -235,7 +236,6 @@ impl ClusterNode {
         })
     }
 
-    /// The cluster this node belongs to.
     pub fn cluster(&self) -> ClusterId {
         self.identity.cluster
     }
@@ -244,71 +244,71 @@ impl ClusterNode {
         self.identity.node
     }
 
-    /// The number of this incarnation of the node: no other incarnation of any node has it.
+    /// Returns this incarnation's number, which is unique across all nodes and starts.
     pub fn incarnation(&self) -> u64 {
         self.write_ids.incarnation()
     }
 
-    /// The write ids of this incarnation.
     pub fn write_ids(&self) -> Arc<WriteIds> {
         self.write_ids.clone()
     }
 
-    /// What the layers above use.
     pub fn client(&self) -> Arc<dyn MetadataClient> {
         self.groups.clone()
     }
 
-    /// Whether this node leads a group now. Another one may lead it a moment later.
+    /// Whether this node leads the group. The answer may be outdated at once.
     pub fn leads(&self, plane: Plane) -> bool {
         self.groups.local(plane).is_some_and(|group| group.leads())
     }
 
-    /// Who leads a group with a copy here, as far as this node knows.
+    /// Returns the last known leader of a group that has a replica on this node.
     pub fn leader(&self, plane: Plane) -> Option<NodeId> {
         self.groups.local(plane).and_then(|group| group.leader())
     }
 
-    /// The nodes that vote in the control plane, as far as this one knows.
+    /// Returns the voters of the control plane, as the local replica knows them.
     pub fn control_voters(&self) -> Vec<NodeId> {
         let control = self.groups.local(Plane::Control);
         control.map_or_else(Vec::new, |group| group.voters())
     }
 
-    /// The groups that this node leads, as it sees them. Takes a second where some voter is behind.
+    /// Returns the status of the groups that this node leads. Takes a second if a voter is behind.
     pub fn led_groups(&self) -> BoxFuture<'_, Vec<LedGroup>> {
         Box::pin(self.groups.led_groups())
     }
 
-    /// Has another voter lead a group that this node leads.
+    /// Transfers the leadership of a group from this node to another voter.
     ///
     /// # Errors
-    /// Why not, for people; nothing was changed then.
+    /// A message for the operator. Nothing was changed in that case.
     pub fn hand_on(&self, plane: Plane, to: NodeId) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(self.groups.hand_on(plane, to))
     }
 
-    /// Gives the vote that a node has in the control plane to another one. This node has to lead it.
+    /// Replaces the control plane's voter `from` with `to`. This node must be the leader.
     ///
     /// # Errors
-    /// Why not, for people.
+    /// A message for the operator.
     pub fn exchange_vote(&self, from: NodeId, to: NodeId) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(self.groups.exchange_vote(from, to))
     }
 
-    /// Hands the groups led here to other nodes that vote in them, as far as there are any: before a
-    /// stop, so that nobody waits for an election.
+    /// Transfers every group that this node leads to another voter, if it has one. Call this before
+    /// a shutdown, so that no request has to wait for an election.
     pub fn hand_over(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.groups.hand_over())
     }
 
-    /// Tells the cluster that this node is about to stop, so that no write waits for it. Does nothing where
-    /// that is known, or where no other node is up; gives up after two seconds.
+    /// Tells the cluster that this node is about to stop, so that no write waits for it. Does
+    /// nothing if it is already recorded as down or no other node is up. Times out after two
+    /// seconds.
     pub fn say_farewell(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.groups.say_farewell())
     }
 
-    /// Freezes this node's copy of a group, with everything acknowledged before the call. `None` if it has no such copy.
+    /// Takes a snapshot of the local replica of a group, with everything acknowledged before the
+    /// call. Returns `None` if this node has no such replica.
     ///
     /// # Errors
     /// The group is unavailable, or can't be read.
@@ -319,25 +319,26 @@ impl ClusterNode {
         Box::pin(self.groups.export(plane))
     }
 
-    /// The index groups placed here.
+    /// Returns the index groups that have a replica on this node.
     pub fn index_groups(&self) -> Vec<IndexGroupId> {
         self.groups.index_groups()
     }
 
-    /// How this node is, for health checks. Asks nobody.
+    /// Returns this node's state for health checks, without contacting other nodes.
     pub fn readiness(&self) -> Readiness {
         self.groups.readiness()
     }
 
-    /// Stops the groups and waits until everything is flushed. Proposals under way end with an
+    /// Stops the groups and waits until everything is flushed. Proposals in flight end with an
     /// unknown outcome.
     ///
     /// # Durability
-    /// Nothing depends on it: what was acknowledged is durable all the time.
+    /// Acknowledged writes are durable whether or not this is called.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.jobs.abort();
-            // All of them first: one that fails because another one has stopped is no failure.
+            // All groups are marked first, so that an error caused by another group's shutdown is
+            // not reported as a failure.
             let running = self.groups.all();
             for group in &running {
                 group.begin_shutdown();
@@ -355,12 +356,11 @@ impl ClusterNode {
     }
 }
 
-/// What a node does for its groups all the time.
 fn start_jobs(groups: &Arc<Groups>, write_ids: &Arc<WriteIds>, settings: &Settings) -> JobSet {
     let mut jobs = settings.runner.job_set();
     jobs.spawn("node-liveness", groups, keeper::run);
     jobs.spawn("lost-node-cleanup", groups, incarnations::run);
-    // Only a start of the process cleans up a replica that is half opened or half removed.
+    // Only a restart of the process cleans up a half-opened or half-removed replica.
     jobs.spawn_essential("index-replicas", |job| copies::run(groups.clone(), job));
     jobs.spawn("clock-check", groups, clock_watch::run);
     jobs.spawn("slow-log-check", groups, slow_log::run);
@@ -371,7 +371,8 @@ fn start_jobs(groups: &Arc<Groups>, write_ids: &Arc<WriteIds>, settings: &Settin
     jobs
 }
 
-/// The first membership of a group that the node may have to make: at the bootstrap, or when the group was added.
+/// Returns the initial membership that this node may have to write for a group, which comes from
+/// the bootstrap or from the map row of an added group.
 fn members_to_begin(
     plane: Plane,
     node: NodeId,
@@ -382,13 +383,13 @@ fn members_to_begin(
     bootstrapped.or_else(|| adding::first_members(plane, node, map?))
 }
 
-/// The cluster map as this node last knew it.
+/// Returns the cluster map of the local replica, which may be stale.
 fn local_map(control: &GroupState) -> Option<Arc<ClusterMap>> {
     let (rows, index) = control.indexed_view().ok()?;
     ControlView::new(rows, index).ok()?.map().ok()?
 }
 
-/// Where the other nodes were when this one last heard of them.
+/// Returns the last known addresses of the nodes.
 fn known_addresses(
     control: &RaftGroup,
     beginning: Option<&Initialize>,
@@ -403,13 +404,12 @@ fn known_addresses(
     known
 }
 
-/// Ends what earlier lives of this node have left open, and renews the write epochs from time to
-/// time.
+/// Closes this node's earlier incarnations, and periodically renews the write epochs.
 async fn keep_write_ids(
     (groups, write_ids, interval): (Arc<Groups>, Arc<WriteIds>, Duration),
     job: Job,
 ) {
-    // Also in groups without a copy here: this node writes to all of them.
+    // This includes groups without a local replica, because this node writes to all of them.
     let mut pending = loop {
         match groups.all_index_groups().await {
             Ok(all) => break all,

@@ -1,9 +1,9 @@
-//! Which index groups have a copy on this node: what the map says, while the node runs.
+//! Keeps the index replicas on this node in line with the cluster map.
 //!
-//! A node that is to vote in a group makes an empty copy, and the group's leader fills it. A node that no
-//! longer votes keeps its copy as a former voter, until the leader has made do without it and control
-//! state says so; only then the copy is removed. Its vote stays for ever: it never votes twice in a term,
-//! even if it becomes a member again.
+//! A node that is assigned as a voter creates an empty replica, which the group's leader fills. A
+//! former voter keeps its replica until the leader has removed it from the group and control state
+//! records that. The node's Raft vote is kept forever, so that it never votes twice in a term even
+//! if it becomes a member again.
 
 use super::adding;
 use super::boot;
@@ -20,7 +20,7 @@ use lakeport_proto::control::NodeState;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the copies are compared with the map.
+/// How often the replicas are compared with the map.
 const EVERY: Duration = Duration::from_millis(500);
 
 /// Runs on every node, until it is removed from the cluster.
@@ -52,7 +52,7 @@ pub(super) async fn run(groups: Arc<Groups>, job: Job) {
     }
 }
 
-/// Makes and removes copies.
+/// Creates and removes local replicas to match the map.
 async fn follow(groups: &Groups, map: &ClusterMap) -> Result<(), Error> {
     for row in map.index_groups.values() {
         let plane = Plane::Index(row.id);
@@ -68,7 +68,8 @@ async fn follow(groups: &Groups, map: &ClusterMap) -> Result<(), Error> {
 }
 
 impl Groups {
-    /// Starts an empty copy of a group. A crash in between leaves one too, which the leader fills as well.
+    /// Starts an empty replica of a group. A crash midway may leave an empty replica, which the
+    /// leader fills in the same way.
     pub(super) async fn open_copy(&self, plane: Plane) -> Result<(), Error> {
         let (log, state) = blocking(|| {
             self.keep_planes(|planes| planes.push(plane))?;
@@ -81,7 +82,7 @@ impl Groups {
         Ok(())
     }
 
-    /// Ends the copy of a group that has done without it, and removes it.
+    /// Stops and deletes the local replica of a group that no longer needs it.
     pub(super) async fn close_copy(&self, plane: Plane) -> Result<(), Error> {
         let Some(group) = self.running.write().remove(&plane) else {
             return Ok(());
@@ -95,7 +96,7 @@ impl Groups {
         Ok(())
     }
 
-    /// Changes the list of groups that a start opens. Durable when it returns.
+    /// Durably changes the list of groups that a start opens.
     fn keep_planes(&self, change: impl FnOnce(&mut Vec<Plane>)) -> Result<(), Error> {
         let mut row = IdentityRow::load(&*self.kv)?.ok_or(Error::NotBootstrapped)?;
         let before = row.groups.clone();

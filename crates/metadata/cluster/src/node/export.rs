@@ -1,4 +1,4 @@
-//! A group's state at one moment, for backups.
+//! Point-in-time exports of a group's state, for backups.
 
 use super::groups::Groups;
 use crate::blocking::blocking;
@@ -10,7 +10,7 @@ use lakeport_metadata::{MetadataError, Plane};
 use std::io;
 use std::sync::Arc;
 
-/// The rows of a group, frozen. The store keeps old row versions for as long as it exists.
+/// A snapshot of a group's rows. The store retains old row versions while it exists.
 #[derive(Clone)]
 pub struct GroupExport {
     plane: Plane,
@@ -18,17 +18,18 @@ pub struct GroupExport {
 }
 
 impl GroupExport {
-    /// Exports rows that do not change.
+    /// `rows` must not change afterwards.
     pub fn new(plane: Plane, rows: Arc<dyn Rows>) -> Self {
         Self { plane, rows }
     }
 
-    /// The rows, as the group's state machine sees them. Reading blocks.
+    /// Returns the rows as the group's state machine sees them. Reading them blocks.
     pub fn rows(&self) -> Arc<dyn Rows> {
         Arc::clone(&self.rows)
     }
 
-    /// The rows as a Raft snapshot without a log position or members, which a restore replaces. Reading blocks.
+    /// Encodes the rows as a Raft snapshot without a log position or membership, since a restore
+    /// replaces both. Reading the frames blocks.
     pub fn frames(&self) -> Frames {
         let header = SnapshotHeader { applied: Applied::default() };
         let frames = SnapshotEncoder::new(self.plane, self.rows(), header);
@@ -40,15 +41,14 @@ impl GroupExport {
 pub struct ExportReader(SnapshotDecoder);
 
 impl ExportReader {
-    /// A reader for the frames of one group.
     pub fn new(plane: Plane) -> Self {
         Self(SnapshotDecoder::new(plane))
     }
 
-    /// The rows of the next frame.
+    /// Decodes the rows of the next frame.
     ///
     /// # Errors
-    /// It is damaged, or not the next one.
+    /// The frame is damaged or out of order.
     pub fn frame(&mut self, frame: &Bytes) -> Result<Vec<(Bytes, Bytes)>, FormatError> {
         self.0.frame(frame)
     }

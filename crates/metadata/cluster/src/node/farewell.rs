@@ -1,5 +1,5 @@
-//! A node that is about to stop says so: then writes ask for fewer shards from that moment on, and not only
-//! when it has been silent for seconds.
+//! A node announces its shutdown, so that writes stop expecting its shards at once instead of after
+//! seconds of silence.
 
 use super::groups::Groups;
 use lakeport_metadata::control::basis_revision;
@@ -10,17 +10,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a stop waits for its word to be taken. Where all nodes stop at once nobody takes it.
+/// How long a shutdown waits for its notice to be committed. That never happens when all nodes stop
+/// at once.
 const SAID_WITHIN: Duration = Duration::from_secs(2);
-/// How long a node that has said farewell may go on answering: longer than open requests may take to end, which is five
-/// minutes (the drain time of the listener). Taken for one that is back, it would lead groups again when it ends.
+/// How long a node may keep responding after its shutdown notice. This exceeds the listener's drain
+/// time of five minutes. A draining node that was marked as up would be given leadership again just
+/// before it exits.
 const GONE_WITHIN: Duration = Duration::from_secs(330);
-/// How long the leader's own word on a silent node may take to be on the map: several times what a proposal may take. A
-/// farewell within that time is not heard.
+/// How long the leader's own proposal to mark a silent node as down may take to reach the map,
+/// which is several proposal timeouts. A shutdown notice within that time is ignored.
 const RECORDED_WITHIN: Duration = Duration::from_secs(40);
 
 impl Groups {
-    /// Records this node as down, if there are others that care.
+    /// Records this node as down, unless no other node is up.
     pub(super) async fn say_farewell(&self) {
         match tokio::time::timeout(SAID_WITHIN, self.record_down()).await {
             Ok(Ok(())) => {}
@@ -51,27 +53,30 @@ impl Groups {
     }
 }
 
-/// Nodes that are down by their own word. They go on answering for a while, and are not up for that.
+/// Tracks the nodes that marked themselves as down. They keep responding while they drain, which
+/// must not mark them as up again.
 #[derive(Debug, Default)]
 pub(super) struct Farewells {
-    /// Who was up when this leader looked last.
+    /// The nodes that were up at this leader's last check.
     up: BTreeSet<NodeId>,
     said: BTreeMap<NodeId, Instant>,
-    /// Whom this leader found silent, and when: its word on them may be taken later than it thinks.
+    /// The nodes that this leader found silent, and when. Its proposal to mark one as down may
+    /// commit late, and must not be mistaken for a shutdown notice.
     silent: BTreeMap<NodeId, Instant>,
 }
 
-/// A node as its leader sees it.
+/// What the control leader observes of a node in one round.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Seen {
     pub(super) node: NodeId,
-    /// By committed state.
+    /// Whether committed state records the node as up.
     pub(super) is_up: bool,
     pub(super) answers: bool,
 }
 
 impl Farewells {
-    /// Learns how a node is.
+    /// A node that changes from up to down while it still responds has sent a shutdown notice,
+    /// unless this leader marked it as down.
     pub(super) fn learn(&mut self, seen: Seen) {
         let Seen { node, .. } = seen;
         if seen.is_up {
@@ -85,7 +90,7 @@ impl Farewells {
         }
     }
 
-    /// The leader itself has found that the node is down, and has that recorded.
+    /// Notes that the leader itself is marking the node as down.
     pub(super) fn not_said(&mut self, node: NodeId) {
         self.up.remove(&node);
         self.silent.insert(node, Instant::now());
@@ -96,7 +101,7 @@ impl Farewells {
         silent.is_some_and(|since| since.elapsed() < RECORDED_WITHIN)
     }
 
-    /// Whether a node that answers is about to stop.
+    /// Whether a node is draining after its shutdown notice.
     pub(super) fn is_leaving(&self, node: NodeId) -> bool {
         let said = self.said.get(&node);
         said.is_some_and(|since| since.elapsed() < GONE_WITHIN)
@@ -115,7 +120,7 @@ mod tests {
             farewells.learn(Seen { node, is_up, answers });
             assert_eq!(farewells.is_leaving(node), is_leaving, "{is_up} {answers}");
         };
-        // Down before this node led: nothing was said to it.
+        // The node was down before this leader took over, so there was no notice.
         check(false, true, false);
         check(true, true, false);
         check(false, true, true);
@@ -138,12 +143,12 @@ mod tests {
             farewells.not_said(silent);
         }
         assert!(!farewells.is_leaving(silent) && farewells.is_leaving(leaving));
-        // What was recorded of it comes to pass only after it was seen as up once more.
+        // The leader's proposal commits only after the node was seen as up again.
         for is_up in [true, false] {
             farewells.learn(Seen { node: silent, is_up, answers: true });
         }
         assert!(!farewells.is_leaving(silent));
-        // A minute later its own word counts again.
+        // After that window, the node's own notice counts again.
         tokio::time::advance(RECORDED_WITHIN).await;
         for is_up in [true, false] {
             farewells.learn(Seen { node: silent, is_up, answers: true });

@@ -10,20 +10,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// A round of confirmation every 200 ms (ARCHITECTURE.md §5).
+/// The interval between confirmations (ARCHITECTURE.md §5).
 const ROUND: Duration = Duration::from_millis(200);
 
-/// How old a confirmation may be that a yes rests on (ARCHITECTURE.md §5): with the round trip of a request
-/// behind it, a revocation is known everywhere within a second.
+/// The maximum age of a confirmation on which a request may be allowed (ARCHITECTURE.md §5). With
+/// the request's round trip added, a revocation takes effect everywhere within a second.
 const CONFIRMED_MAX: Duration = Duration::from_millis(800);
 
 /// How long one round may take before the next one is tried.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Control state as it was confirmed last.
+/// The most recently confirmed control state.
 #[derive(Clone)]
 struct Confirmed {
-    /// Monotonic time before the round was sent: everything acknowledged before is in the view.
+    /// The monotonic time at which the round began. The view holds everything acknowledged earlier.
     at: Duration,
     view: ControlView,
 }
@@ -33,7 +33,7 @@ pub(crate) struct ControlFreshness {
     group: Arc<RaftGroup>,
     clock: Arc<dyn Clock>,
     clock_guard: Arc<ClockGuard>,
-    /// Told where the nodes are whenever the map changes.
+    /// Receives the nodes' addresses whenever the map changes.
     transport: Arc<dyn PeerTransport>,
     told: AtomicU64,
     cache: ControlCache,
@@ -53,8 +53,8 @@ impl ControlFreshness {
         })
     }
 
-    /// Confirms for ever. The view kept is replaced each time: an old one would hold on to old
-    /// versions of every row of the store.
+    /// Confirms control state in a loop. Each round replaces the cached view, because an old one
+    /// would pin old versions of every row in the store.
     pub(crate) async fn run(self: Arc<Self>, job: Job) {
         loop {
             job.round(async {
@@ -82,15 +82,17 @@ impl ControlFreshness {
         self.transport.set_addresses(addresses.collect());
     }
 
-    /// Age of the last confirmation.
+    /// Returns the age of the last confirmation.
     pub(crate) fn age(&self) -> Option<Duration> {
         let at = self.confirmed.borrow().as_ref().map(|c| c.at)?;
         Some(self.clock.monotonic().saturating_sub(at))
     }
 
-    /// A view confirmed less than 800 ms before this call; waits for one until `allowed` is over.
+    /// Returns a view that was confirmed less than 800 ms before this call, waiting up to `allowed`
+    /// for one.
     ///
-    /// The age counts up to the call, not the return: on an overloaded node every round takes longer than that.
+    /// The age is measured at the call rather than the return, because on an overloaded node every
+    /// round takes longer than 800 ms.
     pub(crate) async fn confirmed(&self, allowed: Duration) -> Result<ControlView, MetadataError> {
         let asked = self.clock.monotonic();
         let mut confirmed = self.confirmed.subscribe();
@@ -114,8 +116,8 @@ impl ControlFreshness {
         }
     }
 
-    /// A view that holds everything acknowledged before this call. It is kept as the confirmed one,
-    /// so that what looks several things up, some here and some there, never goes back in time.
+    /// Returns a view with everything acknowledged before this call. It also becomes the confirmed
+    /// view, so that a caller who mixes both kinds of read never goes back in time.
     pub(crate) async fn linearizable(
         &self,
         allowed: Duration,
@@ -127,8 +129,8 @@ impl ControlFreshness {
         Ok(view)
     }
 
-    /// Keeps the later of two views and the later of two confirmations: the later view holds all
-    /// that the other one does, so both confirmations are true of it.
+    /// Keeps the newer view and the later confirmation time. The newer view includes the older one,
+    /// so both confirmations hold for it.
     fn keep(&self, at: Duration, view: &ControlView) {
         self.confirmed.send_if_modified(|kept| {
             let (at, view) = match kept.take() {

@@ -1,4 +1,5 @@
-//! A node whose drives an automatic rebuild has given up stays a member, but its votes move to nodes that run.
+//! When an automatic rebuild has given up a node's drives, the node stays a member, but running
+//! nodes replace it as a voter.
 
 use super::bootstrap::n_voters;
 use lakeport_metadata::control::{ClusterMap, Node};
@@ -6,7 +7,8 @@ use lakeport_proto::control::NodeState;
 use lakeport_types::NodeId;
 use std::borrow::Cow;
 
-/// The map by which votes are planned: such nodes are leaving in it. They keep their votes if groups would get fewer voters.
+/// Returns the map from which voters are planned, in which such nodes are marked as leaving. They
+/// stay voters if the groups would otherwise have fewer.
 pub(super) fn map_for_votes<'a>(map: &'a ClusterMap, control: &[NodeId]) -> Cow<'a, ClusterMap> {
     let stays = |node: &&Node| node.state != NodeState::NodeRemoved && node.leaving_since.is_none();
     let staying = map.nodes.values().filter(stays);
@@ -33,7 +35,7 @@ mod tests {
     use lakeport_metadata::control::{Drive, GIVEN_UP_AUTOMATICALLY};
     use lakeport_proto::control::{DriveRow, DriveState};
 
-    /// Whether node 1 leaves for the planner of votes, when its only drive has failed for this reason.
+    /// Whether the voter plan treats node 1 as leaving after its only drive failed for `reason`.
     fn leaves(n_nodes: u64, state: NodeState, reason: &str) -> bool {
         let mut map = map([node(1, state)]);
         let others = (2..=n_nodes).map(|id| (NodeId(id), node(id, NodeState::NodeUp)));

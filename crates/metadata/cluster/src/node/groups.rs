@@ -17,7 +17,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The groups of a node: what [`MetadataClient`] is implemented on.
+/// The Raft groups of a node, which together implement [`MetadataClient`].
 pub(crate) struct Groups {
     pub(super) running: RwLock<HashMap<Plane, Arc<RaftGroup>>>,
     pub(crate) control: Arc<ControlFreshness>,
@@ -28,9 +28,9 @@ pub(crate) struct Groups {
     pub(crate) hints: Hints,
     pub(crate) clock_error: ClockError,
     pub(super) capacities: Capacities,
-    /// Nodes known from before control state was.
+    /// The nodes to contact before control state is available.
     pub(crate) first_contacts: Vec<NodeId>,
-    /// What a group needs that starts later.
+    /// Kept for groups that start later.
     pub(super) deps: GroupDeps,
     pub(super) kv: Arc<dyn Kv>,
     pub(super) service: PeerService,
@@ -38,30 +38,30 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// The copy of a group on this node.
+    /// Returns this node's replica of a group.
     pub(crate) fn local(&self, plane: Plane) -> Option<Arc<RaftGroup>> {
         self.running.read().get(&plane).cloned()
     }
 
-    /// All copies on this node.
+    /// Returns all replicas on this node.
     pub(super) fn all(&self) -> Vec<Arc<RaftGroup>> {
         self.running.read().values().cloned().collect()
     }
 
-    /// Hands on what this node leads.
+    /// Transfers the leadership of every group that this node leads.
     pub(super) async fn hand_over(&self) {
         for group in self.all().into_iter().filter(|group| group.leads()) {
             group.hand_over().await;
         }
     }
 
-    /// Every index group there is.
+    /// Returns the cluster's index groups, including those without a local replica.
     pub(super) async fn all_index_groups(&self) -> Result<Vec<IndexGroupId>, MetadataError> {
         let map = self.control(Freshness::Confirmed).await?.map()?;
         Ok(map.map_or_else(Vec::new, |map| map.index_groups.keys().copied().collect()))
     }
 
-    /// The index groups with a copy here.
+    /// Returns the index groups that have a local replica.
     pub(super) fn index_groups(&self) -> Vec<IndexGroupId> {
         let running = self.running.read();
         let mut groups: Vec<_> = running

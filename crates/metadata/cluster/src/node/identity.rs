@@ -16,15 +16,15 @@ const MEMBER: u8 = 0;
 const BOOTSTRAP: u8 = 1;
 const JOINING: u8 = 2;
 
-/// Whose metadata a store holds.
+/// The owner of a metadata store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeIdentity {
     pub cluster: ClusterId,
-    /// The node: never used by another, nor again after its metadata was lost.
+    /// A node id is never reused, not even by the same machine after it lost its metadata.
     pub node: NodeId,
 }
 
-/// The identity row: who this is, which groups are placed here, and how it began.
+/// The stored identity of a node, with its local replicas and its bootstrap or join data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct IdentityRow {
     pub(crate) identity: NodeIdentity,
@@ -32,15 +32,16 @@ pub(crate) struct IdentityRow {
     pub(crate) beginning: Beginning,
 }
 
-/// What a node knows before it has control state.
+/// The data that a node relies on until it has control state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Beginning {
-    /// Nothing more than control state says: it has some.
+    /// The node has control state and needs nothing else.
     Over,
-    /// The encoded bootstrap command, until it is known to be applied: a start finishes it.
+    /// The encoded bootstrap command. It is kept until it is known to be applied, so that a restart
+    /// can complete the bootstrap.
     Bootstrap(Bytes),
-    /// Nodes and sealed keys of the cluster that took this node in, as an encoded bootstrap command
-    /// which is never proposed.
+    /// The nodes and sealed keys of the cluster that admitted this node. They are encoded as a
+    /// bootstrap command, which is never proposed.
     Joining(Bytes),
 }
 
@@ -102,20 +103,17 @@ impl IdentityRow {
         Ok(Self { identity: NodeIdentity { cluster, node }, groups, beginning })
     }
 
-    /// Reads the row of a store; `None` when the store belongs to nobody yet.
+    /// Returns `None` if the store doesn't belong to a node yet.
     pub(crate) fn load(kv: &dyn Kv) -> Result<Option<Self>, Error> {
         let row = kv.rows(keys::META).get(keys::IDENTITY)?;
         let row = row.map(|row| Self::decode(&row)).transpose();
         row.map_err(Error::IdentityDamaged)
     }
 
-    /// Writes the row.
-    ///
-    /// # Durability
-    /// On `Ok` the row is synced.
+    /// Writes and syncs the row.
     ///
     /// # Errors
-    /// [`Error::TooManyGroups`] for a row that no start would take.
+    /// [`Error::TooManyGroups`] if a start would reject the row.
     pub(crate) fn store(&self, kv: &dyn Kv) -> Result<(), Error> {
         let (n, max) = (self.groups.len(), GROUPS_MAX);
         if n > max {
@@ -165,7 +163,7 @@ mod tests {
             IdentityRow { identity, groups: vec![Plane::Control], beginning: Beginning::Over };
         row.store(&kv).unwrap();
         assert_eq!(IdentityRow::load(&kv).unwrap().as_ref(), Some(&row));
-        // With more groups than a node can have a store was bootstrapped, and no start could read whose it was.
+        // A row with too many groups must not be stored, because no start could read it.
         let groups = (0..=GROUPS_MAX).map(|_| Plane::Control).collect();
         let full = IdentityRow { groups, ..row };
         assert!(matches!(full.store(&kv), Err(Error::TooManyGroups { .. })));

@@ -1,7 +1,7 @@
-//! Fills an empty metadata store from exported groups, while the node is stopped.
+//! Fills an empty metadata store from exported groups while the node is stopped.
 //!
-//! Every member of a group imports the same rows at the same log position. To Raft they are nodes that have installed
-//! the same snapshot, and they elect a leader as after any restart.
+//! Every member of a group imports the same rows at the same log position. To Raft they look like
+//! nodes that have installed the same snapshot, so they elect a leader as after any restart.
 
 use super::identity::{Beginning, IdentityRow, NodeIdentity};
 use crate::error::Error;
@@ -17,14 +17,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Rows are written in batches of this size.
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
 
-/// Where an imported group starts. It must be the same on all members.
+/// The initial Raft state of an imported group. It must be the same on all members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupStart {
-    /// Term and index of the log. They exceed any that the group has used, so that no old vote guard objects.
+    /// Both the term and the index of the log. It exceeds any that the group has used, so that an
+    /// old vote guard accepts the log.
     pub position: u64,
-    /// No later command gets an earlier time.
+    /// The lower bound for the timestamps of later commands.
     pub stamp: TimestampMs,
-    /// The members that vote.
     pub voters: BTreeSet<u64>,
     /// All members, with their cluster addresses.
     pub members: BTreeMap<u64, String>,
@@ -38,10 +38,10 @@ pub struct Import<'a> {
 }
 
 impl<'a> Import<'a> {
-    /// Begins to fill an empty store.
+    /// Starts an import into an empty store.
     ///
     /// # Errors
-    /// [`Error::AlreadyBootstrapped`] if it belongs to a node.
+    /// [`Error::AlreadyBootstrapped`] if the store belongs to a node.
     pub fn new(kv: &'a dyn Kv) -> Result<Self, Error> {
         if let Some(row) = IdentityRow::load(kv)? {
             let NodeIdentity { cluster, node } = row.identity;
@@ -50,7 +50,7 @@ impl<'a> Import<'a> {
         Ok(Self { kv, batch: WriteBatch::new(), groups: Vec::new() })
     }
 
-    /// Writes a row of a group; `None` deletes it.
+    /// Writes a row of a group, or deletes it if `value` is `None`.
     pub fn put(&mut self, plane: Plane, key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
         let key = [&keys::rows(plane, 0)[..], key].concat();
         match value {
@@ -63,16 +63,16 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// The rows of a group that were written so far.
+    /// Returns the rows that have been imported into a group so far.
     pub fn rows(&mut self, plane: Plane) -> Result<Box<dyn Rows>, Error> {
         self.write()?;
         Ok(Box::new(GroupRows::new(self.kv.rows(keys::ROWS), plane, 0)))
     }
 
-    /// Ends the import of a group.
+    /// Completes the import of a group.
     ///
     /// # Errors
-    /// The members are invalid, or the store can't be written.
+    /// The membership is invalid, or the store can't be written.
     pub fn finish_group(&mut self, plane: Plane, start: &GroupStart) -> Result<(), Error> {
         let invalid = |reason: String| Error::Raft { plane, reason };
         let first = start.voters.first().copied();
@@ -104,7 +104,7 @@ impl<'a> Import<'a> {
         self.write()
     }
 
-    /// Gives the store to a node.
+    /// Assigns the store to a node.
     ///
     /// # Durability
     /// On `Ok` everything is synced, and the node can start.

@@ -1,8 +1,9 @@
-//! Ends the lives of nodes that are out, or were away for long. In every index group such an incarnation holds the fence where it
-//! was, and behind it garbage, and positions that move.
+//! Closes the incarnations of nodes that were removed, lost, or down for a long time. An open
+//! incarnation holds back the fence of every index group, which blocks garbage collection and shard
+//! moves.
 //!
-//! The leader of the control plane does it beside all else, since an index group that nobody leads takes seconds to say so:
-//! who judges which nodes are down must not wait for that.
+//! The control leader runs this as a separate job. A request to a leaderless index group takes
+//! seconds to fail, and failure detection must not wait for that.
 
 use super::groups::Groups;
 use lakeport_jobs::Job;
@@ -16,19 +17,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often the leader looks. Positions that move look at the fence every few seconds.
+/// How often the leader checks. Shard moves poll the fence every few seconds.
 const EVERY: Duration = Duration::from_secs(1);
-/// Writes of a node that is down are waited for this long: longer than a restart, and than any upload
-/// that could still be finished by it.
+/// How long the writes of a node that is down may still commit. This is longer than a restart, and
+/// than any upload that the node could still complete.
 const INCARNATIONS_END_AFTER: Duration = Duration::from_secs(600);
 
-/// Runs on every node; acts where this one leads.
+/// Runs on every node, but acts only on the control leader.
 pub(super) async fn run(groups: Arc<Groups>, job: Job) {
     let mut away = Away::default();
     loop {
         job.round_after(EVERY, async {
             if !groups.local(Plane::Control).is_some_and(|group| group.leads()) {
-                // While another one leads, nodes come back and go again.
+                // Nodes may return and fail again under another leader, so the timers are reset.
                 away = Away::default();
                 return Ok(());
             }
@@ -47,19 +48,20 @@ pub(super) async fn run(groups: Arc<Groups>, job: Job) {
     }
 }
 
-/// Nodes that are down, as this leader knows them.
+/// The nodes that this leader has seen as down.
 #[derive(Default)]
 struct Away(BTreeMap<NodeId, Gone>);
 
 struct Gone {
     since: Instant,
-    /// When its lives were ended last.
+    /// When the node's incarnations were last closed.
     ended: Option<Instant>,
 }
 
 impl Away {
-    /// Nodes whose writes nobody should wait for: they have been away for long, were given up, or were taken out. Those
-    /// that never come back are named again after a while: one that had not heard of it yet may have begun another incarnation.
+    /// Returns the nodes whose writes should no longer be awaited, because they are lost, removed,
+    /// or down for a long time. Lost and removed nodes are returned again periodically, since one
+    /// that didn't know of its removal may have started another incarnation.
     fn long_gone(&mut self, nodes: &BTreeMap<NodeId, Node>) -> Vec<NodeId> {
         let is_down = |id: &NodeId| {
             let node = nodes.get(id);
@@ -89,8 +91,8 @@ impl Away {
     }
 }
 
-/// Ends the lives of these nodes in every index group that answers. Should one of them be at work somewhere, its writes
-/// under way are refused, and the next ones begin again.
+/// Closes the incarnations of these nodes in every index group that responds. If such a node is
+/// still running, its writes in flight are refused and its later writes start afresh.
 async fn end_incarnations(
     groups: &Groups,
     map: &ClusterMap,
@@ -119,7 +121,7 @@ async fn end_incarnations_in(
     };
     for registered in status.incarnation_rows {
         let node = NodeId(registered.node);
-        // One that the map does not know of yet is that of a node which is back.
+        // An incarnation that is newer than the map belongs to a node that has returned.
         let known = map.nodes.get(&node).map_or(0, |node| node.incarnation);
         if !nodes.contains(&node) || registered.incarnation > known {
             continue;
@@ -137,7 +139,7 @@ mod tests {
     use super::super::rows::node;
     use super::*;
 
-    /// Shards could leave no drive for ten minutes after a node was drained: its lives went on.
+    /// An open incarnation of a drained node would block all shard moves for ten minutes.
     #[tokio::test(start_paused = true)]
     async fn lives_of_nodes_that_are_out_end_at_once() {
         let row = |id, state, lost| Node { lost, ..node(id, state) };

@@ -1,9 +1,9 @@
-//! What the node that leads the control plane does for the cluster: every node gets a copy of control
-//! state, votes are where they should be, and nodes that fall silent are recorded as down.
+//! The control leader's reconciliation loop. It gives every node a control replica, assigns the
+//! voters, and records unresponsive nodes as down.
 //!
-//! All of it follows from the map and from what the leader sees, again and again: a new leader goes on
-//! where the old one was cut off. That a node is down is advice: writes then ask for fewer shards of
-//! it, and nothing is deleted on the word of it.
+//! Each round derives its actions from the map and the leader's own observations, so a new leader
+//! continues where its predecessor stopped. The down state is advisory: writes expect fewer shards
+//! because of it, but it never causes a deletion.
 
 use super::farewell::{Farewells, Seen};
 use super::groups::Groups;
@@ -20,14 +20,16 @@ use lakeport_settings::FEATURE_LEVEL_HOLD;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the leader looks. Writes to groups that need to know wait for it, see [`crate::Timing`].
+/// How often the leader checks. Writes that depend on a node being marked as down wait for this;
+/// see [`crate::Timing`].
 const EVERY: Duration = Duration::from_millis(250);
-/// A node that is there and has not answered a heartbeat for this long is down as well: 25 heartbeats.
+/// A reachable node is also marked as down after missing heartbeats for this long, which is 25 of
+/// them.
 const DOWN_AFTER: Duration = Duration::from_secs(5);
-/// And up again when it answered within this time.
+/// A node counts as responsive if it acknowledged a heartbeat within this time.
 const UP_WITHIN: Duration = Duration::from_secs(1);
 
-/// Runs on every node; acts where this one leads.
+/// Runs on every node, but acts only on the control leader.
 pub(super) async fn run(groups: Arc<Groups>, job: Job) {
     let mut led_for = Duration::ZERO;
     let mut farewells = Farewells::default();
@@ -49,7 +51,7 @@ pub(super) async fn run(groups: Arc<Groups>, job: Job) {
             if let Ok(hold) = FEATURE_LEVEL_HOLD.try_get(&view) {
                 raise_level(&groups, &map, hold, has_unbound).await;
             }
-            // Before that nobody may have had the time to answer this leader.
+            // Until then, nodes may not have had time to respond to this leader.
             let knows_all = led_for > DOWN_AFTER;
             let past = (&mut farewells, &mut slow);
             judge(&groups, &control, &map, past, knows_all).await;
@@ -59,9 +61,9 @@ pub(super) async fn run(groups: Arc<Groups>, job: Job) {
     }
 }
 
-/// Lets the cluster use what all its nodes understand by now: after a rolling upgrade. From then on none
-/// of them can go back to the older version, so it stops at the operator's `hold`. What comes with a level may take more than one command: it is asked for
-/// again as long as something is left of it.
+/// Raises the feature level to the highest one that all nodes support, as after a rolling upgrade.
+/// That rules out a downgrade, so the level stops at the operator's `hold`. A level's migration may
+/// take several commands, so the command is repeated while `has_pending_work` is set.
 async fn raise_level(groups: &Groups, map: &ClusterMap, hold: Option<u32>, is_left: bool) {
     let nodes = map.nodes.values();
     let nodes = nodes.filter(|node| node.state != NodeState::NodeRemoved && !node.lost);
@@ -81,18 +83,18 @@ async fn raise_level(groups: &Groups, map: &ClusterMap, hold: Option<u32>, is_le
     }
 }
 
-/// What a leader knows of a node.
+/// The control leader's evidence of a node's liveness.
 #[derive(Clone, Copy, Debug)]
 struct Signs {
-    /// Since its last answer to a heartbeat; `None` means that it never answered this leader.
+    /// The time since its last heartbeat response, or `None` if it never responded to this leader.
     silent_for: Option<Duration>,
-    /// Its process has ended, or nothing at all is heard of it.
+    /// Whether its process has exited, or the transport receives nothing at all from it.
     is_away: bool,
-    /// This leader has led for so long that silence means something.
+    /// Whether this leader has led long enough for silence to be significant.
     knows_all: bool,
 }
 
-/// Records who answers and who does not.
+/// Marks nodes as up or down according to their liveness.
 async fn judge(
     groups: &Groups,
     control: &RaftGroup,
@@ -146,7 +148,8 @@ async fn judge(
     }
 }
 
-/// Whether some placement group has drives enough for a write. Else a slow node is better than none.
+/// Whether any open placement group has enough drives for a write. If none has, a slow node is
+/// better than a missing one.
 fn takes_writes(map: &ClusterMap) -> bool {
     let mut open = map.placement_groups.values().filter(|group| group.open);
     open.any(|group| {
@@ -156,7 +159,8 @@ fn takes_writes(map: &ClusterMap) -> bool {
 }
 
 impl Signs {
-    /// The leader itself. The one before it may have recorded it as down, and nobody else would take that back.
+    /// The leader's own liveness. Its predecessor may have marked it as down, and no other node
+    /// would undo that.
     const LEADS: Self = Self { silent_for: Some(Duration::ZERO), is_away: false, knows_all: true };
 
     fn answers(self) -> bool {
@@ -189,7 +193,7 @@ mod tests {
     use std::collections::BTreeMap;
     use uuid::Uuid;
 
-    /// Nodes with a drive each, of which some are down, and one placement group of 2+2 over the first four.
+    /// Builds a map with one drive per node, and one 2+2 placement group on the first four.
     fn map_of(states: [NodeState; 5]) -> ClusterMap {
         let id = |n: u64| DriveId(Uuid::from_u128(n.into()));
         let drive = |n| Drive {
@@ -234,7 +238,7 @@ mod tests {
         }
     }
 
-    /// A node that had been slow was left alone for half a minute while another one was down, and nothing could be written.
+    /// The backoff for a slow node must not block all writes while another node is down.
     #[test]
     fn a_slow_node_is_back_at_once_where_writes_need_it() {
         use NodeState::{NodeDown, NodeUp};
@@ -262,8 +266,8 @@ mod tests {
         check(NodeRemoved, Some(0), None);
     }
 
-    /// Writes that need to know which shards can't be there waited for five seconds of silence, and for as long
-    /// again when the node that fell silent had led.
+    /// Otherwise writes would wait for five seconds of silence, and twice as long if the failed
+    /// node was the leader.
     #[test]
     fn a_node_that_is_away_is_down_at_once_whoever_leads() {
         use NodeState::{NodeDown, NodeUp};

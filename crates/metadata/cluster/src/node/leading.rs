@@ -1,5 +1,5 @@
-//! What the leader of an index group does for it: it makes those vote whom the map names, and hands
-//! leadership to the first of them.
+//! The duties of an index group's leader. It makes the group's voters match the map, and transfers
+//! leadership to the first voter that the map names.
 
 use super::groups::Groups;
 use crate::group::RaftGroup;
@@ -15,13 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A leader that is not the preferred one stays at least so long: after a restart the others have caught
-/// up by then.
+/// The minimum tenure of a leader that is not the preferred one. It gives restarted nodes time to
+/// catch up.
 const STAYS: Duration = Duration::from_secs(30);
-/// Time between two attempts to hand a group to its preferred leader: one that keeps losing it has a reason.
+/// The interval between transfers to the preferred leader. It is long, because a node that keeps
+/// losing leadership has a persistent problem.
 const PREFER_EVERY: Duration = Duration::from_secs(600);
 
-/// What this node remembers of the groups that it leads, and led.
+/// When this node began to lead each group, and when it last tried to transfer it.
 #[derive(Default)]
 pub(super) struct Leading {
     since: BTreeMap<IndexGroupId, Instant>,
@@ -34,7 +35,7 @@ impl Leading {
         self.since.remove(&group);
     }
 
-    /// One step towards what the map says. Each step is repeated until it shows.
+    /// Takes one step towards the membership in the map. A step is repeated until it takes effect.
     pub(super) async fn tend(
         &mut self,
         groups: &Groups,
@@ -44,7 +45,8 @@ impl Leading {
     ) {
         let named: BTreeSet<NodeId> = row.voters.iter().copied().collect();
         let voters: BTreeSet<NodeId> = group.voters().into_iter().collect();
-        // Who was lost before it had its vote never gets it: the change would have no end.
+        // A node that was lost before it became a voter is skipped, or the change would never
+        // complete.
         let may_vote = |node: &NodeId| voters.contains(node) || !is_lost(*node, map);
         let target: BTreeSet<NodeId> = named.iter().copied().filter(may_vote).collect();
         let members = group.members();
@@ -67,7 +69,8 @@ impl Leading {
         }
     }
 
-    /// Leaders fall where elections let them; the first voters of all groups are spread over the nodes.
+    /// Transfers leadership to the group's first voter. Elections pick arbitrary leaders, whereas
+    /// the first voters are spread evenly over the nodes.
     async fn prefer(
         &mut self,
         groups: &Groups,
@@ -91,7 +94,7 @@ impl Leading {
             return;
         }
         if !group.is_quick(preferred).await {
-            // Asked again when this leader has stayed as long once more.
+            // The check is repeated after another minimum tenure.
             self.since.remove(&row.id);
             return;
         }
@@ -100,20 +103,20 @@ impl Leading {
     }
 }
 
-/// Whether the map names voters that are lost and vote no more: an operator has had the group go on without
-/// them (see [`crate::recovery`]), or they died before they had their vote. Nobody would think of replacing a
-/// majority that is down.
+/// Whether the map still names lost nodes that are not voters. Either an operator recovered the
+/// group without them (see [`crate::recovery`]), or they died before they became voters. The leader
+/// must correct the map, because the voter plan never replaces a majority that is down.
 fn went_on_alone(voters: &BTreeSet<NodeId>, named: &BTreeSet<NodeId>, map: &ClusterMap) -> bool {
     let mut missing = named.difference(voters);
     voters.is_subset(named) && voters != named && missing.all(|node| is_lost(*node, map))
 }
 
-/// Whether an operator has given a node up.
+/// Whether an operator has declared the node lost. An unknown node also counts as lost.
 fn is_lost(node: NodeId, map: &ClusterMap) -> bool {
     map.nodes.get(&node).is_none_or(|node| node.lost)
 }
 
-/// Has the map say who votes.
+/// Records the group's actual voters in the map.
 async fn name_voters(groups: &Groups, row: &IndexGroup, voters: &BTreeSet<NodeId>) {
     let change = Command::SetIndexGroupVoters(SetIndexGroupVoters {
         index_group: row.id.0,
@@ -133,8 +136,8 @@ async fn name_voters(groups: &Groups, row: &IndexGroup, voters: &BTreeSet<NodeId
     }
 }
 
-/// Gives the votes to those who are to have them, once the new ones have caught up. A leader that is not
-/// among them makes one of them lead first, who then goes on.
+/// Changes the voters to `target` after the new ones have caught up. A leader that is not in
+/// `target` first tries to transfer leadership to a remaining voter, which completes the change.
 async fn change_voters(
     groups: &Groups,
     group: &RaftGroup,
@@ -143,7 +146,7 @@ async fn change_voters(
     target: &BTreeSet<NodeId>,
 ) {
     if let Some(behind) = target.iter().find(|node| !group.is_caught_up(**node)) {
-        // One that votes already, and is down, is not waited for.
+        // An existing voter that is down doesn't delay the change.
         if !voters.contains(behind) {
             tracing::debug!(group = %id, node = %behind, "a new voter is still catching up");
             return;

@@ -1,5 +1,5 @@
-//! Who has copies and votes, as nodes come and go. The leader of the control plane decides it, and the
-//! leader of each index group makes it so.
+//! Assigns replicas and voters as nodes join and leave. The control leader decides, and each index
+//! group's leader applies the decision.
 
 use super::adding;
 use super::bootstrap::n_voters;
@@ -19,29 +19,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A removed node stays a learner for so long: it is to learn that it was removed.
+/// How long a removed node stays a learner, so that it learns of its removal.
 const FAREWELL: Duration = Duration::from_secs(3);
 
-/// A node that has given all away stays for so long before it is removed. It says to balancers that it is not ready, and
-/// ends what it was asked before: by its removal the others stop to answer it.
+/// How long an emptied node stays before it is removed. Meanwhile it tells load balancers that it
+/// is not ready and completes its open requests, because its peers stop answering it after the
+/// removal.
 const LAST_REQUESTS: Duration = Duration::from_secs(15);
 
-/// A change of votes that is half made for so long was cut off: it takes two entries.
+/// A voter change takes two log entries. One that is half done for this long was interrupted.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(10);
 
-/// Keeps members and votes as the map wants them.
+/// Reconciles the members and voters with the map.
 #[derive(Default)]
 pub(super) struct Members {
-    /// Nodes seen as removed, and since when.
+    /// When each node was first seen as removed.
     removed: BTreeMap<NodeId, Instant>,
-    /// Nodes seen to have given all away, and since when.
+    /// When each leaving node was first seen to hold nothing.
     emptied: BTreeMap<NodeId, Instant>,
-    /// Since when the votes of the control plane are half changed.
+    /// When the control plane was first seen in a joint configuration.
     unsettled: Option<Instant>,
 }
 
 impl Members {
-    /// One step of each kind. What fails is tried again in the next round.
+    /// Takes one step of each kind. A step that fails is retried in the next round.
     pub(super) async fn keep(
         &mut self,
         groups: &Groups,
@@ -56,7 +57,8 @@ impl Members {
         self.remove_emptied(groups, control, map).await;
     }
 
-    /// Gives every node a copy of the control plane, moves its votes, and takes removed nodes out.
+    /// Gives every node a control replica, changes the control plane's voters, and drops the
+    /// replicas of removed nodes.
     async fn keep_control(&mut self, control: &RaftGroup, map: &ClusterMap, evens_out: bool) {
         let there = map.nodes.values();
         let there: Vec<&Node> = there.filter(|n| n.state != NodeState::NodeRemoved).collect();
@@ -92,8 +94,9 @@ impl Members {
         }
     }
 
-    /// Whether no change of the votes is under way. One whose leader ended half way would have both the former and the new
-    /// majority decide for good, and so the loss of a node stop a group that could bear it.
+    /// Whether no voter change is in progress. An interrupted change is completed here. Otherwise
+    /// the group would need both the old and the new majority forever, and could stop at a node
+    /// failure that it should tolerate.
     async fn votes_are_settled(&mut self, control: &RaftGroup) -> bool {
         if control.votes_are_settled().await {
             self.unsettled = None;
@@ -111,7 +114,7 @@ impl Members {
         false
     }
 
-    /// Removes nodes that were told to leave and have nothing left. The state machine has the last word.
+    /// Removes decommissioned nodes that hold nothing. The state machine makes the final check.
     async fn remove_emptied(&mut self, groups: &Groups, control: &RaftGroup, map: &ClusterMap) {
         let voters = control.voters();
         for node in self.emptied(map, &voters) {
@@ -134,7 +137,7 @@ impl Members {
         }
     }
 
-    /// Nodes with nothing left that have had the time to end their last requests, or are down.
+    /// Returns the emptied nodes that are down or have had time to complete their requests.
     fn emptied<'a>(&mut self, map: &'a ClusterMap, voters: &[NodeId]) -> Vec<&'a Node> {
         let there = map.nodes.values();
         let emptied = there.filter(|node| {
@@ -152,8 +155,8 @@ impl Members {
     }
 }
 
-/// New voters get their vote when they have caught up; a leader that is to lose its own lets another one
-/// go on.
+/// Changes the voters after the new ones have caught up. A leader that would lose its vote first
+/// tries to transfer leadership.
 async fn change_voters(control: &RaftGroup, before: &BTreeSet<NodeId>, after: &BTreeSet<NodeId>) {
     let mut new = after.difference(before);
     if new.any(|node| !control.is_caught_up(*node)) {
@@ -175,7 +178,8 @@ async fn change_voters(control: &RaftGroup, before: &BTreeSet<NodeId>, after: &B
     }
 }
 
-/// Who votes: who does already, as long as it stays, and then nodes that are up.
+/// Chooses the control plane's voters. Current voters are kept unless they are leaving, and
+/// vacancies go to nodes that are up.
 fn votes(before: &BTreeSet<NodeId>, there: &[&Node]) -> BTreeSet<NodeId> {
     let stays = |node: &&&Node| node.leaving_since.is_none();
     let staying: Vec<&&Node> = there.iter().filter(stays).collect();
@@ -210,7 +214,8 @@ fn voting_nodes(map: &ClusterMap) -> Vec<VotingNode> {
         .collect()
 }
 
-/// Names new voters for index groups whose voters leave, or that nodes which joined should share.
+/// Assigns new voters to index groups whose voters are leaving, or to spread the groups over nodes
+/// that joined.
 async fn keep_votes(groups: &Groups, map: &ClusterMap, evens_out: bool) {
     if map.cluster.feature_level < 2 {
         return;
@@ -225,7 +230,7 @@ async fn keep_votes(groups: &Groups, map: &ClusterMap, evens_out: bool) {
     };
     for (id, voters) in plan {
         let row = &map.index_groups[&id];
-        // One change of a group at a time: its leader is at the last one still.
+        // A group makes one change at a time, and its leader is still applying the previous one.
         if !row.former_voters.is_empty() {
             continue;
         }
@@ -314,7 +319,7 @@ mod tests {
         assert_eq!(go(&[1, 4]), [3]);
         tokio::time::advance(LAST_REQUESTS).await;
         assert_eq!(go(&[1, 4]), [2, 3]);
-        // The time counts from when it has nothing left, and a vote is something.
+        // The timer starts when the node holds nothing, which includes its vote.
         assert_eq!(go(&[1]), [2, 3]);
         tokio::time::advance(LAST_REQUESTS).await;
         assert_eq!(go(&[1]), [2, 3, 4]);

@@ -1,4 +1,4 @@
-//! A node of a cluster: its groups, and the client of the layers above.
+//! A cluster node: its Raft groups, and the metadata client for the layers above.
 
 mod adding;
 mod beginning;

@@ -1,5 +1,6 @@
-//! What a node records so that a rollback of all its drives, as to a disk snapshot, can be detected. The vote guard goes
-//! back with the log then, and only other nodes can tell. See `docs/internals/formats/raft-log.md`.
+//! The record that detects a rollback of all of a node's drives, for example to a disk snapshot.
+//! The vote guard is then rolled back together with the log, so only other nodes can notice. See
+//! `docs/internals/formats/raft-log.md`.
 
 use crate::error::Error;
 use crate::keys;
@@ -10,7 +11,7 @@ use lakeport_kv::{Durability, Kv, WriteBatch};
 pub enum StartRecord {
     /// The node may have asked for an incarnation without learning its number.
     Unknown,
-    /// It has asked for no incarnation since it got this one.
+    /// The node has requested no incarnation since it got this one.
     Started(u64),
     /// This store was found to be rolled back, and must never take part again.
     RolledBack,
@@ -20,7 +21,7 @@ const STARTED: u8 = 1;
 const ROLLED_BACK: u8 = 2;
 
 impl StartRecord {
-    /// Reads it. Blocks.
+    /// Reads the record. Blocks.
     pub fn read(kv: &dyn Kv) -> Result<Self, Error> {
         let row = kv.rows(keys::META).get(keys::START)?;
         Ok(match row.as_deref() {
@@ -31,7 +32,7 @@ impl StartRecord {
         })
     }
 
-    /// Writes it, durably. Blocks.
+    /// Writes and syncs the record. Blocks.
     pub fn write(self, kv: &dyn Kv) -> Result<(), Error> {
         let row = match self {
             Self::Unknown => vec![0],

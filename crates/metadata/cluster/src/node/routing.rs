@@ -1,4 +1,4 @@
-//! Finding the node that can answer for a group.
+//! Routes proposals and queries to a node that can serve the group.
 
 use super::groups::Groups;
 use crate::group::RaftGroup;
@@ -12,14 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Pause between two rounds of asking around: an election takes about a second.
+/// The pause between rounds over the candidates. An election takes about a second.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// How long a copy here may take to be confirmed, and one node to answer a query, before another is asked:
-/// it may be catching up, paused or gone without a word.
+/// How long the local replica may take to confirm, or a peer to answer a query, before another node
+/// is tried. The replica or peer may be catching up, paused, or silently gone.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// What was last heard of who leads the groups that have no copy here.
+/// The last known leaders of the groups that have no local replica.
 #[derive(Default)]
 pub(crate) struct Hints(Mutex<HashMap<Plane, NodeId>>);
 
@@ -38,7 +38,7 @@ impl Hints {
 }
 
 impl Groups {
-    /// Proposes an encoded command, here or where the group is led. It is asked again only where it
+    /// Proposes an encoded command locally, or forwards it to the leader. It is retried only if it
     /// certainly was not proposed.
     pub(super) async fn propose(
         &self,
@@ -50,7 +50,7 @@ impl Groups {
         loop {
             let here = self.local(plane);
             if let Some(group) = here.as_ref().filter(|g| g.leads() || g.is_alone()) {
-                // Leadership may be lost on the way; what was not proposed then is tried elsewhere.
+                // If leadership is lost before the command is proposed, it is forwarded instead.
                 let outcome = match group.admit(&command) {
                     Ok(()) => group.propose(command.clone()).await,
                     Err(refused) => Err(refused),
@@ -88,8 +88,8 @@ impl Groups {
         }
     }
 
-    /// The copy of a group on this node, holding everything acknowledged before this call; `None` when
-    /// another node has to be asked.
+    /// Returns the local replica after it has applied everything acknowledged before this call, or
+    /// `None` if another node must be asked.
     pub(super) async fn confirmed_here(
         &self,
         plane: Plane,
@@ -103,14 +103,14 @@ impl Groups {
         }
         match group.confirm(PATIENCE.min(self.read_timeout)).await {
             Ok(()) => Ok(Some(group)),
-            // Until a node whose copy has failed is gone, the others answer for it.
+            // A node whose replica has failed forwards its queries until it exits.
             Err(MetadataError::Unavailable { .. } | MetadataError::Fatal { .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Asks an encoded query of a node with a copy of the group. Queries change nothing, so that any of
-    /// them can be asked again.
+    /// Sends an encoded query to a node with a replica of the group. Queries change nothing, so
+    /// they can always be retried.
     pub(super) async fn query_elsewhere(
         &self,
         plane: Plane,
@@ -149,7 +149,7 @@ impl Groups {
         true
     }
 
-    /// Whom to ask about a group: who leads it, as far as is known, then its other voters.
+    /// Returns the nodes to try for a group: its last known leader, and then its other voters.
     async fn candidates(
         &self,
         plane: Plane,
@@ -169,7 +169,7 @@ impl Groups {
         };
         let mut nodes: Vec<NodeId> = leader.into_iter().collect();
         nodes.extend(members.into_iter().filter(|node| Some(*node) != leader));
-        // A node that has joined and was not called yet knows nobody of the group.
+        // A node that just joined knows no member of the group until the leader contacts it.
         if nodes.is_empty() {
             nodes.clone_from(&self.first_contacts);
         }
@@ -177,8 +177,8 @@ impl Groups {
         Ok(nodes)
     }
 
-    /// One question to one node. `Ok(None)` and every reply mean that nothing hangs in the air there;
-    /// `Err` that it is not known what became of the question.
+    /// Sends one request to one node. `Ok(None)` means that the node certainly didn't act on it,
+    /// and `Err` that the outcome is unknown.
     async fn ask(
         &self,
         plane: Plane,
@@ -191,7 +191,7 @@ impl Groups {
         let answer = match tokio::time::timeout(PATIENCE, &mut asking).await {
             Ok(answer) => answer,
             Err(_) => {
-                // Others need not wait as well: they ask around.
+                // Clearing the hint keeps other requests from waiting for the same node.
                 self.hints.set(plane, None);
                 asking.await
             }

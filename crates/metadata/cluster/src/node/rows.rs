@@ -1,4 +1,4 @@
-//! Rows of control state for the tests of this folder.
+//! Control state fixtures for this module's tests.
 
 use lakeport_metadata::control::{ClusterInfo, ClusterMap, Node};
 use lakeport_proto::control::NodeState;
@@ -24,7 +24,7 @@ pub(super) fn node(id: u64, state: NodeState) -> Node {
     }
 }
 
-/// A store of nodes that hold nothing.
+/// Builds a map of nodes without drives or groups.
 pub(super) fn map<const N: usize>(nodes: [Node; N]) -> ClusterMap {
     ClusterMap {
         cluster: ClusterInfo {

@@ -1,9 +1,9 @@
-//! A node whose log is slow leads nothing that another one can lead better. Whoever waits for a change waits until
-//! its leader has applied it, and that goes to the same drives.
+//! Transfers leadership away from a node whose Raft log is slow. A change is acknowledged only
+//! after the leader has applied it, which writes to the same slow drives.
 //!
-//! Often all logs are slow, because their nodes are busy or have a disk in common. Leadership must not wander then:
-//! each time nobody can change the group during an election. So it goes only to a node that shows several times that
-//! it is much faster, and stays for a while with whom it came to.
+//! Often all logs are slow, because the nodes are busy or share a disk. Leadership must not flap
+//! then, since every election blocks the group's writes. It therefore moves only to a node that
+//! repeatedly proves much faster, and then stays there for a minimum time.
 
 use super::groups::Groups;
 use lakeport_jobs::{Failure, Job};
@@ -12,10 +12,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a slow log is thought of. Each time costs every group that is led here a few entries.
+/// How often the log's speed is checked. If it is slow, each check costs a few entries in every
+/// group that this node leads.
 const EVERY: Duration = Duration::from_secs(5);
 
-/// Who has led a group for less keeps it, however slow. Also after an attempt to hand it on.
+/// A leader keeps a group for at least this long, however slow it is. An attempted transfer
+/// restarts the timer.
 const STAYS: Duration = Duration::from_secs(30);
 
 /// Runs on every node.
@@ -48,14 +50,14 @@ async fn check(groups: &Groups, led: &mut Led) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Since when this node has led its groups, by the monotonic clock.
+/// The monotonic time at which this node began to lead each group.
 #[derive(Default)]
 struct Led {
     since: HashMap<Plane, Duration>,
 }
 
 impl Led {
-    /// Takes note of the groups that are led now.
+    /// Starts the timer of newly led groups, and forgets those that are no longer led.
     fn look(&mut self, leading: impl Iterator<Item = Plane>, now: Duration) {
         let before = std::mem::take(&mut self.since);
         let since = |plane: &Plane| before.get(plane).copied().unwrap_or(now);
@@ -78,7 +80,7 @@ mod tests {
     use lakeport_env::{Clock, ManualClock};
     use lakeport_types::IndexGroupId;
 
-    /// All logs were slow, and leadership went round every few seconds.
+    /// Otherwise leadership would rotate every few seconds when all logs are slow.
     #[test]
     fn leadership_stays_for_a_while_where_it_came_to() {
         let (clock, mut led) = (ManualClock::default(), Led::default());
@@ -90,14 +92,14 @@ mod tests {
         assert!(led.may_go(old, clock.monotonic()));
         assert!(!led.may_go(new, clock.monotonic()));
 
-        // Nobody took it: not again at once.
+        // A failed transfer is not retried at once.
         led.begin(old, clock.monotonic());
         assert!(!led.may_go(old, clock.monotonic()));
         clock.advance(STAYS);
         led.look([old].into_iter(), clock.monotonic());
         assert!(led.may_go(old, clock.monotonic()));
 
-        // It went, and came back.
+        // Leadership was lost and regained.
         led.look(std::iter::empty(), clock.monotonic());
         led.look([old].into_iter(), clock.monotonic());
         assert!(!led.may_go(old, clock.monotonic()));

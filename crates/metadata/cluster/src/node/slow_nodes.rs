@@ -1,34 +1,36 @@
-//! Nodes that are recorded as down because they were slow. As soon as nobody writes to them they answer in time
-//! again: on a line that can't carry the shards the heartbeats can pass. Writes that then asked for all of their
-//! shards stood still once more, until the node was down again.
+//! Backoff for nodes that were marked as down because they were slow.
+//!
+//! Such a node responds in time as soon as writes avoid it, because a link that is too slow for
+//! shards can still carry heartbeats. If it were marked as up at once, writes would stall on it
+//! until it was marked as down again.
 
 use lakeport_types::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a slow node has to answer without a gap before it is up again, at first and at most. It doubles when
-/// it was slow shortly before.
+/// The initial and the maximum time for which a slow node must respond continuously before it is
+/// marked as up. The time doubles if the node was also slow recently.
 const FIRST_WAIT: Duration = Duration::from_secs(2);
 const LONGEST_WAIT: Duration = Duration::from_secs(30);
-/// A node that was up for so long has its past forgiven.
+/// A node's backoff is reset after it has been up for this long.
 const FORGIVEN_AFTER: Duration = Duration::from_secs(60);
 
-/// What the leader of the control plane remembers of them. Its successor begins again.
+/// The control leader's backoff state. A new leader starts without any.
 #[derive(Debug, Default)]
 pub(super) struct SlowNodes(BTreeMap<NodeId, Past>);
 
 #[derive(Debug)]
 struct Past {
     wait: Duration,
-    /// Since when it answers without a gap.
+    /// When the node began to respond continuously.
     answers_since: Option<Instant>,
     up_since: Option<Instant>,
 }
 
 impl SlowNodes {
-    /// The leader found a node that is there and does not answer in time. It may find that more than once before the
-    /// map says so.
+    /// Records that a reachable node didn't respond in time. This may be called repeatedly before
+    /// the map shows the node as down.
     pub(super) fn was_slow(&mut self, node: NodeId) {
         let wait = match self.0.get(&node) {
             None => FIRST_WAIT,
@@ -42,7 +44,8 @@ impl SlowNodes {
         self.0.insert(node, past);
     }
 
-    /// Whether a node that is down may be up again. To be asked with every look at it.
+    /// Whether a node that is down may be marked as up. Call this in every round, so that gaps in
+    /// its responses are noticed.
     pub(super) fn may_return(&mut self, node: NodeId, answers: bool) -> bool {
         let Some(past) = self.0.get_mut(&node).filter(|past| past.up_since.is_none()) else {
             return answers;
@@ -66,7 +69,7 @@ mod tests {
 
     const NODE: NodeId = NodeId(4);
 
-    /// Seconds until a node that answers from now on is up.
+    /// Returns the seconds until a continuously responding node may be marked as up.
     async fn returns_after(nodes: &mut SlowNodes) -> u64 {
         let began = Instant::now();
         while !nodes.may_return(NODE, true) {

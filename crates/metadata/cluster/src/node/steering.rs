@@ -1,4 +1,4 @@
-//! What operators see and decide of the groups that this node leads.
+//! Lets operators inspect and transfer the groups that this node leads.
 
 use super::groups::Groups;
 use crate::group::RaftGroup;
@@ -7,20 +7,18 @@ use lakeport_types::NodeId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A group of the metadata, as the node sees it that leads it.
+/// The status of a metadata group, as its leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LedGroup {
     pub plane: Plane,
-    /// Of two nodes that both say that they lead it, the one with the higher term does.
+    /// If two nodes both claim to lead the group, the one with the higher term is right.
     pub term: u64,
-    /// Who votes.
     pub voters: Vec<NodeId>,
-    /// Voters that lack what this node has, and so can't help to decide.
+    /// The voters that lag behind the leader, and so can't contribute to a quorum.
     pub behind: Vec<NodeId>,
 }
 
 impl LedGroup {
-    /// A group as it is now.
     pub(crate) fn of(group: &RaftGroup, behind: Vec<NodeId>) -> Self {
         Self {
             plane: group.plane(),
@@ -32,12 +30,12 @@ impl LedGroup {
 }
 
 impl Groups {
-    /// Looks at every group that this node leads. Takes a second where somebody is behind.
+    /// Returns the status of every group that this node leads. Takes a second if a voter is behind.
     pub(super) async fn led_groups(&self) -> Vec<LedGroup> {
         let led = self.all().into_iter().filter(|group| group.leads());
         let looks = led.map(|group| async move {
             let behind = group.voters_behind().await;
-            // Another one may have taken over meanwhile, and knows better.
+            // Another node may have become the leader meanwhile, and its view is newer.
             group.leads().then(|| LedGroup::of(&group, behind))
         });
         let looks = futures::future::join_all(looks).await;
@@ -46,7 +44,7 @@ impl Groups {
         led
     }
 
-    /// Has another voter lead a group in the place of this node.
+    /// Transfers the leadership of a group from this node to another voter.
     pub(super) async fn hand_on(&self, plane: Plane, to: NodeId) -> Result<(), String> {
         let group = self.led(plane)?;
         if to == self.node {
@@ -64,7 +62,7 @@ impl Groups {
         }
     }
 
-    /// Gives a vote in the control plane to another node, which has a copy of it like all.
+    /// Replaces a voter of the control plane. The new voter already has a replica, as all nodes do.
     pub(super) async fn exchange_vote(&self, from: NodeId, to: NodeId) -> Result<(), String> {
         let group = self.led(Plane::Control)?;
         if !group.votes_are_settled().await {
@@ -83,8 +81,9 @@ impl Groups {
         if !group.is_caught_up(to) {
             return Err(format!("node {to} is still behind in the control plane"));
         }
-        // To its end, whoever still waits: cut off between its two steps it would go on to need both majorities, of the
-        // old voters and of the new ones.
+        // The change runs in a task, so that it completes even if the caller is cancelled. If it
+        // stopped between its two steps, the group would keep needing both the old and the new
+        // majority.
         let change = tokio::spawn(async move { group.change_voters(&voters).await });
         change.await.unwrap_or_else(|error| Err(error.to_string()))
     }

@@ -12,20 +12,19 @@ use lakeport_types::IndexGroupId;
 use prost::Message;
 use std::sync::Arc;
 
-/// What a node's metadata store says before the node is started: whose it is, and control state as it was
-/// when this node last heard of it.
+/// What can be read from a node's metadata store before the node starts: its owner, and the last
+/// known control state.
 pub struct Stored {
-    /// The cluster, and the node.
     pub identity: NodeIdentity,
     beginning: Option<Initialize>,
     control: Option<ControlView>,
 }
 
 impl Stored {
-    /// Reads it; `None` when nothing was bootstrapped or joined in this store. Blocks.
+    /// Returns `None` if the store has not bootstrapped or joined a cluster. Blocks.
     ///
     /// # Errors
-    /// When the store can't be read, or a row is damaged.
+    /// The store can't be read, or a row is damaged.
     pub fn read(kv: &dyn Kv) -> Result<Option<Self>, Error> {
         let Some(row) = IdentityRow::load(kv)? else {
             return Ok(None);
@@ -37,19 +36,20 @@ impl Stored {
         }))
     }
 
-    /// The cluster map as this node knew it last.
+    /// Returns the last known cluster map.
     pub fn map(&self) -> Result<Option<Arc<ClusterMap>>, Error> {
         let map = self.control.as_ref().map(ControlView::map).transpose();
         Ok(map.map_err(unreadable)?.flatten())
     }
 
-    /// Every index group that control state names.
+    /// Returns every index group in the last known cluster map.
     pub fn index_groups(&self) -> Result<Vec<IndexGroupId>, Error> {
         let map = self.map()?;
         Ok(map.map_or_else(Vec::new, |map| map.index_groups.keys().copied().collect()))
     }
 
-    /// A sealed key of the cluster, as it was put last, or as the node was given it at its beginning.
+    /// Returns a sealed key of the cluster from control state, or else from the bootstrap or join
+    /// data.
     pub fn sealed_secret(&self, name: &str) -> Result<Option<Bytes>, Error> {
         if let Some(view) = &self.control
             && let Some(secret) = view.sealed_secret(name).map_err(unreadable)?
@@ -63,7 +63,7 @@ impl Stored {
     }
 }
 
-/// What a node was given at its beginning, while it has no control state.
+/// Decodes the bootstrap or join data that a node keeps until it has control state.
 pub(super) fn decode_beginning(row: &IdentityRow) -> Result<Option<Initialize>, Error> {
     let command = row.beginning.command().cloned();
     let command = command.map(Initialize::decode).transpose();

@@ -1,55 +1,52 @@
-//! Deciding, from what the places and witness files say, which copies are current. Pure.
+//! A pure function that decides from the locations and witness files which copies are current.
 
 use super::options::Missing;
 use super::records::{CopyRows, Generation, Id, Members};
 use super::witness::Witness;
 use crate::Error;
 
-/// A place at the open.
+/// A location as it was found when the mirror was opened.
 pub(super) struct Seat {
     pub(super) name: String,
     pub(super) seen: Seen,
     pub(super) witness: Option<Witness>,
 }
 
-/// What was seen there.
 pub(super) enum Seen {
-    /// Nobody there.
+    /// The location is unavailable.
     Absent,
-    /// Never held a copy.
+    /// The location has never held a copy.
     Blank,
-    /// A store that doesn't open, or is no copy of a mirror.
+    /// The store doesn't open, or is not a copy of a mirror.
     Unusable,
-    /// A copy.
     Copy(CopyRows),
 }
 
-/// What to do.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Plan {
-    /// Make a new set of all places.
+    /// Create a new set over all locations.
     Found,
-    /// Go on with what is there.
+    /// Continue with the existing set.
     Join(Join),
 }
 
-/// How to go on. Numbers are those of the seats.
+/// The copies with which an existing set continues, as indexes into the candidates.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Join {
     /// The copy with the newest state.
     pub(super) winner: usize,
-    /// The other live copies: at the same batch, or behind by some.
+    /// The other live copies, which are at the same batch or a few batches behind.
     pub(super) keepers: Vec<usize>,
-    /// Live copies that are not there. One that was about to go live in a place that is there, and
-    /// did not, isn't counted.
+    /// The live copies that are missing. This excludes a copy whose location is present and shows
+    /// that it never finished joining.
     pub(super) lost: Vec<Id>,
 }
 
-/// Chooses.
+/// Decides how to open the mirror, before anything is changed.
 ///
 /// # Errors
 /// [`Error::ForeignCopy`], [`Error::Parted`], [`Error::CurrentCopyMissing`] or
-/// [`Error::NotFormatted`], each before anything was changed.
+/// [`Error::NotFormatted`], and [`Error::Open`] for a cloned drive.
 pub(super) fn choose(
     seats: &[Seat],
     witnesses: &[(String, Witness)],
@@ -111,7 +108,7 @@ fn is_live(rows: &CopyRows) -> bool {
     rows.members.live.contains(&rows.record.copy)
 }
 
-/// All witness files, those beside copies included, by place.
+/// Returns all witness files with their locations' names, including those next to copies.
 fn all_witnesses<'a>(
     seats: &'a [Seat],
     witnesses: &'a [(String, Witness)],
@@ -173,7 +170,7 @@ fn check_one_history(
     Ok(())
 }
 
-/// A drive that was cloned: only one of the two was written since.
+/// Rejects a cloned drive, because only one of the two clones has received the later writes.
 fn check_no_twins(seats: &[Seat], winner: usize, keepers: &[usize]) -> Result<(), Error> {
     let mut ids: Vec<(Id, &String)> = copies(seats)
         .filter(|(index, _)| *index == winner || keepers.contains(index))

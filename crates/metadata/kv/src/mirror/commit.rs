@@ -1,4 +1,4 @@
-//! Committing a group on all live copies, and going on without one that failed.
+//! Commits a group on all live copies, and drops the copies that fail.
 
 use super::copies::{Member, on_all};
 use super::errors::changed_nothing;
@@ -15,12 +15,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How often, and at which interval, a new generation is retried on copies that all ran out of
-/// space. They release their reserve then, and resume within seconds.
+/// The number and interval of retries of a new generation when all copies are out of space. The
+/// copies then release their reserve, and resume within seconds.
 const SPACE_RETRIES: u32 = 150;
 const SPACE_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// What one commit leaves for the next.
+/// The state that carries over from one commit to the next.
 pub(super) struct Commit {
     pub(super) set: Id,
     pub(super) members: Members,
@@ -28,9 +28,9 @@ pub(super) struct Commit {
     pub(super) live: Vec<Member>,
     /// The oldest batch whose touched keys are kept.
     pub(super) first_kept: u64,
-    /// Places that are being filled, each with the last batch that it has.
+    /// The locations that are being filled, each with the last batch that it has.
     pub(super) filling: BTreeMap<usize, u64>,
-    /// Set when no copy is left; everything is refused from then on.
+    /// Set when no copy is left. Every later write is refused.
     pub(super) failed: Option<String>,
 }
 
@@ -38,8 +38,8 @@ impl Shared {
     /// Commits a group.
     ///
     /// # Durability
-    /// A `Synced` group is flushed on every copy that is still live when this returns `Ok`, and
-    /// every copy that is not live any more is known by the others to be old.
+    /// When this returns `Ok`, a `Synced` group is flushed on every copy that is still live, and
+    /// those copies have recorded that any dropped copy is stale.
     pub(super) fn commit_group(&self, group: &mut Group) -> Result<(), Error> {
         let mut commit = self.commit.lock();
         #[expect(clippy::cast_precision_loss, reason = "a statistic")]
@@ -52,8 +52,9 @@ impl Shared {
                 Durability::Buffered => Ok(()),
             };
         }
-        // Asked of all before any is written. What the mirror itself has to write, when a copy is
-        // lost or brought forward, is small and not checked: without it the store would be lost.
+        // Space is checked on all copies before any is written. The mirror's own writes, which drop
+        // a copy or catch one up, are small and exempt, because the store would be lost without
+        // them.
         self.drop_full(&mut commit)?;
         let mut batch = std::mem::take(&mut group.batch);
         let sequence = commit.sequence + 1;
@@ -67,11 +68,11 @@ impl Shared {
         Ok(())
     }
 
-    /// Goes on without the copies in which readers met an error, while there is one without.
-    /// When all have one, none is dropped: each may hold what the others have lost.
+    /// Drops the copies on which a read failed, provided that a healthy copy remains. If all are
+    /// suspect, none is dropped, because each may hold rows that the others have lost.
     pub(super) fn drop_suspects(&self, commit: &mut Commit) -> Result<(), Error> {
         let good = commit.live.iter().filter(|m| !m.is_suspect()).count();
-        // The last copy is kept whatever is thought of it: it may be asked for what it still has.
+        // Even a suspect last copy is kept, since it can still serve its undamaged rows.
         if good == 0 || good == commit.live.len() {
             return Ok(());
         }
@@ -89,10 +90,10 @@ impl Shared {
         self.go_on_without(commit, suspects.into_iter().map(with_reason).collect())
     }
 
-    /// Does something on all live copies, and goes on without those that fail.
+    /// Runs `work` on all live copies, and drops those that fail.
     fn do_on_all(&self, commit: &mut Commit, work: Work) -> Result<(), Error> {
         let results = on_all(&commit.live, &work, self.options.stall_limit);
-        // If no copy took it, those that refused it without a change are still good.
+        // If no copy accepted the work, those that refused it without a change are still in sync.
         let is_taken = results.iter().any(Result::is_ok);
         let (mut lost, mut outcome) = (Vec::new(), Ok(()));
         for (member, result) in std::mem::take(&mut commit.live).into_iter().zip(results) {
@@ -111,8 +112,8 @@ impl Shared {
         outcome
     }
 
-    /// Raises the generation on the copies that are left, until all of them have it, and then
-    /// tells the witnesses. Only after that may anything count that the lost copies lack.
+    /// Raises the generation until all remaining copies have stored it, and then updates the
+    /// witness files. A write that the lost copies lack may be acknowledged only after that.
     pub(super) fn go_on_without(
         &self,
         commit: &mut Commit,
@@ -144,14 +145,15 @@ impl Shared {
         Ok(())
     }
 
-    /// Goes on after an open that found fewer live copies, or other ones, than there were.
+    /// Raises the generation after an open that found a different set of live copies than was
+    /// recorded.
     pub(super) fn go_on_with_what_is_left(&self) -> Result<(), Error> {
         self.go_on_without(&mut self.commit.lock(), Vec::new())
     }
 
-    /// Raises the generation to one that also names a copy which is about to go live, on all
-    /// copies that are. `false` when one of them failed: then the generation is raised once more,
-    /// without both.
+    /// Raises the generation on the live copies to one that also names the `joining` copy. Returns
+    /// `false` if a live copy failed, in which case the generation is raised again without the
+    /// failed and the joining copy.
     pub(super) fn raise_with(&self, commit: &mut Commit, joining: Id) -> Result<bool, Error> {
         let live = commit.live.iter().map(|member| member.copy);
         let live = live.chain([joining]).collect();
@@ -164,8 +166,7 @@ impl Shared {
         Ok(false)
     }
 
-    /// Raises the generation on the live copies. Returns those that failed to; they are not live
-    /// any more.
+    /// Raises the generation on the live copies. Drops and returns those that fail.
     fn raise(&self, commit: &mut Commit) -> Vec<(Member, String)> {
         let live = commit.live.iter().map(|member| member.copy).collect();
         commit.members = commit.members.next(self.options.random.next_u64(), live);
@@ -175,7 +176,7 @@ impl Shared {
         failed
     }
 
-    /// Writes which copies are live to all of them. Those that fail are not live any more.
+    /// Writes the membership to all live copies. Drops and returns those that fail.
     fn write_members(&self, commit: &mut Commit) -> Vec<(Member, String)> {
         let mut batch = WriteBatch::new();
         put_members(&mut batch, &commit.members);
@@ -209,12 +210,12 @@ impl Commit {
         }
     }
 
-    /// Returns what witness files say now.
+    /// Returns the content that the witness files should have.
     pub(super) fn witness(&self) -> Witness {
         Witness { set: self.set, generation: self.members.generation(), joining: None }
     }
 
-    /// Adds the row of touched keys, and returns whether it also removes old ones.
+    /// Adds the batch's row of touched keys, and returns whether old rows are also trimmed.
     fn add_touched(&self, batch: &mut WriteBatch, sequence: u64) -> bool {
         put_touched(batch, sequence);
         let needed = self.filling.values().min().map_or(sequence, |has| has + 1);

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-/// A lagging copy is waited for in this many steps. They are counted, not timed, so that a process
-/// that was paused does not take its copies for hung.
+/// A lagging copy is awaited in this many steps. Counting steps instead of elapsed time keeps a
+/// process that was paused from mistaking its copies for hung.
 const LAG_STEPS: u32 = 20;
 
 /// A live copy, as writers see it.
@@ -18,7 +18,7 @@ pub(super) struct Member {
     pub(super) kv: Arc<dyn Kv>,
     /// `None` when copies are written inline.
     pub(super) lane: Option<Lane>,
-    /// Set by a reader that met an error; the next writer drops the copy.
+    /// Set by a reader that got an error. The next writer drops the copy.
     pub(super) suspect: Arc<AtomicBool>,
 }
 
@@ -60,7 +60,7 @@ impl Reader {
         self.in_memory.get(&family).map(|rows| &**rows)
     }
 
-    /// Returns whether it was none before.
+    /// Marks the copy as suspect, and returns whether it was healthy before.
     pub(super) fn suspect(&self) -> bool {
         !self.suspect.swap(true, Ordering::AcqRel)
     }
@@ -70,9 +70,9 @@ impl Reader {
     }
 }
 
-/// Does the same on all members at the same time; results in their order. A member that lags
-/// half of `limit` behind the first that succeeded has failed. While none has, all are waited for:
-/// there is no better copy to continue with.
+/// Runs `work` on all members concurrently, and returns the results in member order. A member fails
+/// if it lags half of `limit` behind the first success. Until one succeeds there is no timeout,
+/// because there is no better copy to continue with.
 pub(super) fn on_all(members: &[Member], work: &Work, limit: Duration) -> Vec<Result<(), Error>> {
     let [first, others @ ..] = members else {
         return Vec::new();

@@ -1,9 +1,9 @@
 //! Reads that survive a hung drive.
 //!
-//! A system call on a hung drive can't be interrupted. So what is not in memory is read on another
-//! thread, and the reader stops waiting when the copy is dropped. A reader never drops a copy for
-//! being slow, as its read may be slow on any copy: it flushes all of them, which drops one that
-//! lags behind the others.
+//! A system call on a hung drive can't be interrupted, so uncached data is read on another thread,
+//! and the reader stops waiting when the copy is dropped. A reader never drops a copy for being
+//! slow, since its read might be slow on any copy. It flushes all copies instead, which drops any
+//! that lags behind the others.
 
 use super::shared::Shared;
 use crate::{Direction, Durability, Error, RowIter, Rows, WriteBatch};
@@ -18,14 +18,15 @@ use std::time::Duration;
 
 /// How long a read may take before the copies are probed.
 const PROBE_AFTER: Duration = Duration::from_millis(500);
-/// A scan reads pages of rows, which double in size: many scans want only their first row.
+/// A scan reads pages that start small and double in size, because many scans need only their first
+/// row.
 const FIRST_PAGE_BYTES: usize = 4 * 1024;
 const PAGE_BYTES_MAX: usize = 256 * 1024;
 const IDLE_THREADS_MAX: usize = 32;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Threads that wait for a read. One that hangs is not put back.
+/// The pool of idle reader threads. A thread that hangs is not returned to it.
 static IDLE: Mutex<Vec<Sender<Job>>> = Mutex::new(Vec::new());
 
 fn take_thread() -> Option<Sender<Job>> {
@@ -38,7 +39,7 @@ fn take_thread() -> Option<Sender<Job>> {
     })
 }
 
-/// One copy of a mirror, known by its suspect flag.
+/// One copy of a mirror, identified by its suspect flag.
 #[derive(Clone)]
 pub(super) struct CopyRef {
     pub(super) shared: Arc<Shared>,
@@ -46,10 +47,11 @@ pub(super) struct CopyRef {
 }
 
 impl CopyRef {
-    /// Runs a read that may wait for the copy's drive.
+    /// Runs a read that may block on the copy's drive.
     ///
     /// # Errors
-    /// As the read; [`Error::ReadFailed`] when it was slow and the copy is not live any more.
+    /// The read's own error, or [`Error::ReadFailed`] if it was slow and the copy is no longer
+    /// live.
     pub(super) fn on_disk<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> Result<T, Error> + Send + 'static,
@@ -58,7 +60,7 @@ impl CopyRef {
             return read();
         };
         let (done, result) = channel();
-        // A thread that is gone drops the job, and the missing result tells.
+        // If the thread has exited, the job is dropped and the closed channel reports that.
         let _ = thread.send(Box::new(move || drop(done.send(read()))));
         loop {
             match result.recv_timeout(PROBE_AFTER) {
@@ -87,12 +89,12 @@ impl CopyRef {
 
     fn survives_flush(&self) -> bool {
         let commit = |group: &mut _| self.shared.commit_group(group);
-        // What matters is which copies are left.
+        // Only the flush's effect on the live copies matters, not its result.
         let _ = self.shared.queue.submit(WriteBatch::new(), Durability::Synced, commit);
         self.is_live()
     }
 
-    /// Gets a row from `cached`, or else from `rows`, which is the same view with the disk.
+    /// Gets a row from `cached`, and falls back to `rows`, which is the same view with disk access.
     pub(super) fn get(
         &self,
         (rows, cached): (&Arc<dyn Rows>, &dyn Rows),
@@ -107,7 +109,7 @@ impl CopyRef {
         }
     }
 
-    /// Scans a snapshot: in memory as far as that goes, and then on disk.
+    /// Scans a snapshot from memory for as long as possible, and then from disk.
     pub(super) fn scan(
         &self,
         snapshot: Arc<dyn Rows>,
@@ -133,11 +135,11 @@ struct Scan {
     cached: Option<OwnedScan>,
     copy: CopyRef,
     snapshot: Arc<dyn Rows>,
-    /// The keys that were not returned yet.
+    /// The range of keys that have not been returned yet.
     rest: (Bound<Bytes>, Bound<Bytes>),
     direction: Direction,
     page: std::vec::IntoIter<Row>,
-    /// The size of the next page; `None` after the last one.
+    /// The size of the next page, or `None` after the last one.
     page_bytes: Option<usize>,
 }
 
@@ -180,7 +182,7 @@ impl Iterator for Scan {
     }
 }
 
-/// Returns at least one row unless there is none, and whether the range ends with them.
+/// Returns a page of rows, and whether it is the last. The page is empty only if the range is.
 fn read_page(
     rows: &dyn Rows,
     (from, to): &(Bound<Bytes>, Bound<Bytes>),
@@ -192,7 +194,7 @@ fn read_page(
     for row in rows.scan(from, to, direction) {
         let (key, value) = match row {
             Ok(row) => row,
-            // The caller may not want the damaged row; if it does, the next page fails.
+            // The caller may stop before the damaged row. If it doesn't, the next page fails.
             Err(_) if !page.is_empty() => return Ok((page, false)),
             Err(error) => return Err(error),
         };
@@ -206,7 +208,7 @@ fn read_page(
 }
 
 self_cell!(
-    /// A scan that keeps the rows it reads.
+    /// A scan that owns the view that it reads.
     pub(super) struct OwnedScan {
         owner: Arc<dyn Rows>,
         #[not_covariant]

@@ -1,11 +1,11 @@
 use crate::Error;
 
-/// Whether an error of a read is the copy's fault, so that another copy may do better.
+/// Whether a read error is specific to the copy, so that another copy may succeed.
 pub(super) fn is_copys_fault(error: &Error) -> bool {
     matches!(error, Error::Corrupt { .. } | Error::ReadFailed { .. } | Error::Failed { .. })
 }
 
-/// Whether an error of a write says that nothing was changed and the store goes on.
+/// Whether a write error guarantees that nothing was changed and the store is still usable.
 pub(super) fn changed_nothing(error: &Error) -> bool {
     matches!(
         error,

@@ -1,9 +1,9 @@
-//! Filling a copy while the store serves.
+//! Fills a copy while the store serves requests.
 //!
-//! A snapshot of all families is copied into a new store beside whatever the place holds. Batches
-//! written meanwhile leave their touched keys, which are brought over in rounds; the last round
-//! runs while no group is committed, and ends with the new copy durable, put in use, and then
-//! named in a new generation.
+//! A snapshot of all families is copied into a new store, next to whatever the location holds.
+//! Concurrent batches record their touched keys, which are then copied in rounds. The last round
+//! blocks commits. It names the new copy in a new generation, makes the copy durable, and activates
+//! it.
 
 use super::copies::Member;
 use super::lane::{Lane, Work};
@@ -17,19 +17,18 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Rows are copied in batches of this size: large enough to cost no time in calls, small enough to
-/// stop at once.
+/// Rows are copied in batches of this size, which amortises the calls and still lets a fill stop
+/// promptly.
 const STEP_BYTES: usize = 1024 * 1024;
-/// Writers wait while the last round brings over at most this many batches, unless more are
-/// written than a round can bring over.
+/// The last round, which blocks writers, copies at most this many batches, unless writes outpace
+/// all the earlier rounds.
 const LAST_ROUND: u64 = 64;
 const MAX_ROUNDS: usize = 50;
 
-/// Why a copy was not filled.
 pub(super) enum FillError {
     /// The store is being closed.
     Closed,
-    /// The place or the source failed.
+    /// The target location or the source copy failed.
     Failed(Error),
 }
 
@@ -39,7 +38,7 @@ impl From<Error> for FillError {
     }
 }
 
-/// A snapshot of every family, and the batch it stands at.
+/// A snapshot of every family, with the sequence number of its last batch.
 struct Source {
     kv: Arc<dyn Kv>,
     suspect: Arc<AtomicBool>,
@@ -48,7 +47,7 @@ struct Source {
 }
 
 impl Shared {
-    /// Fills the copy of a place and makes it live.
+    /// Fills the copy at a location and makes it live.
     pub(super) fn fill(&self, index: usize) -> Result<(), FillError> {
         let target = self.places[index].place.build()?;
         let source = self.begin_fill(index)?;
@@ -73,7 +72,7 @@ impl Shared {
                 step.add(Op::Put { family, key, value })?;
             }
         }
-        // The snapshots go: they hold on to old versions.
+        // The snapshots are released, because they pin old row versions.
         let source = Source { families: Vec::new(), ..source };
         let mut at = source.sequence;
         for _ in 0..MAX_ROUNDS {
@@ -88,7 +87,7 @@ impl Shared {
         self.join(index, target, &source, step, at)
     }
 
-    /// Chooses a copy to fill from, and keeps what batches touch from now on.
+    /// Chooses a source copy, and retains the touched keys of all later batches.
     fn begin_fill(&self, index: usize) -> Result<Source, Error> {
         let mut commit = self.commit.lock();
         commit.check()?;
@@ -109,7 +108,7 @@ impl Shared {
         Ok(source)
     }
 
-    /// The copy filled from has a damaged row: another one must be read, here and elsewhere.
+    /// Marks the source as suspect after a failed read, so that fills and readers use another copy.
     fn blame(&self, source: &Source) {
         source.suspect.store(true, Ordering::Release);
         self.bell.ring();
@@ -140,11 +139,11 @@ impl Shared {
         Ok(())
     }
 
-    /// Brings over the last batches and makes the copy live, while nothing is committed.
+    /// Copies the last batches and makes the copy live, while commits are blocked.
     ///
-    /// The order is what keeps an old copy from passing for a current one: first the place's
-    /// witness names the copy that is to come, then the live copies do, and only then can it be
-    /// found. Whoever is left behind by it later has known of it.
+    /// The order keeps a stale copy from being mistaken for a current one. First the location's
+    /// witness file names the new copy, then the live copies do, and only then is it activated. Any
+    /// copy that it later leaves behind therefore knows that it exists.
     fn join(
         &self,
         index: usize,
@@ -172,8 +171,8 @@ impl Shared {
         let activate = Work::Activate(place.place.clone());
         let done = step.end().and_then(|()| Ok(step.run(activate)?));
         if let Err(error) = done {
-            // It may have been put in use all the same: the others must outrank it before
-            // anything more is written.
+            // The copy may have been activated despite the error, so the others must move to a
+            // higher generation before anything else is written.
             self.go_on_without(&mut commit, Vec::new())?;
             return Err(error);
         }
@@ -191,7 +190,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Writes to the place's witness file which copy is about to go live there.
+    /// Records in the location's witness file which copy is about to become live there.
     fn announce(&self, index: usize, copy: Id) -> Result<(), Error> {
         let witness = Witness { joining: Some(copy), ..self.commit.lock().witness() };
         self.places[index].place.write_witness(&witness.encode())
@@ -205,8 +204,8 @@ fn lost_meanwhile() -> FillError {
     })
 }
 
-/// Gathers changes for the new copy and writes them in steps, on a thread of its own that may be
-/// given up: the last steps are done while writers wait.
+/// Buffers changes for the new copy and writes them in batches. It uses its own thread, which can
+/// be abandoned if the drive hangs, because writers wait for the last batches.
 struct Step<'a> {
     shared: &'a Shared,
     target: &'a Arc<dyn Kv>,
@@ -227,13 +226,13 @@ impl<'a> Step<'a> {
         if self.shared.bell.is_closed() {
             return Err(FillError::Closed);
         }
-        // The rest is for the stores in use on that drive.
+        // The remaining space is reserved for the stores that are in use on that drive.
         self.target.check_room_to_grow()?;
         let batch = std::mem::take(&mut self.batch);
         Ok(self.run(Work::Write(batch, Durability::Buffered))?)
     }
 
-    /// Writes the rest and makes all of it durable.
+    /// Writes the remaining changes and syncs the copy.
     fn end(&mut self) -> Result<(), FillError> {
         let batch = std::mem::take(&mut self.batch);
         Ok(self.run(Work::Write(batch, Durability::Synced))?)

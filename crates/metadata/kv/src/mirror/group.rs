@@ -1,15 +1,16 @@
-//! Group commit: batches that arrive while one is being flushed are flushed together. The first to
-//! wait leads: it commits the next group for all in it and hands the lead on.
+//! Group commit: batches that arrive during a flush are flushed together. The first waiting writer
+//! becomes the leader, commits the next group for all its writers, and passes leadership on.
 
 use crate::{Durability, Error, WriteBatch};
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// A group takes no further batch over this: more would delay all in it by more than a flush.
+/// A group stops growing at this size, because more would delay its writers by longer than a flush
+/// takes.
 const MAX_GROUP_BYTES: usize = 4 * 1024 * 1024;
 
-/// Batches that wait for their turn. Bounded by the number of threads that write.
+/// The batches that wait to be committed. The number of writing threads bounds its length.
 #[derive(Default)]
 pub(super) struct GroupQueue {
     state: Mutex<State>,
@@ -43,8 +44,8 @@ enum WriterState {
 }
 
 impl GroupQueue {
-    /// Commits a batch, alone or with others, through `commit`, which runs for one group at a
-    /// time and in the order of arrival.
+    /// Commits a batch, possibly grouped with others. `commit` runs for one group at a time, in
+    /// order of arrival.
     pub(super) fn submit(
         &self,
         batch: WriteBatch,
@@ -75,7 +76,7 @@ impl GroupQueue {
         result
     }
 
-    /// Takes batches from the front: at least one, the leader's own.
+    /// Takes batches from the front of the queue, starting with the leader's own.
     fn next_group(&self) -> Group {
         let mut state = self.state.lock();
         let mut group = Group {
@@ -100,14 +101,14 @@ impl GroupQueue {
 }
 
 impl Group {
-    /// Number of batches in it.
+    /// Returns the number of batches.
     pub(super) fn len(&self) -> usize {
         self.tickets.len()
     }
 }
 
 impl Drop for Group {
-    /// Nobody waits for an outcome that a panic has swallowed.
+    /// Wakes the writers with an unknown outcome if the commit panicked.
     fn drop(&mut self) {
         for ticket in &self.tickets {
             let mut slot = ticket.slot.lock();
@@ -122,7 +123,7 @@ impl Drop for Group {
     }
 }
 
-/// Hands the lead on, also when the commit panics: else all writers would wait for ever.
+/// Passes leadership on when dropped, so that a panicking commit doesn't block all writers forever.
 struct Lead<'a>(&'a GroupQueue);
 
 impl Drop for Lead<'_> {
@@ -136,7 +137,7 @@ impl Drop for Lead<'_> {
 }
 
 impl Ticket {
-    /// Waits for the outcome, or for the lead (`None`).
+    /// Waits for the outcome. Returns `None` if this writer becomes the leader instead.
     fn wait(&self) -> Option<Result<(), Error>> {
         let mut slot = self.slot.lock();
         loop {
@@ -160,14 +161,14 @@ mod tests {
     use crate::Family;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    /// A leader that panics takes nobody along: those in its group learn that the outcome is
-    /// unknown, and the next group is led by another.
+    /// If a leader panics, the writers in its group get an unknown outcome, and another writer
+    /// leads the next group.
     #[test]
     fn a_panic_leaves_nobody_waiting() {
         let queue = GroupQueue::default();
         let submit = |panics: bool| {
             queue.submit(WriteBatch::new(), Durability::Synced, |group| {
-                // All but the first of eight are in line before the first commit ends.
+                // The other seven writers queue up before the first commit ends.
                 while panics && queue.state.lock().waiting.len() + group.len() < 8 {
                     std::thread::yield_now();
                 }
@@ -217,7 +218,8 @@ mod tests {
                                 _ => Ok(()),
                             }
                         });
-                        // An error may come from a leader at another number of its own.
+                        // The error may come from another thread that led the group with its own
+                        // batch 7.
                         if let Err(error) = result {
                             assert_eq!(error, Error::UnknownFamily { family: "x" });
                         }
@@ -227,7 +229,7 @@ mod tests {
         });
         let committed = committed.into_inner();
         assert_eq!(committed.len(), usize::from(THREADS) * usize::from(EACH));
-        // Each thread's batches in its order.
+        // Each thread's batches are committed in order.
         for thread in 0..THREADS {
             let own: Vec<_> = committed
                 .iter()

@@ -1,5 +1,5 @@
-//! Looks after places without a live copy: fills or deletes what may be overwritten, and leaves
-//! alone what may not.
+//! Maintains the locations without a live copy. It refills or deletes the contents that may be
+//! overwritten, and leaves all others untouched.
 
 use super::fill::FillError;
 use super::open::read_copy;
@@ -16,10 +16,10 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-/// How long the keeper waits to learn whether copies are still in place.
+/// How long the reconciler waits for the check that the copies' directories still exist.
 const PROBE_LIMIT: Duration = Duration::from_secs(1);
 
-/// Wakes the keeper.
+/// Wakes and stops the reconciler.
 #[derive(Default)]
 pub(super) struct Bell {
     state: Mutex<BellState>,
@@ -30,18 +30,18 @@ pub(super) struct Bell {
 struct BellState {
     ringing: bool,
     closed: bool,
-    /// Threads that hold on to the store.
+    /// The number of background threads that hold a reference to the store.
     running: usize,
 }
 
 impl Bell {
-    /// Wakes the keeper, now or when it next waits.
+    /// Wakes the reconciler immediately, or at its next wait.
     pub(super) fn ring(&self) {
         self.state.lock().ringing = true;
         self.rung.notify_all();
     }
 
-    /// Ends the keeper, and every fill at its next step; waits for them.
+    /// Stops the reconciler, and every fill at its next step. Waits up to `limit` for them.
     pub(super) fn close(&self, limit: Duration) {
         let until = Instant::now() + limit;
         let mut state = self.state.lock();
@@ -58,25 +58,25 @@ impl Bell {
         self.state.lock().closed
     }
 
-    /// Waits for the time to pass, unless the store is closed; returns whether it is still open.
+    /// Sleeps for `time` or until the store is closed. Returns whether it is still open.
     pub(super) fn pause(&self, time: Duration) -> bool {
         let mut state = self.state.lock();
         self.rung.wait_while_for(&mut state, |s| !s.closed, time);
         !state.closed
     }
 
-    /// Counts a thread that is about to start.
+    /// Registers a thread that is about to start.
     pub(super) fn enter(&self) {
         self.state.lock().running += 1;
     }
 
-    /// The thread has let go of the store.
+    /// Unregisters a thread that has released the store.
     pub(super) fn leave(&self) {
         self.state.lock().running -= 1;
         self.rung.notify_all();
     }
 
-    /// Waits for a ring or for the time to pass; `false` when closed.
+    /// Waits for a notification or the timeout. Returns `false` if the store is closed.
     fn wait(&self, time: Duration) -> bool {
         let mut state = self.state.lock();
         if !state.ringing && !state.closed {
@@ -102,7 +102,8 @@ pub(super) fn keep(shared: &Weak<Shared>) {
     }
 }
 
-/// Tends every place without a live copy, each on a thread of its own, because a drive may hang.
+/// Reconciles every location without a live copy. Each gets its own thread, because a drive may
+/// hang.
 fn tend_all(shared: &Arc<Shared>) {
     probe_all(shared);
     if let Err(error) = shared.drop_unfit() {
@@ -129,8 +130,8 @@ fn tend_all(shared: &Arc<Shared>) {
     }
 }
 
-/// Checks that the live copies are still in place, each on a thread of its own. One that hangs is not waited for: the
-/// next write drops it.
+/// Checks that the live copies' directories still exist, each on its own thread. A check that hangs
+/// is abandoned, since the next write drops that copy.
 fn probe_all(shared: &Arc<Shared>) {
     let (done, finished) = channel::<()>();
     for (index, place) in shared.places.iter().enumerate() {
@@ -159,7 +160,7 @@ fn probe_all(shared: &Arc<Shared>) {
 }
 
 impl Shared {
-    /// Does all there is to do, on this thread.
+    /// Runs one full round of reconciliation on the calling thread.
     pub(super) fn maintain(&self) -> Result<(), Error> {
         for place in self.places.iter() {
             let is_moved = !place.place.is_in_place();
@@ -170,7 +171,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Drops live copies that failed a read, have moved, or are not wanted.
+    /// Drops the live copies that failed a read, lost their directory, or are no longer wanted.
     fn drop_unfit(&self) -> Result<(), Error> {
         let is_moved = |place: usize| self.places[place].moved.load(Ordering::Acquire);
         let mut commit = self.commit.lock();
@@ -182,7 +183,7 @@ impl Shared {
         self.drop_unwanted(&mut commit)
     }
 
-    /// Looks at a place without a live copy, and fills it when that is right.
+    /// Inspects a location without a live copy, and fills or deletes it if that is allowed.
     pub(super) fn tend(&self, index: usize) {
         let place = &self.places[index];
         if place.tended.swap(true, Ordering::AcqRel) {
@@ -211,7 +212,7 @@ impl Shared {
             tracing::info!(place = %place.name(), "rebuilding a metadata copy");
         }
         if found != CopyState::Blank {
-            // The old copy is back, and must know that it is old before it can go away again.
+            // A stale copy has returned. It must be marked as stale before it can disappear again.
             self.tell(index);
         }
         self.set_state(index, CopyState::Filling);
@@ -233,7 +234,7 @@ impl Shared {
         }
     }
 
-    /// Writes the present generation beside a copy that isn't live.
+    /// Writes the current generation to the witness file of a copy that is not live.
     fn tell(&self, index: usize) {
         let place = &self.places[index].place;
         let witness = self.commit.lock().witness();
@@ -242,7 +243,7 @@ impl Shared {
         }
     }
 
-    /// Decides what may be done with a place, by what it holds.
+    /// Decides from a location's contents whether it may be overwritten.
     fn judge(&self, index: usize) -> Judgement {
         let place = &self.places[index];
         let look = place.place.look();
@@ -296,10 +297,10 @@ impl Shared {
 }
 
 enum Judgement {
-    /// Don't touch it.
+    /// The contents must not be changed.
     Leave(CopyState),
-    /// Ask again later.
+    /// The location is busy, and is checked again later.
     Wait,
-    /// Fill it again.
+    /// The contents may be overwritten.
     Fill(CopyState),
 }

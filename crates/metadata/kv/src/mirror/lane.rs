@@ -4,19 +4,17 @@ use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
-/// A thread that does one copy's writes, so that all copies flush at the same time.
+/// A thread that performs one copy's writes, so that all copies flush concurrently.
 pub(super) struct Lane {
     jobs: Sender<Job>,
 }
 
-/// What to do on a copy.
 #[derive(Clone)]
 pub(super) enum Work {
-    /// Write a batch.
     Write(WriteBatch, Durability),
-    /// Flush all earlier ones.
+    /// Flushes all earlier batches.
     Flush,
-    /// Put the store built last into use.
+    /// Activates the most recently built store.
     Activate(Arc<dyn CopyPlace>),
 }
 
@@ -38,15 +36,16 @@ impl Work {
 }
 
 impl Lane {
-    /// Starts the thread. It ends with the lane, or, when its drive hangs, with the drive.
+    /// Starts the thread. It exits when the lane is dropped, or later if its drive hangs.
     pub(super) fn start(place: &str) -> Result<Self, Error> {
         let (jobs, queue) = channel::<Job>();
         let worker = move || {
             for job in queue {
                 let result = job.work.run(&*job.kv);
-                // Whoever gets the reply may close the store at once.
+                // The handle is released first, because the receiver may close the store
+                // immediately.
                 drop(job.kv);
-                // Nobody waits any more when the copy was given up meanwhile.
+                // The receiver is gone if the copy was dropped meanwhile.
                 let _ = job.reply.send((job.index, result));
             }
         };
@@ -58,7 +57,7 @@ impl Lane {
         Ok(Self { jobs })
     }
 
-    /// Has the thread do one thing, and waits for it up to a limit.
+    /// Runs `work` on the thread, and waits up to `limit` for its result.
     pub(super) fn run(&self, kv: &Arc<dyn Kv>, work: Work, limit: Duration) -> Result<(), Error> {
         let (reply, replies) = channel();
         self.send(kv.clone(), work, 0, &reply);
@@ -69,7 +68,7 @@ impl Lane {
         }
     }
 
-    /// Gives the thread something to do.
+    /// Queues `work`. Its result is sent to `reply`, tagged with `index`.
     pub(super) fn send(
         &self,
         kv: Arc<dyn Kv>,
@@ -79,12 +78,12 @@ impl Lane {
     ) {
         let reply = reply.clone();
         let job = Job { kv, work, index, reply };
-        // A thread that panicked has dropped its queue; the missing reply tells.
+        // If the thread has panicked, the caller notices the missing reply.
         let _ = self.jobs.send(job);
     }
 }
 
-/// The error of a copy that hangs.
+/// Returns the error for a hung copy.
 pub(super) fn no_answer(limit: Duration) -> Error {
     Error::WriteUnknown {
         store: "copy".into(),

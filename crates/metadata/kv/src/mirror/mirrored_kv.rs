@@ -9,28 +9,30 @@ use metrics::histogram;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long a close waits for threads that fill a copy: a hanging drive must not hang it.
+/// How long closing waits for threads that fill a copy, so that a hung drive can't block it.
 const CLOSE_LIMIT: Duration = Duration::from_secs(5);
 
-/// One store with a copy on each of several drives. See the module for how copies are kept equal.
+/// A store with a copy on each of several drives. The module documentation explains how the copies
+/// stay in sync.
 ///
 /// # Durability
-/// A `Synced` write returns `Ok` when it is flushed on every live copy, and the copies that were
-/// lost on the way are known by the others, durably, to be old. While one live copy opens, every
-/// such write is found. A copy on a full drive is dropped if another has room.
+/// A `Synced` write returns `Ok` when it is flushed on every live copy, and those copies have
+/// durably recorded that any dropped copy is stale. Every such write survives as long as one live
+/// copy opens. A copy on a full drive is dropped if another has room.
 pub struct MirroredKv {
     shared: Arc<Shared>,
 }
 
 impl MirroredKv {
-    /// Opens the store whose copies are in these places, one per drive. Copies a few batches behind
-    /// catch up before this returns; stale, damaged and blank ones are filled in the background.
+    /// Opens the store whose copies are at these locations, one per drive. Copies that are a few
+    /// batches behind catch up before this returns. Stale, damaged and blank ones are filled in the
+    /// background.
     ///
     /// # Errors
     /// - [`Error::NotFormatted`]: all directories are blank, and bootstrap was not allowed.
-    /// - [`Error::CurrentCopyMissing`]: only copies that others went on without are there.
-    /// - [`Error::Parted`], [`Error::ForeignCopy`]: copies that don't belong together.
-    /// - [`Error::InUse`]: another process has one of them.
+    /// - [`Error::CurrentCopyMissing`]: only stale copies are present.
+    /// - [`Error::Parted`], [`Error::ForeignCopy`]: the copies don't belong together.
+    /// - [`Error::InUse`]: another process has one of them open.
     pub fn open_places(
         places: Vec<Arc<dyn CopyPlace>>,
         witnesses: Vec<Arc<dyn WitnessPlace>>,
@@ -46,41 +48,44 @@ impl MirroredKv {
         Ok((Self { shared }, report))
     }
 
-    /// Returns what stands where now.
+    /// Returns the current state of every location.
     pub fn report(&self) -> MirrorReport {
         self.shared.report()
     }
 
-    /// Says whether a place is to hold a copy. Places are known by name, and a new one is added. In the background, a
-    /// wanted place is filled. The copy in an unwanted one is dropped once a sound wanted copy is live, and deleted
-    /// unless it could not be overwritten either. Which places are wanted is not stored.
+    /// Sets whether a location should hold a copy. Locations are identified by name, and an unknown
+    /// one is added. The setting is not persisted.
+    ///
+    /// A wanted location is filled in the background. An unwanted copy is dropped as soon as a
+    /// healthy wanted copy is live, and is then deleted unless it must not be overwritten.
     ///
     /// # Errors
-    /// When over a thousand places were named.
+    /// More than 1,024 locations have been named since the store was opened.
     pub fn set_place(&self, place: Arc<dyn CopyPlace>, is_wanted: bool) -> Result<(), Error> {
         self.shared.places.set(place, is_wanted)?;
         self.shared.bell.ring();
         Ok(())
     }
 
-    /// Keeps a witness file in one more place, or updates it in a known one. Blocks.
+    /// Adds a location for a witness file, or updates the file at a known one. Blocks.
     ///
     /// # Errors
-    /// When the place can't be read, or its file is of another set or history.
+    /// The location can't be read, or its file belongs to another set or a diverged history.
     pub fn add_witness(&self, place: Arc<dyn WitnessPlace>) -> Result<(), Error> {
         self.shared.add_witness(place)
     }
 
-    /// Has places without a live copy looked at now: a drive was replaced.
+    /// Triggers an immediate check of the locations without a live copy, as after a drive was
+    /// replaced.
     pub fn look_now(&self) {
         self.shared.bell.ring();
     }
 
-    /// Does on this thread what is otherwise done in the background: gives up copies that failed a
-    /// read, looks at places without a live copy, and fills them.
+    /// Runs the background maintenance on the calling thread. It drops copies that failed a read,
+    /// and fills the locations without a live copy.
     ///
     /// # Errors
-    /// When no copy is left. A place that can't be filled is no error; the report tells.
+    /// No copy is left. A location that can't be filled is not an error, and shows in the report.
     pub fn maintain(&self) -> Result<(), Error> {
         self.shared.maintain()
     }
@@ -97,7 +102,7 @@ impl MirroredKv {
 }
 
 impl Drop for MirroredKv {
-    /// Ends fills at their next step. Copies close with the last view and snapshot.
+    /// Stops fills at their next step. The copies close when the last view or snapshot is dropped.
     fn drop(&mut self) {
         self.shared.bell.close(CLOSE_LIMIT);
     }

@@ -1,21 +1,24 @@
-//! One store kept as copies on several drives, so that any of them may die.
+//! A store that is mirrored on several drives, so that it survives the loss of any of them.
 //!
-//! Every batch goes to all live copies before it counts, with a sequence number in the same batch.
-//! Each copy also knows the set it belongs to, and the *generation*: which copies were live, and a
-//! random mark for it. When a copy is lost the others raise the generation durably first, so that
-//! at the next open the lost one is known to be old. At open the highest generation wins, and in
-//! it the highest sequence number; a copy a few batches behind is brought forward in one atomic
-//! batch (the touched keys of the last batches are kept for that), every other one is filled again
-//! while the store serves.
+//! Every batch includes a sequence number, and is written to all live copies before it is
+//! acknowledged. Each copy also stores the id of its set and the *generation*, which lists the live
+//! copies and has a random mark. When a copy is lost, the others durably raise the generation
+//! first, so that the next open recognises the lost copy as stale.
 //!
-//! **Which copies must be there at open:** one that was live at the end. A copy that was live in
-//! the highest generation seen, in copies and witness files, is taken to be that; live copies that
-//! can't be opened are assumed lost, and the generation is raised without them before anything is
-//! served. This is wrong only when a copy was lost earlier, its drive could not take the witness
-//! file, it comes back, *and* every copy that went on without it is gone: more drives than the
-//! mirror has to spare. [`Missing::Refuse`] refuses even that, at the price of an operator for
-//! every drive that dies while the node is down. When the parted copies meet later, the marks tell,
-//! and the open is refused rather than one history thrown away. See `docs/internals/adr/0008-mirrored-metadata.md`.
+//! On open, the highest generation wins, and within it the highest sequence number. A copy that is
+//! a few batches behind catches up in one atomic batch, using the touched keys that are kept for
+//! recent batches. Any other copy is filled again while the store serves requests.
+//!
+//! **Opening requires one copy that was live at the end.** A copy qualifies if it is live in the
+//! highest generation found in any copy or witness file. Live copies that can't be opened are
+//! assumed lost, and the generation is raised without them before anything is served. This
+//! assumption fails only if a copy was lost earlier, its drive could not store the witness file, it
+//! comes back, *and* every copy that continued without it is gone. That takes more drive failures
+//! than the mirror tolerates.
+//!
+//! [`Missing::Refuse`] rules out even that case, but needs an operator whenever a drive dies while
+//! the node is down. If diverged copies meet later, their marks differ, and the open is refused
+//! rather than discarding one history. See `docs/internals/adr/0008-mirrored-metadata.md`.
 
 mod choose;
 mod commit;

@@ -1,4 +1,4 @@
-//! Opening a mirrored store.
+//! Opens a mirrored store.
 
 use super::choose::{Join, Plan, Seat, Seen, choose};
 use super::commit::Commit;
@@ -24,10 +24,9 @@ use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
-/// A copy that is further behind than fits into one batch is filled again.
+/// A copy whose missing changes exceed this size can't catch up in one batch, and is filled again.
 const CATCH_UP_BYTES: usize = MAX_BATCH_BYTES / 2;
 
-/// Places, witness files and what to open them with.
 pub(super) struct Parts {
     pub(super) places: Vec<Arc<dyn CopyPlace>>,
     pub(super) witnesses: Vec<Arc<dyn WitnessPlace>>,
@@ -35,14 +34,14 @@ pub(super) struct Parts {
     pub(super) options: MirrorOptions,
 }
 
-/// A place that was looked at.
+/// The result of inspecting a location.
 struct Looked {
     seat: Seat,
     kv: Option<Arc<dyn Kv>>,
     state: CopyState,
 }
 
-/// Reads a copy's own rows.
+/// Reads the mirror's own rows from a copy.
 pub(super) fn read_copy(name: &str, kv: &dyn Kv) -> Result<Option<CopyRows>, Error> {
     read_rows(name, &*kv.rows(MIRROR))
 }
@@ -104,7 +103,7 @@ fn start_keeper(shared: &Arc<Shared>) -> Result<(), Error> {
     }
 }
 
-/// Does blocking work on several places at the same time. A place that hangs has an error.
+/// Runs blocking work on several locations concurrently. A location that hangs yields an error.
 fn on_places<T: Send + 'static>(
     options: &MirrorOptions,
     work: impl Iterator<Item = (String, impl FnOnce() -> T + Send + 'static)>,
@@ -115,7 +114,7 @@ fn on_places<T: Send + 'static>(
     }
 }
 
-/// Looks at all places. One that hangs is absent.
+/// Inspects all locations, and treats one that hangs as absent.
 fn look_at_all(parts: &Parts) -> Result<Vec<Looked>, Error> {
     let places = parts.places.iter().cloned();
     let looks = places.map(|place| (place.name(), move || look_at(&*place)));
@@ -176,7 +175,8 @@ fn look_at(place: &dyn CopyPlace) -> Result<Looked, Error> {
     Ok(Looked { seat, kv, state })
 }
 
-/// A witness that can't be read says nothing; it is there to make a rare mistake rarer.
+/// An unreadable witness file is ignored, since witnesses are only an extra safeguard against a
+/// rare failure.
 fn read_witness<P: WitnessPlace + ?Sized>(place: &P) -> Option<Witness> {
     match place.read_witness() {
         Ok(content) => {
@@ -194,8 +194,8 @@ fn read_witness<P: WitnessPlace + ?Sized>(place: &P) -> Option<Witness> {
     }
 }
 
-/// Makes a new set. Places that were made when this is interrupted are joined by the next open,
-/// and the others filled.
+/// Creates a new set. If this is interrupted, the next open uses the copies that were completed and
+/// fills the others.
 fn initialize(parts: Parts) -> Result<Arc<Shared>, Error> {
     let random_id = || {
         let mut id = [0; 16];
@@ -224,7 +224,7 @@ fn initialize(parts: Parts) -> Result<Arc<Shared>, Error> {
     share(parts, places, set, members, 0, live, true)
 }
 
-/// Goes on with an existing set.
+/// Opens an existing set.
 fn rejoin(
     parts: Parts,
     seats: &[Seat],
@@ -237,7 +237,7 @@ fn rejoin(
     };
     let current = rows(join.winner);
     let source = rest[join.winner].0.take().expect("a copy has a store");
-    // What recovery found may only be in the page cache.
+    // The writes that recovery found may exist only in the page cache.
     source.flush()?;
     rest[join.winner].1 = CopyState::Live;
     let mut live = vec![(join.winner, current.record.copy, source.clone())];
@@ -283,8 +283,8 @@ fn rejoin(
     Ok(shared)
 }
 
-/// Brings a live copy to the state of another, in one batch: a crash leaves it where it was or
-/// forward, never between.
+/// Brings a live copy up to the state of `source`. It uses a single batch, so that a crash can't
+/// leave the copy partly updated.
 fn catch_up(
     families: &[Family],
     source: &dyn Kv,

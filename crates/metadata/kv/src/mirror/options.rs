@@ -2,33 +2,32 @@ use lakeport_env::{Randomness, SystemRandom};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What an open does when a copy that was live at the end can't be opened, but another can.
+/// What an open does when some, but not all, of the last live copies can't be opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Missing {
-    /// Takes it for lost and goes on with the others. Right while no more copies are out of action
-    /// than the mirror has to spare.
+    /// Treats them as lost and continues with the others. This is safe while no more copies have
+    /// failed than the mirror tolerates.
     #[default]
     AssumeLost,
-    /// Refuses, until all are there.
+    /// Refuses to open until all of them are present.
     Refuse,
 }
 
-/// How a mirrored store is opened.
 #[derive(Clone)]
 pub struct MirrorOptions {
-    /// Whether a new set is bootstrapped when all places are there and blank.
+    /// Whether a new set is bootstrapped when all locations are present and blank.
     pub initialize_if_blank: bool,
     /// What to do about live copies that can't be opened.
     pub missing: Missing,
-    /// Where ids and marks come from.
+    /// The source of ids and generation marks.
     pub random: Arc<dyn Randomness>,
-    /// A copy that is being filled is given up when a write takes this long. A live copy, which
-    /// clients wait for, is dropped when it lags half as long behind another.
+    /// A fill is abandoned when one write takes this long. A live copy, which clients wait for, is
+    /// dropped when it lags half as long behind another.
     pub stall_limit: Duration,
-    /// How often places without a live copy are looked at again.
+    /// How often the locations without a live copy are checked.
     pub look_every: Duration,
-    /// Copies are written one after the other on the caller's thread, and nothing happens in the
-    /// background; [`crate::MirroredKv::maintain`] is called by hand. For simulations.
+    /// For simulations: copies are written sequentially on the caller's thread, and nothing runs in
+    /// the background. The caller must call [`crate::MirroredKv::maintain`].
     pub inline: bool,
 }
 

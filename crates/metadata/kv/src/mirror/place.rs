@@ -2,80 +2,78 @@ use super::witness::Witness;
 use crate::{Error, Kv};
 use std::sync::Arc;
 
-/// What a place of a mirror holds.
+/// The contents of a mirror's location.
 pub enum Look {
-    /// The place isn't there: its drive is not mounted.
+    /// The location is missing, for example because its drive is not mounted.
     Absent {
-        /// What the look met.
         reason: String,
     },
-    /// The place is held by another process.
+    /// Another process has the location open.
     Busy {
-        /// What the look met.
         reason: String,
     },
-    /// The place is there and has never held a finished store.
+    /// The location exists and has never held a completed store.
     Blank,
-    /// A store that was made for something else. It was not changed.
+    /// The store was created for another purpose. It was left unchanged.
     Foreign {
-        /// What the look met.
         reason: String,
     },
-    /// A store that opened.
+    /// The store opened successfully.
     Store(Arc<dyn Kv>),
-    /// A store that did not open.
+    /// The store failed to open.
     Damaged {
-        /// What the look met.
         reason: String,
     },
 }
 
-/// A place that can keep a witness file.
+/// A location that can hold a witness file.
 pub trait WitnessPlace: Send + Sync + 'static {
-    /// Where it is, for reports.
+    /// Returns the name that identifies the location, also in reports.
     fn name(&self) -> String;
 
-    /// Returns the file's content, `None` when there is none.
+    /// Returns the file's content, or `None` if there is no file.
     fn read_witness(&self) -> Result<Option<Vec<u8>>, Error>;
 
-    /// Replaces the file.
+    /// Replaces the file atomically.
     ///
     /// # Durability
-    /// Durable when `Ok`; after a crash in between the old or the new content is there.
+    /// On `Ok` the content is durable. A crash leaves either the old or the new content.
     fn write_witness(&self, content: &[u8]) -> Result<(), Error>;
 
-    /// The set that the file names, as in [`crate::MirrorReport::set`]; `None` without a readable file.
+    /// Returns the file's set id, as in [`crate::MirrorReport::set`], or `None` without a readable
+    /// file.
     fn witnessed_set(&self) -> Option<String> {
         let witness = Witness::decode(&self.read_witness().ok()??)?;
         Some(witness.set.to_string())
     }
 }
 
-/// A configured place for one copy: in the real world a directory on a drive.
+/// A configured location for one copy, which in production is a directory on a drive.
 ///
-/// The mirror calls `build` and `activate` only for a place whose copy is not live, one at a time.
+/// The mirror calls `build` and `activate` one at a time, and only while the location's copy is not
+/// live.
 pub trait CopyPlace: WitnessPlace {
-    /// Opens what is there.
+    /// Opens the active store, if there is one.
     fn look(&self) -> Look;
 
-    /// Whether the store that was opened or built last still is where the place says. A drive that
-    /// was unmounted, emptied or swapped under a running process is not: what is written to it is
-    /// written to nowhere.
+    /// Whether the most recently opened or built store is still at this location. It is not if the
+    /// drive was unmounted, wiped or swapped under the running process, and writes to it are then
+    /// lost.
     fn is_in_place(&self) -> bool;
 
-    /// Makes an empty store beside the one that `look` finds. Leftovers of an earlier build go.
+    /// Creates an empty store next to the active one, and removes leftovers of an earlier build.
     fn build(&self) -> Result<Arc<dyn Kv>, Error>;
 
-    /// Makes the store built last the one that `look` finds. Its handle stays valid.
+    /// Makes the most recently built store the one that `look` finds. Its handle stays valid.
     ///
     /// # Durability
-    /// Durable when `Ok`.
+    /// On `Ok` the switch is durable.
     ///
     /// # Errors
-    /// When the place can't be written; `look` may then find either store.
+    /// The location can't be written. `look` may then find either store.
     fn activate(&self) -> Result<(), Error>;
 
-    /// Deletes the copy and the witness file, and lets go of the place.
+    /// Deletes the copy and the witness file, and releases the location.
     ///
     /// # Errors
     /// [`Error::InUse`] while the store is still open.

@@ -1,4 +1,4 @@
-//! The places of a mirror, which change while it serves: copies are added, and retired when they are no longer wanted.
+//! The locations of a mirror. Copies can be added and retired while it serves requests.
 
 use super::commit::Commit;
 use super::copies::Member;
@@ -12,10 +12,11 @@ use std::ops::Index;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// Distinct directories that one open store can ever use: twice the drives that a node may have.
+/// The most distinct directories that an open store can use, which is twice the drives that a node
+/// may have.
 const MAX_PLACES: usize = 1024;
 
-/// An append-only list, so that the index of a place stays valid and reading takes no lock.
+/// An append-only list, so that a location's index stays valid and reading takes no lock.
 pub(super) struct Places {
     slots: Box<[OnceLock<Box<Place>>]>,
     len: AtomicUsize,
@@ -38,7 +39,7 @@ impl Places {
         (0..self.len()).map(|index| &self[index])
     }
 
-    /// Says whether a place is to hold a copy, and adds it unless one of that name is known.
+    /// Sets whether a location should hold a copy, and adds it if its name is unknown.
     pub(super) fn set(&self, place: Arc<dyn CopyPlace>, is_wanted: bool) -> Result<(), Error> {
         let _adding = self.adding.lock();
         let name = place.name();
@@ -68,9 +69,9 @@ impl Index<usize> for Places {
 }
 
 impl Shared {
-    /// Goes on without live copies that are no longer wanted, provided that a sound one is left.
+    /// Drops the live copies that are no longer wanted, provided that a healthy one remains.
     pub(super) fn drop_unwanted(&self, commit: &mut Commit) -> Result<(), Error> {
-        // Decided once, because the flags may change meanwhile.
+        // The flags are read only once, because they may change concurrently.
         let stays = |member: &&Member| self.places[member.place].is_wanted();
         let staying: Vec<&Member> = commit.live.iter().filter(stays).collect();
         if staying.len() == commit.live.len() || staying.iter().all(|m| m.is_suspect()) {
@@ -84,7 +85,7 @@ impl Shared {
         self.go_on_without(commit, Vec::new())
     }
 
-    /// Deletes a retired copy. One that a snapshot still reads is deleted by a later call.
+    /// Deletes a retired copy. If a snapshot still reads it, a later call deletes it.
     pub(super) fn discard(&self, index: usize) {
         let place = &self.places[index];
         let name = place.place.name();
@@ -100,7 +101,7 @@ impl Shared {
         }
     }
 
-    /// Keeps a witness file in this place from now on.
+    /// Starts to maintain a witness file at this location.
     pub(super) fn add_witness(&self, place: Arc<dyn WitnessPlace>) -> Result<(), Error> {
         let name = place.name();
         let found = place.read_witness()?;

@@ -1,5 +1,6 @@
-//! The mirror's own rows, in a family of their own in each copy. Numbers are little endian; each
-//! value starts with its version and ends with the first 8 bytes of the BLAKE3 of all before.
+//! The mirror's own rows, which each copy stores in a separate family. Numbers are little endian.
+//! Each value starts with its version, and ends with a checksum: the first 8 bytes of the BLAKE3
+//! hash of the preceding bytes.
 //!
 //! | key | value between version and check | written |
 //! | --- | --- | --- |
@@ -12,12 +13,12 @@ use crate::{Error, Family, Rows, WriteBatch};
 use bytes::Bytes;
 use std::fmt;
 
-/// Family of the mirror's own rows.
+/// The family of the mirror's own rows.
 pub const MIRROR: Family = Family("lakeport-mirror");
 
-/// Past generations that are remembered, to tell an old copy from a parted one.
+/// The number of generations that are remembered to distinguish a stale copy from a diverged one.
 const HISTORY_LEN: usize = 32;
-/// Copies of a set; the count is a byte, and nobody mirrors metadata more often.
+/// The most copies in a set. The count is stored in one byte, and no deployment needs more.
 pub(super) const MAX_COPIES: usize = 16;
 
 const COPY_KEY: &[u8] = b"copy";
@@ -26,7 +27,7 @@ const SEQUENCE_KEY: &[u8] = b"sequence";
 const VERSION: u8 = 1;
 const CHECK_LEN: usize = 8;
 
-/// A random id, of a set or of one filling of a copy.
+/// The random id of a set or a copy. A copy gets a new id each time it is filled.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Id(pub(super) [u8; 16]);
 
@@ -42,30 +43,30 @@ impl fmt::Display for Id {
     }
 }
 
-/// What a copy is.
+/// The identity of a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CopyRecord {
     pub(super) set: Id,
     pub(super) copy: Id,
 }
 
-/// One generation, by number and random mark: two that went apart differ in the mark.
+/// Diverged generations with the same number differ in their random mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Generation {
     pub(super) number: u64,
     pub(super) mark: u64,
 }
 
-/// Which copies are live.
+/// The live copies and the generation history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Members {
-    /// Ascending.
+    /// Sorted in ascending order.
     pub(super) live: Vec<Id>,
-    /// Ascending; the present one last; never empty.
+    /// Sorted in ascending order and never empty. The last entry is the current generation.
     history: Vec<Generation>,
 }
 
-/// All that a copy says about itself.
+/// The mirror's own rows of one copy, decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CopyRows {
     pub(super) record: CopyRecord,
@@ -84,7 +85,7 @@ impl Members {
         *self.history.last().expect("never empty")
     }
 
-    /// The next generation, with other copies live.
+    /// Returns the next generation, in which the copies `live` are live.
     pub(super) fn next(&self, mark: u64, live: Vec<Id>) -> Self {
         let number = self.generation().number + 1;
         let mut next = Self::new(Generation { number, mark }, live);
@@ -94,7 +95,8 @@ impl Members {
         next
     }
 
-    /// Whether `other` is no generation before this one: it has a mark of its own.
+    /// Whether `other` is newer than this generation, or has another mark than this history
+    /// records. A generation that is older than the history is assumed to be an ancestor.
     pub(super) fn parted_from(&self, other: Generation) -> bool {
         match self.history.iter().find(|g| g.number == other.number) {
             Some(known) => known.mark != other.mark,
@@ -135,7 +137,6 @@ impl Members {
     }
 }
 
-/// Adds the row that says what a copy is.
 pub(super) fn put_copy(batch: &mut WriteBatch, record: CopyRecord) {
     let mut out = vec![VERSION];
     out.extend(record.set.0);
@@ -143,19 +144,17 @@ pub(super) fn put_copy(batch: &mut WriteBatch, record: CopyRecord) {
     batch.put_uncounted(MIRROR, COPY_KEY, seal(out));
 }
 
-/// Adds the row that says which copies are live.
 pub(super) fn put_members(batch: &mut WriteBatch, members: &Members) {
     batch.put_uncounted(MIRROR, MEMBERS_KEY, seal(members.encode()));
 }
 
-/// Adds the row that counts batches.
 pub(super) fn put_sequence(batch: &mut WriteBatch, sequence: u64) {
     let mut out = vec![VERSION];
     out.extend(sequence.to_le_bytes());
     batch.put_uncounted(MIRROR, SEQUENCE_KEY, seal(out));
 }
 
-/// Reads a copy's rows; `None` when the store is no copy of a mirror.
+/// Returns `None` if the store is not a copy of a mirror.
 pub(super) fn read_rows(store: &str, rows: &dyn Rows) -> Result<Option<CopyRows>, Error> {
     let damaged = |what: &str| Error::Corrupt {
         store: store.to_owned(),
@@ -187,14 +186,14 @@ fn decode_sequence(mut body: &[u8]) -> Option<u64> {
     body.is_empty().then_some(sequence)
 }
 
-/// Adds the check.
+/// Appends the checksum.
 pub(super) fn seal(mut body: Vec<u8>) -> Vec<u8> {
     let check = blake3::hash(&body);
     body.extend(&check.as_bytes()[..CHECK_LEN]);
     body
 }
 
-/// Returns what stands between version and check, when both are right.
+/// Returns the bytes between the version and the checksum, if both are valid.
 pub(super) fn open(value: &Bytes) -> Option<&[u8]> {
     let (body, check) = value.split_last_chunk::<CHECK_LEN>()?;
     let (version, rest) = body.split_first()?;

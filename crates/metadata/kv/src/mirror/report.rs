@@ -1,71 +1,63 @@
-/// What stands where in a mirrored store.
+/// The state of a mirrored store and its locations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirrorReport {
-    /// Id of the set, in hexadecimal digits.
+    /// The id of the set, in hexadecimal.
     pub set: String,
-    /// The present generation.
     pub generation: u64,
-    /// Batches written since the set was bootstrapped.
+    /// The number of batches written since the set was bootstrapped.
     pub sequence: u64,
     /// Whether this open bootstrapped the set.
     pub bootstrapped: bool,
-    /// One entry for each place, in the order in which they were given.
+    /// One entry for each location, in the order in which they were given.
     pub copies: Vec<CopyReport>,
 }
 
-/// One place.
+/// The state of one location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyReport {
     pub place: String,
-    /// What it holds.
     pub state: CopyState,
-    /// Whether it is to hold a copy: see [`crate::MirroredKv::set_place`].
+    /// Whether the location should hold a copy; see [`crate::MirroredKv::set_place`].
     pub is_wanted: bool,
-    /// `false` for a live copy whose directory was removed or unmounted. The last copy stays live even then.
+    /// `false` for a live copy whose directory was removed or unmounted. The last copy stays live
+    /// even then.
     pub is_in_place: bool,
 }
 
-/// What a place holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CopyState {
-    /// A live copy.
     Live,
-    /// A live copy that was this many batches behind at the open, and isn't any more.
+    /// The copy is live, and caught up by this many batches when the store was opened.
     CaughtUp {
-        /// Number of batches.
         batches: u64,
     },
-    /// A copy that missed a generation; it will be filled again.
+    /// The copy missed a generation, and will be filled again.
     Stale {
-        /// The generation it knows.
+        /// The last generation that the copy stored.
         generation: u64,
     },
-    /// Nothing yet; it will be filled.
+    /// The location is empty, and will be filled.
     Blank,
-    /// It is being filled.
     Filling,
-    /// Not there.
+    /// The location is unavailable, or its copy was retired.
     Absent {
-        /// What the look met.
         reason: String,
     },
-    /// Does not open. It is filled again when its witness file says that it belongs to this set.
+    /// The copy doesn't open. It is filled again if its witness file shows that it belongs to this
+    /// set.
     Damaged {
-        /// What the look met.
         reason: String,
     },
-    /// Was live until an error; it will be filled again.
+    /// The copy was dropped or its fill failed after an error. It will be filled again.
     Lost { reason: String },
-    /// Holds something that must not be overwritten: another set's copy, or one whose history has
-    /// parted from this one's. Needs an operator.
+    /// The location holds something that must not be overwritten, such as a copy of another set or
+    /// a diverged copy. An operator must resolve this.
     Refused {
-        /// What was found.
         reason: String,
     },
 }
 
 impl MirrorReport {
-    /// Returns the number of live copies.
     pub fn n_live(&self) -> usize {
         let copies = self.copies.iter();
         copies.filter(|copy| copy.state.is_live()).count()
@@ -73,7 +65,7 @@ impl MirrorReport {
 }
 
 impl CopyState {
-    /// Whether it is written and read.
+    /// Whether the copy serves reads and writes.
     pub fn is_live(&self) -> bool {
         matches!(self, Self::Live | Self::CaughtUp { .. })
     }

@@ -1,4 +1,4 @@
-//! Reading from one copy, and from another when that fails.
+//! Reads from one copy, and fails over to another.
 
 use super::copies::Reader;
 use super::disk_reads::{CopyRef, OwnedScan};
@@ -17,11 +17,11 @@ pub(super) struct MirrorRows {
     family: Family,
 }
 
-/// A family as it was, on one copy. When that copy fails the snapshot has failed, and a new one
-/// is taken from another copy.
+/// A snapshot of a family on one copy. It fails if that copy fails, and the caller must then take a
+/// new snapshot, which uses another copy.
 pub(super) struct MirrorSnapshot {
     rows: Arc<dyn Rows>,
-    /// `None` when it is read directly.
+    /// The in-memory view, or `None` if the snapshot is read directly.
     cached: Option<Arc<dyn Rows>>,
     copy: CopyRef,
 }
@@ -31,7 +31,7 @@ impl MirrorRows {
         Self { shared, family }
     }
 
-    /// What a copy has in memory, unless it is read directly.
+    /// Returns a copy's in-memory view, or `None` if the copy is read directly.
     fn in_memory<'a>(&self, reader: &'a Reader) -> Option<&'a dyn Rows> {
         reader.in_memory(self.family).filter(|_| self.shared.has_spare())
     }
@@ -69,7 +69,7 @@ impl Shared {
         CopyRef::of(self, reader).on_disk(ask).ok()?
     }
 
-    /// Reads from one copy, and when it is that copy's fault that it fails, from the next.
+    /// Reads from one copy, and tries the next if the error is specific to that copy.
     fn read_any<T>(&self, read: impl Fn(&Reader) -> Result<T, Error>) -> Result<T, Error> {
         let readers = self.readers.read().clone();
         let (good, suspect): (Vec<&Reader>, Vec<&Reader>) =
@@ -82,7 +82,7 @@ impl Shared {
             };
             self.suspect(reader, &error);
             first_error.get_or_insert(error);
-            // The next copy may be a batch behind this one until that batch counts.
+            // This waits for the commit in progress, whose batch the next copy may still lack.
             drop(self.commit.lock());
         }
         Err(first_error.unwrap_or_else(|| Error::Failed {
@@ -105,8 +105,8 @@ impl CopyRef {
         Self { shared: shared.clone(), suspect: reader.flag() }
     }
 
-    /// Notes a copy's error and turns it into one that says what the caller may do: ask again, if
-    /// there is another copy to answer.
+    /// Marks the copy as suspect if it caused the error. If a healthy copy remains, the error
+    /// becomes [`Error::ReadFailed`], which tells the caller to retry.
     fn judge(&self, error: Error) -> Error {
         if !is_copys_fault(&error) {
             return error;

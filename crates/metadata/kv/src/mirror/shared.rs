@@ -17,14 +17,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-/// Witness files are written beside a copy that was lost, whose drive may hang: nobody waits
-/// longer than this for one.
+/// The timeout for writing witness files. They are also written next to lost copies, whose drives
+/// may hang.
 const WITNESS_LIMIT: Duration = Duration::from_secs(2);
 
-/// All that writers, readers and the keeper of a mirrored store share.
+/// The state that the writers, the readers and the reconciler of a mirrored store share.
 pub(super) struct Shared {
     pub(super) places: Places,
-    /// Places on other drives, with nothing but a witness file.
+    /// The locations on other drives that hold only a witness file.
     pub(super) witnesses: RwLock<Vec<Arc<dyn WitnessPlace>>>,
     pub(super) families: Vec<Family>,
     pub(super) options: MirrorOptions,
@@ -36,21 +36,21 @@ pub(super) struct Shared {
     pub(super) bell: Arc<Bell>,
 }
 
-/// A place and what is known of it.
+/// A copy's location and its current state.
 pub(super) struct Place {
     pub(super) place: Arc<dyn CopyPlace>,
     pub(super) state: Mutex<CopyState>,
-    /// Somebody looks at it or fills it.
+    /// Whether a thread is inspecting or filling the location.
     pub(super) tended: AtomicBool,
-    /// Whether a copy of this set was ever seen there: a blank place gets no witness file.
+    /// Whether a copy of this set was ever found here. A blank location gets no witness file.
     pub(super) ours: AtomicBool,
-    /// Whether it is to hold a copy. Otherwise its copy is dropped and deleted.
+    /// Whether the location should hold a copy. If not, its copy is dropped and deleted.
     pub(super) wanted: AtomicBool,
-    /// The directory of its live copy was found removed or replaced.
+    /// Whether the live copy's directory was found removed or replaced.
     pub(super) moved: AtomicBool,
-    /// A check for that has not returned yet.
+    /// Whether a check of the directory is in progress.
     pub(super) probing: AtomicBool,
-    /// The last fill failed for lack of space, so retries are not logged.
+    /// Whether the last fill failed for lack of space, in which case retries are not logged.
     pub(super) lacks_space: AtomicBool,
 }
 
@@ -91,7 +91,7 @@ impl Shared {
         }
     }
 
-    /// Lets readers see the copies that are live now.
+    /// Publishes the current live copies to readers.
     pub(super) fn publish(&self, commit: &Commit) {
         let readers: Vec<Reader> =
             commit.live.iter().map(|member| member.reader(&self.families)).collect();
@@ -117,8 +117,8 @@ impl Shared {
         Id(id)
     }
 
-    /// Writes the generation to every witness file that can be written: copies that are live have
-    /// it already, so a crash before this loses nothing.
+    /// Writes the generation to every writable witness file. The live copies have already stored
+    /// it, so a crash before this loses nothing.
     pub(super) fn bear_witness(&self, commit: &Commit) {
         let ours = self.places.iter().filter(|place| place.is_ours());
         let beside = ours.map(|place| Target::Beside(place.place.clone()));

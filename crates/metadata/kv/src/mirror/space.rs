@@ -1,13 +1,13 @@
-//! Copies on drives that run out of space.
+//! Handles copies whose drives run out of space.
 //!
-//! A full copy is dropped like a dead one, but only if that helps: drives that fill evenly keep
-//! all their copies, and the store stops growing instead.
+//! A full copy is dropped like a failed one, but only if that helps. If the drives fill evenly, all
+//! copies are kept and the store stops growing instead.
 
 use super::commit::Commit;
 use super::shared::Shared;
 use crate::{Error, Headroom, Kv};
 
-/// The least headroom that a copy needs to stay live beside one that has `best`.
+/// Returns the headroom that a copy needs to stay live when the best copy has `best`.
 fn least_kept(best: Headroom) -> Headroom {
     match best {
         Headroom::Ample => Headroom::Low,
@@ -16,7 +16,7 @@ fn least_kept(best: Headroom) -> Headroom {
     }
 }
 
-/// The headroom of a mirror whose copies have these, once the full ones are dropped.
+/// Returns the mirror's headroom after its full copies are dropped.
 fn combined(levels: &[Headroom]) -> Headroom {
     // Without a copy, writes fail with an error of their own.
     let best = levels.iter().copied().max().unwrap_or(Headroom::Ample);
@@ -35,7 +35,8 @@ impl Shared {
         combined(&levels)
     }
 
-    /// Passes if the mirror has the `needed` headroom; otherwise fails as a copy does in `check`.
+    /// Succeeds if the mirror has the `needed` headroom, and otherwise returns the first error of
+    /// `check` on a copy.
     pub(super) fn check_headroom(
         &self,
         needed: Headroom,
@@ -51,7 +52,7 @@ impl Shared {
     /// Drops the copies that are too full to keep up with the others.
     ///
     /// # Errors
-    /// [`Error::OutOfSpace`] when no copy can be written; none is dropped then.
+    /// [`Error::OutOfSpace`] if no copy can be written. No copy is dropped in that case.
     pub(super) fn drop_full(&self, commit: &mut Commit) -> Result<(), Error> {
         let levels: Vec<Headroom> = commit.live.iter().map(|m| m.kv.headroom()).collect();
         let best = levels.iter().copied().max().unwrap_or(Headroom::Ample);
@@ -71,7 +72,8 @@ impl Shared {
         self.go_on_without(commit, full)
     }
 
-    /// Checks that a new copy has room for all of `source`, so that it is not dropped again at once.
+    /// Checks that a new copy has room for all of `source`, so that it is not dropped again at
+    /// once.
     pub(super) fn check_fits(
         &self,
         name: &str,

@@ -1,6 +1,6 @@
-//! Which keys each of the last batches touched, so that a copy that is behind is brought forward
-//! without reading everything. Values are not kept: they are read from a current copy, whose value
-//! is at least as new, and every later batch is brought over too.
+//! Records the keys that each recent batch touched, so that a lagging copy can catch up without a
+//! full scan. Values are read from a current copy instead of being recorded. Such a value may be
+//! newer than the batch, which is safe because every later batch is copied too.
 //!
 //! Body of a row: number of families (1), then for each: length of its name (1), name, number of
 //! keys (4), the keys, number of ranges (4), the ranges (two keys each); a key is its length (4)
@@ -12,16 +12,16 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// Batches whose keys are kept. A killed process leaves copies one or two apart, a power cut as
-/// far as unsynced batches had piled up.
+/// The number of batches whose keys are kept. A killed process leaves copies one or two batches
+/// apart, and a power cut as many as were unsynced.
 pub(super) const KEPT: u64 = 1024;
-/// Old rows are removed this many at a time, by one range.
+/// Old rows are removed this many at a time, with one range delete.
 pub(super) const TRIMMED_AT_ONCE: u64 = 64;
 
 const PREFIX: &[u8] = b"touched/";
 const VERSION: u8 = 1;
 
-/// Keys and ranges to bring over.
+/// The keys and ranges that a lagging copy must update.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Touched {
     families: BTreeMap<Family, FamilyTouched>,
@@ -34,7 +34,7 @@ struct FamilyTouched {
     ranges: Vec<(Bytes, Bytes)>,
 }
 
-/// Adds the row with the keys of a batch.
+/// Adds a row that lists the batch's keys to the batch itself.
 pub(super) fn put_touched(batch: &mut WriteBatch, sequence: u64) {
     let mut touched = Touched::default();
     for op in batch.ops() {
@@ -57,8 +57,9 @@ pub(super) fn first_kept(rows: &dyn Rows) -> Result<Option<u64>, Error> {
 }
 
 impl Touched {
-    /// Collects what the batches `(after, through]` touched, up to about `limit_bytes`; returns it
-    /// and the last batch collected. `None` when rows are missing: too far behind.
+    /// Collects what the batches `(after, through]` touched, up to about `limit_bytes`, and returns
+    /// it with the last batch collected. Returns `None` if rows are missing because the copy is too
+    /// far behind.
     pub(super) fn collect(
         source: &dyn Kv,
         families: &[Family],
@@ -92,7 +93,8 @@ impl Touched {
         Ok(ended.then_some((touched, last)))
     }
 
-    /// Gives the changes that bring these keys to their state in `source`, in order.
+    /// Passes to `change`, in order, the operations that bring these keys to their state in
+    /// `source`.
     pub(super) fn changes<E: From<Error>>(
         &self,
         source: &dyn Kv,
@@ -149,7 +151,7 @@ impl Touched {
         out
     }
 
-    /// Adds a row's keys; they share the row's memory.
+    /// Adds the keys of a stored row. They share the row's memory.
     fn decode(&mut self, mut body: &[u8], value: &Bytes, families: &[Family]) -> Option<()> {
         let [n_families] = take(&mut body)?;
         for _ in 0..n_families {
@@ -222,7 +224,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever the batches were, a copy that stopped after any of them is brought to the end.
+        /// A copy that stopped after any batch of any sequence catches up to the final state.
         #[test]
         fn brings_a_copy_forward(
             ops in proptest::collection::vec((0u8..3, 0u8..6, 0u8..6, any::<bool>()), 1..40),

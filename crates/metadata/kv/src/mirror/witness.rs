@@ -1,7 +1,7 @@
-//! The witness: a small file beside the copies, and on drives without one, that says which
-//! generation there was at least. It speaks where the copy itself can't: on a drive whose copy was
-//! lost, or that never had one. Beside a place that is being filled it also says which copy is
-//! about to go live there: when that copy is then named as live but isn't there, it never was.
+//! A witness is a small file that records a lower bound for the generation. It is stored next to
+//! each copy and on drives without one, so the bound is known even on a drive whose copy was lost.
+//! At a location that is being filled, it also names the copy that is about to become live. If that
+//! copy is later listed as live but is missing, it never finished joining.
 //!
 //! | offset | size | field |
 //! | ---: | ---: | --- |
@@ -21,7 +21,7 @@ const VERSION: u32 = 1;
 const HASHED: usize = 64;
 const NO_COPY: [u8; 16] = [0; 16];
 
-/// What a witness file says.
+/// The content of a witness file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Witness {
     pub(super) set: Id,
@@ -43,7 +43,7 @@ impl Witness {
         out
     }
 
-    /// Returns `None` for a file that is not a whole witness of a known version.
+    /// Returns `None` if the file is damaged or has an unknown version.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (body, hash) = bytes.split_at_checked(HASHED)?;
         let mut rest = body;

@@ -10,7 +10,7 @@ fn id(n: u8) -> Id {
     Id([n; 16])
 }
 
-/// The history of generations up to `number`, all with the same marks; the last has these live.
+/// Builds a history up to generation `number`, in which each mark equals its generation's number.
 fn members(number: u64, live: &[u8]) -> Members {
     let first = Generation { number: 1, mark: 1 };
     let mut members = Members::new(first, live.iter().map(|n| id(*n)).collect());
@@ -68,12 +68,12 @@ fn the_highest_generation_wins_then_the_highest_sequence() {
     assert_eq!(chosen(equal, Refuse), join(0, &[1], &[]));
     let behind = vec![copy(1, both.clone(), 6), copy(2, both.clone(), 7)];
     assert_eq!(chosen(behind, Refuse), join(1, &[0], &[]));
-    // The one given up may even have written more; it doesn't count.
+    // The dropped copy loses even though its sequence number is higher.
     let given_up = vec![copy(1, both, 9), copy(2, members(3, &[2]), 8)];
     assert_eq!(chosen(given_up, Refuse), join(1, &[], &[]));
 }
 
-/// The raise reached one copy before the crash; the other is still live.
+/// The new generation reached only one copy before the crash, but the other is still live.
 #[test]
 fn a_live_copy_that_missed_the_raise_is_kept() {
     let there =
@@ -108,7 +108,7 @@ fn only_copies_that_were_given_up() {
     let elsewhere = [("w".to_owned(), witness(3, 3))];
     let refused = choose(&there, &elsewhere, AssumeLost, true);
     assert!(matches!(refused, Err(Error::CurrentCopyMissing { generation: 3, .. })));
-    // A witness as old as the copy says nothing.
+    // A witness of the copy's own generation changes nothing.
     let elsewhere = [("w".to_owned(), witness(2, 2))];
     assert_eq!(choose(&there, &elsewhere, AssumeLost, true), join(0, &[], &[2]));
 }

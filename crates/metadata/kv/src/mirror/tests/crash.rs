@@ -1,5 +1,5 @@
-//! Every script of events, with a fault at every step, then every choice of drives that are there
-//! at the next start: the acknowledged state, or a refusal, never an older state.
+//! Runs every script with a fault at every step, and restarts with every subset of the drives. The
+//! store must have the acknowledged state or refuse to open, and never serve an older state.
 
 use super::super::{CopyState, Missing};
 use super::script::{Event, Node};
@@ -30,18 +30,18 @@ const FAULTS: [Fault; 4] = [
     Fault::Death { done: true },
 ];
 
-/// One life: a script, a fault, and what is there at the end.
+/// One test case: a script, a fault, and the drives that are present afterwards.
 #[derive(Clone, Copy, Debug)]
 struct Run {
     n_disks: usize,
     script: &'static [Event],
     fault: Option<(usize, Fault)>,
     missing: Missing,
-    /// One part of the unflushed batches survives.
+    /// One in this many of the unflushed batches survives.
     keeps: usize,
-    /// Drives that are there at the next start, as bits.
+    /// A bit mask of the drives that are present at the next start.
     there: usize,
-    /// Another drive keeps a witness file.
+    /// Whether an extra drive holds a witness file.
     witness: bool,
 }
 
@@ -49,9 +49,9 @@ struct Run {
 struct Tally {
     right: usize,
     refused: usize,
-    /// Old copies that passed for current, where nothing there could know better.
+    /// Runs in which a stale copy was accepted and no present drive could have revealed that.
     unknowable: usize,
-    /// Copies that were absent came back with a generation of their own, and were left alone.
+    /// Runs in which an absent copy returned with a diverged generation, and was left untouched.
     parted: usize,
 }
 
@@ -81,7 +81,7 @@ impl Run {
         }
         let what = format!("{self:?}");
         let all_there = self.there + 1 == 1 << self.n_disks;
-        // Of an interrupted bootstrap any copy will do: nothing was acknowledged.
+        // After an interrupted bootstrap any copy is acceptable, since nothing was acknowledged.
         let bootstrapped = !node.live.is_empty();
         let live_is_there =
             !bootstrapped || node.live.iter().any(|disk| self.there >> disk & 1 == 1);
@@ -95,8 +95,8 @@ impl Run {
             }
             Ok(()) => {
                 let right = node.state_now().is_ok_and(|n| n.is_some_and(|n| n >= node.acked));
-                // Unless only copies are there that others went on without, whose drives were dead
-                // when the others wanted to tell them.
+                // A stale state is excused if only dropped copies are present, and their drives
+                // were dead when the witness files were written.
                 let died = |event: &Event| matches!(event, Kill(_));
                 let death = matches!(self.fault, Some((_, Fault::Death { .. })));
                 let told = node.world.witness.as_ref().is_some_and(|disk| disk.is_there());
@@ -117,7 +117,7 @@ impl Run {
     }
 }
 
-/// Whether a witness file that is there knows of a newer generation than every copy there.
+/// Whether a present witness file has a newer generation than every present copy.
 fn witness_tells(node: &Node) -> bool {
     let disks = node.world.disks.iter().chain(&node.world.witness);
     let there = disks.filter(|disk| disk.is_there());
@@ -127,7 +127,8 @@ fn witness_tells(node: &Node) -> bool {
     witnessed > known.max()
 }
 
-/// The store serves on, absent drives come back and are filled, and then each copy alone will do.
+/// Checks that the store keeps serving, that returning drives are filled, and that a single copy
+/// then suffices.
 fn go_on(node: &mut Node, what: &str, tally: &mut Tally) {
     node.live_through(&[Write, Maintain]);
     node.check_state(what);
@@ -155,7 +156,8 @@ fn go_on(node: &mut Node, what: &str, tally: &mut Tally) {
         }
         let opened = node.open();
         if n_disks > 1 && matches!(opened, Err(crate::Error::CurrentCopyMissing { .. })) {
-            // Under `Refuse`; or an earlier turn of this loop went on with another copy alone.
+            // This happens under `Refuse`, or if an earlier iteration continued with another copy
+            // alone.
             continue;
         }
         opened.unwrap_or_else(|error| panic!("{what}, disk {alone} alone: {error}"));
@@ -210,7 +212,7 @@ fn three_copies() {
     assert!(tally.right > 1000 && tally.refused > 50, "{tally:?}");
 }
 
-/// A witness file on a third drive leaves only cases in which that drive dies too.
+/// With a witness file on a third drive, a stale state is undetectable only if that drive dies too.
 #[test]
 fn two_copies_and_a_witness() {
     let without = run_all(2, TWO, Missing::AssumeLost, false);
@@ -220,7 +222,7 @@ fn two_copies_and_a_witness() {
     assert!(with.unknowable < without.unknowable / 4, "{with:?} {without:?}");
 }
 
-/// With `Refuse` there is no unknowable case at all.
+/// With `Refuse`, a stale state is always detected.
 #[test]
 fn strict_opens_are_never_stale() {
     for (n_disks, scripts) in [(2, TWO), (3, THREE)] {

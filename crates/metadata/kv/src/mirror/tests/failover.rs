@@ -1,4 +1,4 @@
-//! Reads that fail on one copy, places that hold what must not be touched, and many writers.
+//! Tests read failover, locations that must not be overwritten, and concurrent writers.
 
 use super::super::{CopyState, MirrorOptions, MirroredKv, Missing};
 use super::script::{Event, F, G, Node};
@@ -67,8 +67,8 @@ fn passes_the_durability_suite() {
     suite::run_durability(&|| Box::new(Cut::open(World::new(2, None))));
 }
 
-/// A damaged block on the copy that is read: the answer comes from the other copy, and the damaged
-/// one is given up and filled again.
+/// When the copy being read has a damaged block, the other copy answers, and the damaged one is
+/// dropped and filled again.
 #[test]
 fn a_damaged_copy_is_read_around_and_filled_again() {
     let mut node = node(2);
@@ -91,8 +91,8 @@ fn a_damaged_copy_is_read_around_and_filled_again() {
     node.check_state("healed");
 }
 
-/// The block goes bad under a scan that has begun: the scan fails as something to try again, and
-/// the next one is served.
+/// When a block goes bad during a scan, the scan fails with a retryable error and the next one
+/// succeeds.
 #[test]
 fn a_scan_that_breaks_says_try_again() {
     let node = node(2);
@@ -112,7 +112,7 @@ fn a_scan_that_breaks_says_try_again() {
     assert_eq!(all(&*rows).unwrap().len(), 500);
 }
 
-/// Both copies have a damaged block: neither is given up, each may hold what the other lost.
+/// When both copies are damaged, neither is dropped, because each may hold what the other lost.
 #[test]
 fn damage_on_all_copies_gives_none_up() {
     let mut node = node(2);
@@ -133,7 +133,7 @@ fn a_returning_copy_of_another_history_is_not_touched() {
     let mut node = node(2);
     node.live_through(&[Event::Write]);
     node.kv = None;
-    // Each goes on alone, because the other is not there.
+    // Each copy continues alone while the other is absent.
     for alone in [0, 1] {
         node.world.restart(1);
         node.world.disks[1 - alone].set_absent(true);
@@ -161,7 +161,7 @@ fn a_foreign_copy_is_not_touched() {
     other.kv = None;
     node.live_through(&[Event::Write]);
     node.kv = None;
-    // One drive of each node.
+    // The mirror gets one drive from each node.
     let mixed = World::new(2, None);
     mixed.disks[0].take_from(&node.world.disks[0]);
     mixed.disks[1].take_from(&other.world.disks[1]);
@@ -193,8 +193,8 @@ fn batches_of_unknown_families_change_nothing() {
     assert_eq!(kv.report().n_live(), 2);
 }
 
-/// While drives are too full no caller's batch is taken, but the mirror does what it must: it flushes,
-/// and goes on without a copy that dies. No copy is lost for lack of space.
+/// While all drives are full, callers' batches are refused, but the mirror still flushes and drops
+/// a copy that dies. No copy is dropped for lack of space.
 #[test]
 fn full_drives_cost_no_copy() {
     let mut node = node(3);
@@ -219,7 +219,7 @@ fn full_drives_cost_no_copy() {
     node.check_state("there is space again");
 }
 
-/// One full drive used to block every write, deletes included.
+/// One full drive must not block all writes, which include deletes.
 #[test]
 fn a_full_copy_is_dropped_and_returns_only_with_room() {
     let mut node = node(3);
@@ -239,8 +239,8 @@ fn a_full_copy_is_dropped_and_returns_only_with_room() {
     node.check_state("the drive has room again");
 }
 
-/// Threads write while a copy dies and is filled again, over and over; all copies are equal at the
-/// end, and hold every row that was acknowledged.
+/// Threads write while copies repeatedly die and are filled again. At the end all copies are equal
+/// and hold every acknowledged row.
 #[test]
 fn writers_never_notice_copies_that_come_and_go() {
     const THREADS: u8 = 4;

@@ -41,7 +41,7 @@ fn a_move_loses_nothing_wherever_the_power_is_cut() {
         for done in [false, true] {
             let world = World::new(3, Some((step, Fault::PowerCut { done }))).with_witness();
             let mut acked = 0;
-            // The cut may end it anywhere.
+            // The power cut may interrupt the move at any step.
             let _ = move_away(&world, &mut acked);
             world.restart(usize::MAX);
             let kv = open(&world, 3).unwrap_or_else(|error| panic!("step {step}: {error}"));

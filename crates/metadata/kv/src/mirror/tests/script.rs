@@ -1,4 +1,4 @@
-//! A node's life as a list of events, with a model of what its store must hold.
+//! Runs a node through a list of events, with a model of what its store must hold.
 
 use super::super::{MirrorOptions, MirroredKv, Missing};
 use super::world::World;
@@ -12,39 +12,36 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(super) const F: Family = Family("f");
 pub(super) const G: Family = Family("g");
 
-/// Seeds: no two opens draw the same ids.
+/// Seeds each open, so that no two opens draw the same ids.
 static OPENS: AtomicU64 = AtomicU64::new(0);
 
 pub(super) type State = BTreeMap<(Family, Vec<u8>), Vec<u8>>;
 
-/// An event.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
     /// A flushed write.
     Write,
     /// A write that is not flushed.
     Buffer,
-    /// A flush.
     Flush,
     /// A drive dies.
     Kill(usize),
-    /// A dead drive comes back as it was.
+    /// A dead drive returns with its old contents.
     Revive(usize),
     /// A drive is replaced by an empty one.
     Replace(usize),
-    /// The keeper's turn.
+    /// One round of the reconciler runs.
     Maintain,
 }
 
-/// A node that lives through events.
 pub(super) struct Node {
     pub(super) world: World,
     pub(super) kv: Option<MirroredKv>,
-    /// The state after each batch that was ever tried; the first is the empty one.
+    /// The state after each attempted batch, starting with the empty state.
     pub(super) states: Vec<State>,
-    /// The state up to which everything was acknowledged as durable.
+    /// The index of the last state that was acknowledged as durable.
     pub(super) acked: usize,
-    /// Places whose copies were live when something was last acknowledged.
+    /// The locations whose copies were live at the last acknowledgement.
     pub(super) live: Vec<usize>,
     missing: Missing,
 }
@@ -69,7 +66,7 @@ impl Node {
         Ok(())
     }
 
-    /// Lives through events, until the power goes or no copy is left.
+    /// Runs events until the power is cut or no copy is left.
     pub(super) fn live_through(&mut self, events: &[Event]) {
         for event in events {
             if self.world.is_off() || self.kv.is_none() {
@@ -120,13 +117,14 @@ impl Node {
         let copies = report.copies.iter().enumerate();
         let live = copies.filter(|(_, copy)| copy.state.is_live());
         let live: Vec<usize> = live.map(|(index, _)| index).collect();
-        // When the last copy dies in the background, it is still the one that counts.
+        // If the last copy dies in the background, it remains the authoritative one.
         if !live.is_empty() {
             self.live = live;
         }
     }
 
-    /// A batch that sets, removes and clears, and a number that makes its state unlike any other.
+    /// Builds a batch of puts, deletes and range deletes, with a number that makes its state
+    /// unique.
     fn next_batch(&mut self) -> WriteBatch {
         let n = u8::try_from(self.states.len()).expect("short scripts");
         let mut batch = WriteBatch::new();
@@ -147,7 +145,7 @@ impl Node {
         batch
     }
 
-    /// Which of the states the store holds.
+    /// Returns the index of the model state that the store holds.
     pub(super) fn state_now(&self) -> Result<Option<usize>, Error> {
         let kv = self.kv.as_ref().expect("open");
         let mut found = State::new();
@@ -161,7 +159,7 @@ impl Node {
         Ok(self.states.iter().position(|state| *state == found))
     }
 
-    /// Checks that the store holds all that was acknowledged, and goes on from there.
+    /// Checks that the store holds everything acknowledged, and resets the model to its state.
     pub(super) fn check_state(&mut self, what: &str) {
         let found = self.state_now();
         let found = found.unwrap_or_else(|error| panic!("{what}: {error}"));

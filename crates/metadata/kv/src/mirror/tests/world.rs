@@ -1,4 +1,4 @@
-//! Drives in memory on which power cuts and deaths happen at chosen steps.
+//! In-memory drives that inject power cuts and drive failures at chosen steps.
 
 use super::super::place::{CopyPlace, Look, WitnessPlace};
 use super::super::records::read_rows;
@@ -10,12 +10,12 @@ use parking_lot::Mutex;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Something that happens at one step, a step being anything that changes a drive.
+/// A fault at one step. A step is any operation that changes a drive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// The power goes; `done` says whether the step's effect was still had.
+    /// The power is cut. `done` is whether the step still took effect.
     PowerCut { done: bool },
-    /// The drive that does the step dies.
+    /// The drive that performs the step dies.
     Death { done: bool },
 }
 
@@ -34,7 +34,7 @@ pub(super) struct World {
     pub(super) witness: Option<Arc<Disk>>,
 }
 
-/// One drive, as a place for a copy.
+/// A drive that can hold a copy.
 pub(super) struct Disk {
     name: String,
     power: Arc<Mutex<Power>>,
@@ -45,9 +45,9 @@ pub(super) struct Disk {
 struct DiskState {
     dead: bool,
     absent: bool,
-    /// Reads of user rows fail.
+    /// Whether reads of user rows fail.
     unreadable: bool,
-    /// Less is free than must be.
+    /// Whether free space is below the minimum.
     full: bool,
     active: Option<MemKv>,
     building: Option<MemKv>,
@@ -91,7 +91,7 @@ impl World {
         self.power.lock().off
     }
 
-    /// The node starts again. Of each drive's unflushed batches one part in `keeps` survives.
+    /// Restarts the node. One in `keeps` of each drive's unflushed batches survives.
     pub(super) fn restart(&self, keeps: usize) {
         *self.power.lock() = Power::default();
         for disk in &self.disks {
@@ -108,17 +108,17 @@ impl Disk {
         self.state.lock().dead = true;
     }
 
-    /// The old drive is back, as it was.
+    /// Brings a dead drive back with its old contents.
     pub(super) fn revive(&self) {
         let mut state = self.state.lock();
         state.dead = false;
         state.building = None;
-        // What it had not flushed when it died is gone.
+        // Its unflushed writes are lost.
         let left = state.active.take();
         state.active = left.map(|kv| kv.crash());
     }
 
-    /// An empty drive stands in its place.
+    /// Replaces the drive with an empty one.
     pub(super) fn replace(&self) {
         *self.state.lock() = DiskState::default();
     }
@@ -140,17 +140,17 @@ impl Disk {
         !state.absent && !state.dead
     }
 
-    /// The copy itself, past every fault.
+    /// Returns the copy directly, bypassing all faults.
     pub(super) fn copy(&self) -> MemKv {
         self.state.lock().active.clone().expect("holds a copy")
     }
 
-    /// Another node's drive is put in here.
+    /// Moves another node's drive into this slot.
     pub(super) fn take_from(&self, other: &Disk) {
         *self.state.lock() = std::mem::take(&mut *other.state.lock());
     }
 
-    /// Its copy's rows and its witness.
+    /// Returns the mirror's own rows and the witness file on this drive.
     pub(super) fn papers(&self) -> (Option<CopyRows>, Option<Witness>) {
         let state = self.state.lock();
         let rows = state.active.as_ref();
@@ -159,7 +159,7 @@ impl Disk {
         (rows, witness.map(|bytes| Witness::decode(bytes).unwrap()))
     }
 
-    /// Does a step, unless a fault has it otherwise.
+    /// Performs a step, and injects the fault if it is due.
     fn step<T>(&self, act: impl FnOnce(&mut DiskState) -> Result<T, Error>) -> Result<T, Error> {
         let mut power = self.power.lock();
         let mut state = self.state.lock();
@@ -193,7 +193,6 @@ impl Disk {
     }
 }
 
-/// A disk as the mirror sees it.
 struct DiskPlace(Arc<Disk>);
 
 impl DiskPlace {
@@ -226,7 +225,7 @@ impl WitnessPlace for DiskPlace {
 
 impl CopyPlace for DiskPlace {
     fn is_in_place(&self) -> bool {
-        // A disk that goes away fails what is asked of it.
+        // A missing disk fails its operations instead.
         true
     }
 
@@ -263,7 +262,6 @@ impl CopyPlace for DiskPlace {
     }
 }
 
-/// A store on a disk.
 struct DiskKv {
     kv: MemKv,
     disk: Arc<Disk>,
