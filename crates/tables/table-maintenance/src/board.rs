@@ -1,8 +1,9 @@
-//! Runs that are under way. Every node knows how far its own ones are, and tells the others.
+//! Tracks the runs in progress. Each node holds the progress of its own runs, and serves it to the
+//! other nodes.
 
 use crate::observe;
-use crate::progress::{Progress, Reached};
-use crate::runs::Begun;
+use crate::progress::{Progress, ProgressReport};
+use crate::runs::StartedRun;
 use async_trait::async_trait;
 use lakeport_catalog::Neighbours;
 use lakeport_rpc::{Caller, Frame, Lane, Peers, Refusal, Service};
@@ -18,77 +19,76 @@ use uuid::Uuid;
 const SERVICE: &str = "maintenance";
 const LOOK: &str = "look";
 
-/// How long the node of a run is waited for: who asks wants to know how far it is now.
+/// The timeout for asking another node for a run's progress. It is short because a caller waits.
 const LOOK_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The runs of this node, and the way to those of others.
+/// The runs in progress on this node, and the connections for querying those of other nodes.
 pub(crate) struct Board {
-    here: Arc<Here>,
+    local: Arc<LocalRuns>,
     node: NodeId,
     peers: Option<Arc<Peers>>,
     /// Limits this node to one manually started run at a time.
     pub(crate) manual_run: Semaphore,
 }
 
-/// Runs of this node, by their names.
+/// The progress of this node's runs, by run id.
 #[derive(Default)]
-struct Here(Mutex<HashMap<Uuid, Arc<Progress>>>);
+struct LocalRuns(Mutex<HashMap<Uuid, Arc<Progress>>>);
 
-/// A run of this node. It is over when this is dropped.
-pub(crate) struct UnderWay {
+/// A guard for a run on this node. Dropping it unregisters the run.
+pub(crate) struct RunGuard {
     pub(crate) name: Uuid,
     pub(crate) progress: Arc<Progress>,
     job: Job,
-    here: Arc<Here>,
+    local: Arc<LocalRuns>,
 }
 
-/// What there is to be seen of a run whose end nobody has noted.
+/// The state of a run that has no recorded result, as its node reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sight {
-    UnderWay(Reached),
-    /// Its node knows nothing of it any more.
-    Over,
-    /// Its node does not answer.
-    Unclear,
+pub(crate) enum RunState {
+    Running(ProgressReport),
+    /// Its node no longer has the run.
+    Finished,
+    /// Its node did not respond.
+    Unreachable,
 }
 
 impl Board {
-    /// Without neighbours, a node is alone.
+    /// `neighbours` is `None` on a single node.
     pub(crate) fn new(neighbours: Option<&Neighbours>) -> Self {
         Self {
-            here: Arc::default(),
+            local: Arc::default(),
             node: neighbours.map_or(NodeId(0), |neighbours| neighbours.node),
             peers: neighbours.map(|neighbours| Arc::clone(&neighbours.peers)),
             manual_run: Semaphore::new(1),
         }
     }
 
-    /// What the other nodes ask for runs of this one.
     pub(crate) fn service(&self) -> MaintenanceService {
-        MaintenanceService(Arc::clone(&self.here))
+        MaintenanceService(Arc::clone(&self.local))
     }
 
-    /// This node, as records have it.
+    /// This node's id as run records store it: 0 on a single node.
     pub(crate) fn node(&self) -> u64 {
         self.node.0
     }
 
-    /// Begins a run with a name of its own.
-    pub(crate) fn begin(&self, job: Job, name: Uuid) -> UnderWay {
-        let (here, progress) = (Arc::clone(&self.here), Arc::default());
-        here.0.lock().insert(name, Arc::clone(&progress));
+    /// Registers a run under the unique id `name`.
+    pub(crate) fn begin(&self, job: Job, name: Uuid) -> RunGuard {
+        let (local, progress) = (Arc::clone(&self.local), Arc::default());
+        local.0.lock().insert(name, Arc::clone(&progress));
         observe::running(job.name(), 1.0);
-        UnderWay { name, progress, job, here }
+        RunGuard { name, progress, job, local }
     }
 
-    /// Looks at a run, on whichever node it is.
-    pub(crate) async fn look(&self, begun: Begun) -> Sight {
+    /// Asks the node that started a run for its state.
+    pub(crate) async fn query(&self, begun: StartedRun) -> RunState {
         let node = NodeId(begun.node);
         if node == self.node {
-            return Sight::of(self.here.look(begun.run));
+            return RunState::of(self.local.query(begun.run));
         }
         let Some(peers) = &self.peers else {
-            return Sight::Over;
+            return RunState::Finished;
         };
         let request = Frame::of(begun.run.as_bytes().to_vec());
         let answer = peers.call(node, Lane::Calls, (SERVICE, LOOK), request, LOOK_TIME_MAX);
@@ -97,40 +97,40 @@ impl Board {
             serde_json::from_slice(&frame.head).map_err(|error| error.to_string())
         });
         match reached {
-            Ok(reached) => Sight::of(reached),
+            Ok(reached) => RunState::of(reached),
             Err(error) => {
                 tracing::debug!(%node, error, "failed to get the progress of a maintenance job from its node");
-                Sight::Unclear
+                RunState::Unreachable
             }
         }
     }
 }
 
-impl Sight {
-    fn of(reached: Option<Reached>) -> Self {
-        reached.map_or(Self::Over, Self::UnderWay)
+impl RunState {
+    fn of(reached: Option<ProgressReport>) -> Self {
+        reached.map_or(Self::Finished, Self::Running)
     }
 }
 
-impl Here {
-    fn look(&self, name: Uuid) -> Option<Reached> {
+impl LocalRuns {
+    fn query(&self, name: Uuid) -> Option<ProgressReport> {
         let progress = self.0.lock().get(&name).cloned();
         progress.map(|progress| progress.reached())
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for RunGuard {
     fn drop(&mut self) {
-        self.here.0.lock().remove(&self.name);
+        self.local.0.lock().remove(&self.name);
         observe::running(self.job.name(), -1.0);
     }
 }
 
-/// Tells other nodes how far runs of this one are.
-pub struct MaintenanceService(Arc<Here>);
+/// The RPC service that reports the progress of this node's runs to other nodes.
+pub struct MaintenanceService(Arc<LocalRuns>);
 
 impl MaintenanceService {
-    /// Name that it is to be registered by.
+    /// The name under which the service must be registered.
     pub const NAME: &'static str = SERVICE;
 }
 
@@ -151,7 +151,7 @@ impl Service for MaintenanceService {
             let message = format!("{method} with a request of {} bytes", request.len());
             return Err(Refusal::NotUnderstood(message));
         };
-        let reached = serde_json::to_vec(&self.0.look(name));
+        let reached = serde_json::to_vec(&self.0.query(name));
         let reached = reached.map_err(|error| Refusal::NotNow(error.to_string()))?;
         Ok(Frame::of(reached))
     }
@@ -163,18 +163,18 @@ mod tests {
 
     const RUN: Uuid = Uuid::from_u128(7);
 
-    fn begun(node: u64) -> Begun {
-        Begun { run: RUN, node, began_ms: 1 }
+    fn begun(node: u64) -> StartedRun {
+        StartedRun { run: RUN, node, began_ms: 1 }
     }
 
     #[tokio::test]
     async fn a_run_is_seen_until_it_ends() {
         let board = Board::new(None);
-        assert_eq!(board.look(begun(0)).await, Sight::Over);
-        let under_way = board.begin(Job::Files, RUN);
-        let nothing = Reached::default();
-        assert_eq!(board.look(begun(0)).await, Sight::UnderWay(nothing));
-        assert_eq!(board.look(begun(3)).await, Sight::Over, "of another store");
+        assert_eq!(board.query(begun(0)).await, RunState::Finished);
+        let guard = board.begin(Job::Files, RUN);
+        let nothing = ProgressReport::default();
+        assert_eq!(board.query(begun(0)).await, RunState::Running(nothing));
+        assert_eq!(board.query(begun(3)).await, RunState::Finished, "of another store");
 
         let service = board.service();
         let ask = async |caller, method: &str, name: &[u8]| {
@@ -183,14 +183,14 @@ mod tests {
         };
         let node = Caller::Node(NodeId(2));
         let answer = ask(node, LOOK, RUN.as_bytes()).await.unwrap();
-        let reached: Option<Reached> = serde_json::from_slice(&answer.head).unwrap();
+        let reached: Option<ProgressReport> = serde_json::from_slice(&answer.head).unwrap();
         assert_eq!(reached, Some(nothing));
         assert!(ask(Caller::Joining, LOOK, RUN.as_bytes()).await.is_err());
         assert!(ask(node, "x", RUN.as_bytes()).await.is_err());
         assert!(ask(node, LOOK, b"7").await.is_err());
-        drop(under_way);
+        drop(guard);
         let answer = ask(node, LOOK, RUN.as_bytes()).await.unwrap();
         assert_eq!(&answer.head[..], b"null");
-        assert_eq!(board.look(begun(0)).await, Sight::Over);
+        assert_eq!(board.query(begun(0)).await, RunState::Finished);
     }
 }

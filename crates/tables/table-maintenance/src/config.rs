@@ -1,24 +1,23 @@
-//! What is to be done to tables, and who says so.
+//! Resolves the effective configuration of a maintenance job.
 //!
-//! The server says it for all tables, a warehouse for its own, a table for itself: each in one line of the
-//! same name, such as `enabled maxSnapshotAgeHours=72`. It stands in a setting, in a property of the
-//! warehouse, and in one of the table. What the nearest leaves open the next one says. Unless somebody has
-//! said so nothing is done: what has expired does not come back.
+//! A job is configured by one line, such as `enabled maxSnapshotAgeHours=72`, which has the same
+//! name as a server setting, a warehouse property and a table property. Each value comes from the
+//! most specific level that sets it. Jobs are disabled by default, because expiry can't be undone.
 
-use crate::said::{of_line, of_table};
+use crate::job_config::{of_line, of_table};
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_metadata::control::{ControlView, ReadError};
 use lakeport_proto::control::WarehouseRow;
 use lakeport_settings::maintenance::{Job, JobConfig, Number, status};
 use serde_json::{Map, Value, json};
 
-/// Who has said something.
+/// The level that a value comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Level {
     Table,
     Warehouse,
     Server,
-    Nobody,
+    Default,
 }
 
 impl Level {
@@ -27,25 +26,25 @@ impl Level {
             Self::Table => "table",
             Self::Warehouse => "warehouse",
             Self::Server => "server",
-            Self::Nobody => "default",
+            Self::Default => "default",
         }
     }
 }
 
-/// What holds for a table, or for those tables of a warehouse that say nothing themselves.
+/// The effective configuration for a table, or the one that a warehouse's tables inherit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Config {
     job: Job,
     is_enabled: (bool, Level),
-    /// All that the job goes by, in its order.
+    /// All numeric settings of the job, in the order of [`Job::numbers`].
     numbers: Vec<(Number, u64, Level)>,
 }
 
 impl Config {
-    /// What holds now.
+    /// Resolves the configuration of `table`, or of the warehouse if that is `None`.
     ///
     /// # Errors
-    /// The setting of the server can't be read.
+    /// Fails if the server's setting can't be read.
     pub(crate) fn of(
         job: Job,
         view: &ControlView,
@@ -55,29 +54,29 @@ impl Config {
         let mut properties = warehouse.properties.iter();
         let of_warehouse = properties.find(|p| p.name == job.setting());
         let of_server = view.setting_value(job.setting())?;
-        let said = [
+        let layers = [
             (Level::Server, of_line(job, of_server.as_deref())),
             (Level::Warehouse, of_line(job, of_warehouse.map(|p| p.value.as_str()))),
             (Level::Table, table.map_or_else(JobConfig::default, |table| of_table(job, table))),
         ];
-        Ok(Self::new(job, said))
+        Ok(Self::new(job, layers))
     }
 
-    /// `said`: the nearest last, which has the last word.
-    fn new(job: Job, said: [(Level, JobConfig); 3]) -> Self {
+    /// Later entries of `layers` override earlier ones.
+    fn new(job: Job, layers: [(Level, JobConfig); 3]) -> Self {
         let numbers = job.numbers().iter();
         let mut config = Self {
             job,
-            is_enabled: (false, Level::Nobody),
-            numbers: numbers.map(|(n, own)| (*n, *own, Level::Nobody)).collect(),
+            is_enabled: (false, Level::Default),
+            numbers: numbers.map(|(n, own)| (*n, *own, Level::Default)).collect(),
         };
-        for (level, said) in said {
-            if let Some(is_enabled) = said.is_enabled {
+        for (level, layer) in layers {
+            if let Some(is_enabled) = layer.is_enabled {
                 config.is_enabled = (is_enabled, level);
             }
             for (number, value, by) in &mut config.numbers {
-                if let Some(said) = said.numbers.get(number) {
-                    (*value, *by) = (*said, level);
+                if let Some(set) = layer.numbers.get(number) {
+                    (*value, *by) = (*set, level);
                 }
             }
         }
@@ -88,7 +87,7 @@ impl Config {
         self.is_enabled.0
     }
 
-    /// A number that the job goes by.
+    /// Returns a numeric setting, or the minimum of its range if the job has no such setting.
     pub(crate) fn get(&self, number: Number) -> u64 {
         let found = self.numbers.iter().find(|(known, ..)| *known == number);
         found.map_or(*number.range().start(), |(_, value, _)| *value)
@@ -99,7 +98,7 @@ impl Config {
         self.get(Number::Interval).saturating_mul(60_000)
     }
 
-    /// As clients get it, with who has said what.
+    /// Renders the configuration for clients, with the level that set each value.
     pub(crate) fn rendered(&self) -> Value {
         let (mut settings, mut set_by) = (Map::new(), Map::new());
         let (is_enabled, level) = self.is_enabled;
@@ -121,15 +120,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nearest_has_the_last_word() {
+    fn the_most_specific_level_wins() {
         let job = Job::Files;
-        let said = |line| JobConfig::parse(job, line).unwrap();
+        let parse = |line| JobConfig::parse(job, line).unwrap();
         let config = Config::new(
             job,
             [
-                (Level::Server, said("enabled unreferencedDays=7 interval=5")),
-                (Level::Warehouse, said("noncurrentDays=2 interval=6")),
-                (Level::Table, said("disabled interval=7")),
+                (Level::Server, parse("enabled unreferencedDays=7 interval=5")),
+                (Level::Warehouse, parse("noncurrentDays=2 interval=6")),
+                (Level::Table, parse("disabled interval=7")),
             ],
         );
         assert!(!config.is_enabled());
@@ -143,10 +142,10 @@ mod tests {
         });
         assert_eq!(config.rendered(), expected);
         let levels = [Level::Server, Level::Warehouse, Level::Table];
-        let nobody = levels.map(|level| (level, JobConfig::default()));
-        let nobody = Config::new(job, nobody);
-        assert!(!nobody.is_enabled());
-        assert_eq!(nobody.get(Number::NoncurrentDays), 10);
-        assert_eq!(nobody.interval_ms(), 24 * 60 * 60_000);
+        let defaults = levels.map(|level| (level, JobConfig::default()));
+        let defaults = Config::new(job, defaults);
+        assert!(!defaults.is_enabled());
+        assert_eq!(defaults.get(Number::NoncurrentDays), 10);
+        assert_eq!(defaults.interval_ms(), 24 * 60 * 60_000);
     }
 }

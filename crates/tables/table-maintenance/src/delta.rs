@@ -1,4 +1,5 @@
-//! Scheduled compaction and checkpoints of the Delta tables that are shared with a maintenance interval.
+//! Scheduled compaction and checkpoints of the Delta tables that are shared with a maintenance
+//! interval.
 
 use crate::observe;
 use lakeport_catalog::extension::CatalogApi;
@@ -18,13 +19,13 @@ use tokio::sync::oneshot;
 const JOB: &str = "deltaMaintenance";
 /// A run that failed or was interrupted is repeated after this time, if the interval is longer.
 const RETRY_MS: u64 = 3_600_000;
-/// The same for a table whose record can't be read or written.
+/// The retry delay for a table whose record can't be read or written.
 const UNAVAILABLE_RETRY_MS: u64 = 60_000;
 
-/// Which tables are scheduled, and when each is looked at next.
+/// The scheduled tables, and when each is checked next.
 #[derive(Default)]
 pub(crate) struct DeltaSchedule {
-    /// Of the shares.
+    /// The sharing revision that `tables` was read from.
     revision: Option<u64>,
     tables: HashMap<TableRef, Entry>,
 }
@@ -32,7 +33,8 @@ pub(crate) struct DeltaSchedule {
 #[derive(Clone, Copy)]
 struct Entry {
     interval_ms: u64,
-    /// The latest of its shared tables. One that is shared again between two rounds may be another table.
+    /// The highest generation among the shared tables at this location. A location that is shared
+    /// again between two rounds may hold a different table.
     generation: u64,
     next_ms: u64,
     /// Whether the last attempt ended without a record of its run.
@@ -70,7 +72,8 @@ impl DeltaSchedule {
     async fn refresh(&mut self, api: &CatalogApi) -> Result<bool, Failure> {
         let view = api.gateway().metadata().control(Freshness::Confirmed).await?;
         self.read(&view)?;
-        // Commits date the files that they remove, and checkpoints forget the old ones.
+        // The time must be trusted, because commits timestamp the files that they remove and
+        // checkpoints drop old tombstones.
         Ok(!view.is_maintenance_suspended() && view.cluster_time().is_ok())
     }
 
@@ -103,7 +106,7 @@ impl DeltaSchedule {
     }
 }
 
-/// Runs maintenance if the table's record says that it is due, and returns when to look again.
+/// Runs maintenance if the table's record shows that it is due, and returns when to check again.
 async fn maintain(api: &CatalogApi, table: &TableRef, interval_ms: u64) -> Result<u64, StoreError> {
     let due_ms = |run: &ScheduledRun| {
         let wait_ms = match run.ended_ms.is_some() && run.error.is_none() {
@@ -127,7 +130,7 @@ async fn maintain(api: &CatalogApi, table: &TableRef, interval_ms: u64) -> Resul
         Ok(latest) => {
             last.is_some_and(|last| last.complete && last.checkpoint == Some(latest.version))
         }
-        // No record is left in the folder of a table that was deleted.
+        // A deleted table's folder must not get a new record.
         Err(Error::NotATable { .. }) => true,
         Err(_) => false,
     };
@@ -181,7 +184,8 @@ async fn run(store: Arc<EngineTableStore>, table: TableRef) -> Result<ScheduledR
     }
 }
 
-/// Removes the plaintext that a run of an earlier release left in the temporary folder when it was killed.
+/// Removes the plaintext that a run of an earlier release left in the temporary folder when it was
+/// killed.
 pub(crate) fn remove_leftovers() {
     let folder = std::env::temp_dir();
     match lakeport_table_write::remove_leftovers(&folder) {

@@ -9,11 +9,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// Takes out of a table what is past its time, and returns how many snapshots went. Their files stay: the
-/// next sweep finds that nothing leads to them.
+/// Expires the snapshots that are past their retention, and returns their number. Their files stay
+/// until the sweep finds them unreferenced.
 ///
-/// What `main` had a short while ago stays too, however old it is. Recipients of a share may be at it, and
-/// deletes that were gathered for them can be read only while the snapshot is there.
+/// A snapshot that was recently the head of `main` is kept however old it is. Recipients of a share
+/// may still be reading it, and the deletes that were gathered for them can be read only while it
+/// exists.
 pub(crate) async fn expire(
     api: &CatalogApi,
     warehouse: &Warehouse,

@@ -1,19 +1,22 @@
-//! Maintenance of Iceberg tables (compaction, snapshot expiry and removal of unreferenced files) and of shared Delta tables
-//! (compaction and checkpoints, in [`delta`]).
+//! Maintenance of Iceberg tables (compaction, snapshot expiry and removal of unreferenced files)
+//! and of shared Delta tables (compaction and checkpoints, in [`delta`]).
 //!
-//! [`MaintainedCatalog`] builds a catalog together with its maintenance. [`config`] resolves the settings of a job for a
-//! table, and [`Maintenance`] visits all tables and runs the jobs that are due. Results are stored in the table's
-//! location ([`runs`]), so any node can report them ([`mod@status`], [`mod@overview`]). Every step can be interrupted
-//! anywhere, and can run on two nodes at once. The catalog is used only through [`lakeport_catalog::extension`].
+//! [`MaintainedCatalog`] builds a catalog together with its maintenance. [`config`] resolves the
+//! settings of a job for a table, and [`Maintenance`] visits all tables and runs the jobs that are
+//! due. Results are stored in the table's location ([`runs`]), so any node can report them
+//! ([`mod@status`], [`mod@overview`]). Every step can be interrupted anywhere, and can run on two
+//! nodes at once. The catalog is used only through [`lakeport_catalog::extension`].
 //!
-//! **Invariant:** no file is deleted that a snapshot of the table refers to, that a writer may be about to commit, or
-//! that a reader may still be reading. A file counts as needed unless it is known not to be.
+//! **Invariant:** no file is deleted that a snapshot of the table refers to, that a writer may be
+//! about to commit, or that a reader may still be reading. A file counts as needed unless it is
+//! known not to be.
 
 mod board;
 mod compact;
 mod config;
 mod delta;
 mod expire;
+mod job_config;
 mod observe;
 mod overview;
 mod progress;
@@ -22,7 +25,6 @@ mod rounds;
 mod router;
 mod routes;
 mod runs;
-mod said;
 mod status;
 mod sweep;
 mod wiring;
@@ -38,22 +40,22 @@ use lakeport_table_write::RewriteMode;
 use lakeport_types::TimestampMs;
 use std::time::Duration;
 
-/// How long a query goes on that hands out URLs, with room for clocks that differ.
+/// The longest time for which a query issues URLs, with a margin for clock skew.
 const QUERY_TIME_MAX: Duration = Duration::from_hours(2);
 
-/// How long somebody may go on reading what a table no longer has, by a URL of a share.
+/// Returns how long a recipient may still read a file by a share's URL after it has left the table.
 async fn reading_time(api: &CatalogApi, now: TimestampMs) -> Result<Duration, Error> {
     let view = api.view().await?;
     Ok(api.gateway().longest_url_ttl(&view, now) + QUERY_TIME_MAX)
 }
 
-/// The time by which snapshots expire and files are deleted.
+/// Returns the trusted time for expiry and deletion, or an error while cluster time is paused.
 async fn cluster_time(api: &CatalogApi) -> Result<TimestampMs, Error> {
     let now = api.view().await?.cluster_time();
     now.map_err(|paused| Error::invalid(paused.to_string()))
 }
 
-/// Why nothing is done to a table, whatever is configured.
+/// Returns why a table is exempt from maintenance, regardless of its configuration.
 fn exemption(table: &TableMetadata) -> Option<&'static str> {
     match is_gc_disabled(table) {
         true => Some("the table has gc.enabled=false: its files may be needed elsewhere"),
@@ -61,7 +63,8 @@ fn exemption(table: &TableMetadata) -> Option<&'static str> {
     }
 }
 
-/// The same for a run of this mode. A rewrite of all files is an explicit request, and deletes nothing.
+/// Like [`exemption`], but a rewrite of all files ignores `gc.enabled`, because it is an explicit
+/// request and deletes nothing.
 fn exemption_from(mode: RewriteMode, table: &TableMetadata) -> Option<&'static str> {
     match mode {
         RewriteMode::Compact => exemption(table),

@@ -1,24 +1,23 @@
 //! Metrics and log lines of maintenance runs.
 
-/// Counts a job of maintenance that came to its end.
+/// Counts a finished run.
 pub(crate) fn maintained(job: &'static str, is_done: bool) {
     let result = if is_done { "ok" } else { "failed" };
     metrics::counter!("lakeport_catalog_maintenance_total", "job" => job, "result" => result)
         .increment(1);
 }
 
-/// Counts a run of maintenance that begins (1) or is over (-1).
+/// Adjusts the gauge of running jobs: by 1 when a run starts, and by -1 when it ends.
 pub(crate) fn running(job: &'static str, more: f64) {
     metrics::gauge!("lakeport_catalog_maintenance_running", "job" => job).increment(more);
 }
 
-/// Says how many tables of a warehouse are still to be looked at.
+/// Reports how many tables of the current warehouse remain to be checked.
 pub(crate) fn tables_left(n: usize) {
     #[allow(clippy::cast_precision_loss, reason = "a gauge")]
     metrics::gauge!("lakeport_catalog_maintenance_tables_left").set(n as f64);
 }
 
-/// Counts files of a table that became others.
 pub(crate) fn compacted(table: &str, n_old: u64, n_new: u64, n_bytes: u64) {
     tracing::info!(
         table,
@@ -31,7 +30,6 @@ pub(crate) fn compacted(table: &str, n_old: u64, n_new: u64, n_bytes: u64) {
     metrics::counter!("lakeport_catalog_bytes_compacted_total").increment(n_bytes);
 }
 
-/// Counts snapshots that were taken out of a table.
 pub(crate) fn expired(table: &str, n: usize) {
     if n > 0 {
         tracing::info!(table, snapshots = n, "expired snapshots");
@@ -39,7 +37,6 @@ pub(crate) fn expired(table: &str, n: usize) {
     }
 }
 
-/// Counts files that no table needed.
 pub(crate) fn swept(table: &str, n_files: u64, n_bytes: u64) {
     if n_files > 0 {
         tracing::info!(table, files = n_files, bytes = n_bytes, "deleted unreferenced files");
@@ -48,7 +45,6 @@ pub(crate) fn swept(table: &str, n_files: u64, n_bytes: u64) {
     }
 }
 
-/// Counts what a scheduled run did to a Delta table.
 pub(crate) fn delta_run(
     table: &lakeport_table_read::TableRef,
     run: &lakeport_table_write::ScheduledRun,

@@ -1,11 +1,11 @@
-//! What is wrong with the maintenance of many tables, and what goes on.
+//! Lists the running jobs and the maintenance problems of a warehouse or namespace.
 //!
-//! It stands beside each table, so that nothing has to be kept up to date elsewhere; and so each is looked at. That is
-//! done some tables at a time, which a client asks for one after the other.
+//! Run records are stored with each table, so there is no central index to keep up to date. Every
+//! table must therefore be read, and the response is paginated.
 
 use crate::board::Board;
 use crate::runs::{Outcome, Runs};
-use crate::status::Known;
+use crate::status::JobStatus;
 use axum::response::Response;
 use lakeport_catalog::extension::{
     CatalogRequest, Error, Name, On, Site, Warehouse, delayed_purges, id_of, json,
@@ -21,22 +21,23 @@ use serde_json::{Map, Value, json as object};
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Tables that one answer is about: each costs the reading of a small object.
+/// The most tables that one page covers. Each costs a read of a small object.
 const TABLES_MAX: usize = 200;
 
-/// Namespaces that are looked into for them: many may be empty.
+/// The most namespaces that one page visits, since many may be empty.
 const NAMESPACES_MAX: usize = 1_000;
 
-/// Delayed purges that are listed.
+/// The most delayed purges that are listed.
 const PURGES_MAX: usize = 1_000;
 
-/// Tables that are looked at at the same time.
-const AT_ONCE: usize = 16;
+/// The number of tables that are read concurrently.
+const CONCURRENT_READS: usize = 16;
 
-/// `GET /warehouses/{warehouse}/maintenance/status` and `GET …/namespaces/{namespace}/maintenance/status`
+/// `GET /warehouses/{warehouse}/maintenance/status` and
+/// `GET …/namespaces/{namespace}/maintenance/status`
 ///
-/// Names the tables where something goes on, where the last run of a job has failed, or where it left something undone;
-/// of those that the caller may ask for. The first page also names the purges that have to wait.
+/// Lists the tables that the caller may see and that have a running job, a failed last run or a
+/// warning. The first page also lists the delayed purges.
 pub(crate) async fn overview(board: Arc<Board>, req: CatalogRequest) -> Result<Response, Error> {
     let view = req.api.view().await?;
     let warehouse = req.warehouse(&view).await?;
@@ -55,7 +56,7 @@ pub(crate) async fn overview(board: Arc<Board>, req: CatalogRequest) -> Result<R
         Some(token) => Cursor::parse(&open_page_token(token, &scope)?)?,
     };
     let (listed, next) = tables_from(&view, warehouse.id, &root, from)?;
-    // It keeps old rows alive.
+    // A view pins old rows, so it is released early.
     drop(view);
     let mut rows = Vec::new();
     for row in listed {
@@ -66,9 +67,9 @@ pub(crate) async fn overview(board: Arc<Board>, req: CatalogRequest) -> Result<R
     let bucket = req.api.bucket(&warehouse).await?;
     let of = (&warehouse, &bucket);
     let mut found = Vec::new();
-    for rows in rows.chunks(AT_ONCE) {
-        let looks = rows.iter().map(|row| look(&req, &board, of, row));
-        found.extend(futures::future::join_all(looks).await);
+    for rows in rows.chunks(CONCURRENT_READS) {
+        let entries = rows.iter().map(|row| table_entry(&req, &board, of, row));
+        found.extend(futures::future::join_all(entries).await);
     }
     let found: Vec<Value> = found.into_iter().flatten().collect();
     let purges = match req.query("pageToken") {
@@ -100,11 +101,11 @@ async fn purges(
             ..EntryRow::default()
         };
         if row.levels.starts_with(root) && may_see(req, warehouse, &row).await? {
-            let mut said = object!(purge.delay);
-            said["namespace"] = row.levels.into();
-            said["name"] = row.name.into();
-            said["location"] = purge.location.into();
-            found.push(said);
+            let mut entry = object!(purge.delay);
+            entry["namespace"] = row.levels.into();
+            entry["name"] = row.name.into();
+            entry["location"] = purge.location.into();
+            found.push(entry);
         }
     }
     Ok(found)
@@ -126,20 +127,21 @@ async fn may_see(
     Ok(gateway.allows(principal, action, &table, &context).await?)
 }
 
-/// What there is to say of a table, if anything. That it can't be found out now is something, too.
-async fn look(
+/// Returns a table's entry, or `None` if there is nothing to report. A failure to read its status
+/// is reported too.
+async fn table_entry(
     req: &CatalogRequest,
     board: &Board,
     of: (&Warehouse, &BucketHandle),
     row: &EntryRow,
 ) -> Option<Value> {
-    let mut said = object!({"namespace": row.levels, "name": row.name});
+    let mut entry = object!({"namespace": row.levels, "name": row.name});
     match jobs_of(req, board, of, row).await {
         Ok(jobs) if jobs.is_empty() => return None,
-        Ok(jobs) => said["status"] = jobs.into(),
-        Err(error) => said["message"] = error.message.into(),
+        Ok(jobs) => entry["status"] = jobs.into(),
+        Err(error) => entry["message"] = error.message.into(),
     }
-    Some(said)
+    Some(entry)
 }
 
 async fn jobs_of(
@@ -157,7 +159,7 @@ async fn jobs_of(
     let runs: Runs = site.read(Runs::NAME).await?;
     let mut jobs = Map::new();
     for job in Job::ALL {
-        let known = Known::of(&req.api, board, site, job, &runs).await?;
+        let known = JobStatus::of(&req.api, board, site, job, &runs).await?;
         let has_trouble = known
             .last
             .as_ref()
@@ -169,11 +171,11 @@ async fn jobs_of(
     Ok(jobs)
 }
 
-/// A place in the order of all tables: by namespaces, each before those in it, and by names.
+/// A position in the listing, which visits namespaces in pre-order and their tables by name.
 #[derive(Debug, PartialEq, Eq)]
 struct Cursor {
     levels: Vec<String>,
-    /// The last table that was looked at.
+    /// The last table that was listed.
     after: Option<String>,
 }
 
@@ -193,7 +195,7 @@ impl Cursor {
     }
 }
 
-/// The next tables in a namespace, or in a whole warehouse, and where it goes on behind them.
+/// Returns the next page of tables under `root`, and the cursor for the page after it.
 fn tables_from(
     view: &ControlView,
     warehouse: Uuid,
@@ -220,7 +222,8 @@ fn tables_from(
     Ok((tables, Some(cursor)))
 }
 
-/// The first namespace in another one, else the next one beside it, or beside one that it is in.
+/// Returns the next namespace in pre-order: the first child, or else the next sibling of this
+/// namespace or of an ancestor.
 fn next_namespace(
     view: &ControlView,
     warehouse: Uuid,

@@ -1,4 +1,4 @@
-//! How far a run is: whoever does the work says so here, and others look.
+//! The progress of a run, which its worker updates and status requests read.
 
 use crate::runs::Counts;
 use parking_lot::Mutex;
@@ -6,28 +6,27 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long work has to go on until its speed says when it ends.
+/// The time that a run must have worked before its speed gives an estimate of the end.
 const ESTIMATED_AFTER: Duration = Duration::from_secs(2);
 
-/// How far one run is.
 #[derive(Default)]
 pub(crate) struct Progress(Mutex<State>);
 
 #[derive(Default)]
 struct State {
     done: Amount,
-    /// What is left of the plan, the present step included.
+    /// The planned work that remains, including the current step.
     left: Option<Amount>,
-    /// Whether more may have to be done than is planned.
+    /// Whether there may be more work than is planned.
     has_more: bool,
-    /// Bytes of the present step: all, and done.
+    /// The total and the completed bytes of the current step.
     step: (u64, u64),
-    /// When there was a plan for the first time.
+    /// When the first plan was set.
     since: Option<Instant>,
     counts: Counts,
 }
 
-/// Files, and their bytes.
+/// A number of files and their total size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Amount {
     pub(crate) files: u64,
@@ -35,7 +34,6 @@ pub(crate) struct Amount {
 }
 
 impl Amount {
-    /// Files of these sizes.
     pub(crate) fn of(sizes: impl Iterator<Item = u64>) -> Self {
         sizes.fold(Self::default(), |sum, bytes| Self {
             files: sum.files + 1,
@@ -44,27 +42,27 @@ impl Amount {
     }
 }
 
-/// How far a run is, as nodes and clients tell each other.
+/// A snapshot of a run's progress, as it is sent to other nodes and to clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Reached {
+pub(crate) struct ProgressReport {
     pub(crate) files_done: u64,
     pub(crate) bytes_done: u64,
-    /// Missing until it is known.
+    /// The totals are absent until the run has a plan.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) files_total: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) bytes_total: Option<u64>,
-    /// Whether more may come than the totals say.
+    /// Whether the totals may still grow.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_more: bool,
-    /// Seconds until the end, where they can be told.
+    /// The estimated seconds until the end, if there is an estimate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) eta_s: Option<u64>,
 }
 
 impl Progress {
-    /// Says what there is to do from now on, beside what is done.
+    /// Sets the remaining work. Completed work stays counted.
     pub(crate) fn plan(&self, left: Amount, has_more: bool) {
         let mut state = self.0.lock();
         state.left = Some(left);
@@ -73,19 +71,19 @@ impl Progress {
         state.since.get_or_insert_with(Instant::now);
     }
 
-    /// Begins a step with files of so many bytes.
+    /// Begins a step whose files total `bytes`.
     pub(crate) fn begin_step(&self, bytes: u64) {
         self.0.lock().step = (bytes, 0);
     }
 
-    /// About so many bytes more of the present step are done.
+    /// Adds an estimate of completed bytes to the current step, up to the step's size.
     pub(crate) fn advance(&self, bytes: u64) {
         let mut state = self.0.lock();
         let (all, done) = &mut state.step;
         *done = done.saturating_add(bytes).min(*all);
     }
 
-    /// Ends a step.
+    /// Ends the current step and counts `amount` as done.
     pub(crate) fn end_step(&self, amount: Amount) {
         let mut state = self.0.lock();
         state.step = (0, 0);
@@ -97,17 +95,16 @@ impl Progress {
         }
     }
 
-    /// Counts what has been done for good.
+    /// Adds to the run's results. Only work that is durable may be counted.
     pub(crate) fn count(&self, counts: Counts) {
         self.0.lock().counts.add(counts);
     }
 
-    /// What has been done for good.
     pub(crate) fn counts(&self) -> Counts {
         self.0.lock().counts
     }
 
-    pub(crate) fn reached(&self) -> Reached {
+    pub(crate) fn reached(&self) -> ProgressReport {
         let state = self.0.lock();
         let (_, of_step) = state.step;
         let (done, left) = (state.done, state.left);
@@ -116,12 +113,12 @@ impl Progress {
         let worked = state.since.map(|since| since.elapsed());
         let worked = worked.filter(|time| !state.has_more && *time >= ESTIMATED_AFTER);
         let eta_s = worked.zip(bytes_total).and_then(|(time, total)| {
-            // When all is written nobody knows how long it takes to commit it.
+            // Once everything is written there is no estimate, as the commit time is unknown.
             let to_go = total.checked_sub(bytes_done).filter(|to_go| *to_go > 0)?;
             let ms = (time.as_millis() * u128::from(to_go)).checked_div(bytes_done.into())?;
             u64::try_from(ms.div_ceil(1_000)).ok()
         });
-        Reached {
+        ProgressReport {
             files_done: done.files,
             bytes_done,
             files_total: left.map(|left| done.files + left.files),
@@ -143,10 +140,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn steps() {
         let progress = Progress::default();
-        assert_eq!(progress.reached(), Reached::default());
+        assert_eq!(progress.reached(), ProgressReport::default());
         progress.plan(Amount::of([60, 40, 100].into_iter()), false);
         progress.begin_step(100);
-        // More than the step has: rows were written twice.
+        // The total exceeds the step's size when rows are written twice.
         progress.advance(30);
         assert_eq!(progress.reached().bytes_done, 30);
         progress.advance(90);
@@ -155,7 +152,7 @@ mod tests {
         tokio::time::advance(Duration::from_secs(4)).await;
         progress.end_step(amount(2, 100));
         let reached = progress.reached();
-        let expected = Reached {
+        let expected = ProgressReport {
             files_done: 2,
             bytes_done: 100,
             files_total: Some(3),
@@ -164,12 +161,12 @@ mod tests {
             eta_s: Some(4),
         };
         assert_eq!(reached, expected);
-        // Another plan, of which nobody knows how much comes after it.
+        // A second plan, which may be followed by more work.
         progress.plan(amount(7, 50), true);
         let reached = progress.reached();
         assert_eq!((reached.files_total, reached.eta_s), (Some(9), None));
         let text = serde_json::to_vec(&reached).unwrap();
-        assert_eq!(serde_json::from_slice::<Reached>(&text).unwrap(), reached);
+        assert_eq!(serde_json::from_slice::<ProgressReport>(&text).unwrap(), reached);
     }
 
     #[tokio::test(start_paused = true)]

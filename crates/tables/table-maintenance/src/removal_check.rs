@@ -1,6 +1,6 @@
 //! Tells the catalog which marked files a commit or a registration must not refer to.
 
-use crate::board::{Board, Sight};
+use crate::board::{Board, RunState};
 use crate::config::Config;
 use crate::exemption;
 use crate::runs::Runs;
@@ -9,13 +9,14 @@ use async_trait::async_trait;
 use lakeport_catalog::extension::{Error, Mark, RemovalCheck, Site, Target};
 use lakeport_settings::maintenance::Job;
 
-/// How long a change may take after it has looked at its files, with room for clocks that differ.
+/// The longest time that a change may take after checking its files, with a margin for clock skew.
 const CHANGE_MS_MAX: u64 = 3_600_000;
 
 #[async_trait]
 impl RemovalCheck for Board {
-    /// Whether a sweep may delete a marked file before the change is made. Without one a file stays, however long it has
-    /// been marked: who looks for an earlier state of a table has often switched sweeps off, or dropped the table.
+    /// Whether a sweep may delete a marked file before the change is committed. If no sweep is
+    /// enabled or running, the file stays however old its mark is. This matters because a user who
+    /// restores an earlier state of a table has often disabled the sweep or dropped the table.
     async fn may_remove(
         &self,
         target: &Target<'_>,
@@ -42,6 +43,6 @@ impl RemovalCheck for Board {
         let Some(begun) = runs.begun(Job::Files) else {
             return Ok(false);
         };
-        Ok(matches!(self.look(begun).await, Sight::UnderWay(_)))
+        Ok(matches!(self.query(begun).await, RunState::Running(_)))
     }
 }

@@ -20,17 +20,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Between two rounds: shorter than any interval that makes sense for a job.
+/// The pause between rounds, which is shorter than any sensible job interval.
 const ROUND_EVERY: Duration = Duration::from_secs(300);
 
-/// Between two looks at the schedule of Delta tables, which is in memory.
+/// The pause between checks of the Delta schedule, which is in memory.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Rows that are read at a time.
+/// The number of warehouses that are read at a time.
 const PAGE: usize = 1_000;
 
-/// Looks at every table of every warehouse, over and over, and does what is due: one table at a time, so that
-/// clients don't notice.
+/// The scheduler. It repeatedly visits every table of every warehouse and runs the jobs that are
+/// due, one table at a time to limit the effect on clients.
 pub struct Maintenance {
     api: Arc<CatalogApi>,
     board: Arc<Board>,
@@ -39,11 +39,12 @@ pub struct Maintenance {
     converted: ConvertedCleanup,
 }
 
-/// When there is something to do to a table next.
+/// When a table's next job is due.
 #[derive(Clone, Copy, Debug)]
 struct Next {
     at_ms: u64,
-    /// Of the table, its warehouse and the settings: it holds as long as these do.
+    /// The revisions of the table, its warehouse and the settings. A change to any of them
+    /// invalidates `at_ms`.
     revisions: [u64; 3],
 }
 
@@ -62,7 +63,8 @@ impl Maintenance {
         }
     }
 
-    /// Starts one job for Iceberg tables and one for Delta tables, so that neither waits for the other.
+    /// Starts one job for Iceberg tables and one for Delta tables, so that neither waits for the
+    /// other.
     pub fn start(self, jobs: &mut JobSet) {
         let state = (self.api, self.board, self.is_on_duty);
         jobs.spawn("iceberg-maintenance", &state, |(api, board, is_on_duty), job| async move {
@@ -81,14 +83,16 @@ impl Maintenance {
         });
     }
 
-    /// Looks at every table once, finishes what is left of purges, and deletes stale Iceberg metadata of Delta tables.
+    /// Visits every table once, finishes pending purges, and deletes stale Iceberg metadata of
+    /// Delta tables.
     ///
     /// # Errors
-    /// The last one that kept a table from being looked at. A run that fails is recorded with its table instead.
+    /// Returns the last error that prevented a table from being visited. A failed run is recorded
+    /// with its table instead.
     pub fn round(&mut self) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move {
-            // A restored table lacks its later commits, and the operator may still choose another backup.
-            // Without a trusted time, nothing is known to be due.
+            // A restored table lacks its later commits, and the operator may still choose another
+            // backup. Without a trusted time, nothing is known to be due.
             let must_wait =
                 |view: ControlView| view.is_maintenance_suspended() || view.cluster_time().is_err();
             if !(self.is_on_duty)() || must_wait(self.api.view().await?) {
@@ -105,8 +109,8 @@ impl Maintenance {
                 after = Some(last.name().to_owned());
                 for warehouse in &warehouses {
                     let purged = finish_purges(&self.api, warehouse).await.map_err(Failure::from);
-                    let tended = self.tend_all(warehouse, &mut next).await;
-                    if let Err(Failure(error)) = purged.and(tended) {
+                    let maintained = self.maintain_warehouse(warehouse, &mut next).await;
+                    if let Err(Failure(error)) = purged.and(maintained) {
                         result = Err(format!("warehouse {}: {error}", warehouse.name()).into());
                     }
                 }
@@ -123,7 +127,7 @@ impl Maintenance {
         rows.into_iter().map(Warehouse::of).collect()
     }
 
-    async fn tend_all(
+    async fn maintain_warehouse(
         &self,
         warehouse: &Warehouse,
         next: &mut HashMap<Uuid, Next>,
@@ -146,7 +150,7 @@ impl Maintenance {
             let known = known.filter(|n| n.revisions == revisions && now_ms < n.at_ms);
             let at_ms = match known {
                 Some(known) => known.at_ms,
-                None => match catch_panic(self.tend(view, warehouse, &row)).await {
+                None => match catch_panic(self.maintain_table(view, warehouse, &row)).await {
                     Ok(Ok(at_ms)) => at_ms,
                     Err(panic) => {
                         result = Err(format!("table {}: {panic}", row.name).into());
@@ -163,8 +167,8 @@ impl Maintenance {
         result
     }
 
-    /// Does what is due to a table, and says when to look again.
-    async fn tend(
+    /// Runs the jobs that are due on a table, and returns when to check it again.
+    async fn maintain_table(
         &self,
         view: ControlView,
         warehouse: &Warehouse,
@@ -178,7 +182,7 @@ impl Maintenance {
                 wanted.push((job, config));
             }
         }
-        // It keeps old rows alive, and a job may take long.
+        // A view pins old rows, and a job may take long.
         drop(view);
         if wanted.is_empty() {
             return Ok(u64::MAX);
@@ -206,7 +210,7 @@ impl Maintenance {
                     config,
                     mode: RewriteMode::Compact,
                 };
-                // If somebody else is at it, the next round looks again.
+                // If the job is already running, the next round checks again.
                 if let Some(run) = work.run(*job).await? {
                     at_ms = due_ms(Some(&run), config);
                 }
@@ -217,7 +221,7 @@ impl Maintenance {
     }
 }
 
-/// When a job is to be done next, after its last run.
+/// Returns when a job is next due. A job that has never run is due at once.
 fn due_ms(last: Option<&Run>, config: &Config) -> u64 {
     last.map_or(0, |run| run.began_ms.saturating_add(config.interval_ms()))
 }

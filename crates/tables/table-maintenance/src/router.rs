@@ -34,11 +34,11 @@ pub(crate) fn mount(mounts: Mounts, board: &Arc<Board>) -> Mounts {
         .on(M::GET, OVERVIEW, get_status, "maintenance_overview", with(board, overview))
         .on(M::GET, OVERVIEW_OF_NAMESPACE, get_status, "maintenance_overview", with(board, overview))
         .on(M::PATCH, JOB_OF_WAREHOUSE, put, "put_maintenance", routes::patch_warehouse)
-        .on(M::DELETE, JOB_OF_WAREHOUSE, put, "put_maintenance", routes::forget_warehouse)
+        .on(M::DELETE, JOB_OF_WAREHOUSE, put, "put_maintenance", routes::delete_warehouse_config)
         .on(M::GET, OF_TABLE, get_of_table, "get_maintenance", routes::get_table)
         .on(M::PUT, JOB_OF_TABLE, put_of_table, "put_maintenance", routes::put_table)
         .on(M::PATCH, JOB_OF_TABLE, put_of_table, "put_maintenance", routes::patch_table)
-        .on(M::DELETE, JOB_OF_TABLE, put_of_table, "put_maintenance", routes::forget_table)
+        .on(M::DELETE, JOB_OF_TABLE, put_of_table, "put_maintenance", routes::delete_table_config)
         .on(M::GET, STATUS, get_status, "maintenance_status", with(board, status))
         .on(M::POST, RUN, put_of_table, "run_maintenance", with(board, run))
 }

@@ -1,7 +1,7 @@
-//! Routes by which clients say what is to be done to tables. Their bodies are those of S3 Tables.
+//! The handlers that read and change maintenance configuration. Their bodies follow S3 Tables.
 
 use crate::config::Config;
-use crate::said::{self, parse_job};
+use crate::job_config::{self, parse_job};
 use async_trait::async_trait;
 use axum::response::Response;
 use http::StatusCode;
@@ -16,7 +16,7 @@ use lakeport_settings::maintenance::{Job, JobConfig};
 use serde_json::{Map, json as object};
 use std::sync::Arc;
 
-/// How often a change of a warehouse is made for its properties as they are. Few people change them.
+/// The most attempts at a conditional update of a warehouse's properties. Conflicts are rare.
 const CHANGES_MAX: usize = 8;
 
 /// `GET /warehouses/{warehouse}/maintenance`
@@ -30,7 +30,7 @@ pub(crate) async fn get_warehouse(req: CatalogRequest) -> Result<Response, Error
 /// `PUT /warehouses/{warehouse}/maintenance/{job}`
 pub(crate) async fn put_warehouse(req: CatalogRequest) -> Result<Response, Error> {
     let job = parse_job(req.param("job"))?;
-    let config = said::read(job, &req.body)?;
+    let config = job_config::read(job, &req.body)?;
     let property = Property { name: job.setting().to_owned(), value: config.line(job) };
     let set = UpdateWarehouse { set: vec![property], ..UpdateWarehouse::default() };
     update_warehouse(&req, set).await
@@ -38,10 +38,10 @@ pub(crate) async fn put_warehouse(req: CatalogRequest) -> Result<Response, Error
 
 /// `PATCH /warehouses/{warehouse}/maintenance/{job}`
 ///
-/// Says what is named, and leaves the rest as it was said, or unsaid.
+/// Sets the values in the request, and leaves the others as they are, set or unset.
 pub(crate) async fn patch_warehouse(req: CatalogRequest) -> Result<Response, Error> {
     let job = parse_job(req.param("job"))?;
-    let more = said::read_some(job, &req.body)?;
+    let more = job_config::read_patch(job, &req.body)?;
     for _ in 1..CHANGES_MAX {
         match add_to_warehouse(&req, job, &more).await {
             Err(error) if error.kind == Kind::CommitFailed => {}
@@ -60,7 +60,7 @@ async fn add_to_warehouse(
     req.may(req.action, On::Warehouse(&row.name)).await?;
     let mut properties = row.properties.iter();
     let own = properties.find(|property| property.name == job.setting());
-    let line = said::added_to(more, job, own.map(|property| property.value.as_str()))?;
+    let line = job_config::merge_into(more, job, own.map(|property| property.value.as_str()))?;
     let set = UpdateWarehouse {
         set: vec![Property { name: job.setting().to_owned(), value: line }],
         based_on: Some(Basis { absent: false, revision: row.revision }),
@@ -70,7 +70,7 @@ async fn add_to_warehouse(
 }
 
 /// `DELETE /warehouses/{warehouse}/maintenance/{job}`
-pub(crate) async fn forget_warehouse(req: CatalogRequest) -> Result<Response, Error> {
+pub(crate) async fn delete_warehouse_config(req: CatalogRequest) -> Result<Response, Error> {
     let job = parse_job(req.param("job"))?;
     let unset =
         UpdateWarehouse { unset: vec![job.setting().to_owned()], ..UpdateWarehouse::default() };
@@ -102,7 +102,7 @@ pub(crate) async fn get_table(req: CatalogRequest) -> Result<Response, Error> {
 /// `PUT …/tables/{table}/maintenance/{job}`
 pub(crate) async fn put_table(req: CatalogRequest) -> Result<Response, Error> {
     let job = parse_job(req.param("job"))?;
-    let line = said::read(job, &req.body)?.line(job);
+    let line = job_config::read(job, &req.body)?.line(job);
     let set = vec![(job.setting().to_owned(), line)];
     let updates = |_: &TableMetadata| vec![TableUpdate::SetProperties(set.clone())];
     update_table(&req, &updates).await
@@ -110,14 +110,14 @@ pub(crate) async fn put_table(req: CatalogRequest) -> Result<Response, Error> {
 
 /// `PATCH …/tables/{table}/maintenance/{job}`
 ///
-/// As for a warehouse.
+/// Merges the request as [`patch_warehouse`] does.
 pub(crate) async fn patch_table(req: CatalogRequest) -> Result<Response, Error> {
     let job = parse_job(req.param("job"))?;
-    let more = said::read_some(job, &req.body)?;
+    let more = job_config::read_patch(job, &req.body)?;
     update_table(&req, &Addition { job, more }).await
 }
 
-/// More that a table is to say of a job.
+/// Values to merge into a table's configuration of a job.
 struct Addition {
     job: Job,
     more: JobConfig,
@@ -128,14 +128,14 @@ impl Updates for Addition {
     async fn of(&self, table: &TableMetadata) -> Result<Vec<TableUpdate>, Error> {
         let setting = self.job.setting();
         let own = table.properties().get(setting).map(String::as_str);
-        let line = said::added_to(&self.more, self.job, own)?;
+        let line = job_config::merge_into(&self.more, self.job, own)?;
         let set = vec![(setting.to_owned(), line)];
         Ok(vec![TableUpdate::SetProperties(set)])
     }
 }
 
 /// `DELETE …/tables/{table}/maintenance/{job}`
-pub(crate) async fn forget_table(req: CatalogRequest) -> Result<Response, Error> {
+pub(crate) async fn delete_table_config(req: CatalogRequest) -> Result<Response, Error> {
     let job = parse_job(req.param("job"))?;
     let unset = vec![job.setting().to_owned()];
     let updates = |_: &TableMetadata| vec![TableUpdate::RemoveProperties(unset.clone())];
@@ -151,7 +151,7 @@ async fn update_table<U: Updates>(req: &CatalogRequest, updates: &U) -> Result<R
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
-/// The table that the path names, if the caller may do to it what the route is about.
+/// Loads the table that the path names, after authorising the route's action on it.
 pub(crate) async fn table(
     req: &CatalogRequest,
     view: &ControlView,
@@ -164,7 +164,7 @@ pub(crate) async fn table(
     Ok((warehouse, row, loaded))
 }
 
-/// What holds for each job.
+/// Responds with the effective configuration of every job.
 fn configuration(
     view: &ControlView,
     warehouse: &Warehouse,

@@ -1,37 +1,37 @@
-//! What is known of the runs of jobs on a table: it stands beside the table's files, for all nodes.
+//! The record of a table's maintenance runs. It is stored in the table's location, where every node
+//! can read it.
 
 use lakeport_settings::maintenance::Job;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// How a run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Outcome {
     Successful,
     Failed,
 }
 
-/// What a run has done. What is not the business of its job is missing.
+/// The results of a run. Counts that don't apply to its job are absent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Counts {
-    /// Snapshots that were taken out of the table.
+    /// Snapshots that were expired.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) snapshots: Option<u64>,
-    /// Files that were deleted, or have others in their place.
+    /// Files that were deleted or replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) files: Option<u64>,
-    /// Of these files.
+    /// The size of `files`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) bytes: Option<u64>,
-    /// Files that took their place.
+    /// Files that compaction added.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) new_files: Option<u64>,
-    /// Of the new files.
+    /// The size of `new_files`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) new_bytes: Option<u64>,
-    /// Files that nothing needs, and that wait until they may go.
+    /// Unreferenced files that are marked for a later deletion.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) marked_files: Option<u64>,
     /// Files that were due, and that Object Lock kept.
@@ -40,7 +40,6 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    /// Adds what was done since.
     pub(crate) fn add(&mut self, more: Self) {
         for (sum, more) in [
             (&mut self.snapshots, more.snapshots),
@@ -62,34 +61,34 @@ impl Counts {
     }
 }
 
-/// The last run of a job that has come to its end.
+/// A finished run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Run {
     pub(crate) outcome: Outcome,
-    /// When it began, milliseconds since the epoch.
+    /// In milliseconds since the Unix epoch.
     pub(crate) began_ms: u64,
-    /// When it ended; missing in runs of earlier versions.
+    /// Absent in records that earlier releases wrote.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ended_ms: Option<u64>,
-    /// Also of one that failed in the end.
+    /// A failed run also counts the work that it completed.
     #[serde(default, skip_serializing_if = "Counts::is_empty")]
     pub(crate) counts: Counts,
-    /// Why it failed, for people.
+    /// The error message of a failed run.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) failure: String,
-    /// What was left undone though it did not fail, for people.
+    /// Describes the work that a successful run left undone.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) warning: String,
 }
 
-/// A run whose end nobody has noted: it is under way, or its node has stopped.
+/// A run without a recorded result: it is still in progress, or its node has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Begun {
-    /// Names it.
+pub(crate) struct StartedRun {
+    /// The run's id.
     pub(crate) run: Uuid,
-    /// The node that does it, and can say how far it is. 0 where there is one alone.
+    /// The node that executes the run and can report its progress; 0 on a single node.
     pub(crate) node: u64,
     /// By the clock of that node.
     pub(crate) began_ms: u64,
@@ -105,16 +104,17 @@ pub(crate) struct Runs {
     snapshots: Option<Run>,
     #[serde(skip_serializing_if = "Option::is_none")]
     files: Option<Run>,
-    /// By the names of their jobs, so that a job of a later version does no harm here.
+    /// Keyed by job name, so that a job added by a later release does not break parsing.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    begun: BTreeMap<String, Begun>,
+    begun: BTreeMap<String, StartedRun>,
 }
 
 impl Runs {
-    /// Names the record in the place of the table. Engines that look for orphans pass over such names.
+    /// The record's name in the table's location. The orphan file removal of engines skips names
+    /// that start with a dot.
     pub(crate) const NAME: &'static str = ".lakeport-maintenance";
 
-    /// The last one that ended.
+    /// Returns the job's last finished run.
     pub(crate) fn last(&self, job: Job) -> Option<&Run> {
         match job {
             Job::Compaction => self.compaction.as_ref(),
@@ -123,16 +123,17 @@ impl Runs {
         }
     }
 
-    /// One whose end nobody has noted.
-    pub(crate) fn begun(&self, job: Job) -> Option<Begun> {
+    /// Returns the job's run that has no recorded result.
+    pub(crate) fn begun(&self, job: Job) -> Option<StartedRun> {
         self.begun.get(job.name()).copied()
     }
 
-    pub(crate) fn begin(&mut self, job: Job, begun: Begun) {
+    pub(crate) fn begin(&mut self, job: Job, begun: StartedRun) {
         self.begun.insert(job.name().to_owned(), begun);
     }
 
-    /// Notes the end of the run with this name.
+    /// Records the result of the run `name`. If another run has begun since, that one stays
+    /// registered.
     pub(crate) fn end(&mut self, job: Job, name: Uuid, run: Run) {
         if self.begun(job).is_some_and(|begun| begun.run == name) {
             self.begun.remove(job.name());
@@ -168,7 +169,7 @@ mod tests {
         assert_eq!(serde_json::to_string(expected).unwrap(), text);
     }
 
-    /// What was written by a released version is read for ever.
+    /// Records that a release has written must stay readable.
     #[test]
     fn golden() {
         let mut runs = Runs::default();
@@ -198,7 +199,7 @@ mod tests {
             ..run(Outcome::Successful, 1_795_132_800_003)
         };
         runs.end(Job::Compaction, NAME, counted);
-        let begun = Begun { run: NAME, node: 2, began_ms: 1_795_132_800_005 };
+        let begun = StartedRun { run: NAME, node: 2, began_ms: 1_795_132_800_005 };
         runs.begin(Job::Files, begun);
         check(include_str!("../tests/data/v1/begun.json"), &runs);
     }
@@ -206,7 +207,7 @@ mod tests {
     #[test]
     fn a_run_ends_no_other() {
         let mut runs = Runs::default();
-        let begun = |run| Begun { run, node: 0, began_ms: 1 };
+        let begun = |run| StartedRun { run, node: 0, began_ms: 1 };
         runs.begin(Job::Files, begun(NAME));
         let next = begun(Uuid::from_u128(2));
         runs.begin(Job::Files, next);

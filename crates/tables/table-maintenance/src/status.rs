@@ -1,12 +1,12 @@
-//! What clients learn of jobs on a table: how far one is that is under way, and what came of the last one. And how they
-//! have one done now.
+//! The handlers that report the progress and last result of a table's job, and that run it on
+//! request.
 
-use crate::board::{Board, Sight};
+use crate::board::{Board, RunState};
 use crate::config::Config;
-use crate::progress::Reached;
+use crate::job_config::parse_job;
+use crate::progress::ProgressReport;
 use crate::routes::table;
-use crate::runs::{Begun, Counts, Outcome, Run, Runs};
-use crate::said::parse_job;
+use crate::runs::{Counts, Outcome, Run, Runs, StartedRun};
 use crate::work::Work;
 use crate::{exemption, exemption_from};
 use axum::response::Response;
@@ -18,11 +18,11 @@ use serde::Serialize;
 use serde_json::{Map, Value, json as object};
 use std::sync::Arc;
 
-/// What is said of a run whose node has stopped before it could note the end.
-const CUT_OFF: &str = "the run was interrupted: its node stopped or could not record the result. Work that it had committed is kept";
+/// The failure message of a run whose node stopped before recording the result.
+const INTERRUPTED: &str = "the run was interrupted: its node stopped or could not record the result. Work that it had committed is kept";
 
-/// What is said of one whose node can't be asked.
-const UNCLEAR: &str =
+/// The message for a run whose node does not respond.
+const UNREACHABLE: &str =
     "its node is not responding: the job may still be running, or may have stopped";
 
 /// Query parameters of a compaction run.
@@ -45,15 +45,15 @@ pub(crate) async fn status(board: Arc<Board>, req: CatalogRequest) -> Result<Res
         owner: &warehouse.row.owner,
     };
     let runs: Runs = site.read(Runs::NAME).await?;
-    let known = Known::of(api, &board, site, job, &runs).await?;
+    let known = JobStatus::of(api, &board, site, job, &runs).await?;
     let status = rendered(&known, &config, exemption(&table.metadata));
     Ok(json(&object!({"status": {job.name(): status}})))
 }
 
 /// `POST …/tables/{table}/maintenance/{job}/run`
 ///
-/// Does it now, by the numbers that hold, whether or not it is done by itself. A client that is told that it takes
-/// too long finds in the status how far it is, and what came of it: the work goes on.
+/// Runs the job at once with its effective settings, even if it is disabled. The run continues if
+/// the request times out, and the client finds its progress and result in the status.
 pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Response, Error> {
     let job = parse_job(req.param("job"))?;
     let api = &req.api;
@@ -71,7 +71,7 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
         return Err(Error::invalid(why));
     }
     let config = Config::of(job, &view, &warehouse.row, Some(&table.metadata))?;
-    // It keeps old rows alive, and a job may take long.
+    // A view pins old rows, and a job may take long.
     drop(view);
     let Ok(_lock) = board.manual_run.try_acquire() else {
         let message = "this node is busy with another manually started maintenance job, try again";
@@ -90,7 +90,7 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
         let message = "this job is already running on the table: see its status for progress";
         Error::new(Kind::NotNow, message)
     })?;
-    let mut response = object!({"status": {job.name(): Value::Object(ended(&run))}});
+    let mut response = object!({"status": {job.name(): Value::Object(render_run(&run))}});
     if mode != RewriteMode::Compact {
         // Earlier versions ignore the parameter, so clients need to see that it was understood.
         response[REWRITE_ALL] = true.into();
@@ -98,7 +98,7 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
     Ok(json(&response))
 }
 
-/// What the query asks of a run.
+/// Reads the rewrite mode from the query parameters.
 fn mode_of(req: &CatalogRequest, job: Job) -> Result<RewriteMode, Error> {
     let truncates_timestamps = req.flag(TRUNCATE_TIMESTAMPS)?;
     match req.flag(REWRITE_ALL)? {
@@ -114,34 +114,35 @@ fn mode_of(req: &CatalogRequest, job: Job) -> Result<RewriteMode, Error> {
     }
 }
 
-/// What is known of a job on a table now.
+/// The current status of a job on a table.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Known {
+pub(crate) struct JobStatus {
     pub(crate) running: Option<Running>,
-    /// The last run that is over.
+    /// The last finished run.
     pub(crate) last: Option<Run>,
 }
 
-/// A run that is under way, as clients get it.
+/// A run in progress, as it is sent to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Running {
     started_ms: u64,
-    /// Missing where there is one node alone.
+    /// Absent on a single node.
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<u64>,
-    /// Missing if its node does not answer.
+    /// Absent if the run's node does not respond.
     #[serde(flatten)]
-    reached: Option<Reached>,
+    reached: Option<ProgressReport>,
     #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<&'static str>,
 }
 
-impl Known {
-    /// Asks the node of a run that has begun. `runs` were just read.
+impl JobStatus {
+    /// Builds the status from freshly read `runs`, and asks the node of an unfinished run for its
+    /// progress.
     ///
     /// # Errors
-    /// They can't be read once more.
+    /// Fails if control state or the run record can't be read.
     pub(crate) async fn of(
         api: &CatalogApi,
         board: &Board,
@@ -159,20 +160,20 @@ impl Known {
             reached,
             message,
         };
-        let mut sight = board.look(begun).await;
+        let mut state = board.query(begun).await;
         let node = NodeId(begun.node);
-        if sight == Sight::Unclear && api.view().await?.node(node)?.is_none() {
-            // It has left the cluster.
-            sight = Sight::Over;
+        if state == RunState::Unreachable && api.view().await?.node(node)?.is_none() {
+            // The node has left the cluster.
+            state = RunState::Finished;
         }
-        let running = match sight {
-            Sight::UnderWay(reached) => running(Some(reached), None),
-            Sight::Unclear => running(None, Some(UNCLEAR)),
-            // Its end is noted before it is over.
-            Sight::Over => {
+        let running = match state {
+            RunState::Running(reached) => running(Some(reached), None),
+            RunState::Unreachable => running(None, Some(UNREACHABLE)),
+            // A run records its result before it unregisters, so read the record again.
+            RunState::Finished => {
                 let runs: Runs = site.read(Runs::NAME).await?;
                 let last = match runs.begun(job) == Some(begun) {
-                    true => Some(cut_off(begun)),
+                    true => Some(interrupted(begun)),
                     false => runs.last(job).cloned(),
                 };
                 return Ok(Self { running: None, last });
@@ -181,13 +182,12 @@ impl Known {
         Ok(Self { running: Some(running), last })
     }
 
-    /// As clients get it.
     pub(crate) fn rendered(&self) -> Map<String, Value> {
-        let mut status = self.last.as_ref().map(ended).unwrap_or_default();
+        let mut status = self.last.as_ref().map(render_run).unwrap_or_default();
         if let Some(running) = &self.running {
             status.insert("status".to_owned(), "Running".into());
             status.insert("running".to_owned(), value(running));
-            // They are about the last run, which says them too.
+            // These describe the last run, and `lastRun` repeats them.
             status.remove("failureMessage");
             status.remove("warningMessage");
         }
@@ -195,20 +195,20 @@ impl Known {
     }
 }
 
-fn cut_off(begun: Begun) -> Run {
+fn interrupted(begun: StartedRun) -> Run {
     Run {
         outcome: Outcome::Failed,
         began_ms: begun.began_ms,
         ended_ms: None,
         counts: Counts::default(),
-        failure: CUT_OFF.to_owned(),
+        failure: INTERRUPTED.to_owned(),
         warning: String::new(),
     }
 }
 
-/// What goes on, else the last run, which somebody may have asked for. A job that would not be done by itself says so
-/// first, and why.
-fn rendered(known: &Known, config: &Config, exemption: Option<&str>) -> Value {
+/// Renders a job's status. A run in progress takes precedence, then `Disabled` with the reason for
+/// an exemption, then the result of the last run, which may have been a manual one.
+fn rendered(known: &JobStatus, config: &Config, exemption: Option<&str>) -> Value {
     let mut status = known.rendered();
     let (word, why) = match exemption {
         _ if known.running.is_some() => return Value::Object(status),
@@ -224,8 +224,8 @@ fn rendered(known: &Known, config: &Config, exemption: Option<&str>) -> Value {
     Value::Object(status)
 }
 
-/// What came of a run: in the words of S3 Tables, and with all that is known of it in `lastRun`.
-fn ended(run: &Run) -> Map<String, Value> {
+/// Renders a finished run with the fields of S3 Tables, and adds the details under `lastRun`.
+fn render_run(run: &Run) -> Map<String, Value> {
     let word = match run.outcome {
         Outcome::Successful => "Successful",
         Outcome::Failed => "Failed",
@@ -253,7 +253,7 @@ fn ended(run: &Run) -> Map<String, Value> {
     status
 }
 
-/// Numbers and texts, which JSON can always hold.
+/// Serialisation can't fail, because the values hold only numbers and strings.
 fn value(of: &impl Serialize) -> Value {
     serde_json::to_value(of).unwrap_or_default()
 }

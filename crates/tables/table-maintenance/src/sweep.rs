@@ -1,13 +1,15 @@
-//! Deletes the files in a table's place that it does not need, in two steps.
+//! Removes unreferenced files from a table's locations by mark and sweep.
 //!
-//! One run marks what nothing leads to and what is old enough to belong to no commit under way
-//! (`unreferencedDays`). A later one deletes what was marked long enough ago (`noncurrentDays`) and still is
-//! not needed: until then, whoever began to read while the table had the file comes to the end, by a URL of
-//! a share too. All of this is counted by the clock that dated the files.
+//! One run marks the files that are unreferenced and too old to belong to a commit in progress
+//! (`unreferencedDays`). A later run deletes those that were marked long enough ago
+//! (`noncurrentDays`) and are still unreferenced. The delay lets readers finish that started while
+//! the table had the file, including those with a share's URL. All ages are measured by the clock
+//! that timestamped the files.
 //!
-//! Nothing goes on a guess. These stay: a file that writers of tables would not have named so, what was there before the
-//! table, files that another table may use, and everything if anything that the table leads to can't be read.
-//! Files that Object Lock protects stay marked, and go in the first run after their locks have ended.
+//! A file is deleted only when it is known to be unneeded. The sweep keeps files that are not named
+//! as table writers name them, files that predate the table, and files that another table may use.
+//! It deletes nothing if any of the table's metadata can't be read. Files that Object Lock protects
+//! stay marked, and the first run after their locks end deletes them.
 
 use crate::config::Config;
 use crate::progress::{Amount, Progress};
@@ -25,13 +27,14 @@ use lakeport_types::TimestampMs;
 use std::collections::{HashMap, HashSet};
 use uuid::Uuid;
 
-/// Files that are marked at a time, with some hundred bytes each. The others come when these are gone.
+/// The most marks in one location, at a few hundred bytes each. Further files are marked once these
+/// are deleted.
 const MARKS_MAX: usize = 100_000;
 
-/// Objects that are listed at a time, and most that the engine deletes at a time.
+/// The page size for listing, which is also the engine's limit for a bulk delete.
 const PAGE: u32 = 1_000;
 
-/// How often a table may have changed while it was read. Each time only what is new has to be read.
+/// The most attempts to catch up with a table that keeps changing. Each reads only what is new.
 const STATES_MAX: usize = 16;
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -44,45 +47,47 @@ pub(crate) struct Sweep<'a> {
     pub(crate) site: Site<'a>,
     pub(crate) config: &'a Config,
     pub(crate) now: TimestampMs,
-    /// Gets to know what was deleted, too.
+    /// Also receives the counts of deleted files.
     pub(crate) progress: &'a Progress,
 }
 
 /// What a run knows of the table.
-struct Known<'a> {
+struct TableState<'a> {
     needed: Needed<'a>,
     /// The metadata file up to which `needed` is complete.
     state: String,
     /// The locations that the table owns.
-    places: &'a [Place],
+    locations: &'a [Place],
     folders: Folders,
-    /// When the table came into the catalog.
+    /// When the table was created or registered.
     created_ms: u64,
-    /// How many unreferenced files stay for another table's sake, and one of them.
+    /// The number of unreferenced files that are kept for another table, and an example.
     spared: (u64, String),
-    /// How many stay because another table can't be read, and its name.
+    /// The number of files that are kept because another table can't be read, and that table's
+    /// name.
     doubtful: (u64, String),
 }
 
 /// What a run has found in one location.
 #[derive(Default)]
 struct Found {
-    /// Marked long enough ago.
+    /// Files whose marks are old enough for deletion.
     old: Vec<ObjectInfo>,
-    /// What waits from now on.
+    /// The marks to store for the next run.
     marks: Vec<Mark>,
 }
 
-impl Known<'_> {
-    /// Whether a file is the table's, by its name and folder. Anybody's files may have been in the folder of a table
-    /// that was registered, so those from before count only where tables keep their own.
+impl TableState<'_> {
+    /// Whether a file belongs to the table, going by its name and folder. The folder of a
+    /// registered table may hold unrelated files, so older files count only in the folders where
+    /// tables keep their own.
     fn is_of_table(&self, name: &str, object: &ObjectInfo) -> bool {
         self.folders.is_written(&object.key)
             || self.folders.is_migrated(name)
             || self.folders.is_table_like(name) && object.modified.0 >= self.created_ms
     }
 
-    /// Whether a file stays because another table uses it, or may. If so, that is counted.
+    /// Whether a file must be kept because another table may use it. Such files are counted.
     fn spares(&mut self, object: &ObjectInfo, borrowed: &Borrowed, is_nested: bool) -> bool {
         let ((n_files, example), name) = if is_nested || borrowed.has(&object.key) {
             (&mut self.spared, object.key.as_str())
@@ -98,7 +103,7 @@ impl Known<'_> {
         true
     }
 
-    /// What the run left undone.
+    /// Describes the files that the run could not delete.
     fn warning(&self, n_locked: u64) -> String {
         let ((n_spared, example), (n_doubtful, table)) = (&self.spared, &self.doubtful);
         let reasons = [
@@ -121,31 +126,32 @@ impl Known<'_> {
 }
 
 impl Sweep<'_> {
-    /// Marks files, and deletes those that were marked before. Returns a warning if files were spared for other tables, or are
-    /// locked.
+    /// Marks files, and deletes those that were marked before. Returns a warning if files were kept
+    /// for other tables or are locked.
     ///
     /// # Errors
-    /// It isn't known what the table needs, or a file could not be deleted: the rest stays for the next run.
+    /// Fails if the table's references can't be determined, or if a file can't be deleted. The
+    /// remaining files are left for the next run.
     pub(crate) async fn run(&self, row: &EntryRow) -> Result<String, Error> {
-        let places = owned_places(row)?;
-        let mut known = Known {
+        let locations = owned_places(row)?;
+        let mut known = TableState {
             needed: Needed::new(self.site),
             state: String::new(),
-            places: &places,
-            folders: Folders::new(&places, None),
+            locations: &locations,
+            folders: Folders::new(&locations, None),
             created_ms: row.created_ms,
             spared: (0, String::new()),
             doubtful: (0, String::new()),
         };
-        self.follow(&mut known).await?;
-        for place in &places {
+        self.catch_up(&mut known).await?;
+        for place in &locations {
             self.sweep(Site { place, ..self.site }, &mut known).await?;
         }
         Ok(known.warning(self.progress.counts().locked_files.unwrap_or(0)))
     }
 
     /// Sweeps one location, which has its own marks.
-    async fn sweep(&self, site: Site<'_>, known: &mut Known<'_>) -> Result<(), Error> {
+    async fn sweep(&self, site: Site<'_>, known: &mut TableState<'_>) -> Result<(), Error> {
         let api = self.api;
         let own = api.arrivals(site.bucket, site.place, self.table).await?.own;
         let table = (self.table, &known.folders);
@@ -159,7 +165,7 @@ impl Sweep<'_> {
             )));
         }
         let marked: Vec<Mark> = site.read(MARKS).await?;
-        let mut found = self.look(site, known, &marked, (own, &others)).await?;
+        let mut found = self.classify(site, known, &marked, (own, &others)).await?;
         let sizes = |old: &[ObjectInfo]| Amount::of(old.iter().map(|object| object.size));
         self.progress.count(Counts {
             files: Some(0),
@@ -170,9 +176,9 @@ impl Sweep<'_> {
         self.progress.plan(sizes(&found.old), false);
         let mut locked = HashSet::new();
         for old in found.old.chunks(PAGE as usize) {
-            // Commits go on meanwhile, to other tables too.
+            // Commits continue during the sweep, also to other tables, so check again.
             let borrowed = self.borrowed(site).await?;
-            self.follow(known).await?;
+            self.catch_up(known).await?;
             cluster_time(self.api).await?;
             let free = old.iter().filter(|o| !known.spares(o, &borrowed, false));
             let free: Vec<_> = free.collect();
@@ -199,14 +205,14 @@ impl Sweep<'_> {
         Mark { key: object.key.clone(), commit_order: object.commit_order, since_ms: self.now.0 }
     }
 
-    /// Brings what is known up to the table as it is now.
-    async fn follow(&self, known: &mut Known<'_>) -> Result<(), Error> {
+    /// Adds the references of the table's current metadata to `known`.
+    async fn catch_up(&self, known: &mut TableState<'_>) -> Result<(), Error> {
         let gone = || Error::new(Kind::NoSuchTable, "the table no longer exists");
         for _ in 0..STATES_MAX {
             let view = self.api.view().await?;
             let row = view.entry_by_uuid(self.warehouse.id, self.table)?;
             let row = row.ok_or_else(gone)?;
-            if owned_places(&row)? != known.places {
+            if owned_places(&row)? != known.locations {
                 return Err(gone());
             }
             if file_of(&row) == known.state {
@@ -220,18 +226,19 @@ impl Sweep<'_> {
             known.needed.add(file_of(&row), table).await?;
             let versions = view.delta_versions(self.warehouse.id, self.table, 0, usize::MAX)?;
             known.needed.add_versions(&versions, table)?;
-            known.folders = Folders::new(known.places, Some(table));
+            known.folders = Folders::new(known.locations, Some(table));
             file_of(&row).clone_into(&mut known.state);
         }
         let message = "the table changes faster than its manifests can be read; run the job again when there are fewer commits";
         Err(Error::new(Kind::NotNow, message))
     }
 
-    /// Lists a location. The table's own files begin at `own` in the order of the bucket.
-    async fn look(
+    /// Lists a location and classifies its files. The table's own files start at commit order
+    /// `own`.
+    async fn classify(
         &self,
         site: Site<'_>,
-        known: &mut Known<'_>,
+        known: &mut TableState<'_>,
         marked: &[Mark],
         (own, others): (u64, &OtherTables),
     ) -> Result<Found, Error> {
@@ -265,7 +272,7 @@ impl Sweep<'_> {
                     continue;
                 }
                 let mark = marks.get(object.key.as_str());
-                // A mark that a wrong clock has dated is made again.
+                // A mark with a future timestamp came from a wrong clock, and is replaced.
                 let mark = mark.filter(|mark| !is_future(mark.since_ms, self.now));
                 match mark.filter(|mark| mark.commit_order == object.commit_order) {
                     Some(mark) if is_past(mark.since_ms, wait_ms) => found.old.push(object),
@@ -284,8 +291,9 @@ impl Sweep<'_> {
         }
     }
 
-    /// Deletes files for good. Former versions of those that are the table's own go too, but not what users have
-    /// deleted: that was never marked. Returns the commit orders of those that are locked.
+    /// Deletes files permanently, with their noncurrent versions that belong to the table. Objects
+    /// that users have deleted stay, because they were never marked. Returns the commit orders of
+    /// the locked files.
     async fn delete(
         &self,
         old: &[&ObjectInfo],
@@ -317,7 +325,7 @@ impl Sweep<'_> {
                     }
                 }
                 Err(lakeport_object::Error::Locked { .. }) => locked.push(object.commit_order),
-                // Somebody has deleted or overwritten it.
+                // The file was deleted or overwritten concurrently.
                 Err(
                     lakeport_object::Error::PreconditionFailed
                     | lakeport_object::Error::NoSuchKey { .. },
@@ -329,7 +337,7 @@ impl Sweep<'_> {
     }
 }
 
-/// How long a file waits once it is marked, in milliseconds.
+/// Returns the time between marking a file and deleting it, in milliseconds.
 pub(crate) async fn waiting_ms(
     api: &CatalogApi,
     config: &Config,

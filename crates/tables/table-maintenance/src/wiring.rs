@@ -10,15 +10,16 @@ use lakeport_object::Engine;
 use lakeport_share_rewrite::Rewriter;
 use std::sync::Arc;
 
-/// A catalog with table maintenance. They are built together, because the catalog's commits, the maintenance routes and
-/// the scheduler must all see the same running jobs.
+/// A catalog with table maintenance. They are built together, because the catalog's commits, the
+/// maintenance routes and the scheduler must all see the same running jobs.
 pub struct MaintainedCatalog {
     api: Arc<CatalogApi>,
     board: Arc<Board>,
 }
 
 impl MaintainedCatalog {
-    /// Builds both. `neighbours` is `None` on a single node. Nothing runs until [`Maintenance::start`] is called.
+    /// Builds both. `neighbours` is `None` on a single node. Nothing runs until
+    /// [`Maintenance::start`] is called.
     pub fn new(
         gateway: Arc<Gateway>,
         engine: Engine,
@@ -45,8 +46,8 @@ impl MaintainedCatalog {
         self.board.service()
     }
 
-    /// The scheduler. `is_on_duty` returns whether this node should run scheduled jobs now: one node of a cluster is
-    /// enough, and two do no harm.
+    /// The scheduler. `is_on_duty` returns whether this node should run scheduled jobs now: one
+    /// node of a cluster is enough, and two do no harm.
     pub fn scheduler(&self, is_on_duty: impl Fn() -> bool + Send + Sync + 'static) -> Maintenance {
         crate::delta::remove_leftovers();
         Maintenance::new(Arc::clone(&self.api), Arc::clone(&self.board), Arc::new(is_on_duty))

@@ -1,10 +1,10 @@
-use crate::board::{Board, Sight, UnderWay};
+use crate::board::{Board, RunGuard, RunState};
 use crate::cluster_time;
 use crate::compact::Compaction;
 use crate::config::Config;
 use crate::expire::expire;
 use crate::observe;
-use crate::runs::{Begun, Counts, Outcome, Run, Runs};
+use crate::runs::{Counts, Outcome, Run, Runs, StartedRun};
 use crate::sweep::Sweep;
 use lakeport_catalog::extension::{CatalogApi, Error, Kind, Site, Warehouse, id_of};
 use lakeport_metadata::is_future;
@@ -15,42 +15,41 @@ use lakeport_types::TimestampMs;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// One job that is done to one table now.
+/// One execution of a job on a table.
 pub(crate) struct Work<'a> {
     pub(crate) api: &'a CatalogApi,
     pub(crate) board: &'a Board,
     pub(crate) warehouse: &'a Warehouse,
     pub(crate) row: &'a EntryRow,
     pub(crate) site: Site<'a>,
-    /// Of the job.
     pub(crate) config: &'a Config,
-    /// Of compaction.
+    /// Used only by compaction.
     pub(crate) mode: RewriteMode,
 }
 
 impl Work<'_> {
-    /// Does it, and notes beside the table that it is done, and then what came of it. `None` if somebody is at it
-    /// already.
+    /// Runs the job, and records its start and its result in the table's location. Returns `None`
+    /// if the job is already running.
     ///
     /// # Errors
-    /// The table is gone, nothing can be noted there, or cluster time is paused.
+    /// Fails if the table is gone, the record can't be written, or cluster time is paused.
     pub(crate) async fn run(&self, job: Job) -> Result<Option<Run>, Error> {
-        // Compaction deletes nothing, whatever the time is.
+        // Compaction deletes nothing, so it needs no trusted time.
         let trusted = match job {
             Job::Compaction => None,
             Job::Snapshots | Job::Files => Some(cluster_time(self.api).await?),
         };
-        let under_way = self.board.begin(job, self.api.new_uuid());
-        let Some(stamp) = self.begin(job, under_way.name).await? else {
+        let guard = self.board.begin(job, self.api.new_uuid());
+        let Some(stamp) = self.begin(job, guard.name).await? else {
             return Ok(None);
         };
         let now = trusted.filter(|now| is_future(stamp.0, *now)).unwrap_or(stamp);
         let began = Instant::now();
-        let done = self.work(job, now, &under_way).await;
+        let done = self.work(job, now, &guard).await;
         observe::maintained(job.name(), done.is_ok());
         let (outcome, failure, warning) = match done {
             Ok(warning) => (Outcome::Successful, String::new(), warning),
-            // Nothing is to be written where it was.
+            // No record may be written to the location of a dropped table.
             Err(error) if matches!(error.kind, Kind::NoSuchTable | Kind::NoSuchWarehouse) => {
                 return Err(error);
             }
@@ -65,33 +64,35 @@ impl Work<'_> {
             outcome,
             began_ms: now.0,
             ended_ms: Some(now.0.saturating_add(ms)),
-            counts: under_way.progress.counts(),
+            counts: guard.progress.counts(),
             failure,
             warning,
         };
-        // It is under way until this is written: who does not find it there any more finds its end here.
+        // The run stays on the board until this is written, so a reader that no longer finds it
+        // there finds its result in the record.
         let end = |runs: &mut Runs| {
-            runs.end(job, under_way.name, run.clone());
+            runs.end(job, guard.name, run.clone());
             true
         };
         self.site.update(Runs::NAME, end).await?;
         Ok(Some(run))
     }
 
-    /// Notes that a run begins, and returns the time by the clock that dated the files. `None` if another one is under
-    /// way. Where its node does not answer, two may do the same, which does no harm.
+    /// Records the start of a run, and returns the time by the clock that timestamps the files.
+    /// Returns `None` if another run is in progress. If that run's node does not respond, both may
+    /// run, which is harmless.
     async fn begin(&self, job: Job, name: Uuid) -> Result<Option<TimestampMs>, Error> {
         let board = self.board;
         let runs: Runs = self.site.read(Runs::NAME).await?;
         let before = runs.begun(job);
         if let Some(before) = before
-            && let Sight::UnderWay(_) = board.look(before).await
+            && let RunState::Running(_) = board.query(before).await
         {
             return Ok(None);
         }
-        let begun = Begun { run: name, node: board.node(), began_ms: self.api.now().0 };
+        let begun = StartedRun { run: name, node: board.node(), began_ms: self.api.now().0 };
         let begin = |runs: &mut Runs| {
-            // Others may have been faster.
+            // Another run may have started since the record was read.
             let is_free = runs.begun(job).is_none_or(|now| Some(now) == before);
             if is_free {
                 runs.begin(job, begun);
@@ -101,15 +102,10 @@ impl Work<'_> {
         self.site.update(Runs::NAME, begin).await
     }
 
-    /// Returns what there is to say of it, if all is well.
-    async fn work(
-        &self,
-        job: Job,
-        now: TimestampMs,
-        under_way: &UnderWay,
-    ) -> Result<String, Error> {
+    /// Executes the job and returns its warning, which may be empty.
+    async fn work(&self, job: Job, now: TimestampMs, guard: &RunGuard) -> Result<String, Error> {
         let Self { api, warehouse, row, site, config, mode, .. } = *self;
-        let (table, progress) = (id_of("entry", &row.uuid)?, &under_way.progress);
+        let (table, progress) = (id_of("entry", &row.uuid)?, &guard.progress);
         match job {
             Job::Compaction => {
                 let compaction = Compaction { api, warehouse, table, site, config, mode, progress };

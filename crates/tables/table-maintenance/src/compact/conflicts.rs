@@ -1,15 +1,15 @@
-//! What others may have done to files while these were written again.
+//! Detects concurrent changes to the files that compaction has rewritten.
 
 use lakeport_iceberg_format::{DataFile, FileContent, FileError, ManifestFile, ManifestReader};
 use lakeport_table_write::{Rewritten, Survey};
 use std::collections::HashSet;
 
-/// The column that names data files in files of positions.
+/// The reserved field id of `file_path` in position delete files.
 const PATH_COLUMN: i32 = 2_147_483_546;
 
-/// The groups of which a delete manifest takes rows by their position that were there when their files were read.
-/// Values that were deleted since are no conflict: they are deleted of the new files too, whose rows are as old as
-/// the snapshot that was read.
+/// Returns the groups whose input files may have lost rows to position deletes in `manifest` since
+/// the survey. Newer equality deletes do not conflict: the new files keep the sequence number of
+/// the surveyed snapshot, so those deletes apply to them too.
 pub(super) fn touched_since(
     survey: &Survey,
     groups: &[Rewritten],
@@ -31,8 +31,8 @@ pub(super) fn touched_since(
             for (at, group) in groups.iter().enumerate() {
                 let mut old = group.old.iter().filter_map(|at| survey.files.get(*at));
                 let is_of_group = old.any(|data| {
-                    let is_beside = data.spec_id == spec_id && data.partition == partition;
-                    may_name(file, &data.uri, is_beside)
+                    let is_same_partition = data.spec_id == spec_id && data.partition == partition;
+                    may_name(file, &data.uri, is_same_partition)
                 });
                 if is_of_group {
                     touched.insert(at);
@@ -43,9 +43,8 @@ pub(super) fn touched_since(
     Ok(touched)
 }
 
-/// Whether deletes may be about a data file, by what their manifest says of them. `is_beside`: both are of the same
-/// partition.
-fn may_name(deletes: &DataFile<'_>, uri: &str, is_beside: bool) -> bool {
+/// Whether a position delete file may refer to the data file `uri`, going by its manifest entry.
+fn may_name(deletes: &DataFile<'_>, uri: &str, is_same_partition: bool) -> bool {
     if let Some(named) = deletes.referenced_data_file {
         return named == uri;
     }
@@ -55,14 +54,14 @@ fn may_name(deletes: &DataFile<'_>, uri: &str, is_beside: bool) -> bool {
         found.map(|(_, bound)| bound.to_vec())
     };
     let uri = uri.as_bytes();
-    // Bounds may be cut short.
-    is_beside
+    // Bounds may be truncated.
+    is_same_partition
         && bound(&deletes.lower_bounds).is_none_or(|low| low.as_slice() <= uri)
         && bound(&deletes.upper_bounds)
             .is_none_or(|high| uri <= &high[..] || uri.starts_with(&high))
 }
 
-/// Which of these files a manifest of data files has.
+/// Returns those of the `wanted` files that are live in a data manifest.
 pub(super) fn live_among(
     wanted: &HashSet<Box<str>>,
     manifest: &ManifestFile,
@@ -86,7 +85,8 @@ mod tests {
     use super::*;
     use lakeport_iceberg_format::{ColumnFacts, ManifestHead, ManifestWriter, NewDataFile};
 
-    /// Checks whether deletes with these bounds of paths may be about a data file of the same partition.
+    /// Checks whether deletes with these path bounds may refer to a data file of the same
+    /// partition.
     fn check(bounds: Option<(&str, &str)>, uri: &str, expected: bool) {
         let bound = |bound: &str| Some(bound.as_bytes().to_vec());
         let paths = bounds.map(|(low, high)| ColumnFacts {
@@ -128,7 +128,7 @@ mod tests {
         check(Some((b, b)), b, true);
         check(Some((a, a)), b, false);
         check(Some((b, c)), a, false);
-        // Cut short.
+        // Truncated bounds.
         check(Some(("s3://lake", "s3://lake")), b, true);
     }
 }

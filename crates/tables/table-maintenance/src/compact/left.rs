@@ -1,4 +1,4 @@
-//! Files that compaction leaves as they are, and what the status says of them.
+//! Collects the files that compaction could not rewrite, and reports them in the run's status.
 
 use lakeport_catalog::extension::{Error, Kind};
 use lakeport_metadata::control::location_remedy_for;
@@ -7,30 +7,32 @@ use lakeport_table_write::{SkipReason, Skipped, SurveyedFile};
 use lakeport_types::{ErrorClass, HasClass};
 use std::collections::{BTreeMap, HashMap};
 
-/// Reasons that a status names. Files that came from the same place have the same.
+/// The most reasons that a status lists. Files from the same writer tend to share one.
 const REASONS_MAX: usize = 5;
 
-/// What a run has left as it was. It does not try these files again.
+/// The files that a run has left unchanged. The run does not retry them.
 #[derive(Default)]
-pub(super) struct Left {
-    /// The table, as commands name it after the alias.
+pub(super) struct LeftFiles {
+    /// The table's path as CLI commands take it, after the alias.
     pub(super) table: String,
     /// Files that the last survey could not read at all.
     pub(super) skipped: BTreeMap<SkipReason, Skipped>,
-    /// Files that the last pass rewrote in vain, because a writer changed them or the table meanwhile.
+    /// The number of files whose rewrite the last pass discarded, because a concurrent writer
+    /// changed them or the table.
     pub(super) n_overtaken: u64,
-    /// Files by their URIs, with the reason.
+    /// The reason for each file, by URI.
     files: HashMap<Box<str>, String>,
-    /// What is wrong with the table.
+    /// The first error that fails the run.
     failure: Option<Error>,
 }
 
-impl Left {
+impl LeftFiles {
     pub(super) fn has(&self, file: &SurveyedFile) -> bool {
         self.files.contains_key(&file.uri)
     }
 
-    /// Notes a file. One that can't be rewritten without loss is a warning; a damaged one is a failure.
+    /// Records a file. One that can't be rewritten without loss causes a warning, and a damaged one
+    /// fails the run.
     pub(super) fn add(&mut self, file: &SurveyedFile, why: &TableError) {
         let reason = match why {
             TableError::Unsupported { what } => what.clone(),
@@ -43,7 +45,7 @@ impl Left {
         self.files.insert(file.uri.clone(), reason);
     }
 
-    /// Notes files of which none can be rewritten, because of what they have in common.
+    /// Records a group of files that failed together, and fails the run.
     pub(super) fn fail<'a>(
         &mut self,
         files: impl IntoIterator<Item = &'a SurveyedFile>,
@@ -55,7 +57,7 @@ impl Left {
         self.files.extend(files.map(|file| (file.uri.clone(), why.to_string())));
     }
 
-    /// The failure of a run for which the table can't be read.
+    /// Converts an error from reading the table into the run's error.
     pub(super) fn explain(&self, error: &TableError) -> Error {
         match (error, error.class()) {
             (TableError::OutsidePath { path }, _) => {
@@ -74,15 +76,15 @@ impl Left {
         format!("it is outside the table's locations; {remedy}")
     }
 
-    /// The warning at the end of a run: empty when no file was left.
+    /// Returns the run's warning, which is empty if no file was left.
     ///
     /// # Errors
-    /// Something is wrong with the table.
+    /// Returns the first failure that was recorded.
     pub(super) fn end(self) -> Result<String, Error> {
         if let Some(failure) = self.failure {
             return Err(failure);
         }
-        // Each reason with the first of its files, and how many there are.
+        // For each reason, find the first file by URI and count the files.
         let mut reasons: BTreeMap<&str, (&str, u64)> = BTreeMap::new();
         for (uri, why) in &self.files {
             let uri: &str = uri;
@@ -149,28 +151,28 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_of_them() {
-        assert_eq!(Left::default().end(), Ok(String::new()));
-        let mut left = Left::default();
+    fn the_warning_groups_files_by_reason() {
+        assert_eq!(LeftFiles::default().end(), Ok(String::new()));
+        let mut left = LeftFiles::default();
         for name in ["c", "a", "b"] {
             left.add(&file(name), &unsupported("no ids"));
         }
         left.add(&file("d"), &unsupported("old times"));
         assert!(left.has(&file("d")) && !left.has(&file("e")));
-        let said = "not compacted: 'a' and 2 more: no ids; 'd': old times";
-        assert_eq!(left.end().as_deref(), Ok(said));
+        let expected = "not compacted: 'a' and 2 more: no ids; 'd': old times";
+        assert_eq!(left.end().as_deref(), Ok(expected));
     }
 
     #[test]
     fn damage_is_a_failure() {
-        let mut left = Left::default();
+        let mut left = LeftFiles::default();
         left.add(&file("a"), &unsupported("no ids"));
         let what = "it is cut off".to_owned();
         left.add(&file("b"), &TableError::InvalidMetadata { what });
         let message = left.end().unwrap_err().message;
         assert!(message.starts_with("'b': ") && message.ends_with("it is cut off"));
 
-        let mut left = Left::default();
+        let mut left = LeftFiles::default();
         left.fail([&file("a"), &file("b")], &unsupported("a strange column"));
         assert!(left.has(&file("b")));
         assert!(left.end().is_err());

@@ -1,8 +1,9 @@
-//! Compaction: small files of a table become large ones, and what was deleted of them is gone.
+//! Compaction merges the small files of a table into large ones, and applies their deletes.
 //!
-//! [`plan`] says which files go together, the table engine writes them again, and [`Replace`] puts the new files
-//! into their place by one commit. Readers see the same rows before and after, and whoever writes at the same time
-//! is not held up. Nothing is lost when it is cut off: new files that no commit has named are found by the sweep.
+//! [`plan`] groups the files, `lakeport_table_write` rewrites each group, and [`Replace`] swaps the
+//! new files in with one commit. Readers see the same rows before and after, and concurrent writers
+//! are not blocked. An interrupted run loses nothing: the sweep removes new files that were never
+//! committed.
 
 mod conflicts;
 mod folders;
@@ -12,9 +13,9 @@ mod replace;
 
 use super::config::Config;
 use super::exemption_from;
+use super::job_config::target_file_bytes;
 use super::progress::{Amount, Progress};
 use super::runs::Counts;
-use super::said::target_file_bytes;
 use crate::observe;
 use folders::owned_folder;
 use lakeport_catalog::extension::{
@@ -30,9 +31,9 @@ use lakeport_table_write::{
     rewrite_files, survey_files,
 };
 use lakeport_types::{ErrorClass, HasClass};
-use left::Left;
+use left::LeftFiles;
 use plan::{plan, small_bytes};
-use replace::{Replace, Try};
+use replace::{Attempt, Replace};
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,17 +42,18 @@ use uuid::Uuid;
 
 const MB: u64 = 1024 * 1024;
 
-/// Longest run over one table, about: the others wait for it. What is left is done by the next run.
+/// The approximate time limit of a run, because other tables wait for it. The next run continues.
 const RUN_TIME_MAX: Duration = Duration::from_secs(30 * 60);
 
-/// Bytes that a run writes again, about: a tenth of what a fast drive takes in that time.
+/// The approximate byte limit of a run: a tenth of what a fast drive writes in [`RUN_TIME_MAX`].
 const RUN_BYTES_MAX: u64 = 256 * 1024 * MB;
 
-/// After so long what is done is committed: the longer it waits, the sooner somebody deletes rows of it. Far below
-/// the day after which the sweep may take a new file for a lost one.
+/// A pass commits its work after this time, because the risk of a conflicting delete grows while it
+/// waits. This is far below the one day after which the sweep may mark a new file as an orphan.
 const PASS_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 
-/// Passes in a row without a commit after which a rewrite of all files gives way to the table's writers.
+/// A rewrite of all files yields to the table's writers after this many consecutive passes without
+/// a commit.
 const STALLS_MAX: usize = 3;
 
 /// Memory for sorting the rows of a table that has a sort order.
@@ -65,11 +67,11 @@ pub(super) struct Compaction<'a> {
     pub(super) site: Site<'a>,
     pub(super) config: &'a Config,
     pub(super) mode: RewriteMode,
-    /// Gets to know what was put together, too.
+    /// Also receives the counts of compacted files.
     pub(super) progress: &'a Arc<Progress>,
 }
 
-/// What one pass has come to.
+/// The result of one pass.
 #[derive(Default)]
 struct Pass {
     bytes: u64,
@@ -78,40 +80,41 @@ struct Pass {
     has_committed: bool,
 }
 
-/// What the groups of one pass have in common.
+/// The parameters that all groups of a pass share.
 struct Setup<'a> {
-    /// The start of the names of the run's files.
+    /// The prefix of the names of the run's new files.
     run: &'a str,
-    /// Where files may be read.
+    /// The locations from which files may be read.
     locations: TableRef,
     /// The URL of the folder for new data files.
     data: String,
     target_bytes: u64,
-    /// Bytes of old files after which the pass ends.
+    /// The pass ends after this many input bytes.
     bytes_max: u64,
 }
 
-/// New files on their way into the table.
+/// The new files of a pass, before they are committed.
 #[derive(Default)]
 struct Written {
     groups: Vec<Rewritten>,
-    /// Bytes of their old ones.
+    /// The size of their input files.
     bytes: u64,
-    /// Whether there was no time for all.
+    /// Whether the pass reached its time or byte limit before all groups were written.
     is_cut_off: bool,
-    /// Why nothing more can be written now.
+    /// The error that stopped the pass early.
     failure: Option<Error>,
 }
 
 impl Compaction<'_> {
-    /// Rewrites files until none is left that the mode asks for. Returns which ones had to stay as they are, and why.
+    /// Rewrites the files that the mode selects, and returns a warning that lists those left
+    /// unchanged.
     ///
     /// # Errors
-    /// The table can't be compacted, some of its files are damaged, or all were to be rewritten and some stay. What
-    /// could be done is done.
+    /// Fails if the table can't be compacted, if some files are damaged, or if all files were to be
+    /// rewritten and some were not. Work that was committed is kept.
     pub(super) async fn run(&self) -> Result<String, Error> {
-        let (run, mut left) = (self.api.new_uuid().to_string(), Left::default());
-        self.progress.count(compacted(&Try::default()));
+        let (run, mut left) = (self.api.new_uuid().to_string(), LeftFiles::default());
+        self.progress.count(compacted(&Attempt::default()));
         if self.mode == RewriteMode::Compact {
             self.compact(&run, &mut left).await?;
             return left.end();
@@ -123,7 +126,7 @@ impl Compaction<'_> {
         }
     }
 
-    async fn compact(&self, run: &str, left: &mut Left) -> Result<(), Error> {
+    async fn compact(&self, run: &str, left: &mut LeftFiles) -> Result<(), Error> {
         let (began, mut bytes) = (Instant::now(), 0);
         while began.elapsed() < RUN_TIME_MAX && bytes < RUN_BYTES_MAX {
             let pass = self.pass(run, RUN_BYTES_MAX - bytes, left).await?;
@@ -135,8 +138,8 @@ impl Compaction<'_> {
         Ok(())
     }
 
-    /// It has no limit of time or bytes: the next run would not know where this one stopped.
-    async fn rewrite_all(&self, run: &str, left: &mut Left) -> Result<(), Error> {
+    /// Has no time or byte limit, because the next run would not know where this one stopped.
+    async fn rewrite_all(&self, run: &str, left: &mut LeftFiles) -> Result<(), Error> {
         let mut n_stalls = 0;
         while n_stalls < STALLS_MAX {
             let pass = self.pass(run, u64::MAX, left).await?;
@@ -149,7 +152,7 @@ impl Compaction<'_> {
     }
 
     /// Rewrites some groups of files, and commits them together.
-    async fn pass(&self, run: &str, bytes_max: u64, left: &mut Left) -> Result<Pass, Error> {
+    async fn pass(&self, run: &str, bytes_max: u64, left: &mut LeftFiles) -> Result<Pass, Error> {
         let (row, base) = self.state().await?;
         (left.table, left.n_overtaken) = (table_path(&row), 0);
         let configured = self.config.get(Number::TargetFileSizeMb) * MB;
@@ -186,7 +189,7 @@ impl Compaction<'_> {
     }
 
     fn options(&self, setup: &Setup<'_>, group_bytes: u64) -> RewriteOptions {
-        // A little more is no reason for a second, small file.
+        // A slight excess over the target size does not justify a second, small file.
         let generous = setup.target_bytes / 2 * 3;
         let (_, group) = self.api.new_uuid().as_u64_pair();
         let progress = Arc::clone(self.progress);
@@ -202,14 +205,14 @@ impl Compaction<'_> {
         }
     }
 
-    /// Writes one group after the other. Where files have to stay as they are, those that were to go with them may go
-    /// with others: it plans again without them.
+    /// Writes the groups one at a time. If some files can't be rewritten, it plans again without
+    /// them, because the rest of their groups may fit with other files.
     async fn write(
         &self,
         survey: &Arc<Survey>,
         setup: &Setup<'_>,
         store: &Arc<FileIo>,
-        left: &mut Left,
+        left: &mut LeftFiles,
     ) -> Written {
         let (began, files) = (Instant::now(), &survey.files);
         let (target_bytes, bytes_max) = (setup.target_bytes, setup.bytes_max);
@@ -248,7 +251,7 @@ impl Compaction<'_> {
                         let groups = &mut written.groups;
                         groups.extend((!rewritten.old.is_empty()).then_some(rewritten));
                     }
-                    // It may be the fault of these files alone.
+                    // The error may be specific to these files, so the other groups continue.
                     Err(error) if error.class() == ErrorClass::InvalidInput => {
                         left.fail(group.iter().map(|at| &files[*at]), &error);
                         done.extend(group);
@@ -265,7 +268,7 @@ impl Compaction<'_> {
         }
     }
 
-    /// The table as it is now.
+    /// Loads the current table, and fails if it was dropped, has moved or has become exempt.
     async fn state(&self) -> Result<(EntryRow, Arc<Loaded<TableMetadata>>), Error> {
         let view = self.api.view().await?;
         let row = view.entry_by_uuid(self.warehouse.id, self.table)?;
@@ -280,8 +283,8 @@ impl Compaction<'_> {
         Ok((row, loaded))
     }
 
-    /// Puts new files into the place of old ones, and deletes those for which it is too late. Returns how many
-    /// old files were replaced.
+    /// Commits the groups and deletes the new files that the commit did not use. Returns the number
+    /// of old files that were replaced.
     async fn commit(
         &self,
         row: &EntryRow,
@@ -293,7 +296,7 @@ impl Compaction<'_> {
         let replace = Replace {
             api: self.api,
             site: self.site,
-            places: &owned_places(row)?,
+            locations: &owned_places(row)?,
             survey,
             groups: Arc::new(groups),
             format_version: base.metadata.format_version(),
@@ -308,10 +311,10 @@ impl Compaction<'_> {
         if let Err(error) = &committed
             && !error.is_surely_not_made()
         {
-            // The table may need all of them. If not, the sweep finds them.
+            // The commit may have succeeded, so all new files stay. If not, the sweep removes them.
             return committed.map(|()| 0);
         }
-        let done = replace.last_try().await.filter(|_| committed.is_ok());
+        let done = replace.last_attempt().await.filter(|_| committed.is_ok());
         let needed = done.iter().flat_map(|done| &done.needed);
         let needed: HashSet<&str> = needed.map(String::as_str).collect();
         let mut others = files.created();
@@ -327,7 +330,7 @@ impl Compaction<'_> {
     }
 
     async fn edit(&self, replace: &Replace<'_>) -> Result<(), Error> {
-        // What takes long is done before others have to wait until it is their turn to commit.
+        // Do the slow preparation before taking the commit lock, which blocks other writers.
         let (row, now) = self.state().await?;
         replace.of(&now.metadata).await?;
         let by = (self.site.owner, None);
@@ -335,13 +338,12 @@ impl Compaction<'_> {
     }
 }
 
-/// Files by their places in a survey.
+/// Totals the files at the `wanted` indexes.
 fn amount(files: &[SurveyedFile], wanted: &[usize]) -> Amount {
     Amount::of(wanted.iter().map(|at| files[*at].size))
 }
 
-/// What a commit has done.
-fn compacted(done: &Try) -> Counts {
+fn compacted(done: &Attempt) -> Counts {
     Counts {
         files: Some(done.n_old),
         bytes: Some(done.bytes),
@@ -351,7 +353,7 @@ fn compacted(done: &Try) -> Counts {
     }
 }
 
-/// All locations of a table: compaction reads added ones too.
+/// Returns all locations of a table, because compaction also reads the added ones.
 fn readable(row: &EntryRow) -> TableRef {
     let locations = TableLocations::of(row);
     let others = locations.iter().skip(1).map(|(key, _)| key.to_owned());

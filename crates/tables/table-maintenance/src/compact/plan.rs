@@ -1,26 +1,26 @@
-//! Which files are written again, and which of them together.
+//! Chooses the files to rewrite, and packs them into groups.
 //!
-//! Files of one partition that follow each other in age become one, as long as it does not get too large. So rows
-//! stay beside those that came with them, and engines go on to skip files by time.
+//! Files of one partition are merged in sequence number order, up to the target size. Rows that
+//! were written at about the same time stay together, so engines can still prune files by time.
 
 use lakeport_iceberg_format::PartitionKey;
 use lakeport_table_write::SurveyedFile;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 
-/// Files from so many quarters of the wanted size on are large enough.
+/// A file of at least this many quarters of the target size is large enough.
 const LARGE_QUARTERS: u64 = 3;
 
-/// Files up to this part of the wanted size are always worth it.
+/// A file no larger than the target size divided by this is always worth merging.
 const TINY_PART: u64 = 16;
 
-/// Below so many bytes a file is small.
+/// Returns the size below which a file counts as small.
 pub(super) fn small_bytes(target_bytes: u64) -> u64 {
     target_bytes / 4 * LARGE_QUARTERS
 }
 
-/// Groups of files, by their places, without those that are done. Each is to become one file of about this size;
-/// those that make the table most smaller come first.
+/// Returns groups of indexes into `files`, leaving out those in `done`. Each group is to become one
+/// file of about `target_bytes`. The groups with the most files come first.
 pub(super) fn plan(
     files: &[SurveyedFile],
     done: &HashSet<usize>,
@@ -41,7 +41,7 @@ pub(super) fn plan(
         for at in partition {
             let size = files[at].size;
             if size >= small_bytes(target_bytes) {
-                // It is here because it is due, and has no room for others.
+                // A large file was surveyed only because it is due, and forms its own group.
                 groups.push(vec![at]);
                 continue;
             }
@@ -62,20 +62,21 @@ pub(super) fn plan(
     groups
 }
 
-/// Takes a file out again that is much larger than all others together. With every small file that comes it would
-/// be written again as a whole; so it waits until it grows by half, and each row is written a few times only.
+/// Removes from a group any file that is much larger than the others together, because it would be
+/// rewritten for every small file that arrives. It waits until it can grow by half, which bounds
+/// write amplification.
 fn leave_large(group: &mut Vec<usize>, files: &[SurveyedFile], target_bytes: u64) {
     loop {
         let sizes = group.iter().map(|at| files[*at].size);
         let all: u64 = sizes.clone().sum();
-        let Some((place, largest)) = sizes.enumerate().max_by_key(|(_, size)| *size) else {
+        let Some((index, largest)) = sizes.enumerate().max_by_key(|(_, size)| *size) else {
             return;
         };
         let is_worth_it = largest <= target_bytes / TINY_PART || (all - largest) * 2 >= largest;
-        if is_worth_it || files[group[place]].is_due {
+        if is_worth_it || files[group[index]].is_due {
             return;
         }
-        group.remove(place);
+        group.remove(index);
     }
 }
 
@@ -85,23 +86,23 @@ mod tests {
 
     const MB: u64 = 1024 * 1024;
 
-    /// Files with their partition and size in MB, the oldest first; a worn one has a `!`.
+    /// Files are given as partition and size in MB, oldest first. A `!` marks one that is due.
     fn check(files: &[(&str, u64)], expected: &[&[usize]]) {
         check_without(&[], files, expected);
     }
 
     fn check_without(done: &[usize], files: &[(&str, u64)], expected: &[&[usize]]) {
         let file = |(age, (partition, size)): (i64, &(&str, u64))| {
-            let worn = partition.strip_suffix('!');
+            let due = partition.strip_suffix('!');
             SurveyedFile {
                 uri: format!("s3://lake/t/{age}.parquet").into(),
                 size: size * MB,
                 n_records: 10,
                 sequence_number: age,
                 spec_id: 0,
-                partition: PartitionKey::from_bytes(worn.unwrap_or(partition).as_bytes()),
+                partition: PartitionKey::from_bytes(due.unwrap_or(partition).as_bytes()),
                 manifest: "m".into(),
-                is_due: worn.is_some(),
+                is_due: due.is_some(),
                 first_row_id: None,
                 sort_order_id: None,
             }
@@ -117,12 +118,12 @@ mod tests {
         check(&[("a", 1)], &[]);
         check(&[("a", 1), ("b", 1), ("a", 2)], &[&[0, 2]]);
         check(&[("a", 200); 5], &[&[0, 1], &[2, 3]]);
-        // The more files go, the sooner it is done.
+        // The group with more files comes first.
         let all = [("a", 1), ("a", 1), ("b", 1), ("b", 1), ("b", 1)];
         check(&all, &[&[2, 3, 4], &[0, 1]]);
     }
 
-    /// Those that have to stay take no room from others.
+    /// Files that are done take no room in a group.
     #[test]
     fn files_that_are_done() {
         let files = [("a", 1), ("a", 300), ("a", 200), ("a", 1)];
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn worn_files_are_written_again_however_large() {
+    fn due_files_are_rewritten_however_large() {
         check(&[("a!", 5_000), ("a", 1)], &[&[0]]);
         check(&[("a!", 300), ("a", 1)], &[&[0, 1]]);
         check(&[("a!", 1)], &[&[0]]);

@@ -1,8 +1,8 @@
-//! The commit that puts new files into the place of old ones.
+//! The commit that replaces old data files with the rewritten ones.
 //!
-//! It is made for the table as it is then, not as it was read: what others have added meanwhile stays, and a group
-//! whose old files are not as they were is given up. The rows of new files are as old as the snapshot that was
-//! read, so that values deleted since are deleted of them too.
+//! It is built against the current table, not the surveyed one: files that were added concurrently
+//! stay, and a group whose input files have changed is dropped. The new files keep the sequence
+//! number of the surveyed snapshot, so later equality deletes apply to them too.
 
 use super::conflicts::{live_among, touched_since};
 use super::folders::owned_folder;
@@ -20,57 +20,59 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// Groups of files that were written again, on their way into the table.
+/// A pending commit of rewritten groups.
 pub(super) struct Replace<'a> {
     pub(super) api: &'a CatalogApi,
     pub(super) site: Site<'a>,
     /// The locations that the table owns.
-    pub(super) places: &'a [Place],
+    pub(super) locations: &'a [Place],
     pub(super) survey: Arc<Survey>,
     pub(super) groups: Arc<Vec<Rewritten>>,
-    /// That of the table when it was read, and its schema.
+    /// The table's format version and schema id at the time of the survey.
     pub(super) format_version: u8,
     pub(super) schema_id: i32,
     pub(super) files: &'a FileIo,
     pub(super) state: Mutex<State>,
 }
 
-/// What the tries of a commit have in common.
+/// The state that is kept between attempts at the commit.
 #[derive(Default)]
 pub(super) struct State {
-    /// Groups that can't be committed any more.
-    lost: BTreeSet<usize>,
-    /// Delete manifests that were looked at for that.
+    /// Groups that have a conflict and can no longer be committed.
+    conflicting: BTreeSet<usize>,
+    /// Delete manifests that were already checked for conflicts.
     seen: HashSet<String>,
     ready: Option<Ready>,
-    last: Option<Try>,
+    last: Option<Attempt>,
 }
 
-/// What the table has got if a try came through.
+/// The effect of one attempt on the table, if it succeeds.
 #[derive(Default)]
-pub(super) struct Try {
-    /// New files of all kinds that it needs then.
+pub(super) struct Attempt {
+    /// The new data and metadata files that the table then refers to.
     pub(super) needed: Vec<String>,
-    /// Data files that are gone, and new ones.
+    /// The numbers of removed and added data files.
     pub(super) n_old: u64,
     pub(super) n_new: u64,
-    /// Bytes of those that are gone.
+    /// The size of the removed files.
     pub(super) bytes: u64,
-    /// Bytes of the new ones.
+    /// The size of the added files.
     pub(super) new_bytes: u64,
 }
 
-/// New manifests. As long as the old ones are there they are right, whatever comes beside them.
+/// Staged manifests. They stay valid while the manifests that they replace are in the table,
+/// whatever else is added.
 struct Ready {
     snapshot: StagedSnapshot,
-    /// Whether nobody had added old rows.
+    /// Whether no manifest added since the survey could hold older rows when these were staged.
     is_alone: bool,
 }
 
 /// The files that leave the table.
-struct Leaving {
+struct Removals {
     data: HashSet<Box<str>>,
-    /// Delete files that no longer apply to any data file. Deletion vectors leave with their data file.
+    /// Delete files that no longer apply to any data file. Deletion vectors leave with their data
+    /// file.
     deletes: HashSet<Box<str>>,
 }
 
@@ -84,36 +86,37 @@ impl Updates for Replace<'_> {
         let is_same = table.format_version() == self.format_version
             && table.current_schema().id() == self.schema_id;
         let Some(current) = current.filter(|_| is_same) else {
-            // Somebody went back to an earlier state, where other rows are deleted, or to an earlier schema, with
+            // A rollback may have changed which rows are deleted, and another schema may have
             // columns that the new files lack.
             return Ok(Vec::new());
         };
-        if current.id != base && self.has_nameless_rows() {
+        if current.id != base && self.has_rows_without_ids() {
             return Ok(Vec::new());
         }
         let list = current_manifests(table, self.files).await.map_err(explain)?;
-        self.find_lost(&list, &mut state).await?;
-        if state.lost.len() == self.groups.len() {
+        self.find_conflicts(&list, &mut state).await?;
+        if state.conflicting.len() == self.groups.len() {
             return Ok(Vec::new());
         }
         let is_alone = !list.iter().any(|listed| self.may_have_old_rows(listed));
-        let is_right =
+        let is_valid =
             |ready: &Ready| ready.is_alone == is_alone && ready.snapshot.applies_to(&list);
-        let ready = match state.ready.take().filter(is_right) {
+        let ready = match state.ready.take().filter(is_valid) {
             Some(ready) => ready,
-            None => self.make(table, &list, &state.lost, is_alone).await?,
+            None => self.stage(table, &list, &state.conflicting, is_alone).await?,
         };
         let commit = ready.snapshot.apply(table, list, self.api.now(), self.files);
         let commit = commit.await.map_err(explain)?;
-        // The requirements hold: the catalog calls this again for each state of the table.
+        // The requirements can be dropped, because the catalog calls this again for each new state
+        // of the table.
         let updates = TableCommit::parse(commit.request.to_string().as_bytes())?.updates;
         state.ready = Some(ready);
-        state.last = Some(self.outcome(commit.files, &state.lost));
+        state.last = Some(self.outcome(commit.files, &state.conflicting));
         Ok(updates)
     }
 }
 
-impl Leaving {
+impl Removals {
     fn has(&self, file: &DataFile<'_>) -> bool {
         match (file.content, file.vector, file.referenced_data_file) {
             (FileContent::Data, ..) => self.data.contains(file.path),
@@ -132,24 +135,24 @@ fn explain(error: SnapshotError) -> Error {
     Error::new(kind, error.to_string())
 }
 
-/// Whether `main` goes on from a snapshot.
+/// Whether the snapshot `from` is the head of `main` or one of its ancestors.
 fn descends(table: &TableMetadata, from: i64) -> bool {
     let parent = |s: &&Snapshot| table.snapshot(s.parent_id?);
     let line = std::iter::successors(table.current_snapshot(), parent);
-    // A damaged table may go round.
+    // The parents in a damaged table may form a cycle.
     line.take(table.snapshots().len()).any(|s| s.id == from)
 }
 
 impl Replace<'_> {
-    /// The last try of the commit; `None` if there was nothing left to do in it.
-    pub(super) async fn last_try(&self) -> Option<Try> {
+    /// Takes the last attempt. Returns `None` if that attempt had nothing left to commit.
+    pub(super) async fn last_attempt(&self) -> Option<Attempt> {
         self.state.lock().await.last.take()
     }
 
-    /// What the table gets from an attempt that has written these manifests.
-    fn outcome(&self, manifests: Vec<String>, lost: &BTreeSet<usize>) -> Try {
-        let mut outcome = Try { needed: manifests, ..Try::default() };
-        for group in self.left(lost) {
+    /// Sums up an attempt that has written these manifests.
+    fn outcome(&self, manifests: Vec<String>, conflicting: &BTreeSet<usize>) -> Attempt {
+        let mut outcome = Attempt { needed: manifests, ..Attempt::default() };
+        for group in self.left(conflicting) {
             for at in &group.old {
                 outcome.n_old += 1;
                 outcome.bytes += self.survey.files[*at].size;
@@ -163,15 +166,15 @@ impl Replace<'_> {
         outcome
     }
 
-    /// Whether rows had no identity yet when they were read, in a table that keeps identities: it has just been
-    /// upgraded. The next snapshot gives them one, which the new files don't know.
-    fn has_nameless_rows(&self) -> bool {
+    /// Whether some input rows had no row id although the table is of version 3, as happens right
+    /// after an upgrade. The next snapshot assigns ids, which the new files would not carry.
+    fn has_rows_without_ids(&self) -> bool {
         let mut old = self.groups.iter().flat_map(|group| &group.old);
         self.format_version >= 3 && old.any(|at| self.survey.files[*at].first_row_id.is_none())
     }
 
-    /// Whether a manifest came since the table was read, and may have rows from before: files that were in others,
-    /// or that somebody else has written again.
+    /// Whether a data manifest was added after the survey and may hold older rows, either because
+    /// manifests were merged or because another writer has rewritten files.
     fn may_have_old_rows(&self, listed: &ListedManifest) -> bool {
         let manifest = &listed.manifest;
         !manifest.has_deletes
@@ -180,8 +183,12 @@ impl Replace<'_> {
             && listed.min_sequence_number <= self.survey.sequence_number
     }
 
-    /// Finds groups whose old files are gone, or have lost rows.
-    async fn find_lost(&self, list: &[ListedManifest], state: &mut State) -> Result<(), Error> {
+    /// Finds the groups whose input files were removed or have new position deletes.
+    async fn find_conflicts(
+        &self,
+        list: &[ListedManifest],
+        state: &mut State,
+    ) -> Result<(), Error> {
         for listed in list {
             let manifest = &listed.manifest;
             let path = manifest.path.as_str();
@@ -195,14 +202,14 @@ impl Replace<'_> {
             let bytes = self.site.read_manifest(path).await?;
             let (survey, groups) = (Arc::clone(&self.survey), Arc::clone(&self.groups));
             let manifest = manifest.clone();
-            let look = move || touched_since(&survey, &groups, &manifest, &bytes);
-            let touched = on_own_thread(path, look).await?;
+            let scan = move || touched_since(&survey, &groups, &manifest, &bytes);
+            let touched = on_own_thread(path, scan).await?;
             if !touched.is_empty() {
                 state.ready = None;
             }
-            state.lost.extend(touched);
+            state.conflicting.extend(touched);
         }
-        // A manifest that is there still has the files that it had.
+        // Manifests are immutable, so only files whose manifest is gone can be missing.
         let listed: HashSet<&str> = list.iter().map(|l| &*l.manifest.path).collect();
         let mut missing: HashSet<Box<str>> = HashSet::new();
         for file in self.groups.iter().flat_map(|group| &group.old) {
@@ -219,39 +226,39 @@ impl Replace<'_> {
                 let manifest = listed.manifest.clone();
                 let bytes = self.site.read_manifest(&manifest.path).await?;
                 let wanted = missing.clone();
-                let look = move || live_among(&wanted, &manifest, &bytes);
-                for found in on_own_thread(&listed.manifest.path, look).await? {
+                let scan = move || live_among(&wanted, &manifest, &bytes);
+                for found in on_own_thread(&listed.manifest.path, scan).await? {
                     missing.remove(&found);
                 }
             }
         }
         let is_missing = |at: &usize| missing.contains(&self.survey.files[*at].uri);
         let groups = self.groups.iter().enumerate();
-        let lost = groups.filter(|(_, group)| group.old.iter().any(is_missing));
-        let lost: Vec<usize> = lost.map(|(at, _)| at).collect();
-        if lost.iter().any(|at| !state.lost.contains(at)) {
+        let conflicting = groups.filter(|(_, group)| group.old.iter().any(is_missing));
+        let conflicting: Vec<usize> = conflicting.map(|(at, _)| at).collect();
+        if conflicting.iter().any(|at| !state.conflicting.contains(at)) {
             state.ready = None;
         }
-        state.lost.extend(lost);
+        state.conflicting.extend(conflicting);
         Ok(())
     }
 
-    /// Groups that go into the table.
-    fn left(&self, lost: &BTreeSet<usize>) -> Vec<&Rewritten> {
-        let left = (0..self.groups.len()).filter(|at| !lost.contains(at));
+    /// Returns the groups without a conflict.
+    fn left(&self, conflicting: &BTreeSet<usize>) -> Vec<&Rewritten> {
+        let left = (0..self.groups.len()).filter(|at| !conflicting.contains(at));
         left.map(|at| &self.groups[at]).collect()
     }
 
-    async fn make(
+    async fn stage(
         &self,
         table: &TableMetadata,
         list: &[ListedManifest],
-        lost: &BTreeSet<usize>,
+        conflicting: &BTreeSet<usize>,
         is_alone: bool,
     ) -> Result<Ready, Error> {
         let mut data = HashSet::new();
         let mut concerned: HashSet<&str> = HashSet::new();
-        for group in self.left(lost) {
+        for group in self.left(conflicting) {
             for file in &group.old {
                 let file = &self.survey.files[*file];
                 data.insert(file.uri.clone());
@@ -263,9 +270,9 @@ impl Replace<'_> {
             let idle = self.survey.idle_deletes(&gone, is_alone);
             idle.into_iter().map(Into::into).collect()
         };
-        let leaving = Arc::new(Leaving { data, deletes });
+        let removals = Arc::new(Removals { data, deletes });
 
-        let folder = owned_folder(self.places, table, Folder::Metadata)?;
+        let folder = owned_folder(self.locations, table, Folder::Metadata)?;
         let random = Arc::clone(self.api.gateway().random());
         let mut builder = SnapshotBuilder::new(table, folder, random);
         for listed in list {
@@ -278,15 +285,15 @@ impl Replace<'_> {
                 let inherited = self.files.inherit(&[path.as_str()]).await;
                 inherited.map_err(|error| explain(error.into()))?;
                 let bytes = self.site.read_manifest(path).await?;
-                let (listed, leaving) = (listed.clone(), Arc::clone(&leaving));
+                let (listed, removals) = (listed.clone(), Arc::clone(&removals));
                 let remove = move || {
-                    builder.remove(&listed, &bytes, &|file| leaving.has(file))?;
+                    builder.remove(&listed, &bytes, &|file| removals.has(file))?;
                     Ok(builder)
                 };
                 builder = on_own_thread(path, remove).await?;
             }
         }
-        for group in self.left(lost) {
+        for group in self.left(conflicting) {
             // A group has old files, all of one partition.
             let old = &self.survey.files[group.old[0]].uri;
             let replaced = builder.replace(old, &group.new, self.survey.sequence_number);

@@ -12,7 +12,7 @@ const TABLES: &str = "/lake/namespaces/n/tables";
 const TABLE: &str = "/lake/namespaces/n/tables/t";
 const REGISTER: &str = "/lake/namespaces/n/register";
 
-/// A place that many tables want.
+/// A location that many tables want.
 struct Shared {
     world: World,
     clock: Arc<ManualClock>,
@@ -37,8 +37,8 @@ impl Shared {
     }
 
     async fn orphan(&self, name: &str) {
-        let place = format!("s3://lake/place/data/{name}.parquet");
-        self.world.put(&place, "rows").await;
+        let url = format!("s3://lake/place/data/{name}.parquet");
+        self.world.put(&url, "rows").await;
     }
 
     /// The names of all data files.
@@ -88,7 +88,7 @@ async fn what_a_dropped_table_has_left_is_not_theirs() {
     shared.world.post(REGISTER, back).await.ok();
 }
 
-/// What lies in the place of a table that comes back is its own, unless another one has been there.
+/// What lies in the location of a table that comes back is its own, unless another one has been there.
 #[tokio::test]
 async fn tables_that_come_back() {
     let mut shared = Shared::new().await;

@@ -337,7 +337,7 @@ async fn a_run_that_is_cut_off() {
 }
 
 #[tokio::test]
-async fn what_is_said_of_it() {
+async fn the_status_reports_compaction() {
     let table = Table::new("2").await;
     let status = async || table.status().await;
     assert_eq!(status().await, json!({"status": "Disabled"}));

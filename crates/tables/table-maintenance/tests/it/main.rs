@@ -2,11 +2,11 @@
 #![allow(clippy::unwrap_used, reason = "helpers of a test binary")]
 
 mod arrivals;
+mod blockers;
 mod cleanup;
 mod compaction;
 mod jobs;
 mod maintenance;
-mod obstacles;
 mod overview;
 mod published;
 mod wiring;

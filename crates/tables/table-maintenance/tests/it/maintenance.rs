@@ -46,7 +46,7 @@ impl Kept {
         answer.ok()["status"][job].clone()
     }
 
-    /// The place of a file of the table.
+    /// The location of a file of the table.
     pub(crate) fn at(&self, name: &str) -> String {
         format!("{}/{name}", text(&self.table["metadata"], "location"))
     }
@@ -203,8 +203,8 @@ async fn files_that_nothing_needs_go_in_two_steps() {
     let days = json!({"unreferencedDays": 1, "nonCurrentDays": 2, "interval": 60});
     kept.say(&format!("{TABLE}/{job}"), days).await;
     for name in ["live", "removed", "orphan", "late"] {
-        let place = kept.at(&format!("data/{name}.parquet"));
-        kept.world.put(&place, "x").await;
+        let url = kept.at(&format!("data/{name}.parquet"));
+        kept.world.put(&url, "x").await;
     }
     kept.world.put(&kept.at("data/notes.txt"), "x").await;
     kept.append(1, &["data/live.parquet"], "data/removed.parquet").await;

@@ -10,10 +10,10 @@ const HOUR_MS: u64 = 3_600_000;
 
 const MB: u64 = 1024 * 1024;
 
-/// Largest target size: a file is stored by one request, and may be half as large again.
+/// The largest target size. A file is stored by one request, and may exceed the target by half.
 const FILE_BYTES_MAX: u64 = 2048 * MB;
 
-/// What a client wants a warehouse or a table to say.
+/// The body of a configuration request.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Wanted {
@@ -28,10 +28,7 @@ struct WantedValue {
     settings: BTreeMap<String, BTreeMap<String, u64>>,
 }
 
-/// The job that a path names.
-///
-/// # Errors
-/// There is none of this name.
+/// Parses the job name in a path, ignoring case.
 pub(crate) fn parse_job(name: &str) -> Result<Job, Error> {
     let mut jobs = Job::ALL.into_iter();
     let job = jobs.find(|job| job.name().eq_ignore_ascii_case(name));
@@ -41,51 +38,45 @@ pub(crate) fn parse_job(name: &str) -> Result<Job, Error> {
     })
 }
 
-/// Reads a request that says all of it. Who says something of a job and not that it is disabled wants it to be
-/// done.
-///
-/// # Errors
-/// What is wrong with it.
+/// Parses the body of a PUT, which replaces the whole configuration. The job is enabled unless the
+/// request disables it.
 pub(crate) fn read(job: Job, body: &[u8]) -> Result<JobConfig, Error> {
-    let mut said = parse_body(job, body)?;
-    said.is_enabled.get_or_insert(true);
-    Ok(said)
+    let mut config = parse_body(job, body)?;
+    config.is_enabled.get_or_insert(true);
+    Ok(config)
 }
 
-/// Reads a request that says no more than it names.
-///
-/// # Errors
-/// What is wrong with it, or it says nothing.
-pub(crate) fn read_some(job: Job, body: &[u8]) -> Result<JobConfig, Error> {
-    let said = parse_body(job, body)?;
-    match said == JobConfig::default() {
+/// Parses the body of a PATCH, which must set at least one value.
+pub(crate) fn read_patch(job: Job, body: &[u8]) -> Result<JobConfig, Error> {
+    let config = parse_body(job, body)?;
+    match config == JobConfig::default() {
         true => Err(Error::malformed("the request must have a status or settings")),
-        false => Ok(said),
+        false => Ok(config),
     }
 }
 
-/// The line of who has said `own` and says this too.
+/// Merges `more` into the stored line `own`, and returns the new line.
 ///
 /// # Errors
-/// That line can't be read: nobody knows what it was to say.
-pub(crate) fn added_to(more: &JobConfig, job: Job, own: Option<&str>) -> Result<String, Error> {
-    let mut said = JobConfig::parse(job, own.unwrap_or_default()).map_err(|why| {
+/// Fails if the stored line is invalid, because its intended values are unknown.
+pub(crate) fn merge_into(more: &JobConfig, job: Job, own: Option<&str>) -> Result<String, Error> {
+    let mut config = JobConfig::parse(job, own.unwrap_or_default()).map_err(|why| {
         let (setting, job) = (job.setting(), job.name());
         Error::invalid(format!(
             "the stored value of {setting} is invalid ({why}): replace the whole configuration of {job} with PUT"
         ))
     })?;
-    said.is_enabled = more.is_enabled.or(said.is_enabled);
-    said.numbers.extend(&more.numbers);
-    Ok(said.line(job))
+    config.is_enabled = more.is_enabled.or(config.is_enabled);
+    config.numbers.extend(&more.numbers);
+    Ok(config.line(job))
 }
 
 fn parse_body(job: Job, body: &[u8]) -> Result<JobConfig, Error> {
-    let wanted: Wanted =
+    let request: Wanted =
         serde_json::from_slice(body).map_err(|error| Error::malformed(error.to_string()))?;
-    let WantedValue { status, settings } = wanted.value;
+    let WantedValue { status, settings } = request.value;
     let is_enabled = status.as_deref().map(parse_status).transpose();
-    let mut said =
+    let mut config =
         JobConfig { is_enabled: is_enabled.map_err(Error::malformed)?, ..JobConfig::default() };
     for (of, numbers) in settings {
         if of != job.name() {
@@ -94,17 +85,17 @@ fn parse_body(job: Job, body: &[u8]) -> Result<JobConfig, Error> {
             return Err(Error::malformed(message));
         }
         for (name, value) in numbers {
-            said.set(job, &name, value).map_err(Error::malformed)?;
+            config.set(job, &name, value).map_err(Error::malformed)?;
         }
     }
-    Ok(said)
+    Ok(config)
 }
 
-/// What stands in a line. One that can't be read switches the job off: nobody knows what it would
-/// have had kept.
+/// Parses a stored line. An invalid line disables the job, because it may have been meant to retain
+/// more than the defaults do.
 pub(crate) fn of_line(job: Job, line: Option<&str>) -> JobConfig {
-    let said = line.map_or(Ok(JobConfig::default()), |line| JobConfig::parse(job, line));
-    said.unwrap_or_else(|error| {
+    let config = line.map_or(Ok(JobConfig::default()), |line| JobConfig::parse(job, line));
+    config.unwrap_or_else(|error| {
         tracing::warn!(%error, job = job.name(), "a maintenance job is disabled because its setting is invalid");
         JobConfig {
             is_enabled: Some(false),
@@ -113,11 +104,11 @@ pub(crate) fn of_line(job: Job, line: Option<&str>) -> JobConfig {
     })
 }
 
-/// What a table says: by its line, and else by the properties that engines go by when they write files or
-/// are asked to expire snapshots.
+/// Returns a table's own configuration. Values that its line does not set come from the standard
+/// Iceberg properties for file size and snapshot expiry.
 pub(crate) fn of_table(job: Job, table: &TableMetadata) -> JobConfig {
     let properties = table.properties();
-    let mut said = of_line(job, properties.get(job.setting()).map(String::as_str));
+    let mut config = of_line(job, properties.get(job.setting()).map(String::as_str));
     let known = |name: &str| properties.get(name)?.parse::<u64>().ok();
     for (number, _) in job.numbers() {
         let known = match number {
@@ -129,7 +120,7 @@ pub(crate) fn of_table(job: Job, table: &TableMetadata) -> JobConfig {
             Number::TargetFileSizeMb => {
                 // It is followed even where it is outside the range of the setting.
                 if let Some(bytes) = target_file_bytes(table) {
-                    said.numbers.insert(*number, bytes.div_ceil(MB));
+                    config.numbers.insert(*number, bytes.div_ceil(MB));
                 }
                 None
             }
@@ -138,10 +129,10 @@ pub(crate) fn of_table(job: Job, table: &TableMetadata) -> JobConfig {
         if let Some(known) = known {
             let range = number.range();
             let known = known.clamp(*range.start(), *range.end());
-            said.numbers.entry(*number).or_insert(known);
+            config.numbers.entry(*number).or_insert(known);
         }
     }
-    said
+    config
 }
 
 /// The table's `write.target-file-size-bytes`, unless its compaction setting names a size.
@@ -161,8 +152,8 @@ mod tests {
 
     #[test]
     fn a_line_that_cannot_be_read_switches_off() {
-        let said = of_line(Job::Snapshots, Some("enabled maxAge=3"));
-        assert_eq!(said.line(Job::Snapshots), "disabled");
+        let config = of_line(Job::Snapshots, Some("enabled maxAge=3"));
+        assert_eq!(config.line(Job::Snapshots), "disabled");
     }
 
     #[test]
@@ -187,8 +178,8 @@ mod tests {
     fn what_is_not_named_stays_as_it_was() {
         let job = Job::Snapshots;
         let check = |value: Value, own: Option<&str>, expected: &str| {
-            let said = read_some(job, json!({"value": value}).to_string().as_bytes());
-            assert_eq!(added_to(&said.unwrap(), job, own).unwrap(), expected);
+            let config = read_patch(job, json!({"value": value}).to_string().as_bytes());
+            assert_eq!(merge_into(&config.unwrap(), job, own).unwrap(), expected);
         };
         let interval = json!({"settings": {"icebergSnapshotManagement": {"interval": 5}}});
         check(interval.clone(), None, "interval=5");
@@ -196,8 +187,8 @@ mod tests {
         let own = Some("disabled minSnapshotsToKeep=3");
         check(interval, own, "disabled minSnapshotsToKeep=3 interval=5");
         check(json!({"status": "enabled"}), own, "enabled minSnapshotsToKeep=3");
-        assert!(read_some(job, br#"{"value": {}}"#).is_err());
-        let said = read_some(job, br#"{"value": {"status": "enabled"}}"#).unwrap();
-        assert_eq!(added_to(&said, job, Some("maxAge=3")).unwrap_err().kind, Kind::Invalid);
+        assert!(read_patch(job, br#"{"value": {}}"#).is_err());
+        let config = read_patch(job, br#"{"value": {"status": "enabled"}}"#).unwrap();
+        assert_eq!(merge_into(&config, job, Some("maxAge=3")).unwrap_err().kind, Kind::Invalid);
     }
 }

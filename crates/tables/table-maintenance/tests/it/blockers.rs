@@ -1,4 +1,4 @@
-//! Purges and maintenance beside quotas, Object Lock, and tables that can't be read.
+//! Purges and maintenance with quotas, Object Lock, and tables that can't be read.
 
 use crate::maintenance::{Kept, TABLE, avro, entry, list_schema, manifest_schema, string};
 use crate::support::{Answer, World, append, new_table, text};
