@@ -1,7 +1,7 @@
-//! A batch: a few seconds of a pass, within one placement group, on any node.
+//! A batch is a few seconds of a pass, within one placement group. Any node can run it.
 //!
-//! The node that runs a batch keeps nothing of it. Its report has the counts and says where the next batch starts, so a
-//! batch without a report is simply run again, and no write is counted twice or skipped.
+//! The node keeps no state. Its report has the counts and the start of the next batch, so a batch
+//! without a report is run again, and no write is counted twice or skipped.
 
 use crate::census;
 use crate::healer::Shared;
@@ -17,10 +17,11 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A batch starts no write after this time. It bounds the age of a job's progress, and the work lost with a node.
+/// A batch starts no write after this time. It bounds the age of a job's progress, and the work
+/// lost with a node.
 const BATCH_TIME: Duration = Duration::from_secs(5);
 
-/// What is left of a placement group in a pass. Nodes exchange it as JSON.
+/// The remaining work of a placement group in a pass. Nodes exchange it as JSON.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Batch {
     pub(crate) scope: Scope,
@@ -29,12 +30,13 @@ pub struct Batch {
     homes: Vec<IndexGroupId>,
     /// The last write of the current index group that is done; empty at its start.
     after: Vec<u8>,
-    /// Writes that the node works on at a time, in all its batches of this scope.
+    /// The number of writes that the node processes concurrently, over all its batches of this
+    /// scope.
     pub(crate) node_limit: u32,
 }
 
 impl Batch {
-    /// All of a placement group.
+    /// Creates a batch that covers a whole placement group.
     pub(crate) fn new(scope: Scope, group: PlacementGroupId, homes: &[IndexGroupId]) -> Self {
         Self {
             scope,
@@ -59,7 +61,8 @@ pub struct BatchReport {
     pub(crate) census: Option<Census>,
     /// `None` when the placement group is done.
     pub(crate) rest: Option<Batch>,
-    /// How long the node must rest to keep `heal.speed`. The coordinator waits, so that no call lasts that long.
+    /// How long the node must rest to keep `heal.speed`. The coordinator waits, so that no call
+    /// lasts that long.
     pub(crate) pause: Duration,
 }
 
@@ -67,7 +70,7 @@ impl Shared {
     /// Runs a batch on this node.
     ///
     /// # Errors
-    /// When the metadata does not respond. A write that can't be healed is counted and skipped.
+    /// Fails if the metadata is unavailable. A write that can't be healed is counted and skipped.
     pub(crate) async fn run_batch(&self, mut batch: Batch) -> Result<BatchReport, Error> {
         let now = Instant::now();
         let run = Run {
@@ -107,15 +110,15 @@ impl Shared {
         })
     }
 
-    /// Whether nothing refers to a write any more: it was deleted after it was listed, and what is
-    /// missing of it is not missing.
+    /// Whether a write was deleted after it was listed, in which case its missing shards don't
+    /// matter.
     pub(crate) async fn is_gone(&self, write: &WriteRef) -> bool {
         let now = self.engine.reference(write.id(), write.placement_group());
         matches!(now.await, Ok(None))
     }
 }
 
-/// Shards of a write, as bits.
+/// Bit masks of a write's shards that need healing, and of those whose state is unknown.
 #[derive(Clone, Copy, Debug, Default)]
 struct Need {
     heal: u32,
@@ -134,7 +137,8 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Processes writes in order. If time runs out before the end, returns the last one that is done.
+    /// Processes writes in order. If time runs out before the end, returns the last one that is
+    /// done.
     async fn page(&self, writes: Vec<WriteRef>) -> Result<Option<WriteId>, Error> {
         let mut running = FuturesUnordered::new();
         let mut stopped_after = None;
@@ -191,7 +195,7 @@ impl Run<'_> {
         if !found.iter().all(|finding| finding.is_well()) {
             let now = engine.reference(write.id(), write.placement_group());
             if now.await?.is_none() {
-                // Deleted since it was listed: it lacks nothing.
+                // The write was deleted after it was listed.
                 return Ok(());
             }
         }
@@ -210,7 +214,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Heals one write, whatever it takes.
+    /// Heals one write and counts the result. In the backlog scope the missing shards are known,
+    /// and in the others every shard is read first.
     async fn heal(&self, write: &WriteRef) {
         self.count(|report| report.writes += 1);
         let need = match self.scope == Scope::HealBacklog {
@@ -244,7 +249,7 @@ impl Run<'_> {
         }
     }
 
-    /// What has to be written again of a write, and what nobody can tell.
+    /// Reads every shard of a write to find those that must be rebuilt.
     async fn need_of(&self, write: &WriteRef) -> Result<Need, Error> {
         let is_scrub = matches!(self.scope, Scope::Scrub(_));
         let mut need = Need::default();
@@ -268,7 +273,7 @@ impl Run<'_> {
         Ok(need)
     }
 
-    /// Counts shards that are not where they belong, or may not be: an unknown shard is no healthy one.
+    /// Counts shards that remain unhealed. A shard whose state is unknown is one of them.
     fn count_left(&self, shards: u32) {
         self.count(|report| report.shards_left += u64::from(shards.count_ones()));
     }

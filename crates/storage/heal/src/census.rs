@@ -1,9 +1,10 @@
-//! A census: the proof, byte by byte, that every write has all its shards. It writes no shard.
+//! A census (the verify job) reads every shard of every write and counts what it finds. It writes
+//! no shard.
 
 use crate::healer::Shared;
 use crate::job::{Job, JobId, JobKind, JobState, Trigger};
 use crate::pass::{Pass, Scope};
-use crate::patience::patiently;
+use crate::retry::with_retries;
 use lakeport_admin_api::Census;
 use lakeport_jobs::catch_panic;
 use lakeport_object::maintenance::ShardFinding;
@@ -11,10 +12,10 @@ use lakeport_types::{IndexGroupId, PlacementGroupId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Margins there may be: 16 shards, of which one is data.
+/// The number of possible margins: a write has at most 16 shards, and needs at least one.
 const MARGINS: usize = 16;
 
-/// Counts a write: what was found of its shards, and how many of them it needs.
+/// Counts the findings of one write, which takes `needed` good shards to read.
 pub(crate) fn count(census: &mut Census, found: &[ShardFinding], needed: usize) {
     let mut good = 0;
     for finding in found {
@@ -65,7 +66,7 @@ pub(crate) fn merge(total: &mut Census, part: &Census) {
     total.least_margin = total.least_margin.into_iter().chain(part.least_margin).min();
 }
 
-/// Shows what was found in the metrics of this node.
+/// Publishes the counts in this node's metrics.
 fn publish(census: &Census) {
     for (finding, n) in [
         ("missing", census.missing),
@@ -77,7 +78,7 @@ fn publish(census: &Census) {
         metrics::gauge!("lakeport_census_shards", "finding" => finding).set(n as f64);
     }
     metrics::gauge!("lakeport_census_writes", "margin" => "-1").set(census.unreadable as f64);
-    // Those that no write has too, or they would show what an earlier census found.
+    // Empty margins are set too, or they would keep the values of an earlier census.
     for margin in 0..MARGINS {
         let n = census.margins.get(margin).copied().unwrap_or(0);
         metrics::gauge!("lakeport_census_writes", "margin" => margin.to_string()).set(n as f64);
@@ -85,7 +86,7 @@ fn publish(census: &Census) {
 }
 
 impl Shared {
-    /// Starts a census; while one is at work, that one is answered.
+    /// Starts a census, or returns the id of the one that is running.
     pub(crate) fn start_census(self: Arc<Self>) -> JobId {
         let mut running = self.census.lock();
         if let Some(id) = *running {
@@ -118,10 +119,10 @@ impl Shared {
     }
 
     async fn take_census(&self, job: &Job) -> Result<(), String> {
-        // Placement groups that are made meanwhile get writes too.
+        // Repeat for placement groups that are created meanwhile, because they get writes too.
         let mut done = BTreeSet::new();
         loop {
-            let map = patiently(|| self.newest_map()).await;
+            let map = with_retries(|| self.newest_map()).await;
             let map = map.map_err(|error| error.to_string())?;
             let groups = map.placement_groups.keys();
             let groups: Vec<PlacementGroupId> =

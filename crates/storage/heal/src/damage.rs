@@ -1,8 +1,9 @@
-//! Damage goes into the heal backlog before anything is repaired, so that it is counted and survives a restart.
+//! Damage goes into the heal backlog before anything is repaired, so that it is counted and
+//! survives a restart.
 
 use crate::healer::Shared;
 use crate::job::Job;
-use crate::patience::patiently;
+use crate::retry::with_retries;
 use futures::StreamExt;
 use lakeport_jobs::Job as Task;
 use lakeport_metadata::control::{ClusterMap, PROTECTION, PlacementGroup};
@@ -16,15 +17,17 @@ use std::time::Duration;
 const PAGE: u32 = 500;
 /// Writes of one class that are healed at a time.
 const HEALED_AT_ONCE: usize = 8;
-/// How long one node heals the least redundant writes before all nodes take over, which is faster for many.
+/// How long one node heals the least redundant writes before all nodes take over, which is faster
+/// when there are many.
 const ALONE_MAX: Duration = Duration::from_secs(30);
-/// Wait after damage could not be recorded.
+/// The delay after a failure to record damage.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Classes of one index group that a round ranks. The index lists the least redundant first.
+/// The most classes of one index group that a round ranks. The index lists the least redundant
+/// first.
 const CLASSES_MAX: usize = 10_000;
 
 impl Shared {
-    /// Records what reads have noted, and passes it on to the heal queue.
+    /// Records the damage that reads have reported, and passes it on to the heal queue.
     pub(crate) async fn record_notes(self: Arc<Self>, task: Task) {
         let notes = self.engine.heal_notes();
         loop {
@@ -69,7 +72,7 @@ impl Shared {
                 let shards = positions_on(group, drive);
                 match self.check_positions(*home, &placed, shards).await {
                     Ok(n) => n_missing += n,
-                    // What is lost must not keep the rest from being repaired.
+                    // An unrecoverable write must not prevent the repair of the others.
                     Err(error @ Error::Corrupt { .. }) => failure = Some(error),
                     Err(error) => return Err(error),
                 }
@@ -91,15 +94,16 @@ impl Shared {
         let engine = &self.engine;
         let (mut after, mut n_missing, mut failure) = (None, 0, None);
         loop {
-            let page = patiently(|| engine.references(home, placed.id(), after, PAGE, false));
+            let page = with_retries(|| engine.references(home, placed.id(), after, PAGE, false));
             let page = page.await?;
             let missing = engine.missing_at_home(&page.writes, placed, shards).await?;
             let mut lacking: Vec<(WriteRef, u32)> = page.writes.into_iter().zip(missing).collect();
             lacking.retain(|(_, bits)| *bits != 0);
             let damage: Vec<_> = lacking.iter().map(|(w, bits)| (w.id(), *bits)).collect();
             n_missing += damage.iter().map(|(_, bits)| u64::from(bits.count_ones())).sum::<u64>();
-            if !damage.is_empty() && !patiently(|| engine.record_damage(&damage)).await? {
-                // Below feature level 11 the mark on the drive is the only record, so the repair can't wait.
+            if !damage.is_empty() && !with_retries(|| engine.record_damage(&damage)).await? {
+                // Below feature level 11 the mark on the drive is the only record, so the repair
+                // can't wait.
                 for (write, bits) in &lacking {
                     failure = self.heal_whole(write, *bits).await.err().or(failure);
                 }
@@ -122,8 +126,8 @@ impl Shared {
         }
     }
 
-    /// Heals the writes of the backlog that can lose less than others, in that order, for a short time. The pass that
-    /// follows takes the rest on all nodes, and counts what fails here.
+    /// Heals the backlog's least redundant writes first, for at most [`ALONE_MAX`]. The pass that
+    /// follows heals the rest on all nodes, and counts what fails here.
     pub(crate) async fn heal_least_redundant(
         &self,
         map: &ClusterMap,
@@ -143,7 +147,8 @@ impl Shared {
         let _ = tokio::time::timeout(ALONE_MAX, healing).await;
     }
 
-    /// One write of each class that can be healed now, with the shards that it can still lose; the fewest first.
+    /// Returns one write of each class that can be healed, with the number of shards that it can
+    /// still lose, in ascending order of that number.
     pub(crate) async fn ranked_classes(
         &self,
         map: &ClusterMap,
@@ -161,7 +166,7 @@ impl Shared {
         classes
     }
 
-    /// One write of each class of a home group, as far as it responds.
+    /// Returns one write of each class of a home group. An error ends the list early.
     async fn classes_of(&self, home: IndexGroupId) -> Vec<WriteRef> {
         let mut classes: Vec<WriteRef> = Vec::new();
         while classes.len() < CLASSES_MAX {
@@ -202,14 +207,15 @@ impl Shared {
     }
 }
 
-/// The positions of a group that a drive has or is giving away, as bits.
+/// Returns a bit mask of the positions whose current or previous drive is `drive`.
 fn positions_on(group: &PlacementGroup, drive: DriveId) -> u32 {
     let positions = group.positions.iter().zip(0u32..);
     let on_drive = positions.filter(|(p, _)| p.drive == drive || p.previous == Some(drive));
     on_drive.fold(0, |bits, (_, shard)| bits | (1 << shard))
 }
 
-/// The shards that a write can still lose; `None` if no drive can take one that it lacks.
+/// Returns how many more shards a write can lose, or `None` if the drives of all its missing shards
+/// are down.
 fn urgency(write: &WriteRef, map: &ClusterMap) -> Option<usize> {
     let group = map.placement_groups.get(&write.placement_group())?;
     let (mut n_good, mut is_healable) = (0usize, false);

@@ -1,14 +1,16 @@
-//! The coordinator of a pass: hands placement groups to all nodes, batch by batch, and sums their reports.
+//! The coordinator of a pass hands placement groups to all nodes, batch by batch, and sums their
+//! reports.
 //!
-//! A placement group is in one batch at a time, and a node gets its next batch when it has room, so fast nodes do more.
-//! When a node fails, hangs, or is of a release that does not know the call, the coordinator runs that batch itself and
-//! leaves the node out for a while. So a pass ends with every group done, or with the coordinator's own error.
+//! A placement group is in one batch at a time, and a node gets its next batch when it has room, so
+//! fast nodes do more. When a node fails, hangs, or runs a release that does not know the call, the
+//! coordinator runs that batch itself and excludes the node for a while. A pass therefore ends with
+//! every group done, or with the coordinator's own error.
 
 use crate::batch::{Batch, BatchReport};
 use crate::census;
 use crate::job::Job;
 use crate::pass::{Pass, Scope};
-use crate::patience::patiently;
+use crate::retry::with_retries;
 use crate::workers::{groups_at_once, node_limit, widest};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -19,23 +21,25 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// For a node that responds to pings but never reports; the transport finds a silent one within seconds. Longer than a
-/// drive may take to verify one shard.
+/// Catches a node that responds to pings but never reports; the transport detects a silent one
+/// within seconds. It is longer than a drive may take to verify one shard.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// A node that failed a batch is left out for this long, or for [`EXCLUSION_FACTOR`] times what the failure took.
+/// A node that failed a batch is left out for this long, or for [`EXCLUSION_FACTOR`] times what the
+/// failure took.
 const EXCLUSION_MIN: Duration = Duration::from_secs(60);
 const EXCLUSION_FACTOR: u32 = 10;
 /// How often the nodes and their drives are read from the map again.
 const REFRESH_EVERY: Duration = Duration::from_secs(30);
-/// Local batches are not polled meanwhile. The old list serves until the next attempt.
+/// Kept short because local batches are not polled during a refresh. After a timeout the old list
+/// stays in use.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A node; `None` is the coordinator.
-type Who = Option<NodeId>;
+type WorkerId = Option<NodeId>;
 
 #[derive(Default)]
 struct Worker {
-    /// Writes at a time; 0 for a node that is down or has no drives.
+    /// The number of concurrent writes; 0 for a node that is down or has no drives.
     limit: u32,
     batches: usize,
     excluded_until: Option<Instant>,
@@ -47,21 +51,21 @@ impl Worker {
     }
 }
 
-/// Who runs what next.
+/// Assigns batches to nodes.
 #[derive(Default)]
 struct Schedule {
-    workers: BTreeMap<Who, Worker>,
+    workers: BTreeMap<WorkerId, Worker>,
     /// Batches that another node has failed: only the coordinator takes them.
     failed: VecDeque<Batch>,
-    /// The rest of placement groups that are under way. They come before new ones.
+    /// The remainders of placement groups in progress. They take precedence over new groups.
     resumed: VecDeque<Batch>,
 }
 
 impl Schedule {
-    /// Takes the limits from the map. `me` is `None` on a node that is alone.
+    /// Takes the limits from the map. `me` is `None` on a single node.
     fn refresh(&mut self, map: &ClusterMap, me: Option<NodeId>) {
         // The coordinator always takes part.
-        let mut drives: BTreeMap<Who, usize> = BTreeMap::from([(None, 0)]);
+        let mut drives: BTreeMap<WorkerId, usize> = BTreeMap::from([(None, 0)]);
         for drive in map.drives.values().filter(|d| !map.is_known_down(d.id)) {
             let is_remote = me.is_some_and(|me| me != drive.node);
             *drives.entry(is_remote.then_some(drive.node)).or_default() += 1;
@@ -70,44 +74,43 @@ impl Schedule {
             worker.limit = 0;
         }
         let width = widest(map);
-        for (who, drives) in drives {
-            self.workers.entry(who).or_default().limit = node_limit(drives, width);
+        for (worker_id, drives) in drives {
+            self.workers.entry(worker_id).or_default().limit = node_limit(drives, width);
         }
     }
 
     /// The next batch and its node, if a node has room.
-    fn assign(&mut self, fresh: &mut impl Iterator<Item = Batch>) -> Option<(Who, Batch)> {
+    fn assign(&mut self, fresh: &mut impl Iterator<Item = Batch>) -> Option<(WorkerId, Batch)> {
         let now = Instant::now();
         let is_retry = !self.failed.is_empty();
         let free = self.workers.iter_mut().filter(|(_, w)| w.has_room(now));
-        // The least loaded, and of equals the coordinator.
-        let (who, worker) = free.min_by_key(|(who, worker)| {
+        // Pick the least loaded node. The coordinator wins ties.
+        let (worker_id, worker) = free.min_by_key(|(worker_id, worker)| {
             let load = worker.batches * 1_000 / groups_at_once(worker.limit);
-            (is_retry && who.is_some(), load)
+            (is_retry && worker_id.is_some(), load)
         })?;
-        let mut batch = match is_retry && who.is_none() {
+        let mut batch = match is_retry && worker_id.is_none() {
             true => self.failed.pop_front()?,
             false => self.resumed.pop_front().or_else(|| fresh.next())?,
         };
         worker.batches += 1;
         batch.node_limit = worker.limit;
-        Some((*who, batch))
+        Some((*worker_id, batch))
     }
 }
 
-/// How a batch has ended.
-enum Ended {
-    /// It is counted. This is the rest of its placement group.
+enum BatchOutcome {
+    /// The report was counted. Holds the remainder of the placement group.
     Reported(Option<Batch>),
-    /// Another node gave no report, after so long.
+    /// Another node failed to report. Holds the time that the attempt took.
     Failed(Batch, Duration),
 }
 
 impl Pass<'_> {
-    /// Goes over these placement groups, starting them in this order.
+    /// Processes the placement groups, starting them in the given order.
     ///
     /// # Errors
-    /// When this node can't run a batch either: the pass is given up there.
+    /// Aborts the pass if a batch fails on this node.
     pub(crate) async fn dispatch(
         &self,
         map: &ClusterMap,
@@ -122,19 +125,19 @@ impl Pass<'_> {
         schedule.refresh(map, me);
         let mut running = FuturesUnordered::new();
         loop {
-            while let Some((who, batch)) = schedule.assign(&mut fresh) {
-                running.push(self.run_on(who, batch, job));
+            while let Some((worker_id, batch)) = schedule.assign(&mut fresh) {
+                running.push(self.run_on(worker_id, batch, job));
             }
             // With nothing running the coordinator has room, so nothing was left to assign.
-            let Some((who, ended)) = running.next().await.transpose()? else {
+            let Some((worker_id, outcome)) = running.next().await.transpose()? else {
                 return Ok(());
             };
-            let worker = schedule.workers.entry(who).or_default();
+            let worker = schedule.workers.entry(worker_id).or_default();
             worker.batches -= 1;
-            match ended {
-                Ended::Reported(Some(rest)) => schedule.resumed.push_back(rest),
-                Ended::Reported(None) => job.group_done(self.shared.clock.wall()),
-                Ended::Failed(batch, took) => {
+            match outcome {
+                BatchOutcome::Reported(Some(rest)) => schedule.resumed.push_back(rest),
+                BatchOutcome::Reported(None) => job.group_done(self.shared.clock.wall()),
+                BatchOutcome::Failed(batch, took) => {
                     let exclusion = EXCLUSION_MIN.max(took * EXCLUSION_FACTOR);
                     worker.excluded_until = Some(Instant::now() + exclusion);
                     schedule.failed.push_back(batch);
@@ -149,40 +152,46 @@ impl Pass<'_> {
         }
     }
 
-    async fn run_on(&self, who: Who, batch: Batch, job: &Job) -> Result<(Who, Ended), Error> {
-        let Some((node, cluster)) = who.zip(self.shared.workers.cluster()) else {
-            return Ok((who, Ended::Reported(self.run_here(batch, job).await?)));
+    async fn run_on(
+        &self,
+        worker_id: WorkerId,
+        batch: Batch,
+        job: &Job,
+    ) -> Result<(WorkerId, BatchOutcome), Error> {
+        let Some((node, cluster)) = worker_id.zip(self.shared.workers.cluster()) else {
+            return Ok((worker_id, BatchOutcome::Reported(self.run_here(batch, job).await?)));
         };
         let began = Instant::now();
         let call = cluster.peers.run(node, batch.clone(), BATCH_TIMEOUT);
         let response = timeout(BATCH_TIMEOUT, call).await;
-        let ended = match response.unwrap_or_else(|_| Err("timed out".to_owned())) {
-            Ok(report) => Ended::Reported(accept(report, job).await),
+        let outcome = match response.unwrap_or_else(|_| Err("timed out".to_owned())) {
+            Ok(report) => BatchOutcome::Reported(accept(report, job).await),
             Err(error) => {
                 tracing::info!(%node, %error, "a node did not finish its share of a verify or heal; taking it over");
-                Ended::Failed(batch, began.elapsed())
+                BatchOutcome::Failed(batch, began.elapsed())
             }
         };
-        Ok((who, ended))
+        Ok((worker_id, outcome))
     }
 
     /// Runs a batch on this node, counts it, and returns the rest of its placement group.
     ///
     /// # Errors
-    /// When the metadata does not respond.
+    /// Fails if the metadata is unavailable.
     pub(crate) async fn run_here(&self, batch: Batch, job: &Job) -> Result<Option<Batch>, Error> {
         let shared = self.shared;
         let run = || Box::pin(shared.run_batch(batch.clone()));
         let report = match self.scope {
-            // Somebody has asked for it, and would have to ask again.
-            Scope::Everything | Scope::Verify => patiently(run).await?,
+            // An operator started this job, and would have to restart it after a failure.
+            Scope::Everything | Scope::Verify => with_retries(run).await?,
             Scope::HealBacklog | Scope::Scrub(_) => run().await?,
         };
         Ok(accept(report, job).await)
     }
 }
 
-/// Adds a report to its job, waits for the pause that it asks for, and returns the rest of its placement group.
+/// Adds a report to its job, waits for the pause that it asks for, and returns the rest of its
+/// placement group.
 async fn accept(report: BatchReport, job: &Job) -> Option<Batch> {
     job.update(|view| {
         view.writes += report.writes;

@@ -1,26 +1,26 @@
 use lakeport_types::{DriveId, IndexGroupId};
 
-/// Which part of the routine maintenance of a cluster is this node's.
+/// Decides which part of a cluster's routine maintenance this node performs.
 ///
-/// Asked again for every piece of work, so the answers may change at any time. Nodes that disagree
-/// for a while do a thing twice, and that is harmless: every step can be repeated, and home groups
-/// decide what goes. What no node takes for its own is never done. So when in doubt the answer is
-/// yes, but for drives.
+/// It is consulted for every piece of work, so the answers may change at any time. Nodes that
+/// disagree for a while duplicate work, which is harmless: every step is idempotent, and home
+/// groups decide what is deleted. Work that no node claims is never done, so an implementation
+/// should return `true` when in doubt, except in [`Self::tends_drive`].
 pub trait Duties: Send + Sync + 'static {
     /// Whether this node collects the garbage of an index group and heals its degraded writes.
     fn tends(&self, home: IndexGroupId) -> bool;
 
-    /// Whether a drive is in this node: then it is filled, scrubbed, searched for orphans and rid of leftovers
-    /// from here. Of no drive two nodes may say so: the one that deletes from it has to be the one that
-    /// fills it.
+    /// Whether a drive is attached to this node, which then fills it, scrubs it and removes its
+    /// orphans and leftovers. Two nodes must never claim the same drive, because the node that
+    /// deletes from a drive must be the one that fills it.
     fn tends_drive(&self, drive: DriveId) -> bool;
 
-    /// Whether this node begins what one node does for all: the heal of replaced drives, the moves of
-    /// positions, and the end of bucket changes that were left half done.
+    /// Whether this node starts the cluster-wide work, such as planning moves and finishing
+    /// interrupted bucket operations.
     fn tends_cluster(&self) -> bool;
 }
 
-/// The duties of a node that is alone.
+/// The duties of a single node.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Everything;
 

@@ -1,4 +1,4 @@
-//! Garbage and orphans: in the background, all the time.
+//! The background jobs that collect garbage and search for orphaned shards.
 
 use crate::grace::Space;
 use crate::healer::Shared;
@@ -16,38 +16,39 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Writes of one step: their shards are deleted together, with one flush for each drive.
+/// The minimum number of writes in a step. Their shards are deleted with one flush per drive.
 const STEP: u32 = 256;
-/// In a large cluster a step takes so many writes for each drive, so that a flush serves as many shards as in a small one.
+/// In a large cluster a step takes this many writes per drive, so that a flush covers as many
+/// shards as in a small one.
 const STEP_PER_DRIVE: usize = 16;
-/// The rows of a step go in one Raft entry, which commits of clients wait behind.
+/// Bounds a step, because its rows are removed by one Raft entry that client commits wait behind.
 const STEP_MAX: u32 = 2_048;
-/// How often it is looked whether a search for orphans is due.
-const ORPHANS_LOOK_EVERY: Duration = Duration::from_secs(30);
-/// Shards of one question about orphans.
+/// How often the job checks whether an orphan search is due.
+const ORPHANS_POLL_EVERY: Duration = Duration::from_secs(30);
+/// The number of shards that one step of an orphan search checks.
 const ORPHANS_STEP: usize = 512;
-/// The fence follows the writes by two renewals of a minute each, and what it has not passed can't
-/// be collected yet. So garbage younger than this is looked at again by the next walk.
+/// The fence trails the writes by two renewals of a minute each, and garbage above it can't be
+/// collected yet. The next walk therefore revisits garbage younger than this.
 const FENCE_LAG: Duration = Duration::from_secs(5 * 60);
-/// While a drive keeps garbage waiting, all of it is looked at again only so often: for what a long
-/// upload kept above the fence, and for whatever else was not foreseen.
+/// While an absent drive holds up garbage, the whole queue is rescanned only at this interval. The
+/// rescan catches garbage that a long upload kept above the fence, and anything else that was
+/// missed.
 const FULL_WALK_EVERY: Duration = Duration::from_secs(30 * 60);
 
-/// Returns the time from which garbage is still needed, by a backup.
+/// Returns the time from which garbage must be kept for a backup.
 pub type GarbageHold =
     Box<dyn Fn(&ControlView) -> Result<Option<TimestampMs>, Failure> + Send + Sync>;
 
 /// The last walk over the garbage of a group.
 struct Walked {
     walk: GarbageWalk,
-    /// All that was queued until then was looked at for the last time.
+    /// Garbage that was queued before this time needs no further visit.
     until: TimestampMs,
-    /// When a walk last began with the oldest; monotonic.
+    /// The monotonic time at which a walk last started from the oldest entry.
     full_at: Duration,
 }
 
 impl Shared {
-    /// Collects garbage every so often.
     pub(crate) async fn collect_garbage(self: Arc<Self>, task: Task) {
         task.allow_long_rounds();
         let mut walked = HashMap::new();
@@ -58,7 +59,7 @@ impl Shared {
                 if view.is_restore_pending() {
                     return Ok(());
                 }
-                // Never the default instead: an operator may have set more.
+                // Never fall back to the default, because an operator may have set a longer grace.
                 let usual = GARBAGE_GRACE.try_get(&view)?;
                 let space = Space::of(self.engine.least_free_percent(&map));
                 let hold = self.garbage_hold.get().filter(|_| space == Space::Ample);
@@ -101,9 +102,9 @@ impl Shared {
         result
     }
 
-    /// Everything of one group that is old enough and can be removed now. While drives that kept
-    /// garbage in the walk `before` are still away, only what has grown old since: the others have
-    /// deleted their part of the rest.
+    /// Collects the garbage of one index group whose grace has passed. While the drives that held
+    /// up the walk `before` are still down, it visits only garbage that has become due since,
+    /// because the other drives have already deleted their shards of the rest.
     async fn garbage_of(
         &self,
         home: IndexGroupId,
@@ -137,12 +138,12 @@ impl Shared {
         }
     }
 
-    /// Searches drives for orphans every so often.
+    /// Searches this node's drives for orphans at the configured interval.
     pub(crate) async fn find_orphans(self: Arc<Self>, task: Task) {
         task.allow_long_rounds();
         let mut last = Instant::now();
         loop {
-            task.round_after(ORPHANS_LOOK_EVERY, async {
+            task.round_after(ORPHANS_POLL_EVERY, async {
                 let (view, map) = self.control(Freshness::Confirmed).await?;
                 if last.elapsed() < ORPHANS_EVERY.get(&view) || view.is_restore_pending() {
                     return Ok(Round::Pending);
@@ -168,7 +169,8 @@ impl Shared {
                 if !is_up || !self.duties.tends_drive(position.drive) {
                     continue;
                 }
-                // First, for the home group of an orphan would have it deleted only where it belongs.
+                // Leftovers go first, because the home group of an orphan has it deleted only from
+                // the drive that it is assigned to.
                 if let Err(error) = self.leftovers_of(position.drive, *group).await {
                     tracing::info!(drive = %position.drive, %group, %error, "could not delete obsolete shards; will retry");
                 }
@@ -198,7 +200,6 @@ impl Shared {
         }
     }
 
-    /// Control state and its map.
     pub(crate) async fn control(
         &self,
         freshness: Freshness,
@@ -208,7 +209,7 @@ impl Shared {
         Ok((view, map))
     }
 
-    /// The map as it was confirmed last.
+    /// Returns the most recently confirmed map.
     pub(crate) async fn map(&self) -> Result<Arc<ClusterMap>, Failure> {
         Ok(self.control(Freshness::Confirmed).await?.1)
     }

@@ -1,21 +1,21 @@
-//! How long garbage waits before its shards go.
+//! The grace period between an object's deletion and the removal of its shards.
 //!
-//! As long as an operator says, so that reads and URLs begun before an object went come to their
-//! end. While space is short it waits less: a store that refuses writes hurts more than a download
-//! that is cut off. A read never gets other bytes than those of its version.
+//! The configured grace lets reads and URLs that predate the deletion finish. It is shortened while
+//! space is low, because refusing writes is worse than interrupting a download. A read never gets
+//! bytes of another version.
 
 use std::time::Duration;
 
-/// With less free on the fullest drive, garbage waits for [`SHORT_GRACE`] at most.
+/// Below this percentage of free space on the fullest drive, the grace is at most [`SHORT_GRACE`].
 const SHORT_PERCENT: u64 = 10;
-/// Most downloads are over.
+/// Long enough for most downloads.
 const SHORT_GRACE: Duration = Duration::from_secs(5 * 60);
-/// With less free, it waits for [`SCARCE_GRACE`] at most. Well above the 2 % at which new writes
-/// begin to avoid a drive: what is deleted has to be compacted before others can have its space.
+/// Below this percentage the grace is at most [`SCARCE_GRACE`]. It is well above the 2 % at which
+/// new writes avoid a drive, because deleted space must be compacted before it can be reused.
 const SCARCE_PERCENT: u64 = 5;
 /// Enough for reads of tables and small objects.
 const SCARCE_GRACE: Duration = Duration::from_secs(60);
-/// How often garbage is looked for while space is short.
+/// The pause between garbage collections while space is low.
 const SHORT_PAUSE: Duration = Duration::from_secs(10);
 
 /// How much space there is for new shards.
@@ -27,7 +27,7 @@ pub(crate) enum Space {
 }
 
 impl Space {
-    /// Judges by the fullest drive, in percent free; a drive that nobody can ask says nothing.
+    /// Classifies the free percentage of the fullest drive. An unknown value counts as ample.
     pub(crate) fn of(least_free_percent: Option<u64>) -> Self {
         match least_free_percent {
             Some(percent) if percent < SCARCE_PERCENT => Self::Scarce,
@@ -36,7 +36,7 @@ impl Space {
         }
     }
 
-    /// How long garbage waits that would wait for `usual` otherwise.
+    /// Caps the configured grace.
     pub(crate) fn grace(self, usual: Duration) -> Duration {
         match self {
             Self::Ample => usual,
@@ -45,7 +45,7 @@ impl Space {
         }
     }
 
-    /// How long to wait before garbage is looked for again.
+    /// Caps the pause between garbage collections.
     pub(crate) fn pause(self, usual: Duration) -> Duration {
         match self {
             Self::Ample => usual,
@@ -54,7 +54,8 @@ impl Space {
     }
 }
 
-/// How long garbage waits if space is short, in which case nothing is kept for backups either.
+/// Returns the grace that applies while space is low, or `None` if space is ample. While space is
+/// low, no garbage is kept for backups either.
 pub fn shortened_grace(least_free_percent: Option<u64>, usual: Duration) -> Option<Duration> {
     let space = Space::of(least_free_percent);
     (space != Space::Ample).then(|| space.grace(usual))

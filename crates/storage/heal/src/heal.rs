@@ -1,4 +1,4 @@
-//! A heal on request.
+//! The manual heal, which checks and repairs every shard.
 
 use crate::healer::{HealRun, Shared};
 use crate::job::{Job, JobId, JobKind, JobState, Trigger};
@@ -49,14 +49,15 @@ impl Shared {
             let mut slot = self.slot.lock();
             if std::mem::take(&mut slot.again) {
                 drop(slot);
-                // What was left is looked at again, and counted then.
+                // The next pass revisits the unhealed writes and counts them again.
                 job.update(|view| {
                     (view.shards_left, view.writes_lost) = (0, 0);
                     view.message.clear();
                 });
                 continue;
             }
-            // The view ends under the lock, so that who sees no heal running sees this one ended.
+            // The job ends under the lock, so a caller that finds no running heal sees this one as
+            // finished.
             job.end(state, self.clock.wall());
             *slot = HealRun::default();
             return;

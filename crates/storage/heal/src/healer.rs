@@ -1,4 +1,4 @@
-//! The workers, and the handle by which they are asked.
+//! The state that the background jobs share, and the handle that starts and controls them.
 
 use crate::batch::{Batch, BatchReport};
 use crate::duties::Duties;
@@ -18,7 +18,8 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::{Notify, Semaphore};
 
-/// Placement groups that are filled at a time; the others wait for writes to be over, or for their turn.
+/// The number of placement groups that are copied concurrently. The others wait for the fence or
+/// for a permit.
 const FILLED_AT_ONCE: usize = 4;
 
 pub(crate) struct Shared {
@@ -30,43 +31,44 @@ pub(crate) struct Shared {
     pub(crate) jobs: Jobs,
     pub(crate) garbage_hold: std::sync::OnceLock<crate::GarbageHold>,
     pub(crate) workers: Workers,
-    /// The heal that runs.
+    /// The running manual heal.
     pub(crate) slot: Mutex<HealRun>,
-    /// Notes of reads that are in the heal backlog, and are healed without waiting for its next round.
+    /// Damage that reads found. It is already in the heal backlog, and is healed without waiting
+    /// for the next round.
     pub(crate) recorded_notes: HealNotes,
-    /// Degraded writes are looked for at once.
+    /// Starts a round of the heal backlog early.
     pub(crate) backlog_due: Notify,
-    /// The census that runs.
+    /// The running census.
     pub(crate) census: Mutex<Option<JobId>>,
-    /// Who takes leftovers off a drive.
+    /// Orders the removal of leftovers from a drive with the filling of that drive.
     pub(crate) drive_locks: DriveLocks,
     pub(crate) filling: Semaphore,
-    /// A drive has taken the place of a lost one.
+    /// Signals that a lost drive was replaced.
     pub(crate) replaced: Notify,
     pub(crate) refilling: Semaphore,
-    /// Of heal, moves and scrub together.
+    /// The rate limit that heal, moves and scrub share.
     pub(crate) pace: Pace,
-    /// Of scrub alone, which has time.
+    /// The additional limit that spreads a scrub over its interval.
     pub(crate) scrub_pace: Pace,
 }
 
-/// At most one heal runs. One that is asked for meanwhile may be about what the running one has
-/// passed already, so that one goes round again.
+/// At most one manual heal runs. A request that arrives meanwhile may concern writes that were
+/// already checked, so it makes the running heal do another pass.
 #[derive(Default)]
 pub(crate) struct HealRun {
     pub(crate) running: Option<JobId>,
     pub(crate) again: bool,
 }
 
-/// Looks after the drives. Cheap to clone.
+/// The handle to a node's drive maintenance. It is cheap to clone.
 #[derive(Clone)]
 pub struct Healer {
     shared: Arc<Shared>,
 }
 
 impl Healer {
-    /// A healer that does nothing by itself yet. `duties` says what of the routine work is this
-    /// node's; [`crate::Everything`] for one that is alone.
+    /// Creates a healer whose background jobs wait for [`Self::start`]. `duties` selects this
+    /// node's share of the routine work; a single node passes [`crate::Everything`].
     pub fn new(
         settings: Settings,
         engine: Engine,
@@ -98,14 +100,15 @@ impl Healer {
         }
     }
 
-    /// Says which incarnation of its node this is: its jobs are named after it. To be said before it runs.
+    /// Sets the node's incarnation, which is part of every job id. Call it before any job starts.
     #[must_use]
     pub fn in_incarnation(self, incarnation: u64) -> Self {
         self.shared.jobs.set_incarnation(incarnation);
         self
     }
 
-    /// Has this node share out its passes over the cluster, and run batches of other nodes on the current runtime.
+    /// Lets this node distribute its passes over the cluster, and run other nodes' batches on the
+    /// current runtime.
     pub fn join_cluster(&self, node: NodeId, peers: Arc<dyn BatchPeers>) {
         self.shared.workers.join(node, peers);
     }
@@ -113,7 +116,7 @@ impl Healer {
     /// Runs a batch of a pass that another node coordinates.
     ///
     /// # Errors
-    /// Why it can't be done here now, for the log.
+    /// Returns a message for the coordinator's log.
     pub fn run_batch(&self, batch: Batch) -> BoxFuture<'static, Result<BatchReport, String>> {
         Box::pin(Arc::clone(&self.shared).serve_batch(batch))
     }
@@ -123,7 +126,7 @@ impl Healer {
         self.shared.garbage_hold.get_or_init(|| hold);
     }
 
-    /// Starts the workers. Every step can be cut off anywhere.
+    /// Starts the background jobs. They can be interrupted at any point.
     pub fn start(&self, jobs: &mut JobSet) {
         let shared = &self.shared;
         jobs.spawn_finite("small-object-packing", shared, |shared, job| async move {
@@ -142,34 +145,36 @@ impl Healer {
         jobs.spawn("restripe", shared, Shared::restripe);
     }
 
-    /// Starts to look at every shard and to write again what is missing or damaged. When such a heal is
-    /// at it already, that one goes round once more and its job is answered.
+    /// Starts a heal that reads every shard and rebuilds those that are missing or corrupt. If one
+    /// is already running, it does another pass and its id is returned.
     pub fn start_heal(&self) -> JobId {
         Arc::clone(&self.shared).start_heal()
     }
 
-    /// Starts to read every shard of every write and to count what is there, what is not, and how much more
-    /// each write may lose. Damage goes into the heal backlog. When a census is at it already, its job is answered.
+    /// Starts a census, which reads every shard and counts the findings and each write's remaining
+    /// redundancy. Damage goes into the heal backlog. If a census is already running, its id is
+    /// returned.
     pub fn start_census(&self) -> JobId {
         Arc::clone(&self.shared).start_census()
     }
 
-    /// Heals degraded writes at once: a drive came back, here or elsewhere, and writes may have gone on without it.
+    /// Processes the heal backlog early, because a drive on any node has returned and may have
+    /// missed writes.
     pub fn drive_came_back(&self) {
         self.shared.backlog_due.notify_one();
     }
 
-    /// Has this node's part of a drive filled at once that took the place of a lost one, here or elsewhere. Without
-    /// this the node sees it on the map a little later.
+    /// Starts this node's share of rebuilding a replacement drive on any node. Without this call
+    /// the node finds the replacement in the map a little later.
     pub fn drive_was_replaced(&self) {
         self.shared.replaced.notify_one();
     }
 
-    /// Compares what a drive lists with all writes of its placement groups, and puts what it lacks into the heal backlog.
-    /// Reads no shard. Returns the number of missing shards.
+    /// Compares a drive's listing with all writes of its placement groups, and puts what it lacks
+    /// into the heal backlog. It reads no shard, and returns the number of missing ones.
     ///
     /// # Errors
-    /// When the check is incomplete. Safe to repeat.
+    /// Fails if the check is incomplete. It is safe to repeat.
     pub fn check_drive(&self, drive: DriveId) -> BoxFuture<'_, Result<u64, Error>> {
         Box::pin(self.shared.check_drive(drive))
     }
@@ -186,10 +191,11 @@ impl Healer {
         self.shared.jobs.views()
     }
 
-    /// Stops a heal or a census that was asked for; what it has done stays. One that has ended is left as it is.
+    /// Stops a manual heal or census. Its completed work is kept, and stopping a finished job has
+    /// no effect.
     ///
     /// # Errors
-    /// When there is no such job here, or nobody asked for it.
+    /// Fails if this process has no such job, or if the job is automatic.
     pub fn stop(&self, id: JobId) -> Result<(), NotStopped> {
         self.shared.jobs.stop(id)
     }

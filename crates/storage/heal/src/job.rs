@@ -14,14 +14,14 @@ use tokio::time::Instant;
 // A view's `node` is filled in by the node that lists it.
 pub use lakeport_admin_api::{Job as JobView, JobKind, JobState};
 
-/// Finished jobs remembered.
+/// The number of jobs above which the oldest finished ones are forgotten.
 const FINISHED_MAX: usize = 32;
 
-/// Names a job of the cluster, `7-3`: the third of the process whose incarnation has number 7. So a job is never taken for
-/// one of another node, or for one from before a restart.
+/// A cluster-wide job id. `7-3` is the third job of the node process with incarnation 7, so an id
+/// never matches a job of another node or one from before a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct JobId {
-    /// The incarnation of the node that does it.
+    /// The incarnation of the node that runs the job.
     pub incarnation: u64,
     /// Counted from 1 in each incarnation.
     pub number: u64,
@@ -54,15 +54,14 @@ impl Serialize for JobId {
 /// Why a job can't be stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum NotStopped {
-    /// This process has none of that name, or has forgotten it.
+    /// This process never had the job, or has forgotten it.
     #[error("there is no such job")]
     Unknown,
-    /// Nobody asked for it, so it would begin again.
+    /// The job is automatic, so it would restart.
     #[error("this job is automatic and cannot be cancelled: it would restart at once")]
     ByItself,
 }
 
-/// How a job with this result has ended.
 pub(crate) fn state_of<T, E>(result: &Result<T, E>) -> JobState {
     match result {
         Ok(_) => JobState::Done,
@@ -90,14 +89,14 @@ struct Entry {
     stop: Arc<Notify>,
 }
 
-/// How a job came to be.
+/// What started a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trigger {
     /// An operator asked for it, and may stop it.
     Manual,
-    /// By itself.
+    /// It started automatically.
     Routine,
-    /// By itself, all the time: shown only once it has found something to do.
+    /// It starts automatically and often, so it is listed only once it has found work.
     Quiet,
 }
 
@@ -108,17 +107,16 @@ impl Entry {
 }
 
 impl Jobs {
-    /// Says which incarnation of the node this is, before the first job.
+    /// Must be called before the first job begins.
     pub(crate) fn set_incarnation(&self, incarnation: u64) {
         self.inner.lock().incarnation = incarnation;
     }
 
-    /// Begins a job of the routine.
+    /// Begins an automatic job.
     pub(crate) fn begin(&self, kind: JobKind, now: TimestampMs) -> Job {
         self.begin_as(Trigger::Routine, kind, now)
     }
 
-    /// Begins a job.
     pub(crate) fn begin_as(&self, trigger: Trigger, kind: JobKind, now: TimestampMs) -> Job {
         let mut inner = self.inner.lock();
         inner.last += 1;
@@ -132,7 +130,7 @@ impl Jobs {
             ..JobView::default()
         };
         inner.jobs.push_back(Entry { id, view, trigger, stop: Arc::clone(&stop) });
-        // One that runs for weeks does not keep those that ended since.
+        // Evict the oldest finished jobs, even if a job that runs for weeks precedes them.
         let ended = |job: &Entry| job.view.state != JobState::Running;
         while inner.jobs.len() > FINISHED_MAX
             && let Some(oldest) = inner.jobs.iter().position(ended)
@@ -148,18 +146,18 @@ impl Jobs {
         }
     }
 
-    /// All that there is to see, oldest first.
+    /// Returns the visible jobs, oldest first.
     pub(crate) fn views(&self) -> Vec<JobView> {
         let inner = self.inner.lock();
-        let rendered = inner.jobs.iter().filter(|job| job.is_visible());
-        rendered.map(|job| job.view.clone()).collect()
+        let visible = inner.jobs.iter().filter(|job| job.is_visible());
+        visible.map(|job| job.view.clone()).collect()
     }
 
-    /// Stops a job that was asked for. One that has ended stays as it is.
+    /// Stops a manual job. Stopping a finished job has no effect.
     pub(crate) fn stop(&self, id: JobId) -> Result<(), NotStopped> {
         let inner = self.inner.lock();
-        let mut rendered = inner.jobs.iter().filter(|job| job.is_visible());
-        let job = rendered.find(|job| job.id == id);
+        let mut visible = inner.jobs.iter().filter(|job| job.is_visible());
+        let job = visible.find(|job| job.id == id);
         let job = job.ok_or(NotStopped::Unknown)?;
         match (&job.view.state, job.trigger) {
             (JobState::Running, Trigger::Manual) => job.stop.notify_one(),
@@ -170,13 +168,13 @@ impl Jobs {
     }
 }
 
-/// A job that its worker moves on.
+/// The handle through which a worker reports a job's progress.
 pub(crate) struct Job {
     id: JobId,
     jobs: Jobs,
     stop: Arc<Notify>,
     began: Instant,
-    /// Its id may belong to another job after that.
+    /// Once the job has ended, its id may be reused.
     has_ended: AtomicBool,
 }
 
@@ -200,7 +198,6 @@ impl Job {
         self.id
     }
 
-    /// Changes what is shown.
     pub(crate) fn update(&self, change: impl FnOnce(&mut JobView)) {
         let mut inner = self.jobs.inner.lock();
         if let Some(job) = inner.jobs.iter_mut().find(|j| j.id == self.id) {
@@ -208,7 +205,7 @@ impl Job {
         }
     }
 
-    /// As it is now, if there is anything to see of it.
+    /// Returns the job's current view, or `None` if it is not listed.
     pub(crate) fn view(&self) -> Option<JobView> {
         let mut views = self.jobs.views().into_iter();
         views.find(|view| view.id == self.id.to_string())
@@ -219,7 +216,7 @@ impl Job {
         self.stop.notified().await;
     }
 
-    /// One more placement group is done: says how long the rest will take.
+    /// Counts a finished placement group, and updates the estimate of the remaining time.
     pub(crate) fn group_done(&self, now: TimestampMs) {
         self.update(|view| {
             view.groups_done += 1;
@@ -230,7 +227,8 @@ impl Job {
         self.publish();
     }
 
-    /// So much of all groups together is done: says how long the rest will take.
+    /// Sets the progress over all groups to `done / of`, and updates the estimate of the remaining
+    /// time.
     pub(crate) fn part_done(&self, done: u64, of: u64, now: TimestampMs) {
         self.update(|view| {
             view.groups_done = view.groups_total.saturating_mul(done) / of.max(1);
@@ -241,11 +239,11 @@ impl Job {
         self.publish();
     }
 
-    /// Shows in the metrics of this node how far it is, if there is anything to see.
+    /// Publishes the progress of a visible job in this node's metrics.
     fn publish(&self) {
         let inner = self.jobs.inner.lock();
-        let mut rendered = inner.jobs.iter().filter(|job| job.is_visible());
-        let Some(job) = rendered.find(|job| job.id == self.id) else {
+        let mut visible = inner.jobs.iter().filter(|job| job.is_visible());
+        let Some(job) = visible.find(|job| job.id == self.id) else {
             return;
         };
         let (view, work) = (&job.view, job.view.kind.to_string());
@@ -264,8 +262,8 @@ impl Job {
             view.eta_s = None;
         });
         self.publish();
-        // While a drive is away each round looks at the same writes. Those rounds would take the places of all other
-        // jobs that are remembered.
+        // While a drive is down, every round visits the same writes and heals none. Such rounds are
+        // dropped, or they would evict all other finished jobs.
         let is_idle = |job: &Entry| {
             let is_quiet = job.trigger == Trigger::Quiet;
             job.id == self.id && is_quiet && job.view.shards_healed == 0
@@ -303,9 +301,9 @@ mod tests {
         assert!(jobs.views().len() <= FINISHED_MAX + 1);
     }
 
-    /// Another node, or the same one after a restart, once answered with a job of its own that had the same number.
+    /// A number alone would also match a job of another node, or one from before a restart.
     #[test]
-    fn a_job_is_known_by_its_life_and_number() {
+    fn a_job_id_is_its_incarnation_and_number() {
         let jobs = Jobs::default();
         jobs.set_incarnation(7);
         let id = jobs.begin(JobKind::Heal, TimestampMs(1)).id();

@@ -1,28 +1,31 @@
-//! Maintenance of drives: heal, scrub, moves, garbage, orphans.
+//! Drive maintenance: heal, scrub, shard moves, garbage collection and orphan removal.
 //!
-//! Workers go over placement groups in the order of write ids, never over the namespace: a bounded number of
-//! writes at a time, with a visible state, a throttle, and nothing that can't be repeated. What a step
-//! does is `lakeport_object::maintenance`; here is who calls it, in what order and how fast.
+//! Workers scan placement groups in write id order, never the namespace. They process a bounded
+//! number of writes at a time, report their progress, are throttled, and take only idempotent
+//! steps. `lakeport_object::maintenance` implements the steps, and this crate decides which node
+//! runs them, in what order and how fast.
 //!
-//! - Degraded writes and damage met by reads are healed at once, all the time.
-//! - A *heal* on request looks at every shard of every write and reads it, then writes again what is
-//!   missing or damaged.
-//! - A drive that takes the place of a lost one is filled at once, by all nodes and as fast as it writes
-//!   (`moves/refill/mod.rs`). Its positions keep the name of the lost one until every shard of them is there,
-//!   so what was cut off, by a crash too, goes on by itself.
-//! - Positions move to other drives when drives come or go, while clients run (`moves/mod.rs` says why
-//!   nothing is lost by it).
-//! - When new objects are cut otherwise than old ones, the old ones are written again (`restripe.rs`).
-//! - A *scrub* does what a heal does, for one placement group after the other, within some weeks. A
-//!   *census* on request reads and counts everything, and leaves repairs to the heal backlog.
-//! - Garbage goes after its grace, which shrinks while space is short; shards of writes that were
-//!   never committed are found by asking their home groups.
+//! - Degraded writes, and damage that reads find, are healed continuously.
+//! - A manual *heal* reads every shard of every write, and rebuilds those that are missing or
+//!   corrupt.
+//! - A replacement for a lost drive is rebuilt at once, by all nodes and as fast as it can write
+//!   (`moves/refill/mod.rs`). Its positions name the lost drive until all their shards are rebuilt,
+//!   so the work resumes after an interruption or a crash.
+//! - Positions move online when drives are added or removed. `moves/mod.rs` explains why this loses
+//!   no data.
+//! - When new objects get a different geometry, the old ones are rewritten (`restripe.rs`).
+//! - A *scrub* does the work of a heal one placement group at a time, spread over weeks. A manual
+//!   *census* reads and counts everything, and leaves repairs to the heal backlog.
+//! - Garbage is deleted after a grace period, which shrinks while space is low. Shards of writes
+//!   that were never committed are identified by asking their home groups.
 //!
-//! Every node of a cluster runs this, and [`Duties`] say what of the routine work is its own. A census, a heal
-//! and the heal backlog have one coordinator, which shares them out over all nodes (`dispatch.rs`).
+//! Every node runs this crate, and [`Duties`] selects its share of the routine work. A census, a
+//! heal and the heal backlog each have one coordinator, which distributes the work over all nodes
+//! (`dispatch.rs`).
 //!
-//! **Invariant:** decides nothing by age alone. The home group of a write says that it is garbage, and a
-//! copy that a position has left behind goes only when the drive that it belongs to has it.
+//! **Invariant:** nothing is deleted because of its age alone. Only a write's home group declares
+//! it garbage, and a copy that a move left behind is deleted only when the assigned drive has the
+//! shard.
 
 mod batch;
 mod census;
@@ -38,8 +41,8 @@ mod moves;
 mod notes;
 mod pace;
 mod pass;
-mod patience;
 mod restripe;
+mod retry;
 mod scrub;
 mod settings;
 mod workers;

@@ -1,4 +1,4 @@
-//! What reads and writes noted on their way: healed at once.
+//! Heals the damage that reads and writes report, and works off the heal backlog.
 
 use crate::healer::Shared;
 use crate::job::{JobKind, Trigger, state_of};
@@ -8,13 +8,13 @@ use lakeport_object::{Finding, HealNote};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between the return of a drive and the look for what it missed: its state is told meanwhile.
+/// The delay between a drive's return and the backlog round, during which its state propagates.
 const SETTLE: Duration = Duration::from_secs(2);
-/// Wait behind a note whose write could not be healed, so that a lost drive makes no storm.
+/// The pause after a failed heal, so that a lost drive does not cause a retry storm.
 const BACK_OFF: Duration = Duration::from_secs(1);
 
 impl Shared {
-    /// Heals what is noted, one write after the other.
+    /// Heals the reported writes one at a time.
     pub(crate) async fn heal_notes(self: Arc<Self>, task: Task) {
         let notes = &self.recorded_notes;
         loop {
@@ -34,7 +34,7 @@ impl Shared {
 
     async fn heal_note(&self, note: &HealNote) -> Result<(), lakeport_object::Error> {
         let Some(write) = self.engine.reference(note.write, note.group).await? else {
-            // Gone meanwhile: overwritten or deleted.
+            // The write was overwritten or deleted meanwhile.
             return Ok(());
         };
         if note.finding == Finding::Damaged {
@@ -45,7 +45,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Settles what others left half done to buckets: such as a process that died.
+    /// Finishes bucket operations that were interrupted, for example by a crash.
     async fn settle_buckets(&self) {
         if !self.duties.tends_cluster() {
             return;
@@ -55,7 +55,7 @@ impl Shared {
         }
     }
 
-    /// Tells drives the epochs that they have not heard of.
+    /// Sends drives the placement epochs that they have missed.
     async fn tell_epochs(&self) {
         match self.engine.tell_epochs().await {
             Ok(drives) if drives.is_empty() => {}
@@ -64,7 +64,7 @@ impl Shared {
         }
     }
 
-    /// Heals the degraded writes that no note told of, such as those of a process that died.
+    /// Heals the degraded writes that no note covers, such as those of a crashed process.
     pub(crate) async fn heal_backlog(self: Arc<Self>, task: Task) {
         task.allow_long_rounds();
         self.settle_buckets().await;
@@ -73,7 +73,7 @@ impl Shared {
         loop {
             let due = self.backlog_due.notified();
             if tokio::time::timeout(pause, due).await.is_ok() {
-                // A drive that came back is known to all by then.
+                // Give all nodes time to see that the drive is back.
                 tokio::time::sleep(SETTLE).await;
                 self.tell_epochs().await;
             }
@@ -83,7 +83,7 @@ impl Shared {
 
     /// Sets the pause before the next round, which grows while shards are left.
     async fn backlog_round(&self, pause: &mut Duration) -> Result<(), Failure> {
-        // Each time: what was begun is left to the one who began it until it has grown old.
+        // This runs every round, because an operation is left to its initiator until it is stale.
         self.settle_buckets().await;
         let map = self.map().await?;
         let homes = map.index_groups.keys().copied();

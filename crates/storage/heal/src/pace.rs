@@ -5,28 +5,28 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Holds work back to so many bytes per second, whoever does it.
+/// A rate limiter in bytes per second, shared by all its callers.
 ///
-/// What was done is paid for afterwards, so one large shard goes at full speed and the rest behind it
-/// waits: over minutes the speed is right.
+/// A caller waits after its transfer, so one large shard goes at full speed and the work behind it
+/// is delayed. The rate holds on average over minutes.
 #[derive(Default)]
 pub(crate) struct Pace {
-    /// When all that was done so far is paid for.
+    /// When the bytes counted so far are within the rate.
     paid: Mutex<Option<Instant>>,
 }
 
-/// No shard takes longer, whatever the speed.
+/// Caps the wait for one transfer, however low the rate is.
 const WAIT_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 impl Pace {
-    /// Waits until `bytes` that were just written or read are paid for; a speed of 0 is no limit.
+    /// Counts `bytes` and waits until they are within the rate. A rate of 0 means no limit.
     pub(crate) async fn keep(&self, bytes: u64, bytes_per_s: u64) {
         if let Some(until) = self.reserve(bytes, bytes_per_s) {
             tokio::time::sleep_until(until).await;
         }
     }
 
-    /// Counts `bytes`, and says when they are paid for; `None` without a limit.
+    /// Counts `bytes` and returns the end of the wait, or `None` if there is no limit.
     fn reserve(&self, bytes: u64, bytes_per_s: u64) -> Option<Instant> {
         let ms = bytes.saturating_mul(1_000).checked_div(bytes_per_s)?;
         let mut paid = self.paid.lock();
@@ -37,7 +37,7 @@ impl Pace {
 }
 
 impl Shared {
-    /// Waits until bytes that were written or read are within the speed that the operator allows.
+    /// Counts `bytes` against `heal.speed`, and waits until they are within it.
     pub(crate) async fn keep_pace(&self, bytes: u64) {
         if let Some(until) = self.reserve_pace(bytes).await {
             tokio::time::sleep_until(until).await;
@@ -68,7 +68,7 @@ mod tests {
         let work = (0..10).map(|_| pace.keep(1_000_000, 1_000_000));
         futures::future::join_all(work).await;
         assert_eq!(started.elapsed().as_secs(), 10);
-        // What was not used is not saved up.
+        // Unused capacity does not accumulate.
         tokio::time::sleep(Duration::from_secs(100)).await;
         pace.keep(5_000_000, 1_000_000).await;
         assert_eq!(started.elapsed().as_secs(), 115);

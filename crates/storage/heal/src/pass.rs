@@ -1,5 +1,5 @@
-//! A pass over all writes of placement groups: which groups, in what order. `dispatch.rs` shares them out over the nodes,
-//! and `batch.rs` processes their writes.
+//! Selects and orders the placement groups of a pass over all writes. `dispatch.rs` distributes
+//! them over the nodes, and `batch.rs` processes their writes.
 
 use crate::healer::Shared;
 use crate::job::Job;
@@ -11,37 +11,37 @@ use lakeport_types::{ErrorClass, HasClass, IndexGroupId, PlacementGroupId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Writes of one page of references.
+/// The page size for listing referenced writes.
 pub(crate) const PAGE: u32 = 500;
 
-/// Writes of one placement group that are looked at together: most are small, and each waits for several drives in turn.
+/// The number of writes of one placement group that are processed concurrently. Most are small, and
+/// each waits for several drives in turn.
 pub(crate) const WRITES_AT_ONCE: usize = 8;
 
-/// What a pass looks at.
+/// What a pass checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Scope {
     /// Writes that were committed with shards missing.
     HealBacklog,
     /// Every shard, byte by byte.
     Everything,
-    /// The same, at so many bytes per second, so that clients don't notice.
+    /// Like `Everything`, but limited to this many bytes per second so that clients don't notice.
     Scrub(u64),
     /// Every shard is read and counted, and none is written.
     Verify,
 }
 
-/// One pass.
 pub(crate) struct Pass<'a> {
     pub(crate) shared: &'a Shared,
     pub(crate) scope: Scope,
 }
 
 impl Pass<'_> {
-    /// Goes over the writes of these home groups to the end. A write that can't be healed is counted
-    /// and passed over.
+    /// Processes all writes of these home groups. A write that can't be healed is counted and
+    /// skipped.
     ///
     /// # Errors
-    /// When a group can't be listed: the pass is given up there.
+    /// Aborts the pass if a group can't be listed.
     pub(crate) async fn run(
         &self,
         map: &ClusterMap,
@@ -54,11 +54,12 @@ impl Pass<'_> {
             for (spare, class) in self.shared.ranked_classes(map, homes).await {
                 least_spare.entry(class.placement_group()).or_insert(spare);
             }
-            // There are tens of thousands of groups, and mostly none lacks anything.
+            // There may be tens of thousands of groups, and usually none has a backlog.
             let owing = self.owing(homes).await?;
             groups.retain(|group| owing.contains(&group.id));
         }
-        // What is nearest to losing data comes first, and last what is being refilled: most of it is there by then.
+        // The least redundant groups go first. Those being refilled go last, when most of their
+        // shards are already rebuilt.
         groups.sort_by_cached_key(|group| {
             let is_refilled = unfilled(group, map) != 0;
             let spare = least_spare.get(&group.id).copied().unwrap_or(usize::MAX);
@@ -81,7 +82,7 @@ impl Pass<'_> {
     }
 }
 
-/// Tells of a write that could not be healed, and says whether it has lost more than it can make up for.
+/// Logs and counts a write that could not be healed, and returns whether it is unrecoverable.
 pub(crate) fn report(write: &WriteRef, error: &Error) -> bool {
     let is_lost = error.class() == ErrorClass::Corruption;
     let result = if is_lost { "lost" } else { "failed" };

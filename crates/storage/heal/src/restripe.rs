@@ -1,10 +1,12 @@
-//! Old objects are laid out as new ones are.
+//! Rewrites old objects with the geometry that new objects get.
 //!
-//! A store that has grown cuts new objects into more shards: they take less space, or bear more losses. Those that lie in
-//! placement groups of the former layout are written again, object by object, until nothing is left there. Each node does it for
-//! the index groups that it tends. What it has done is in the index, so whoever follows it goes on from there.
+//! A store that has grown stripes new objects over more shards, which takes less space or tolerates
+//! more failures. Objects in placement groups of the former layout are rewritten one by one until
+//! those groups are empty. Each node handles the index groups that it tends. The index reflects the
+//! progress, so a successor resumes from there.
 //!
-//! For as long as garbage waits an object takes its space twice: when that gets short there is a pause.
+//! A rewritten object takes space twice until its old shards are collected, so the job pauses while
+//! space is low.
 
 use crate::grace::Space;
 use crate::healer::Shared;
@@ -21,47 +23,46 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often it is looked for groups that should be left.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
-/// A group that had nothing is looked at again after this time: an upload that began long ago may have ended there.
-const LOOK_AGAIN: Duration = Duration::from_secs(6 * 3_600);
-/// Writes asked for at a time.
+/// How often the job checks for outdated placement groups.
+const POLL_EVERY: Duration = Duration::from_secs(60);
+/// An empty group is checked again after this time, because a long upload may have completed in it.
+const RECHECK_AFTER: Duration = Duration::from_secs(6 * 3_600);
+/// The page size for listing writes.
 const PAGE: u32 = 200;
-/// Writes that a node makes at a time: clients have to share the drives with them.
+/// The number of concurrent rewrites on a node. It is low because clients share the drives.
 const AT_ONCE: usize = 4;
-/// Buckets asked for at a time.
+/// The page size for listing buckets.
 const BUCKETS: usize = 1_000;
 
-/// Groups in which a home group had nothing when it was asked.
-type Left = HashMap<(IndexGroupId, PlacementGroupId), Instant>;
+/// When each placement group was last found to hold no writes of a home group.
+type Emptied = HashMap<(IndexGroupId, PlacementGroupId), Instant>;
 
-/// The objects of one home group, and where they should not be.
+/// The state of moving one home group's objects out of the outdated `groups`.
 struct Removal<'a> {
     home: IndexGroupId,
     groups: &'a [PlacementGroupId],
     job: &'a Job,
     copies: MovedCopies,
-    /// Versions in the home group, and those that were looked at.
+    /// The number of versions in the home group, of which `seen` have been visited.
     n_objects: u64,
     seen: u64,
-    /// Writes that could not be read or written just then.
+    /// Writes that could not be read or rewritten in this run.
     failed: u64,
 }
 
 impl Shared {
-    /// Looks for old objects for ever.
     pub(crate) async fn restripe(self: Arc<Self>, task: Task) {
         task.allow_long_rounds();
-        let mut left = Left::new();
+        let mut emptied = Emptied::new();
         loop {
-            task.round_after(LOOK_EVERY, async {
+            task.round_after(POLL_EVERY, async {
                 let Some(map) = self.map_to_restripe().await? else {
                     return Ok(());
                 };
                 let (outdated, mut result) = (outdated(&map), Ok(()));
                 for home in map.index_groups.keys().copied() {
                     if self.duties.tends(home)
-                        && let Err(error) = self.leave(home, &outdated, &mut left).await
+                        && let Err(error) = self.vacate(home, &outdated, &mut emptied).await
                     {
                         result = Err(format!("paused in index group {home}: {error}").into());
                     }
@@ -72,7 +73,8 @@ impl Shared {
         }
     }
 
-    /// The map, while objects may be written again: all nodes understand it, operators want it, and there is space.
+    /// Returns the map if restriping may run: all nodes support it, rebalancing is enabled, and
+    /// space is ample.
     async fn map_to_restripe(&self) -> Result<Option<Arc<ClusterMap>>, Failure> {
         let (view, map) = self.control(Freshness::Confirmed).await?;
         let space = Space::of(self.engine.least_free_percent(&map));
@@ -80,21 +82,21 @@ impl Shared {
         Ok((view.is_rebalanced() && is_understood && space == Space::Ample).then_some(map))
     }
 
-    /// Has the objects of a home group leave these groups.
-    async fn leave(
+    /// Moves the objects of a home group out of the `outdated` groups.
+    async fn vacate(
         &self,
         home: IndexGroupId,
         outdated: &[PlacementGroupId],
-        left: &mut Left,
+        emptied: &mut Emptied,
     ) -> Result<(), Error> {
         let mut groups = Vec::new();
         for group in outdated {
-            let is_left = left.get(&(home, *group));
-            if is_left.is_some_and(|at| at.elapsed() < LOOK_AGAIN) {
+            let emptied_at = emptied.get(&(home, *group));
+            if emptied_at.is_some_and(|at| at.elapsed() < RECHECK_AFTER) {
                 continue;
             }
             if !self.may_have_writes(home, *group).await? {
-                left.insert((home, *group), Instant::now());
+                emptied.insert((home, *group), Instant::now());
             } else {
                 groups.push(*group);
             }
@@ -122,7 +124,8 @@ impl Shared {
         done.map(drop)
     }
 
-    /// Whether rows of an index group may name writes in a placement group. With key ranges, those can be of any home.
+    /// Whether rows of an index group may name writes in a placement group. With key ranges, those
+    /// can be of any home.
     async fn may_have_writes(
         &self,
         host: IndexGroupId,
@@ -143,7 +146,8 @@ impl Shared {
         Ok(false)
     }
 
-    /// Returns how many writes could not be read or written: they stay where they are, and the next look tries them again.
+    /// Returns the number of writes that could not be rewritten. They stay where they are, and the
+    /// next round retries them.
     async fn remove_objects(&self, mut removal: Removal<'_>) -> Result<u64, Error> {
         let mut after: Option<String> = None;
         loop {
@@ -204,7 +208,8 @@ impl Shared {
             let writing = writing.buffer_unordered(AT_ONCE);
             removal.failed += writing.fold(0, async |all, one| all + one).await;
             removal.seen += page.n_objects;
-            // Objects are spread evenly over the groups: where half of them were looked at, half of each group is done.
+            // Objects are spread evenly over the groups, so the fraction of objects that were
+            // visited is also the progress of each group.
             let (seen, all) = (removal.seen, removal.n_objects.max(removal.seen));
             removal.job.part_done(seen, all, self.clock.wall());
             after = page.next;
@@ -219,18 +224,19 @@ fn is_gone(error: &Error) -> bool {
     error.class() == ErrorClass::NotFound || *error == Error::SourceGone
 }
 
-/// Closed groups whose objects would be cut otherwise today.
+/// Returns the closed groups whose geometry differs from that of every open group of their storage
+/// class.
 fn outdated(map: &ClusterMap) -> Vec<PlacementGroupId> {
     let groups = map.placement_groups.values();
-    let of_today: HashSet<_> = groups
+    let current: HashSet<_> = groups
         .filter(|group| group.open)
         .map(|group| (&group.storage_class, group.geometry))
         .collect();
     let groups = map.placement_groups.values();
     let outdated = groups.filter(|group| {
-        let is_of_today = of_today.contains(&(&group.storage_class, group.geometry));
-        let has_successor = of_today.iter().any(|(class, _)| **class == group.storage_class);
-        !group.open && !is_of_today && has_successor
+        let is_current = current.contains(&(&group.storage_class, group.geometry));
+        let has_successor = current.iter().any(|(class, _)| **class == group.storage_class);
+        !group.open && !is_current && has_successor
     });
     outdated.map(|group| group.id).collect()
 }

@@ -1,11 +1,11 @@
-//! Scrub: every shard is read again within some weeks, and what has rotted is written again while there is
-//! enough left to do it from.
+//! The scrub reads every shard once in some weeks, and rebuilds corrupt ones while enough
+//! redundancy remains.
 //!
-//! The interval is divided among the placement groups in the order of their numbers, and wall time says
-//! whose turn it is. So nothing has to be remembered: a node that starts begins with the group whose turn
-//! it is then, and what a restart cut off is read again. Of each group one node has all shards read, each
-//! on the node that has it: no byte is read twice, none crosses the network. A node that is behind works on
-//! several groups at a time, as many as its drives allow.
+//! The interval is divided into one slot per placement group, in id order, and wall time determines
+//! the current slot. No state is stored: a node that starts begins with the current slot's group,
+//! and reads it again if a restart interrupted it. One node coordinates each group, and every shard
+//! is verified on the node that has it, so no byte is read twice or crosses the network. A node
+//! that is behind scrubs as many groups concurrently as its drives allow.
 
 use crate::batch::Batch;
 use crate::healer::Shared;
@@ -24,15 +24,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A node that starts has more urgent work.
-const FIRST_LOOK_AFTER: Duration = Duration::from_secs(60);
-/// How often it is looked whose turn it is. A node that is behind is idle for so long between two rounds.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// A group is read faster than its turn is long, since groups differ, and nodes are down at times.
-const HASTE: u64 = 2;
-/// Slower than this nothing is gained for clients.
+const START_DELAY: Duration = Duration::from_secs(60);
+/// How often the schedule is checked. A node that is behind idles this long between rounds.
+const POLL_EVERY: Duration = Duration::from_secs(10);
+/// A group is read this many times faster than its slot requires, because groups differ in size and
+/// nodes are sometimes down.
+const SPEED_FACTOR: u64 = 2;
+/// The minimum rate in bytes per second. A lower one would not benefit clients.
 const SPEED_MIN: u64 = 4 * 1024 * 1024;
 
-/// Turns since the epoch: which groups have had theirs.
+/// A position in the schedule. `next` counts slots since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Schedule {
     every: Duration,
@@ -46,24 +47,23 @@ impl Schedule {
         Self { every, n_groups, next: u64::try_from(next).unwrap_or(u64::MAX) }
     }
 
-    /// The turns that are due when it is `now`'s, as places in the order of groups. Who is behind by more
-    /// than all groups goes round only once.
+    /// Returns the slots that are due up to `now`, each with the index of its group. A node that is
+    /// more than a full cycle behind visits each group only once.
     fn until(self, now: Self) -> impl Iterator<Item = (u64, usize)> {
         let n_groups = self.n_groups;
         let from = self.next.max((now.next + 1).saturating_sub(n_groups));
-        let place = move |slot| usize::try_from(slot % n_groups).unwrap_or(0);
-        (from..=now.next).map(move |slot| (slot, place(slot)))
+        let index = move |slot| usize::try_from(slot % n_groups).unwrap_or(0);
+        (from..=now.next).map(move |slot| (slot, index(slot)))
     }
 }
 
 impl Shared {
-    /// Scrubs for ever.
     pub(crate) async fn scrub(self: Arc<Self>, task: Task) {
         task.allow_long_rounds();
-        let (mut schedule, mut pause) = (None, FIRST_LOOK_AFTER);
+        let (mut schedule, mut pause) = (None, START_DELAY);
         loop {
             task.round_after(pause, self.scrub_due(&mut schedule)).await;
-            pause = LOOK_EVERY;
+            pause = POLL_EVERY;
         }
     }
 
@@ -78,8 +78,8 @@ impl Shared {
         let now = Schedule::at(self.clock.wall(), every, n_groups);
         let known = known.filter(|t| (t.every, t.n_groups) == (every, n_groups));
         let mut due = Vec::new();
-        for (slot, place) in known.unwrap_or(now).until(now) {
-            let group = map.placement_groups.values().nth(place);
+        for (slot, index) in known.unwrap_or(now).until(now) {
+            let group = map.placement_groups.values().nth(index);
             if let Some(group) = group.filter(|group| self.scrubs(group, &map)) {
                 due.push((group.id, every.as_secs() * (now.next - slot) / n_groups));
             }
@@ -93,15 +93,16 @@ impl Shared {
         Ok(round)
     }
 
-    /// Whether this node has a group scrubbed: the one with the first of its drives that is up. Groups are
-    /// laid out so that each drive is the first of some.
+    /// Whether this node coordinates a group's scrub, which it does if it has the group's first
+    /// drive that is up. Groups are laid out so that each drive is the first of some.
     fn scrubs(&self, group: &PlacementGroup, map: &ClusterMap) -> bool {
         let mut drives = group.positions.iter().map(|position| position.drive);
         let first = drives.find(|drive| !map.is_known_down(*drive));
         first.is_some_and(|drive| self.duties.tends_drive(drive))
     }
 
-    /// Scrubs groups, each given with the seconds since its turn. One that fails does not stop the others.
+    /// Scrubs groups, each given with the seconds since its turn. One that fails does not stop the
+    /// others.
     async fn scrub_groups(
         &self,
         due: Vec<(PlacementGroupId, u64)>,
@@ -111,7 +112,7 @@ impl Shared {
         let ours = map.placement_groups.values();
         let ours = ours.filter(|group| self.scrubs(group, map)).count() as u64;
         let bytes = self.engine.used_bytes() / map.placement_groups.len() as u64 * ours;
-        let scope = Scope::Scrub((HASTE * bytes / every.as_secs().max(1)).max(SPEED_MIN));
+        let scope = Scope::Scrub((SPEED_FACTOR * bytes / every.as_secs().max(1)).max(SPEED_MIN));
         let works = |drive: DriveId| !map.is_known_down(drive) && self.duties.tends_drive(drive);
         let drives = map.drives.keys().filter(|drive| works(**drive)).count();
         let limit = node_limit(drives, widest(map));
@@ -170,18 +171,18 @@ mod tests {
         Schedule::at(TimestampMs(ms), DAY, n_groups)
     }
 
-    fn places(from: Schedule, now: Schedule) -> Vec<usize> {
-        from.until(now).map(|(_, place)| place).collect()
+    fn indexes(from: Schedule, now: Schedule) -> Vec<usize> {
+        from.until(now).map(|(_, index)| index).collect()
     }
 
     #[test]
-    fn every_group_has_its_turn() {
+    fn every_group_has_a_slot() {
         let hour = 3_600_000;
         let mut next = at(1_795_132_800_000, 24);
         let mut seen = Vec::new();
         for n in 1..=24 {
             let now = at(1_795_132_800_000 + n * hour, 24);
-            seen.extend(places(next, now));
+            seen.extend(indexes(next, now));
             next.next = now.next + 1;
         }
         seen.sort_unstable();
@@ -190,16 +191,16 @@ mod tests {
     }
 
     #[test]
-    fn who_starts_begins_with_the_group_whose_turn_it_is() {
+    fn a_starting_node_begins_with_the_current_slot() {
         let now = at(1_795_132_800_000 + 7 * 3_600_000, 24);
-        assert_eq!(places(now, now), [usize::try_from(now.next % 24).unwrap()]);
-        // A turn was done: nothing is due before the next one.
+        assert_eq!(indexes(now, now), [usize::try_from(now.next % 24).unwrap()]);
+        // After a slot is done, nothing is due until the next one.
         let done = Schedule { next: now.next + 1, ..now };
-        assert_eq!(places(done, now), Vec::<usize>::new());
-        // After weeks behind, all of them once.
+        assert_eq!(indexes(done, now), Vec::<usize>::new());
+        // A node that is weeks behind scrubs each group once.
         let long_ago = Schedule { next: 3, ..now };
-        assert_eq!(places(long_ago, now).len(), 24);
+        assert_eq!(indexes(long_ago, now).len(), 24);
         // A clock that is set back repeats nothing.
-        assert_eq!(places(now, at(0, 24)), Vec::<usize>::new());
+        assert_eq!(indexes(now, at(0, 24)), Vec::<usize>::new());
     }
 }

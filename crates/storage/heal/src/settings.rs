@@ -1,18 +1,18 @@
-//! Intervals of the workers. What operators set is declared in `lakeport_settings`.
+//! The intervals of the background jobs. Operator settings are declared in `lakeport_settings`.
 
 use std::time::Duration;
 
-/// Pace of the workers.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// How often garbage is looked for, while there is space.
+    /// The pause between garbage collections while space is ample.
     pub garbage_every: Duration,
-    /// How often degraded writes are looked for beside what is noted. Until then nobody knows that all is well.
+    /// The pause between rounds of the heal backlog, which find the degraded writes that no note
+    /// covers.
     pub backlog_every: Duration,
-    /// How far apart rounds get that leave some of them, as for a node that is down: each waits twice as long as the one
-    /// before.
+    /// The upper bound of that pause. It doubles after each round that leaves shards unhealed, as
+    /// happens while a node is down.
     pub backlog_again: Duration,
-    /// How often it is looked what positions that moved away have left behind.
+    /// The pause between searches for shards that moves have left behind.
     pub leftovers_every: Duration,
 }
 

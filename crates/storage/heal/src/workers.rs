@@ -12,22 +12,26 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 
-/// Shard checks that are in flight for each drive, on average. A drive runs fewer at a time and queues the rest, so that
-/// it stays busy although the placement groups in progress cover the drives unevenly.
+/// Shard checks that are in flight for each drive, on average. A drive runs fewer at a time and
+/// queues the rest, so that it stays busy although the placement groups in progress cover the
+/// drives unevenly.
 const CHECKS_PER_DRIVE: usize = 16;
 /// Most writes of one scope that a node works on at a time.
 const NODE_LIMIT_MAX: usize = 256;
-/// A node's limit is spread over placement groups at this many writes each, so that it reaches many drives.
+/// A node's limit is spread over placement groups at this many writes each, so that it reaches many
+/// drives.
 const WRITES_PER_GROUP: u32 = 4;
-/// Permits of a node for one scope. A write takes a share that depends on the node's limit, which changes with its drives.
+/// Permits of a node for one scope. A write takes a share that depends on the node's limit, which
+/// changes with its drives.
 const PERMITS: u32 = 1 << 20;
 
 /// Reaches the other nodes of a cluster.
 pub trait BatchPeers: Send + Sync + 'static {
-    /// Has a node call [`crate::Healer::run_batch`], which takes at most `timeout`. Dropping the future ends the batch.
+    /// Calls [`crate::Healer::run_batch`] on a node, and waits for at most `timeout`. Dropping the
+    /// future cancels the batch.
     ///
     /// # Errors
-    /// Why there is no report, for the log. The node may have done any part of the batch.
+    /// Returns a message for the log. The node may have done any part of the batch.
     fn run(
         &self,
         node: NodeId,
@@ -40,15 +44,17 @@ pub trait BatchPeers: Send + Sync + 'static {
 pub(crate) struct Cluster {
     pub(crate) node: NodeId,
     pub(crate) peers: Arc<dyn BatchPeers>,
-    /// Where batches for other nodes run. Their calls arrive on the runtime of Raft, which must not rebuild shards.
+    /// Where batches for other nodes run. Their calls arrive on the runtime of Raft, which must not
+    /// rebuild shards.
     runtime: Handle,
 }
 
 /// This node's side of all passes.
 pub(crate) struct Workers {
-    /// Unset on a node that is alone.
+    /// Unset on a single node.
     cluster: OnceLock<Cluster>,
-    /// One for each scope, so that a verify that waits for a drive does not hold up the heal backlog.
+    /// One for each scope, so that a verify that waits for a drive does not hold up the heal
+    /// backlog.
     permits: [Semaphore; 4],
 }
 
@@ -71,7 +77,8 @@ impl Workers {
         self.cluster.get()
     }
 
-    /// Waits until fewer than `limit` writes of a scope are in progress here, whichever nodes coordinate them.
+    /// Waits until fewer than `limit` writes of a scope are in progress here, whichever nodes
+    /// coordinate them.
     pub(crate) async fn admit(&self, scope: Scope, limit: u32) -> Option<SemaphorePermit<'_>> {
         let permits = match scope {
             Scope::HealBacklog => &self.permits[0],
@@ -98,13 +105,14 @@ impl Shared {
     }
 }
 
-/// Shards of a write in the widest placement group.
+/// Returns the number of shards per write in the widest placement group.
 pub(crate) fn widest(map: &ClusterMap) -> usize {
     let groups = map.placement_groups.values();
     groups.map(|g| g.positions.len()).max().unwrap_or(1)
 }
 
-/// Writes that a node with so many working drives takes on at a time, when each has `width` shards.
+/// Returns how many writes of `width` shards a node with this many working drives processes
+/// concurrently.
 pub(crate) fn node_limit(drives: usize, width: usize) -> u32 {
     let limit = (drives * CHECKS_PER_DRIVE).div_ceil(width.max(1));
     u32::try_from(limit.clamp(WRITES_AT_ONCE, NODE_LIMIT_MAX)).unwrap_or(u32::MAX)

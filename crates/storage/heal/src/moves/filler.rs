@@ -1,7 +1,7 @@
 //! Fills the drives of this node with the positions that move to them.
 
 use super::refill::replaced;
-use super::steps::{NotYet, attempt, positions_of};
+use super::steps::{MoveError, attempt, positions_of};
 use crate::healer::Shared;
 use crate::job::{Job, JobKind, JobState};
 use crate::pass::{PAGE, WRITES_AT_ONCE};
@@ -17,39 +17,38 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// How often it is looked for positions to fill.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// From when this node sees a move until it acts on it. By then a write that looks at the map finds the move
-/// there: none that was confirmed last more than 800 ms ago is used (ARCHITECTURE.md §5).
+/// How often the map is checked for positions to fill.
+const POLL_EVERY: Duration = Duration::from_secs(2);
+/// The delay between seeing a move and acting on it. After it every writer that reads the map sees
+/// the move, because no map is used more than 800 ms after it was confirmed (ARCHITECTURE.md §5).
 const SETTLE: Duration = Duration::from_secs(2);
-/// How often it is asked whether the writes from before a move are over: nodes renew their epochs every
-/// half minute.
+/// How often the filler checks whether the writes from before a move have finished. Nodes renew
+/// their epochs every half minute.
 const FENCE_EVERY: Duration = Duration::from_secs(5);
-/// Wait before the next attempt at a group, which doubles each time.
+/// The bounds of the exponential backoff between attempts at a group.
 const RETRY_MIN: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(300);
 
-/// What this process knows of the groups it fills.
+/// The state of the groups that this process is filling.
 #[derive(Default)]
 struct Attempts {
-    running: JoinSet<(PlacementGroupId, Result<(), NotYet>)>,
+    running: JoinSet<(PlacementGroupId, Result<(), MoveError>)>,
     groups: HashMap<PlacementGroupId, Attempt>,
-    /// From the first group that is filled until there is none.
+    /// One job spans the time from the first group until none remains.
     job: Option<Arc<Job>>,
 }
 
 struct Attempt {
-    /// When the next may begin; none while one is running.
+    /// When the next attempt may start; `None` while one is running.
     due: Option<Instant>,
     pause: Duration,
 }
 
 impl Shared {
-    /// Fills drives for ever.
     pub(crate) async fn fill_positions(self: Arc<Self>, task: Task) {
         let mut attempts = Attempts::default();
         loop {
-            task.round_after(LOOK_EVERY, async {
+            task.round_after(POLL_EVERY, async {
                 let mut round = Round::Pending;
                 while let Some(ended) = attempts.running.try_join_next() {
                     let (group, result) = ended?;
@@ -74,13 +73,13 @@ impl Shared {
         });
         if groups.is_empty() && attempts.groups.is_empty() {
             if let Some(job) = attempts.job.take() {
-                // What an attempt said is over.
+                // The errors of earlier attempts no longer apply.
                 job.update(|view| view.message.clear());
                 job.end(JobState::Done, self.clock.wall());
             }
             return;
         }
-        // What is nearest to losing data comes first.
+        // The groups with the least redundancy go first.
         groups.sort_by_key(|(group, _)| map.margin(group));
         for (group, shards) in groups {
             let Some(placed) = Placed::of(map, group.id) else {
@@ -96,8 +95,8 @@ impl Shared {
         }
     }
 
-    /// Positions of a group that move to drives of this node, as bits. A drive that took the place of
-    /// another is [refilled](super::refill).
+    /// Returns a bit mask of the positions that are moving to this node's drives. Replacement
+    /// drives are left out, because they are [refilled](super::refill).
     fn to_fill(&self, group: &PlacementGroup, map: &ClusterMap) -> u32 {
         let is_ours =
             |drive, previous| !replaced(map, previous, drive) && self.duties.tends_drive(drive);
@@ -108,7 +107,7 @@ impl Shared {
 }
 
 impl Attempts {
-    /// The job under which a group is filled, if now is the time for it.
+    /// Starts an attempt at a group if one is due, and returns the job that it reports to.
     fn begin(&mut self, group: PlacementGroupId, shared: &Shared) -> Option<Arc<Job>> {
         let is_new = !self.groups.contains_key(&group);
         let attempt = self
@@ -127,14 +126,14 @@ impl Attempts {
         Some(Arc::clone(job))
     }
 
-    fn end(&mut self, group: PlacementGroupId, result: &Result<(), NotYet>) {
+    fn end(&mut self, group: PlacementGroupId, result: &Result<(), MoveError>) {
         if let Err(error) = result {
             tracing::info!(%group, %error, "shard move incomplete; will retry");
             if let Some(job) = &self.job {
                 job.update(|view| view.message = format!("placement group {group}: {error}"));
             }
         }
-        // Also after a release: it may not be in the next map that is looked at.
+        // Back off after a release too, because the next map may not show it yet.
         if let Some(attempt) = self.groups.get_mut(&group) {
             attempt.due = Some(Instant::now() + attempt.pause);
             attempt.pause = (attempt.pause * 2).min(RETRY_MAX);
@@ -152,8 +151,8 @@ struct Filling<'a> {
 }
 
 impl Filling<'_> {
-    /// The steps of the module's description.
-    async fn run(&self) -> Result<(), NotYet> {
+    /// Runs the six steps that [`super`] describes.
+    async fn run(&self) -> Result<(), MoveError> {
         if Mutant::EmptyMoves.is_on() {
             return self.release().await;
         }
@@ -161,7 +160,7 @@ impl Filling<'_> {
         for drive in positions_of(self.shards).filter_map(|shard| self.placed.home(shard)) {
             self.shared.drive_locks.pass(drive).await;
         }
-        self.tell().await?;
+        self.send_epoch().await?;
         let mut begun = self.shared.engine.begun_writes().await?;
         self.bring_all(&begun, Depth::Verify).await?;
         while !self.shared.engine.are_over(&mut begun).await? {
@@ -172,17 +171,18 @@ impl Filling<'_> {
         self.release().await
     }
 
-    async fn tell(&self) -> Result<(), NotYet> {
+    async fn send_epoch(&self) -> Result<(), MoveError> {
         let engine = &self.shared.engine;
-        let untold = engine.tell_previous(&self.placed, self.shards).await;
-        match untold.first() {
-            Some(silent) => Err(NotYet::Silent(*silent)),
+        let unreached = engine.tell_previous(&self.placed, self.shards).await;
+        match unreached.first() {
+            Some(silent) => Err(MoveError::Unreachable(*silent)),
             None => Ok(()),
         }
     }
 
-    /// Brings every write home that is referred to. One that can't be brought is passed over at first.
-    async fn bring_all(&self, begun: &BegunWrites, depth: Depth) -> Result<(), NotYet> {
+    /// Copies every referenced write to the new drives. A write that fails is skipped, and fails
+    /// the attempt at the end.
+    async fn bring_all(&self, begun: &BegunWrites, depth: Depth) -> Result<(), MoveError> {
         let _guard = self.shared.filling.acquire().await;
         let mut left = Left::default();
         for home in begun.homes() {
@@ -190,7 +190,7 @@ impl Filling<'_> {
         }
         match left.writes {
             0 => Ok(()),
-            n => Err(NotYet::Left(n, left.last)),
+            n => Err(MoveError::Left(n, left.last)),
         }
     }
 
@@ -199,15 +199,16 @@ impl Filling<'_> {
         home: IndexGroupId,
         depth: Depth,
         left: &mut Left,
-    ) -> Result<(), NotYet> {
+    ) -> Result<(), MoveError> {
         let mut after = None;
         loop {
             let map = self.shared.check_placed(&self.placed).await?;
-            // A copy is cheaper than what is made from others, and the drive is expected back.
+            // Wait for a drive that is down: it should return, and copying is cheaper than
+            // rebuilding.
             let mut previous = positions_of(self.shards).filter_map(|s| self.placed.previous(s));
             let down = previous.find(|drive| map.is_known_down(*drive));
             if let Some(down) = down.filter(|_| depth == Depth::Verify) {
-                return Err(NotYet::Silent(down));
+                return Err(MoveError::Unreachable(down));
             }
             let engine = &self.shared.engine;
             let page = engine.references(home, self.placed.id(), after, PAGE, false);
@@ -228,7 +229,8 @@ impl Filling<'_> {
         }
     }
 
-    /// Brings one write home; says why not, when the previous drives may still be needed for it.
+    /// Copies or rebuilds one write's shards. Fails if the previous drives may still be needed for
+    /// it.
     async fn bring(&self, write: &WriteRef, depth: Depth) -> Result<(), String> {
         let engine = &self.shared.engine;
         let brought = engine.bring_home(write, &self.placed, self.shards, depth);
@@ -259,7 +261,7 @@ impl Filling<'_> {
         Err(format!("{}: {why}", write.id()))
     }
 
-    async fn release(&self) -> Result<(), NotYet> {
+    async fn release(&self) -> Result<(), MoveError> {
         self.shared.release(&self.placed, self.shards).await?;
         let released = u64::from(self.shards.count_ones());
         metrics::counter!("lakeport_positions_moved_total").increment(released);
@@ -268,7 +270,7 @@ impl Filling<'_> {
     }
 }
 
-/// Writes that were passed over.
+/// The number of writes that were skipped, and the last error.
 #[derive(Default)]
 struct Left {
     writes: u64,

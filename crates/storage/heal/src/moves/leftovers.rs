@@ -1,4 +1,4 @@
-//! Takes off the drives of this node what belongs to others by now.
+//! Removes leftovers from this node's drives: shards whose positions have moved to other drives.
 
 use crate::duties::Duties;
 use crate::healer::Shared;
@@ -15,40 +15,39 @@ use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
-/// A drive that takes longer for one step holds up nobody but those who fill it.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two attempts to delete from a drive that did not say whether it has.
-const AGAIN_AFTER: Duration = Duration::from_secs(5);
+/// The time limit of one step. A slower drive then delays only the moves to that drive.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The delay before retrying a deletion whose outcome is unknown.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Placement groups of which nothing is left over on a drive, with the epoch they had then. Looked at again
-/// when the epoch has risen.
+/// The placement groups that have no leftovers on a drive, with their epoch at the time of the
+/// check. A group is checked again when its epoch changes.
 type Clean = HashMap<(DriveId, PlacementGroupId), u64>;
 
 /// How often drives that were found clean are checked again.
 const RECHECK_EVERY: Duration = Duration::from_hours(6);
 
 impl Shared {
-    /// Takes off what positions that were released have left behind.
     pub(crate) async fn remove_leftovers(self: Arc<Self>, task: Task) {
         task.allow_long_rounds();
         let mut clean = Clean::new();
         let mut since = Instant::now();
         loop {
             task.round_after(self.settings.leftovers_every, async {
-                // Some shards come late, by an old map: everything is looked at again now and then.
+                // A writer with a stale map may deliver a shard late, so recheck periodically.
                 if since.elapsed() > RECHECK_EVERY {
                     clean.clear();
                     since = Instant::now();
                 }
                 let (view, map) = self.control(Freshness::Confirmed).await?;
-                // What a restored map takes for leftovers may be needed by another backup.
+                // Another backup may need the shards that a restored map regards as leftovers.
                 if view.is_restore_pending() {
                     return Ok(());
                 }
                 drop(view);
                 let mut result = Ok(());
                 for (id, drive) in &map.drives {
-                    // A drive that is given up or leaves keeps what it has: nobody needs the space.
+                    // A failed or draining drive keeps its shards, as its space is not needed.
                     if drive.state == DriveState::DriveOk
                         && self.duties.tends_drive(*id)
                         && let Err(error) = self.leftover_round(*id, &map, &mut clean).await
@@ -69,7 +68,7 @@ impl Shared {
         clean: &mut Clean,
     ) -> Result<(), Error> {
         for (id, group) in &map.placement_groups {
-            // Where the drive has a place, the search for orphans looks at every shard anyway.
+            // The orphan search covers the groups in which the drive has a position.
             if names(group, drive) || clean.get(&(drive, *id)) == Some(&group.epoch) {
                 continue;
             }
@@ -85,8 +84,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Takes off a drive what is left over there of a placement group, and says how many shards have to
-    /// stay for now.
+    /// Removes a placement group's leftovers from a drive, and returns the number that must stay
+    /// for the time being.
     pub(crate) async fn leftovers_of(
         &self,
         drive: DriveId,
@@ -96,7 +95,7 @@ impl Shared {
         let mut kept = 0;
         loop {
             let step = self.leftover_step(drive, group, after);
-            let found = tokio::time::timeout(PATIENCE, step).await;
+            let found = tokio::time::timeout(STEP_TIMEOUT, step).await;
             let found = found.map_err(|_| Error::Unavailable {
                 what: format!("drive {drive} is still deleting"),
             })??;
@@ -126,7 +125,8 @@ impl Shared {
             spent: found.spent.clone(),
             _guard: slot,
         };
-        // In a task of its own: the turn ends when they are gone for certain, whoever waits for it.
+        // A separate task holds the lock until the deletion is confirmed, even if the caller times
+        // out.
         let removed = tokio::spawn(removal.run()).await;
         removed.map_err(|error| Error::Internal { what: error.to_string() })?;
         Ok(found)
@@ -143,13 +143,14 @@ struct Removal {
 }
 
 impl Removal {
-    /// Deletes until the drive says that it has, or is not here any more. A deletion without an outcome may
-    /// still come, and until it has nobody may take a shard on the drive for one that stays.
+    /// Retries until the drive confirms the deletion or leaves this node. A deletion with an
+    /// unknown outcome may still take effect, and until then a filler must not rely on any shard of
+    /// the drive.
     async fn run(self) {
         let drive = self.drive;
         while let Err(error) = self.engine.remove_leftovers(drive, &self.spent).await {
             tracing::warn!(%drive, %error, "could not confirm that obsolete shards were deleted");
-            tokio::time::sleep(AGAIN_AFTER).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             if !self.duties.tends_drive(drive) {
                 return;
             }

@@ -1,59 +1,64 @@
-//! Positions of placement groups go from drive to drive while clients run, and nothing acknowledged is
-//! lost.
+//! Moves positions of placement groups between drives online, without losing an acknowledged write.
 //!
-//! Control state says where a position belongs (its *home*) and, until it is released, where it was (its
-//! *previous* drive). One node [plans](planner) which positions move. The node that has the new drive
-//! [fills](filler) it, and then has the previous drive released. The node that has the previous drive takes
-//! [what is left over](leftovers) there off it. Nobody remembers anything: each of them goes on from the
-//! map, whoever was cut off where.
+//! Control state records the drive that a position is assigned to (its *home*) and, until the
+//! position is released, its *previous* drive. One node [plans](planner) the moves. The node with
+//! the new drive [fills](filler) it and then releases the previous drive. The node with the
+//! previous drive removes the [leftovers]. None of them keeps durable state of its own, so each
+//! resumes from the map after an interruption.
 //!
 //! # Filling a position
 //!
-//! The map names the new drive by now, at epoch E of the group.
+//! The map already names the new drive, at epoch E of the group.
 //!
-//! 1. The previous drive is **told** epoch E. From then on it refuses to begin writes of older maps.
-//! 2. The first write epoch that is **not given out yet**, N, is read from every index group.
-//! 3. Every write that is referred to is **brought home**, copied or rebuilt, and read again there.
-//! 4. The **fence** of every index group has to reach its N.
-//! 5. A **last look** at every write that is referred to: what is not at home is brought there.
-//! 6. The previous drive is **released**, if the group is still at epoch E.
+//! 1. The filler **sends epoch E** to the previous drive, which then refuses to begin writes that
+//!    use older maps.
+//! 2. It reads N, the first write epoch that is **not yet issued**, from every index group.
+//! 3. It **copies or rebuilds** every referenced write onto the new drive, and verifies it there.
+//! 4. It waits until the **fence** of every index group has reached that group's N.
+//! 5. A **final pass** over all referenced writes copies whatever the new drive still lacks.
+//! 6. It **releases** the previous drive, provided that the group is still at epoch E.
 //!
-//! A drive that was put in the place of a lost one is [refilled](refill) instead: there is nothing to copy
-//! from and nobody to tell, and until it is done redundancy is missing.
+//! A replacement for a lost drive is [refilled](refill) instead: there is no drive to copy from or
+//! to notify, and redundancy is reduced until the refill is done.
 //!
 //! # Why nothing is lost
 //!
-//! A release is safe when no record, now or later, counts on a shard that only the previous drive has. A
-//! record counts on it if its write was begun there. That was before step 1 (the drive refuses others), so
-//! the write had its id before step 2, in an epoch below N. After step 4 it is committed or never will
-//! be. Committed, it was listed in step 5, which asks the index groups again, and was at home when
-//! step 6 came.
+//! A release is safe when no present or future record relies on a shard that only the previous
+//! drive has. A record relies on that drive only if its write began there. That happened before
+//! step 1, because the drive refuses later ones, so the write had its id before step 2, in an epoch
+//! below N. After step 4 the write is committed or never will be. If it is committed, step 5 lists
+//! it, because that step queries the index groups again, and so it is on the new drive before step
+//! 6.
 //!
-//! - **A writer with a stale map** is refused by the previous drive, and its write goes on without the shard
-//!   as a degraded write. So that this hardly ever happens, step 1 waits until no map may be used any more that does
-//!   not know of the move. Where the previous drive was *given up* nobody can tell it anything. Then
-//!   that wait is the guard: the writer looks at the map again before it commits, that look comes after
-//!   step 2, and a shard on a drive that was given up does not count.
-//! - **A filler that is cut off** leaves complete shards at home, and nothing else has changed. The next
-//!   one begins at step 1.
-//! - **Two fillers at once** write the same bytes under the same names. Each releases by its own proof, and
-//!   only at the epoch that it began with: after a move there and back none of it holds.
-//! - **Garbage collected meanwhile** is gone from both drives, or comes back on one as an orphan, which is
-//!   found there. What can't be brought home and is referred to no more is not missing.
-//! - **A new drive that dies** is given up by an operator, and the position goes elsewhere. The previous drive
-//!   still has all of it: nothing is taken off a drive that the map names.
-//! - **A previous drive that dies half way** is waited for, until it answers or is given up. Then the rest
-//!   is rebuilt from the others.
-//! - **A write that can't be brought home** keeps the position from being released as long as the previous
-//!   drive has anything of it.
+//! - **A writer with a stale map** is refused by the previous drive, and continues without that
+//!   shard as a degraded write. To make this rare, step 1 waits until every map from before the
+//!   move has expired. A previous drive that was *given up* can't be notified, and then this wait
+//!   is the guard: the writer reads the map again before it commits, that read comes after step 2,
+//!   and a shard on a drive that was given up does not count.
+//! - **An interrupted filler** leaves complete shards on the new drive, and has changed nothing
+//!   else. The next one starts at step 1.
+//! - **Two concurrent fillers** write the same bytes under the same names. Each releases on its own
+//!   evidence, and only at the epoch that it started with, because a move away and back invalidates
+//!   that evidence.
+//! - **Garbage that is collected during the move** is removed from both drives, or reappears on one
+//!   as an orphan, which the orphan search finds. A write that can't be copied and is no longer
+//!   referenced does not count as missing.
+//! - **If the new drive fails**, an operator gives it up and the position moves elsewhere. The
+//!   previous drive still has every shard, because nothing is removed from a drive that the map
+//!   names.
+//! - **If the previous drive fails during the move**, the filler waits until it responds or is
+//!   given up. In the latter case the rest is rebuilt from the other drives.
+//! - **A write that can't be copied** blocks the release as long as the previous drive has any of
+//!   it.
 //!
-//! # Why the copies go last, and by whose hand
+//! # Why the old copies are deleted last, and by their own node
 //!
-//! Deleting what is live is the one dangerous step. An order to another node may be carried out long after
-//! it was sent, by a process that was paused, when the position has come back there. So only the node that
-//! has a drive deletes leftovers from it. It does so by a map that it read in the same
-//! [turn](turns), only what the map has no place for there, and only what the drive that it belongs to has.
-//! The same node fills the drive, should a position come back, and begins with waiting for that turn.
+//! Deleting live data is the only dangerous step. A paused process may execute a request from
+//! another node long after it was sent, when the position has already moved back. Therefore only
+//! the node that has a drive deletes leftovers from it. It uses a map that it read under the same
+//! [drive lock](drive_locks), and deletes only shards that this map does not assign to the drive
+//! and that their assigned drive has. If a position moves back, the same node fills the drive, and
+//! first waits for that lock.
 
 mod drive_locks;
 mod filler;

@@ -1,5 +1,5 @@
-//! Has positions of placement groups moved: off drives that leave, and onto those that have fewer than
-//! their share. Done by one node for all; which positions move where is `lakeport_placement`'s to say.
+//! Proposes moves of positions off drives that are leaving, and onto drives that have less than
+//! their share. One node plans for the cluster, and `lakeport_placement` chooses the moves.
 
 use crate::healer::Shared;
 use lakeport_jobs::{Failure, Job as Task};
@@ -19,34 +19,36 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often the map is looked at.
 const PLAN_EVERY: Duration = Duration::from_secs(5);
-/// Who has led for less may meet the last steps of who led before.
+/// A new leader waits this long before it plans, because the last proposals of its predecessor may
+/// still arrive.
 const LED_FOR: Duration = Duration::from_secs(60);
-/// Positions that move to one drive at a time: all that it has, mostly. They are filled a few at a time,
-/// and wait for the fence together, which takes half a minute.
+/// The most positions that move to one drive at a time, which is usually all that it gets. They are
+/// filled a few at a time, and share the wait for the fence, which takes half a minute.
 const MOVING_TO_A_DRIVE: usize = 64;
-/// Positions that move at a time in all: each of them changes the map, which every node reads, twice.
+/// The most positions that move at a time in the cluster. Each move changes the map twice, and
+/// every node reads the map.
 const MOVING_MAX: usize = 256;
-/// The level from which on every node fills its drives.
+/// The feature level from which every node fills its drives.
 const LEVEL: u32 = 2;
 
-/// Positions of closed groups that have gathered on a node never spread again. So a drive that is down is waited for this
-/// long before they do because it is missing: longer than it takes to start its node again, or to repair it.
+/// Positions of closed groups that were concentrated on a node never spread out again. While a
+/// drive is down, the planner therefore waits this long before it concentrates them, which is
+/// longer than a restart or a repair of the drive's node takes.
 const GATHER_AFTER: Duration = Duration::from_secs(15 * 60);
 
-/// What a round without a move rested on: while it stays, there is none.
+/// The inputs of a plan. After a round without moves, planning is skipped until they change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Basis {
     revision: u64,
-    /// Drives are to be evenly full.
+    /// Whether rebalancing is enabled.
     balance: bool,
-    /// Positions of closed groups may stand closer.
+    /// Whether positions of closed groups may be concentrated on fewer nodes.
     gather: bool,
 }
 
 impl Shared {
-    /// Plans for ever, where it is this node's to do.
+    /// Plans moves periodically, while this node has the cluster-wide duties.
     pub(crate) async fn plan_positions(self: Arc<Self>, task: Task) {
         let mut led_since: Option<Instant> = None;
         let mut idle: Option<Basis> = None;
@@ -75,18 +77,18 @@ impl Shared {
                     return Ok(());
                 }
                 let plan = plan(&map, basis);
-                say_stuck(&plan.stuck, &mut stuck);
+                report_stuck(&plan.stuck, &mut stuck);
                 let is_idle = plan.moves.is_empty() && plan.empty.is_empty();
                 idle = is_idle.then_some(basis);
-                self.carry_out(&map, plan).await
+                self.propose_plan(&map, plan).await
             })
             .await;
         }
     }
 
-    /// Proposes what was planned. Each command names what it is based on, so that one that comes late is
-    /// refused.
-    async fn carry_out(&self, map: &ClusterMap, plan: Plan) -> Result<(), Failure> {
+    /// Proposes the plan. Each command carries the epoch or revision that it is based on, so a
+    /// stale one is refused.
+    async fn propose_plan(&self, map: &ClusterMap, plan: Plan) -> Result<(), Failure> {
         let moves = plan.moves.iter().filter_map(|step| {
             let group = map.placement_groups.get(&step.group)?;
             tracing::info!(group = %step.group, position = step.position, from = %step.from, to = %step.to, "moving shards to another drive");
@@ -117,11 +119,10 @@ impl Shared {
     }
 }
 
-/// What should be proposed now.
 #[derive(Debug, Default)]
 struct Plan {
     moves: Vec<Move>,
-    /// Drives that were to give everything away, and have.
+    /// Draining drives that have no positions left.
     empty: Vec<DriveId>,
     stuck: Vec<Stuck>,
 }
@@ -136,7 +137,7 @@ fn plan(map: &ClusterMap, basis: Basis) -> Plan {
     let mut room = MOVING_MAX.saturating_sub(to.values().sum());
     for pool in map.pools.keys() {
         let (drives, groups) = pool_of(map, *pool, basis.gather);
-        // More than there is room for: those to a drive that is being filled have to wait.
+        // Plan more than `room`, because moves to a drive at its limit are skipped.
         let planned = plan_moves(&drives, &groups, MOVING_MAX, basis.balance);
         for step in planned.moves {
             let moving = to.entry(step.to).or_default();
@@ -152,7 +153,7 @@ fn plan(map: &ClusterMap, basis: Basis) -> Plan {
     plan
 }
 
-/// The drives and groups of a pool, as the planner wants them.
+/// Converts a pool's drives and groups into the input of [`plan_moves`].
 fn pool_of(map: &ClusterMap, pool: PoolId, gather: bool) -> (Vec<PoolDrive>, Vec<PlacedGroup>) {
     let drives = map.drives.values();
     let drives = drives.filter(|drive| drive.pool == pool && !drive.is_gone());
@@ -200,35 +201,36 @@ fn is_missing(drive: &Drive, map: &ClusterMap) -> bool {
         && map.is_known_down(drive.id)
 }
 
-/// Whether a drive has to give its positions away. What a drive has that is only down is waited for: the
-/// move could not go on without it.
+/// Whether a drive's positions must move away. A drive that is merely down keeps them, because the
+/// move could not proceed without it.
 fn leaves(drive: &Drive, map: &ClusterMap) -> bool {
     let node = map.nodes.get(&drive.node);
     let is_up = node.is_some_and(|node| node.state == NodeState::NodeUp);
     match drive.state {
         DriveState::DriveFailed => true,
         DriveState::DriveDraining => is_up,
-        // It was down when its node was told to leave.
+        // The drive was down when its node began to leave, so it was not set to draining.
         DriveState::DriveOk => is_up && node.is_some_and(|node| node.leaving_since.is_some()),
         _ => false,
     }
 }
 
-/// Whether a move is under way. One to a drive that is given up never ends: the position goes elsewhere, and
-/// the drive that it comes from still has all of it.
+/// Whether a move is in progress. A move to a failed drive would never finish, so the position is
+/// planned again; its previous drive still has every shard.
 fn is_moving(position: &Position, map: &ClusterMap) -> bool {
     let to = map.drives.get(&position.drive);
     position.previous.is_some() && to.is_none_or(|to| to.state != DriveState::DriveFailed)
 }
 
-/// Whether the group was laid out on a single node (the state machine holds moves to the same rule).
+/// Whether the group was laid out on a single node (the state machine holds moves to the same
+/// rule).
 fn is_on_one_node(group: &PlacementGroup, map: &ClusterMap) -> bool {
     let drives = group.positions.iter().map(|p| map.drives.get(&p.drive));
     let nodes: BTreeSet<Option<NodeId>> = drives.map(|drive| drive.map(|d| d.node)).collect();
     nodes.len() == 1 && group.positions.len() > usize::from(group.most_per_node)
 }
 
-/// Draining drives on which no position rests any more.
+/// Returns the draining drives that no position refers to.
 fn empty_drives(map: &ClusterMap) -> Vec<DriveId> {
     let positions = map.placement_groups.values().flat_map(|g| &g.positions);
     let used: BTreeSet<DriveId> =
@@ -238,15 +240,15 @@ fn empty_drives(map: &ClusterMap) -> Vec<DriveId> {
     empty.map(|drive| drive.id).collect()
 }
 
-/// Tells operators once what keeps positions where they should not be.
-fn say_stuck(now: &[Stuck], said: &mut Vec<Stuck>) {
+/// Reports the positions that can't be moved. The warnings are logged only when they change.
+fn report_stuck(now: &[Stuck], reported: &mut Vec<Stuck>) {
     let positions: usize = now.iter().map(|stuck| stuck.positions).sum();
     metrics::gauge!("lakeport_positions_stuck").set(positions as f64);
-    if now != said {
+    if now != reported {
         for stuck in now {
             tracing::warn!("{stuck}");
         }
-        *said = now.to_vec();
+        *reported = now.to_vec();
     }
 }
 

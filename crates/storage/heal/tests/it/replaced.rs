@@ -25,7 +25,7 @@ async fn check(world: &World) {
     }
 }
 
-/// Found over the real server: heal said "done" in no time with nothing healed, because the lost
+/// Found over the real server: heal reported "done" in no time with nothing healed, because the lost
 /// drive, still named as the one the positions came from, did not answer, and "unknown" was passed
 /// over in silence. Then the other two drives were lost, and with them the data.
 #[tokio::test(start_paused = true)]
@@ -110,9 +110,9 @@ async fn rot_is_found_by_a_heal_alone() {
     check(&world).await;
 }
 
-/// More than the code makes up for: said as lost, and nothing is touched.
+/// More than the code makes up for: reported as lost, and nothing is touched.
 #[tokio::test(start_paused = true)]
-async fn what_can_not_be_healed_is_said() {
+async fn what_can_not_be_healed_is_reported() {
     let world = filled(Settings::default()).await;
     let (_, victim) = world.shards.all_shards()[0];
     let mut n = 0;

@@ -1,6 +1,6 @@
-//! One placement group.
+//! Rebuilds the missing shards of one placement group.
 
-use super::super::steps::NotYet;
+use super::super::steps::MoveError;
 use super::SETTLE;
 use crate::healer::Shared;
 use crate::job::Job;
@@ -12,23 +12,23 @@ use lakeport_types::IndexGroupId;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Writes that a node works on at a time, of all these groups: small ones spend their time waiting, for a
-/// flush above all. What large ones take of memory is bounded by the engine.
+/// The number of writes that a node refills concurrently, over all groups. It is high because small
+/// writes mostly wait, above all for a flush. The engine bounds the memory of large ones.
 pub(crate) const REFILLED_AT_ONCE: usize = 64;
 
-/// How far an attempt has come.
+/// The result of a successful attempt.
 pub(super) enum Reached {
     Release,
-    /// Everything is there. Writers may have used an older map, so there is one more look.
+    /// All shards are present, but writers may have used an older map, so another pass is needed.
     TooEarly,
 }
 
-/// What an attempt could not write again.
+/// What an attempt could not rebuild.
 #[derive(Default)]
 struct Missed {
-    /// Shards that another attempt may bring.
+    /// Shards that a later attempt may rebuild.
     left: u64,
-    /// Writes that have lost more than they can make up for.
+    /// Writes that have too few shards left to be rebuilt.
     lost: u64,
 }
 
@@ -38,18 +38,18 @@ pub(super) struct Refill {
     pub(super) placed: Placed,
     /// The positions that may lack shards, as bits.
     pub(super) positions: u32,
-    /// Since when this node knows of the new drives.
+    /// When this node first saw the replacement drives.
     pub(super) seen: Instant,
-    /// Nodes that work and nodes that receive.
+    /// The numbers of rebuilding and of receiving nodes, which scale the rate limit.
     pub(super) share: (u64, u64),
     pub(super) job: Arc<Job>,
 }
 
 impl Refill {
-    pub(super) async fn run(&self) -> Result<Reached, NotYet> {
+    pub(super) async fn run(&self) -> Result<Reached, MoveError> {
         let began = Instant::now();
         let is_last_pass = began >= self.seen + SETTLE;
-        // An index group that is added after this only gets writes that know the new drive.
+        // An index group that is added later gets only writes that know the new drive.
         let map = self.shared.newest_map().await?;
         let mut missed = Missed::default();
         for home in map.index_groups.keys() {
@@ -60,19 +60,19 @@ impl Refill {
             self.refill_from(*home, &mut missed).await?;
         }
         if missed.left > 0 {
-            return Err(NotYet::Missing(missed.left));
+            return Err(MoveError::Missing(missed.left));
         }
         if !is_last_pass {
             return Ok(Reached::TooEarly);
         }
         self.shared.release(&self.placed, self.positions).await?;
-        // Counted by the last look alone: the one before has met the same.
+        // Only the last pass counts lost writes, because earlier passes found the same ones.
         self.job.update(|view| view.writes_lost += missed.lost);
         Ok(Reached::Release)
     }
 
-    /// Brings home what is missing of the writes of one home group.
-    async fn refill_from(&self, home: IndexGroupId, missed: &mut Missed) -> Result<(), NotYet> {
+    /// Rebuilds the missing shards of one home group's writes.
+    async fn refill_from(&self, home: IndexGroupId, missed: &mut Missed) -> Result<(), MoveError> {
         let engine = &self.shared.engine;
         let (group, mut after) = (self.placed.id(), None);
         loop {
@@ -94,11 +94,10 @@ impl Refill {
         }
     }
 
-    /// Writes again what is missing of a write.
     async fn refill(&self, write: WriteRef, missing: u32) -> Missed {
         let shared = &self.shared;
         let _guard = shared.refilling.acquire().await;
-        // Paid for in advance, because many begin at the same time.
+        // Throttle before the work, because many writes start at the same time.
         let (workers, receivers) = self.share;
         let bytes = write.bytes_of(missing).saturating_mul(workers);
         shared.keep_pace(bytes / receivers.max(1)).await;

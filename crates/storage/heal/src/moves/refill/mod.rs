@@ -1,21 +1,23 @@
-//! Writes again what a lost drive had, on the drive that took its place.
+//! Rebuilds the shards of a lost drive on its replacement.
 //!
-//! Until all of it is there, the map names the lost drive as the previous one of each position. So whoever is
-//! cut off, by a crash too, is followed by another who goes on from the map.
+//! Until the rebuild is complete, the map names the lost drive as the previous drive of each
+//! position, so the work resumes from the map after an interruption or a crash.
 //!
-//! - **All nodes share the work**, by placement groups: the node that has most of a group's good drives reads
-//!   as many as are needed, its own first, makes what is missing and sends it to the new drive. One node alone would
-//!   have to take in k times what it writes, and a drive would be filled at a k-th of the network's speed.
-//! - **What is nearest to losing data comes first**, and each time a group is done it is looked again which
-//!   that is.
-//! - **Many writes are under way at a time**, of several groups, so that drives and network always have
-//!   something to do. One flush of the new drive serves all that wait for it.
-//! - **Only what is missing is read for**: the new drive is asked for its list first.
+//! - **All nodes share the work**, by placement group. The node with most of a group's healthy
+//!   drives reads as many shards as it needs, local ones first, reconstructs the missing ones and
+//!   sends them to the new drive. A single node would have to receive k times what it writes, which
+//!   would limit the rebuild to 1/k of the network's speed.
+//! - **The groups with the least redundancy go first**, and the order is recomputed whenever a
+//!   group finishes.
+//! - **Many writes of several groups are in flight**, to keep the drives and the network busy. One
+//!   flush of the new drive serves all writes that wait for it.
+//! - **Only writes with missing shards are read**, because the new drive is listed first.
 //!
-//! A position is released after a pass over all writes of its group that found or rebuilt everything. That
-//! last pass begins when no writer can still use a map without the new drive, and first sets a placement
-//! fence in each index group. A delayed commit that counts on the lost drive is therefore either seen by the
-//! pass or refused. Below feature level 9 there is no fence, and a read or the next scrub finds such a write.
+//! A position is released after a pass over all writes of its group that found or rebuilt
+//! everything. That last pass begins when no writer can still use a map without the new drive, and
+//! first sets a placement fence in each index group. A delayed commit that relies on the lost drive
+//! is therefore either seen by the pass or refused. Below feature level 9 there is no fence, and a
+//! read or the next scrub finds such a write.
 
 mod group;
 mod plan;
@@ -23,7 +25,7 @@ mod plan;
 pub(crate) use group::REFILLED_AT_ONCE;
 pub(crate) use plan::{replaced, unfilled};
 
-use super::steps::{NotYet, attempt};
+use super::steps::{MoveError, attempt};
 use crate::healer::Shared;
 use crate::job::{Job, JobKind, JobState};
 use group::{Reached, Refill};
@@ -38,46 +40,45 @@ use std::time::Duration;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
-/// How often the map is looked at: redundancy is missing until a refill has begun.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Groups that a node works on at a time. Each has moments in which nothing moves: before its first write is
-/// listed, and from its last one until the map has let go of the lost drive.
+/// How often the map is polled. The interval is short because redundancy is reduced meanwhile.
+const POLL_EVERY: Duration = Duration::from_millis(500);
+/// The number of groups that a node refills concurrently. Each transfers nothing before its first
+/// listing and while it waits for its release, and the others fill those gaps.
 const GROUPS_AT_ONCE: usize = 8;
-/// From when this node sees a new drive until no writer uses a map without it, as in [`super::filler`].
+/// The time from seeing a new drive until no writer uses a map without it, as in [`super::filler`].
 const SETTLE: Duration = Duration::from_secs(2);
-/// Wait before the next attempt at a group, which doubles each time. Short at first: what fails right after a drive
-/// was replaced mostly does because a node has yet to hear of it, and this node's share of the work waits.
-const RETRY_MIN: Duration = LOOK_EVERY;
+/// The bounds of the exponential backoff between attempts at a group. It starts short, because a
+/// failure right after a replacement usually means only that a node has not yet seen the new drive.
+const RETRY_MIN: Duration = POLL_EVERY;
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// What this process knows of the groups it refills.
+/// The state of the groups that this process is refilling.
 #[derive(Default)]
 struct Refills {
-    running: JoinSet<(PlacementGroupId, Result<Reached, NotYet>)>,
+    running: JoinSet<(PlacementGroupId, Result<Reached, MoveError>)>,
     groups: HashMap<PlacementGroupId, Attempt>,
-    /// From the first group until there is none.
+    /// One job spans the time from the first group until none remains.
     job: Option<Arc<Job>>,
-    /// When this node was last told where a new drive is.
-    told: Option<Instant>,
+    /// When this node was last notified of a replacement drive.
+    notified_at: Option<Instant>,
 }
 
 struct Attempt {
-    /// The group as it was when it was first seen.
+    /// The group's epoch at the time `seen`.
     epoch: u64,
     seen: Instant,
-    /// What it could lose when it was last looked at.
+    /// The number of positions that the group could still lose, by the last plan.
     margin: usize,
-    /// When the last one began.
+    /// When the last attempt started.
     began: Instant,
-    /// When the next may begin; none while one is running.
+    /// When the next attempt may start; `None` while one is running.
     due: Option<Instant>,
     pause: Duration,
-    /// Shards that the last one could not bring.
+    /// Shards that the last attempt could not rebuild.
     left: u64,
 }
 
 impl Shared {
-    /// Refills for ever.
     pub(crate) async fn refill_drives(self: Arc<Self>, task: Task) {
         let (mut refills, mut ended) = (Refills::default(), None::<Result<_, JoinError>>);
         loop {
@@ -94,13 +95,14 @@ impl Shared {
             .await;
             tokio::select! {
                 Some(attempt) = refills.running.join_next() => ended = Some(attempt),
-                () = self.replaced.notified() => refills.hurry(),
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = self.replaced.notified() => refills.retry_failed(),
+                () = tokio::time::sleep(POLL_EVERY) => {}
             }
         }
     }
 
-    /// The newest map, while there may be something to do. Only that shows what was released just now.
+    /// Returns the map if there may be work. It is read linearizably, because a cached map may not
+    /// show the latest releases.
     async fn map_to_refill(&self, refills: &Refills) -> Result<Option<Arc<ClusterMap>>, Failure> {
         let map = self.map().await?;
         let mut groups = map.placement_groups.values();
@@ -116,7 +118,7 @@ impl Shared {
         refills.keep(&plan, map);
         if refills.groups.is_empty() {
             if let Some(job) = refills.job.take() {
-                // What an attempt said is over.
+                // The errors of earlier attempts no longer apply.
                 job.update(|view| view.message.clear());
                 job.end(JobState::Done, self.clock.wall());
             }
@@ -150,7 +152,7 @@ impl Shared {
 }
 
 impl Refills {
-    /// Takes note of what there is to do, and forgets what is done.
+    /// Adds the plan's groups, and drops idle ones that are finished or whose epoch has changed.
     fn keep(&mut self, plan: &Plan, map: &ClusterMap) {
         let now = Instant::now();
         let epoch_of = |id: PlacementGroupId| map.placement_groups.get(&id).map(|g| g.epoch);
@@ -170,7 +172,7 @@ impl Refills {
                 pause: RETRY_MIN,
                 left: 0,
             });
-            // A drive that came back may have what was lacking.
+            // A drive that has returned may have the shards that the last attempt lacked.
             if attempt.margin < gap.margin && attempt.due.is_some() {
                 (attempt.due, attempt.pause) = (Some(now), RETRY_MIN);
             }
@@ -178,7 +180,7 @@ impl Refills {
         }
     }
 
-    /// Takes a group up if it is time for it, and says since when its epoch is known.
+    /// Starts an attempt at a group if one is due, and returns when its epoch was first seen.
     fn begin(&mut self, group: PlacementGroupId) -> Option<Instant> {
         let (attempt, now) = (self.groups.get_mut(&group)?, Instant::now());
         attempt.due.take_if(|due| *due <= now)?;
@@ -186,11 +188,11 @@ impl Refills {
         Some(attempt.seen)
     }
 
-    /// A new drive was found. What failed because it was not yet, which the map does not wait for, is tried again
-    /// at once.
-    fn hurry(&mut self) {
+    /// Retries failed groups at once, because a new drive has become reachable. The map may name a
+    /// drive before that, so they may have failed for this reason alone.
+    fn retry_failed(&mut self) {
         let now = Instant::now();
-        self.told = Some(now);
+        self.notified_at = Some(now);
         let failed = self.groups.values_mut().filter(|a| a.pause > RETRY_MIN);
         for attempt in failed.filter(|attempt| attempt.due.is_some()) {
             (attempt.due, attempt.pause) = (Some(now), RETRY_MIN);
@@ -200,7 +202,7 @@ impl Refills {
     fn end(
         &mut self,
         group: PlacementGroupId,
-        result: Result<Reached, NotYet>,
+        result: Result<Reached, MoveError>,
         now: TimestampMs,
     ) -> Round {
         let mut round = Round::Pending;
@@ -208,7 +210,7 @@ impl Refills {
             return round;
         };
         attempt.left = match result {
-            Err(NotYet::Missing(left)) => left,
+            Err(MoveError::Missing(left)) => left,
             _ => 0,
         };
         attempt.due = match result {
@@ -226,9 +228,10 @@ impl Refills {
                     job.update(|view| view.message = format!("placement group {group}: {error}"));
                 }
                 round = Round::Failed(error.into());
-                // What it lacked may have been found meanwhile.
-                let was_told = self.told.is_some_and(|told| told > attempt.began);
-                let pause = match was_told {
+                // A drive that became reachable during the attempt justifies an immediate retry.
+                let was_notified =
+                    self.notified_at.is_some_and(|notified_at| notified_at > attempt.began);
+                let pause = match was_notified {
                     true => Duration::ZERO,
                     false => attempt.pause,
                 };

@@ -4,37 +4,37 @@ use lakeport_metadata::control::{ClusterMap, MOST_READ_FILLS, PlacementGroup};
 use lakeport_types::{DriveId, NodeId, PlacementGroupId};
 use std::collections::BTreeSet;
 
-/// Whether a drive stands in the place of a lost one: put there when that was replaced, or when the drive
-/// that had been put there was.
+/// Whether `by` replaces `lost`, directly or through a chain of replacements.
 pub(crate) fn replaced(map: &ClusterMap, lost: DriveId, by: DriveId) -> bool {
     let next = |drive: &DriveId| map.drives.get(drive).and_then(|drive| drive.replaced_by);
     // A chain has no more links than there are drives.
-    let mut heirs = std::iter::successors(next(&lost), next).take(map.drives.len());
-    heirs.any(|heir| heir == by)
+    let mut replacements = std::iter::successors(next(&lost), next).take(map.drives.len());
+    replacements.any(|replacement| replacement == by)
 }
 
-/// Positions of a group that stand on a drive that took the place of a lost one and may lack shards, as bits.
+/// Returns a bit mask of the positions that are on a replacement drive and may still lack shards.
 pub(crate) fn unfilled(group: &PlacementGroup, map: &ClusterMap) -> u32 {
     let positions = group.positions.iter().zip(0u32..);
     let unfilled = positions.filter(|(p, _)| p.previous.is_some_and(|d| replaced(map, d, p.drive)));
     unfilled.fold(0, |bits, (_, position)| bits | 1 << position)
 }
 
-/// A placement group that lacks shards. What can lose least comes first in their order.
+/// A placement group that lacks shards. Gaps sort by margin, the least redundant first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Gap {
-    /// Positions that it can lose now.
+    /// The number of positions that it can still lose.
     pub(super) margin: usize,
     pub(super) group: PlacementGroupId,
     /// The positions that lack shards, as bits.
     pub(super) positions: u32,
 }
 
-/// What this node has to do, by the map.
+/// This node's share of the refill work.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) gaps: BTreeSet<Gap>,
-    /// Nodes that do such work, and nodes with new drives: what each of these may be given is shared by those.
+    /// The numbers of nodes that rebuild and of nodes that have new drives. The workers share the
+    /// rate limit of the receivers.
     pub(super) workers: u64,
     pub(super) receivers: u64,
 }
@@ -53,11 +53,11 @@ impl Plan {
             if positions == 0 {
                 continue;
             }
-            // Who has all that its position should have.
+            // The sources are the reachable drives that have all shards of their position.
             let sources = group.positions.iter().filter_map(|p| map.source(p));
             let sources: Vec<DriveId> =
                 sources.map(|drive| drive.id).filter(|drive| !map.is_known_down(*drive)).collect();
-            // Who has most of what is read fetches least; of equals the one with the first position.
+            // The node with the most sources fetches the least. The first position wins ties.
             let n_with = |drive: &&DriveId| {
                 let node = node_of(**drive);
                 let with = sources.iter().filter(|d| node_of(**d) == node);
@@ -96,7 +96,7 @@ mod tests {
     fn drive_row(n: u32) -> Drive {
         Drive {
             id: drive(n),
-            // One on each node; a drive above 10 took the place of another.
+            // Each node has one drive. A drive above 10 is a replacement.
             node: NodeId((n % 10).into()),
             pool: PoolId(1),
             label: String::new(),
@@ -159,7 +159,7 @@ mod tests {
         }
     }
 
-    /// As the state machine does it.
+    /// Replaces a drive as the state machine does.
     fn replace(map: &mut ClusterMap, lost: u32, by: u32) {
         let old = map.drives.get_mut(&drive(lost)).unwrap();
         (old.state, old.replaced_by) = (DriveState::DriveReplaced, Some(drive(by)));
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn who_can_lose_least_comes_first_and_all_nodes_take_part() {
+    fn the_least_redundant_go_first_and_all_nodes_take_part() {
         let mut map = map_of(&[[1, 2, 3], [2, 1, 4], [4, 5, 6], [5, 4, 1]]);
         assert_eq!(Plan::of(&map, &Tends(&[1, 2, 3, 4, 5, 6])), Plan::default());
         replace(&mut map, 1, 11);
@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(plan(&map, all()), [(0, 0b1), (1, 0b10), (3, 0b100)]);
         map.drives.get_mut(&drive(4)).unwrap().state = DriveState::DriveDown;
         assert_eq!(plan(&map, all()), [(1, 0b10), (3, 0b100), (0, 0b1)]);
-        // Each by the node of its first good drive.
+        // Each group goes to the node of its first healthy drive.
         assert_eq!(plan(&map, Tends(&[2])), [(1, 0b10), (0, 0b1)]);
         assert_eq!(plan(&map, Tends(&[5])), [(3, 0b100)]);
         assert_eq!(plan(&map, Tends(&[11, 3, 4, 6])), []);
@@ -214,7 +214,7 @@ mod tests {
 
     /// A small cluster has several positions of a group on each node.
     #[test]
-    fn who_has_most_of_the_others_does_the_work() {
+    fn the_node_with_most_sources_does_the_work() {
         let mut map = map_of(&[[1, 2, 3]]);
         let groups = &mut map.placement_groups;
         let group = groups.get_mut(&PlacementGroupId(0)).unwrap();
@@ -222,7 +222,8 @@ mod tests {
         group.positions.push(Position { drive: drive(4), previous: None });
         map.drives.get_mut(&drive(4)).unwrap().node = NodeId(3);
         replace(&mut map, 1, 11);
-        // While nodes of an older version take part, by the node of the first good drive, as they do it.
+        // While nodes of an older release take part, their rule applies: the node of the first
+        // healthy drive does the work.
         assert_eq!(plan(&map, Tends(&[2])), [(0, 0b1)]);
         assert_eq!(plan(&map, Tends(&[11, 3, 4])), []);
         map.cluster.feature_level = MOST_READ_FILLS;
