@@ -80,12 +80,12 @@ impl Context {
             return Ok(false);
         }
         let (bucket, key) = file.locate(&self.table)?;
-        let (place, size) = (format!("{bucket}/{key}"), size.to_le_bytes());
+        let (source_path, size) = (format!("{bucket}/{key}"), size.to_le_bytes());
         let checked =
             [plan.checks_layout, plan.is_self_contained, file.is_change_data].map(u8::from);
         let name = self.hash(&[
             plan.fingerprint.as_bytes(),
-            place.as_bytes(),
+            source_path.as_bytes(),
             &size,
             &modified.to_le_bytes(),
             &checked,
@@ -112,17 +112,17 @@ impl Context {
         Ok(is_plain)
     }
 
-    async fn record(&self, place: &VirtualVector, is_iceberg: bool) -> Result<Vec<u8>, Error> {
-        let at = match place {
+    async fn record(&self, location: &VirtualVector, is_iceberg: bool) -> Result<Vec<u8>, Error> {
+        let at = match location {
             VirtualVector::Stored { .. } => At::Latest,
             VirtualVector::Gathered { version, .. } => At::Version(*version),
         };
         let object = match is_iceberg {
             true => {
                 let state = self.iceberg_state(at).await?;
-                self.reader.open_vector(&state, place).await?
+                self.reader.open_vector(&state, location).await?
             }
-            false => self.reader.open_delta_vector(place).await?,
+            false => self.reader.open_delta_vector(location).await?,
         };
         // The first byte is the version of the file's format.
         let record = self.reader.read_vector(&object, 1..object.size).await?;
@@ -132,7 +132,9 @@ impl Context {
     async fn rows_of(&self, vector: &Vector) -> Result<DeletedRows, Error> {
         let row = vector.as_row();
         let rows = match self.table.own_record(&row)? {
-            Some(place) => DeletedRows::from_blob(&self.record(&place, row.is_virtual).await?),
+            Some(location) => {
+                DeletedRows::from_blob(&self.record(&location, row.is_virtual).await?)
+            }
             None => DeletedRows::from_inline(row.path_or_inline),
         };
         let rows = rows.map_err(|error| Error::invalid_metadata(error.to_string()))?;

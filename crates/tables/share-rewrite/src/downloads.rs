@@ -85,7 +85,7 @@ impl VirtualFiles for Downloads {
                 facts.map_err(|error| error.class())?;
                 (bucket.to_owned(), file.key.clone())
             }
-            (_, place) => place.ok_or(ErrorClass::NotFound)?,
+            (_, location) => location.ok_or(ErrorClass::NotFound)?,
         };
         let reader = Arc::clone(reader);
         Ok(Box::new(Vector { reader, object, source }))
@@ -205,13 +205,13 @@ impl Rewriter {
         for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
             let view = self.cache.gateway.metadata().control(freshness).await;
             let view = view.map_err(|error| error.class())?;
-            let place = view.table_by_id(id).map_err(|e| e.class())?;
-            let Some(place) = place else {
+            let found = view.table_by_id(id).map_err(|e| e.class())?;
+            let Some(found) = found else {
                 continue;
             };
-            let table = view.table(place.share, &place.schema, &place.name);
+            let table = view.table(found.share, &found.schema, &found.name);
             if let Some(table) = table.map_err(|error| error.class())? {
-                return Ok(Granted { view, share: place.share, table, is_for_iceberg: false });
+                return Ok(Granted { view, share: found.share, table, is_for_iceberg: false });
             }
         }
         Err(ErrorClass::NotFound)

@@ -2,7 +2,7 @@
 
 use crate::cache::unavailable;
 use crate::rewriter::Rewriter;
-use crate::table::delta_place;
+use crate::table::delta_table_ref;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_metadata::Freshness;
@@ -31,8 +31,8 @@ impl Rewriter {
                 && lacks_numbering(source, options)
                 && let TableSource::Delta { bucket, location } = source
             {
-                let place = delta_place(bucket, location, options);
-                let latest = self.reader.open(&place, At::Latest).await?;
+                let table_ref = delta_table_ref(bucket, location, options);
+                let latest = self.reader.open(&table_ref, At::Latest).await?;
                 options.numbering = Some(VersionNumbering {
                     table_id: latest.metadata.id.clone(),
                     version: latest.version,
@@ -92,8 +92,8 @@ impl Rewriter {
             let (latest, is_renumbered) = match &table.source {
                 _ if !table.history && start == 0 => return None,
                 TableSource::Delta { bucket, location } => {
-                    let place = delta_place(bucket, location, options);
-                    let latest = self.reader.open(&place, At::Latest).await.ok()?;
+                    let table_ref = delta_table_ref(bucket, location, options);
+                    let latest = self.reader.open(&table_ref, At::Latest).await.ok()?;
                     let is_renumbered = self.reader.is_renumbered(&latest, options).await.ok()?;
                     (latest.version, is_renumbered)
                 }

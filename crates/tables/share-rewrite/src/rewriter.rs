@@ -8,7 +8,7 @@ use crate::iceberg::Listings;
 use crate::plan::Plan;
 use crate::rules::Rules;
 use crate::source::SourceFile;
-use crate::table::delta_place;
+use crate::table::delta_table_ref;
 use crate::unchanged::Digest;
 use crate::unstored::Unstored;
 use futures::future::BoxFuture;
@@ -218,7 +218,7 @@ impl Rewriter {
                 context.check_specs(&plan, &snapshot).await?;
                 reader.check_view(&snapshot, plan.is_plain).await?
             } else if let TableSource::Delta { bucket, location } = source {
-                reader.check(&delta_place(bucket, location, options)).await?
+                reader.check(&delta_table_ref(bucket, location, options)).await?
             } else {
                 let state = self.in_catalog(source, |t| t.state(At::Latest)).await?;
                 reader.check_iceberg(&state).await?

@@ -4,7 +4,7 @@ use crate::filter::Arguments;
 use crate::internal;
 use crate::mask::Mask;
 use crate::rewriter::Rewriter;
-use crate::table::delta_place;
+use crate::table::delta_table_ref;
 use futures::future::BoxFuture;
 use lakeport_gateway::Attributes;
 use lakeport_metadata::control::replicated::MASK_KEY;
@@ -203,7 +203,7 @@ impl Rewriter {
         let TableSource::Delta { bucket, location } = &table.source else {
             return self.in_catalog(&table.source, |found| found.committed_by(time)).await;
         };
-        self.reader.committed_by(&delta_place(bucket, location, &table.options), time).await
+        self.reader.committed_by(&delta_table_ref(bucket, location, &table.options), time).await
     }
 
     async fn reference(

@@ -29,7 +29,7 @@ pub struct SourceTable {
 }
 
 /// Where a Delta table and the files that it may refer to are.
-pub(crate) fn delta_place(bucket: &str, location: &str, options: &TableOptions) -> TableRef {
+pub(crate) fn delta_table_ref(bucket: &str, location: &str, options: &TableOptions) -> TableRef {
     TableRef::new(bucket, location).allowing(&options.allowed_locations)
 }
 
@@ -101,8 +101,8 @@ impl Rewriter {
                     .in_catalog(&table.source, |t| Ok(published.unwrap_or(t.latest())))
                     .await;
             };
-            let place = delta_place(bucket, location, &table.options);
-            Ok(published.unwrap_or(self.reader.open(&place, At::Latest).await?.version))
+            let table_ref = delta_table_ref(bucket, location, &table.options);
+            Ok(published.unwrap_or(self.reader.open(&table_ref, At::Latest).await?.version))
         })
     }
 
@@ -119,7 +119,7 @@ impl Rewriter {
             let found = match &table.source {
                 TableSource::Delta { bucket, location } => {
                     self.reader
-                        .version_from(&delta_place(bucket, location, &table.options), timestamp)
+                        .version_from(&delta_table_ref(bucket, location, &table.options), timestamp)
                         .await
                 }
                 source @ TableSource::Uniform(_) => {
@@ -150,11 +150,11 @@ impl Rewriter {
         state: impl Fn(CatalogTable<'_>) -> Result<IcebergState, Error>,
     ) -> Result<Arc<TableSnapshot>, Error> {
         if let TableSource::Delta { bucket, location } = source {
-            let place = delta_place(bucket, location, options);
+            let table_ref = delta_table_ref(bucket, location, options);
             let head = options.head.as_ref().filter(|_| at == At::Latest);
             return self
                 .reader
-                .open(&place, head.map_or(at, |head| At::Version(head.version)))
+                .open(&table_ref, head.map_or(at, |head| At::Version(head.version)))
                 .await;
         }
         let find = |found: CatalogTable<'_>| Ok((state(found)?, ()));

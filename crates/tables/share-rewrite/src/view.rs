@@ -287,7 +287,7 @@ impl TableMapping {
         file.locate(&self.context.table)?;
         let of_vector = |vector: DeletionVector<'_>| {
             let content = match self.context.table.own_record(&vector)? {
-                Some(place) => VectorContent::Virtual(place),
+                Some(location) => VectorContent::Virtual(location),
                 None => VectorContent::Inline(vector.path_or_inline.to_owned()),
             };
             Ok::<_, Error>(ViewVector {

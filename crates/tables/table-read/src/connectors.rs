@@ -59,11 +59,11 @@ impl FlatFolder {
         let Some(vector) = row.deletion_vector() else {
             return Ok(None);
         };
-        let place = match table.vector_in_other_bucket(&vector) {
+        let location = match table.vector_in_other_bucket(&vector) {
             Some((_, key)) => VectorPlace::Object(key),
             None => table.resolve_vector(&vector)?,
         };
-        Ok(match place {
+        Ok(match location {
             VectorPlace::Object(key) if is_named_by_uuid(&key) => {
                 (!self.insert(&key)).then_some("several deletion vectors are stored in one file")
             }
@@ -185,8 +185,8 @@ impl TableReader {
         let mut found = Readability::Readable;
         while let Some(batch) = files.next().await.transpose()? {
             for row in batch.rows() {
-                let place = locate(&snapshot.table, &row)?;
-                oldest.push((row.modification_time(), place, row.size()));
+                let location = locate(&snapshot.table, &row)?;
+                oldest.push((row.modification_time(), location, row.size()));
                 if oldest.len() > FOOTERS_MAX {
                     oldest.pop();
                     found = Readability::Unknown;

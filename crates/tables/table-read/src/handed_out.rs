@@ -240,8 +240,8 @@ impl<T: Item> Giver<T> {
         let began = Instant::now();
         let look_again = LOOK_EVERY.min(self.reader.stall);
         loop {
-            if let Ok(place) = timeout(look_again, self.sender.reserve()).await {
-                place.map_err(|_| Error::Cancelled)?.send(item);
+            if let Ok(permit) = timeout(look_again, self.sender.reserve()).await {
+                permit.map_err(|_| Error::Cancelled)?.send(item);
                 self.waited += began.elapsed();
                 return Ok(());
             }

@@ -121,7 +121,7 @@ impl TableRef {
         below(&self.prefix, key)
     }
 
-    /// The place that Iceberg calls `s3://BUCKET/PREFIX`.
+    /// The location that Iceberg calls `s3://BUCKET/PREFIX`.
     pub(crate) fn of_uri(uri: &str) -> Option<Self> {
         let (scheme, rest) = uri.split_once("://")?;
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
@@ -173,7 +173,7 @@ impl TableRef {
     /// The record of a deletion vector alone, without those that share its object; `None` for an inline one.
     pub fn own_record(&self, vector: &DeletionVector<'_>) -> Result<Option<VirtualVector>, Error> {
         let (bucket, key) = match self.vector_in_other_bucket(vector) {
-            Some(place) => place,
+            Some(found) => found,
             None => match self.resolve_vector(vector)? {
                 VectorPlace::Inline => return Ok(None),
                 VectorPlace::Object(key) => (self.bucket.as_str(), key),
@@ -346,9 +346,9 @@ mod tests {
     }
 
     #[test]
-    fn places_of_deletion_vectors() {
+    fn locations_of_deletion_vectors() {
         let table = TableRef::new("lake", "t");
-        let place = |storage_type, path_or_inline| {
+        let resolve = |storage_type, path_or_inline| {
             table.resolve_vector(&DeletionVector {
                 is_virtual: false,
                 storage_type,
@@ -359,21 +359,21 @@ mod tests {
             })
         };
         assert_eq!(
-            place("i", "wi5b=000010000siXQKl0rr91000f55c8Xg0@@D72lkbi5=-{L"),
+            resolve("i", "wi5b=000010000siXQKl0rr91000f55c8Xg0@@D72lkbi5=-{L"),
             Ok(VectorPlace::Inline)
         );
         // The example of the Delta protocol.
         let name = "deletion_vector_d2c639aa-8816-431a-aaf6-d3fe2512ff61.bin";
         assert_eq!(
-            place("u", "ab^-aqEH.-t@S}K{vb[*k^"),
+            resolve("u", "ab^-aqEH.-t@S}K{vb[*k^"),
             Ok(VectorPlace::Object(format!("t/ab/{name}")))
         );
         assert_eq!(
-            place("u", "^-aqEH.-t@S}K{vb[*k^"),
+            resolve("u", "^-aqEH.-t@S}K{vb[*k^"),
             Ok(VectorPlace::Object(format!("t/{name}")))
         );
-        assert_eq!(place("p", "s3://lake/t/x.bin"), Ok(VectorPlace::Object("t/x.bin".into())));
-        assert!(place("p", "s3://lake/other/x.bin").is_err());
+        assert_eq!(resolve("p", "s3://lake/t/x.bin"), Ok(VectorPlace::Object("t/x.bin".into())));
+        assert!(resolve("p", "s3://lake/other/x.bin").is_err());
         for bad in [
             "",
             "short",
@@ -381,13 +381,13 @@ mod tests {
             "é^-aqEH.-t@S}K{vb[*k^",
             "//x/^-aqEH.-t@S}K{vb[*k^",
         ] {
-            let got = place("u", bad);
+            let got = resolve("u", bad);
             assert!(
                 !matches!(&got, Ok(VectorPlace::Object(key)) if !key.starts_with("t/")),
                 "{got:?}"
             );
         }
-        assert!(place("z", "x").is_err());
+        assert!(resolve("z", "x").is_err());
     }
 
     proptest! {

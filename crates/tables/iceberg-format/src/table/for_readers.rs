@@ -11,24 +11,24 @@ impl TableMetadata {
     /// Never write the result as the table's metadata.
     #[must_use]
     pub fn for_readers(&self, history: bool) -> Self {
-        let rendered = match history {
+        let kept = match history {
             true => self.snapshots_of_main(),
             false => self.current_snapshot_id().into_iter().collect(),
         };
         let mut table = self.clone();
-        table.snapshots.retain(|s| rendered.contains(&s.id));
+        table.snapshots.retain(|s| kept.contains(&s.id));
         for snapshot in &mut table.snapshots {
             *snapshot = snapshot.for_readers();
         }
-        table.statistics.retain(|s| rendered.contains(&s.snapshot_id));
+        table.statistics.retain(|s| kept.contains(&s.snapshot_id));
         let partitions = &mut table.partition_statistics;
-        partitions.retain(|s| rendered.contains(&s.snapshot_id));
+        partitions.retain(|s| kept.contains(&s.snapshot_id));
         if !history {
             // After a rollback, earlier log entries of the current snapshot are history too.
             let n_earlier = table.snapshot_log.len().saturating_sub(1);
             table.snapshot_log.drain(..n_earlier);
         }
-        table.snapshot_log.retain(|e| rendered.contains(&e.snapshot_id));
+        table.snapshot_log.retain(|e| kept.contains(&e.snapshot_id));
         let current = self.current_snapshot_id().into_iter();
         let current = current.map(|id| (MAIN.to_owned(), SnapshotRef::branch(id)));
         table.refs = current.collect();

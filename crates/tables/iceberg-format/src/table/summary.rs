@@ -40,12 +40,12 @@ impl TableMetadata {
     /// The snapshot log stays complete. Never write the result as the table's metadata.
     #[must_use]
     pub fn with_referenced_snapshots(&self) -> Self {
-        let rendered: HashSet<i64> = self.refs.values().map(|r| r.snapshot_id).collect();
+        let referenced: HashSet<i64> = self.refs.values().map(|r| r.snapshot_id).collect();
         let mut table = self.clone();
-        table.snapshots.retain(|s| rendered.contains(&s.id));
-        table.statistics.retain(|s| rendered.contains(&s.snapshot_id));
+        table.snapshots.retain(|s| referenced.contains(&s.id));
+        table.statistics.retain(|s| referenced.contains(&s.snapshot_id));
         let partitions = &mut table.partition_statistics;
-        partitions.retain(|s| rendered.contains(&s.snapshot_id));
+        partitions.retain(|s| referenced.contains(&s.snapshot_id));
         table
     }
 }

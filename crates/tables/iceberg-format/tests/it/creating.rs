@@ -82,7 +82,7 @@ fn plain_tables() {
     assert!(contains(&found, &expected), "{found:#}");
 }
 
-/// Changes one place of a good request and looks for the complaint.
+/// Changes one part of a good request and looks for the complaint.
 fn check(at: &str, to: Value, complaint: &str) {
     let mut request = nested();
     *request.pointer_mut(at).unwrap_or_else(|| panic!("{at}")) = to;
@@ -219,7 +219,7 @@ fn a_create_commit_must_say_the_least() {
         let error = made.unwrap_err().to_string();
         assert!(error.contains(complaint), "{error}");
     }
-    // Partitions and order may go unsaid.
+    // Partitions and order are optional.
     let mut updates = create_updates();
     let list = updates.as_array_mut().unwrap();
     list.retain(|u| !u["action"].as_str().unwrap().contains("spec"));

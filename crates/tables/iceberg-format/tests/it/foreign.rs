@@ -4,7 +4,7 @@ use crate::support::{changed, data, small_table, table, value, with_snapshots};
 use lakeport_iceberg_format::{TableMetadata, ViewMetadata};
 use serde_json::{Value, json};
 
-/// Changes some places of a valid table of `version` with two snapshots.
+/// Changes some parts of a valid table of `version` with two snapshots.
 fn parse(version: u8, changes: &[(&str, Value)]) -> Result<TableMetadata, String> {
     let mut json = value(&with_snapshots(small_table(version), &[1, 2]));
     for (at, to) in changes {

@@ -35,7 +35,7 @@ fn odd() -> impl Strategy<Value = Value> {
     ])
 }
 
-fn places(value: &Value, at: &str, found: &mut Vec<String>) {
+fn collect_pointers(value: &Value, at: &str, found: &mut Vec<String>) {
     found.push(at.to_owned());
     let fields: Vec<(String, &Value)> = match value {
         Value::Object(object) => {
@@ -45,18 +45,18 @@ fn places(value: &Value, at: &str, found: &mut Vec<String>) {
         _ => Vec::new(),
     };
     for (name, value) in fields {
-        places(value, &format!("{at}/{name}"), found);
+        collect_pointers(value, &format!("{at}/{name}"), found);
     }
 }
 
-/// The value with some places replaced.
+/// The value with some parts replaced.
 fn damaged(mut value: Value, damage: &[(usize, Value)]) -> Value {
     for (at, odd) in damage {
         let mut found = Vec::new();
-        places(&value, "", &mut found);
-        let place = &found[at % found.len()];
-        if !place.is_empty() {
-            *value.pointer_mut(place).unwrap() = odd.clone();
+        collect_pointers(&value, "", &mut found);
+        let pointer = &found[at % found.len()];
+        if !pointer.is_empty() {
+            *value.pointer_mut(pointer).unwrap() = odd.clone();
         }
     }
     value

@@ -1,4 +1,4 @@
-//! The reader of JSON beside `serde_json`'s.
+//! Compares the JSON reader with `serde_json`'s.
 
 use lakeport_iceberg_format::{JSON_DEPTH_MAX, Json};
 use proptest::prelude::*;

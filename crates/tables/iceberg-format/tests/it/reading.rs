@@ -67,16 +67,16 @@ fn defaults_keep_every_digit() {
 #[test]
 fn only_referenced_snapshots() {
     let whole = table("v2/orders.json");
-    let rendered = whole.with_referenced_snapshots();
-    assert_eq!(rendered, whole, "all three have a branch or tag");
+    let trimmed = whole.with_referenced_snapshots();
+    assert_eq!(trimmed, whole, "all three have a branch or tag");
     let mut json = value(&whole);
     json["refs"].as_object_mut().unwrap().remove("q1");
-    let rendered = TableMetadata::parse(json.to_string().as_bytes()).unwrap();
-    let rendered = rendered.with_referenced_snapshots();
-    let ids: Vec<_> = rendered.snapshots().iter().map(|s| s.id).collect();
+    let trimmed = TableMetadata::parse(json.to_string().as_bytes()).unwrap();
+    let trimmed = trimmed.with_referenced_snapshots();
+    let ids: Vec<_> = trimmed.snapshots().iter().map(|s| s.id).collect();
     assert_eq!(ids, [102, 103]);
-    assert_eq!((rendered.statistics().len(), rendered.partition_statistics().len()), (0, 1));
-    assert_eq!(rendered.snapshot_log().len(), 2);
+    assert_eq!((trimmed.statistics().len(), trimmed.partition_statistics().len()), (0, 1));
+    assert_eq!(trimmed.snapshot_log().len(), 2);
 }
 
 /// Who may read a table learns neither what is on its branches nor who wrote it with which secrets.
@@ -96,20 +96,20 @@ fn readers_outside_learn_what_they_need() {
     }
     let whole = TableMetadata::parse(json.to_string().as_bytes()).unwrap();
     for (history, snapshots, n_heads) in [(true, vec![101, 102], 4), (false, vec![102], 1)] {
-        let rendered = whole.for_readers(history);
-        let text = rendered.to_json();
-        assert_eq!(TableMetadata::parse(text.as_bytes()).unwrap(), rendered);
+        let trimmed = whole.for_readers(history);
+        let text = trimmed.to_json();
+        assert_eq!(TableMetadata::parse(text.as_bytes()).unwrap(), trimmed);
         for hidden in ["grace", "password", "of ours", "q1", "audit", "103.avro", "00001-b"] {
             assert!(!text.contains(hidden), "{hidden}: {text}");
         }
-        let ids: Vec<_> = rendered.snapshots().iter().map(|s| s.id).collect();
+        let ids: Vec<_> = trimmed.snapshots().iter().map(|s| s.id).collect();
         assert_eq!(ids, snapshots);
-        assert_eq!(rendered.snapshot_log().len(), n_heads);
-        assert_eq!(rendered.statistics().len(), usize::from(history));
-        assert_eq!(rendered.partition_statistics().len(), 1);
-        assert_eq!(rendered.properties().len(), 2);
-        assert_eq!(rendered.current_schema(), whole.current_schema());
-        if let Some(first) = rendered.snapshot(101) {
+        assert_eq!(trimmed.snapshot_log().len(), n_heads);
+        assert_eq!(trimmed.statistics().len(), usize::from(history));
+        assert_eq!(trimmed.partition_statistics().len(), 1);
+        assert_eq!(trimmed.properties().len(), 2);
+        assert_eq!(trimmed.current_schema(), whole.current_schema());
+        if let Some(first) = trimmed.snapshot(101) {
             assert_eq!(first.summary("total-records"), Some("3"));
             assert_eq!(first.operation(), Some("append"));
         }
@@ -126,7 +126,7 @@ fn readers_outside_see_parents_that_were_never_current() {
     assert!(whole.for_readers(true).snapshot(101).is_some());
 }
 
-/// Changes one place of a valid table and looks for the complaint.
+/// Changes one part of a valid table and looks for the complaint.
 fn check(at: &str, to: Value, complaint: &str) {
     let mut json = value(&table("v3/strange.json"));
     *json.pointer_mut(at).unwrap_or_else(|| panic!("{at}")) = to;

@@ -48,7 +48,7 @@ fn columns(more: &[(i32, &str, &str)]) -> Value {
 }
 
 #[test]
-fn identity_place_and_version() {
+fn identity_location_and_version() {
     let table = small_table(1);
     let uuid = table.uuid().unwrap().to_string();
     check_unchanged(&table, json!([{"action": "assign-uuid", "uuid": uuid}]));
@@ -419,13 +419,13 @@ fn what_a_server_must_know() {
 }
 
 #[test]
-fn places_that_updates_name() {
+fn locations_that_updates_name() {
     let body = json!({"updates": [
         {"action": "set-location", "location": "s3://a"},
         add(&snapshot(&small_table(2), 1)),
         {"action": "set-properties", "updates": {"write.data.path": "s3://b", "owner": "s3://no"}},
     ]});
     let commit = TableCommit::parse(body.to_string().as_bytes()).unwrap();
-    let places: Vec<_> = commit.updates.iter().flat_map(|u| u.locations()).collect();
-    assert_eq!(places, ["s3://a", "s3://lake/t/metadata/1.avro", "s3://b"]);
+    let named: Vec<_> = commit.updates.iter().flat_map(|u| u.locations()).collect();
+    assert_eq!(named, ["s3://a", "s3://lake/t/metadata/1.avro", "s3://b"]);
 }

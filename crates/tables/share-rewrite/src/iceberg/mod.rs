@@ -35,7 +35,7 @@ const WAITING_MAX: usize = 1_024;
 /// Then the entries are read again, which fails if their key was withdrawn.
 const KEPT: Duration = Duration::from_secs(600);
 /// How long a request waits. The work goes on for its next attempt.
-const PATIENCE: Duration = Duration::from_secs(50);
+const TIMEOUT: Duration = Duration::from_secs(50);
 /// What is left of a key's 1,024 bytes.
 const LOAD_BYTES_MAX: usize = 720;
 
@@ -131,7 +131,7 @@ impl IcebergCopies {
             let (_waiting, cache) = (waiting, &this.rewriter.listings.cache);
             cache.get_or_insert_async(&id, Box::pin(this.list())).await
         });
-        timeout(PATIENCE, task).await.map_err(|_| Error::Deadline)?.map_err(internal)?
+        timeout(TIMEOUT, task).await.map_err(|_| Error::Deadline)?.map_err(internal)?
     }
 
     async fn list(&self) -> Result<Arc<Listing>, Error> {
@@ -162,7 +162,7 @@ impl IcebergCopies {
             CopiedTable::new(view.snapshot(), files, &names.location, |name| names.uri(&load, name))
         };
         let CopiedTable { metadata, manifests: mut generated } =
-            self.rewriter.reader.run_blocking(PATIENCE, write).await?;
+            self.rewriter.reader.run_blocking(TIMEOUT, write).await?;
         let id = Uuid::from_slice(&blake3::hash(metadata.as_bytes()).as_bytes()[..16])
             .map_err(internal)?;
         // Engines parse this name.

@@ -193,9 +193,10 @@ async fn a_published_version_is_the_latest_and_its_files_are_needed() {
         rewriter.open(&resolved, At::Version(2)).await,
         Err(Error::NoSuchVersion { latest: 1, .. })
     ));
-    let place = TableRef::new(BUCKET, &table.location);
+    let table_ref = TableRef::new(BUCKET, &table.location);
     for with_later in [false, true] {
-        let needed = rewriter.reader.published_files(&place, None, (1, with_later)).await.unwrap();
+        let needed =
+            rewriter.reader.published_files(&table_ref, None, (1, with_later)).await.unwrap();
         let is_needed = [0, 1, 2]
             .map(|at| needed.contains(&format!("{}/{}", table.location, table.files[at].path)));
         assert_eq!(is_needed, [false, with_later, true]);

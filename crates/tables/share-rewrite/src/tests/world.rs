@@ -183,8 +183,8 @@ impl World {
 
     /// The latest version and its files, as the owner has them.
     pub(super) async fn source(&self, table: &Table) -> (Arc<TableSnapshot>, Vec<FileBatch>) {
-        let (reader, place) = (&self.rewriter.reader, TableRef::new(BUCKET, &table.location));
-        let snapshot = reader.open(&place, At::Latest).await.unwrap();
+        let (reader, table_ref) = (&self.rewriter.reader, TableRef::new(BUCKET, &table.location));
+        let snapshot = reader.open(&table_ref, At::Latest).await.unwrap();
         let (mut files, mut batches) = (reader.files(&snapshot).await.unwrap(), Vec::new());
         while let Some(batch) = files.next().await {
             batches.push(batch.unwrap());

@@ -76,7 +76,7 @@ impl<'a> CatalogTable<'a> {
         self
     }
 
-    /// The last version that the store had committed by a time, whatever its writer's clock said.
+    /// The last version that the store had committed by a time, whatever its writer's clock showed.
     pub fn committed_by(&self, time: i64) -> Result<Option<u64>, Error> {
         let later = self.first_later(time, |row| match row.committed_ms {
             0 => row.timestamp_ms,

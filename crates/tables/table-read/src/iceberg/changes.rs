@@ -103,11 +103,12 @@ impl TableReader {
         states: Vec<IcebergState>,
     ) -> BoxFuture<'_, Error> {
         Box::pin(async move {
-            let Some((Ok(place), latest)) = states.last().map(|last| (last.place(), last.clone()))
+            let Some((Ok(table_ref), latest)) =
+                states.last().map(|last| (last.place(), last.clone()))
             else {
                 return Error::Expired { version: start };
             };
-            let files = self.files_in(place);
+            let files = self.files_in(table_ref);
             let look = move |cancel: &Cancel| {
                 let table = read_metadata(&files.until(cancel), &latest.metadata_location)?;
                 let is_known = |pair: &&[IcebergState]| {

@@ -232,7 +232,7 @@ impl DeleteIndex {
 
     /// All equality deletes for the same files as this one that compare the same columns, older ones
     /// too.
-    pub(crate) fn beside(&self, file: &DeleteFile) -> Vec<Arc<DeleteFile>> {
+    pub(crate) fn siblings(&self, file: &DeleteFile) -> Vec<Arc<DeleteFile>> {
         let all = match file.is_global {
             true => Some(&self.everywhere),
             false => self.by_partition.get(&file.scope).map(|group| &group.equalities),

@@ -189,8 +189,8 @@ impl<'a> Keys<'a> {
         columns: &KeyColumns,
         kinds: &[DataType],
     ) -> Result<Self, Error> {
-        let (told, place) = (Told::default(), (&*file.uri, file.size));
-        let keys = Self::open(files, place, &file.columns, columns, &told, kinds)?;
+        let (told, location) = (Told::default(), (&*file.uri, file.size));
+        let keys = Self::open(files, location, &file.columns, columns, &told, kinds)?;
         if !keys.reader.has_all() {
             let what = format!("'{}' lacks its equality columns", file.uri);
             return Err(Error::invalid_metadata(what));

@@ -20,7 +20,7 @@ pub(crate) struct Fallbacks {
     pub(super) mapping: Option<NameMapping>,
     /// Changes with the mapping, which can change without a new snapshot.
     pub(super) mapping_digest: Digest,
-    /// By spec id: the source columns of identity fields, each with its place in
+    /// By spec id: the source columns of identity fields, each with its index in
     /// [`lakeport_iceberg_format::PartitionKey::values`].
     identities: HashMap<i32, HashMap<i32, usize>>,
     /// Initial defaults that are not null, also those of dropped columns.

@@ -86,7 +86,7 @@ impl Files {
         Ok((bytes, object.size))
     }
 
-    /// The footer of a Parquet file that is said to have `size` bytes, and the object's real size; `None` if it has no
+    /// The footer of a Parquet file that is listed with `size` bytes, and the object's real size; `None` if it has no
     /// footer there. Of a footer that is longer than `len_max`, only the start is read.
     ///
     /// # Errors

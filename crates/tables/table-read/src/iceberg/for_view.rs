@@ -34,7 +34,7 @@ pub struct IcebergFacts {
     pub is_for_rewrite: bool,
 }
 
-/// What a manifest says about a data file, beyond what Delta has a place for.
+/// What a manifest says about a data file, beyond what Delta has a field for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IcebergOrigin {
     /// Its partition spec.

@@ -175,30 +175,30 @@ impl Gatherer<'_> {
 
     /// A deletion vector as the table's writer made it.
     fn stored(&self, file: &DeleteFile) -> Result<DeletedRows, Error> {
-        let Some(place) = file.vector.filter(|place| place.len <= VECTOR_BYTES_MAX) else {
+        let Some(blob) = file.vector.filter(|blob| blob.len <= VECTOR_BYTES_MAX) else {
             let what = format!("a deletion vector of more than {VECTOR_BYTES_MAX} bytes");
             return Err(Error::Unsupported { what });
         };
         let key = self.files.key(&file.uri)?;
-        let range = place.offset..place.offset.saturating_add(place.len);
+        let range = blob.offset..blob.offset.saturating_add(blob.len);
         let record = self.files.read(key, range).map_err(explain_store)?;
         DeletedRows::from_blob(&record).map_err(|error| explain(&file.uri, error))
     }
 
-    /// The values that are deleted by this file and those beside it. Files of one partition follow each
+    /// The values that are deleted by this file and its siblings. Files of one partition follow each
     /// other, or those of a few take turns, so the last ones are kept.
     fn keys(&mut self, file: &DeleteFile) -> Result<Arc<DeletedKeys>, Error> {
-        let beside = self.index.beside(file);
-        beside.iter().try_for_each(|file| check_size(file))?;
+        let siblings = self.index.siblings(file);
+        siblings.iter().try_for_each(|file| check_size(file))?;
         let mut name = blake3::Hasher::new();
-        beside.iter().for_each(|file| add_name(&mut name, file));
+        siblings.iter().for_each(|file| add_name(&mut name, file));
         let name = *name.finalize().as_bytes();
         let known = self.recent.iter().position(|(n, _)| *n == name);
         let keys = match known.and_then(|at| self.recent.remove(at)) {
             Some((_, keys)) => keys,
             None => {
                 let budget = Arc::clone(&self.caches.keys);
-                Arc::new(DeletedKeys::read(self.files, &beside, self.columns, budget)?)
+                Arc::new(DeletedKeys::read(self.files, &siblings, self.columns, budget)?)
             }
         };
         self.recent.push_back((name, Arc::clone(&keys)));

@@ -139,9 +139,9 @@ impl TableReader {
             let VirtualVector::Stored { key, offset, len } = vector else {
                 return Err(unknown().into());
             };
-            let place = hex::decode(key).ok().map(String::from_utf8);
-            let place = place.and_then(Result::ok).ok_or_else(unknown)?;
-            let (bucket, key) = place.split_once('/').ok_or_else(unknown)?;
+            let decoded = hex::decode(key).ok().map(String::from_utf8);
+            let decoded = decoded.and_then(Result::ok).ok_or_else(unknown)?;
+            let (bucket, key) = decoded.split_once('/').ok_or_else(unknown)?;
             let facts = self.store.head(bucket, key).await?;
             if offset.checked_add(*len).is_none_or(|end| end > facts.size) {
                 return Err(StoreError::Range { size: facts.size }.into());

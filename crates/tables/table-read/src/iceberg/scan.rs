@@ -259,16 +259,16 @@ impl Scan<'_> {
         let applicable = deletes.of(&target)?;
         let may_match = |deletes: &Arc<DeleteFile>| deletes.may_match(file, &self.snapshot.columns);
         if let Some(vector) = &applicable.vector
-            && let Some(place) = vector.vector
+            && let Some(blob) = vector.vector
             && !applicable.equalities.iter().any(may_match)
         {
             // The record as it is: nobody need look into it.
             let stored = VirtualVector::Stored {
                 key: self.files.key(&vector.uri)?.to_owned(),
-                offset: place.offset,
-                len: place.len,
+                offset: blob.offset,
+                len: blob.len,
             };
-            let len = place.len.saturating_sub(AROUND_VECTOR);
+            let len = blob.len.saturating_sub(AROUND_VECTOR);
             return OwnVector::virtual_one(&stored, len, vector.n_records).map(Some);
         }
         let gathered =

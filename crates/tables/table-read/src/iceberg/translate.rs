@@ -131,7 +131,7 @@ fn protocol(features: &[(&str, bool)]) -> TableProtocol {
 struct Walk<'a> {
     of: &'a Translation<'a>,
     columns: &'a [Column<'a>],
-    /// What is in a column, by its place; last, what is at the top.
+    /// What is in a column, by its index; last, what is at the top.
     children: Vec<Vec<usize>>,
     /// For people: what can't be read, and why.
     unreadable: Vec<String>,

@@ -218,7 +218,7 @@ pub(crate) fn commit_facts(
 }
 
 /// Hands the files of commits to `take`, in lines from which [`FileBatch::of_action`] takes them, until it
-/// says no. With them comes the place of their version among `versions`, which must rise.
+/// says no. With them comes the index of their version among `versions`, which must rise.
 pub(crate) fn read_commit_files(
     engine: &dyn Engine,
     versions: &[u64],

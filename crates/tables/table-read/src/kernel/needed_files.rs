@@ -164,12 +164,12 @@ impl NeededFiles {
             }
             let added = part(actions, "add")?;
             let (paths, vectors) = (strings(added, "path")?, part(added, "deletionVector")?);
-            let (kinds, places) =
+            let (kinds, vector_paths) =
                 (strings(vectors, "storageType")?, strings(vectors, "pathOrInlineDv")?);
             for row in (0..paths.len()).filter(|row| paths.is_valid(*row)) {
                 let vector = kinds
                     .is_valid(row)
-                    .then(|| DeletionVector::at(kinds.value(row), places.value(row)));
+                    .then(|| DeletionVector::at(kinds.value(row), vector_paths.value(row)));
                 self.add_file(paths.value(row), vector)?;
             }
             Ok(true)

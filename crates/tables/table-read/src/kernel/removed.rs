@@ -14,14 +14,14 @@ use delta_kernel::engine::arrow_data::ArrowEngineData;
 pub struct RemovedFile<'a> {
     /// As the log has it.
     pub path: &'a str,
-    /// The vector it had. Only its place is told.
+    /// The vector it had. Only its location is known.
     pub vector: Option<DeletionVector<'a>>,
     /// Milliseconds since the epoch; `None` when the log does not say.
     pub removed_ms: Option<i64>,
 }
 
 impl<'a> DeletionVector<'a> {
-    /// One of which only the place is known.
+    /// One of which only the location is known.
     pub(super) fn at(storage_type: &'a str, path_or_inline: &'a str) -> Self {
         Self {
             is_virtual: false,
@@ -53,12 +53,14 @@ pub(crate) fn scan_removed(
         let times = times.ok_or_else(|| unexpected("deletionTimestamp"))?;
         let vectors = part(removed, "deletionVector")?;
         let kinds = strings(vectors, "storageType")?;
-        let places = strings(vectors, "pathOrInlineDv")?;
+        let vector_paths = strings(vectors, "pathOrInlineDv")?;
         for row in (0..removed.len()).filter(|row| removed.is_valid(*row) && paths.is_valid(*row)) {
-            let has_vector = vectors.is_valid(row) && kinds.is_valid(row) && places.is_valid(row);
+            let has_vector =
+                vectors.is_valid(row) && kinds.is_valid(row) && vector_paths.is_valid(row);
             give(&RemovedFile {
                 path: paths.value(row),
-                vector: has_vector.then(|| DeletionVector::at(kinds.value(row), places.value(row))),
+                vector: has_vector
+                    .then(|| DeletionVector::at(kinds.value(row), vector_paths.value(row))),
                 removed_ms: times.is_valid(row).then(|| times.value(row)),
             })?;
         }

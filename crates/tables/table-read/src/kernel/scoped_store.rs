@@ -92,7 +92,7 @@ impl ScopedStore {
     }
 }
 
-/// Most bytes that are read of an object at this place.
+/// Most bytes that are read of an object at this path.
 fn limit_of(key: &str) -> u64 {
     if key.ends_with(".crc") {
         HINT_BYTES_MAX

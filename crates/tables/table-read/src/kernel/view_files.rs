@@ -81,8 +81,8 @@ impl FileBatch {
             }
             values.append(true).map_err(internal)?;
             let vector = file.vector.map(|vector| match vector.content {
-                VectorContent::Virtual(place) => {
-                    OwnVector::virtual_one(&place, vector.size, vector.cardinality)
+                VectorContent::Virtual(location) => {
+                    OwnVector::virtual_one(&location, vector.size, vector.cardinality)
                 }
                 VectorContent::Inline(text) => {
                     OwnVector::inline(text, vector.size, vector.cardinality)

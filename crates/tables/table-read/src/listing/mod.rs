@@ -30,7 +30,7 @@ pub enum Subject {
     Commits(Arc<Commits>, Arc<TableSnapshot>),
 }
 
-/// A place in the order of files. The default is the beginning.
+/// A position in the order of files. The default is the beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     /// The version of the commit or snapshot.

@@ -37,7 +37,7 @@ struct BoundColumn {
     column: PrunedColumn,
     /// A `long` that the client casts to `int`: larger values wrap around or become null.
     is_narrowed: bool,
-    /// Its place in [`Pruning::columns`].
+    /// Its index in [`Pruning::columns`].
     indexed: Option<usize>,
 }
 

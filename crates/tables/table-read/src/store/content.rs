@@ -45,8 +45,9 @@ impl Content {
         if of_file > 0 {
             self.file.read_exact_at(&mut bytes, start)?;
         }
-        let place = |at: u64| usize::try_from(at.saturating_sub(self.kept)).unwrap_or(usize::MAX);
-        let rest = self.end.get(place(start)..place(stop));
+        let index_of =
+            |at: u64| usize::try_from(at.saturating_sub(self.kept)).unwrap_or(usize::MAX);
+        let rest = self.end.get(index_of(start)..index_of(stop));
         bytes.extend_from_slice(rest.unwrap_or_default());
         Ok(bytes.into())
     }

@@ -270,7 +270,7 @@ pub enum StoreError {
         /// Bytes of the object.
         size: u64,
     },
-    /// Larger than anything sensible at this place.
+    /// Larger than anything sensible at this path.
     #[error("'{key}' has more than {limit} bytes")]
     TooLarge { key: String, limit: u64 },
     /// A conditional write found an object, or collided with another write.

@@ -108,8 +108,8 @@ impl<'a> Manifests<'a> {
         is_vague: bool,
         write: impl FnOnce(&mut ManifestWriter),
     ) -> Result<(), Error> {
-        let place = usize::from(is_vague);
-        let mut writer = match self.open[place].take() {
+        let slot = usize::from(is_vague);
+        let mut writer = match self.open[slot].take() {
             Some(writer) => writer,
             None => self.begin(is_vague)?,
         };
@@ -117,7 +117,7 @@ impl<'a> Manifests<'a> {
         if writer.len() >= MANIFEST_BYTES {
             return self.end(writer, is_vague);
         }
-        self.open[place] = Some(writer);
+        self.open[slot] = Some(writer);
         Ok(())
     }
 

@@ -118,7 +118,7 @@ impl DeltaMaintenance {
         let mut sources = Vec::with_capacity(groups.len());
         for group in groups {
             let source = of_files(store, table, &group.files).await?;
-            let key = table.resolve(&path_beside(group, "part-00000.parquet"))?;
+            let key = table.resolve(&sibling_path(group, "part-00000.parquet"))?;
             store.check_write(&table.bucket, &key, &source).await?;
             of_entry.merge(source.clone());
             sources.push(source);
@@ -155,7 +155,7 @@ impl DeltaMaintenance {
         let size = local.size();
         let mut added = Vec::new();
         if let Some(stats) = outcome.stats {
-            let path = path_beside(&group, &format!("part-00000-{id}.parquet"));
+            let path = sibling_path(&group, &format!("part-00000-{id}.parquet"));
             let content = Content::of_local(local);
             let files = [(content, self.table.resolve(&path)?)];
             self.store.upload(&self.table.bucket, &files, &source, &|_| ()).await?;
@@ -197,7 +197,7 @@ fn part_of(groups: &mut impl Iterator<Item = Group>) -> Vec<Group> {
 }
 
 /// The path of a new file in the folder where others of its partition are.
-fn path_beside(group: &Group, name: &str) -> String {
+fn sibling_path(group: &Group, name: &str) -> String {
     let first = group.files.first().map(|file| file.path.as_str());
     let folder = first.and_then(|path| path.rsplit_once('/'));
     match folder {
@@ -220,7 +220,7 @@ mod tests {
     #[test]
     fn new_files_lie_beside_old_ones() {
         let check = |path: &str, expected: &str| {
-            assert_eq!(path_beside(&group(path, 0), "new"), expected, "{path}");
+            assert_eq!(sibling_path(&group(path, 0), "new"), expected, "{path}");
         };
         check("a", "new");
         check("p=a%20b/q=10%3A00/a", "p=a%20b/q=10%3A00/new");

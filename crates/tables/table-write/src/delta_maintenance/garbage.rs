@@ -244,13 +244,13 @@ impl DeltaMaintenance {
 
 /// What the table says, or what everybody takes when it says nothing.
 fn retention_of(snapshot: &TableSnapshot) -> Result<Duration, MaintenanceError> {
-    let Some(said) = snapshot.property(RETENTION_PROPERTY) else {
+    let Some(configured) = snapshot.property(RETENTION_PROPERTY) else {
         return Ok(RETENTION);
     };
     let read = snapshot.log()?.deleted_file_retention();
     read.ok_or_else(|| {
         MaintenanceError::refused(format!(
-            "table property {RETENTION_PROPERTY} is '{said}', which is invalid: use a value such as 'interval 7 days'"
+            "table property {RETENTION_PROPERTY} is '{configured}', which is invalid: use a value such as 'interval 7 days'"
         ))
     })
 }

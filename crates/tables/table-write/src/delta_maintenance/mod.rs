@@ -10,13 +10,13 @@
 //! remembers within the retention, or that is younger than it; and none that somebody may be about to commit,
 //! unless the owner knows that nobody is.
 
+mod blockers;
 mod checkpoint;
 mod compact;
 mod error;
 mod garbage;
 mod leftovers;
 mod needed;
-mod obstacles;
 mod plan;
 mod refusals;
 mod rewrite;

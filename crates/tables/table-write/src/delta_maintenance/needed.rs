@@ -104,8 +104,8 @@ fn ids(
     vector: Option<DeletionVector<'_>>,
 ) -> Result<impl Iterator<Item = Id>, Error> {
     let file = id_of(&table.resolve(path)?);
-    let place = vector.map(|vector| table.resolve_vector(&vector));
-    let vector = match place.transpose()? {
+    let location = vector.map(|vector| table.resolve_vector(&vector));
+    let vector = match location.transpose()? {
         Some(VectorPlace::Object(key)) => Some(id_of(&key)),
         _ => None,
     };

@@ -1,7 +1,7 @@
 //! Makes one file of several, on a thread that may wait.
 
+use super::blockers::find_blocker;
 use super::compact::SkippedFile;
-use super::obstacles::find_obstacle;
 use super::plan::OldFile;
 use super::{MaintenanceError, temporary_file};
 use crate::{FileWriter, WriteError, WriteSpec};
@@ -57,8 +57,8 @@ impl Rewrite {
             }
             let deleted = self.deleted_rows(old)?;
             let rows = self.fetch(old)?;
-            let obstacle = find_obstacle(&rows, &self.shape);
-            if let Some(reason) = obstacle.map_err(|error| fault(old, error.to_string()))? {
+            let blocker = find_blocker(&rows, &self.shape);
+            if let Some(reason) = blocker.map_err(|error| fault(old, error.to_string()))? {
                 let path = old.path.clone();
                 skipped.push(SkippedFile { path, reason });
                 continue;
@@ -122,9 +122,9 @@ impl Rewrite {
         let rows = rows.map_err(|error| fault(old, error.to_string()))?;
         // Rows would come back, or others go.
         if i64::try_from(rows.len()) != Ok(vector.cardinality) {
-            let (found, said) = (rows.len(), vector.cardinality);
+            let (found, recorded) = (rows.len(), vector.cardinality);
             let what =
-                format!("its deletion vector deletes {found} rows, but the log records {said}");
+                format!("its deletion vector deletes {found} rows, but the log records {recorded}");
             return Err(fault(old, what));
         }
         Ok(rows)

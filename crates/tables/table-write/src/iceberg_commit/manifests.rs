@@ -127,8 +127,8 @@ impl SnapshotBuilder {
                     // Writers encode one partition in several ways; its key is always the same.
                     let key = file.partition()?.as_bytes().to_vec();
                     self.changes.partitions.insert((kind.spec_id, key));
-                    let place = (Arc::clone(&kind), file.raw_partition().to_vec());
-                    self.vacated.insert(file.path.to_owned(), place);
+                    let vacancy = (Arc::clone(&kind), file.raw_partition().to_vec());
+                    self.vacated.insert(file.path.to_owned(), vacancy);
                 }
             }
         }

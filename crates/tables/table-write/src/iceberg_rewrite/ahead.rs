@@ -16,7 +16,7 @@ const WAITING_KB_MAX: u32 = 32 * 1024;
 
 /// Rows on their way.
 pub(super) struct Rows {
-    /// The file that they are from, by its place in the survey.
+    /// The file that they are from, by its index in the survey.
     pub(super) at: usize,
     pub(super) batch: RecordBatch,
     /// Others may take their place when these are gone.
@@ -25,7 +25,7 @@ pub(super) struct Rows {
 
 /// What became of files that were to be read.
 pub(super) struct Read {
-    /// Those whose rows were all handed on, by their places in the survey.
+    /// Those whose rows were all handed on, by their indexes in the survey.
     pub(super) old: Vec<usize>,
     /// Those that can't be had as they are, and why.
     pub(super) left: Vec<(usize, Error)>,

@@ -13,11 +13,11 @@ use std::sync::Arc;
 #[derive(Default)]
 struct ByValue {
     deletes: Vec<Arc<DeleteFile>>,
-    /// The files that they may be about, by their places among those that are wanted.
+    /// The files that they may be about, by their indexes among those that are wanted.
     concerned: Vec<usize>,
 }
 
-/// What is deleted of each file; `wanted` are their places in the survey. Where that can't be known stands why.
+/// What is deleted of each file; `wanted` are their indexes in the survey. An entry is an error if that can't be determined.
 ///
 /// # Errors
 /// Nothing is known now.
@@ -31,7 +31,7 @@ pub(super) fn deleted_rows(
     let mut by_value: HashMap<BTreeSet<i32>, ByValue> = HashMap::new();
     let targets = wanted.iter().map(|at| target_of(&survey.files[*at]));
     let targets: Vec<DeleteTarget<'_>> = targets.collect();
-    for (place, target) in targets.iter().enumerate() {
+    for (index, target) in targets.iter().enumerate() {
         let found = survey.deletes.of(target).and_then(|deletes| {
             let found = delete_reader.by_position(
                 inputs.files,
@@ -41,8 +41,8 @@ pub(super) fn deleted_rows(
                 &deletes,
             )?;
             for file in deletes.equalities {
-                let beside = by_value.entry(file.columns.clone()).or_default();
-                beside.add(file, place);
+                let group = by_value.entry(file.columns.clone()).or_default();
+                group.add(file, index);
             }
             Ok(found)
         });
@@ -51,17 +51,17 @@ pub(super) fn deleted_rows(
     for (compared, ByValue { deletes, concerned }) in &by_value {
         let (files, columns) = (inputs.files, &survey.columns);
         let looked = delete_reader.keys_in_parts(files, deletes, columns, |keys| {
-            for place in concerned {
-                let file = &survey.files[wanted[*place]];
-                let found = inputs.deleted_by_value(&targets[*place], file, keys, compared);
-                add(&mut rows[*place], of_file(found)?);
+            for index in concerned {
+                let file = &survey.files[wanted[*index]];
+                let found = inputs.deleted_by_value(&targets[*index], file, keys, compared);
+                add(&mut rows[*index], of_file(found)?);
             }
             Ok(())
         });
         // Whoever can't read the deletes knows of none of these files what is left.
         if let Err(error) = of_file(looked)? {
-            for place in concerned {
-                rows[*place] = Err(error.clone());
+            for index in concerned {
+                rows[*index] = Err(error.clone());
             }
         }
     }
@@ -88,9 +88,9 @@ fn add(rows: &mut Result<DeletedRows, Error>, more: Result<DeletedRows, Error>) 
 }
 
 impl ByValue {
-    fn add(&mut self, file: Arc<DeleteFile>, place: usize) {
-        if self.concerned.last() != Some(&place) {
-            self.concerned.push(place);
+    fn add(&mut self, file: Arc<DeleteFile>, index: usize) {
+        if self.concerned.last() != Some(&index) {
+            self.concerned.push(index);
         }
         if !self.deletes.iter().any(|known| Arc::ptr_eq(known, &file)) {
             self.deletes.push(file);

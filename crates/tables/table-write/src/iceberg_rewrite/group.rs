@@ -33,7 +33,7 @@ pub struct RewriteOptions {
     pub progress: Arc<dyn Fn(u64) + Send + Sync>,
 }
 
-/// What became of some files, which are named by their places in the survey.
+/// What became of some files, which are named by their indexes in the survey.
 #[derive(Clone, Debug, Default)]
 pub struct Rewritten {
     /// Those whose rows are in the new files.

@@ -115,7 +115,7 @@ impl<'a> Inputs<'a> {
         }
     }
 
-    /// Reads the end of a file, which is named by its place in the survey; of a small one all, so that its rows are
+    /// Reads the end of a file, which is named by its index in the survey; of a small one all, so that its rows are
     /// here too.
     ///
     /// # Errors
@@ -369,7 +369,7 @@ pub(super) fn check_row_count(file: &SurveyedFile, n_rows: u64) -> Result<(), Er
     }
 }
 
-/// What a row has of its own, or inherits by its place in the batch.
+/// What a row has of its own, or inherits by its index in the batch.
 fn or_inherited(
     own: &ArrayRef,
     inherited: impl Fn(i64) -> Option<i64>,

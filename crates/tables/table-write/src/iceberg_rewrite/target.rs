@@ -110,7 +110,7 @@ pub(super) fn unsupported<T>(what: String) -> Result<T, Error> {
 
 struct Walk<'a> {
     columns: &'a [Column<'a>],
-    /// What is in a column, by its place; last, what is at the top.
+    /// What is in a column, by its index; last, what is at the top.
     children: &'a [Vec<usize>],
     names: &'a HashMap<i32, String>,
     /// Whether variants are accepted. A table's own files would need Parquet's annotation for them.

@@ -2,7 +2,7 @@
 //!
 //! Readers of Iceberg look for ids, not for names, also in a Delta table that is shared with them: its files must have
 //! none. They stand in the schema at the end of a file: so that end is written again, nothing in it is changed but the ids,
-//! and all that lies before it stays as it is. Only that a column holds UUIDs is added where it isn't said: Arrow, which
+//! and all that lies before it stays as it is. Only that a column holds UUIDs is added where it is missing: Arrow, which
 //! has written some of the files, can't say it.
 //!
 //! The schemas that Arrow and pandas embed in the footer are removed. Clients built on Arrow would take ids from the first, and
@@ -55,14 +55,14 @@ struct End {
 
 /// A file with the ids of an Iceberg schema's `fields`, or with none for a table that has no such schema.
 pub(super) fn content(file: &DataFile, fields: Option<&Value>) -> Result<Content, ImportError> {
-    let rendered = || file.file.path().display().to_string();
+    let display_path = || file.file.path().display().to_string();
     let readable = file.file.read_exact_at(&mut [], 0);
-    readable.map_err(|error| ImportError::local(rendered(), error))?;
+    readable.map_err(|error| ImportError::local(display_path(), error))?;
     let end = match fields {
         Some(fields) => with_ids(&file.file, file.size, fields),
         None => without_ids(&file.file, file.size),
     };
-    let end = end.map_err(|cause| Problem::damaged(cause).in_file(&rendered()))?;
+    let end = end.map_err(|cause| Problem::damaged(cause).in_file(&display_path()))?;
     Ok(Content { file: file.file.clone(), kept: end.start, end: end.bytes })
 }
 
@@ -518,7 +518,7 @@ mod tests {
 
     /// Arrow writes them as any sixteen bytes, and some engines go by what the file says.
     #[test]
-    fn uuids_are_said_to_be_some() {
+    fn uuid_columns_are_annotated() {
         let keys = [Some([7_u8; 16]), None].into_iter();
         let keys = FixedSizeBinaryArray::try_from_sparse_iter_with_size(keys, 16).unwrap();
         let plain = file(vec![("key", Arc::new(keys) as ArrayRef)]);

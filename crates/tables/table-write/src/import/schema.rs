@@ -353,8 +353,8 @@ fn unrelated(source: &Source, other: &str) -> ImportError {
 }
 
 pub(super) fn listed<'a>(mut names: impl Iterator<Item = &'a str>) -> String {
-    let rendered = names.by_ref().take(NAMES_LISTED);
-    let rendered: Vec<String> = rendered.map(|name| format!("'{}'", printable(name))).collect();
+    let listed = names.by_ref().take(NAMES_LISTED);
+    let rendered: Vec<String> = listed.map(|name| format!("'{}'", printable(name))).collect();
     match names.count() {
         0 => rendered.join(", "),
         n_more => format!("{} and {n_more} more", rendered.join(", ")),

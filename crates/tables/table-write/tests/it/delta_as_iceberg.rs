@@ -69,7 +69,7 @@ fn longs(values: &[i64]) -> ArrayRef {
 /// Writes the last version down, taking over what it can of an earlier one.
 async fn show(lake: &Lake, earlier: Option<&ConvertedFiles>) -> Result<ConvertedFiles, Error> {
     let snapshot = lake.reader.open(&lake.table, At::Latest).await.unwrap();
-    let list = |rendered: &ConvertedFiles| manifest_list(&rendered.metadata).to_owned();
+    let list = |converted: &ConvertedFiles| manifest_list(&converted.metadata).to_owned();
     let options = ShowOptions {
         location: LOCATION.to_owned(),
         id: Uuid::from_u128(snapshot.version.into()),
@@ -80,8 +80,8 @@ async fn show(lake: &Lake, earlier: Option<&ConvertedFiles>) -> Result<Converted
         }),
         store: Arc::new(FileIo::new(lake.store.clone())),
     };
-    let rendered = ConvertedTable::of(&snapshot)?;
-    write_iceberg_metadata(&lake.reader, &snapshot, rendered, options).await
+    let converted = ConvertedTable::of(&snapshot)?;
+    write_iceberg_metadata(&lake.reader, &snapshot, converted, options).await
 }
 
 fn manifest_list(metadata: &Value) -> &str {
@@ -91,7 +91,7 @@ fn manifest_list(metadata: &Value) -> &str {
 /// A file as a manifest has it: the end of its name, whether it was taken over, its rows and the bounds of column 1.
 type Found = (String, bool, u64, Option<i64>, Option<i64>);
 
-fn files_of(lake: &Lake, rendered: &ConvertedFiles) -> Vec<Found> {
+fn files_of(lake: &Lake, converted: &ConvertedFiles) -> Vec<Found> {
     let read = |uri: &str| {
         let key = uri.strip_prefix("s3://lake/").unwrap();
         lake.store.get("lake", key).unwrap()
@@ -104,7 +104,7 @@ fn files_of(lake: &Lake, rendered: &ConvertedFiles) -> Vec<Found> {
         }
     };
     let mut found = Vec::new();
-    let list = read(manifest_list(&rendered.metadata));
+    let list = read(manifest_list(&converted.metadata));
     for manifest in read_manifest_list(&list[..], 100).unwrap() {
         let bytes = read(&manifest.path);
         let mut reader = ManifestReader::open(&bytes[..], &manifest).unwrap();
@@ -167,19 +167,19 @@ async fn each_version_takes_over_the_files_of_the_last() {
         files_of(&lake, &second),
         [numbers("2", true, 1, -5, -5), numbers("3", false, 3, 7, 9)]
     );
-    let ids = [&first, &second].map(|rendered| rendered.metadata["current-snapshot-id"].clone());
+    let ids = [&first, &second].map(|converted| converted.metadata["current-snapshot-id"].clone());
     assert_ne!(ids[0], ids[1]);
 
     // Another layout: all of them are.
-    let rendered = async |at| {
+    let converted = async |at| {
         let snapshot = lake.reader.open(&lake.table, at).await;
         ConvertedTable::of(&snapshot.unwrap()).unwrap()
     };
-    let (before, after) = (rendered(At::Version(0)).await, rendered(At::Latest).await);
+    let (before, after) = (converted(At::Version(0)).await, converted(At::Latest).await);
     assert!(after.follows(&before.name()) && before.name() < after.name());
     let wider = json!([field("n", "long"), field("p", "string"), field("x", "date")]);
     lake.commit(2, &[table(&wider, &["p"], json!({}))]);
-    assert!(!rendered(At::Latest).await.follows(&after.name()));
+    assert!(!converted(At::Latest).await.follows(&after.name()));
 }
 
 /// Everything that readers of Iceberg would get wrong, and a word of the reason.
@@ -304,12 +304,12 @@ async fn renamed_columns() {
     let after = file(&lake, "2", None, &[("n", longs(&[2]), Some(5))]);
     let made = table(&json!([renamed]), &[], configuration);
     lake.commit(0, &[mapped, made, before, after]);
-    let rendered = show(&lake, None).await.unwrap();
-    let metadata = TableMetadata::parse(rendered.metadata.to_string().as_bytes()).unwrap();
+    let converted = show(&lake, None).await.unwrap();
+    let metadata = TableMetadata::parse(converted.metadata.to_string().as_bytes()).unwrap();
     let columns = metadata.current_schema().columns();
     assert_eq!((columns[0].id, columns[0].name), (5, "new"));
     let names = &metadata.properties()["schema.name-mapping.default"];
     let names: Value = serde_json::from_str(names).unwrap();
     assert_eq!(names, json!([{"field-id": 5, "names": ["n"]}]));
-    assert_eq!(files_of(&lake, &rendered).len(), 2);
+    assert_eq!(files_of(&lake, &converted).len(), 2);
 }

@@ -49,7 +49,10 @@ impl Reader<'_> {
             Some((at, _, stored)) => (at, format!("is stored as {stored}")),
             None => self.kernel_failure(None).map(|(at, why)| (at, why.into()))?,
         };
-        Some(format!("the Python client can fail in the delta format: {} {why}", self.place(at)))
+        Some(format!(
+            "the Python client can fail in the delta format: {} {why}",
+            self.describe_column(at)
+        ))
     }
 
     fn spark(&self) -> Option<String> {
@@ -59,15 +62,15 @@ impl Reader<'_> {
             let has_zone = self.simple_type(*at) == Some(SimpleType::TimestampTz);
             *fit == fails && !(has_zone && self.is_int96(stored))
         })?;
-        let place = self.place(at);
-        Some(format!("Spark 3 can fail: {place} is stored as {stored}"))
+        let subject = self.describe_column(at);
+        Some(format!("Spark 3 can fail: {subject} is stored as {stored}"))
     }
 
     fn int96(&self) -> Option<String> {
         let (at, ..) = self.leaves().find(|(_, _, stored)| self.is_int96(stored))?;
         Some(format!(
             "the Python client misreads timestamps before 1678 or after 2261: {} is stored as INT96",
-            self.place(at)
+            self.describe_column(at)
         ))
     }
 
@@ -76,7 +79,7 @@ impl Reader<'_> {
             && *stored == DataType::Timestamp(TimeUnit::Nanosecond, None)
     }
 
-    fn place(&self, at: usize) -> String {
+    fn describe_column(&self, at: usize) -> String {
         let (path, uri) = (self.columns.path(at), &self.file.group.example);
         format!("column '{path}' in data file '{uri}'")
     }

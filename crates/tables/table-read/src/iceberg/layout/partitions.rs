@@ -58,8 +58,8 @@ impl PartitionColumns {
                     ..column
                 }),
                 (Err(_), None) => {}
-                (Err(obstacle), Some(need)) => {
-                    let problem = format!("{need}, and recipients can't be given it: {obstacle}");
+                (Err(blocker), Some(need)) => {
+                    let problem = format!("{need}, and recipients can't be given it: {blocker}");
                     return Err(context.remedies.rewrite(&problem));
                 }
             }

@@ -95,20 +95,20 @@ async fn fetch(
         "stats": row.stats(),
     });
     if let Some(vector) = row.deletion_vector() {
-        let (kind, place) = match snapshot.table.resolve_vector(&vector).unwrap() {
+        let (kind, location) = match snapshot.table.resolve_vector(&vector).unwrap() {
             VectorPlace::Inline => ("i", vector.path_or_inline.to_owned()),
             VectorPlace::Virtual(path) => {
                 let vector = VirtualVector::parse(&path).unwrap();
                 let vector = lake.reader.open_vector(state, &vector).await.unwrap();
-                let place = Path::from(format!("vectors/{}", path.replace('/', "-")));
-                client.put(&place, whole(lake, &vector).await.into()).await.unwrap();
-                ("p", format!("memory:///{place}"))
+                let location = Path::from(format!("vectors/{}", path.replace('/', "-")));
+                client.put(&location, whole(lake, &vector).await.into()).await.unwrap();
+                ("p", format!("memory:///{location}"))
             }
             VectorPlace::Object(_) => panic!("Iceberg has no files of Delta's"),
         };
         add["deletionVector"] = json!({
             "storageType": kind,
-            "pathOrInlineDv": place,
+            "pathOrInlineDv": location,
             "sizeInBytes": vector.size_in_bytes,
             "cardinality": vector.cardinality,
         });
@@ -171,8 +171,8 @@ pub(crate) fn selected(files: impl IntoIterator<Item = Bytes>, names: &[&str]) -
         for batch in reader.build().unwrap() {
             let batch = batch.unwrap();
             let schema = batch.schema();
-            let places: Vec<usize> = names.iter().map(|n| schema.index_of(n).unwrap()).collect();
-            rows.extend(texts(&batch.project(&places).unwrap()));
+            let indexes: Vec<usize> = names.iter().map(|n| schema.index_of(n).unwrap()).collect();
+            rows.extend(texts(&batch.project(&indexes).unwrap()));
         }
     }
     behind(names, rows)

@@ -94,9 +94,9 @@ async fn a_vector_that_is_gone_is_not_sent() {
     let mut files = lake.reader.files(&snapshot).await.unwrap();
     let batch = files.next().await.unwrap().unwrap();
     let listed = batch.row(0).deletion_vector().unwrap();
-    let place = snapshot.table.resolve_vector(&listed).unwrap();
-    let VectorPlace::Virtual(path) = place else {
-        panic!("{place:?}");
+    let resolved = snapshot.table.resolve_vector(&listed).unwrap();
+    let VectorPlace::Virtual(path) = resolved else {
+        panic!("{resolved:?}");
     };
     let vector = VirtualVector::parse(&path).unwrap();
     let VirtualVector::Stored { key, .. } = &vector else {

@@ -26,7 +26,7 @@ pub(super) fn target(table: &TableSnapshot) -> Result<Target, String> {
         return Err(format!("it uses the writer feature {feature}"));
     }
     let mut keys = table.metadata.configuration.keys();
-    let obstacles = [
+    let blockers = [
         (
             table.protocol.min_writer_version > WRITER_VERSION_MAX,
             "it needs a newer writer protocol",
@@ -44,7 +44,7 @@ pub(super) fn target(table: &TableSnapshot) -> Result<Target, String> {
         ),
         (keys.any(|key| key.starts_with("delta.constraints.")), "it has check constraints"),
     ];
-    if let Some((_, why)) = obstacles.iter().find(|(applies, _)| *applies) {
+    if let Some((_, why)) = blockers.iter().find(|(applies, _)| *applies) {
         return Err((*why).to_owned());
     }
     let fields = delta_schema::parse(&table.metadata.schema_string, ColumnMapping::None);

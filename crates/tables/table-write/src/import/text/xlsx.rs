@@ -26,13 +26,13 @@ const DAY_MILLIS: i64 = DAY_MICROS / 1_000;
 
 type Workbook = Xlsx<<LocalFile as ChunkReader>::T>;
 /// Row and column, from 0.
-type Place = (u32, u32);
+type CellPosition = (u32, u32);
 
 /// Cells of one kind that the user is told about.
 #[derive(Default)]
 struct Cells {
     count: u64,
-    first: Option<Place>,
+    first: Option<CellPosition>,
 }
 
 /// What a first pass finds in a sheet.
@@ -47,9 +47,9 @@ struct Survey {
 }
 
 impl Cells {
-    fn add(&mut self, place: Place) {
+    fn add(&mut self, position: CellPosition) {
         self.count += 1;
-        self.first.get_or_insert(place);
+        self.first.get_or_insert(position);
     }
 
     fn warning(&self, noun: &str, rest: &str) -> Option<String> {
@@ -59,7 +59,7 @@ impl Cells {
 }
 
 /// A cell's name, such as `B7`.
-fn reference((row, column): Place) -> String {
+fn reference((row, column): CellPosition) -> String {
     let (mut name, mut rest) = ((u64::from(row) + 1).to_string(), u64::from(column) + 1);
     while rest > 0 {
         let letter = u8::try_from((rest - 1) % 26).unwrap_or_default();
@@ -200,24 +200,24 @@ fn has_values(workbook: &mut Workbook, sheet: &str) -> Result<bool, XlsxError> {
 
 fn survey(workbook: &mut Workbook, sheet: &str) -> Result<Survey, Problem> {
     let mut cells = workbook.worksheet_cells_reader(sheet).map_err(unreadable)?;
-    let (mut survey, mut previous) = (Survey::default(), None::<Place>);
+    let (mut survey, mut previous) = (Survey::default(), None::<CellPosition>);
     while let Some(cell) = cells.next_cell().map_err(unreadable)? {
-        let (place @ (row, column), value) = (cell.get_position(), cell.get_value());
+        let (position @ (row, column), value) = (cell.get_position(), cell.get_value());
         match value {
             DataRef::Empty => survey.has_empty_cells = true,
-            DataRef::Error(_) => survey.errors.add(place),
-            DataRef::Float(n) if n.abs() >= EXACT_MAX => survey.large_numbers.add(place),
+            DataRef::Error(_) => survey.errors.add(position),
+            DataRef::Float(n) if n.abs() >= EXACT_MAX => survey.large_numbers.add(position),
             _ => {}
         }
         if is_empty(value) {
             continue;
         }
-        if previous >= Some(place) || row >= SHEET_SIZE.0 || column >= SHEET_SIZE.1 {
-            let cause = format!("cell {} is out of order or range", reference(place));
+        if previous >= Some(position) || row >= SHEET_SIZE.0 || column >= SHEET_SIZE.1 {
+            let cause = format!("cell {} is out of order or range", reference(position));
             return Err(Problem::damaged(cause));
         }
         survey.n_rows += u64::from(previous.is_none_or(|(above, _)| above != row));
-        previous = Some(place);
+        previous = Some(position);
         let (first, last) = survey.columns.unwrap_or((column, column));
         survey.columns = Some((first.min(column), last.max(column)));
     }
@@ -267,7 +267,7 @@ fn copy(
 ) -> Result<(), Problem> {
     let is_1904 = workbook.has_1904_epoch();
     let mut cells = workbook.worksheet_cells_reader(sheet).map_err(unreadable)?;
-    let (mut out, mut previous) = (BufWriter::new(file.clone()), None::<Place>);
+    let (mut out, mut previous) = (BufWriter::new(file.clone()), None::<CellPosition>);
     let mut write = |text: &str, times: u32| {
         let written = (0..times).try_for_each(|_| out.write_all(text.as_bytes()));
         written.map_err(unwritable)

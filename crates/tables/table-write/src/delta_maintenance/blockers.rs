@@ -12,7 +12,7 @@ use std::sync::Arc;
 const INTERNAL: [&str; 2] = ["_change_type", "__is_cdc"];
 
 /// What would be lost, and the remedy; `None` if nothing would.
-pub(super) fn find_obstacle(
+pub(super) fn find_blocker(
     file: &LocalFile,
     shape: &FileShape,
 ) -> Result<Option<String>, ParquetError> {
@@ -24,8 +24,8 @@ pub(super) fn find_obstacle(
     };
     let fields = metadata.schema().fields().iter().filter(is_data);
     let fields: Fields = fields.cloned().collect();
-    if let Some(obstacle) = unaccounted(&fields, shape.arrow.fields(), "", shape) {
-        return Ok(Some(obstacle));
+    if let Some(blocker) = unaccounted(&fields, shape.arrow.fields(), "", shape) {
+        return Ok(Some(blocker));
     }
     let file = Arc::new(file.clone());
     for (at, leaf) in metadata.parquet_schema().columns().iter().enumerate() {
