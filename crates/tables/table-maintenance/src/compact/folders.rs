@@ -4,7 +4,7 @@ use lakeport_catalog::extension::{Error, Place};
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_table_write::Folder;
 
-/// Returns the URL of a table's data or metadata folder. `locations` are the locations that the table
+/// Returns the URL of a table's data or metadata folder. `locations` are those that the table
 /// owns, the current one first.
 ///
 /// # Errors
