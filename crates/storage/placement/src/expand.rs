@@ -192,7 +192,7 @@ mod tests {
         check(now, 8, 4, fits);
         let new = "32 new placement groups of 12+4, which replace the existing ones";
         check(now, 12, 4, new);
-        // A storage class of its own. It would not survive a node, and that is said elsewhere.
+        // A storage class of its own. It would not survive a node, and that is reported elsewhere.
         check(None, 14, 2, "32 more placement groups of 14+2");
         let too_wide = plan_expansion(&[1; 4], now, Geometry::new(4, 2));
         assert!(matches!(too_wide, Err(Error::TooFewDrives { .. })));

@@ -177,8 +177,8 @@ mod tests {
         check(1, 2, 1, &[1, 2, 3], Some((2, 2)));
     }
 
-    /// "Any 4 drives", it was said, and the two drives with the metadata of each of two nodes were enough to lose six
-    /// shards.
+    /// A node stops when the drives with its metadata fail. With two such drives per node, four
+    /// drive failures can stop two nodes and lose six shards.
     #[test]
     fn a_node_goes_with_its_metadata() {
         let all = [1, 1, 1, 2, 2, 2, 3, 3, 3, 4, 4, 4];

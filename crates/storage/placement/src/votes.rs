@@ -4,13 +4,13 @@
 //! brings a list to its length, rids it of a node that leaves, relieves a crowded zone, or lowers the sum of the squares of the
 //! nodes' votes or, without touching the votes, of the lists that they head. So the changes end.
 
-mod council;
+mod voter_plan;
 
 #[cfg(test)]
 mod tests;
 
-use council::Council;
 use lakeport_types::{IndexGroupId, NodeId, Zone};
+use voter_plan::VoterPlan;
 
 /// From so many nodes on a group has five voters instead of three: then groups of data stand
 /// the loss of two nodes too.
@@ -57,12 +57,12 @@ pub fn plan_votes(
     groups: &[(IndexGroupId, Vec<NodeId>)],
     n_voters: usize,
 ) -> Vec<(IndexGroupId, Vec<NodeId>)> {
-    let mut council = Council::new(nodes, groups);
-    council.fill_and_replace(n_voters);
-    council.spread();
-    council.even_votes();
-    council.even_first_places();
-    council.into_changed()
+    let mut plan = VoterPlan::new(nodes, groups);
+    plan.fill_and_replace(n_voters);
+    plan.spread();
+    plan.even_votes();
+    plan.even_preferred_leaders();
+    plan.into_changed()
 }
 
 /// The same, but for evening out: only what 1 and 2 call for is changed. For a store whose operators say themselves who
@@ -72,14 +72,14 @@ pub fn plan_needed_votes(
     groups: &[(IndexGroupId, Vec<NodeId>)],
     n_voters: usize,
 ) -> Vec<(IndexGroupId, Vec<NodeId>)> {
-    let mut council = Council::new(nodes, groups);
-    council.fill_and_replace(n_voters);
-    council.into_changed()
+    let mut plan = VoterPlan::new(nodes, groups);
+    plan.fill_and_replace(n_voters);
+    plan.into_changed()
 }
 
 /// The voters of a single group after one exchange that relieves a crowded zone; `None` if there is none to make.
 pub fn spread_voters(nodes: &[VotingNode], voters: &[NodeId]) -> Option<Vec<NodeId>> {
-    let mut council = Council::new(nodes, &[(IndexGroupId(0), voters.to_vec())]);
-    council.spread();
-    council.into_changed().pop().map(|(_, voters)| voters)
+    let mut plan = VoterPlan::new(nodes, &[(IndexGroupId(0), voters.to_vec())]);
+    plan.spread();
+    plan.into_changed().pop().map(|(_, voters)| voters)
 }

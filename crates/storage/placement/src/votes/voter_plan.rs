@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// All lists of voters, with the changes planned so far applied.
-pub(super) struct Council {
+pub(super) struct VoterPlan {
     nodes: BTreeMap<NodeId, Node>,
     /// In the order of their ids.
     groups: Vec<Group>,
@@ -46,7 +46,7 @@ impl Node {
     }
 }
 
-impl Council {
+impl VoterPlan {
     pub(super) fn new(nodes: &[VotingNode], groups: &[(IndexGroupId, Vec<NodeId>)]) -> Self {
         let staying = nodes.iter().filter(|n| !n.leaves).map(|n| n.zone);
         let longest = groups.iter().map(|(_, voters)| voters.len()).max();
@@ -62,22 +62,22 @@ impl Council {
             };
             (node.node, known)
         });
-        let mut council = Self {
+        let mut plan = Self {
             nodes: nodes.collect(),
             groups: Vec::with_capacity(groups.len()),
             most_per_zone: most_per_zone.collect(),
         };
         for (id, voters) in groups {
-            council.count(voters, |n| *n += 1);
-            council.groups.push(Group {
+            plan.count(voters, |n| *n += 1);
+            plan.groups.push(Group {
                 id: *id,
                 voters: voters.clone(),
                 is_changed: false,
-                is_open: council.has_majority(voters),
+                is_open: plan.has_majority(voters),
             });
         }
-        council.groups.sort_unstable_by_key(|group| group.id);
-        council
+        plan.groups.sort_unstable_by_key(|group| group.id);
+        plan
     }
 
     pub(super) fn into_changed(self) -> Vec<(IndexGroupId, Vec<NodeId>)> {
@@ -191,7 +191,7 @@ impl Council {
     }
 
     /// Puts other voters first, such that nodes head about equally many lists.
-    pub(super) fn even_first_places(&mut self) {
+    pub(super) fn even_preferred_leaders(&mut self) {
         while let Some(step) = self.find_relief() {
             let mut voters = self.groups[step.group].voters.clone();
             put_first(&mut voters, step.first);
@@ -316,10 +316,10 @@ impl Council {
     }
 
     fn count(&mut self, voters: &[NodeId], change: impl Fn(&mut usize)) {
-        for (place, voter) in voters.iter().enumerate() {
+        for (index, voter) in voters.iter().enumerate() {
             if let Some(node) = self.nodes.get_mut(voter) {
                 change(&mut node.n_votes);
-                if place == 0 {
+                if index == 0 {
                     change(&mut node.n_first);
                 }
             }
@@ -329,7 +329,7 @@ impl Council {
 
 /// Exchanges a voter with the first one.
 fn put_first(voters: &mut [NodeId], first: NodeId) {
-    if let Some(place) = voters.iter().position(|voter| *voter == first) {
-        voters.swap(0, place);
+    if let Some(index) = voters.iter().position(|voter| *voter == first) {
+        voters.swap(0, index);
     }
 }
