@@ -167,7 +167,7 @@ pub(crate) fn owned_by(view: &ControlView, user: &str) -> Result<Vec<AccessKey>,
     Ok(view.access_keys_of(user)?)
 }
 
-fn rendered(key: AccessKey) -> api::AccessKey {
+fn to_api(key: AccessKey) -> api::AccessKey {
     api::AccessKey {
         access_key: key.id,
         user: key.user.unwrap_or_default(),
@@ -186,7 +186,7 @@ async fn list(
 ) -> Result<Json<api::AccessKeyList>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let keys = owned_by(&admin.control(Freshness::Linearizable).await?, &user)?;
-    let keys = keys.into_iter().map(rendered).collect();
+    let keys = keys.into_iter().map(to_api).collect();
     Ok(Json(api::AccessKeyList { keys }))
 }
 
@@ -197,7 +197,7 @@ async fn get(
 ) -> Result<Json<api::AccessKey>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let (key, _) = find(&admin.control(Freshness::Linearizable).await?, &id)?;
-    Ok(Json(rendered(key)))
+    Ok(Json(to_api(key)))
 }
 
 async fn put_policy(

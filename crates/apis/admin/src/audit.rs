@@ -345,12 +345,12 @@ fn set_source(set: &SetSchemaSource) -> String {
     let Some(source) = &set.source else {
         return format!("{}.*(removed)", set.schema);
     };
-    let place = match source.namespace.as_slice() {
+    let location = match source.namespace.as_slice() {
         [] => format!("s3://{}/{}", source.bucket, source.prefix),
         levels => format!("{}/{}", source.bucket, levels.join(".")),
     };
     let terms = terms(source.history, 0, source.options.as_ref());
-    format!("{}.*({place}, {terms})", set.schema)
+    format!("{}.*({location}, {terms})", set.schema)
 }
 
 fn new_table(table: &NewTable) -> String {

@@ -89,7 +89,7 @@ pub(crate) async fn set_quota(
     quota_of(admin, &bucket).await
 }
 
-fn rendered(report: Report) -> api::LifecycleRun {
+fn to_api(report: Report) -> api::LifecycleRun {
     api::LifecycleRun {
         started_at: print_time(TimestampMs(report.started_ms)),
         finished_at: (report.finished_ms > 0).then(|| print_time(TimestampMs(report.finished_ms))),
@@ -127,8 +127,8 @@ async fn lifecycle_status(
     Ok(Json(api::LifecycleStatus {
         bucket: name,
         rules,
-        last: status.last.map(rendered),
-        running: status.running.filter(|_| rules > 0).map(rendered),
+        last: status.last.map(to_api),
+        running: status.running.filter(|_| rules > 0).map(to_api),
         error: status.error.filter(|_| rules > 0),
     }))
 }

@@ -36,7 +36,7 @@ pub(crate) fn basis_of(headers: &HeaderMap) -> Result<Option<Basis>, AdminError>
     }
 }
 
-/// The basis of a change whose rights were judged by what was `seen`: a revision, or nothing there.
+/// The basis of a change whose rights were checked against what was `seen`: a revision, or nothing there.
 /// What became of it since may take other rights, so the change is refused then.
 pub(crate) fn basis_seen(
     headers: &HeaderMap,

@@ -137,7 +137,8 @@ async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// The state of a drive, and why. One whose node is silent can't be fine, whatever was last said of it.
+/// Returns the state of a drive and its reason. A drive of an unresponsive node is never reported
+/// as healthy, whatever its last recorded state.
 fn state_of(drive: &Drive, node: Option<&Node>) -> (api::DriveState, String) {
     let is_silent = node.is_some_and(|node| node.state == NodeState::NodeDown);
     if is_silent && drive.state == DriveState::DriveOk {

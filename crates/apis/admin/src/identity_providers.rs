@@ -1,5 +1,5 @@
 //! Identity providers whose tokens give temporary credentials. They are asked who they are before they are
-//! added, so that a wrong URL is said to the person who typed it and not to the first user.
+//! added, so that a wrong URL is reported to the person who typed it and not to the first user.
 
 use crate::condition::basis_seen;
 use crate::error::AdminError;
@@ -182,11 +182,11 @@ async fn get(
 
 async fn view_of(admin: &Admin, name: &str) -> Result<api::IdentityProvider, AdminError> {
     let view = admin.control(Freshness::Linearizable).await?;
-    let provider = view.identity_provider(name)?.map(rendered);
+    let provider = view.identity_provider(name)?.map(to_api);
     provider.ok_or_else(|| AdminError::no_such("NoSuchIdentityProvider", "identity provider", name))
 }
 
-fn rendered(provider: IdentityProvider) -> api::IdentityProvider {
+fn to_api(provider: IdentityProvider) -> api::IdentityProvider {
     let mut group_policies = BTreeMap::<_, Vec<_>>::new();
     for pair in provider.group_policies {
         group_policies.entry(pair.group).or_default().push(pair.policy);
@@ -217,7 +217,7 @@ async fn list(
 ) -> Result<Json<api::IdentityProviderList>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let view = admin.control(Freshness::Linearizable).await?;
-    let identity_providers = view.identity_providers()?.into_iter().map(rendered).collect();
+    let identity_providers = view.identity_providers()?.into_iter().map(to_api).collect();
     Ok(Json(api::IdentityProviderList { identity_providers }))
 }
 

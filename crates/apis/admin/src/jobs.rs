@@ -194,7 +194,7 @@ mod tests {
         };
         assert_eq!(found("9-3"), Ok(2));
         assert_eq!(found("4-1"), Ok(1));
-        // It was said to have ended whenever its node was slow for a moment.
+        // A job must not be reported as ended just because its node is slow for a moment.
         assert_eq!(found("5-1"), Ok(3));
         // Of a node that is out, or was started again since.
         assert_eq!(found("7-1"), Err("NoSuchJob".to_owned()));

@@ -3,7 +3,7 @@
 //!
 //! Routes and their types are declared in [`lakeport_admin_api`]. A handler authorises, then sends one command to
 //! the control plane. A share is created only after its tables were read, so that a wrong path is
-//! said to the person who typed it and not to the recipient.
+//! reported to the person who typed it and not to the recipient.
 //!
 //! **Invariant:** secrets leave once, in the answer that made them; they are stored sealed or as
 //! hashes, and never logged.
@@ -54,8 +54,8 @@ pub use authority::AuthorityRotation;
 pub use backups::{BackupService, SealingKeyRotation};
 pub use cluster::rebuild;
 pub use cluster::{
-    Behind, Disks, DriveSpace, GroupBoard, GroupStanding, HealBacklog, Outlook, Standings,
-    Strength, against_stopping, against_stopping_zone,
+    Behind, Disks, DriveSpace, GroupBoard, GroupStatus, GroupStatuses, HealBacklog, HealthSummary,
+    Redundancy, against_stopping, against_stopping_zone,
 };
 pub use error::AdminError;
 pub use jobs::JobBoard;

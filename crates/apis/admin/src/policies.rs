@@ -26,7 +26,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 /// Policies of one list.
 const LIST_MAX: usize = 10_000;
 
-fn rendered(policy: &PolicyDocument) -> api::Policy {
+fn to_api(policy: &PolicyDocument) -> api::Policy {
     api::Policy {
         name: policy.name.clone(),
         built_in: policy.built_in,
@@ -86,7 +86,7 @@ pub(crate) async fn get(
 ) -> Result<Json<api::Policy>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let view = admin.control(Freshness::Linearizable).await?;
-    let policy = view.policy(&name)?.as_ref().map(rendered);
+    let policy = view.policy(&name)?.as_ref().map(to_api);
     let policy = policy.ok_or_else(|| AdminError::no_such("NoSuchPolicy", "policy", &name))?;
     Ok(Json(policy))
 }
@@ -100,9 +100,9 @@ pub(crate) async fn list(
     let mut policies = Vec::new();
     for built_in in BUILT_IN_POLICIES {
         let policy = view.policy(built_in.name)?.filter(|policy| policy.built_in);
-        policies.extend(policy.as_ref().map(rendered));
+        policies.extend(policy.as_ref().map(to_api));
     }
-    policies.extend(view.policies(None, LIST_MAX)?.iter().map(rendered));
+    policies.extend(view.policies(None, LIST_MAX)?.iter().map(to_api));
     Ok(Json(api::PolicyList { policies }))
 }
 

@@ -39,7 +39,7 @@ async fn map_of(admin: &Admin, name: &str) -> Result<RangeMap, AdminError> {
     Ok(view.range_map(&bucket.ok_or_else(missing)?)?)
 }
 
-fn rendered(map: RangeMap) -> Json<api::BucketRanges> {
+fn to_api(map: RangeMap) -> Json<api::BucketRanges> {
     let ranges = map.ranges().map(|range| api::KeyRange {
         start: range.start,
         end: range.end,
@@ -90,7 +90,7 @@ async fn list(
     caller: Caller,
     Path(name): Path<String>,
 ) -> Result<Json<api::BucketRanges>, AdminError> {
-    Ok(rendered(open(&admin, &caller, &name).await?))
+    Ok(to_api(open(&admin, &caller, &name).await?))
 }
 
 async fn begin(
@@ -122,7 +122,7 @@ async fn begin(
     audit::detail(&format_args!("bucket={name} start={start:?} end={end:?} group={target}"));
     let begun = Box::pin(admin.engine.begin_move(&name, (&start, &end), target)).await;
     begun.map_err(|error| refusal(error, &name))?;
-    Ok(rendered(map_of(&admin, &name).await?))
+    Ok(to_api(map_of(&admin, &name).await?))
 }
 
 async fn target_of(

@@ -1,7 +1,7 @@
 //! Whoever adds a table to a share, or issues a token for one, must be allowed to read all of that table themselves.
 
 use crate::error::AdminError;
-use crate::shares::source::{is_delta, place};
+use crate::shares::source::{is_delta, source_location};
 use crate::shares::terms::parse_folder;
 use lakeport_gateway::{Caller, Context, Denied, Resource};
 use lakeport_iam::Action;
@@ -106,17 +106,17 @@ pub(crate) async fn may_read_source(
     caller: &Caller,
     source: &SchemaSource,
 ) -> Result<(), AdminError> {
-    let place = place(source);
+    let location = source_location(source);
     if let Some(options) = &source.options {
-        may_read_allowed(caller, &place, options).await?;
+        may_read_allowed(caller, &location, options).await?;
     }
     if is_delta(source) {
-        return may_read_folder(caller, &place, &source.bucket, &source.prefix).await;
+        return may_read_folder(caller, &location, &source.bucket, &source.prefix).await;
     }
     let remedy = "ask an administrator for s3tables:GetTableData on all tables of the namespace, or s3:GetObject on the \
                   whole warehouse, with no Deny that could apply to one of them; or share single tables";
     let why = format!(
-        "sharing namespace {place} needs permission to read every table that it has or gets"
+        "sharing namespace {location} needs permission to read every table that it has or gets"
     );
     let refuse = |denied| forbidden(denied, &why, remedy);
     // A table of the namespace can have files anywhere in the warehouse.

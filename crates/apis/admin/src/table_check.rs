@@ -1,4 +1,4 @@
-//! Finds and reads a table before it is shared: a wrong name is said to the person who typed it.
+//! Finds and reads a table before it is shared: a wrong name is reported to the person who typed it.
 
 use crate::error::AdminError;
 use crate::recipients::bytes_of;
@@ -11,8 +11,8 @@ use lakeport_metadata::control::{
 use lakeport_proto::control::{DeltaSource, NewTable, new_table};
 use lakeport_share_rewrite::{Rewriter, bound_table};
 use lakeport_table_read::{
-    At, CatalogTable, Error, IcebergState, Readability, TableReader, TableRef as Place,
-    TableReport, TableSnapshot,
+    At, CatalogTable, Error, IcebergState, Readability, TableReader, TableRef, TableReport,
+    TableSnapshot,
 };
 use lakeport_types::{ErrorClass, HasClass};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(crate) struct Source {
     /// As the share will have it.
     pub(crate) table: TableSource,
     /// Where its files are.
-    pub(crate) place: Place,
+    pub(crate) table_ref: TableRef,
     /// The latest version of an Iceberg table.
     state: Option<Box<IcebergState>>,
 }
@@ -65,9 +65,9 @@ impl Source {
         name: &str,
         mut table: TableSource,
     ) -> Result<Self, AdminError> {
-        let (place, state) = match &mut table {
+        let (table_ref, state) = match &mut table {
             TableSource::Delta { bucket, location } => {
-                (Place::new(bucket.as_str(), location), None)
+                (TableRef::new(bucket.as_str(), location), None)
             }
             TableSource::Uniform(source) => {
                 let in_catalog = source.to_string();
@@ -75,7 +75,7 @@ impl Source {
                 let found = CatalogTable::find(view, source)
                     .and_then(|table| table.ok_or_else(absent)?.state(At::Latest));
                 let found = found.and_then(|state| Ok((state.place()?, state)));
-                let (place, state) = found.map_err(|error| {
+                let (table_ref, state) = found.map_err(|error| {
                     unreadable((schema, name), Some(&*source), &in_catalog, &error)
                 })?;
                 // A node of an older version would read past it. Once there is none, the store finds it out itself.
@@ -83,10 +83,10 @@ impl Source {
                 let is_known =
                     cluster.is_some_and(|cluster| cluster.feature_level >= SHARED_BY_UUID);
                 source.uuid = is_known.then_some(state.uuid);
-                (place, Some(Box::new(state)))
+                (table_ref, Some(Box::new(state)))
             }
         };
-        Ok(Self { schema: schema.to_owned(), name: name.to_owned(), table, place, state })
+        Ok(Self { schema: schema.to_owned(), name: name.to_owned(), table, table_ref, state })
     }
 
     /// Opens the latest version and looks at its files as a query would, and says for whom it is readable. Validates
@@ -183,7 +183,7 @@ impl Source {
     ) -> Result<Arc<TableSnapshot>, AdminError> {
         let opened = match &self.state {
             Some(state) => reader.open_iceberg(state).await,
-            None => reader.open(&self.place, At::Latest).await,
+            None => reader.open(&self.table_ref, At::Latest).await,
         };
         opened.map_err(|error| self.unreadable(&error))
     }
@@ -194,12 +194,14 @@ impl Source {
         reader: &Arc<TableReader>,
         options: &TableOptions,
     ) -> Result<(Arc<TableSnapshot>, TableReport), AdminError> {
-        let place = self.place.clone().allowing(&options.allowed_locations);
+        let table_ref = self.table_ref.clone().allowing(&options.allowed_locations);
         let opened = match &self.state {
             Some(state) => {
                 futures::try_join!(reader.open_iceberg(state), reader.check_iceberg(state))
             }
-            None => futures::try_join!(reader.open(&place, At::Latest), reader.check(&place)),
+            None => {
+                futures::try_join!(reader.open(&table_ref, At::Latest), reader.check(&table_ref))
+            }
         };
         opened.map_err(|error| self.unreadable(&error))
     }
@@ -209,7 +211,7 @@ impl Source {
             TableSource::Uniform(source) => Some(source),
             TableSource::Delta { .. } => None,
         };
-        unreadable((&self.schema, &self.name), iceberg, &format!("s3://{}", self.place), error)
+        unreadable((&self.schema, &self.name), iceberg, &format!("s3://{}", self.table_ref), error)
     }
 
     /// The part of a command that adds it to a share.
@@ -252,7 +254,7 @@ fn is_limit_of_delta(error: &Error) -> bool {
 fn unreadable(
     (schema, name): (&str, &str),
     iceberg: Option<&IcebergSource>,
-    place: &str,
+    location: &str,
     error: &Error,
 ) -> AdminError {
     let table = match schema {
@@ -262,7 +264,7 @@ fn unreadable(
     if matches!(error, Error::InvalidView { .. }) {
         return AdminError::invalid(format!("table '{table}': {error}"));
     }
-    let message = format!("table '{table}' at {place} can't be read: {error}");
+    let message = format!("table '{table}' at {location} can't be read: {error}");
     match error.class() {
         ErrorClass::Unavailable | ErrorClass::Throttled => {
             AdminError::unavailable(message)

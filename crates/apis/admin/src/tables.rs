@@ -108,7 +108,7 @@ async fn readable(
     may_read_table(caller, &view, &given.name, &table).await?;
     may_read_allowed(caller, &given.name, &options).await?;
     let source = Source::find(&view, "", &given.name, table)?;
-    may_list(caller, &source.place.bucket, &source.place.prefix).await?;
+    may_list(caller, &source.table_ref.bucket, &source.table_ref.prefix).await?;
     Ok((source, options))
 }
 

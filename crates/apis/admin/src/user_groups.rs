@@ -27,7 +27,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 /// Members that one request adds and removes, each with a command of its own.
 const CHANGED_MEMBERS_MAX: usize = 1_000;
 
-fn rendered(view: &ControlView, group: Group) -> Result<api::UserGroup, AdminError> {
+fn to_api(view: &ControlView, group: Group) -> Result<api::UserGroup, AdminError> {
     Ok(api::UserGroup {
         members: view.members(&group.name, None, usize::MAX)?,
         name: group.name,
@@ -41,7 +41,7 @@ fn rendered(view: &ControlView, group: Group) -> Result<api::UserGroup, AdminErr
 
 pub(crate) async fn find(admin: &Admin, name: &str) -> Result<api::UserGroup, AdminError> {
     let view = admin.control(Freshness::Linearizable).await?;
-    rendered(
+    to_api(
         &view,
         view.group(name)?.ok_or_else(|| AdminError::no_such("NoSuchGroup", "group", name))?,
     )
@@ -53,7 +53,7 @@ pub(crate) async fn list(
 ) -> Result<Json<api::UserGroupList>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let view = admin.control(Freshness::Linearizable).await?;
-    let groups = view.groups(None, usize::MAX)?.into_iter().map(|group| rendered(&view, group));
+    let groups = view.groups(None, usize::MAX)?.into_iter().map(|group| to_api(&view, group));
     Ok(Json(api::UserGroupList { groups: groups.collect::<Result<_, _>>()? }))
 }
 

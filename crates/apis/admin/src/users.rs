@@ -56,7 +56,7 @@ async fn put(
     view_of(&admin, &name).await.map(Json)
 }
 
-/// What a change takes beside the right to make and change users. Whoever may make them may not by
+/// What a change takes besides the right to make and change users. Whoever may make them may not by
 /// that give anybody a policy, themselves included.
 fn further_rights(there: Option<&User>, spec: &api::UserSpec) -> Vec<Action> {
     let mut rights = Vec::new();
@@ -112,7 +112,7 @@ pub(crate) async fn edit(
 
 async fn view_of(admin: &Admin, name: &str) -> Result<api::User, AdminError> {
     let view = admin.control(Freshness::Linearizable).await?;
-    rendered(&view, find(&view, name)?)
+    to_api(&view, find(&view, name)?)
 }
 
 pub(crate) fn find(view: &ControlView, name: &str) -> Result<User, AdminError> {
@@ -120,7 +120,7 @@ pub(crate) fn find(view: &ControlView, name: &str) -> Result<User, AdminError> {
     user.ok_or_else(|| AdminError::no_such("NoSuchUser", "user", name))
 }
 
-fn rendered(view: &ControlView, user: User) -> Result<api::User, AdminError> {
+fn to_api(view: &ControlView, user: User) -> Result<api::User, AdminError> {
     let access_keys = view.access_keys_of(&user.name)?;
     let disabled = access_keys.iter().filter(|key| !key.enabled);
     Ok(api::User {
@@ -145,7 +145,7 @@ async fn list(
     let view = admin.control(Freshness::Linearizable).await?;
     let mut users = Vec::new();
     for user in view.users(None, LIST_MAX)? {
-        users.push(rendered(&view, user)?);
+        users.push(to_api(&view, user)?);
     }
     Ok(Json(api::UserList { users }))
 }

@@ -1,4 +1,4 @@
-//! `lakeport server`: what can be said on its command line and in its environment.
+//! `lakeport server`: its command-line options and environment variables.
 
 mod timeouts;
 

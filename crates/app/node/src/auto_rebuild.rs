@@ -137,10 +137,10 @@ impl AutoRebuild {
         observed.timers.observe(&map, &responding, &probes, step);
         observed.at = Some(now);
         let backlog = self.health.heal_backlog();
-        let (timers, judged) = (observed.timers.clone(), Arc::clone(&map));
+        let (timers, observed_map) = (observed.timers.clone(), Arc::clone(&map));
         let decision: Decision = tokio::task::spawn_blocking(move || {
             let facts = Facts {
-                map: &judged,
+                map: &observed_map,
                 responding: &responding,
                 timers: &timers,
                 probes: &probes,

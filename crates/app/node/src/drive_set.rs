@@ -33,7 +33,7 @@ pub(crate) struct DriveSet {
 
 #[derive(Default)]
 struct State {
-    open: BTreeMap<DriveId, Place>,
+    open: BTreeMap<DriveId, Location>,
     /// Folders that are not opened again: what is there is known, and it is not ours to serve.
     unwanted: BTreeMap<PathBuf, FolderId>,
     /// Paths that a look has not returned from.
@@ -58,7 +58,7 @@ impl Drop for Unserved {
     }
 }
 
-struct Place {
+struct Location {
     layout: Layout,
     folder: FolderId,
 }
@@ -112,7 +112,7 @@ impl DriveSet {
     pub(crate) fn open_drives(&self) -> Vec<(DriveId, Layout)> {
         let state = self.state.lock();
         let open = state.open.iter();
-        open.map(|(id, place)| (*id, place.layout.clone())).collect()
+        open.map(|(id, location)| (*id, location.layout.clone())).collect()
     }
 
     /// The `lakeport` folders of the open drives.
@@ -195,8 +195,8 @@ impl DriveSet {
 
     fn serve(&self, drive: Arc<Drive>, layout: Layout, folder: FolderId) {
         drive.set_hardware(crate::hardware::of_device(folder.device));
-        let place = Place { layout, folder };
-        self.state.lock().open.insert(drive.identity().drive, place);
+        let location = Location { layout, folder };
+        self.state.lock().open.insert(drive.identity().drive, location);
         self.shards.add(drive);
     }
 
@@ -248,7 +248,7 @@ impl DriveSet {
     pub(crate) fn at(&self, layout: &Layout) -> Option<DriveId> {
         let state = self.state.lock();
         let mut open = state.open.iter();
-        open.find(|(_, place)| place.layout.mount == layout.mount).map(|(id, _)| *id)
+        open.find(|(_, location)| location.layout.mount == layout.mount).map(|(id, _)| *id)
     }
 
     /// Compares the paths with what is open. Blocks: a drive may hang. Later looks skip it until it responds.
@@ -256,8 +256,9 @@ impl DriveSet {
         let (open, unwanted) = {
             let state = self.state.lock();
             let open = state.open.iter();
-            let open: Vec<_> =
-                open.map(|(id, place)| (*id, place.layout.clone(), place.folder)).collect();
+            let open: Vec<_> = open
+                .map(|(id, location)| (*id, location.layout.clone(), location.folder))
+                .collect();
             (open, state.unwanted.clone())
         };
         let mut looked = Looked::default();

@@ -2,13 +2,13 @@
 //! asked of the others too.
 
 use crate::cluster::{Leaders, not_ready};
+use crate::health_cache::{HealthCache, Known};
 use crate::held::Held;
 use crate::job_health::JobHealth;
-use crate::last_outlook::{Known, LastOutlook};
 use async_trait::async_trait;
 use futures::FutureExt;
 use lakeport_admin::{
-    Behind, Disks, HealBacklog, Outlook, Standings, Suspicion, against_stopping,
+    Behind, Disks, GroupStatuses, HealBacklog, HealthSummary, Suspicion, against_stopping,
     against_stopping_zone,
 };
 use lakeport_cluster::{ClusterNode, Readiness};
@@ -52,7 +52,7 @@ pub(crate) struct NodeHealth {
     leaders: Arc<Leaders>,
     /// Votes that don't count now.
     behind: RwLock<Held<Behind>>,
-    last_outlook: LastOutlook,
+    health_cache: HealthCache,
     draining: AtomicBool,
     pub(crate) jobs: JobHealth,
     pub(crate) rebuilds: crate::auto_rebuild::Notices,
@@ -81,7 +81,7 @@ impl NodeHealth {
             backlog: RwLock::default(),
             leaders,
             behind: RwLock::default(),
-            last_outlook: LastOutlook::default(),
+            health_cache: HealthCache::default(),
             draining: AtomicBool::new(false),
         })
     }
@@ -135,10 +135,10 @@ impl NodeHealth {
         loop {
             let map = self.known_map().await;
             job.round(async {
-                let standings = self.look_at_votes(&map).await;
+                let statuses = self.look_at_votes(&map).await;
                 // Where a leader says nothing, nobody knows whether another voter can be spared.
-                let unknown = standings.unknown(&map, &self.node.control_voters());
-                let behind = unknown.is_empty().then(|| standings.behind());
+                let unknown = statuses.unknown(&map, &self.node.control_voters());
+                let behind = unknown.is_empty().then(|| statuses.behind());
                 self.behind.write().learn(behind);
                 Ok(())
             })
@@ -165,9 +165,9 @@ impl NodeHealth {
         LOOK_EVERY.saturating_mul(rounds)
     }
 
-    async fn look_at_votes(&self, map: &ClusterMap) -> Standings {
+    async fn look_at_votes(&self, map: &ClusterMap) -> GroupStatuses {
         let voters = self.node.control_voters();
-        Standings::ask(&*self.leaders, map, &voters).await
+        GroupStatuses::ask(&*self.leaders, map, &voters).await
     }
 
     /// The writes that lack shards, if that is known.
@@ -182,7 +182,7 @@ impl NodeHealth {
     }
 
     /// What works.
-    fn outlook(&self, map: &ClusterMap, drives: &[DriveStatus]) -> Outlook {
+    fn summary(&self, map: &ClusterMap, drives: &[DriveStatus]) -> HealthSummary {
         let backlog = self.backlog.read().get().cloned();
         let known = Known {
             control_voters: self.node.control_voters(),
@@ -192,7 +192,7 @@ impl NodeHealth {
             disks: disks(drives, map),
         };
         publish_drives(drives, &known, map);
-        self.last_outlook.of(map, known)
+        self.health_cache.of(map, known)
     }
 
     /// A sentence for people, if drives share a disk.
@@ -231,7 +231,7 @@ impl NodeHealth {
             return vec!["the cluster map is not loaded yet".to_owned()];
         };
         let looked = async {
-            let (not_ready, standings, _) = tokio::join!(
+            let (not_ready, statuses, _) = tokio::join!(
                 self.others_not_ready(zone),
                 self.look_at_votes(&map),
                 self.shards.refresh()
@@ -242,7 +242,7 @@ impl NodeHealth {
             let voters = self.node.control_voters();
             let (metadata, drives) = (self.node.client(), self.shards.drives());
             let usable = &usable(&drives, &map) - &unchecked(&drives);
-            let (me, behind) = (self.node.node(), standings.behind());
+            let (me, behind) = (self.node.node(), statuses.behind());
             let mut reasons = match zone {
                 Some(zone) => {
                     against_stopping_zone(zone, metadata.as_ref(), &voters, behind, usable).await
@@ -253,7 +253,7 @@ impl NodeHealth {
                 reasons
                     .push("writes would fail, because too many other drives are full".to_owned());
             }
-            let unknown = standings.unknown(&map, &voters);
+            let unknown = statuses.unknown(&map, &voters);
             if reasons.is_empty() && !unknown.is_empty() {
                 let unknown: Vec<String> = unknown.iter().map(ToString::to_string).collect();
                 reasons.push(format!("no leader reports the state of {}", unknown.join(", ")));
@@ -387,13 +387,13 @@ impl Health for NodeHealth {
         let readiness = self.node.readiness();
         let drives = self.shards.drives();
         let map = self.map.read().clone();
-        let outlook = map.as_ref().map(|map| self.outlook(map, &drives));
-        let is_known = outlook.is_some();
-        let outlook = outlook.unwrap_or_default();
+        let summary = map.as_ref().map(|map| self.summary(map, &drives));
+        let is_known = summary.is_some();
+        let summary = summary.unwrap_or_default();
         // Nobody can read without it, and what was known of the others is old.
         let is_confirmed = readiness.control_age.is_some_and(|age| age < Readiness::AGE_MAX);
-        let left = outlook.left.filter(|_| is_confirmed);
-        let disks_left = left.and(outlook.disks_left);
+        let left = summary.left.filter(|_| is_confirmed);
+        let disks_left = left.and(summary.disks_left);
         let draining = self.draining.load(Ordering::Relaxed);
         let me = self.node.node();
         let is_emptied = map.as_ref().is_some_and(|map| map.has_given_all(me));
@@ -424,11 +424,11 @@ impl Health for NodeHealth {
         reasons.extend(map.iter().flat_map(|map| self.suspects(map)));
         let known: BTreeSet<DriveId> = drives.iter().map(|drive| drive.drive).collect();
         reasons.extend(map.iter().flat_map(|map| lost_drives(map, &known)));
-        reasons.extend(outlook.complaints);
+        reasons.extend(summary.problems);
         reasons.extend(readiness.write_problems);
         let has_drives = |map: &ClusterMap| Engine::has_drives_for_writes(map, &*self.shards);
         let has_drives = map.as_deref().is_some_and(has_drives);
-        if outlook.is_whole && !has_drives {
+        if summary.is_available && !has_drives {
             reasons.push("writes fail: too many drives are full or do not respond".to_owned());
         }
         reasons.extend(self.kms.problems());
@@ -443,15 +443,18 @@ impl Health for NodeHealth {
         }
         HealthReport {
             // What no node can read is no reason to ask none of them for the rest.
-            ready: readiness.ready && !draining && !is_emptied && is_known && !outlook.is_cut_off,
-            cluster_ok: readiness.ready && outlook.is_whole && readiness.takes_writes && has_drives,
+            ready: readiness.ready && !draining && !is_emptied && is_known && !summary.is_cut_off,
+            cluster_ok: readiness.ready
+                && summary.is_available
+                && readiness.takes_writes
+                && has_drives,
             reasons,
             notices: [self.rebuilds.all(), self.backup_notices.read().clone()].concat(),
             clock_paused: readiness.clock_paused.is_some(),
             can_lose_drives: left.map(|t| u32::from(t.drives)),
             can_lose_disks: disks_left.map(u32::from),
             can_lose_nodes: left.map(|t| u32::from(t.nodes)),
-            zones: outlook.zones.map(|zones| zones.if_known(left.is_some())),
+            zones: summary.zones.map(|zones| zones.if_known(left.is_some())),
             control_age_ms: readiness
                 .control_age
                 .and_then(|age| u64::try_from(age.as_millis()).ok()),

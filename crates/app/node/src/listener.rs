@@ -90,7 +90,7 @@ impl ApiListener {
 }
 
 /// What a starting node answers to the command line, in the form of the operators' API.
-fn said_to_operators() -> serde_json::Value {
+fn admin_error_body() -> serde_json::Value {
     serde_json::json!({ "error": {
         "code": "NodeStarting",
         "message": "this node is starting",
@@ -108,7 +108,7 @@ fn starting(cluster_address: Option<String>) -> Dispatch {
             }
             path => {
                 let body = match path.starts_with(ADMIN) {
-                    true => Json(said_to_operators()).into_response(),
+                    true => Json(admin_error_body()).into_response(),
                     false => "this node is starting\n".into_response(),
                 };
                 let mut answer = (StatusCode::SERVICE_UNAVAILABLE, body).into_response();

@@ -61,9 +61,9 @@ pub(crate) struct NewStore {
     sizes: Vec<(Zone, u16)>,
 }
 
-/// The node at a place in the list of a new store.
-pub(crate) fn node_at(place: usize) -> NodeId {
-    NodeId(place as u64 + 1)
+/// The node at an index in the list of a new store.
+pub(crate) fn node_at(index: usize) -> NodeId {
+    NodeId(index as u64 + 1)
 }
 
 /// The drives at these paths, as they are offered. Makes directories that are not there.
@@ -170,8 +170,8 @@ fn setting(name: &str, value: &str) -> SettingRow {
 }
 
 fn node_rows(nodes: &[NewNode]) -> Vec<NodeRow> {
-    let rows = nodes.iter().enumerate().map(|(place, node)| NodeRow {
-        node_id: node_at(place).0,
+    let rows = nodes.iter().enumerate().map(|(index, node)| NodeRow {
+        node_id: node_at(index).0,
         cluster_address: node.cluster_address.clone(),
         api_address: node.api_address.clone(),
         feature_level: FEATURE_LEVEL,
@@ -183,12 +183,12 @@ fn node_rows(nodes: &[NewNode]) -> Vec<NodeRow> {
 
 fn drive_rows(nodes: &[NewNode], drives: &[Vec<PackageDrive>]) -> Vec<DriveRow> {
     let mut rows = Vec::new();
-    for (place, (node, drives)) in nodes.iter().zip(drives).enumerate() {
+    for (index, (node, drives)) in nodes.iter().zip(drives).enumerate() {
         for (offer, drive) in node.drives.iter().zip(drives) {
             let label = offer.path.display().to_string();
             rows.push(DriveRow {
                 pool_id: pool_of(node.is_witness),
-                ..drive_row(node_at(place), label, drive.id, offer.capacity_bytes)
+                ..drive_row(node_at(index), label, drive.id, offer.capacity_bytes)
             });
         }
     }
@@ -217,11 +217,11 @@ fn index_groups(n_groups: u32, nodes: &[NewNode]) -> Vec<IndexGroupRow> {
 fn placement_groups(nodes: &[NewNode], drives: &[DriveRow]) -> Result<Vec<PlacementGroupRow>> {
     let mut places = Vec::new();
     for row in drives.iter().filter(|row| row.pool_id == POOL) {
-        let place = usize::try_from(row.node_id - 1)?;
+        let index = usize::try_from(row.node_id - 1)?;
         places.push(DrivePlace {
             drive: DriveId(Uuid::from_slice(&row.drive_id)?),
             node: NodeId(row.node_id),
-            zone: nodes[place].zone,
+            zone: nodes[index].zone,
             capacity_bytes: row.capacity_bytes,
         });
     }
@@ -296,14 +296,14 @@ fn bytes_of(id: Uuid) -> Bytes {
 }
 
 impl NewStore {
-    /// What the node at a place in the list needs.
-    pub(crate) fn package(&self, place: usize) -> Package {
+    /// What the node at an index in the list needs.
+    pub(crate) fn package(&self, index: usize) -> Package {
         Package {
             cluster: self.cluster,
-            node: node_at(place),
+            node: node_at(index),
             sealing_key: self.sealing_key.encode(),
             command: hex::encode(self.command.encode_to_vec()),
-            drives: self.drives[place].clone(),
+            drives: self.drives[index].clone(),
             joins: false,
         }
     }
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_lost_is_said() {
+    fn the_fault_tolerance_is_reported() {
         assert_eq!(
             store(4, 2).promise(&[]),
             "erasure coding 2+2: tolerates the loss of any 2 drives or any 1 node, if no drives share a disk"

@@ -215,7 +215,7 @@ impl Replacer {
                 return Ok(spare);
             }
         }
-        self.check_place(layout, is_empty)?;
+        self.check_location(layout, is_empty)?;
         let new = DriveId(Uuid::from_bytes(self.random.uuid_bytes()));
         let made = self.make(layout, new).await;
         made.map_err(|e| internal(layout, &e))?;
@@ -245,7 +245,7 @@ impl Replacer {
         })
     }
 
-    fn check_place(&self, layout: &Layout, is_empty: bool) -> Result<(), AdminError> {
+    fn check_location(&self, layout: &Layout, is_empty: bool) -> Result<(), AdminError> {
         let path = layout.mount.display();
         if layout.has_minio_data() {
             let message = format!("{path} is a MinIO drive (it contains .minio.sys)");

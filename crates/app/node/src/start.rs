@@ -5,13 +5,13 @@ use crate::args::{LogFormat, ServerArgs};
 use crate::banner::Banner;
 use crate::bootstrapped::BootstrapRecord;
 use crate::cluster::{
-    Admission, Formed, Forming, Links, NodeList, Others, RollbackCheck, Standing, find_me_in_time,
+    Admission, Formed, Forming, JoinStatus, Links, NodeList, Others, RollbackCheck, find_me_in_time,
 };
 use crate::console::ConsolePort;
 use crate::layout::{Layout, Occupancy, on_drives};
 use crate::leave::{BROKEN, leave};
 use crate::listener::ApiListener;
-use crate::meta::{MetaKeeper, MetadataLost};
+use crate::meta::{MetaReconciler, MetadataLost};
 use crate::new_store::offers;
 use crate::secrets::{root_from_environment, root_mark, secret_from_environment};
 use crate::service::Service;
@@ -32,11 +32,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
-/// Where a server listens when nothing is said: this machine alone.
+/// Where a server listens by default: this machine alone.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:9000";
-/// What is logged when nothing is said. The S3 library logs the mistakes of clients as errors of
+/// What is logged by default. The S3 library logs the mistakes of clients as errors of
 /// ours; the access log of the S3 API has them as what they are. The raft library warns of every
-/// heartbeat that a node doesn't answer, ten times a second; that the node is down is said once.
+/// heartbeat that a node doesn't answer, ten times a second; that the node is down is logged once.
 const LOG_FILTER: &str = "info,openraft=error,delta_kernel=warn,s3s=off";
 /// Credentials of a server that was told nothing, on loopback only: the quickstart.
 const QUICKSTART: &str = "minioadmin";
@@ -262,7 +262,7 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
         admission.open(formed);
     }
     // Its first round comes before the node is ready, so that "can lose" counts the copies from then on.
-    let _keeping = MetaKeeper::new(&setup, &store).start(&runner).await;
+    let _reconciling = MetaReconciler::new(&setup, &store).start(&runner).await;
     let _labelling = args.zones.start(&store, &runner);
     let service = Service::build(&setup, store, root, api_address.port())?;
     let api = (api_address, choices.has_default_credentials());
@@ -381,7 +381,7 @@ async fn open_store(
     let announce = |identity: NodeIdentity| {
         if let (Some(forming), Some(formed)) = (&forming, &formed) {
             let NodeIdentity { cluster, node } = identity;
-            let mut offer = forming.offer(Standing::Member { cluster, node }, &[])?;
+            let mut offer = forming.offer(JoinStatus::Member { cluster, node }, &[])?;
             let drives = on_drives(&present, |layout| offers(std::slice::from_ref(layout)));
             offer.drives = drives.into_iter().flat_map(|(_, drive)| drive).collect();
             formed.announce(offer);

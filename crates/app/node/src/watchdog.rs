@@ -79,16 +79,16 @@ impl Watched {
 }
 
 fn end(threads: &'static str) {
-    let (said, is_said) = channel();
-    let say = move || {
+    let (logged_tx, logged_rx) = channel();
+    let log = move || {
         tracing::error!(
             threads,
             "this thread pool has been stalled for a minute; exiting so that the process can be restarted"
         );
-        let _ = said.send(());
+        let _ = logged_tx.send(());
     };
-    if thread::Builder::new().spawn(say).is_ok() {
-        let _ = is_said.recv_timeout(LAST_WORDS);
+    if thread::Builder::new().spawn(log).is_ok() {
+        let _ = logged_rx.recv_timeout(LAST_WORDS);
     }
     signal_hook::low_level::exit(BROKEN);
 }

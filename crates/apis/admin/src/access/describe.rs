@@ -5,7 +5,7 @@
 use crate::error::AdminError;
 use crate::json::print_time;
 use crate::recipients::access::granted_shares;
-use crate::shares::source::place;
+use crate::shares::source::source_location;
 use aws_lc_rs::digest::{self, SHA256};
 use lakeport_admin_api::{Access, AccessObject as Object, RecipientSpec};
 use lakeport_audit::Source;
@@ -152,7 +152,7 @@ pub(super) fn table_access(view: &ControlView, table: &SharedTable) -> Result<Ac
 pub(super) fn source_access(source: &SchemaSource) -> Access {
     let options = source.options.clone().unwrap_or_default();
     Access {
-        source: Some(place(source)),
+        source: Some(source_location(source)),
         bucket_id: Some(source.bucket_id),
         exclude: source.exclude.clone(),
         ..terms(source.history, 0, &options)

@@ -71,16 +71,16 @@ async fn spec_of(
     view: &ControlView,
     recipient: Recipient,
 ) -> Result<RecipientSpec, AdminError> {
-    let rendered = admin.recipient_view(caller, view, recipient).await?;
+    let recipient_view = admin.recipient_view(caller, view, recipient).await?;
     Ok(RecipientSpec {
-        name: rendered.name,
-        description: rendered.description,
-        shares: rendered.shares,
-        properties: rendered.properties,
-        allowed_addresses: rendered.allowed_addresses,
-        endpoint: rendered.endpoint,
-        suspended: rendered.suspended,
-        limits: rendered.limits,
+        name: recipient_view.name,
+        description: recipient_view.description,
+        shares: recipient_view.shares,
+        properties: recipient_view.properties,
+        allowed_addresses: recipient_view.allowed_addresses,
+        endpoint: recipient_view.endpoint,
+        suspended: recipient_view.suspended,
+        limits: recipient_view.limits,
     })
 }
 
@@ -200,8 +200,9 @@ impl Plan<'_> {
         let granted = missing(&new.shares, &old.shares);
         if !granted.is_empty() {
             self.grants(&name, &granted).await?;
-            let rendered = self.admin.recipient_view(self.caller, self.view, existing).await?;
-            let warnings = grant_warnings(self.caller, &rendered).into_iter();
+            let recipient_view =
+                self.admin.recipient_view(self.caller, self.view, existing).await?;
+            let warnings = grant_warnings(self.caller, &recipient_view).into_iter();
             self.diff
                 .warnings
                 .extend(warnings.map(|warning| format!("recipient {name}: {warning}")));

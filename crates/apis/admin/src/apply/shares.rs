@@ -237,9 +237,9 @@ impl SchemaPlan<'_, '_> {
             self.diff.create("table", &name, &config(terms));
             return Ok(());
         };
-        let rendered = table_view(self.edit.view, old)?;
-        let terms = if rendered.source == source {
-            if rendered.removed && wanted.options.by_name != Some(true) {
+        let old_view = table_view(self.edit.view, old)?;
+        let terms = if old_view.source == source {
+            if old_view.removed && wanted.options.by_name != Some(true) {
                 self.diff.warnings.push(format!(
                     "{name} was dropped from the catalog: to share a new table of that name, apply once without it"
                 ));
@@ -259,7 +259,7 @@ impl SchemaPlan<'_, '_> {
             self.edit.remove_table(schema, &old.name);
             self.edit.add_table((schema, &wanted.name), &source, &wanted.options, false).await?
         };
-        self.diff.update("table", &name, &table_config(&rendered), &config(terms));
+        self.diff.update("table", &name, &table_config(&old_view), &config(terms));
         Ok(())
     }
 
@@ -296,16 +296,16 @@ impl SchemaPlan<'_, '_> {
         };
         refuse_empty(&wanted.options)?;
         let new = source::parse(wanted)?;
-        let rendered = source::view_of(&new);
+        let new_view = source::view_of(&new);
         let Some(old) = old else {
-            self.diff.create("source", &name, &rendered);
+            self.diff.create("source", &name, &new_view);
             return self.edit.add_source(schema, new).await;
         };
-        if source::view_of(old) == rendered {
+        if source::view_of(old) == new_view {
             return Ok(());
         }
-        self.diff.update("source", &name, &source::view_of(old), &rendered);
-        if source::place(old) != source::place(&new) {
+        self.diff.update("source", &name, &source::view_of(old), &new_view);
+        if source::source_location(old) != source::source_location(&new) {
             return self.edit.add_source(schema, new).await;
         }
         let change = Terms::of_source(&new).change_from(&Terms::of_source(old));

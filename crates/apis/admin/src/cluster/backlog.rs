@@ -1,5 +1,6 @@
-//! Writes that lack shards, since drives did not take them or lost them: until heal has written these, they can lose less than
-//! the map says.
+//! A summary of the degraded writes, whose shards were not all written or were lost later.
+//!
+//! Until they are healed, these writes tolerate fewer failures than the cluster map suggests.
 
 use lakeport_metadata::control::{ClusterMap, PROTECTION};
 use lakeport_metadata::{MetadataClient, MetadataError, Plane};
@@ -7,59 +8,60 @@ use lakeport_proto::index::{ListAtRisk, ListDegraded, Striped, answer, query};
 use lakeport_types::{DriveId, IndexGroupId, PlacementGroupId, WriteId};
 use std::collections::BTreeSet;
 
-/// Writes asked for at a time. When all of them lie in one placement group, its others are skipped: there may be millions.
-/// From feature level 11 on the index then lists one write for each set of missing shards.
+/// The page size for listing degraded writes. If a whole page belongs to one placement group, the
+/// rest of that group is skipped, because it may have millions. From feature level 11 on, a second
+/// pass then lists one write for each distinct set of missing shards.
 const PAGE: u32 = 200;
 
-/// Behind every write of a placement group.
+/// A cursor that sorts after every write of a placement group.
 const LAST_WRITE: [u8; WriteId::ENCODED_LEN] = [0xff; WriteId::ENCODED_LEN];
 
-/// What there is of writes that lack shards.
+/// The distinct sets of shards that degraded writes are left with.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealBacklog {
-    /// Where some write lies, and a bit for each of its shards that was flushed.
+    /// Pairs of a placement group and the bit mask of the flushed shards of some write in it.
     pub(super) found: BTreeSet<(PlacementGroupId, u32)>,
-    /// Drives that may have lost shards beyond these.
+    /// Drives that may have lost further shards, which are not recorded yet.
     pub(super) unchecked: BTreeSet<DriveId>,
 }
 
 impl HealBacklog {
-    /// Asks all index groups.
+    /// Collects the backlog of all index groups.
     ///
     /// # Errors
-    /// When one of them can't be asked: then it is not known.
+    /// Fails if any group cannot be queried, since a partial backlog would overstate the tolerance.
     pub async fn ask(
         metadata: &dyn MetadataClient,
         map: &ClusterMap,
     ) -> Result<Self, MetadataError> {
         let mut backlog = Self::default();
         for group in map.index_groups.keys() {
-            let has_skipped = backlog.add_those_of(*group, metadata).await?;
+            let has_skipped = backlog.add_degraded_writes(*group, metadata).await?;
             if has_skipped && map.cluster.feature_level >= PROTECTION {
-                backlog.add_classes_of(*group, metadata).await?;
+                backlog.add_shard_classes(*group, metadata).await?;
             }
         }
         Ok(backlog)
     }
 
-    /// Whether all writes have all their shards.
+    /// Whether no write is recorded as degraded. Unchecked drives are not considered.
     pub fn is_empty(&self) -> bool {
         self.found.is_empty()
     }
 
-    /// Counts these drives as lost.
+    /// Treats every shard on these drives as lost.
     #[must_use]
     pub fn with_unchecked(self, unchecked: BTreeSet<DriveId>) -> Self {
         Self { unchecked, ..self }
     }
 
-    /// The number of placement groups with writes that lack shards.
+    /// The number of placement groups that have degraded writes.
     pub fn n_groups(&self) -> usize {
         let groups: BTreeSet<_> = self.found.iter().map(|(group, _)| group).collect();
         groups.len()
     }
 
-    /// Whether some write of a placement group has exactly these shards.
+    /// Whether some degraded write of the placement group has exactly these shards.
     pub(super) fn has(&self, group: PlacementGroupId, shards: u32) -> bool {
         self.found.contains(&(group, shards))
     }
@@ -68,8 +70,8 @@ impl HealBacklog {
         self.found.iter().copied()
     }
 
-    /// Returns whether some writes were skipped.
-    async fn add_those_of(
+    /// Returns whether any writes were skipped; see [`PAGE`].
+    async fn add_degraded_writes(
         &mut self,
         group: IndexGroupId,
         metadata: &dyn MetadataClient,
@@ -90,7 +92,7 @@ impl HealBacklog {
         }
     }
 
-    async fn add_classes_of(
+    async fn add_shard_classes(
         &mut self,
         group: IndexGroupId,
         metadata: &dyn MetadataClient,
@@ -106,7 +108,7 @@ impl HealBacklog {
         }
     }
 
-    /// Returns the first and the last write of a page, if another page follows.
+    /// Adds one page, and returns its first and last write if another page follows.
     async fn add_page(
         &mut self,
         group: IndexGroupId,

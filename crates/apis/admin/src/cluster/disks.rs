@@ -1,30 +1,37 @@
-//! How many disks can fail, where drives or metadata copies share them.
+//! Fault tolerance in physical disks, which several drives or metadata copies may share.
 
 use super::backlog::HealBacklog;
-use super::strength::{Strength, councils, majority};
+use super::redundancy::{Redundancy, majority, metadata_groups};
 use lakeport_metadata::control::Node;
 use lakeport_types::{DriveId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The names of the disks under drives and metadata copies.
+/// The names of the disks that hold drives and metadata copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Disks {
-    /// A drive fails with any of its disks.
+    /// A drive fails if any of its disks fails.
     pub of_drives: BTreeMap<DriveId, Vec<String>>,
-    /// One for each `--meta-dir` copy, of the nodes that have those.
+    /// One disk for each `--meta-dir` copy, for the nodes that have such copies.
     pub of_metadata: BTreeMap<NodeId, Vec<String>>,
 }
 
-/// A disk by its number. Disks that one drive spans have the same.
+/// The number of a disk. All disks that one drive spans get the same number.
 type Disk = usize;
 
-/// A shard on its disk, or a vote. It is also lost with its node.
+/// A shard with its disk, or a voter, which has no disk. Both are also lost if their node stops.
 type Member = (Option<Disk>, NodeId);
 
 impl Disks {
-    /// How many more disks can fail, whichever they are, with everything still readable. `drives` is the same for drives,
-    /// and is never exceeded. `None` when the disk of a usable drive is unknown.
-    pub fn tolerated(&self, store: &Strength<'_>, backlog: &HealBacklog, drives: u8) -> Option<u8> {
+    /// Returns how many more disks can fail, in any combination, while all data stays readable.
+    ///
+    /// The result never exceeds `drives`, the tolerance in drives. It is `None` if the disk of a
+    /// usable drive is unknown.
+    pub fn tolerated(
+        &self,
+        store: &Redundancy<'_>,
+        backlog: &HealBacklog,
+        drives: u8,
+    ) -> Option<u8> {
         let numbers = self.numbers();
         let mut disk_of = BTreeMap::new();
         for drive in &store.usable {
@@ -74,7 +81,8 @@ impl Disks {
     }
 }
 
-/// The disks whose loss together stops a node. Copies whose disks are not reported count as separate ones.
+/// Returns the disks that hold a node's metadata copies. The node stops when all of them fail. Each
+/// copy on an unknown disk is assumed to have a disk of its own.
 fn copies_of(
     node: &Node,
     disk_of: &BTreeMap<DriveId, Disk>,
@@ -91,9 +99,9 @@ fn copies_of(
     disks
 }
 
-/// The shards of each kind of write and the votes of each group of the metadata, with how many of them are needed.
+/// Returns the members of each shard set and each metadata group, and how many must survive.
 fn groups(
-    store: &Strength<'_>,
+    store: &Redundancy<'_>,
     backlog: &HealBacklog,
     disk_of: &BTreeMap<DriveId, Disk>,
 ) -> BTreeSet<(Vec<Member>, usize)> {
@@ -108,14 +116,14 @@ fn groups(
         members.sort_unstable();
         groups.insert((members, group.geometry.k()));
     }
-    for (group, voters) in councils(store.map, store.control_voters) {
-        let able = voters.iter().filter(|node| store.can_decide(group, **node));
+    for (group, voters) in metadata_groups(store.map, store.control_voters) {
+        let able = voters.iter().filter(|node| store.counts_for_quorum(group, **node));
         groups.insert((able.map(|node| (None, *node)).collect(), majority(voters)));
     }
     groups
 }
 
-/// The search for a set of disks that takes more members of a group than it can spare.
+/// Searches for a set of disks whose failure costs a group more members than it can spare.
 struct Search<'a> {
     members: &'a [Member],
     spare: usize,
@@ -123,8 +131,10 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Whether there is such a set of `budget` disks that contains `failed`. Tries to stop each subset of `nodes`; the
-    /// disks that remain in the budget do most harm where most members are.
+    /// Whether such a set exists that includes `failed` and has at most `budget` disks.
+    ///
+    /// The search tries stopping each subset of `nodes`, and spends the rest of the budget on the
+    /// disks that hold the most members.
     fn breaks(&self, nodes: &[NodeId], failed: &BTreeSet<Disk>, budget: usize) -> bool {
         let Some(left) = budget.checked_sub(failed.len()) else {
             return false;

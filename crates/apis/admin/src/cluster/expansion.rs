@@ -1,15 +1,15 @@
-//! New placement groups over drives that have come since the last ones were made, or of a geometry that an operator
-//! wants instead; and index groups for nodes that have come.
+//! Expands the cluster: adds placement groups for new drives or for another geometry, and index
+//! groups for new nodes.
 //!
-//! What is stored stays in the groups it was written to, and workers even their positions out over all
-//! drives. The new groups are added closed, in several commands, and opened as a whole by the last one.
-//! An expansion that was cut off before that goes on when it is asked for again.
+//! Stored data stays in its placement groups, whose positions the workers spread over all drives.
+//! New groups are added closed, in several commands, and a last command opens them all at once. An
+//! expansion that was interrupted before that resumes when it is requested again.
 
+use super::decommission::run_blocking;
+use super::decommission_checks::refuse;
 use super::index_growth::missing_index_groups;
-use super::leaving::compute;
-use super::obstacles::refuse;
-use super::pool::{is_leaving, is_on_one_node, place_of};
-use super::strength::is_up;
+use super::pool::{is_leaving, is_on_one_node, location_of};
+use super::redundancy::is_up;
 use crate::error::AdminError;
 use crate::json::Body;
 use crate::router::Admin;
@@ -37,12 +37,12 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(&api::PLAN_EXPANSION, preview).on(&api::EXPAND_CLUSTER, apply)
 }
 
-/// Groups of one command. The widest have 16 positions of 20 bytes, so that a command stays below half of
-/// [`lakeport_metadata::control::limits::COMMAND_BYTES_MAX`].
+/// The widest group has 16 positions of 20 bytes, so a command with this many groups stays below
+/// half of [`lakeport_metadata::control::limits::COMMAND_BYTES_MAX`].
 const GROUPS_PER_COMMAND: usize = 1_000;
 
-/// The storage classes that S3 clients may name, and the settings that say how their objects are cut. Without its setting
-/// the first has the geometry that fits the drives, and objects of the second lie where those of the first do.
+/// The S3 storage classes and the settings for their geometries. If its setting is unset, the first
+/// class gets the geometry that fits the drives, and the second shares the groups of the first.
 const CLASSES: [(&str, Setting<Option<Geometry>>); 2] =
     [("STANDARD", STORAGE_STANDARD), ("REDUCED_REDUNDANCY", STORAGE_REDUCED_REDUNDANCY)];
 
@@ -51,7 +51,7 @@ async fn preview(
     caller: Caller,
 ) -> Result<Json<api::Expansion>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    Ok(Json(Growth::next(&admin).await?.view()))
+    Ok(Json(ExpansionPlan::next(&admin).await?.view()))
 }
 
 async fn apply(
@@ -61,10 +61,10 @@ async fn apply(
 ) -> Result<Json<api::Expansion>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let order = body.parse_or_default()?;
-    let growth = Growth::next(&admin).await?;
-    let view = growth.view();
-    let groups = missing_index_groups(&growth.map);
-    if growth.expansion == Expansion::Nothing && groups.is_empty() {
+    let plan = ExpansionPlan::next(&admin).await?;
+    let view = plan.view();
+    let groups = missing_index_groups(&plan.map);
+    if plan.expansion == Expansion::Nothing && groups.is_empty() {
         return Ok(Json(view));
     }
     refuse(&view.obstacles, order.force)?;
@@ -72,14 +72,14 @@ async fn apply(
         let add = command::Kind::AddIndexGroups(AddIndexGroups { groups });
         admin.propose(add, "the new index groups").await?;
     }
-    if growth.expansion == Expansion::Nothing {
+    if plan.expansion == Expansion::Nothing {
         return Ok(Json(view));
     }
     let open = command::Kind::OpenLayout(OpenLayout {
-        layout_generation: growth.generation,
+        layout_generation: plan.generation,
         close_older: view.closes_older,
     });
-    let groups = compute(move || growth.missing_groups()).await??;
+    let groups = run_blocking(move || plan.missing_groups()).await??;
     for groups in groups.chunks(GROUPS_PER_COMMAND) {
         let groups = groups.to_vec();
         let add = command::Kind::AddPlacementGroups(AddPlacementGroups { groups });
@@ -89,26 +89,26 @@ async fn apply(
     Ok(Json(view))
 }
 
-/// A storage class and what it should get. There is one pool.
-struct Growth {
+/// The planned expansion of one storage class. A cluster has a single pool.
+struct ExpansionPlan {
     map: Arc<ClusterMap>,
     pool: PoolId,
     class: String,
-    /// Drives that stay.
+    /// The drives that are not being decommissioned.
     drives: Vec<Drive>,
-    /// Where its objects are written now; none when it has no groups of its own.
+    /// The layout that takes new objects of the class. `None` if it has no groups of its own.
     now: Option<Layout>,
     expansion: Expansion,
-    /// What speaks against the geometry that an operator asked for.
+    /// Why the new geometry would be unsafe, if it would.
     weakness: Option<Obstacle>,
-    /// The layout to make.
+    /// The generation of the new layout.
     generation: u32,
-    /// Its first group.
+    /// The id of the first placement group of the new layout.
     first: u32,
 }
 
-impl Growth {
-    /// The first class that should get something, or that of most objects.
+impl ExpansionPlan {
+    /// Plans for the first class that needs new groups, or for `STANDARD` if none does.
     async fn next(admin: &Admin) -> Result<Self, AdminError> {
         let map = admin.map().await?;
         let view = admin.control(Freshness::Linearizable).await?;
@@ -116,17 +116,17 @@ impl Growth {
         for (class, setting) in CLASSES {
             let requested = setting.try_get(&view)?;
             let is_own = |g: &PlacementGroup| g.open && g.storage_class == class;
-            // Objects of a class that nobody asked anything for lie with those of the first. One that has groups from when
-            // somebody did gets what fits the drives again.
+            // A later class without a setting shares the groups of the first. If it still has
+            // groups from an earlier setting, it gets the geometry that fits the drives.
             if usual.is_some() && requested.is_none() && !map.placement_groups.values().any(is_own)
             {
                 continue;
             }
-            let growth = Self::of(Arc::clone(&map), class, requested)?;
-            if growth.expansion != Expansion::Nothing {
-                return Ok(growth);
+            let plan = Self::of(Arc::clone(&map), class, requested)?;
+            if plan.expansion != Expansion::Nothing {
+                return Ok(plan);
             }
-            usual = usual.or(Some(growth));
+            usual = usual.or(Some(plan));
         }
         usual.ok_or_else(no_groups)
     }
@@ -150,7 +150,7 @@ impl Growth {
         let drives = map.drives.values();
         let stays = |d: &&Drive| d.pool == pool && !d.is_gone() && !is_leaving(d, &map);
         let drives: Vec<Drive> = drives.filter(stays).cloned().collect();
-        let nodes = node_sizes(drives.iter().map(|drive| place_of(drive, &map)));
+        let nodes = node_sizes(drives.iter().map(|drive| location_of(drive, &map)));
         let expansion = plan_expansion(&nodes, now, requested).map_err(|e| impossible(&e))?;
         let weakness = requested.and_then(|requested| weakness(&sizes(&nodes), requested));
         let weakness = weakness.or_else(|| zone_weakness(&nodes, requested));
@@ -177,10 +177,10 @@ impl Growth {
         };
         let text =
             |chosen: Option<Chosen>| chosen.map_or_else(String::new, |c| c.geometry.to_string());
-        let mut nodes = sizes(&node_sizes(self.places()));
+        let mut nodes = sizes(&node_sizes(self.locations()));
         let members = self.map.nodes.values().filter(|n| n.leaving_since.is_none());
         nodes.extend(members.filter(|n| self.map.is_witness(n.id)).map(|_| 0));
-        // The fewest metadata copies on a node that was started with `--meta-dir`.
+        // The fewest metadata copies on any node that was started with `--meta-dir`.
         let members = self.drives.iter().filter_map(|d| self.map.nodes.get(&d.node));
         let copies = members.filter_map(|node| node.metadata_copies.as_ref());
         let fixed = copies.filter(|copies| copies.is_fixed);
@@ -206,11 +206,11 @@ impl Growth {
         }
     }
 
-    fn places(&self) -> impl Iterator<Item = DrivePlace> {
-        self.drives.iter().map(|drive| place_of(drive, &self.map))
+    fn locations(&self) -> impl Iterator<Item = DrivePlace> {
+        self.drives.iter().map(|drive| location_of(drive, &self.map))
     }
 
-    /// New groups need all the drives they are made of.
+    /// A drive that is down blocks the expansion, because new groups use all drives.
     fn down(&self) -> Option<Obstacle> {
         let is_down = |d: &&Drive| d.state != DriveState::DriveOk || !is_up(d.node, &self.map);
         let down = self.drives.iter().find(is_down)?;
@@ -220,14 +220,14 @@ impl Growth {
         Some(Obstacle::never("DriveDown", message, remedy))
     }
 
-    /// The groups of the new layout that an earlier attempt has not added.
+    /// Returns the groups of the new layout that no earlier attempt has added.
     fn missing_groups(&self) -> Result<Vec<PlacementGroupRow>, AdminError> {
         let chosen = match self.expansion {
             Expansion::Nothing => return Ok(Vec::new()),
             Expansion::MoreGroups { chosen, .. } | Expansion::NewGroups { chosen, .. } => chosen,
         };
-        let places: Vec<DrivePlace> = self.places().collect();
-        let groups = self.expansion.build(&places).map_err(|e| impossible(&e))?;
+        let locations: Vec<DrivePlace> = self.locations().collect();
+        let groups = self.expansion.build(&locations).map_err(|e| impossible(&e))?;
         let known = &self.map.placement_groups;
         let is_missing = |id: &u32| !known.contains_key(&PlacementGroupId(*id));
         let groups = (self.first..).zip(groups).filter(|(id, _)| is_missing(id));
@@ -253,7 +253,7 @@ impl Growth {
     }
 }
 
-/// What operators would regret of a geometry as soon as a node is gone.
+/// Checks whether the loss of one node would lose data or stop writes with this geometry.
 fn weakness(nodes: &[u16], requested: Geometry) -> Option<Obstacle> {
     let remedy = "set a geometry with more parity, or pass --force";
     let chosen = match check_geometry(nodes, requested, false) {
@@ -273,7 +273,7 @@ fn weakness(nodes: &[u16], requested: Geometry) -> Option<Obstacle> {
     (is_cluster && needed > left).then(|| Obstacle::new("NodeLossStopsWrites", message, remedy))
 }
 
-/// Why the new groups of a labelled pool would not survive a zone, if an operator can change that.
+/// Checks whether the new groups would not survive a zone for a reason that the operator can fix.
 fn zone_weakness(nodes: &[(Zone, u16)], requested: Option<Geometry>) -> Option<Obstacle> {
     let n_labelled = nodes.iter().filter(|(zone, _)| !zone.is_none()).count();
     if n_labelled > 0 && n_labelled < nodes.len() {
@@ -295,14 +295,14 @@ fn zone_weakness(nodes: &[(Zone, u16)], requested: Option<Geometry>) -> Option<O
     is_weak.then(|| Obstacle::new("ZoneLossLosesData", message, &remedy))
 }
 
-/// Number and first group of the layout to make: the newest one when it was begun for the same class and geometry and
-/// never opened, else the next.
+/// Returns the generation and the first group id of the new layout. The newest layout is resumed if
+/// it has the same class and geometry and was never opened.
 fn next_layout(map: &ClusterMap, class: &str, expansion: Expansion) -> (u32, u32) {
     let groups = map.placement_groups.values();
     let newest = groups.clone().map(|group| group.layout_generation).max();
     let newest = newest.unwrap_or(0);
     let begun: Vec<&PlacementGroup> = groups.filter(|g| g.layout_generation == newest).collect();
-    let goes_on = begun.iter().all(|group| {
+    let is_resumable = begun.iter().all(|group| {
         let like = Chosen { geometry: group.geometry, most_per_node: group.most_per_node };
         let is_wanted = match expansion {
             Expansion::Nothing => false,
@@ -312,7 +312,7 @@ fn next_layout(map: &ClusterMap, class: &str, expansion: Expansion) -> (u32, u32
         };
         is_wanted && group.storage_class == class && !group.open
     });
-    match begun.first().filter(|_| goes_on) {
+    match begun.first().filter(|_| is_resumable) {
         Some(first) => (newest, first.id.0),
         None => {
             let last = map.placement_groups.keys().next_back();
@@ -321,7 +321,7 @@ fn next_layout(map: &ClusterMap, class: &str, expansion: Expansion) -> (u32, u32
     }
 }
 
-/// How many drives each node has.
+/// Returns the number of drives of each node.
 fn sizes(nodes: &[(Zone, u16)]) -> Vec<u16> {
     nodes.iter().map(|(_, drives)| *drives).collect()
 }

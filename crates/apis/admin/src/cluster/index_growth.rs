@@ -1,6 +1,7 @@
-//! Index groups for nodes that came after the bootstrap: the metadata of more buckets, written at the same time.
+//! Adds index groups for nodes that joined after the bootstrap, so that the metadata of more
+//! buckets can be written in parallel.
 
-use super::strength::is_up;
+use super::redundancy::is_up;
 use lakeport_metadata::control::limits::INDEX_GROUPS_MAX;
 use lakeport_metadata::control::{ClusterMap, INDEX_GROUPS_ADDED, Node};
 use lakeport_placement::{first_voters, n_voters};
@@ -8,8 +9,10 @@ use lakeport_proto::control::{IndexGroupRow, NodeState};
 use lakeport_types::NodeId;
 use std::collections::BTreeMap;
 
-/// The index groups that a store lacks which should have one for each node. Buckets that are there stay where they are, and new ones go
-/// to the groups with the fewest. Votes go to the nodes with the fewest, and are evened out later.
+/// Returns the index groups to add so that there is one for each node.
+///
+/// Existing buckets stay in their groups, and new buckets go to the groups that have the fewest.
+/// The nodes that vote in the fewest groups become the voters, and rebalancing evens out the rest.
 pub(super) fn missing_index_groups(map: &ClusterMap) -> Vec<IndexGroupRow> {
     let stays = |node: &&Node| node.state != NodeState::NodeRemoved && node.leaving_since.is_none();
     let staying = map.nodes.values().filter(stays);
@@ -26,8 +29,8 @@ pub(super) fn missing_index_groups(map: &ClusterMap) -> Vec<IndexGroupRow> {
         }
     }
     let last = known.clone().map(|group| group.id.0).max().unwrap_or(0);
-    let there = known.clone().filter(|group| !group.voters.is_empty());
-    let lacking = staying.count().saturating_sub(there.count());
+    let existing = known.clone().filter(|group| !group.voters.is_empty());
+    let lacking = staying.count().saturating_sub(existing.count());
     let left = INDEX_GROUPS_MAX.saturating_sub(known.count());
     let new = (last + 1..).take(lacking.min(left));
     new.map(|index_group| IndexGroupRow {

@@ -1,42 +1,43 @@
-//! How the cluster grows and shrinks: nodes and drives that come and go, and what is laid out over them.
+//! Cluster administration: expansion, decommissioning, metadata groups and fault tolerance.
 //!
-//! Everything here is one command to the control plane, after a look at what follows. Workers and the
-//! leaders of groups then do what the map says, so nothing is left half done by a request that is cut off.
+//! A handler checks the consequences of a change and then proposes it to the control plane. Workers
+//! and group leaders converge on the cluster map afterwards, so an interrupted request leaves no
+//! data movement half done.
 
 mod backlog;
+mod decommission;
+mod decommission_checks;
+mod decommission_plan;
 mod disks;
 mod expansion;
+mod group_status;
+mod health_summary;
 mod index_growth;
-mod leave_plan;
-mod leaving;
-mod obstacles;
-mod outlook;
+mod metadata_groups;
 mod overview;
 mod pool;
 pub mod rebuild;
-mod standing;
-mod steering;
-mod stopping;
-mod strength;
+mod redundancy;
+mod stop_checks;
 mod zones;
 
 pub use backlog::HealBacklog;
+pub(crate) use decommission::{find_drive, find_node};
+pub use decommission_plan::DriveSpace;
+pub(crate) use decommission_plan::positions_by;
 pub use disks::Disks;
-pub use leave_plan::DriveSpace;
-pub(crate) use leave_plan::positions_by;
-pub(crate) use leaving::{find_drive, find_node};
-pub use outlook::Outlook;
-pub use standing::{Behind, GroupBoard, GroupStanding, Standings};
-pub use stopping::{against_stopping, against_stopping_zone};
-pub use strength::Strength;
+pub use group_status::{Behind, GroupBoard, GroupStatus, GroupStatuses};
+pub use health_summary::HealthSummary;
+pub use redundancy::Redundancy;
+pub use stop_checks::{against_stopping, against_stopping_zone};
 
 use crate::routes::Routes;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .with(expansion::routes)
-        .with(leaving::routes)
+        .with(decommission::routes)
         .with(overview::routes)
         .with(rebuild::routes)
-        .with(steering::routes)
+        .with(metadata_groups::routes)
 }

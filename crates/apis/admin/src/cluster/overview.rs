@@ -1,7 +1,7 @@
-//! One page of what matters of a cluster that grows, shrinks or heals.
+//! The cluster overview: nodes, health, layouts and the progress of data movement.
 
-use super::leave_plan::positions_by;
-use super::leaving::compute;
+use super::decommission::run_blocking;
+use super::decommission_plan::positions_by;
 use super::pool::{Pool, is_leaving, is_waited_for};
 use crate::error::AdminError;
 use crate::info::health;
@@ -30,7 +30,7 @@ async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Json<api::Clu
     let feature_level_hold =
         FEATURE_LEVEL_HOLD.try_get(&admin.control(Freshness::Linearizable).await?)?;
     let planned = Arc::clone(&map);
-    let positions = compute(move || positions(&planned)).await?;
+    let positions = run_blocking(move || positions(&planned)).await?;
     let groups = map.index_groups.values();
     let moving = groups.filter(|group| is_moving(group, &map));
     Ok(Json(api::Cluster {
@@ -46,14 +46,14 @@ async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Json<api::Clu
     }))
 }
 
-/// Whether votes of the group are on their way to other nodes, or will be.
+/// Whether the voters of the group are changing, or will change because one of them is leaving.
 fn is_moving(group: &IndexGroup, map: &ClusterMap) -> bool {
     let leaves = |node: &Node| node.leaving_since.is_some();
     let mut voters = group.voters.iter().filter_map(|node| map.nodes.get(node));
     !group.former_voters.is_empty() || voters.any(leaves)
 }
 
-/// Positions of all placement groups, and their movement.
+/// Counts the positions of all placement groups, and those that are moving or have yet to move.
 fn positions(map: &ClusterMap) -> api::Positions {
     let groups = map.placement_groups.values();
     let positions = groups.flat_map(|group| &group.positions);
@@ -62,8 +62,8 @@ fn positions(map: &ClusterMap) -> api::Positions {
         moving: positions.filter(|p| p.previous.is_some()).count(),
         ..api::Positions::default()
     };
-    let leaves = |made: &&Move| {
-        let from = map.drives.get(&made.from);
+    let leaves = |planned_move: &&Move| {
+        let from = map.drives.get(&planned_move.from);
         from.is_some_and(|drive| is_leaving(drive, map))
     };
     for pool in Pool::all(map, &BTreeSet::<DriveId>::new()) {
@@ -78,7 +78,7 @@ fn positions(map: &ClusterMap) -> api::Positions {
     found
 }
 
-/// Adds those on leaving drives that are down.
+/// Adds the positions that cannot move because their leaving drive is down.
 fn add_waiting(found: &mut api::Positions, map: &ClusterMap) {
     let on_drive = positions_by(map, |drive| drive.id);
     for drive in map.drives.values() {
@@ -94,7 +94,7 @@ fn add_waiting(found: &mut api::Positions, map: &ClusterMap) {
     }
 }
 
-/// Groups that were made together, oldest first.
+/// Summarises the placement groups by the layout that created them, oldest first.
 fn layouts(map: &ClusterMap) -> Vec<api::Layout> {
     let mut layouts: BTreeMap<_, (usize, usize)> = BTreeMap::new();
     for group in map.placement_groups.values() {

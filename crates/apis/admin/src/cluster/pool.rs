@@ -1,4 +1,4 @@
-//! Drives and placement groups of a pool as the planners of [`lakeport_placement`] take them.
+//! Converts a pool of the cluster map to the input of the planners in [`lakeport_placement`].
 
 use lakeport_metadata::control::{ClusterMap, Drive, Node, PlacementGroup};
 use lakeport_placement::{
@@ -8,26 +8,27 @@ use lakeport_proto::control::DriveState;
 use lakeport_types::{DriveId, NodeId, PoolId};
 use std::collections::BTreeSet;
 
-/// A pool to be planned for.
 pub(super) struct Pool {
     drives: Vec<PoolDrive>,
-    /// In the order of their ids.
+    /// Sorted by id.
     groups: Vec<PlacedGroup>,
 }
 
-/// Whether a drive was told to give all its positions away.
+/// Whether the drive or its node is being drained or was declared lost.
 pub(super) fn is_leaving(drive: &Drive, map: &ClusterMap) -> bool {
     let node_leaves = |node: &Node| node.leaving_since.is_some();
-    let is_told = matches!(drive.state, DriveState::DriveDraining | DriveState::DriveFailed);
-    is_told || map.nodes.get(&drive.node).is_some_and(node_leaves)
+    let is_decommissioned =
+        matches!(drive.state, DriveState::DriveDraining | DriveState::DriveFailed);
+    is_decommissioned || map.nodes.get(&drive.node).is_some_and(node_leaves)
 }
 
-/// Whether positions of a leaving drive have to wait: it is down, and its bytes are expected back.
+/// Whether moves off a leaving drive must wait, because it is down but expected to return.
 pub(super) fn is_waited_for(drive: &Drive, map: &ClusterMap) -> bool {
     drive.state != DriveState::DriveFailed && map.is_known_down(drive.id)
 }
 
-/// Whether a group lies on one node as a whole, where s does not count: as `apply` judges it.
+/// Whether all positions of a group are on one node, so that `most_per_node` does not apply. This
+/// must agree with the check in the control state machine.
 pub(super) fn is_on_one_node(group: &PlacementGroup, map: &ClusterMap) -> bool {
     let drives = group.positions.iter().map(|p| map.drives.get(&p.drive));
     let nodes: BTreeSet<Option<NodeId>> = drives.map(|d| d.map(|d| d.node)).collect();
@@ -35,7 +36,7 @@ pub(super) fn is_on_one_node(group: &PlacementGroup, map: &ClusterMap) -> bool {
 }
 
 impl Pool {
-    /// Every pool of the map, where `leaving` leave beside those that were told to already.
+    /// Returns every pool, treating `leaving` as decommissioned in addition to the drives that are.
     pub(super) fn all(map: &ClusterMap, leaving: &BTreeSet<DriveId>) -> Vec<Self> {
         let pools = map.pools.keys();
         pools.map(|pool| Self::of(map, *pool, leaving)).collect()
@@ -47,7 +48,7 @@ impl Pool {
         let drives = drives.map(|drive| {
             let node_takes = map.nodes.get(&drive.node).is_some_and(Node::may_take);
             PoolDrive {
-                place: place_of(drive, map),
+                place: location_of(drive, map),
                 may_take: node_takes && drive.state == DriveState::DriveOk,
                 leaves: leaving.contains(&drive.id)
                     || (is_leaving(drive, map) && !is_waited_for(drive, map)),
@@ -63,14 +64,13 @@ impl Pool {
         Self { drives: drives.collect(), groups: groups.collect() }
     }
 
-    /// What should move next.
     pub(super) fn next_moves(&self) -> MovePlan {
         plan_moves(&self.drives, &self.groups, usize::MAX, true)
     }
 
-    /// Every move until no position stands on a leaving drive that could be elsewhere; and those that
-    /// have nowhere to go. Moves that are under way are taken for done.
-    pub(super) fn moves_to_the_end(mut self) -> MovePlan {
+    /// Simulates planning rounds until no more positions can leave, and returns all moves and the
+    /// positions that are stuck. Moves in progress are treated as complete.
+    pub(super) fn plan_to_completion(mut self) -> MovePlan {
         let positions = self.groups.iter_mut().flat_map(|g| &mut g.positions);
         positions.for_each(|position| position.is_moving = false);
         let mut all = MovePlan::default();
@@ -80,13 +80,13 @@ impl Pool {
                 all.stuck = next.stuck;
                 return all;
             }
-            next.moves.iter().for_each(|made| self.make(made));
+            next.moves.iter().for_each(|planned_move| self.apply_move(planned_move));
             all.moves.extend(next.moves);
         }
     }
 
-    fn make(&mut self, made: &Move) {
-        let group = self.groups.binary_search_by_key(&made.group, |g| g.group);
+    fn apply_move(&mut self, planned_move: &Move) {
+        let group = self.groups.binary_search_by_key(&planned_move.group, |g| g.group);
         let Some(group) = group.ok().and_then(|at| self.groups.get_mut(at)) else {
             return;
         };
@@ -94,15 +94,15 @@ impl Pool {
             let drive = self.drives.iter().find(|drive| drive.place.drive == id);
             drive.map(|drive| drive.place.node)
         };
-        group.on_one_node = group.on_one_node && node_of(made.from) == node_of(made.to);
-        if let Some(position) = group.positions.get_mut(usize::from(made.position)) {
-            position.drive = made.to;
+        group.on_one_node =
+            group.on_one_node && node_of(planned_move.from) == node_of(planned_move.to);
+        if let Some(position) = group.positions.get_mut(usize::from(planned_move.position)) {
+            position.drive = planned_move.to;
         }
     }
 }
 
-/// A drive and where it is.
-pub(super) fn place_of(drive: &Drive, map: &ClusterMap) -> DrivePlace {
+pub(super) fn location_of(drive: &Drive, map: &ClusterMap) -> DrivePlace {
     DrivePlace {
         drive: drive.id,
         node: drive.node,
@@ -112,7 +112,7 @@ pub(super) fn place_of(drive: &Drive, map: &ClusterMap) -> DrivePlace {
 }
 
 fn placed(group: &PlacementGroup, map: &ClusterMap) -> PlacedGroup {
-    // A move to a drive that is given up never ends: the position goes elsewhere.
+    // A move to a failed drive never completes, so its position has to be planned again.
     let is_lost = |drive| {
         let drive = map.drives.get(&drive);
         drive.is_some_and(|drive| drive.state == DriveState::DriveFailed)

@@ -1,8 +1,8 @@
-//! Whether the store survives the loss of any one zone, and if not, why and what would help.
+//! Determines whether the cluster survives the loss of any one zone, and suggests remedies if not.
 
 use super::backlog::HealBacklog;
-use super::pool::{is_leaving, place_of};
-use super::strength::{Strength, councils, majority};
+use super::pool::{is_leaving, location_of};
+use super::redundancy::{Redundancy, majority, metadata_groups};
 use lakeport_gateway::ZoneReport;
 use lakeport_metadata::control::{ClusterMap, PlacementGroup};
 use lakeport_placement::{
@@ -16,8 +16,8 @@ mod tests;
 
 const BY_REBALANCING: &str = "while the setting `rebalance` is on and the nodes are up";
 
-/// `None` for a store without labels.
-pub(super) fn report(store: &Strength<'_>, backlog: &HealBacklog) -> Option<ZoneReport> {
+/// Returns `None` if no node has a zone label.
+pub(super) fn report(store: &Redundancy<'_>, backlog: &HealBacklog) -> Option<ZoneReport> {
     let mut members = store.map.zones();
     let unlabelled = members.remove(&Zone::NONE);
     if members.is_empty() {
@@ -39,31 +39,35 @@ pub(super) fn report(store: &Strength<'_>, backlog: &HealBacklog) -> Option<Zone
         report.reasons.push(reason);
         return Some(report);
     }
-    report.reasons.extend(against_votes(store, &zones));
-    report.reasons.extend(against_reads(store, backlog));
+    report.reasons.extend(quorum_risk(store, &zones));
+    report.reasons.extend(read_risk(store, backlog));
     report.can_lose_for_reads = report.reasons.is_empty();
     if report.can_lose_for_reads {
-        report.reasons.extend(against_writes(store, &zones));
+        report.reasons.extend(write_risk(store, &zones));
     }
     report.can_lose_for_writes = report.reasons.is_empty();
     Some(report)
 }
 
-/// A warning if the nodes can be laid out to survive a zone now, and no longer once `leaving` are gone.
-pub(super) fn lost_by_leaving(map: &ClusterMap, leaving: &BTreeSet<DriveId>) -> Option<String> {
+/// Returns a warning if the cluster can be laid out to survive a zone now, but not as well without
+/// the `leaving` drives.
+pub(super) fn decommission_warning(
+    map: &ClusterMap,
+    leaving: &BTreeSet<DriveId>,
+) -> Option<String> {
     let open = map.placement_groups.values().filter(|group| group.open);
     let group = open.max_by_key(|group| group.layout_generation)?;
     let chosen = Chosen { geometry: group.geometry, most_per_node: group.most_per_node };
-    // 0: not at all; 1: for reads; 2: for writes too.
+    // The result is 0 if a zone loss stops reads, 1 if it stops only writes, and otherwise 2.
     let survives = |gone: &BTreeSet<DriveId>| {
         let drives = map.drives.values();
         let drives =
             drives.filter(|d| !d.is_gone() && !is_leaving(d, map) && !gone.contains(&d.id));
-        let nodes = node_sizes(drives.clone().map(|drive| place_of(drive, map)));
+        let nodes = node_sizes(drives.clone().map(|drive| location_of(drive, map)));
         let n_voters = n_voters(nodes.len());
         let votes = most_votes_per_zone(nodes.iter().map(|(zone, _)| *zone), n_voters);
         let data = drives.filter(|drive| drive.pool == group.pool);
-        let shards = most_per_zone(&node_sizes(data.map(|drive| place_of(drive, map))), chosen);
+        let shards = most_per_zone(&node_sizes(data.map(|drive| location_of(drive, map))), chosen);
         let shards = shards.filter(|_| 2 * votes < n_voters);
         shards.map_or(0, |most| 1 + u8::from(most < chosen.geometry.parity))
     };
@@ -74,12 +78,12 @@ pub(super) fn lost_by_leaving(map: &ClusterMap, leaving: &BTreeSet<DriveId>) -> 
     })
 }
 
-/// A metadata group that some zone takes its majority from.
-fn against_votes(store: &Strength<'_>, zones: &[Zone]) -> Option<String> {
+/// Describes the first metadata group that would lose its quorum with some zone.
+fn quorum_risk(store: &Redundancy<'_>, zones: &[Zone]) -> Option<String> {
     let map = store.map;
-    councils(map, store.control_voters).find_map(|(group, voters)| {
+    metadata_groups(map, store.control_voters).find_map(|(group, voters)| {
         let outside = |zone: Zone| voters.iter().filter(move |v| map.zone_of(**v) != zone);
-        let able = |zone| outside(zone).filter(|v| store.can_decide(group, **v)).count();
+        let able = |zone| outside(zone).filter(|v| store.counts_for_quorum(group, **v)).count();
         let zone = *zones.iter().find(|zone| able(**zone) < majority(voters))?;
         let staying = map.nodes.values().filter(|node| node.leaving_since.is_none());
         let most = most_votes_per_zone(staying.map(|node| node.zone), voters.len());
@@ -100,8 +104,8 @@ fn against_votes(store: &Strength<'_>, zones: &[Zone]) -> Option<String> {
     })
 }
 
-/// Shards that some zone leaves too few of.
-fn against_reads(store: &Strength<'_>, backlog: &HealBacklog) -> Option<String> {
+/// Describes the first shard set that would be unreadable without some zone.
+fn read_risk(store: &Redundancy<'_>, backlog: &HealBacklog) -> Option<String> {
     let map = store.map;
     store.shard_sets(backlog).into_iter().find_map(|(group, shards)| {
         let positions = group.positions.iter().enumerate();
@@ -120,8 +124,8 @@ fn against_reads(store: &Strength<'_>, backlog: &HealBacklog) -> Option<String> 
     })
 }
 
-/// A zone without which no open group has a write quorum.
-fn against_writes(store: &Strength<'_>, zones: &[Zone]) -> Option<String> {
+/// Describes a zone without which no open placement group has a write quorum.
+fn write_risk(store: &Redundancy<'_>, zones: &[Zone]) -> Option<String> {
     let map = store.map;
     let floor = |group: &PlacementGroup| group.write_quorum(group.geometry.width());
     let mut needed: BTreeSet<Zone> = zones.iter().copied().collect();
@@ -152,7 +156,7 @@ fn by_zone(map: &ClusterMap, drives: impl Iterator<Item = DriveId>) -> BTreeMap<
     zones
 }
 
-/// What would help a group of which a zone may hold `spare` shards.
+/// Suggests a remedy for a group that can afford at most `spare` shards in one zone.
 fn help(map: &ClusterMap, group: &PlacementGroup, spare: u8) -> String {
     let drives = group.positions.iter().map(|p| p.previous.unwrap_or(p.drive));
     let most = by_zone(map, drives).into_values().max().unwrap_or(0);
@@ -161,7 +165,7 @@ fn help(map: &ClusterMap, group: &PlacementGroup, spare: u8) -> String {
     }
     let staying = map.drives.values();
     let staying = staying.filter(|d| d.pool == group.pool && !d.is_gone() && !is_leaving(d, map));
-    let nodes = node_sizes(staying.map(|drive| place_of(drive, map)));
+    let nodes = node_sizes(staying.map(|drive| location_of(drive, map)));
     let geometry = group.geometry;
     let now = Chosen { geometry, most_per_node: group.most_per_node };
     let default = choose_geometry(&nodes, None).ok();

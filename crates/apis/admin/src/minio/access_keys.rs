@@ -176,7 +176,7 @@ fn expiration(at: Option<TimestampMs>) -> String {
     print_time(at.unwrap_or(TimestampMs(0)))
 }
 
-fn rendered(key: &AccessKey) -> Value {
+fn to_json(key: &AccessKey) -> Value {
     json!({
         "accessKey": key.id,
         "parentUser": key.user,
@@ -194,7 +194,7 @@ fn keys_of(view: &ControlView, user: &str) -> Result<Value, AdminError> {
     Ok(owned_by(view, user)?
         .iter()
         .filter(|key| key.id != user || user == AccessKey::ROOT)
-        .map(rendered)
+        .map(to_json)
         .collect())
 }
 
@@ -206,7 +206,7 @@ pub(super) async fn get(
 ) -> Result<Vec<u8>, Error> {
     caller.authorize(&Resource::Server).await?;
     let (key, _) = find(&admin.control(Freshness::Linearizable).await?, &query.one("accessKey"))?;
-    let mut info = rendered(&key);
+    let mut info = to_json(&key);
     info["policy"] = key.policy.into();
     encrypted::response(&admin, &caller, &headers, &info).await
 }

@@ -37,7 +37,7 @@ fn divide_shared_space(drives: &mut [Drive]) {
     }
 }
 
-fn rendered(drive: &Drive) -> Value {
+fn to_json(drive: &Drive) -> Value {
     json!({
         "endpoint": drive.path,
         "path": drive.path,
@@ -71,7 +71,7 @@ pub(super) async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Js
             "uptime": map.nodes.get(&NodeId(node.id)).map(|node| now.saturating_sub(node.started.secs())),
             "version": concat!("Lakeport ", env!("CARGO_PKG_VERSION")),
             "network": network,
-            "drives": drives.iter().filter(|drive| drive.node == node.id).map(rendered).collect::<Value>(),
+            "drives": drives.iter().filter(|drive| drive.node == node.id).map(to_json).collect::<Value>(),
         })
     });
     let servers: Value = servers.collect();

@@ -109,7 +109,7 @@ pub(super) async fn set_status(
     Ok(StatusCode::OK)
 }
 
-fn rendered(user: &User) -> Value {
+fn to_json(user: &User) -> Value {
     json!({
         "policyName": user.policies.join(","),
         "status": status(user.enabled),
@@ -126,7 +126,7 @@ pub(super) async fn get(
     caller.authorize(&Resource::Server).await?;
     let name = query.one("accessKey");
     let view = admin.control(Freshness::Linearizable).await?;
-    Ok(Json(rendered(&users::find(&view, &name)?)))
+    Ok(Json(to_json(&users::find(&view, &name)?)))
 }
 
 pub(super) async fn list(
@@ -136,6 +136,6 @@ pub(super) async fn list(
 ) -> Result<Vec<u8>, Error> {
     caller.authorize(&Resource::Server).await?;
     let users = admin.control(Freshness::Linearizable).await?.users(None, usize::MAX)?;
-    let users = users.iter().map(|user| (user.name.clone(), rendered(user))).collect();
+    let users = users.iter().map(|user| (user.name.clone(), to_json(user))).collect();
     encrypted::response(&admin, &caller, &headers, &users).await
 }

@@ -8,7 +8,7 @@ mod successors;
 
 use super::exposure;
 use super::lineage::{self, Withheld};
-use super::source::{is_delta, is_excluded, key_prefix, name_in, place};
+use super::source::{is_delta, is_excluded, key_prefix, name_in, source_location};
 use super::terms::Terms;
 use crate::access::Difference;
 use crate::error::AdminError;
@@ -391,7 +391,8 @@ impl ShareDiscovery {
     pub(crate) async fn check_prefix(&self, source: &SchemaSource) -> Result<(), AdminError> {
         let bucket = self.bucket(&source.bucket).await?;
         if self.has_log(&bucket, &key_prefix(source)).await? {
-            let message = format!("{} is a Delta table, not a folder of tables", place(source));
+            let message =
+                format!("{} is a Delta table, not a folder of tables", source_location(source));
             return Err(AdminError::invalid(message)
                 .with_remedy("share it under a name, or share its parent folder"));
         }
@@ -663,7 +664,7 @@ fn too_large(source: &SchemaSource) -> AdminError {
     AdminError::invalid(format!(
         "{} has more than {CANDIDATES_MAX} tables or folders, or {PAGES_MAX} pages of objects, so its tables are not \
          updated: share a smaller one",
-        place(source)
+        source_location(source)
     ))
 }
 

@@ -4,7 +4,7 @@
 mod rebinding;
 mod rules;
 
-use super::source::{self, is_excluded, name_in, place};
+use super::source::{self, is_excluded, name_in, source_location};
 use super::terms::{Terms, check_folder, refuse_empty, sets_filters};
 use super::view::{lost_bucket_message, some_of};
 use super::{exposure, lineage, owner, publishing};
@@ -203,7 +203,7 @@ impl<'a> Edit<'a> {
         let mut terms = terms.map_err(|error| error.about(&format!("table '{full_name}'")))?;
         let source = Source::find(self.view, schema, name, table)?;
         self.authorize(&full_name, &source.table, &Terms::default(), &terms).await?;
-        may_list(self.caller, &source.place.bucket, &source.place.prefix).await?;
+        may_list(self.caller, &source.table_ref.bucket, &source.table_ref.prefix).await?;
         let mut check = self.read(&source, options, &mut terms).await?;
         self.sample(&source.table, &terms, &mut check).await;
         self.checks.push(check);
@@ -494,7 +494,9 @@ impl<'a> Edit<'a> {
             }
         }
         if let Some(error) = refusal.filter(|_| n_altered == 0) {
-            return Err(error.about(&format!("the options fit no table of {}", place(&new))));
+            return Err(
+                error.about(&format!("the options fit no table of {}", source_location(&new)))
+            );
         }
         let new = SchemaSource { former: old.former.clone(), ..new };
         if new != *old {

@@ -2,7 +2,7 @@
 //! and sources that publish its copies.
 
 use super::lineage::{own_names, withholds_more};
-use super::source::{name_in, place};
+use super::source::{name_in, source_location};
 use super::terms::{Terms, folder_url};
 use super::view::{lost_bucket_message, some_of};
 use crate::error::AdminError;
@@ -251,7 +251,7 @@ fn source_warnings(
              same name, and dbt's temporary tables, are withheld; a copy under any other name is published. Exclude such \
              names with `--table \"{schema}/*\" --exclude PATTERN`, or give the restriction to \"{schema}/*\"",
             some_of(&restricted),
-            place(source)
+            source_location(source)
         ));
     }
     Ok(warnings)

@@ -3,7 +3,7 @@
 //! A *known table* is a table's schema binding, which contains the id in its metadata, or else that id alone.
 
 use super::discovery::CANDIDATES_MAX;
-use super::source::{is_delta, name_in, place};
+use super::source::{is_delta, name_in, source_location};
 use super::terms::Terms;
 use crate::error::AdminError;
 use lakeport_metadata::control::{
@@ -195,7 +195,7 @@ pub(super) fn own_names(
     if is_delta(source) {
         return Ok(Vec::from_iter(name_in(view, source, &table.source)?));
     }
-    let (all, namespace) = (extended(view, table, Vec::new())?.names, place(source));
+    let (all, namespace) = (extended(view, table, Vec::new())?.names, source_location(source));
     let in_source =
         |name: &String| Some(name.strip_prefix(&namespace)?.strip_prefix('/')?.to_owned());
     Ok(all.iter().filter_map(in_source).collect())
@@ -284,7 +284,8 @@ impl Withheld {
         (schema, other): (&str, &SchemaSource),
     ) {
         let (own, whole) = (Terms::of_source(other), Terms::of_source(source));
-        let is_elsewhere = other.bucket == source.bucket && place(other) != place(source);
+        let is_elsewhere =
+            other.bucket == source.bucket && source_location(other) != source_location(source);
         if is_elsewhere && filters_more(&own.options, &whole.options) {
             let present = tables.iter().filter(|t| t.discovered && t.schema == schema);
             let former = other.former.iter().filter_map(|one| bound_table(one));

@@ -113,15 +113,15 @@ async fn get(
     authorize_on_share(&caller, &name).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     let share = find(&view, &name)?;
-    let mut rendered = share_view(&view, &share)?;
-    rendered.warnings = exposure::warnings(&view, share.id)?;
+    let mut response = share_view(&view, &share)?;
+    response.warnings = exposure::warnings(&view, share.id)?;
     let of_history = history::warnings(&admin.rewriter, &view, share.id).await?;
-    rendered.warnings.extend(of_history);
-    rendered.warnings.extend(owner::warning(&caller, &view, &share).await?);
-    rendered.warnings.extend(preview::missing_properties(&caller, &view, &share).await?);
-    admin.describe_published(&view, &share, &mut rendered).await?;
-    mark_closed(&admin.rewriter, &view, &share, &mut rendered).await?;
-    Ok(Json(rendered))
+    response.warnings.extend(of_history);
+    response.warnings.extend(owner::warning(&caller, &view, &share).await?);
+    response.warnings.extend(preview::missing_properties(&caller, &view, &share).await?);
+    admin.describe_published(&view, &share, &mut response).await?;
+    mark_closed(&admin.rewriter, &view, &share, &mut response).await?;
+    Ok(Json(response))
 }
 
 async fn update(
@@ -243,15 +243,15 @@ impl Admin {
         let view = self.control(Freshness::Linearizable).await?;
         let share = find(&view, name)?;
         let scope = Scope::Share(share.id);
-        let mut rendered = ShareView {
+        let mut response = ShareView {
             widens: Difference::between(before, &view, &scope)?.widens(),
             checks: report.checks,
             notes: report.notes,
             warnings: [report.warnings, exposure::warnings(&view, share.id)?].concat(),
             ..share_view(&view, &share)?
         };
-        self.describe_published(&view, &share, &mut rendered).await?;
-        Ok(Json(rendered))
+        self.describe_published(&view, &share, &mut response).await?;
+        Ok(Json(response))
     }
 
     /// Brings a schema in step with its source. Returns a note if that is not finished.

@@ -140,7 +140,7 @@ impl Admin {
         &self,
         view: &ControlView,
         share: &Share,
-        rendered: &mut ShareView,
+        response: &mut ShareView,
     ) -> Result<(), AdminError> {
         if share.publishing == Publishing::Immediate {
             return Ok(());
@@ -151,7 +151,7 @@ impl Admin {
             let name = format!("{}.{}", table.schema, table.name);
             let why = match timeout_at(deadline, self.rewriter.head(view, &table)).await {
                 Ok(Ok(head)) => {
-                    rendered.published_versions.extend(head.map(|head| (name, head.version)));
+                    response.published_versions.extend(head.map(|head| (name, head.version)));
                     continue;
                 }
                 _ if table.awaits_publishing() => format!(
@@ -163,7 +163,7 @@ impl Admin {
             };
             missing.entry(why).or_default().push(name);
         }
-        rendered
+        response
             .warnings
             .extend(missing.iter().map(|(why, names)| format!("{}: {why}", some_of(names))));
         Ok(())

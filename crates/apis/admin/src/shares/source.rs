@@ -102,7 +102,11 @@ pub(crate) fn bind(view: &ControlView, source: &mut SchemaSource) -> Result<(), 
             warehouse.ok_or_else(|| AdminError::no_such("NoSuchWarehouse", "warehouse", name))?;
         let id = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
         if view.namespace(id, &source.namespace)?.is_none() {
-            return Err(AdminError::no_such("NoSuchNamespace", "namespace", &place(source)));
+            return Err(AdminError::no_such(
+                "NoSuchNamespace",
+                "namespace",
+                &source_location(source),
+            ));
         }
     }
     let bucket = view.bucket(name)?;
@@ -113,7 +117,7 @@ pub(crate) fn bind(view: &ControlView, source: &mut SchemaSource) -> Result<(), 
 
 pub(crate) fn view_of(source: &SchemaSource) -> SourceView {
     SourceView {
-        delta: is_delta(source).then(|| place(source)),
+        delta: is_delta(source).then(|| source_location(source)),
         iceberg: (!is_delta(source)).then(|| NamespaceRef {
             warehouse: source.bucket.clone(),
             namespace: source.namespace.join("."),
@@ -124,7 +128,7 @@ pub(crate) fn view_of(source: &SchemaSource) -> SourceView {
 }
 
 /// `s3://BUCKET/PREFIX` or `WAREHOUSE/NAMESPACE`.
-pub(crate) fn place(source: &SchemaSource) -> String {
+pub(crate) fn source_location(source: &SchemaSource) -> String {
     match is_delta(source) {
         true => folder_url(&source.bucket, &source.prefix),
         false => format!("{}/{}", source.bucket, source.namespace.join(".")),

@@ -115,14 +115,14 @@ pub(super) async fn mark_closed(
     rewriter: &Arc<Rewriter>,
     view: &ControlView,
     share: &Share,
-    rendered: &mut ShareView,
+    response: &mut ShareView,
 ) -> Result<(), AdminError> {
     let deadline = tokio::time::Instant::now() + VERIFYING_MAX;
-    for schema in &mut rendered.schemas {
-        for rendered in
+    for schema in &mut response.schemas {
+        for table_view in
             schema.tables.iter_mut().filter(|table| !table.removed && table.closed.is_none())
         {
-            let table = view.table(share.id, &schema.name, &rendered.name)?;
+            let table = view.table(share.id, &schema.name, &table_view.name)?;
             let Some(table) = table.filter(SharedTable::is_restricted) else {
                 continue;
             };
@@ -130,7 +130,7 @@ pub(super) async fn mark_closed(
                 .await
             {
                 Ok(Err(error)) if error.class() == ErrorClass::InvalidInput => {
-                    rendered.closed = Some(error.to_string())
+                    table_view.closed = Some(error.to_string())
                 }
                 Ok(_) => {}
                 Err(_) => return Ok(()),

@@ -32,16 +32,16 @@ enum Step {
     /// The one after this.
     Warehouse(Option<String>),
     /// The child of a namespace after this one.
-    Namespace(Place, Option<String>),
-    Tables(Place, Option<String>),
-    Views(Place, Option<String>),
+    Namespace(NamespaceRef, Option<String>),
+    Tables(NamespaceRef, Option<String>),
+    Views(NamespaceRef, Option<String>),
     Bucket(Option<String>),
     /// With the number of searches in this bucket so far.
     Delta(TableSearch, u32),
 }
 
 #[derive(Serialize, Deserialize)]
-struct Place {
+struct NamespaceRef {
     warehouse: String,
     id: Uuid,
     levels: Vec<String>,
@@ -99,16 +99,16 @@ impl Walk {
         match step {
             Step::Warehouse(after) => self.warehouse(after).await,
             Step::Namespace(parent, after) => self.namespace(parent, after).await,
-            Step::Tables(place, after) => {
-                Ok(Some(match self.entries(&place, EntryKind::EntryTable, after).await? {
-                    None => Step::Views(place, None),
-                    last => Step::Tables(place, last),
+            Step::Tables(namespace_ref, after) => {
+                Ok(Some(match self.entries(&namespace_ref, EntryKind::EntryTable, after).await? {
+                    None => Step::Views(namespace_ref, None),
+                    last => Step::Tables(namespace_ref, last),
                 }))
             }
-            Step::Views(place, after) => {
-                Ok(Some(match self.entries(&place, EntryKind::EntryView, after).await? {
-                    None => Step::Namespace(place, None),
-                    last => Step::Views(place, last),
+            Step::Views(namespace_ref, after) => {
+                Ok(Some(match self.entries(&namespace_ref, EntryKind::EntryView, after).await? {
+                    None => Step::Namespace(namespace_ref, None),
+                    last => Step::Views(namespace_ref, last),
                 }))
             }
             Step::Bucket(after) => self.bucket(after).await,
@@ -136,9 +136,14 @@ impl Walk {
         Ok(is_allowed)
     }
 
-    async fn may_in(&mut self, action: Action, place: &Place) -> Result<bool, AdminError> {
-        let context = Context { namespace: Some(place.levels.clone()), ..self.caller.context() };
-        self.may(action, Resource::Warehouse(place.warehouse.clone()), context).await
+    async fn may_in(
+        &mut self,
+        action: Action,
+        namespace_ref: &NamespaceRef,
+    ) -> Result<bool, AdminError> {
+        let context =
+            Context { namespace: Some(namespace_ref.levels.clone()), ..self.caller.context() };
+        self.may(action, Resource::Warehouse(namespace_ref.warehouse.clone()), context).await
     }
 
     async fn table_at(&mut self, folder: &str) -> Result<(), AdminError> {
@@ -156,9 +161,13 @@ impl Walk {
                 && location.is_some_and(|(_, own)| own.trim_end_matches('/') == path)
         });
         let Some(row) = found else { return Ok(()) };
-        let place = Place { warehouse, id, levels: row.levels };
-        if self.may_in(Action::ListTables, &place).await? {
-            self.add("iceberg", &place.warehouse, [place.levels, vec![row.name]].concat());
+        let namespace_ref = NamespaceRef { warehouse, id, levels: row.levels };
+        if self.may_in(Action::ListTables, &namespace_ref).await? {
+            self.add(
+                "iceberg",
+                &namespace_ref.warehouse,
+                [namespace_ref.levels, vec![row.name]].concat(),
+            );
         }
         // It would tell that a table is there.
         self.page.denied = false;
@@ -183,27 +192,35 @@ impl Walk {
         }
         let id = Uuid::from_slice(&row.warehouse_id)
             .map_err(|error| AdminError::internal(error.to_string()))?;
-        Ok(Some(Step::Namespace(Place { warehouse: row.name, id, levels: Vec::new() }, None)))
+        Ok(Some(Step::Namespace(
+            NamespaceRef { warehouse: row.name, id, levels: Vec::new() },
+            None,
+        )))
     }
 
-    async fn namespace(&mut self, mut place: Place, after: Option<String>) -> Next {
-        if self.may_in(Action::ListNamespaces, &place).await?
-            && let Some(child) =
-                self.view.namespaces(place.id, &place.levels, after.as_deref(), 1)?.pop()
+    async fn namespace(&mut self, mut namespace_ref: NamespaceRef, after: Option<String>) -> Next {
+        if self.may_in(Action::ListNamespaces, &namespace_ref).await?
+            && let Some(child) = self
+                .view
+                .namespaces(namespace_ref.id, &namespace_ref.levels, after.as_deref(), 1)?
+                .pop()
         {
-            self.add("namespace", &place.warehouse, child.levels.clone());
-            return Ok(Some(Step::Tables(Place { levels: child.levels, ..place }, None)));
+            self.add("namespace", &namespace_ref.warehouse, child.levels.clone());
+            return Ok(Some(Step::Tables(
+                NamespaceRef { levels: child.levels, ..namespace_ref },
+                None,
+            )));
         }
-        Ok(Some(match place.levels.pop() {
-            None => Step::Warehouse(Some(place.warehouse)),
-            done => Step::Namespace(place, done),
+        Ok(Some(match namespace_ref.levels.pop() {
+            None => Step::Warehouse(Some(namespace_ref.warehouse)),
+            done => Step::Namespace(namespace_ref, done),
         }))
     }
 
     /// Returns the last name if there may be more.
     async fn entries(
         &mut self,
-        place: &Place,
+        namespace_ref: &NamespaceRef,
         kind: EntryKind,
         after: Option<String>,
     ) -> Result<Option<String>, AdminError> {
@@ -211,15 +228,20 @@ impl Walk {
             EntryKind::EntryView => (Action::ListViews, "view"),
             _ => (Action::ListTables, "iceberg"),
         };
-        if !self.may_in(action, place).await? {
+        if !self.may_in(action, namespace_ref).await? {
             return Ok(None);
         }
-        let rows =
-            self.view.entries(place.id, &place.levels, kind, after.as_deref(), ENTRIES_PER_STEP)?;
+        let rows = self.view.entries(
+            namespace_ref.id,
+            &namespace_ref.levels,
+            kind,
+            after.as_deref(),
+            ENTRIES_PER_STEP,
+        )?;
         let last = rows.get(ENTRIES_PER_STEP - 1).map(|row| row.name.clone());
         for mut row in rows {
             row.levels.push(row.name);
-            self.add(word, &place.warehouse, row.levels);
+            self.add(word, &namespace_ref.warehouse, row.levels);
         }
         Ok(last)
     }

@@ -44,12 +44,12 @@ async fn votes(world: &World) -> (Vec<u64>, Vec<u64>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn operators_say_who_leads_and_who_votes() {
     let world = World::of(5, 2).await;
-    let rendered = world.done("root", "GET", "/cluster/groups", &Value::Null).await;
+    let response = world.done("root", "GET", "/cluster/groups", &Value::Null).await;
     let expected = json!([
         { "group": "control", "leader": 1, "voters": [1, 2, 3], "behind": [3], "formerVoters": [] },
         { "group": "index-1", "leader": 1, "voters": [1, 2, 3], "behind": [3], "formerVoters": [] },
     ]);
-    assert_eq!(rendered["groups"], expected);
+    assert_eq!(response["groups"], expected);
 
     let (leader, moved) = ("/cluster/groups/1/leader", "/cluster/groups/1/votes");
     let (to_second, vote) = (json!({ "node": 2 }), json!({ "from": 1, "to": 4 }));

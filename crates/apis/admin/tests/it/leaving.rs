@@ -29,7 +29,7 @@ async fn obstacles(world: &World, path: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_follows_is_said_before() {
+async fn the_consequences_are_previewed() {
     let world = World::of(5, 2).await;
     let plan = world.done("root", "GET", "/nodes/5/drain", &Value::Null).await;
     let positions = plan["positions"].as_u64().unwrap();
@@ -51,8 +51,8 @@ async fn a_node_leaves_and_may_stay_after_all() {
     let world = World::of(5, 2).await;
     let told = world.done("root", "POST", "/nodes/5/drain", &Value::Null).await;
     assert_eq!(told["isTold"], false);
-    let rendered = world.done("root", "GET", "/nodes/5", &Value::Null).await;
-    assert!(rendered["leavingSince"].is_string(), "{rendered}");
+    let response = world.done("root", "GET", "/nodes/5", &Value::Null).await;
+    assert!(response["leavingSince"].is_string(), "{response}");
     assert_eq!(drive(&world, 5, 1).await.state, DriveState::DriveDraining);
     let again = world.done("root", "POST", "/nodes/5/drain", &Value::Null).await;
     assert_eq!(again["isTold"], true);

@@ -1,7 +1,9 @@
 //! Whether a node may be stopped.
 
 use crate::world::World;
-use lakeport_admin::{Behind, HealBacklog, Outlook, Standings, Strength, against_stopping};
+use lakeport_admin::{
+    Behind, GroupStatuses, HealBacklog, HealthSummary, Redundancy, against_stopping,
+};
 use lakeport_metadata::control::ClusterMap;
 use lakeport_metadata::{MetadataClient, Plane};
 use lakeport_proto::control::{NodeState, SetNodeState, command};
@@ -122,7 +124,7 @@ async fn backlog_lower_what_may_be_lost() {
     let world = World::of(5, 2).await;
     let map = world.map().await;
     let voters = [1, 2, 3].map(NodeId);
-    let strength = Strength {
+    let redundancy = Redundancy {
         map: &map,
         control_voters: &voters,
         behind: Behind::default(),
@@ -131,13 +133,13 @@ async fn backlog_lower_what_may_be_lost() {
     let metadata = world.metadata.as_ref();
     let none = HealBacklog::ask(metadata, &map).await.unwrap();
     assert!(none.is_empty());
-    assert_eq!(strength.tolerance_with(&none), strength.tolerance());
-    assert_eq!(strength.tolerance().map(|left| left.drives), Some(2));
+    assert_eq!(redundancy.tolerance_with(&none), redundancy.tolerance());
+    assert_eq!(redundancy.tolerance().map(|left| left.drives), Some(2));
 
     commit_degraded(&world, PlacementGroupId(0)).await;
     let backlog = HealBacklog::ask(metadata, &map).await.unwrap();
     assert!(!backlog.is_empty());
-    let left = strength.tolerance_with(&backlog);
+    let left = redundancy.tolerance_with(&backlog);
     assert_eq!(left.map(|left| (left.drives, left.nodes)), Some((0, 0)));
 
     // A write that is lost for good is reported, but is no outage.
@@ -152,9 +154,9 @@ async fn backlog_lower_what_may_be_lost() {
     let mark = Index::MarkDamaged(MarkDamaged { writes });
     metadata.propose_index(HOME, mark).await.unwrap();
     let backlog = HealBacklog::ask(metadata, &map).await.unwrap();
-    let outlook = Outlook::of(&strength, Some(&backlog));
-    assert_eq!(outlook.left.map(|left| left.drives), Some(0));
-    let mut reasons = outlook.complaints.iter();
+    let summary = HealthSummary::of(&redundancy, Some(&backlog));
+    assert_eq!(summary.left.map(|left| left.drives), Some(0));
+    let mut reasons = summary.problems.iter();
     assert!(reasons.any(|reason| reason.contains("lost more shards")));
 }
 
@@ -163,16 +165,16 @@ async fn unchecked_drives_and_shared_disks_lower_what_may_be_lost() {
     let world = World::of(5, 2).await;
     let map = world.map().await;
     let voters = [1, 2, 3].map(NodeId);
-    let strength = Strength::by_map(&map, &voters);
+    let redundancy = Redundancy::by_map(&map, &voters);
     let drive = map.placement_groups[&PlacementGroupId(0)].positions[0].drive;
     let backlog = HealBacklog::default().with_unchecked([drive].into());
-    let outlook = Outlook::of(&strength, Some(&backlog));
-    assert_eq!(outlook.left.map(|left| left.drives), Some(1));
-    assert!(outlook.complaints[0].contains("may have lost shards"));
+    let summary = HealthSummary::of(&redundancy, Some(&backlog));
+    assert_eq!(summary.left.map(|left| left.drives), Some(1));
+    assert!(summary.problems[0].contains("may have lost shards"));
 
     let positions = &map.placement_groups[&PlacementGroupId(0)].positions;
     let all = HealBacklog::default().with_unchecked(positions.iter().map(|p| p.drive).collect());
-    assert_eq!(strength.tolerance_with(&all), None);
+    assert_eq!(redundancy.tolerance_with(&all), None);
 
     let on = |disk: &dyn Fn(DriveId, NodeId) -> String| {
         let drives = map.drives.values();
@@ -180,7 +182,7 @@ async fn unchecked_drives_and_shared_disks_lower_what_may_be_lost() {
             of_drives: drives.map(|d| (d.id, vec![disk(d.id, d.node)])).collect(),
             ..Default::default()
         };
-        disks.tolerated(&strength, &HealBacklog::default(), 2)
+        disks.tolerated(&redundancy, &HealBacklog::default(), 2)
     };
     assert_eq!(on(&|drive, _| drive.to_string()), Some(2));
     assert_eq!(on(&|_, node| node.to_string()), Some(1), "two of three voters");
@@ -190,12 +192,12 @@ async fn unchecked_drives_and_shared_disks_lower_what_may_be_lost() {
 /// How many drives or nodes may still be lost, by committed state.
 fn left(map: &ClusterMap, behind: Behind) -> Option<(u8, u8)> {
     let voters = [1, 2, 3].map(NodeId);
-    let strength = Strength { behind, ..Strength::by_map(map, &voters) };
-    let left = strength.tolerance();
+    let redundancy = Redundancy { behind, ..Redundancy::by_map(map, &voters) };
+    let left = redundancy.tolerance();
     left.map(|left| (left.drives, left.nodes))
 }
 
-/// Half of the index groups had no majority, and all was said to be well.
+/// A cluster must not be reported as healthy while index groups have no majority.
 #[tokio::test(flavor = "multi_thread")]
 async fn groups_without_a_majority_are_no_health() {
     // The index group votes on nodes 1 to 3, and so does the control plane.
@@ -216,32 +218,34 @@ async fn groups_without_a_majority_are_no_health() {
     set_down(&world, 2).await;
     let map = world.map().await;
     assert_eq!(left(&map, Behind::default()), None);
-    let outlook = Outlook::of(&Strength::by_map(&map, &voters), Some(&HealBacklog::default()));
-    assert_eq!((outlook.left, outlook.is_whole), (None, false));
-    let said = "most voters of index-1, control are down";
-    let complaints = &outlook.complaints;
-    assert!(complaints.iter().any(|c| c.starts_with(said)), "{complaints:?}");
+    let summary =
+        HealthSummary::of(&Redundancy::by_map(&map, &voters), Some(&HealBacklog::default()));
+    assert_eq!((summary.left, summary.is_available), (None, false));
+    let expected = "most voters of index-1, control are down";
+    let problems = &summary.problems;
+    assert!(problems.iter().any(|c| c.starts_with(expected)), "{problems:?}");
 }
 
-/// With some data out of reach every node said that it was not ready, and balancers had nobody left to send the rest to.
+/// If every node reported itself as not ready when some data is unreachable, load balancers would
+/// have no node left to serve the rest.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_all_have_lost_is_no_fault_of_one() {
     let world = World::of(6, 2).await;
     let voters = [1, 2, 3].map(NodeId);
     let map = world.map().await;
-    let outlook = |store: &Strength<'_>| Outlook::of(store, Some(&HealBacklog::default()));
-    let mut here = Strength::by_map(&map, &voters);
-    let well = outlook(&here);
-    assert!(well.is_whole && !well.is_cut_off && well.complaints.is_empty());
+    let summary = |store: &Redundancy<'_>| HealthSummary::of(store, Some(&HealBacklog::default()));
+    let mut here = Redundancy::by_map(&map, &voters);
+    let well = summary(&here);
+    assert!(well.is_available && !well.is_cut_off && well.problems.is_empty());
     here.usable.retain(|id| map.drives[id].node.0 <= 2);
-    let alone = outlook(&here);
-    assert!(alone.is_cut_off && !alone.is_whole, "{alone:?}");
+    let alone = summary(&here);
+    assert!(alone.is_cut_off && !alone.is_available, "{alone:?}");
     for node in 3..=6 {
         set_down(&world, node).await;
     }
     let map = world.map().await;
-    let together = outlook(&Strength::by_map(&map, &voters));
-    assert!(!together.is_cut_off && !together.is_whole, "{together:?}");
+    let together = summary(&Redundancy::by_map(&map, &voters));
+    assert!(!together.is_cut_off && !together.is_available, "{together:?}");
 }
 
 /// Who asked a busy leader got no answer, and took all copies for complete.
@@ -250,10 +254,10 @@ async fn a_leader_that_says_nothing_is_no_good_news() {
     let world = World::of(5, 2).await;
     let voters = [1, 2, 3].map(NodeId);
     let mut map = ClusterMap::clone(&*world.map().await);
-    let unknown = Standings::default().unknown(&map, &voters);
+    let unknown = GroupStatuses::default().unknown(&map, &voters);
     assert_eq!(unknown, [Plane::Index(HOME), Plane::Control]);
     // During an upgrade nobody may know how to say it.
     map.nodes.get_mut(&NodeId(3)).unwrap().feature_level = 4;
-    let unknown = Standings::default().unknown(&map, &voters);
+    let unknown = GroupStatuses::default().unknown(&map, &voters);
     assert!(unknown.is_empty(), "{unknown:?}");
 }

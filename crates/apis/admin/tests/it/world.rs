@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::Request;
 use lakeport_admin::{
     AdminError, AdminSettings, AuthorityRotation, DriveReplacer, DriveSpace, GroupBoard,
-    GroupStanding, router,
+    GroupStatus, router,
 };
 use lakeport_env::{Clock, Randomness, SeededRandom, SystemClock};
 use lakeport_gateway::sigv4::keys::derive;
@@ -84,8 +84,8 @@ struct Led(Arc<std::sync::Mutex<Vec<u64>>>);
 
 #[async_trait]
 impl GroupBoard for Led {
-    async fn led_by(&self, node: NodeId) -> Result<Vec<GroupStanding>, String> {
-        let led = [None, Some(1)].map(|index_group| GroupStanding {
+    async fn led_by(&self, node: NodeId) -> Result<Vec<GroupStatus>, String> {
+        let led = [None, Some(1)].map(|index_group| GroupStatus {
             index_group,
             leader: 1,
             term: 1,

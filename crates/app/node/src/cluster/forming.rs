@@ -12,8 +12,8 @@ use super::super::layout::Layout;
 use super::super::new_store::{self, NewNode};
 use super::super::setup::Setup;
 use super::join::{
-    Host, JOIN, JoinService, Offer, Order, PREPARE, Package, PackageDrive, SERVICE, START,
-    Standing, Welcome, Wish, encode,
+    Host, JOIN, JoinService, JoinStatus, Offer, Order, PREPARE, Package, PackageDrive, SERVICE,
+    START, Welcome, Wish, encode,
 };
 use super::links::Links;
 use super::neighbours::{ASK_TIMEOUT, ProbeResult, is_other};
@@ -83,9 +83,9 @@ impl Forming<'_> {
     }
 
     /// What this node says of itself.
-    pub(crate) fn offer(&self, standing: Standing, layouts: &[Layout]) -> Result<Offer> {
+    pub(crate) fn offer(&self, status: JoinStatus, layouts: &[Layout]) -> Result<Offer> {
         Ok(Offer {
-            standing,
+            status,
             list: self.nodes.digest(),
             listed: self.nodes.summary(),
             root_mark: self.links.root_mark.clone(),
@@ -110,14 +110,14 @@ impl Forming<'_> {
         begun: Option<&Bootstrap>,
     ) -> Result<Formed> {
         let (formed, mut orders) = self.open();
-        let standing = match begun {
-            Some(begun) if !begun.joins => Standing::Prepared { cluster: begun.cluster },
+        let status = match begun {
+            Some(begun) if !begun.joins => JoinStatus::Prepared { cluster: begun.cluster },
             // Who was cut off while it joined begins again: nobody waits for it.
-            _ => Standing::Blank,
+            _ => JoinStatus::Blank,
         };
-        let mut offer = self.offer(standing, layouts)?;
+        let mut offer = self.offer(status, layouts)?;
         formed.announce(offer.clone());
-        let (mut said, mut pause) = (None, BOOTSTRAP_RETRY_AFTER);
+        let (mut logged, mut pause) = (None, BOOTSTRAP_RETRY_AFTER);
         let mut look = tokio::time::interval(LOOK_EVERY);
         look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -147,13 +147,13 @@ impl Forming<'_> {
                         tokio::time::sleep(pause).await;
                         pause = (pause * 2).min(BOOTSTRAP_RETRY_AFTER_MAX);
                     }
-                    if waiting != said {
+                    if waiting != logged {
                         match &waiting {
                             None => tracing::info!("all nodes are up; the first one bootstraps the store"),
                             Some(Waiting { what, is_unexpected: false }) => tracing::info!("{what}"),
                             Some(Waiting { what, is_unexpected: true }) => tracing::error!("{what}"),
                         }
-                        said = waiting;
+                        logged = waiting;
                     }
                 }
             }
@@ -166,22 +166,22 @@ impl Forming<'_> {
         match order {
             Order::Prepare(package, answer) => {
                 let prepared = self.setup.prepare(&package, layouts).await;
-                let said = prepared.map_err(|e| format!("{e:#}"));
-                match &said {
+                let reply = prepared.map_err(|e| format!("{e:#}"));
+                match &reply {
                     Ok(()) => {
                         let cluster = package.cluster;
-                        offer.standing = Standing::Prepared { cluster };
+                        offer.status = JoinStatus::Prepared { cluster };
                         tracing::info!(%cluster, node = %package.node, "drives formatted");
                     }
                     Err(error) => {
-                        offer.standing = Standing::Blank;
+                        offer.status = JoinStatus::Blank;
                         tracing::error!(%error, "could not format the drives");
                     }
                 }
-                let _ = answer.send(said);
+                let _ = answer.send(reply);
             }
             Order::Start(cluster, answer) => {
-                let is_ours = offer.standing == Standing::Prepared { cluster };
+                let is_ours = offer.status == JoinStatus::Prepared { cluster };
                 if !is_ours {
                     let _ = answer
                         .send(Err(format!("this node is not prepared for cluster {cluster}")));
@@ -205,18 +205,18 @@ impl Forming<'_> {
     ) -> Result<bool> {
         let offers = others.iter().filter_map(|(_, o)| o.as_ref().ok());
         let members: Vec<&Offer> =
-            offers.filter(|o| matches!(o.standing, Standing::Member { .. })).collect();
+            offers.filter(|o| matches!(o.status, JoinStatus::Member { .. })).collect();
         let clusters: BTreeSet<ClusterId> = members
             .iter()
-            .filter_map(|o| match o.standing {
-                Standing::Member { cluster, .. } => Some(cluster),
+            .filter_map(|o| match o.status {
+                JoinStatus::Member { cluster, .. } => Some(cluster),
                 _ => None,
             })
             .collect();
         let Some(formed) = clusters.first() else {
             return Ok(false);
         };
-        if let Standing::Prepared { cluster } = offer.standing {
+        if let JoinStatus::Prepared { cluster } = offer.status {
             if clusters.contains(&cluster) {
                 Bootstrap::end(layouts)?;
                 return Ok(true);
@@ -243,7 +243,7 @@ impl Forming<'_> {
         members: impl Iterator<Item = &Offer>,
         layouts: &[Layout],
     ) -> Result<bool> {
-        let offer = self.offer(Standing::Blank, layouts)?;
+        let offer = self.offer(JoinStatus::Blank, layouts)?;
         let drives = offer.drives.iter().map(|drive| PackageDrive {
             path: drive.path.clone(),
             id: DriveId(Uuid::from_bytes(self.setup.random.uuid_bytes())),
@@ -280,19 +280,19 @@ impl Forming<'_> {
     async fn initialize(&self, layouts: &[Layout], others: &[ProbeResult]) -> Result<bool> {
         let random = self.setup.random;
         let cluster = ClusterId(Uuid::from_bytes(random.uuid_bytes()));
-        let own = self.offer(Standing::Blank, layouts)?;
+        let own = self.offer(JoinStatus::Blank, layouts)?;
         let mut nodes = vec![NewNode::default(); self.nodes.nodes.len()];
         nodes[self.nodes.me] = new_node(&own);
-        for (place, offer) in others {
+        for (index, offer) in others {
             let Ok(offer) = offer else { return Ok(false) };
-            nodes[*place] = new_node(offer);
+            nodes[*index] = new_node(offer);
         }
         let n_groups = self.setup.args.index_groups;
         let makes_root = self.setup.choices.makes_root;
         let new = new_store::plan(&nodes, n_groups, makes_root, cluster, random)?;
         tracing::info!(%cluster, n_nodes = nodes.len(), "bootstrapping a new store");
-        let made = others.iter().map(|(place, _)| {
-            let (address, package) = (&nodes[*place].cluster_address, new.package(*place));
+        let made = others.iter().map(|(index, _)| {
+            let (address, package) = (&nodes[*index].cluster_address, new.package(*index));
             async move { self.send_package(address, &package).await }
         });
         let own_package = new.package(self.nodes.me);
@@ -309,8 +309,8 @@ impl Forming<'_> {
         // From here on the cluster exists.
         Bootstrap::end(layouts)?;
         tracing::info!(%cluster, promise = new.promise(&self.setup.args.meta_dir), "store created");
-        let told = others.iter().map(|(place, _)| {
-            let address = nodes[*place].cluster_address.clone();
+        let told = others.iter().map(|(index, _)| {
+            let address = nodes[*index].cluster_address.clone();
             async move {
                 let told = self.links.ask(&address, START, encode(&cluster), ASK_TIMEOUT);
                 if let Err(error) = told.await {
@@ -343,8 +343,8 @@ struct Waiting {
 /// one is waited for like one that is not there: it may be the one that was wrong, and comes back right.
 fn waits_for(nodes: &Others, others: &[ProbeResult], own: &Offer) -> Option<Waiting> {
     let (mut silent, mut wrong, mut is_unexpected) = (Vec::new(), Vec::new(), false);
-    for (place, other) in others {
-        let name = &nodes.nodes[*place].origin;
+    for (index, other) in others {
+        let name = &nodes.nodes[*index].origin;
         match other {
             Ok(other) => wrong.extend(difference(other, own).map(|how| format!("{name} {how}"))),
             Err(silence) => {
@@ -421,7 +421,7 @@ mod tests {
 
     fn offer() -> Offer {
         Offer {
-            standing: Standing::Blank,
+            status: JoinStatus::Blank,
             list: "digest".to_owned(),
             listed: "3 nodes and 3 drives".to_owned(),
             root_mark: "mark".to_owned(),

@@ -17,10 +17,10 @@ pub(super) const START: &str = "start";
 pub(super) const JOIN: &str = "join";
 pub(super) const REJOIN: &str = "rejoin";
 
-/// How far a node is.
+/// How far a node has got in joining a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "is")]
-pub(crate) enum Standing {
+pub(crate) enum JoinStatus {
     /// Its drives are empty.
     Blank,
     /// Its drives are made for a cluster that does not exist yet.
@@ -37,7 +37,8 @@ pub(crate) enum Standing {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Offer {
-    pub(crate) standing: Standing,
+    #[serde(rename = "standing")]
+    pub(crate) status: JoinStatus,
     /// Digest of the list of nodes that it was started with.
     pub(crate) list: String,
     /// How long that list is, for people.
@@ -163,7 +164,7 @@ impl Service for JoinService {
         }
         let offer = self.offer.lock().clone();
         let mut offer = offer.ok_or_else(|| Refusal::NotNow("this node is starting".to_owned()))?;
-        let is_member = matches!(offer.standing, Standing::Member { .. });
+        let is_member = matches!(offer.status, JoinStatus::Member { .. });
         match method {
             DESCRIBE => {
                 if let Some(host) = self.host.get() {

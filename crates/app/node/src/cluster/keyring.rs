@@ -144,7 +144,7 @@ async fn current_keyring(metadata: &dyn MetadataClient) -> Option<Keyring> {
     Some(keyring).filter(|keyring| !keyring.is_empty())
 }
 
-/// Whether certificates made at a time are to be made again. By the wall clock, which they are judged by: a machine
+/// Whether certificates made at a time are to be made again. By the wall clock, which they are validated against: a machine
 /// may start with one that is years off.
 fn is_due(made: TimestampMs, now: TimestampMs) -> bool {
     now.0 > made.0 + RENEW_EVERY_MS || now.0 + SET_BACK_MS < made.0

@@ -2,7 +2,7 @@
 
 use super::node_service::{exchange_vote_at, hand_on_at, led_by};
 use async_trait::async_trait;
-use lakeport_admin::{GroupBoard, GroupStanding};
+use lakeport_admin::{GroupBoard, GroupStatus};
 use lakeport_cluster::{ClusterNode, LedGroup};
 use lakeport_metadata::Plane;
 use lakeport_rpc::Peers;
@@ -22,10 +22,10 @@ impl Leaders {
     }
 
     /// The groups that this node leads.
-    pub(super) async fn led_here(&self) -> Vec<GroupStanding> {
+    pub(super) async fn led_here(&self) -> Vec<GroupStatus> {
         let leader = self.node.node();
         let led = self.node.led_groups().await.into_iter();
-        led.map(|group| standing(&group, leader)).collect()
+        led.map(|group| group_status(&group, leader)).collect()
     }
 
     /// Has another node lead a group that this one leads; says why it does not.
@@ -52,9 +52,9 @@ impl Leaders {
     }
 }
 
-fn standing(group: &LedGroup, leader: NodeId) -> GroupStanding {
+fn group_status(group: &LedGroup, leader: NodeId) -> GroupStatus {
     let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
-    GroupStanding {
+    GroupStatus {
         index_group: group.plane.number(),
         leader: leader.0,
         term: group.term,
@@ -65,7 +65,7 @@ fn standing(group: &LedGroup, leader: NodeId) -> GroupStanding {
 
 #[async_trait]
 impl GroupBoard for Leaders {
-    async fn led_by(&self, node: NodeId) -> Result<Vec<GroupStanding>, String> {
+    async fn led_by(&self, node: NodeId) -> Result<Vec<GroupStatus>, String> {
         match self.way_to(node)? {
             None => Ok(self.led_here().await),
             Some(peers) => led_by(peers, node).await,

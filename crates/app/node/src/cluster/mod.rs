@@ -19,7 +19,7 @@ pub(crate) use duties::ClusterDuties;
 pub(crate) use forming::{Formed, Forming};
 pub(crate) use host::Admission;
 pub(crate) use job_board::ClusterJobs;
-pub(crate) use join::{Package, PackageDrive, Standing};
+pub(crate) use join::{JoinStatus, Package, PackageDrive};
 pub(crate) use keyring::{Keyring, Member};
 pub(crate) use leaders::Leaders;
 pub(crate) use links::Links;

@@ -1,7 +1,7 @@
 //! What the other nodes of the list say of themselves.
 
 use super::super::leave::{TakenOut, code_of, leave};
-use super::join::{DESCRIBE, Offer, SERVICE, Standing};
+use super::join::{DESCRIBE, JoinStatus, Offer, SERVICE};
 use super::links::Links;
 use super::node_list::Others;
 use anyhow::{Result, bail};
@@ -40,7 +40,7 @@ pub(super) struct ProbeFailure {
     pub(super) is_unexpected: bool,
 }
 
-/// What another node says, with its place in the list.
+/// What another node says, with its index in the list.
 pub(super) type ProbeResult = (usize, Result<Offer, ProbeFailure>);
 
 /// What is wrong with the other nodes of the list, in an operator's words.
@@ -62,7 +62,7 @@ impl Links {
             // What the environment names is for the way out, and knows no nodes.
             .no_proxy()
             .build();
-        let requested = nodes.others().map(|(place, node)| {
+        let requested = nodes.others().map(|(index, node)| {
             let apis = apis.as_ref();
             async move {
                 let address = match apis {
@@ -73,7 +73,7 @@ impl Links {
                     Ok(address) => self.describe(&address).await,
                     Err(why) => Err(ProbeFailure { why, is_unexpected: false }),
                 };
-                (place, probed)
+                (index, probed)
             }
         });
         join_all(requested).await
@@ -107,16 +107,16 @@ impl Links {
     /// then nobody is where control state says. Who answers there must still prove who it is. Says who is missing when
     /// the start takes long.
     pub(crate) async fn find_members(self: Arc<Self>, nodes: Others, job: Job) {
-        let (began, mut said) = (Instant::now(), Vec::new());
+        let (began, mut logged) = (Instant::now(), Vec::new());
         loop {
             job.round(async {
                 let missing = self.probe_or_leave(&nodes).await.missing;
-                if began.elapsed() > SILENT_FOR && missing != said {
+                if began.elapsed() > SILENT_FOR && missing != logged {
                     if !missing.is_empty() {
                         let missing = missing.join(", ");
                         tracing::warn!("waiting for other nodes: {missing}");
                     }
-                    said = missing;
+                    logged = missing;
                 }
                 Ok(())
             })
@@ -166,8 +166,8 @@ impl Links {
             return Ok(problems);
         };
         let mut strangers = Vec::new();
-        for (place, probed) in self.probe_peers(nodes).await {
-            let name = &nodes.nodes[place].origin;
+        for (index, probed) in self.probe_peers(nodes).await {
+            let name = &nodes.nodes[index].origin;
             let offer = match probed {
                 Ok(offer) => offer,
                 Err(silence) => {
@@ -178,15 +178,15 @@ impl Links {
             if is_other(&offer.root_mark, &self.root_mark) {
                 problems.other_root.push(name.clone());
             }
-            match offer.standing {
-                Standing::Member { cluster, node } if cluster == me.cluster => {
+            match offer.status {
+                JoinStatus::Member { cluster, node } if cluster == me.cluster => {
                     self.peers.discover(node, &offer.cluster_address);
                     if offer.removed.contains(&me.node) {
                         return Err(TakenOut.into());
                     }
                 }
-                Standing::Member { cluster, .. } => strangers.push((name, cluster)),
-                Standing::Blank | Standing::Prepared { .. } => {
+                JoinStatus::Member { cluster, .. } => strangers.push((name, cluster)),
+                JoinStatus::Blank | JoinStatus::Prepared { .. } => {
                     problems.missing.push(format!("{name} (its drives are empty)"));
                 }
             }
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn why_a_api_is_silent_is_said_plainly() {
+    async fn the_reason_for_an_unresponsive_api_is_explained() {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let apis = reqwest::Client::builder().no_proxy().build().unwrap();
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

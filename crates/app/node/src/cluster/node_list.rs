@@ -47,7 +47,7 @@ impl Others {
         &self.nodes[self.me]
     }
 
-    /// All but this one, with their places in the list.
+    /// All but this one, with their indexes in the list.
     pub(crate) fn others(&self) -> impl Iterator<Item = (usize, &NodeUrl)> {
         let nodes = self.nodes.iter().enumerate();
         nodes.filter(|(n, _)| *n != self.me)
@@ -75,26 +75,26 @@ impl Others {
 impl NodeList {
     /// Reads `/data/d{1...4}` or `http://node{1...4}:9000/mnt/d{1...4}`, or a list of either.
     pub(crate) fn parse(words: &[String]) -> Result<Self> {
-        let places = expand_all(words)?;
-        let is_url = |place: &String| place.contains("://");
-        if !places.iter().any(is_url) {
-            if let Some(place) = places.iter().find(|p| is_almost_url(p)) {
+        let locations = expand_all(words)?;
+        let is_url = |location: &String| location.contains("://");
+        if !locations.iter().any(is_url) {
+            if let Some(location) = locations.iter().find(|p| is_almost_url(p)) {
                 bail!(
-                    "'{place}' is neither a path nor a URL\n  fix: use http://NODE:PORT/PATH for a node's drive, \
-                     or ./{place} for a directory of that name"
+                    "'{location}' is neither a path nor a URL\n  fix: use http://NODE:PORT/PATH for a node's drive, \
+                     or ./{location} for a directory of that name"
                 );
             }
-            return Ok(Self::Alone(places));
+            return Ok(Self::Alone(locations));
         }
-        if let Some(path) = places.iter().find(|p| !is_url(p)) {
+        if let Some(path) = locations.iter().find(|p| !is_url(p)) {
             bail!(
                 "'{path}' is a path, but other drives are URLs\n  fix: list every drive as \
                  http://NODE:PORT/PATH, or use only paths for a single node"
             );
         }
         let mut nodes: Vec<NodeUrl> = Vec::new();
-        for place in &places {
-            let node = NodeUrl::parse(place)?;
+        for location in &locations {
+            let node = NodeUrl::parse(location)?;
             match nodes.iter_mut().find(|n| n.origin == node.origin) {
                 Some(known) => known.drives.extend(node.drives),
                 None => nodes.push(node),
@@ -109,8 +109,8 @@ impl NodeList {
 
 /// `node1:9000/mnt/d1`, `http:/node1:9000/mnt/d1`: taken for folders, they would become a store of their own on
 /// the disk of the system.
-fn is_almost_url(place: &str) -> bool {
-    let first = place.split('/').next().unwrap_or_default();
+fn is_almost_url(location: &str) -> bool {
+    let first = location.split('/').next().unwrap_or_default();
     first.contains(':')
 }
 
@@ -172,7 +172,7 @@ pub(crate) async fn find_me_in_time(
     address: Option<SocketAddr>,
 ) -> Result<Others> {
     let until = Instant::now() + NAMES_WITHIN;
-    let mut has_said = false;
+    let mut has_logged = false;
     loop {
         let here = who_is_here(&nodes, address);
         let unknown = match here.is_empty() {
@@ -188,9 +188,9 @@ pub(crate) async fn find_me_in_time(
                  correct them, or add them to DNS or /etc/hosts"
             );
         }
-        if !has_said {
+        if !has_logged {
             tracing::warn!(names = unknown, "waiting for host names to resolve");
-            has_said = true;
+            has_logged = true;
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -207,16 +207,16 @@ fn port_fits(node: &NodeUrl, address: Option<SocketAddr>) -> bool {
     address.is_none_or(|address| address.port() == node.port)
 }
 
-/// Places of the nodes that are this machine; `--address` tells them apart where there are several.
+/// Indexes of the nodes that are this machine; `--address` tells them apart where there are several.
 fn who_is_here(nodes: &[NodeUrl], address: Option<SocketAddr>) -> Vec<usize> {
     let mut here: Vec<(usize, Vec<IpAddr>)> = Vec::new();
-    for (place, node) in nodes.iter().enumerate() {
+    for (index, node) in nodes.iter().enumerate() {
         let own = match port_fits(node, address) {
             true => node.addresses().unwrap_or_default(),
             false => Vec::new(),
         };
         if own.iter().any(is_own) {
-            here.push((place, own));
+            here.push((index, own));
         }
     }
     // Several may have the same port, each at an address of its own.
@@ -224,7 +224,7 @@ fn who_is_here(nodes: &[NodeUrl], address: Option<SocketAddr>) -> Vec<usize> {
     if here.iter().any(|(_, own)| is_named(own)) {
         here.retain(|(_, own)| is_named(own));
     }
-    here.into_iter().map(|(place, _)| place).collect()
+    here.into_iter().map(|(index, _)| index).collect()
 }
 
 fn the_one(nodes: Vec<NodeUrl>, here: &[usize]) -> Result<Others> {

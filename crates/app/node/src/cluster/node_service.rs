@@ -5,7 +5,7 @@ use super::leaders::Leaders;
 use crate::health::NodeHealth;
 use async_trait::async_trait;
 use futures::future::{BoxFuture, join_all};
-use lakeport_admin::{AdminError, DriveReplacer, ErrorBody, GroupStanding};
+use lakeport_admin::{AdminError, DriveReplacer, ErrorBody, GroupStatus};
 use lakeport_admin_api::BackgroundJob;
 use lakeport_gateway::Health;
 use lakeport_heal::{Batch, BatchPeers, BatchReport, Healer, JobId, NotStopped};
@@ -240,7 +240,7 @@ pub(super) async fn stop_on(
 }
 
 /// The groups of the metadata that another node leads.
-pub(super) async fn led_by(peers: &Peers, node: NodeId) -> Result<Vec<GroupStanding>, String> {
+pub(super) async fn led_by(peers: &Peers, node: NodeId) -> Result<Vec<GroupStatus>, String> {
     call(peers, node, LED_GROUPS, &(), JOBS_TIMEOUT).await
 }
 

@@ -6,7 +6,7 @@ use super::super::sealing::{SealingKeys, write_sealing_key};
 use super::super::survey::{Caution, Plan, survey};
 use super::forming::{Forming, JOIN_TIMEOUT};
 use super::host::Admission;
-use super::join::{Package, PackageDrive, REJOIN, Standing, Welcome, Wish, encode};
+use super::join::{JoinStatus, Package, PackageDrive, REJOIN, Welcome, Wish, encode};
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use futures::future::join_all;
@@ -100,8 +100,8 @@ impl Forming<'_> {
         let others = self.links.probe_peers(self.nodes).await;
         let mut members = others.iter().filter_map(|(_, offer)| {
             let offer = offer.as_ref().ok()?;
-            match offer.standing {
-                Standing::Member { cluster, .. } => Some((cluster, &offer.cluster_address)),
+            match offer.status {
+                JoinStatus::Member { cluster, .. } => Some((cluster, &offer.cluster_address)),
                 _ => None,
             }
         });
@@ -145,7 +145,7 @@ impl Forming<'_> {
             path: layout.mount.clone(),
             id: identity.drive,
         });
-        let wish = Wish { offer: self.offer(Standing::Blank, &[])?, drives: drives.collect() };
+        let wish = Wish { offer: self.offer(JoinStatus::Blank, &[])?, drives: drives.collect() };
         Ok((cluster, wish))
     }
 }

@@ -1,4 +1,4 @@
-//! The decision, as a pure function of the rules and of what the leader has observed.
+//! Decides on automatic rebuilds, as a pure function of the rules and the leader's observations.
 
 use super::feasible::check_feasible;
 use super::holds::Holds;
@@ -13,17 +13,17 @@ use lakeport_types::{DriveId, NodeId, TimestampMs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A drive is readmitted when it has responded for this long, or for the delay if that is shorter.
+/// A drive is readmitted after responding for this long, or for the rebuild delay if it is shorter.
 const READMIT_AFTER: Duration = Duration::from_secs(60);
-/// Outages that health describes one by one.
+/// The most notices of one kind that the health report lists individually.
 const NOTICES_MAX: usize = 16;
 
-/// What the operator has set.
+/// The operator's settings and maintenance holds.
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
     /// `None` if automatic rebuilds are off.
     pub(super) delay: Option<Duration>,
-    /// Whether `delay` was ever chosen, by an operator or at the bootstrap.
+    /// Whether `delay` was set explicitly, by an operator or at the bootstrap.
     pub(super) is_chosen: bool,
     pub(super) max_drives: u64,
     pub(super) max_nodes: u64,
@@ -31,7 +31,6 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Reads the settings and the holds that are in force.
     pub fn read(view: &ControlView) -> Result<Self, ReadError> {
         Ok(Self {
             delay: REBUILD_AFTER.try_get(view)?,
@@ -42,17 +41,16 @@ impl Rules {
         })
     }
 
-    /// Whether anything may be given up.
     pub fn is_on(&self) -> bool {
         self.delay.is_some()
     }
 
-    /// The number of holds that are in force.
+    /// The number of unexpired holds.
     pub fn n_holds(&self) -> usize {
         self.holds.0.len()
     }
 
-    /// What health says of the rules themselves.
+    /// Returns health notices for the holds, and a hint if rebuilds were never configured.
     pub fn notices(&self) -> Vec<String> {
         let suggestion = "automatic rebuilds are off: `lakeport admin config set ALIAS rebuild.after 30m` turns them on, and \
                           the value `off` hides this notice";
@@ -68,41 +66,39 @@ impl Rules {
     }
 }
 
-/// What the control leader knows.
+/// The control leader's observations.
 pub struct Facts<'a> {
-    /// The newest map.
     pub map: &'a ClusterMap,
-    /// The drives that respond, with their space.
+    /// The drives that respond, with their usage.
     pub responding: &'a [DriveSpace],
-    /// Observed with this map.
+    /// The timers must have been updated with `map`.
     pub timers: &'a Timers,
-    /// What the other nodes report.
     pub probes: &'a Probes,
-    /// The writes that lack shards; `None` if that is unknown.
+    /// `None` while the backlog is unknown.
     pub backlog: Option<&'a HealBacklog>,
 }
 
-/// Why something that is down is not given up now.
+/// Why a node or a drive that is down is not given up yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
     /// It has not been down for long enough.
     Delay,
-    /// An operator holds it.
+    /// A maintenance hold covers it.
     Hold,
     /// The outage may be a network partition.
     Partition,
-    /// Too much is being rebuilt already.
+    /// Too many rebuilds are running, another step comes first, or the feature level is too low.
     Limit,
     /// The remaining shards are not known to suffice.
     Unreadable,
-    /// No drive may take its shards, or only with a loss of fault tolerance.
+    /// No drive can take its shards without lowering the fault tolerance.
     NoPlace,
     /// The drives that would take its shards are too full.
     NoSpace,
 }
 
 impl Wait {
-    /// Every reason, with its name in metrics.
+    /// Every reason with its metric label.
     pub const ALL: [(Self, &'static str); 7] = [
         (Self::Delay, "delay"),
         (Self::Hold, "hold"),
@@ -114,21 +110,22 @@ impl Wait {
     ];
 }
 
-/// A reason, and its explanation for the operator.
+/// A reason to wait, with an explanation for the operator.
 pub(super) type Refusal = (Wait, String);
 
-/// What to do now.
 #[derive(Debug, Default)]
 pub struct Decision {
-    /// At most one gives something up: the next is judged with that one's shards placed.
+    /// At most one step gives something up, because the next candidate has to be evaluated after
+    /// the shards of this one are placed.
     pub steps: Vec<Step>,
-    /// A reason for each other node or drive that is down.
+    /// One reason for each other node or drive that is down.
     pub waits: Vec<Wait>,
-    /// The same in words, for health.
+    /// The same reasons as text, for the health report.
     pub notices: Vec<String>,
 }
 
-/// Decides what is given up and what is readmitted. Plans a rebuild for each outage that nothing else holds back.
+/// Decides what to give up and what to readmit. This runs the move planner for each outage that
+/// passes all other checks.
 pub fn decide(rules: &Rules, facts: &Facts<'_>) -> Decision {
     let (map, mut decision) = (facts.map, Decision::default());
     let steady = rules.delay.unwrap_or(READMIT_AFTER).min(READMIT_AFTER);
@@ -175,7 +172,7 @@ pub fn decide(rules: &Rules, facts: &Facts<'_>) -> Decision {
     decision
 }
 
-/// What health says of the nodes and drives that were given up automatically and are still members.
+/// Returns health notices for nodes and drives that were given up automatically but remain members.
 pub fn given_up_notices(map: &ClusterMap) -> Vec<String> {
     let drives = map.drives.values();
     let is_lost = |node| map.nodes.get(&node).is_none_or(|node| node.lost);
@@ -198,7 +195,8 @@ fn drives_of(position: &Position) -> impl Iterator<Item = DriveId> {
     std::iter::once(position.drive).chain(position.previous)
 }
 
-/// What is down and holds shards, with its node and the time for which all of it was seen down.
+/// Returns the targets that are down and hold shards, each with its node and the shortest downtime
+/// among its drives.
 fn outages(facts: &Facts<'_>) -> BTreeMap<Target, (NodeId, Duration)> {
     let (map, mut outages) = (facts.map, BTreeMap::new());
     let positions = map.placement_groups.values().flat_map(|g| &g.positions);
@@ -220,8 +218,11 @@ fn target_of(id: DriveId, map: &ClusterMap) -> Option<(Target, NodeId)> {
     }
 }
 
-/// What was given up, by anyone, and is not rebuilt yet. Groups whose move waits for another drive that is down don't count:
-/// they continue only when that one is given up too.
+/// Returns the targets that were given up, automatically or by an operator, and are not rebuilt
+/// yet.
+///
+/// A group whose move waits for another drive that is down does not count, because it can only
+/// continue when that drive is given up too.
 fn rebuilding(map: &ClusterMap) -> BTreeSet<Target> {
     let is_given_up = |id: &DriveId| map.drives.get(id).is_some_and(|d| d.is_given_up());
     let is_stalled = |position: &Position| {
@@ -235,7 +236,7 @@ fn rebuilding(map: &ClusterMap) -> BTreeSet<Target> {
     targets.map(|(target, _)| target).collect()
 }
 
-/// Nothing at all is given up while the network may be split.
+/// Nothing is given up while the network may be partitioned.
 fn check_partition(
     rules: &Rules,
     facts: &Facts<'_>,

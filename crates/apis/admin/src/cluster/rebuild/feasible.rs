@@ -1,4 +1,4 @@
-//! Whether a rebuild can finish, with room to spare and the fault tolerance that the layout had.
+//! Checks that a rebuild can finish with space to spare and without lowering the fault tolerance.
 
 use super::decide::{Facts, Refusal, Wait};
 use super::step::Target;
@@ -9,19 +9,20 @@ use lakeport_placement::Move;
 use lakeport_types::{DriveId, PlacementGroupId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Each drive that takes shards keeps this much free. With less, garbage loses its grace period.
+/// The free space that each receiving drive must keep. Below it, garbage loses its grace period.
 const RESERVE_PERCENT: u128 = 10;
 
 pub(super) fn check_feasible(facts: &Facts<'_>, target: Target) -> Result<(), Refusal> {
     let map = facts.map;
     let drives: BTreeSet<DriveId> = target.drives(map).map(|drive| drive.id).collect();
-    // A rebuild passes over what it can't decode, and then releases the drive that may have had the missing shard.
+    // A rebuild skips what it cannot decode and then releases the drive, which may have held the
+    // missing shard.
     if !facts.backlog.is_some_and(|backlog| has_enough_shards(map, backlog, &drives)) {
         let why = "not all data is known to be readable without it; bring back the drives and nodes that are down";
         return Err((Wait::Unreadable, why.to_owned()));
     }
     let pools = Pool::all(map, &drives).into_iter();
-    let moves: Vec<Move> = pools.flat_map(|p| p.moves_to_the_end().moves).collect();
+    let moves: Vec<Move> = pools.flat_map(|p| p.plan_to_completion().moves).collect();
     let positions = map.placement_groups.values().flat_map(|g| &g.positions);
     let n_positions = positions.filter(|p| drives.contains(&p.drive)).count();
     let own: Vec<&Move> = moves.iter().filter(|m| drives.contains(&m.from)).collect();
@@ -33,7 +34,7 @@ pub(super) fn check_feasible(facts: &Facts<'_>, target: Target) -> Result<(), Re
     check_space(facts, &moves, &own)
 }
 
-/// Writes that have fewer than k shards on all drives together don't count: waiting does not bring them back.
+/// A write with fewer than k shards in total is ignored, because waiting cannot restore it.
 fn has_enough_shards(map: &ClusterMap, backlog: &HealBacklog, without: &BTreeSet<DriveId>) -> bool {
     let is_usable = |id: DriveId| {
         !map.is_known_down(id) && !without.contains(&id) && !backlog.unchecked.contains(&id)
@@ -51,24 +52,26 @@ fn has_enough_shards(map: &ClusterMap, backlog: &HealBacklog, without: &BTreeSet
     })
 }
 
-/// Whether the moves put more shards of an object on one node than its layout allows, or make the loss of a zone
-/// worse. The planner does both as a last resort.
+/// Whether the moves put more shards of an object on one node than its layout allows, or make the
+/// loss of a zone worse. The planner does both as a last resort.
 fn concentrates(map: &ClusterMap, all: &[Move], own: &[&Move]) -> bool {
     let mut after: BTreeMap<PlacementGroupId, PlacementGroup> = BTreeMap::new();
     let groups = own.iter().filter_map(|m| map.placement_groups.get(&m.group));
     after.extend(groups.map(|group| (group.id, group.clone())));
-    for made in all {
-        let group = after.get_mut(&made.group);
-        if let Some(position) = group.and_then(|g| g.positions.get_mut(usize::from(made.position)))
+    for planned_move in all {
+        let group = after.get_mut(&planned_move.group);
+        if let Some(position) =
+            group.and_then(|g| g.positions.get_mut(usize::from(planned_move.position)))
         {
-            position.drive = made.to;
+            position.drive = planned_move.to;
         }
     }
-    let per_node = |group: &PlacementGroup| most_alike(group, |id| Some(map.drives.get(&id)?.node));
-    // Without a zone that holds fewer than m shards writes continue, and with m reads do.
+    let per_node =
+        |group: &PlacementGroup| max_per_key(group, |id| Some(map.drives.get(&id)?.node));
+    // After a zone loss, writes continue if it held fewer than m shards, and reads if it held m.
     let per_zone = |group: &PlacementGroup| {
         let zone = |id| Some(map.zone_of_drive(id)).filter(|zone| !zone.is_none());
-        most_alike(group, zone).cmp(&usize::from(group.geometry.parity))
+        max_per_key(group, zone).cmp(&usize::from(group.geometry.parity))
     };
     after.values().any(|after| {
         let before = &map.placement_groups[&after.id];
@@ -77,8 +80,8 @@ fn concentrates(map: &ClusterMap, all: &[Move], own: &[&Move]) -> bool {
     })
 }
 
-/// The most positions of a group whose drives have the same key.
-fn most_alike<K: Ord>(group: &PlacementGroup, key: impl Fn(DriveId) -> Option<K>) -> usize {
+/// Returns the largest number of positions in a group whose drives have the same key.
+fn max_per_key<K: Ord>(group: &PlacementGroup, key: impl Fn(DriveId) -> Option<K>) -> usize {
     let mut counts: BTreeMap<K, usize> = BTreeMap::new();
     for key in group.positions.iter().filter_map(|p| key(p.drive)) {
         *counts.entry(key).or_default() += 1;
@@ -86,7 +89,8 @@ fn most_alike<K: Ord>(group: &PlacementGroup, key: impl Fn(DriveId) -> Option<K>
     counts.into_values().max().unwrap_or(0)
 }
 
-/// Judges each receiving file system, with the moves that are planned or under way, by the average size of a filled position.
+/// Checks that each receiving file system has room for the moves that are planned or in progress.
+/// The size of a move is estimated as the average size of a filled position.
 fn check_space(facts: &Facts<'_>, all: &[Move], own: &[&Move]) -> Result<(), Refusal> {
     let map = facts.map;
     let mut filled = positions_by(map, |drive| drive.id);
@@ -96,15 +100,15 @@ fn check_space(facts: &Facts<'_>, all: &[Move], own: &[&Move]) -> Result<(), Ref
         *incoming.entry(position.drive).or_default() += 1;
         filled.entry(position.drive).and_modify(|n| *n = n.saturating_sub(1));
     }
-    for made in all {
-        *incoming.entry(made.to).or_default() += 1;
+    for planned_move in all {
+        *incoming.entry(planned_move.to).or_default() += 1;
     }
     let (mut used, mut n_filled) = (0u128, 0u128);
     for space in facts.responding {
         used += u128::from(space.used_bytes);
         n_filled += filled.get(&space.drive).copied().unwrap_or(0) as u128;
     }
-    let receivers: BTreeSet<DriveId> = own.iter().map(|made| made.to).collect();
+    let receivers: BTreeSet<DriveId> = own.iter().map(|planned_move| planned_move.to).collect();
     for drive in receivers {
         let name = Target::Drive(drive).name(map);
         let Some(space) = facts.responding.iter().find(|space| space.drive == drive) else {
@@ -112,12 +116,12 @@ fn check_space(facts: &Facts<'_>, all: &[Move], own: &[&Move]) -> Result<(), Ref
         };
         let free = u128::from(space.free_bytes);
         let reserve = (free + u128::from(space.used_bytes)) * RESERVE_PERCENT / 100;
-        let is_beside = |other: &&DriveSpace| {
+        let shares_file_system = |other: &&DriveSpace| {
             other.drive == drive
                 || (space.file_system.is_some() && other.file_system == space.file_system)
         };
-        let beside = facts.responding.iter().filter(is_beside);
-        let n_incoming: u128 = beside.filter_map(|other| incoming.get(&other.drive)).sum();
+        let on_file_system = facts.responding.iter().filter(shares_file_system);
+        let n_incoming: u128 = on_file_system.filter_map(|other| incoming.get(&other.drive)).sum();
         if n_incoming * used / n_filled.max(1) + reserve > free {
             let why = format!(
                 "{name} would have less than {RESERVE_PERCENT}% free; add drives or delete data"

@@ -1,4 +1,6 @@
-//! Maintenance holds, stored as one setting that `admin config` does not list. Format: `docs/internals/formats/control-rows.md`.
+//! Maintenance holds, which are stored in one setting that `admin config` does not list.
+//!
+//! The format is described in `docs/internals/formats/control-rows.md`.
 
 use lakeport_metadata::control::{ControlView, ReadError, basis_absent, basis_revision};
 use lakeport_proto::control::Basis;
@@ -14,19 +16,19 @@ pub(super) const CLUSTER: &str = "cluster";
 pub(super) struct Holds(pub(super) BTreeMap<String, u64>);
 
 impl Holds {
-    /// The holds that are in force, and the basis of a change to them.
+    /// Returns the unexpired holds, and the basis for a conditional update of them.
     pub(super) fn read(view: &ControlView) -> Result<(Self, Option<Basis>), ReadError> {
         let Some(setting) = view.setting(SETTING)? else {
             return Ok((Self::default(), basis_absent()));
         };
-        // The trusted time does not follow a clock that jumps.
+        // The trusted time ignores clock jumps, so a jump cannot expire a hold.
         let now = view.clock().status().trusted;
         let text = setting.current.value.as_deref().unwrap_or("{}");
         let basis = basis_revision(setting.current.revision);
         Ok((Self::parse(text, now), basis))
     }
 
-    /// A value that can't be parsed holds the whole cluster until it is released.
+    /// Drops expired holds. A malformed value holds the whole cluster until that hold is released.
     pub(super) fn parse(text: &str, now: TimestampMs) -> Self {
         let held = || BTreeMap::from([(CLUSTER.to_owned(), now.0.saturating_add(3_600_000))]);
         let mut holds: BTreeMap<String, u64> =
@@ -35,7 +37,7 @@ impl Holds {
         Self(holds)
     }
 
-    /// Until when the drives of a node are held.
+    /// Returns the latest expiry of the holds that cover a node.
     pub(super) fn until(&self, node: NodeId) -> Option<TimestampMs> {
         let holds = [self.0.get(CLUSTER), self.0.get(&node.to_string())];
         holds.into_iter().flatten().max().copied().map(TimestampMs)

@@ -1,7 +1,9 @@
-//! Automatic rebuilds: which drives are given up after an outage, and which are readmitted when they return.
+//! Automatic rebuilds: decides which drives are given up after an outage, and which are readmitted
+//! when they return.
 //!
-//! Giving up is the state change of `lakeport admin drive lost`, and readmitting that of `drive keep`. The move planner does
-//! the rest. A node is never declared lost: its drives are given up, and it stays a member, so it can return unattended.
+//! Giving up a drive makes the same state change as `lakeport admin drive lost`, and readmitting it
+//! the same as `drive keep`. The move planner does the rest. A node is never declared lost: its
+//! drives are given up but it stays a member, so that it can return without an operator.
 
 mod decide;
 mod feasible;
@@ -19,7 +21,7 @@ pub use timers::{Probes, Timers};
 
 use std::time::Duration;
 
-/// A duration for messages, rounded up.
+/// Formats a duration for messages, rounding up.
 fn print_duration(duration: Duration) -> String {
     match duration.as_millis().div_ceil(1_000) {
         seconds @ 0..120 => format!("{seconds} s"),

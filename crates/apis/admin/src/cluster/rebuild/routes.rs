@@ -1,4 +1,4 @@
-//! Shows the state of automatic rebuilds, and sets and releases maintenance holds.
+//! Routes that show the state of automatic rebuilds, and set and release maintenance holds.
 
 use super::holds::{CLUSTER, Holds, SETTING};
 use crate::cluster::find_node;
@@ -17,7 +17,7 @@ use lakeport_proto::control::{SetSetting, command};
 use lakeport_settings::{REBUILD_AFTER, parse};
 use lakeport_types::TimestampMs;
 
-/// Operators who hold several nodes at once change the same row.
+/// All holds share one row, so concurrent requests for different nodes conflict and are retried.
 const ATTEMPTS: usize = 16;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -56,7 +56,7 @@ async fn hold(
     if scope != CLUSTER {
         find_node(&*admin.map().await?, &scope)?;
     }
-    // While the two differ, either may turn out to be right.
+    // If the trusted time and the wall clock differ, either may be right, so the later one is used.
     let clock = admin.control(Freshness::Linearizable).await?.clock().status();
     let until = clock.trusted.0.max(clock.wall.0) + duration.as_secs() * 1_000;
     retry_if_stale(ATTEMPTS, || store(&admin, &caller, &scope, Some(until))).await?;

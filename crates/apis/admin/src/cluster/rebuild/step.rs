@@ -1,4 +1,4 @@
-//! An action of the automatic rebuild: its commands and its audit record.
+//! The steps of an automatic rebuild, with their control commands and audit records.
 
 use bytes::Bytes;
 use lakeport_gateway::Gateway;
@@ -9,12 +9,11 @@ use lakeport_metadata::control::{ClusterMap, Drive, GIVEN_UP_AUTOMATICALLY, basi
 use lakeport_proto::control::{DriveState, SetDriveState, command, outcome};
 use lakeport_types::{DriveId, NodeId};
 
-/// Who acts, in the audit log. No user can have this name.
+/// The principal in the audit log. No user can have this name.
 const AUDIT_PRINCIPAL: &str = "lakeport:rebuild";
-/// Ends the reason of a drive whose drain continues when it returns.
+/// The suffix of a drive's reason that makes its drain resume when the drive returns.
 const WHILE_DRAINING: &str = " while draining";
 
-/// What is down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
     /// A node, with all its drives.
@@ -26,14 +25,14 @@ pub enum Target {
 /// An action of the control leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Has the target's shards rebuilt on other drives.
+    /// Marks the target's drives as failed, so that their shards are rebuilt on other drives.
     GiveUp(Target),
     /// Puts a drive that was given up back into service.
     Readmit(DriveId),
 }
 
 impl Target {
-    /// Its drives that are not given up yet.
+    /// Returns the target's drives that are not given up yet.
     pub(super) fn drives(self, map: &ClusterMap) -> impl Iterator<Item = &Drive> {
         let drives = map.drives.values().filter(|drive| !drive.is_given_up());
         drives.filter(move |drive| self == Self::Node(drive.node) || self == Self::Drive(drive.id))
@@ -51,7 +50,7 @@ impl Target {
 }
 
 impl Step {
-    /// Its name in metrics and in the audit log.
+    /// The name of the step in metrics and in the audit log.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::GiveUp(Target::Node(_)) => "give_up_node",
@@ -60,7 +59,7 @@ impl Step {
         }
     }
 
-    /// Each command is refused if its drive has changed since `map`.
+    /// Each command is conditional, and is refused if its drive has changed since `map`.
     pub(super) fn commands(self, map: &ClusterMap) -> Vec<SetDriveState> {
         let set = |drive: &Drive, state: DriveState, reason: String| SetDriveState {
             drive_id: Bytes::copy_from_slice(drive.id.0.as_bytes()),
@@ -78,7 +77,7 @@ impl Step {
         };
         let readmit = |drive: &Drive| match drive.reason.ends_with(WHILE_DRAINING) {
             true => set(drive, DriveState::DriveDraining, String::new()),
-            // Its node reports the real state next.
+            // The drive's node then reports the real state.
             false => set(drive, DriveState::DriveDown, "returned".to_owned()),
         };
         match self {
@@ -87,10 +86,11 @@ impl Step {
         }
     }
 
-    /// Proposes the step, and records it in the audit log before and after. Returns false if it was refused.
+    /// Proposes the step, and writes an audit record before and after it. Returns `false` if a
+    /// command was refused.
     ///
     /// # Errors
-    /// Its outcome is unknown.
+    /// Fails if a proposal fails, in which case the outcome of the step is unknown.
     pub async fn execute(
         self,
         map: &ClusterMap,

@@ -1,4 +1,4 @@
-//! The decision on small maps. Every drive has the number of its node times 10, plus its index.
+//! Tests the decision on small maps. A drive's number is its node's number times 10 plus its index.
 
 use super::holds::Holds;
 use super::*;
@@ -31,7 +31,7 @@ struct Store {
     rules: Rules,
     timers: Timers,
     probes: Probes,
-    /// Of 100 bytes on each drive.
+    /// The usage of each drive, out of 100 bytes.
     used_bytes: u64,
     backlog: Option<HealBacklog>,
     /// Drives that respond although they were given up.
@@ -39,7 +39,7 @@ struct Store {
 }
 
 impl Store {
-    /// Nodes of two drives, one for each zone label, at 2+2 with one shard per node.
+    /// Builds one node with two drives for each label, and 2+2 groups with one shard per node.
     fn in_zones(zones: &[&str]) -> Self {
         let mut map = ClusterMap {
             cluster: ClusterInfo {
@@ -122,7 +122,7 @@ impl Store {
         drives.map(space).collect()
     }
 
-    /// Observes for so many minutes, and decides.
+    /// Observes the cluster for this many minutes and then decides.
     fn after(&mut self, minutes: u32) -> Decision {
         let (map, probes, responding) = (&self.map, &self.probes, self.responding());
         self.timers.observe(map, &responding, probes, Duration::ZERO);
@@ -147,7 +147,7 @@ impl Store {
         assert_eq!(decision.notices.len(), expected.len());
     }
 
-    /// Also applies the step.
+    /// Asserts that the decision is exactly this step, and applies it to the map.
     #[track_caller]
     fn takes(&mut self, minutes: u32, expected: Step) {
         let decision = self.after(minutes);
@@ -160,7 +160,7 @@ impl Store {
         }
     }
 
-    /// Moves every position of one drive to another, as a rebuild begins to or, with `is_done`, has done.
+    /// Moves all positions of a drive to another. The moves stay in progress unless `is_done`.
     fn move_all(&mut self, from: u64, to: u64, is_done: bool) {
         let groups = self.map.placement_groups.values_mut();
         for position in groups.flat_map(|group| &mut group.positions) {
@@ -173,14 +173,14 @@ impl Store {
 }
 
 fn add_groups(map: &mut ClusterMap) {
-    let places = map.drives.values().map(|drive| DrivePlace {
+    let locations = map.drives.values().map(|drive| DrivePlace {
         drive: drive.id,
         node: drive.node,
         zone: map.zone_of(drive.node),
         capacity_bytes: 100,
     });
-    let (places, geometry) = (places.collect::<Vec<_>>(), Geometry::new(2, 2).unwrap());
-    let groups = build_groups(&places, geometry, 1, 24).unwrap();
+    let (locations, geometry) = (locations.collect::<Vec<_>>(), Geometry::new(2, 2).unwrap());
+    let groups = build_groups(&locations, geometry, 1, 24).unwrap();
     for (id, drives) in (0..).map(PlacementGroupId).zip(groups) {
         let previous = None;
         let positions = drives.into_iter().map(|drive| Position { drive, previous });
@@ -230,13 +230,13 @@ fn nothing_shortens_the_delay() {
     let mut store = Store::of(5);
     store.set_node(2, NodeState::NodeDown);
     store.waits(20, &[Wait::Delay]);
-    // A new leader.
+    // A new leader starts from zero.
     store.timers = Timers::default();
     store.waits(20, &[Wait::Delay]);
-    // A return between two observations.
+    // A return between two observations restarts the timer.
     store.set_node(2, NodeState::NodeDown);
     store.waits(20, &[Wait::Delay]);
-    // A leader that was suspended.
+    // The time during which the leader was suspended counts as one short step.
     let (responding, hours) = (store.responding(), 600 * MINUTE);
     store.timers.observe(&store.map, &responding, &store.probes, hours);
     store.waits(9, &[Wait::Delay]);
@@ -266,7 +266,7 @@ fn nothing_is_given_up_while_a_peer_reaches_a_down_node_or_does_not_report() {
     store.probes = Probes::default();
     store.probes.reached.insert(NodeId(2), NodeId(4));
     store.waits(60, &[Wait::Partition; 2]);
-    // The node's delay starts when nobody reaches it any more.
+    // The node's delay starts only when no peer reaches it.
     store.probes = Probes::default();
     store.takes(0, give_up_drive(30));
     store.waits(29, &[Wait::Delay]);
@@ -335,7 +335,7 @@ fn what_may_hold_needed_shards_is_not_given_up() {
     // One write has only two shards, and one of them is on that drive.
     store.backlog = with_shards((1 << at) | (1 << ((at + 1) % 4)));
     store.waits(0, &[Wait::Unreadable]);
-    // One that is lost in any case holds nothing up.
+    // A write that is lost in any case does not block the rebuild.
     store.backlog = with_shards(1 << at);
     assert_eq!(store.after(0).steps, [give_up_drive(10)]);
     for n in [20, 21, 30, 31] {
@@ -346,7 +346,7 @@ fn what_may_hold_needed_shards_is_not_given_up() {
 
 #[test]
 fn a_rebuild_needs_room_on_the_drives_that_take_the_shards() {
-    // Only the other drive of the node can take them, while the cluster as a whole has plenty.
+    // The cluster has plenty of space, but only the node's other drive can take the shards.
     let mut store = Store::of(4);
     store.set_drive(10, DriveState::DriveDown);
     store.used_bytes = 55;
@@ -369,7 +369,7 @@ fn a_rebuild_never_concentrates_shards() {
     store.map.placement_groups.insert(newer.id, newer);
     store.waits(0, &[Wait::NoPlace]);
 
-    // It would put three shards of 2+2 into zone b.
+    // The planner would put three shards of 2+2 into zone b.
     let mut store = Store::in_zones(&["a", "a", "b", "b", "b"]);
     store.set_node(1, NodeState::NodeDown);
     store.waits(60, &[Wait::NoPlace]);

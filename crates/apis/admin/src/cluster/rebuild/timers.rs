@@ -1,6 +1,7 @@
-//! How long one leader has seen each drive down, or back.
+//! Tracks how long the current control leader has seen each drive down, or responding again.
 //!
-//! Nothing here is stored or read from a wall clock. So a new leader starts from zero, and no clock jump shortens a delay.
+//! The timers are not persisted and do not use the wall clock. A new leader therefore starts from
+//! zero, and a clock jump cannot shorten a delay.
 
 use crate::cluster::DriveSpace;
 use lakeport_metadata::control::{ClusterMap, Drive};
@@ -9,32 +10,34 @@ use lakeport_types::{DriveId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The most that one observation counts. After a longer gap the leader was suspended or had no quorum.
+/// The most time that one observation adds. A longer gap means that the leader was suspended or had
+/// no quorum.
 const STEP_MAX: Duration = Duration::from_secs(30);
 
-/// What the running nodes report of those that are down.
+/// What the running nodes report about the nodes that are marked down.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Probes {
-    /// Nodes that are marked down, each with a node that reaches it.
+    /// Maps a node that is marked down to a node that can still reach it.
     pub reached: BTreeMap<NodeId, NodeId>,
     /// Running nodes that did not report.
     pub unanswered: BTreeSet<NodeId>,
 }
 
-/// The drives that are down, and those that were given up automatically and respond again.
+/// Timers for the drives that are down, and for those that respond again after being given up
+/// automatically.
 #[derive(Clone, Debug, Default)]
 pub struct Timers(BTreeMap<DriveId, Timer>);
 
 #[derive(Clone, Copy, Debug)]
 struct Timer {
     is_down: bool,
-    /// Of the drive and of its node. They show a return between two observations.
+    /// The revisions of the drive and its node, which reveal a return between two observations.
     revisions: (u64, u64),
     elapsed: Duration,
 }
 
 impl Timers {
-    /// Adds an observation, made `step` after the previous one. `responding` has the drives that respond.
+    /// Records an observation that was made `step` after the previous one.
     pub fn observe(
         &mut self,
         map: &ClusterMap,
@@ -50,7 +53,7 @@ impl Timers {
                     (responds && node.is_up()).then_some(false)?
                 }
                 _ if drive.is_given_up() => return None,
-                // Its node does not report it as down.
+                // A node does not report a draining drive as down.
                 DriveState::DriveDraining if !responds => true,
                 _ => map.is_known_down(drive.id).then_some(true)?,
             };

@@ -1,4 +1,4 @@
-//! Zone tolerance and the write quorum against brute force.
+//! Compares the zone report and the write quorum with brute force.
 
 use super::*;
 use lakeport_env::{Randomness, SeededRandom};
@@ -8,7 +8,7 @@ use lakeport_proto::control::{DriveRow, DriveState, NodeRow, NodeState};
 use lakeport_types::{ClusterId, Geometry, PlacementGroupId, PoolId, TimestampMs};
 use uuid::Uuid;
 
-/// A new store of nodes with these zones and numbers of drives, and its voters.
+/// Builds a cluster from each node's zone and drive count, and returns it with its control voters.
 fn store(nodes: &[(&str, u16)], geometry: Option<Geometry>) -> (ClusterMap, Vec<NodeId>) {
     let mut map = ClusterMap {
         cluster: ClusterInfo {
@@ -44,9 +44,9 @@ fn store(nodes: &[(&str, u16)], geometry: Option<Geometry>) -> (ClusterMap, Vec<
             map.drives.insert(DriveId(id), Drive::try_from(row).unwrap());
         }
     }
-    let places: Vec<DrivePlace> = map.drives.values().map(|d| place_of(d, &map)).collect();
-    let chosen = choose_geometry(&node_sizes(places.iter().copied()), geometry).unwrap();
-    let groups = build_groups(&places, chosen.geometry, chosen.most_per_node, 4).unwrap();
+    let locations: Vec<DrivePlace> = map.drives.values().map(|d| location_of(d, &map)).collect();
+    let chosen = choose_geometry(&node_sizes(locations.iter().copied()), geometry).unwrap();
+    let groups = build_groups(&locations, chosen.geometry, chosen.most_per_node, 4).unwrap();
     for (id, drives) in (0..).map(PlacementGroupId).zip(groups) {
         let previous = None;
         let positions = drives.into_iter().map(|drive| Position { drive, previous });
@@ -69,11 +69,11 @@ fn store(nodes: &[(&str, u16)], geometry: Option<Geometry>) -> (ClusterMap, Vec<
     (map, voters)
 }
 
-fn judge(map: &ClusterMap, voters: &[NodeId]) -> Option<ZoneReport> {
-    report(&Strength::by_map(map, voters), &HealBacklog::default())
+fn zone_report(map: &ClusterMap, voters: &[NodeId]) -> Option<ZoneReport> {
+    report(&Redundancy::by_map(map, voters), &HealBacklog::default())
 }
 
-/// A store with some drives and nodes down, and perhaps a node that was relabelled since the layout.
+/// Builds a cluster in which some drives and nodes are down, and some nodes have changed zones.
 fn random_store(seed: u64) -> (ClusterMap, Vec<NodeId>) {
     let random = SeededRandom::new(seed);
     let below = |n: u64| u8::try_from(random.next_u64() % n).unwrap();
@@ -106,15 +106,15 @@ fn the_report_equals_stopping_each_zone() {
             for node in nodes {
                 left.nodes.get_mut(node).unwrap().state = NodeState::NodeDown;
             }
-            let left = Strength::by_map(&left, &voters);
-            reads &= left.unreadable_groups() == 0 && left.silent_groups().is_empty();
+            let left = Redundancy::by_map(&left, &voters);
+            reads &= left.unreadable_groups() == 0 && left.groups_without_quorum().is_empty();
             writes &= left.takes_writes();
         }
-        let report = judge(&map, &voters).unwrap();
-        let said = (report.can_lose_for_reads, report.can_lose_for_writes);
-        assert_eq!(said, (reads, reads && writes), "seed {seed}: {report:?}");
-        assert_eq!(report.reasons.is_empty(), said.1, "seed {seed}");
-        seen.insert(said);
+        let report = zone_report(&map, &voters).unwrap();
+        let reported = (report.can_lose_for_reads, report.can_lose_for_writes);
+        assert_eq!(reported, (reads, reads && writes), "seed {seed}: {report:?}");
+        assert_eq!(report.reasons.is_empty(), reported.1, "seed {seed}");
+        seen.insert(reported);
     }
     assert_eq!(seen.len(), 3);
 }
@@ -157,9 +157,9 @@ fn reasons_say_what_would_help() {
                 zones.iter().flat_map(|zone| [(*zone, 8); 4]).collect();
             nodes.extend(witness.then_some(("w", 0)));
             let (map, voters) = store(&nodes, Geometry::parse(geometry));
-            let report = judge(&map, &voters).unwrap();
-            let said = (report.can_lose_for_reads, report.can_lose_for_writes);
-            assert_eq!(said, expected, "{report:?}");
+            let report = zone_report(&map, &voters).unwrap();
+            let reported = (report.can_lose_for_reads, report.can_lose_for_writes);
+            assert_eq!(reported, expected, "{report:?}");
             assert!(report.reasons.concat().contains(words), "{report:?}");
         };
     let (no, yes) = ((false, false), (true, true));
@@ -171,7 +171,7 @@ fn reasons_say_what_would_help() {
     check(&["a"], false, "", no, "all nodes are in zone a");
     check(&["a", ""], false, "", no, "no zone, so nothing is spread over zones: 5, 6, 7, 8");
     let (map, voters) = store(&[("", 4); 4], None);
-    assert_eq!(judge(&map, &voters), None);
+    assert_eq!(zone_report(&map, &voters), None);
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn a_drain_warns_when_it_costs_the_tolerance_of_a_zone() {
     let warns = |nodes: &[(&str, u16)], node: u64| {
         let (map, _) = store(nodes, None);
         let own = map.drives.values().filter(|drive| drive.node.0 == node);
-        lost_by_leaving(&map, &own.map(|drive| drive.id).collect()).is_some()
+        decommission_warning(&map, &own.map(|drive| drive.id).collect()).is_some()
     };
     let nodes = [("a", 1), ("a", 1), ("b", 1), ("c", 1)];
     assert!(!warns(&nodes, 1));

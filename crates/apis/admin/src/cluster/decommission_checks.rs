@@ -1,7 +1,7 @@
-//! Why a node or a drive should not leave.
+//! The safety checks that can block the decommissioning of a node or a drive.
 
-use super::leave_plan::{Departure, Who};
-use super::strength::{Strength, is_up, majority};
+use super::decommission_plan::{Decommission, Target};
+use super::redundancy::{Redundancy, is_up, majority};
 use crate::error::AdminError;
 use lakeport_admin_api::Obstacle;
 use lakeport_metadata::control::{Drive, Node};
@@ -10,17 +10,17 @@ use lakeport_proto::control::{DriveState, NodeState};
 use lakeport_types::{DriveId, ErrorClass, NodeId};
 use std::collections::BTreeSet;
 
-/// Nodes below which no node may be lost without the metadata coming to a stop.
+/// With fewer voters than this, the failure of one node stops the metadata groups.
 const VOTERS_WANTED: usize = 3;
 
-/// Positions that would stay where they are.
+/// Reports positions that no other drive can take.
 pub(super) fn no_place(stuck: Stuck) -> Obstacle {
     let remedy = "add a node first; or pass --force and then run `lakeport admin cluster expand ALIAS --apply`, \
                       which creates placement groups for the remaining nodes and lets the old ones have more shards per node";
     Obstacle::new("NoPlace", stuck.to_string(), remedy)
 }
 
-/// The first that counts is the error.
+/// Fails with the first obstacle that `force` does not override.
 pub(super) fn refuse(obstacles: &[Obstacle], force: bool) -> Result<(), AdminError> {
     let Some(first) = obstacles.iter().find(|obstacle| obstacle.blocks(force)) else {
         return Ok(());
@@ -29,17 +29,18 @@ pub(super) fn refuse(obstacles: &[Obstacle], force: bool) -> Result<(), AdminErr
     Err(AdminError::new(class, &first.code, &first.message).with_remedy(&first.remedy))
 }
 
-impl Departure {
-    /// What is in the way, but for positions without a place. `left` is what stands when this is gone.
+impl Decommission {
+    /// Runs all checks except the one for stuck positions, which needs the move plan. `left` is the
+    /// redundancy during the operation, which excludes the target's drives if they are lost.
     pub(super) fn obstacles(
         &self,
         drives: &BTreeSet<DriveId>,
-        left: &Strength<'_>,
+        left: &Redundancy<'_>,
         bytes: Option<u64>,
     ) -> Vec<Obstacle> {
         let mut obstacles = Vec::new();
         obstacles.extend(self.wrong_state(drives));
-        if let Who::Node(node) = self.who {
+        if let Target::Node(node) = self.target {
             obstacles.extend(self.too_few_nodes(node));
             obstacles.extend(self.no_majority());
         }
@@ -53,15 +54,15 @@ impl Departure {
         obstacles
     }
 
-    /// Only who does not answer is lost, and who does not answer gives nothing away.
+    /// Only an unreachable target can be declared lost, and only a reachable one can be drained.
     fn wrong_state(&self, drives: &BTreeSet<DriveId>) -> Option<Obstacle> {
-        let name = match self.who {
-            Who::Node(node) => format!("node {node}"),
-            Who::Drive(drive) => format!("drive {drive}"),
+        let name = match self.target {
+            Target::Node(node) => format!("node {node}"),
+            Target::Drive(drive) => format!("drive {drive}"),
         };
-        let is_down = match self.who {
-            Who::Node(node) => !is_up(node, &self.map),
-            Who::Drive(_) => drives.iter().all(|drive| self.map.is_known_down(*drive)),
+        let is_down = match self.target {
+            Target::Node(node) => !is_up(node, &self.map),
+            Target::Drive(_) => drives.iter().all(|drive| self.map.is_known_down(*drive)),
         };
         match (self.lost, is_down) {
             (true, false) => Some(Obstacle::never(
@@ -80,9 +81,10 @@ impl Departure {
         }
     }
 
-    /// What a drive has that is down can't move, and its node can't go without it.
+    /// A node cannot finish draining while one of its drives is down, because that data cannot
+    /// move.
     fn drive_down(&self, drives: &BTreeSet<DriveId>) -> Option<Obstacle> {
-        let Who::Node(_) = self.who else {
+        let Target::Node(_) = self.target else {
             return None;
         };
         let mut drives = drives.iter().filter_map(|drive| self.map.drives.get(drive));
@@ -95,7 +97,7 @@ impl Departure {
         Some(Obstacle::new("DriveDown", message, &remedy))
     }
 
-    /// Votes need nodes.
+    /// Checks that enough nodes remain to serve as voters.
     fn too_few_nodes(&self, leaving: NodeId) -> Option<Obstacle> {
         let stays = |node: &&Node| {
             let is_member = node.state != NodeState::NodeRemoved && node.leaving_since.is_none();
@@ -107,7 +109,7 @@ impl Departure {
                 let message = format!("node {leaving} is the last remaining node");
                 Some(Obstacle::never("LastNode", message, remedy))
             }
-            // One that is lost votes for nothing already.
+            // A lost node does not vote anyway, so removing it makes nothing worse.
             left if left < VOTERS_WANTED && !self.lost => {
                 let nodes = if left == 1 { "node" } else { "nodes" };
                 let message = format!(
@@ -119,7 +121,7 @@ impl Departure {
         }
     }
 
-    /// A group without a majority decides nothing, not even on other voters.
+    /// A group without a quorum cannot commit anything, including a change of its voters.
     fn no_majority(&self) -> Option<Obstacle> {
         let groups = self.map.index_groups.values().filter(|group| {
             let up = group.voters.iter().filter(|node| is_up(**node, &self.map));
@@ -156,7 +158,7 @@ impl Departure {
     }
 }
 
-fn data_lost(left: &Strength<'_>) -> Option<Obstacle> {
+fn data_lost(left: &Redundancy<'_>) -> Option<Obstacle> {
     let groups = left.unreadable_groups();
     let message = format!(
         "{groups} placement groups would have too few shards to be read: declaring this lost \

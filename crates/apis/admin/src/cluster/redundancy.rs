@@ -1,7 +1,7 @@
-//! What of the store works, and what follows when more of it is lost.
+//! Computes what is available in the cluster, and how many more failures it tolerates.
 
 use super::backlog::HealBacklog;
-use super::standing::Behind;
+use super::group_status::Behind;
 use lakeport_metadata::Plane;
 use lakeport_metadata::control::{ClusterMap, PlacementGroup, Position};
 use lakeport_placement::{Tolerance, tolerated, tolerated_votes};
@@ -9,23 +9,21 @@ use lakeport_proto::control::NodeState;
 use lakeport_types::{DriveId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The store as it stands.
-pub struct Strength<'a> {
-    /// Where everything is.
+/// The cluster map, together with the drives and voters that are currently usable.
+pub struct Redundancy<'a> {
     pub map: &'a ClusterMap,
-    /// Who votes in the control plane.
     pub control_voters: &'a [NodeId],
-    /// Votes that don't count now.
+    /// The voters that lag behind their leader.
     pub behind: Behind,
-    /// Drives that answer.
+    /// The drives that respond.
     pub usable: BTreeSet<DriveId>,
 }
 
-/// How few drives take a node along.
-type Endings = BTreeMap<NodeId, usize>;
+/// For each node, the number of live metadata copies, and so of drive failures that stop it.
+type CopyCounts = BTreeMap<NodeId, usize>;
 
-impl<'a> Strength<'a> {
-    /// By what committed state says of the drives.
+impl<'a> Redundancy<'a> {
+    /// Takes the state of the drives from the map alone, and assumes that no voter lags.
     pub fn by_map(map: &'a ClusterMap, control_voters: &'a [NodeId]) -> Self {
         let drives = map.drives.keys().copied();
         Self {
@@ -36,39 +34,41 @@ impl<'a> Strength<'a> {
         }
     }
 
-    /// The same without some drives.
+    /// Treats these drives as unusable.
     pub(super) fn without(mut self, drives: &BTreeSet<DriveId>) -> Self {
         self.usable.retain(|drive| !drives.contains(drive));
         self
     }
 
-    /// What can be lost further with everything still readable, by the worst group of drives or of votes; `None` when
-    /// some data can't be read now.
+    /// Returns the further failures that the weakest placement group or metadata group tolerates,
+    /// or `None` if some data is unreadable already.
     pub fn tolerance(&self) -> Option<Tolerance> {
         self.tolerance_with(&HealBacklog::default())
     }
 
-    /// The same when some writes lack shards; `None` also when one of these needs a drive that is down.
+    /// Like [`Self::tolerance`], but includes degraded writes. The result is also `None` if one of
+    /// them needs a drive that is down.
     pub fn tolerance_with(&self, backlog: &HealBacklog) -> Option<Tolerance> {
-        let endings = self.endings();
-        let mut least = self.tolerance_of_votes(&endings)?;
+        let copy_counts = self.copy_counts();
+        let mut least = self.tolerance_of_votes(&copy_counts)?;
         for (group, shards) in self.shard_sets(backlog) {
-            // No drive's return brings these back, so they must not pass for an outage, which holds up rebuilds.
+            // No returning drive can restore such a write, so it must not be reported as an outage,
+            // which would hold up rebuilds.
             let is_lost = shards.count_ones() < u32::from(group.geometry.data)
                 && backlog.has(group.id, shards);
             least = least.min(match is_lost {
                 true => Tolerance { drives: 0, nodes: 0 },
-                false => self.tolerance_among(group, shards, &endings)?,
+                false => self.tolerance_among(group, shards, &copy_counts)?,
             });
         }
         Some(least)
     }
 
-    /// Every set of shards, as bits, that some write of a placement group may be left with.
+    /// Returns, as bit masks, every set of shards that a write of a placement group may have.
     pub(super) fn shard_sets(&self, backlog: &HealBacklog) -> Vec<(&'a PlacementGroup, u32)> {
         let groups = &self.map.placement_groups;
         let whole = groups.values().map(|group| (group, u32::MAX));
-        // One that is gone from the map has no writes any more: they were listed before.
+        // A group that left the map after the backlog was listed has no writes any more.
         let degraded = backlog.iter();
         let degraded = degraded.filter_map(|(group, shards)| Some((groups.get(&group)?, shards)));
         let mut sets: Vec<_> = whole.chain(degraded).collect();
@@ -85,21 +85,22 @@ impl<'a> Strength<'a> {
         sets
     }
 
-    /// Placement groups with fewer shards within reach than a read needs.
+    /// Counts the placement groups that have fewer than k reachable shards.
     pub(super) fn unreadable_groups(&self) -> usize {
-        let is_within_reach = |position: &&Position| {
+        let is_reachable = |position: &&Position| {
             let source = self.map.source(position);
             source.is_some_and(|drive| self.usable.contains(&drive.id))
         };
         let groups = self.map.placement_groups.values();
         let unreadable = groups.filter(|group| {
-            let within_reach = group.positions.iter().filter(is_within_reach);
-            within_reach.count() < group.geometry.k()
+            let reachable = group.positions.iter().filter(is_reachable);
+            reachable.count() < group.geometry.k()
         });
         unreadable.count()
     }
 
-    /// Placement groups with a position of which nobody has all for certain, since its drive was given up.
+    /// Counts the placement groups in which a position has no complete source, because its drive
+    /// was given up.
     pub(super) fn unhealed_groups(&self) -> usize {
         let groups = self.map.placement_groups.values();
         let unhealed = groups.filter(|group| {
@@ -109,59 +110,60 @@ impl<'a> Strength<'a> {
         unhealed.count()
     }
 
-    /// Whether everything can be read by what committed state says of the drives. A node that can't read it then had better
-    /// not be asked; what is down for all is no fault of one.
+    /// Whether all data is readable according to the map. If so, a node that cannot read it is at
+    /// fault and should get no traffic. An outage that affects all nodes is not held against one.
     pub(super) fn is_readable_by_map(&self) -> bool {
         Self::by_map(self.map, self.control_voters).unreadable_groups() == 0
     }
 
-    /// What a write may lose that has these shards, given as bits.
+    /// Returns the tolerance of a write that has the shards in the bit mask `flushed`.
     fn tolerance_among(
         &self,
         group: &PlacementGroup,
         flushed: u32,
-        endings: &Endings,
+        copy_counts: &CopyCounts,
     ) -> Option<Tolerance> {
         let positions = group.positions.iter().enumerate();
         let positions = positions.map(|(shard, position)| {
             let source = self.map.source(position);
             let source = source.filter(|_| flushed & (1 << shard) != 0)?;
-            let serves = self.usable.contains(&source.id) && ending(source.node, endings) > 0;
+            let serves =
+                self.usable.contains(&source.id) && copy_count(source.node, copy_counts) > 0;
             serves.then_some(source.node)
         });
         let positions: Vec<Option<NodeId>> = positions.collect();
-        tolerated(group.geometry, &positions, |node| ending(node, endings))
+        tolerated(group.geometry, &positions, |node| copy_count(node, copy_counts))
     }
 
-    /// For each node, how few drives stop it: those with its live metadata copies. A node that has not reported them is
-    /// counted with one, and one that reports none as stopped.
-    fn endings(&self) -> Endings {
-        let endings = self.map.nodes.values().map(|node| {
+    /// A node that has not reported its copies is assumed to have one. A node that reports none
+    /// counts as stopped.
+    fn copy_counts(&self) -> CopyCounts {
+        let copy_counts = self.map.nodes.values().map(|node| {
             let copies = match &node.metadata_copies {
                 None => 1,
                 Some(copies) if copies.drives.is_empty() => copies.n_elsewhere as usize,
                 Some(copies) => {
                     let usable = copies.drives.iter().filter(|d| self.usable.contains(*d));
-                    // It reports again in a moment, or is marked down.
+                    // At zero the node is about to report new copies or to be marked down.
                     (usable.count() + copies.n_elsewhere as usize).max(1)
                 }
             };
             (node.id, copies)
         });
-        endings.collect()
+        copy_counts.collect()
     }
 
-    fn councils(&self) -> impl Iterator<Item = (Plane, &[NodeId])> {
-        councils(self.map, self.control_voters)
+    fn metadata_groups(&self) -> impl Iterator<Item = (Plane, &[NodeId])> {
+        metadata_groups(self.map, self.control_voters)
     }
 
     fn n_up(&self, voters: &[NodeId]) -> usize {
         voters.iter().filter(|node| is_up(**node, self.map)).count()
     }
 
-    /// Groups of the metadata that most of their voters have left, so that nobody can ask them.
-    pub(super) fn silent_groups(&self) -> Vec<Plane> {
-        let silent = self.councils();
+    /// Returns the metadata groups in which fewer than a majority of the voters are up.
+    pub(super) fn groups_without_quorum(&self) -> Vec<Plane> {
+        let silent = self.metadata_groups();
         let silent = silent.filter(|(_, voters)| self.n_up(voters) < majority(voters));
         silent.map(|(group, _)| group).collect()
     }
@@ -170,20 +172,20 @@ impl<'a> Strength<'a> {
         is_up(node, self.map)
     }
 
-    /// Whether a voter of a group answers, and has what the others have.
-    pub(super) fn can_decide(&self, group: Plane, node: NodeId) -> bool {
+    /// Whether a voter is up and has caught up with the leader of the group.
+    pub(super) fn counts_for_quorum(&self, group: Plane, node: NodeId) -> bool {
         is_up(node, self.map) && !self.behind.contains(&(group, node))
     }
 
-    fn tolerance_of_votes(&self, endings: &Endings) -> Option<Tolerance> {
+    fn tolerance_of_votes(&self, copy_counts: &CopyCounts) -> Option<Tolerance> {
         let mut least = Tolerance { drives: u8::MAX, nodes: u8::MAX };
-        for (group, voters) in self.councils() {
+        for (group, voters) in self.metadata_groups() {
             if self.n_up(voters) < majority(voters) {
                 return None;
             }
-            // One that is behind counts as soon as it has caught up: until then no other one can be spared for it.
-            let able = voters.iter().filter(|node| self.can_decide(group, **node));
-            let able = able.map(|node| ending(*node, endings));
+            // A lagging voter cannot stand in for a failed one until it has caught up.
+            let able = voters.iter().filter(|node| self.counts_for_quorum(group, **node));
+            let able = able.map(|node| copy_count(*node, copy_counts));
             let able: Vec<usize> = able.filter(|copies| *copies > 0).collect();
             let spare = able.len().saturating_sub(majority(voters));
             least = least.min(tolerated_votes(spare, able));
@@ -191,7 +193,7 @@ impl<'a> Strength<'a> {
         Some(least)
     }
 
-    /// Whether some placement group has drives enough for a write.
+    /// Whether some open placement group has enough usable drives for a write quorum.
     pub(super) fn takes_writes(&self) -> bool {
         let mut open = self.map.placement_groups.values().filter(|g| g.open);
         open.any(|group| {
@@ -203,12 +205,12 @@ impl<'a> Strength<'a> {
     }
 }
 
-fn ending(node: NodeId, endings: &Endings) -> usize {
-    endings.get(&node).copied().unwrap_or(1)
+fn copy_count(node: NodeId, copy_counts: &CopyCounts) -> usize {
+    copy_counts.get(&node).copied().unwrap_or(1)
 }
 
-/// The groups of the metadata with their voters.
-pub(super) fn councils<'a>(
+/// Returns every index group and the control group, each with its voters.
+pub(super) fn metadata_groups<'a>(
     map: &'a ClusterMap,
     control_voters: &'a [NodeId],
 ) -> impl Iterator<Item = (Plane, &'a [NodeId])> {
@@ -217,12 +219,11 @@ pub(super) fn councils<'a>(
     groups.chain([(Plane::Control, control_voters)])
 }
 
-/// Votes that decide.
 pub(super) fn majority(voters: &[NodeId]) -> usize {
     voters.len() / 2 + 1
 }
 
-/// Whether committed state says that a node answers.
+/// Whether the node is up according to the map.
 pub(super) fn is_up(node: NodeId, map: &ClusterMap) -> bool {
     let node = map.nodes.get(&node);
     node.is_some_and(|node| node.state == NodeState::NodeUp)

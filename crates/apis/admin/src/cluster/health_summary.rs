@@ -1,78 +1,80 @@
-//! What of the store works, as one node sees it, and what there is to say of that.
+//! The availability and fault tolerance of the cluster as one node sees them, for health reports.
 
 use super::backlog::HealBacklog;
-use super::strength::Strength;
+use super::redundancy::Redundancy;
 use lakeport_gateway::ZoneReport;
 use lakeport_metadata::Plane;
 use lakeport_placement::Tolerance;
 use std::collections::BTreeMap;
 
-/// How many groups are named before they are only counted.
+/// A message names up to this many groups, and gives only the count of more.
 const NAMED_MAX: usize = 8;
 
-/// What works, and what may still be lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Outlook {
-    /// What can be lost further with everything still readable; `None` when some can't be read now, or that is not known.
+pub struct HealthSummary {
+    /// The further failures that leave all data readable. `None` if that is unknown, or if some
+    /// data is unreadable already.
     pub left: Option<Tolerance>,
-    /// The same for whole disks, which several drives may share.
+    /// The same tolerance counted in physical disks, which several drives may share.
     pub disks_left: Option<u8>,
-    /// Everything can be read, and something written.
-    pub is_whole: bool,
-    /// This node lacks what the others have: they had better be asked.
+    /// Whether all data is readable and some placement group accepts writes.
+    pub is_available: bool,
+    /// Whether this node cannot reach data that is readable according to the map, so that clients
+    /// should use another node.
     pub is_cut_off: bool,
-    /// What is wrong, in an operator's words.
-    pub complaints: Vec<String>,
-    /// Whether a zone can be lost; `None` without labels.
+    /// What is wrong, worded for operators.
+    pub problems: Vec<String>,
+    /// Whether the cluster survives the loss of a zone. `None` if no node has a zone label.
     pub zones: Option<ZoneReport>,
 }
 
-impl Outlook {
-    /// Of a store as it stands. `backlog` has the writes that lack shards, where that is known. Goes through all placement
-    /// groups, of which a large store has tens of thousands.
-    pub fn of(store: &Strength<'_>, backlog: Option<&HealBacklog>) -> Self {
-        let (unreadable, silent) = (store.unreadable_groups(), store.silent_groups());
+impl HealthSummary {
+    /// Computes the summary, except for `disks_left`. `backlog` is `None` while it is unknown.
+    ///
+    /// This visits every placement group, and a large cluster has tens of thousands.
+    pub fn of(store: &Redundancy<'_>, backlog: Option<&HealBacklog>) -> Self {
+        let (unreadable, without_quorum) =
+            (store.unreadable_groups(), store.groups_without_quorum());
         let (unhealed, takes_writes) = (store.unhealed_groups(), store.takes_writes());
-        let mut complaints = Vec::new();
+        let mut problems = Vec::new();
         if unhealed > 0 {
-            complaints
-                .push(format!("a lost drive is not healed yet in {unhealed} placement groups"));
+            problems.push(format!("a lost drive is not healed yet in {unhealed} placement groups"));
         }
         if unreadable > 0 {
             let all = store.map.placement_groups.len();
-            complaints.push(format!(
+            problems.push(format!(
                 "{unreadable} of {all} placement groups have too few drives that answer: what lies there can't be read now"
             ));
         }
-        if !silent.is_empty() {
-            complaints.push(format!(
+        if !without_quorum.is_empty() {
+            problems.push(format!(
                 "most voters of {} are down: what they keep can't be read or changed now",
-                names(&silent)
+                names(&without_quorum)
             ));
         }
         if !takes_writes {
-            complaints.push("too few drives answer for writes".to_owned());
+            problems.push("too few drives answer for writes".to_owned());
         }
-        complaints.extend(behind(store));
-        complaints.extend(match backlog {
+        problems.extend(behind(store));
+        problems.extend(match backlog {
             None => Some("it is not known yet whether writes lack shards".to_owned()),
             Some(backlog) if backlog.is_empty() => None,
             Some(_) => Some("some writes lack shards that heal is to write".to_owned()),
         });
-        complaints.extend(backlog.map_or(Vec::new(), |backlog| damage(store, backlog)));
+        problems.extend(backlog.map_or(Vec::new(), |backlog| damage(store, backlog)));
         Self {
             disks_left: None,
             left: backlog.and_then(|backlog| store.tolerance_with(backlog)),
-            is_whole: unreadable == 0 && silent.is_empty() && takes_writes,
+            is_available: unreadable == 0 && without_quorum.is_empty() && takes_writes,
             is_cut_off: unreadable > 0 && store.is_readable_by_map(),
-            complaints,
+            problems,
             zones: super::zones::report(store, backlog.unwrap_or(&HealBacklog::default())),
         }
     }
 }
 
-/// Drives that are being checked for lost shards, and writes that heal can't repair.
-fn damage(store: &Strength<'_>, backlog: &HealBacklog) -> Vec<String> {
+/// Reports drives that are being checked for lost shards, and writes that cannot be healed.
+fn damage(store: &Redundancy<'_>, backlog: &HealBacklog) -> Vec<String> {
     let map = store.map;
     let drives = backlog.unchecked.iter().filter_map(|id| map.drives.get(id));
     let drives = drives.map(|drive| {
@@ -92,8 +94,8 @@ fn damage(store: &Strength<'_>, backlog: &HealBacklog) -> Vec<String> {
     reasons
 }
 
-/// Nodes whose copies of the metadata are being filled. Of one that is down that is no news.
-fn behind(store: &Strength<'_>) -> impl Iterator<Item = String> {
+/// Reports nodes whose replicas are catching up. Nodes that are down lag anyway and are omitted.
+fn behind(store: &Redundancy<'_>) -> impl Iterator<Item = String> {
     let mut by_node: BTreeMap<u64, Vec<Plane>> = BTreeMap::new();
     for (group, node) in &store.behind {
         if store.is_up(*node) {
@@ -109,7 +111,7 @@ fn behind(store: &Strength<'_>) -> impl Iterator<Item = String> {
     })
 }
 
-/// `control, index-1`, or how many there are.
+/// Formats groups as `control, index-1`, or as a count if there are many.
 fn names(groups: &[Plane]) -> String {
     if groups.len() > NAMED_MAX {
         return format!("{} groups of the metadata", groups.len());

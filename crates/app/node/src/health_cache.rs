@@ -1,13 +1,13 @@
-//! What of the store works, worked out again only when something has changed. That goes through all placement groups, of
-//! which a large store has tens of thousands, and probes ask every second.
+//! Caches the health summary until its inputs change. Computing it visits every placement group, of
+//! which a large cluster has tens of thousands, and probes ask for it every second.
 
-use lakeport_admin::{Behind, Disks, HealBacklog, Outlook, Strength};
+use lakeport_admin::{Behind, Disks, HealBacklog, HealthSummary, Redundancy};
 use lakeport_metadata::control::ClusterMap;
 use lakeport_types::{DriveId, NodeId};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 
-/// What a node knows of the store beside the map.
+/// What a node has observed of the cluster, in addition to the map.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Known {
     /// Who votes in the control plane.
@@ -23,43 +23,43 @@ pub(crate) struct Known {
 }
 
 impl Known {
-    fn outlook(&self, map: &ClusterMap) -> Outlook {
-        let store = Strength {
+    fn summary(&self, map: &ClusterMap) -> HealthSummary {
+        let store = Redundancy {
             map,
             control_voters: &self.control_voters,
             behind: self.behind.clone().unwrap_or_default(),
             usable: self.usable.clone(),
         };
-        let mut outlook = Outlook::of(&store, self.backlog.as_ref());
-        if let (Some(backlog), Some(left)) = (&self.backlog, outlook.left) {
-            outlook.disks_left = self.disks.tolerated(&store, backlog, left.drives);
+        let mut summary = HealthSummary::of(&store, self.backlog.as_ref());
+        if let (Some(backlog), Some(left)) = (&self.backlog, summary.left) {
+            summary.disks_left = self.disks.tolerated(&store, backlog, left.drives);
         }
         if self.behind.is_none() {
             // Of a node that was just started the copies may be behind: it must not say that another one can be spared.
-            outlook.left = None;
-            let said = "it is not known yet whether copies of the metadata are behind";
-            outlook.complaints.push(said.to_owned());
+            summary.left = None;
+            let message = "it is not known yet whether copies of the metadata are behind";
+            summary.problems.push(message.to_owned());
         }
-        outlook
+        summary
     }
 }
 
-/// The last outlook, with the revision of the map and the knowledge that it rests on.
+/// The last summary, with the map revision and the observations that it was computed from.
 #[derive(Default)]
-pub(crate) struct LastOutlook(Mutex<Option<(u64, Known, Outlook)>>);
+pub(crate) struct HealthCache(Mutex<Option<(u64, Known, HealthSummary)>>);
 
-impl LastOutlook {
-    /// What works now. Whoever asks while that is worked out gets the same.
-    pub(crate) fn of(&self, map: &ClusterMap, known: Known) -> Outlook {
+impl HealthCache {
+    /// Returns the current summary. Concurrent callers wait for one computation and share it.
+    pub(crate) fn of(&self, map: &ClusterMap, known: Known) -> HealthSummary {
         let mut last = self.0.lock();
-        if let Some((revision, before, outlook)) = &*last
+        if let Some((revision, before, summary)) = &*last
             && (*revision, before) == (map.revision, &known)
         {
-            return outlook.clone();
+            return summary.clone();
         }
-        let outlook = known.outlook(map);
-        *last = Some((map.revision, known, outlook.clone()));
-        outlook
+        let summary = known.summary(map);
+        *last = Some((map.revision, known, summary.clone()));
+        summary
     }
 }
 
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn only_what_has_changed_is_looked_at_again() {
-        let (last, mut map) = (LastOutlook::default(), map());
+        let (last, mut map) = (HealthCache::default(), map());
         let known = Known {
             control_voters: vec![NodeId(1)],
             behind: Some(Behind::default()),
@@ -101,8 +101,8 @@ mod tests {
             ..Known::default()
         };
         let says = |map: &ClusterMap, known: &Known, words: &str| {
-            let outlook = last.of(map, known.clone());
-            outlook.complaints.iter().any(|said| said.contains(words))
+            let summary = last.of(map, known.clone());
+            summary.problems.iter().any(|message| message.contains(words))
         };
         assert!(!says(&map, &known, "voters"));
         // It would not be the same revision, and is not looked at.

@@ -1,8 +1,8 @@
-//! What follows when a node or a drive leaves: seen before anything is done.
+//! Computes the consequences of decommissioning a node or a drive, without changing anything.
 
-use super::obstacles::no_place;
+use super::decommission_checks::no_place;
 use super::pool::Pool;
-use super::strength::Strength;
+use super::redundancy::Redundancy;
 use lakeport_admin_api::{LeavePlan, Taker};
 use lakeport_metadata::control::{ClusterMap, Drive};
 use lakeport_placement::MovePlan;
@@ -10,58 +10,56 @@ use lakeport_types::{DriveId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How full a drive is, as far as this node knows.
+/// The usage of a drive, as last reported to this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DriveSpace {
     pub drive: DriveId,
-    /// Bytes that shards take.
+    /// The bytes that shards occupy.
     pub used_bytes: u64,
-    /// Bytes that are free for more.
     pub free_bytes: u64,
-    /// Equal for drives that share their space; `None` if unknown.
+    /// Drives with the same value share their free space. `None` if the file system is unknown.
     pub file_system: Option<String>,
 }
 
-/// Who leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Who {
+pub(super) enum Target {
     Node(NodeId),
     Drive(DriveId),
 }
 
-/// Somebody who is about to leave, and all that has to be known for it.
-pub(super) struct Departure {
+/// A proposed decommissioning, with the cluster state that is needed to plan it.
+pub(super) struct Decommission {
     pub(super) map: Arc<ClusterMap>,
-    pub(super) who: Who,
-    /// What is there is given up.
+    pub(super) target: Target,
+    /// Whether the target is declared lost rather than drained.
     pub(super) lost: bool,
-    /// It was told to leave in this way already.
+    /// Whether the target is being decommissioned in this mode already.
     pub(super) is_told: bool,
     pub(super) control_voters: Vec<NodeId>,
     pub(super) space: Vec<DriveSpace>,
 }
 
-impl Departure {
-    /// The drives that would be emptied.
+impl Decommission {
+    /// Returns the drives that would be emptied.
     pub(super) fn drives(&self) -> BTreeSet<DriveId> {
-        let drives = self.map.drives.values().filter(|drive| match self.who {
-            Who::Node(node) => drive.node == node && !drive.is_gone(),
-            Who::Drive(id) => drive.id == id,
+        let drives = self.map.drives.values().filter(|drive| match self.target {
+            Target::Node(node) => drive.node == node && !drive.is_gone(),
+            Target::Drive(id) => drive.id == id,
         });
         drives.map(|drive| drive.id).collect()
     }
 
-    /// Works out what follows. Takes a second where there are tens of thousands of drives.
+    /// Takes about a second with tens of thousands of drives, so call it on a blocking thread.
     pub(super) fn plan(&self) -> LeavePlan {
         let drives = self.drives();
         let pools = Pool::all(&self.map, &drives).into_iter();
-        let moves: Vec<MovePlan> = pools.map(Pool::moves_to_the_end).collect();
-        let meanwhile = Strength::by_map(&self.map, &self.control_voters);
-        let meanwhile = match self.lost {
-            true => meanwhile.without(&drives),
-            false => meanwhile,
+        let moves: Vec<MovePlan> = pools.map(Pool::plan_to_completion).collect();
+        let redundancy = Redundancy::by_map(&self.map, &self.control_voters);
+        let redundancy = match self.lost {
+            true => redundancy.without(&drives),
+            false => redundancy,
         };
-        let tolerance = meanwhile.tolerance();
+        let tolerance = redundancy.tolerance();
         let bytes = self.bytes(&drives);
         let (index_groups, votes_in_control) = self.votes();
         let mut plan = LeavePlan {
@@ -74,12 +72,13 @@ impl Departure {
             votes_in_control,
             can_lose_drives: tolerance.map(|t| t.drives),
             can_lose_nodes: tolerance.map(|t| t.nodes),
-            obstacles: self.obstacles(&drives, &meanwhile, bytes),
+            obstacles: self.obstacles(&drives, &redundancy, bytes),
             notes: Vec::new(),
         };
-        plan.notes.extend(super::zones::lost_by_leaving(&self.map, &drives));
+        plan.notes.extend(super::zones::decommission_warning(&self.map, &drives));
         for stuck in moves.into_iter().flat_map(|plan| plan.stuck) {
-            // A lost node's positions are lost already, and an empty node may come to take them.
+            // Stuck positions do not block declaring a loss: their shards are gone already, and a
+            // node that is added later can take them.
             match self.lost {
                 true => plan.notes.push(stuck.to_string()),
                 false => plan.obstacles.push(no_place(stuck)),
@@ -88,12 +87,12 @@ impl Departure {
         plan
     }
 
-    /// Where the positions of these drives go.
+    /// Counts how many positions of these drives each node would receive.
     fn takers(&self, moves: &[MovePlan], drives: &BTreeSet<DriveId>) -> Vec<Taker> {
         let moves = moves.iter().flat_map(|plan| &plan.moves);
         let mut takers: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for made in moves.filter(|made| drives.contains(&made.from)) {
-            if let Some(taker) = self.map.drives.get(&made.to) {
+        for planned_move in moves.filter(|planned_move| drives.contains(&planned_move.from)) {
+            if let Some(taker) = self.map.drives.get(&planned_move.to) {
                 *takers.entry(taker.node).or_default() += 1;
             }
         }
@@ -102,15 +101,15 @@ impl Departure {
     }
 
     fn revision(&self) -> u64 {
-        let revision = match self.who {
-            Who::Node(node) => self.map.nodes.get(&node).map(|node| node.revision),
-            Who::Drive(drive) => self.map.drives.get(&drive).map(|drive| drive.revision),
+        let revision = match self.target {
+            Target::Node(node) => self.map.nodes.get(&node).map(|node| node.revision),
+            Target::Drive(drive) => self.map.drives.get(&drive).map(|drive| drive.revision),
         };
         revision.unwrap_or(0)
     }
 
     fn votes(&self) -> (Vec<u32>, bool) {
-        let Who::Node(node) = self.who else {
+        let Target::Node(node) = self.target else {
             return (Vec::new(), false);
         };
         let groups = self.map.index_groups.values();
@@ -119,7 +118,8 @@ impl Departure {
         (groups, self.control_voters.contains(&node))
     }
 
-    /// Bytes on these drives; of those that don't say, what others have for as many positions.
+    /// Returns the bytes on these drives. A drive that has not reported its usage is estimated from
+    /// the average size of a position on those that have.
     fn bytes(&self, drives: &BTreeSet<DriveId>) -> Option<u64> {
         let known: BTreeMap<DriveId, u64> =
             self.space.iter().map(|s| (s.drive, s.used_bytes)).collect();
@@ -139,14 +139,14 @@ impl Departure {
     }
 }
 
-/// Positions that name one of these drives, as where they are or where they come from.
+/// Counts the positions that are on one of these drives or are moving off one.
 fn n_positions(map: &ClusterMap, drives: &BTreeSet<DriveId>) -> usize {
     let is_named = |drive: &Drive| drives.contains(&drive.id);
     positions_by(map, is_named).remove(&true).unwrap_or(0)
 }
 
-/// Counts positions by something that their drives have. One that moves counts for the drive that it
-/// comes from too.
+/// Counts positions by a key of their drives. A position that is moving counts for the keys of both
+/// its source and its destination, but only once if they are equal.
 pub(crate) fn positions_by<K: Ord>(
     map: &ClusterMap,
     key: impl Fn(&Drive) -> K,

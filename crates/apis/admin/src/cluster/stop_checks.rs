@@ -1,7 +1,7 @@
-//! Whether a node or a zone may be stopped now, with everything still readable and writable.
+//! Checks whether all data stays readable and writable if a node or a zone is stopped.
 
-use super::standing::Behind;
-use super::strength::{Strength, is_up, majority};
+use super::group_status::Behind;
+use super::redundancy::{Redundancy, is_up, majority};
 use lakeport_metadata::control::ClusterMap;
 use lakeport_metadata::{Freshness, MetadataClient, MetadataError, Plane};
 use lakeport_proto::index::{ListDegraded, Striped, answer, query};
@@ -9,15 +9,16 @@ use lakeport_types::{DriveId, IndexGroupId, NodeId, PlacementGroupId, Zone};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Writes asked for at a time.
+/// The page size for listing degraded writes.
 const BACKLOG_PAGE: u32 = 1_000;
-/// Writes of one index group that are looked at. A node that was away for long leaves more, and heal
-/// takes longer for them than anybody waits for this answer.
+/// The most degraded writes that are checked in one index group. A larger backlog, as a long outage
+/// leaves, blocks the stop: checking all of it would keep the caller waiting too long.
 const BACKLOG_MAX: usize = 20_000;
 
-/// Says what stands against stopping `node`, in an operator's words; nothing when it may be stopped.
-/// `usable` are the drives that answer, and `behind` the votes that don't count now. What can't be found out stands
-/// against it too.
+/// Returns the reasons not to stop `node`, worded for operators, or none if it is safe to stop. A
+/// check that cannot be completed is also a reason.
+///
+/// `usable` holds the drives that respond, and `behind` the voters that lag behind their leader.
 pub async fn against_stopping(
     node: NodeId,
     metadata: &dyn MetadataClient,
@@ -25,10 +26,10 @@ pub async fn against_stopping(
     behind: Behind,
     usable: BTreeSet<DriveId>,
 ) -> Vec<String> {
-    against(Stopped::Node(node), metadata, control_voters, behind, usable).await
+    stop_blockers(StopTarget::Node(node), metadata, control_voters, behind, usable).await
 }
 
-/// The same for stopping all nodes of a zone at once.
+/// Like [`against_stopping`], for stopping all nodes of a zone at once.
 pub async fn against_stopping_zone(
     zone: Zone,
     metadata: &dyn MetadataClient,
@@ -36,20 +37,19 @@ pub async fn against_stopping_zone(
     behind: Behind,
     usable: BTreeSet<DriveId>,
 ) -> Vec<String> {
-    against(Stopped::Zone(zone), metadata, control_voters, behind, usable).await
+    stop_blockers(StopTarget::Zone(zone), metadata, control_voters, behind, usable).await
 }
 
-/// What is to be stopped.
 #[derive(Clone, Copy)]
-enum Stopped {
+enum StopTarget {
     Node(NodeId),
     Zone(Zone),
 }
 
-impl Stopped {
+impl StopTarget {
     fn includes(self, node: NodeId, map: &ClusterMap) -> bool {
         match self {
-            Self::Node(stopped) => node == stopped,
+            Self::Node(target) => node == target,
             Self::Zone(zone) => map.zone_of(node) == zone,
         }
     }
@@ -62,8 +62,8 @@ impl Stopped {
     }
 }
 
-async fn against(
-    stopped: Stopped,
+async fn stop_blockers(
+    target: StopTarget,
     metadata: &dyn MetadataClient,
     control_voters: &[NodeId],
     behind: Behind,
@@ -74,19 +74,19 @@ async fn against(
         Ok(None) => return vec!["the store is not bootstrapped yet".to_owned()],
         Err(error) => return vec![error.to_string()],
     };
-    let name = stopped.name();
-    if matches!(stopped, Stopped::Zone(_)) && map.zones().contains_key(&Zone::NONE) {
+    let name = target.name();
+    if matches!(target, StopTarget::Zone(_)) && map.zones().contains_key(&Zone::NONE) {
         return vec![format!("some nodes have no zone, and may be in {name}")];
     }
-    let others = map.nodes.keys().filter(|other| !stopped.includes(**other, &map));
+    let others = map.nodes.keys().filter(|other| !target.includes(**other, &map));
     if !others.into_iter().any(|other| is_up(*other, &map)) {
         return vec!["no other node is up".to_owned()];
     }
-    let own = map.drives.values().filter(|drive| stopped.includes(drive.node, &map));
+    let own = map.drives.values().filter(|drive| target.includes(drive.node, &map));
     let own: BTreeSet<DriveId> = own.map(|drive| drive.id).collect();
-    let left = Strength { map: &map, control_voters, behind, usable };
+    let left = Redundancy { map: &map, control_voters, behind, usable };
     let left = left.without(&own);
-    let mut reasons = votes_against(stopped, &left);
+    let mut reasons = quorum_blockers(target, &left);
     let unreadable = left.unreadable_groups();
     if unreadable > 0 {
         reasons.push(format!(
@@ -98,7 +98,7 @@ async fn against(
         reasons.push(format!("without {name} too few drives would answer for writes"));
     }
     if reasons.is_empty() {
-        reasons.extend(backlog_against(&name, metadata, &left).await);
+        reasons.extend(backlog_blocker(&name, metadata, &left).await);
     }
     reasons
 }
@@ -110,11 +110,11 @@ async fn newest_map(
     Ok(view.map()?)
 }
 
-/// Groups of the metadata that would have no majority.
-fn votes_against(stopped: Stopped, store: &Strength<'_>) -> Vec<String> {
+/// Returns reasons that name the metadata groups that would lose their quorum.
+fn quorum_blockers(target: StopTarget, store: &Redundancy<'_>) -> Vec<String> {
     let loses = |group: Plane, voters: &[NodeId]| {
-        let left = voters.iter().filter(|voter| !stopped.includes(**voter, store.map));
-        let left = left.filter(|voter| store.can_decide(group, **voter));
+        let left = voters.iter().filter(|voter| !target.includes(**voter, store.map));
+        let left = left.filter(|voter| store.counts_for_quorum(group, **voter));
         left.count() < majority(voters)
     };
     let mut reasons = Vec::new();
@@ -131,14 +131,14 @@ fn votes_against(stopped: Stopped, store: &Strength<'_>) -> Vec<String> {
     reasons
 }
 
-/// Writes that were made while another node was away, and lack the shards of that one still.
-async fn backlog_against(
+/// Checks the degraded writes, which have fewer shards to spare than the map suggests.
+async fn backlog_blocker(
     name: &str,
     metadata: &dyn MetadataClient,
-    left: &Strength<'_>,
+    left: &Redundancy<'_>,
 ) -> Option<String> {
     for group in left.map.index_groups.keys() {
-        match is_readable_throughout(*group, metadata, left).await {
+        match is_backlog_readable(*group, metadata, left).await {
             Ok(true) => {}
             Ok(false) => {
                 return Some(format!(
@@ -151,10 +151,10 @@ async fn backlog_against(
     None
 }
 
-async fn is_readable_throughout(
+async fn is_backlog_readable(
     group: IndexGroupId,
     metadata: &dyn MetadataClient,
-    left: &Strength<'_>,
+    left: &Redundancy<'_>,
 ) -> Result<bool, MetadataError> {
     let mut last = Striped::default();
     let mut n_seen = 0;
@@ -181,19 +181,19 @@ async fn is_readable_throughout(
     Ok(false)
 }
 
-/// Whether enough of the shards that were flushed lie on drives that are left.
-fn is_readable(write: &Striped, left: &Strength<'_>) -> bool {
+/// Whether at least k of the write's flushed shards are on the remaining drives.
+fn is_readable(write: &Striped, left: &Redundancy<'_>) -> bool {
     let group = PlacementGroupId(write.placement_group);
     let Some(group) = left.map.placement_groups.get(&group) else {
         return false;
     };
     if write.flushed.count_ones() < write.data {
-        // It is lost already, and must not block every restart until somebody deletes it.
+        // The write is lost already, and must not block every restart until it is deleted.
         return true;
     }
     let shards = group.positions.iter().enumerate();
     let shards = shards.filter(|(shard, _)| write.flushed & (1 << shard) != 0);
     let sources = shards.filter_map(|(_, position)| left.map.source(position));
-    let within_reach = sources.filter(|drive| left.usable.contains(&drive.id));
-    within_reach.count() >= group.geometry.k()
+    let reachable = sources.filter(|drive| left.usable.contains(&drive.id));
+    reachable.count() >= group.geometry.k()
 }

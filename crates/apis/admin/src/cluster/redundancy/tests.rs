@@ -1,4 +1,4 @@
-//! "Can lose" against brute force over all subsets of drives.
+//! Compares the reported tolerance ("Can lose") with brute force over all subsets of drives.
 
 use super::*;
 use lakeport_env::{Randomness, SeededRandom};
@@ -8,7 +8,7 @@ use lakeport_proto::control::{DriveRow, DriveState, NodeRow};
 use lakeport_types::{ClusterId, IndexGroupId, PlacementGroupId, PoolId, TimestampMs};
 use uuid::Uuid;
 
-/// Drives are numbered from 0, so that a set of them is a bit mask.
+/// Drives are numbered from 0, so that a set of them fits in a bit mask.
 fn drive_id(n: usize) -> DriveId {
     DriveId(Uuid::from_u128(n as u128 + 1))
 }
@@ -29,7 +29,7 @@ fn add_drive(map: &mut ClusterMap, node: NodeId) -> DriveId {
     id
 }
 
-/// A new store with the default geometry and copies, and its control voters.
+/// Builds a cluster with the default geometry and copies, and returns it with its control voters.
 fn store(n_nodes: usize, n_drives: u16) -> (ClusterMap, Vec<NodeId>) {
     let mut map = ClusterMap {
         cluster: ClusterInfo {
@@ -71,14 +71,14 @@ fn store(n_nodes: usize, n_drives: u16) -> (ClusterMap, Vec<NodeId>) {
         };
         map.index_groups.insert(group.id, group);
     }
-    let places = map.drives.values().map(|drive| DrivePlace {
+    let locations = map.drives.values().map(|drive| DrivePlace {
         drive: drive.id,
         node: drive.node,
         zone: lakeport_types::Zone::NONE,
         capacity_bytes: 1,
     });
-    let places: Vec<DrivePlace> = places.collect();
-    let groups = build_groups(&places, geometry, chosen.most_per_node, 8).unwrap();
+    let locations: Vec<DrivePlace> = locations.collect();
+    let groups = build_groups(&locations, geometry, chosen.most_per_node, 8).unwrap();
     for (id, drives) in (0..).map(PlacementGroupId).zip(groups) {
         let previous = None;
         let positions = drives.into_iter().map(|drive| Position { drive, previous });
@@ -100,7 +100,8 @@ fn store(n_nodes: usize, n_drives: u16) -> (ClusterMap, Vec<NodeId>) {
     (map, control)
 }
 
-/// The most devices that may fail, whichever they are, by trying every set. `--meta-dir` devices are numbered after the drives.
+/// Finds how many devices can fail in any combination, by trying every set. `--meta-dir` devices
+/// are numbered after the drives.
 fn brute_force(map: &ClusterMap, control: &[NodeId]) -> Option<u8> {
     let mut n_devices = map.drives.len();
     let copies = map.nodes.values().map(|node| {
@@ -128,7 +129,7 @@ fn brute_force(map: &ClusterMap, control: &[NodeId]) -> Option<u8> {
             && map.index_groups.values().all(|g| has_quorum(&g.voters))
             && shards.iter().all(|(k, at)| at.iter().filter(serves).count() >= *k)
     };
-    // Sets of one size, each with the device from which it may be extended.
+    // All sets have the same size. Each is paired with the lowest device that may be added to it.
     let (mut sets, mut size) = (vec![(0u64, 0)], 0u8);
     while sets.iter().all(|(set, _)| survives(*set)) {
         let larger =
@@ -138,7 +139,7 @@ fn brute_force(map: &ClusterMap, control: &[NodeId]) -> Option<u8> {
     size.checked_sub(1)
 }
 
-/// One of the things that happen to a store.
+/// Applies one random failure or administrative change.
 fn change(map: &mut ClusterMap, random: &SeededRandom) {
     let below = |n: usize| usize::try_from(random.next_u64() % n as u64).unwrap();
     let drive = drive_id(below(map.drives.len()));
@@ -149,7 +150,7 @@ fn change(map: &mut ClusterMap, random: &SeededRandom) {
         _ if state != DriveState::DriveOk => {}
         0 => set_state(DriveState::DriveDown),
         1 => set_state(DriveState::DriveFailed),
-        // Drained to an added drive, with the moves under way or finished.
+        // The drive is drained to a new one, and each move is either in progress or complete.
         2 => {
             set_state(DriveState::DriveDraining);
             let new = add_drive(map, node);
@@ -161,12 +162,12 @@ fn change(map: &mut ClusterMap, random: &SeededRandom) {
                 }
             }
         }
-        // Its copy is lost, or one is made on it.
+        // The drive loses or gains a metadata copy.
         3 if copies.drives.contains(&drive) => copies.drives.retain(|d| *d != drive),
         3 | 4 if !copies.drives.contains(&drive) => copies.drives.push(drive),
         // The node is restarted with `--meta-dir`.
         5 => (copies.drives, copies.n_elsewhere) = (Vec::new(), [1, 2][below(2)]),
-        // Attached to another node.
+        // The drive is attached to another node.
         _ => {
             copies.drives.retain(|d| *d != drive);
             let to = NodeId(below(map.nodes.len()) as u64 + 1);
@@ -183,7 +184,7 @@ fn change(map: &mut ClusterMap, random: &SeededRandom) {
 }
 
 fn can_lose(map: &ClusterMap, control: &[NodeId]) -> Option<u8> {
-    let tolerance = Strength::by_map(map, control).tolerance();
+    let tolerance = Redundancy::by_map(map, control).tolerance();
     tolerance.map(|tolerance| tolerance.drives)
 }
 

@@ -32,8 +32,8 @@ const STEP_LIMIT: Duration = Duration::from_secs(3);
 /// A drive on which a copy has failed gets no new one for this long.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// The keeper of one node's copies.
-pub(crate) struct MetaKeeper {
+/// Reconciles the metadata copies of one node with the cluster map.
+pub(crate) struct MetaReconciler {
     node: NodeId,
     incarnation: u64,
     metadata: Arc<dyn MetadataClient>,
@@ -61,7 +61,7 @@ struct OwnDrive {
     free_bytes: u64,
 }
 
-impl MetaKeeper {
+impl MetaReconciler {
     pub(crate) fn new(setup: &Setup<'_>, store: &Store) -> Self {
         let listed = store.drives.layouts().into_iter();
         Self {
@@ -85,10 +85,10 @@ impl MetaKeeper {
         // The job repeats a round that fails, and reports it.
         let _ = self.step(Freshness::Linearizable).await;
         // It outlives a restart: the map that it knows may be the only one while there is no quorum.
-        let keeper = Arc::new(tokio::sync::Mutex::new(self));
+        let reconciler = Arc::new(tokio::sync::Mutex::new(self));
         let mut jobs = runner.job_set();
-        jobs.every("metadata-copies", EVERY, &keeper, |keeper| async move {
-            keeper.lock().await.step(Freshness::Confirmed).await
+        jobs.every("metadata-copies", EVERY, &reconciler, |reconciler| async move {
+            reconciler.lock().await.step(Freshness::Confirmed).await
         });
         jobs
     }

@@ -1,10 +1,11 @@
-//! The groups of the metadata as operators see and steer them: who leads them, and who votes.
+//! Lists the Raft groups of the metadata, transfers their leadership and moves their voters.
 //!
-//! While `rebalance` is on, votes of index groups and their leaders are spread over the nodes by themselves. So a leader
-//! that an operator has chosen hands its group back after a while then, and votes are moved by hand only when it is off.
+//! While `rebalance` is on, the voters and leaders of index groups are spread over the nodes
+//! automatically. A leadership transfer is then undone after a while, and moving a voter of an
+//! index group manually is refused.
 
-use super::leaving::find_node;
-use super::standing::Standings;
+use super::decommission::find_node;
+use super::group_status::GroupStatuses;
 use crate::error::AdminError;
 use crate::json::Body;
 use crate::router::Admin;
@@ -23,8 +24,8 @@ use std::sync::Arc;
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(&api::LIST_METADATA_GROUPS, list)
-        .on(&api::TRANSFER_LEADERSHIP, lead)
-        .on(&api::MOVE_VOTER, move_vote)
+        .on(&api::TRANSFER_LEADERSHIP, transfer_leadership)
+        .on(&api::MOVE_VOTER, move_voter)
 }
 
 async fn list(
@@ -34,11 +35,11 @@ async fn list(
     caller.authorize(&Resource::Server).await?;
     let map = admin.map().await?;
     let voters = (admin.control_voters)();
-    let standings = Standings::ask(&*admin.groups, &map, &voters).await;
-    let mut groups = vec![describe(Plane::Control, &voters, &[], &standings)];
+    let statuses = GroupStatuses::ask(&*admin.groups, &map, &voters).await;
+    let mut groups = vec![describe(Plane::Control, &voters, &[], &statuses)];
     groups.extend(map.index_groups.values().map(|group| {
         let (now, before) = (&group.voters, &group.former_voters);
-        describe(Plane::Index(group.id), now, before, &standings)
+        describe(Plane::Index(group.id), now, before, &statuses)
     }));
     Ok(Json(api::MetadataGroups { groups }))
 }
@@ -47,21 +48,20 @@ fn describe(
     group: Plane,
     voters: &[NodeId],
     former: &[NodeId],
-    standings: &Standings,
+    statuses: &GroupStatuses,
 ) -> api::MetadataGroup {
-    let standing = standings.get(group);
+    let status = statuses.get(group);
     let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<u64>>();
     api::MetadataGroup {
         group: group.to_string(),
-        leader: standing.map(|standing| standing.leader),
+        leader: status.map(|status| status.leader),
         voters: numbers(voters),
-        behind: standing.map_or_else(Vec::new, |standing| standing.behind.clone()),
+        behind: status.map_or_else(Vec::new, |status| status.behind.clone()),
         former_voters: numbers(former),
     }
 }
 
-/// Has another voter lead a group.
-async fn lead(
+async fn transfer_leadership(
     State(admin): State<Admin>,
     caller: Caller,
     Path(group): Path<String>,
@@ -69,10 +69,10 @@ async fn lead(
 ) -> Result<Json<api::LeaderChosen>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let api::LeaderOrder { node } = body.parse()?;
-    let steered = Steered::find(&admin, &group).await?;
-    let node = steered.able(node)?;
-    let group = steered.group;
-    let voters = match steered.row() {
+    let state = GroupState::find(&admin, &group).await?;
+    let node = state.eligible_node(node)?;
+    let group = state.group;
+    let voters = match state.row() {
         Some(row) => row.voters.clone(),
         None => (admin.control_voters)(),
     };
@@ -82,36 +82,37 @@ async fn lead(
             "make it a voter first: `lakeport admin cluster move-vote ALIAS GROUP FROM TO`";
         return Err(refused("NoVote", message).with_remedy(remedy));
     }
-    // Said before anything is changed.
-    if steered.behind.contains(&node.0) {
+    // Refuse before the voter list is changed.
+    if state.behind.contains(&node.0) {
         let message = format!("node {node} is still behind in {group}");
         return Err(refused("NotTaken", message).with_remedy("try again when it has caught up"));
     }
-    // The first voter is the one that leads whenever it can.
+    // The first voter of an index group is its preferred leader.
     let is_first = voters.first() == Some(&node) || group == Plane::Control;
-    let mut is_named = false;
-    if let (false, false, Some(row)) = (is_first, steered.is_spread, steered.row()) {
+    let mut is_reordered = false;
+    if let (false, false, Some(row)) = (is_first, state.is_rebalanced, state.row()) {
         let others = voters.iter().copied().filter(|voter| *voter != node);
         let voters = std::iter::once(node).chain(others).collect();
-        steered.name_voters(&admin, row, voters).await?;
-        is_named = true;
+        state.set_voters(&admin, row, voters).await?;
+        is_reordered = true;
     }
-    let handed = match admin.groups.hand_on(steered.leader, group, node).await {
-        // It comes to lead by itself now: that is no refusal, which would mean that nothing was changed.
-        Ok(Some(why)) if is_named => Err(why),
-        handed => handed,
+    let transferred = match admin.groups.hand_on(state.leader, group, node).await {
+        // The node is the preferred leader already and will take over. A refusal would wrongly tell
+        // the client that nothing has changed, so the outcome is reported as unknown.
+        Ok(Some(why)) if is_reordered => Err(why),
+        transferred => transferred,
     };
-    // The old leader may have read the new list first, and have handed it on by itself.
-    if handed != Ok(None) && !steered.is_led_by(node, &admin).await {
-        obeyed(handed, "NotTaken")?;
+    // The old leader may have seen the new voter list first and transferred leadership itself.
+    if transferred != Ok(None) && !state.is_led_by(node, &admin).await {
+        reply_to_result(transferred, "NotTaken")?;
     }
-    let lasts = is_first || is_named;
+    let lasts = is_first || is_reordered;
     let done = api::LeaderChosen { group: group.to_string(), leader: node.0, lasts };
     Ok(Json(done))
 }
 
-/// Gives the vote of a node to another one, and a copy of the group with it.
-async fn move_vote(
+/// Replaces one voter of a group with another node, which gets a replica of the group.
+async fn move_voter(
     State(admin): State<Admin>,
     caller: Caller,
     Path(group): Path<String>,
@@ -119,27 +120,27 @@ async fn move_vote(
 ) -> Result<StatusCode, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let api::VoteOrder { from, to } = body.parse()?;
-    let steered = Steered::find(&admin, &group).await?;
-    let (from, to) = (NodeId(from), steered.able(to)?);
-    let Some(row) = steered.row() else {
-        let exchanged = admin.groups.exchange_vote(steered.leader, from, to).await;
-        obeyed(exchanged, "NotMoved")?;
+    let state = GroupState::find(&admin, &group).await?;
+    let (from, to) = (NodeId(from), state.eligible_node(to)?);
+    let Some(row) = state.row() else {
+        let exchanged = admin.groups.exchange_vote(state.leader, from, to).await;
+        reply_to_result(exchanged, "NotMoved")?;
         return Ok(StatusCode::NO_CONTENT);
     };
-    if steered.is_spread {
+    if state.is_rebalanced {
         let message = "voters of index groups are rebalanced automatically".to_owned();
         let remedy = "run `lakeport admin config set ALIAS rebalance off` first";
         return Err(refused("Rebalanced", message).with_remedy(remedy));
     }
     if !row.voters.contains(&from) || row.voters.contains(&to) {
-        let message = format!("FROM must be a voter of {}, and TO must not be", steered.group);
+        let message = format!("FROM must be a voter of {}, and TO must not be", state.group);
         let remedy = "`lakeport admin cluster groups ALIAS` lists the voters";
         return Err(refused("NoVote", message).with_remedy(remedy));
     }
-    // It comes last, because it has yet to learn the group's records.
+    // The new voter goes last, because it has to catch up before it can lead.
     let staying = row.voters.iter().copied().filter(|voter| *voter != from);
     let voters = staying.chain([to]).collect();
-    steered.name_voters(&admin, row, voters).await?;
+    state.set_voters(&admin, row, voters).await?;
     Ok(StatusCode::ACCEPTED)
 }
 
@@ -147,8 +148,8 @@ fn refused(code: &str, message: String) -> AdminError {
     AdminError::new(ErrorClass::PreconditionFailed, code, message)
 }
 
-/// What a leader made of an order. One that gives no answer may have done it.
-fn obeyed(answer: Result<Option<String>, String>, code: &str) -> Result<(), AdminError> {
+/// Converts a leader's reply to a result. A leader that did not reply may still have acted.
+fn reply_to_result(answer: Result<Option<String>, String>, code: &str) -> Result<(), AdminError> {
     match answer {
         Ok(None) => Ok(()),
         Ok(Some(why)) => Err(refused(code, why)),
@@ -160,21 +161,21 @@ fn obeyed(answer: Result<Option<String>, String>, code: &str) -> Result<(), Admi
     }
 }
 
-/// A group as it stands when it is steered.
-struct Steered {
+/// The state of a group at the start of a request that changes it.
+struct GroupState {
     map: Arc<ClusterMap>,
     group: Plane,
     leader: NodeId,
-    /// Voters that lack what it has.
+    /// The voters that lag behind the leader.
     behind: Vec<u64>,
-    /// Votes and leaders are spread by themselves.
-    is_spread: bool,
+    /// Whether the `rebalance` setting is on.
+    is_rebalanced: bool,
 }
 
-impl Steered {
+impl GroupState {
     async fn find(admin: &Admin, name: &str) -> Result<Self, AdminError> {
         let map = admin.map().await?;
-        let group = named(name).filter(|group| match group {
+        let group = parse_group(name).filter(|group| match group {
             Plane::Control => true,
             Plane::Index(id) => map.index_groups.contains_key(id),
         });
@@ -184,8 +185,8 @@ impl Steered {
                 .with_remedy("`lakeport admin cluster groups ALIAS` lists the groups")
         })?;
         let voters = (admin.control_voters)();
-        let standings = Standings::ask(&*admin.groups, &map, &voters).await;
-        let leader = standings.get(group).ok_or_else(|| {
+        let statuses = GroupStatuses::ask(&*admin.groups, &map, &voters).await;
+        let leader = statuses.get(group).ok_or_else(|| {
             let message = format!("{group} has no leader now");
             AdminError::new(ErrorClass::Unavailable, "NoLeader", message).with_remedy(
                 "try again; `lakeport admin cluster health ALIAS` shows whether nodes are down",
@@ -197,19 +198,18 @@ impl Steered {
             behind: leader.behind.clone(),
             map,
             group,
-            is_spread: view.is_rebalanced(),
+            is_rebalanced: view.is_rebalanced(),
         })
     }
 
-    /// Whether a node leads it now.
     async fn is_led_by(&self, node: NodeId, admin: &Admin) -> bool {
         let voters = (admin.control_voters)();
-        let standings = Standings::ask(&*admin.groups, &self.map, &voters).await;
-        let standing = standings.get(self.group);
-        standing.is_some_and(|standing| standing.leader == node.0)
+        let statuses = GroupStatuses::ask(&*admin.groups, &self.map, &voters).await;
+        let status = statuses.get(self.group);
+        status.is_some_and(|status| status.leader == node.0)
     }
 
-    /// What the map says of it; none of the control plane.
+    /// Returns the group's row in the map. The control group has none.
     fn row(&self) -> Option<&IndexGroup> {
         match self.group {
             Plane::Control => None,
@@ -217,8 +217,8 @@ impl Steered {
         }
     }
 
-    /// A node that can be given something.
-    fn able(&self, node: u64) -> Result<NodeId, AdminError> {
+    /// Looks up a node, and refuses one that is down or being removed.
+    fn eligible_node(&self, node: u64) -> Result<NodeId, AdminError> {
         let node = find_node(&self.map, &node.to_string())?;
         match node.may_take() {
             true => Ok(node.id),
@@ -229,7 +229,7 @@ impl Steered {
         }
     }
 
-    async fn name_voters(
+    async fn set_voters(
         &self,
         admin: &Admin,
         row: &IndexGroup,
@@ -245,8 +245,8 @@ impl Steered {
     }
 }
 
-/// `control`, `index-3` or `3`.
-fn named(name: &str) -> Option<Plane> {
+/// Parses `control`, `index-3` or `3`.
+fn parse_group(name: &str) -> Option<Plane> {
     if name == "control" {
         return Some(Plane::Control);
     }
@@ -260,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_groups() {
+    fn group_names_are_parsed() {
         let third = Some(Plane::Index(IndexGroupId(3)));
         for (name, expected) in [
             ("control", Some(Plane::Control)),
@@ -270,7 +270,7 @@ mod tests {
             ("-1", None),
             ("data", None),
         ] {
-            assert_eq!(named(name), expected, "{name}");
+            assert_eq!(parse_group(name), expected, "{name}");
         }
     }
 }
