@@ -78,7 +78,7 @@ pub enum Error {
     #[error("{plane}: raft: {reason}")]
     Raft {
         plane: Plane,
-        /// What it said.
+        /// The underlying error message.
         reason: String,
     },
     /// The groups did not become ready in time.

@@ -19,7 +19,7 @@ pub(super) async fn wrong_by(
     clock: &dyn Clock,
     transport: &dyn PeerTransport,
 ) -> Option<u64> {
-    judged(skews(plane, raft, clock, transport).await)
+    majority_skew(skews(plane, raft, clock, transport).await)
 }
 
 /// Whether a majority of the voters responds with this node's time.
@@ -56,7 +56,7 @@ async fn skews(
 }
 
 /// This clock is one voice too: of two that differ nobody knows which is right.
-fn judged(mut skews: Vec<u64>) -> Option<u64> {
+fn majority_skew(mut skews: Vec<u64>) -> Option<u64> {
     skews.sort_unstable();
     let off = skews.iter().filter(|ms| **ms > SKEW_MAX_MS).count();
     (off * 2 > skews.len() + 1).then(|| skews[skews.len() - off])
@@ -78,7 +78,7 @@ mod tests {
             (vec![hour, 7, 2 * hour, hour], Some(hour)),
             (vec![SKEW_MAX_MS, SKEW_MAX_MS], None),
         ] {
-            assert_eq!(judged(skews.clone()), expected, "{skews:?}");
+            assert_eq!(majority_skew(skews.clone()), expected, "{skews:?}");
         }
     }
 }

@@ -7,13 +7,14 @@
 //! **Invariants:** a callback runs only after the entry is flushed. The log has no hole: an append
 //! that does not continue it is refused, a read that meets one is an error. Writes of a group are
 //! done in the order in which they were asked for. After a failed write nothing is written any more;
-//! one that the store had no space for has not failed, and is done when there is some ([`Patience`]).
+//! one that the store had no space for has not failed, and is done when there is some
+//! ([`SpaceRetry`]).
 
 mod group_log;
 mod holds;
 mod open;
 mod pace;
-mod patience;
+mod space_retry;
 mod storage;
 mod tail;
 mod writer;
@@ -22,6 +23,6 @@ pub(crate) use group_log::GroupLog;
 pub(crate) use holds::LogHolds;
 pub(crate) use open::check_against_guard;
 pub(crate) use pace::LogPace;
-pub(crate) use patience::Patience;
+pub(crate) use space_retry::SpaceRetry;
 pub(crate) use storage::GroupLogStorage;
 pub(crate) use writer::LogWriter;

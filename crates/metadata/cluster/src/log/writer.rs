@@ -1,6 +1,6 @@
 use super::group_log::GroupLog;
 use super::pace::LogPace;
-use super::patience::Patience;
+use super::space_retry::SpaceRetry;
 use crate::fatal::FatalHook;
 use crate::format::encode_vote;
 use crate::guard::{GuardRecord, Ticket, VoteGuard};
@@ -38,7 +38,7 @@ pub(crate) struct LogWriter {
     wake: Option<Arc<Notify>>,
     /// Closed when the thread has ended.
     ended: watch::Receiver<()>,
-    patience: Arc<Patience>,
+    space_retry: Arc<SpaceRetry>,
     pace: Arc<LogPace>,
 }
 
@@ -88,7 +88,7 @@ impl LogWriter {
         let worker = Worker::new(kv, guard, record, fatal);
         let (queue, requests) = channel();
         let (running, ended) = watch::channel(());
-        let (patience, pace) = (worker.patience.clone(), worker.pace.clone());
+        let (space_retry, pace) = (worker.space_retry.clone(), worker.pace.clone());
         thread::Builder::new()
             .name("raft-log".into())
             .spawn(move || {
@@ -97,7 +97,7 @@ impl LogWriter {
                 drop(running);
             })
             .expect("the system can start a thread");
-        Arc::new(Self { queue: Mutex::new(Some(queue)), wake: None, ended, patience, pace })
+        Arc::new(Self { queue: Mutex::new(Some(queue)), wake: None, ended, space_retry, pace })
     }
 
     /// As [`Self::start`], with a task of this runtime in place of the thread: in a simulation nothing may
@@ -112,14 +112,20 @@ impl LogWriter {
         let worker = Worker::new(kv, guard, record, fatal);
         let (queue, requests) = channel();
         let (running, ended) = watch::channel(());
-        let (patience, pace) = (worker.patience.clone(), worker.pace.clone());
+        let (space_retry, pace) = (worker.space_retry.clone(), worker.pace.clone());
         let wake = Arc::new(Notify::new());
         let woken = wake.clone();
         tokio::spawn(async move {
             worker.run_as_task(requests, &woken, &*drives).await;
             drop(running);
         });
-        Arc::new(Self { queue: Mutex::new(Some(queue)), wake: Some(wake), ended, patience, pace })
+        Arc::new(Self {
+            queue: Mutex::new(Some(queue)),
+            wake: Some(wake),
+            ended,
+            space_retry,
+            pace,
+        })
     }
 
     pub(super) fn append(
@@ -188,7 +194,7 @@ impl LogWriter {
     /// Writes no longer wait while the store has no space, but fail, and the log with them. For the
     /// end of the node, once its groups know that they are stopping: to others that is a failure.
     pub(crate) fn stop_waiting(&self) {
-        self.patience.give_up();
+        self.space_retry.give_up();
     }
 
     /// The worker ends behind what was asked for so far.
@@ -272,7 +278,7 @@ fn everything_but_the_vote(plane: Plane) -> WriteBatch {
 
 struct Worker {
     kv: Arc<dyn Kv>,
-    patience: Arc<Patience>,
+    space_retry: Arc<SpaceRetry>,
     pace: Arc<LogPace>,
     guard: VoteGuard,
     record: GuardRecord,
@@ -289,7 +295,7 @@ impl Worker {
     fn new(kv: Arc<dyn Kv>, guard: VoteGuard, record: GuardRecord, fatal: Arc<FatalHook>) -> Self {
         Self {
             kv,
-            patience: Arc::default(),
+            space_retry: Arc::default(),
             pace: Arc::default(),
             guard,
             record,
@@ -426,7 +432,7 @@ impl Worker {
             durability = Durability::Buffered;
         }
         if !batch.is_empty() {
-            let result = self.insist(&batch, durability);
+            let result = self.write_with_retry(&batch, durability);
             result.map_err(|e| self.fail("writing the Raft log", &e))?;
         }
         if let Some(ticket) = self.behind.take() {
@@ -466,13 +472,17 @@ impl Worker {
         if let Some(ticket) = self.behind.take() {
             self.guard.wait(ticket);
         }
-        let result = self.insist(batch, Durability::Synced);
+        let result = self.write_with_retry(batch, Durability::Synced);
         result.map_err(|e| self.fail("truncating the Raft log", &e))
     }
 
-    fn insist(&self, batch: &WriteBatch, durability: Durability) -> Result<(), lakeport_kv::Error> {
+    fn write_with_retry(
+        &self,
+        batch: &WriteBatch,
+        durability: Durability,
+    ) -> Result<(), lakeport_kv::Error> {
         let write = || self.kv.write(batch.clone(), durability);
-        self.patience.insist(write)
+        self.space_retry.run(write)
     }
 
     fn check_failed(&self) -> io::Result<()> {

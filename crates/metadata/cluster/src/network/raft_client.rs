@@ -103,11 +103,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let hold = self.holds.hold(snapshot.meta.last_log_id.map_or(0, |id| id.index));
-        let patience = match self.state.kv().headroom() {
+        let stall_timeout = match self.state.kv().headroom() {
             Headroom::Ample => RESUME_WITHIN,
             _ => RESUME_WITHIN_WHEN_SHORT,
         };
-        let sent = self.transport.snapshot(&self.peer, vote, snapshot, patience);
+        let sent = self.transport.snapshot(&self.peer, vote, snapshot, stall_timeout);
         let installed = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
             answer = sent => answer.map_err(|e| StreamingError::Unreachable(Unreachable::new(&e)))?,

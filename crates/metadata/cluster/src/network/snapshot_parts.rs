@@ -64,13 +64,13 @@ fn decode_ack(record: &[u8]) -> Result<u8, FormatError> {
 /// is installed.
 ///
 /// # Errors
-/// When the receiver has lost the transfer, or took no part for the time of `patience`.
+/// When the receiver has lost the transfer, or took no part for `stall_timeout`.
 pub(super) async fn send(
     calls: &impl Calls,
     to: NodeId,
     head: Bytes,
     mut frames: BoxStream<'static, Frame>,
-    patience: Duration,
+    stall_timeout: Duration,
 ) -> Result<Vote, String> {
     let mut first = 0;
     loop {
@@ -84,7 +84,7 @@ pub(super) async fn send(
         if part.is_empty() {
             return Err("the snapshot ended early".into());
         }
-        let ack = send_part(calls, to, (&head, first), &part, patience).await?;
+        let ack = send_part(calls, to, (&head, first), &part, stall_timeout).await?;
         match decode_ack(&ack.head).map_err(|e| e.to_string())? {
             STORED => first += part.len() as u64,
             INSTALLED => return decode_installed(&ack.body).map_err(|e| e.to_string()),
@@ -99,7 +99,7 @@ async fn send_part(
     to: NodeId,
     (head, first): (&Bytes, u64),
     part: &[Bytes],
-    patience: Duration,
+    stall_timeout: Duration,
 ) -> Result<Frame, String> {
     let (began, mut pause) = (Instant::now(), RETRY_PAUSE);
     loop {
@@ -117,7 +117,7 @@ async fn send_part(
             Err(error @ lakeport_rpc::Error::Refused { .. }) => return Err(error.to_string()),
             Err(error) => error.to_string(),
         };
-        if began.elapsed() >= patience {
+        if began.elapsed() >= stall_timeout {
             return Err(error);
         }
         if pause == RETRY_PAUSE {

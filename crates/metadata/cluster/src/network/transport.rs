@@ -30,7 +30,7 @@ pub struct Peer {
 pub struct PeerError {
     /// The node asked.
     pub node: NodeId,
-    /// What the transport said.
+    /// The transport's error message.
     pub reason: String,
     /// Whether the peer certainly did nothing of the request and never will. Else it may or may not
     /// have reached it.

@@ -23,7 +23,7 @@ use std::time::Duration;
 /// The pause between attempts at a step that must eventually succeed.
 pub(super) const RETRY: Duration = Duration::from_millis(100);
 /// How often a start logs that it is waiting for other nodes.
-const SAY_EVERY: Duration = Duration::from_secs(15);
+const LOG_EVERY: Duration = Duration::from_secs(15);
 
 /// Writes the initial membership of a group that has a vote but an empty log. Blocks.
 ///
@@ -72,7 +72,8 @@ impl Groups {
             }
         }
         self.elect().await?;
-        let outcome = self.insist(settings, || Command::Initialize(command.clone())).await?;
+        let outcome =
+            self.propose_with_retry(settings, || Command::Initialize(command.clone())).await?;
         match outcome {
             Outcome::Refused(refused) if refused.reason() != Reason::AlreadyBootstrapped => {
                 Err(bootstrap_refused(&refused))
@@ -103,7 +104,7 @@ impl Groups {
                 ..SetSetting::default()
             })
         };
-        match self.insist(settings, command).await? {
+        match self.propose_with_retry(settings, command).await? {
             Outcome::Refused(refused) => Err(Error::Raft {
                 plane: Plane::Control,
                 reason: format!("the feature level can't be held: {}", refused.detail),
@@ -128,7 +129,7 @@ impl Groups {
                 feature_level: settings.feature_level,
             })
         };
-        match self.insist(settings, command).await? {
+        match self.propose_with_retry(settings, command).await? {
             Outcome::Incarnation(incarnation) => Ok(incarnation.number),
             Outcome::Refused(refused) => Err(Error::NotWanted { reason: refused.detail }),
             _ => Err(Error::Raft {
@@ -159,16 +160,16 @@ impl Groups {
 
     /// Retries a proposal until it has an outcome or the start times out. The command must be safe
     /// to apply twice.
-    async fn insist(
+    async fn propose_with_retry(
         &self,
         settings: &Settings,
         command: impl Fn() -> Command,
     ) -> Result<Outcome, Error> {
         let started = tokio::time::Instant::now();
-        let mut said = started;
+        let mut logged_at = started;
         loop {
-            if said.elapsed() > SAY_EVERY {
-                said = tokio::time::Instant::now();
+            if logged_at.elapsed() > LOG_EVERY {
+                logged_at = tokio::time::Instant::now();
                 tracing::info!("waiting for a majority of the control plane's voters");
             }
             match self.propose_control(command()).await {

@@ -67,7 +67,7 @@ pub(super) fn joined(identity: NodeIdentity, introduction: &Initialize) -> Ident
 
 /// Applies the bootstrap command to a throwaway store. A command that would be refused must not
 /// leave behind a store that belongs to a cluster which will never exist.
-pub(super) fn rehearse(command: Initialize, clock: &dyn Clock) -> Result<(), Error> {
+pub(super) fn dry_run(command: Initialize, clock: &dyn Clock) -> Result<(), Error> {
     let rows = MemKv::new().rows(crate::keys::ROWS);
     let mut overlay = Overlay::new(&*rows);
     let context = ApplyContext { index: 0, term: 0, stamp: clock.wall() };
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_many_votes_as_losses_ask_for() {
+    fn the_voter_count_follows_the_cluster_size() {
         let n = |nodes| n_voters(nodes);
         assert_eq!([n(1), n(2), n(3), n(4), n(6)], [1, 2, 3, 3, 3]);
         assert_eq!([n(7), n(8), n(1000)], [5, 5, 5]);

@@ -98,8 +98,8 @@ impl Groups {
     ) -> Result<Bytes, MetadataError> {
         let mut here = pin!(self.query_here(plane, query, scans));
         let is_alone = self.local(plane).is_some_and(|group| group.is_alone());
-        let patience = if is_alone { Duration::MAX } else { HEDGED_AFTER };
-        if let Ok(answer) = timeout(patience, &mut here).await {
+        let hedge_after = if is_alone { Duration::MAX } else { HEDGED_AFTER };
+        if let Ok(answer) = timeout(hedge_after, &mut here).await {
             return match answer? {
                 Some(answer) => Ok(answer),
                 None => self.query_elsewhere(plane, query.clone()).await,

@@ -113,7 +113,8 @@ impl Groups {
         // A plausible downtime must not be recorded as a jump.
         let is_unsettled = !was_paused && guard.now().is_err() && settlement.is_none();
         let must_rewind = guard.now().is_ok_and(|now| is_future(view.committed_time().0, now));
-        if is_unsettled || !(must_rewind || recorded.is_none_or(|old| is_news(&old, &row))) {
+        if is_unsettled || !(must_rewind || recorded.is_none_or(|old| needs_recording(&old, &row)))
+        {
             return Ok(());
         }
         let command =
@@ -212,7 +213,7 @@ impl Groups {
     }
 }
 
-fn is_news(old: &ClockRow, new: &ClockRow) -> bool {
+fn needs_recording(old: &ClockRow, new: &ClockRow) -> bool {
     let step = Duration::from_millis(old.offset_ms.abs_diff(new.offset_ms));
     old.decisions != new.decisions
         || step > STEP_MAX

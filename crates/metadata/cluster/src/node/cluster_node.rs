@@ -1,6 +1,6 @@
 use super::beginning::{RETRY, begin_log, end_beginning};
 use super::boot;
-use super::bootstrap::{addresses, first_members, identity_of, joined, rehearse};
+use super::bootstrap::{addresses, dry_run, first_members, identity_of, joined};
 use super::capacities::{self, Capacities};
 use super::clock_watch::{self, ClockError};
 use super::export::GroupExport;
@@ -11,7 +11,7 @@ use super::readiness::Readiness;
 use super::routing::Hints;
 use super::steering::LedGroup;
 use super::stored::decode_beginning;
-use super::{adding, copies, incarnations, keeper, slow_log};
+use super::{adding, copies, incarnations, reconciler, slow_log};
 use crate::blocking::blocking;
 use crate::error::Error;
 use crate::fatal::FatalHook;
@@ -108,7 +108,7 @@ impl ClusterNode {
             return Err(Error::AlreadyBootstrapped { cluster, node });
         }
         let row = identity_of(&bootstrap)?;
-        rehearse(bootstrap.command, clock)?;
+        dry_run(bootstrap.command, clock)?;
         row.store(kv)
     }
 
@@ -304,7 +304,7 @@ impl ClusterNode {
     /// nothing if it is already recorded as down or no other node is up. Times out after two
     /// seconds.
     pub fn say_farewell(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.groups.say_farewell())
+        Box::pin(self.groups.announce_shutdown())
     }
 
     /// Takes a snapshot of the local replica of a group, with everything acknowledged before the
@@ -358,7 +358,7 @@ impl ClusterNode {
 
 fn start_jobs(groups: &Arc<Groups>, write_ids: &Arc<WriteIds>, settings: &Settings) -> JobSet {
     let mut jobs = settings.runner.job_set();
-    jobs.spawn("node-liveness", groups, keeper::run);
+    jobs.spawn("node-liveness", groups, reconciler::run);
     jobs.spawn("lost-node-cleanup", groups, incarnations::run);
     // Only a restart of the process cleans up a half-opened or half-removed replica.
     jobs.spawn_essential("index-replicas", |job| copies::run(groups.clone(), job));
@@ -366,7 +366,7 @@ fn start_jobs(groups: &Arc<Groups>, write_ids: &Arc<WriteIds>, settings: &Settin
     jobs.spawn("slow-log-check", groups, slow_log::run);
     jobs.spawn("metadata-capacity", groups, capacities::run);
     let epochs = (groups.clone(), write_ids.clone(), settings.renew_interval);
-    jobs.spawn("write-epochs", &epochs, keep_write_ids);
+    jobs.spawn("write-epochs", &epochs, maintain_write_ids);
     jobs.spawn("control-refresh", &groups.control, ControlFreshness::run);
     jobs
 }
@@ -405,7 +405,7 @@ fn known_addresses(
 }
 
 /// Closes this node's earlier incarnations, and periodically renews the write epochs.
-async fn keep_write_ids(
+async fn maintain_write_ids(
     (groups, write_ids, interval): (Arc<Groups>, Arc<WriteIds>, Duration),
     job: Job,
 ) {

@@ -40,7 +40,9 @@ pub(super) async fn run(groups: Arc<Groups>, job: Job) {
             }
             for row in map.index_groups.values() {
                 match groups.local(Plane::Index(row.id)) {
-                    Some(group) if group.leads() => leading.tend(&groups, &group, row, &map).await,
+                    Some(group) if group.leads() => {
+                        leading.reconcile(&groups, &group, row, &map).await
+                    }
                     _ => leading.follows(row.id),
                 }
             }
@@ -72,7 +74,7 @@ impl Groups {
     /// leader fills in the same way.
     pub(super) async fn open_copy(&self, plane: Plane) -> Result<(), Error> {
         let (log, state) = blocking(|| {
-            self.keep_planes(|planes| planes.push(plane))?;
+            self.update_planes(|planes| planes.push(plane))?;
             boot::open_group(plane, &self.kv, &self.fatal)
         })?;
         let group = Arc::new(RaftGroup::start(log, state, &self.deps).await?);
@@ -91,13 +93,13 @@ impl Groups {
         group.shutdown().await;
         let forgotten = self.deps.writer.forget(plane).await;
         forgotten.map_err(|e| Error::Raft { plane, reason: e.to_string() })?;
-        blocking(|| self.keep_planes(|planes| planes.retain(|known| *known != plane)))?;
+        blocking(|| self.update_planes(|planes| planes.retain(|known| *known != plane)))?;
         tracing::info!(%plane, "removed a replica from this node");
         Ok(())
     }
 
     /// Durably changes the list of groups that a start opens.
-    fn keep_planes(&self, change: impl FnOnce(&mut Vec<Plane>)) -> Result<(), Error> {
+    fn update_planes(&self, change: impl FnOnce(&mut Vec<Plane>)) -> Result<(), Error> {
         let mut row = IdentityRow::load(&*self.kv)?.ok_or(Error::NotBootstrapped)?;
         let before = row.groups.clone();
         change(&mut row.groups);

@@ -35,7 +35,7 @@ pub(crate) struct ControlFreshness {
     clock_guard: Arc<ClockGuard>,
     /// Receives the nodes' addresses whenever the map changes.
     transport: Arc<dyn PeerTransport>,
-    told: AtomicU64,
+    published_revision: AtomicU64,
     cache: ControlCache,
     confirmed: watch::Sender<Option<Confirmed>>,
 }
@@ -47,7 +47,7 @@ impl ControlFreshness {
             clock: deps.clock.clone(),
             clock_guard: deps.clock_guard.clone(),
             transport: deps.transport.clone(),
-            told: AtomicU64::new(0),
+            published_revision: AtomicU64::new(0),
             cache: ControlCache::default(),
             confirmed: watch::channel(None).0,
         })
@@ -61,7 +61,7 @@ impl ControlFreshness {
                 let at = self.clock.monotonic();
                 self.group.confirm(ROUND_TIMEOUT).await?;
                 let view = self.view_now()?;
-                self.tell_addresses(&view);
+                self.publish_addresses(&view);
                 self.keep(at, &view);
                 Ok(())
             })
@@ -71,9 +71,9 @@ impl ControlFreshness {
         }
     }
 
-    fn tell_addresses(&self, view: &ControlView) {
+    fn publish_addresses(&self, view: &ControlView) {
         let Ok(Some(map)) = view.map() else { return };
-        if self.told.swap(map.revision, Ordering::Relaxed) == map.revision {
+        if self.published_revision.swap(map.revision, Ordering::Relaxed) == map.revision {
             return;
         }
         let nodes = map.nodes.values();

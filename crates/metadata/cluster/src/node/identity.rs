@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_knows_whose_it_is() {
+    fn the_identity_round_trips_and_limits_its_groups() {
         let kv = MemKv::new();
         assert_eq!(IdentityRow::load(&kv).unwrap(), None);
         let identity = NodeIdentity { cluster: ClusterId(Uuid::from_u128(9)), node: NodeId(1) };

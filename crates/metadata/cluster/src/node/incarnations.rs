@@ -25,22 +25,22 @@ const INCARNATIONS_END_AFTER: Duration = Duration::from_secs(600);
 
 /// Runs on every node, but acts only on the control leader.
 pub(super) async fn run(groups: Arc<Groups>, job: Job) {
-    let mut away = Away::default();
+    let mut down = DownNodes::default();
     loop {
         job.round_after(EVERY, async {
             if !groups.local(Plane::Control).is_some_and(|group| group.leads()) {
                 // Nodes may return and fail again under another leader, so the timers are reset.
-                away = Away::default();
+                down = DownNodes::default();
                 return Ok(());
             }
             let view = groups.control(Freshness::Confirmed).await?;
             let Some(map) = view.map()? else {
                 return Ok(());
             };
-            let gone = away.long_gone(&map.nodes);
+            let gone = down.due_for_cleanup(&map.nodes);
             if !gone.is_empty() {
                 end_incarnations(&groups, &map, &gone).await?;
-                away.ended(&gone);
+                down.ended(&gone);
             }
             Ok(())
         })
@@ -50,26 +50,26 @@ pub(super) async fn run(groups: Arc<Groups>, job: Job) {
 
 /// The nodes that this leader has seen as down.
 #[derive(Default)]
-struct Away(BTreeMap<NodeId, Gone>);
+struct DownNodes(BTreeMap<NodeId, Outage>);
 
-struct Gone {
+struct Outage {
     since: Instant,
     /// When the node's incarnations were last closed.
     ended: Option<Instant>,
 }
 
-impl Away {
+impl DownNodes {
     /// Returns the nodes whose writes should no longer be awaited, because they are lost, removed,
     /// or down for a long time. Lost and removed nodes are returned again periodically, since one
     /// that didn't know of its removal may have started another incarnation.
-    fn long_gone(&mut self, nodes: &BTreeMap<NodeId, Node>) -> Vec<NodeId> {
+    fn due_for_cleanup(&mut self, nodes: &BTreeMap<NodeId, Node>) -> Vec<NodeId> {
         let is_down = |id: &NodeId| {
             let node = nodes.get(id);
             node.is_some_and(|node| node.state != NodeState::NodeUp)
         };
         self.0.retain(|id, _| is_down(id));
         for id in nodes.keys().filter(|id| is_down(id)) {
-            self.0.entry(*id).or_insert(Gone { since: Instant::now(), ended: None });
+            self.0.entry(*id).or_insert(Outage { since: Instant::now(), ended: None });
         }
         let is_over = |id: &NodeId| {
             let node = nodes.get(id);
@@ -141,7 +141,7 @@ mod tests {
 
     /// An open incarnation of a drained node would block all shard moves for ten minutes.
     #[tokio::test(start_paused = true)]
-    async fn lives_of_nodes_that_are_out_end_at_once() {
+    async fn incarnations_of_lost_and_removed_nodes_end_at_once() {
         let row = |id, state, lost| Node { lost, ..node(id, state) };
         let nodes = [
             row(1, NodeState::NodeUp, false),
@@ -150,15 +150,15 @@ mod tests {
             row(4, NodeState::NodeRemoved, false),
         ];
         let nodes: BTreeMap<NodeId, Node> = nodes.map(|node| (node.id, node)).into();
-        let mut away = Away::default();
-        assert_eq!(away.long_gone(&nodes), [NodeId(3), NodeId(4)]);
-        away.ended(&[NodeId(4)]);
-        assert_eq!(away.long_gone(&nodes), [NodeId(3)]);
+        let mut down = DownNodes::default();
+        assert_eq!(down.due_for_cleanup(&nodes), [NodeId(3), NodeId(4)]);
+        down.ended(&[NodeId(4)]);
+        assert_eq!(down.due_for_cleanup(&nodes), [NodeId(3)]);
         tokio::time::advance(INCARNATIONS_END_AFTER + EVERY).await;
-        assert_eq!(away.long_gone(&nodes), [NodeId(2), NodeId(3), NodeId(4)]);
-        away.ended(&[NodeId(2), NodeId(3), NodeId(4)]);
-        assert_eq!(away.long_gone(&nodes), []);
+        assert_eq!(down.due_for_cleanup(&nodes), [NodeId(2), NodeId(3), NodeId(4)]);
+        down.ended(&[NodeId(2), NodeId(3), NodeId(4)]);
+        assert_eq!(down.due_for_cleanup(&nodes), []);
         tokio::time::advance(INCARNATIONS_END_AFTER + EVERY).await;
-        assert_eq!(away.long_gone(&nodes), [NodeId(3), NodeId(4)]);
+        assert_eq!(down.due_for_cleanup(&nodes), [NodeId(3), NodeId(4)]);
     }
 }

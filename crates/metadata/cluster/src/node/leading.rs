@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 /// The minimum tenure of a leader that is not the preferred one. It gives restarted nodes time to
 /// catch up.
-const STAYS: Duration = Duration::from_secs(30);
+const MIN_TENURE: Duration = Duration::from_secs(30);
 /// The interval between transfers to the preferred leader. It is long, because a node that keeps
 /// losing leadership has a persistent problem.
 const PREFER_EVERY: Duration = Duration::from_secs(600);
@@ -36,7 +36,7 @@ impl Leading {
     }
 
     /// Takes one step towards the membership in the map. A step is repeated until it takes effect.
-    pub(super) async fn tend(
+    pub(super) async fn reconcile(
         &mut self,
         groups: &Groups,
         group: &RaftGroup,
@@ -50,8 +50,8 @@ impl Leading {
         let may_vote = |node: &NodeId| voters.contains(node) || !is_lost(*node, map);
         let target: BTreeSet<NodeId> = named.iter().copied().filter(may_vote).collect();
         let members = group.members();
-        if row.former_voters.is_empty() && went_on_alone(&voters, &named, map) {
-            name_voters(groups, row, &voters).await;
+        if row.former_voters.is_empty() && map_names_lost_voters(&voters, &named, map) {
+            record_voters(groups, row, &voters).await;
         } else if let Some(new) = target.difference(&members).next() {
             let address = map.nodes.get(new).map(|node| node.cluster_address.clone());
             let address = address.unwrap_or_default();
@@ -90,7 +90,7 @@ impl Leading {
         let tried = self.handed_over.get(&row.id);
         let tried = tried.is_some_and(|at| at.elapsed() < PREFER_EVERY);
         let is_up = is_up && groups.capacities.may_lead(preferred);
-        if since.elapsed() < STAYS || tried || !is_up || !group.is_caught_up(preferred) {
+        if since.elapsed() < MIN_TENURE || tried || !is_up || !group.is_caught_up(preferred) {
             return;
         }
         if !group.is_quick(preferred).await {
@@ -106,7 +106,11 @@ impl Leading {
 /// Whether the map still names lost nodes that are not voters. Either an operator recovered the
 /// group without them (see [`crate::recovery`]), or they died before they became voters. The leader
 /// must correct the map, because the voter plan never replaces a majority that is down.
-fn went_on_alone(voters: &BTreeSet<NodeId>, named: &BTreeSet<NodeId>, map: &ClusterMap) -> bool {
+fn map_names_lost_voters(
+    voters: &BTreeSet<NodeId>,
+    named: &BTreeSet<NodeId>,
+    map: &ClusterMap,
+) -> bool {
     let mut missing = named.difference(voters);
     voters.is_subset(named) && voters != named && missing.all(|node| is_lost(*node, map))
 }
@@ -117,7 +121,7 @@ fn is_lost(node: NodeId, map: &ClusterMap) -> bool {
 }
 
 /// Records the group's actual voters in the map.
-async fn name_voters(groups: &Groups, row: &IndexGroup, voters: &BTreeSet<NodeId>) {
+async fn record_voters(groups: &Groups, row: &IndexGroup, voters: &BTreeSet<NodeId>) {
     let change = Command::SetIndexGroupVoters(SetIndexGroupVoters {
         index_group: row.id.0,
         voters: voters.iter().map(|node| node.0).collect(),

@@ -20,15 +20,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a removed node stays a learner, so that it learns of its removal.
-const FAREWELL: Duration = Duration::from_secs(3);
+const REMOVAL_GRACE: Duration = Duration::from_secs(3);
 
 /// How long an emptied node stays before it is removed. Meanwhile it tells load balancers that it
 /// is not ready and completes its open requests, because its peers stop answering it after the
 /// removal.
-const LAST_REQUESTS: Duration = Duration::from_secs(15);
+const DRAIN_TIME: Duration = Duration::from_secs(15);
 
 /// A voter change takes two log entries. One that is half done for this long was interrupted.
-const CUT_OFF_AFTER: Duration = Duration::from_secs(10);
+const INTERRUPTED_AFTER: Duration = Duration::from_secs(10);
 
 /// Reconciles the members and voters with the map.
 #[derive(Default)]
@@ -43,7 +43,7 @@ pub(super) struct Members {
 
 impl Members {
     /// Takes one step of each kind. A step that fails is retried in the next round.
-    pub(super) async fn keep(
+    pub(super) async fn reconcile(
         &mut self,
         groups: &Groups,
         control: &RaftGroup,
@@ -51,19 +51,19 @@ impl Members {
         map: &ClusterMap,
     ) {
         let for_votes = map_for_votes(map, &control.voters());
-        self.keep_control(control, &for_votes, view.is_rebalanced()).await;
-        keep_votes(groups, &for_votes, view.is_rebalanced()).await;
+        self.reconcile_control(control, &for_votes, view.is_rebalanced()).await;
+        reconcile_index_voters(groups, &for_votes, view.is_rebalanced()).await;
         adding::abandon(groups, map).await;
         self.remove_emptied(groups, control, map).await;
     }
 
     /// Gives every node a control replica, changes the control plane's voters, and drops the
     /// replicas of removed nodes.
-    async fn keep_control(&mut self, control: &RaftGroup, map: &ClusterMap, evens_out: bool) {
-        let there = map.nodes.values();
-        let there: Vec<&Node> = there.filter(|n| n.state != NodeState::NodeRemoved).collect();
+    async fn reconcile_control(&mut self, control: &RaftGroup, map: &ClusterMap, rebalance: bool) {
+        let present = map.nodes.values();
+        let present: Vec<&Node> = present.filter(|n| n.state != NodeState::NodeRemoved).collect();
         let members = control.members();
-        for node in there.iter().filter(|node| !members.contains(&node.id)) {
+        for node in present.iter().filter(|node| !members.contains(&node.id)) {
             let address = node.cluster_address.clone();
             let added = control.add_learner(node.id, PeerNode { address }).await;
             report("adding a replica of the control plane", node.id, added);
@@ -72,8 +72,8 @@ impl Members {
             return;
         }
         let before: BTreeSet<NodeId> = control.voters().into_iter().collect();
-        let mut after = votes(&before, &there);
-        if evens_out
+        let mut after = votes(&before, &present);
+        if rebalance
             && let Some(spread) =
                 spread_voters(&voting_nodes(map), &Vec::from_iter(after.iter().copied()))
         {
@@ -83,11 +83,11 @@ impl Members {
             change_voters(control, &before, &after).await;
             return;
         }
-        let is_there = |id: &NodeId| there.iter().any(|node| node.id == *id);
+        let is_present = |id: &NodeId| present.iter().any(|node| node.id == *id);
         self.removed.retain(|id, _| members.contains(id));
-        for gone in members.iter().filter(|id| !is_there(id)) {
+        for gone in members.iter().filter(|id| !is_present(id)) {
             let since = *self.removed.entry(*gone).or_insert_with(Instant::now);
-            if since.elapsed() > FAREWELL {
+            if since.elapsed() > REMOVAL_GRACE {
                 let removed = control.remove_learner(*gone).await;
                 report("removing a node's replica of the control plane", *gone, removed);
             }
@@ -103,7 +103,7 @@ impl Members {
             return true;
         }
         let since = *self.unsettled.get_or_insert_with(Instant::now);
-        if since.elapsed() > CUT_OFF_AFTER {
+        if since.elapsed() > INTERRUPTED_AFTER {
             self.unsettled = None;
             let settled = control.settle_votes().await;
             tracing::info!(
@@ -139,18 +139,18 @@ impl Members {
 
     /// Returns the emptied nodes that are down or have had time to complete their requests.
     fn emptied<'a>(&mut self, map: &'a ClusterMap, voters: &[NodeId]) -> Vec<&'a Node> {
-        let there = map.nodes.values();
-        let emptied = there.filter(|node| {
-            let is_there = node.state != NodeState::NodeRemoved && !voters.contains(&node.id);
-            is_there && map.has_given_all(node.id)
+        let present = map.nodes.values();
+        let emptied = present.filter(|node| {
+            let is_present = node.state != NodeState::NodeRemoved && !voters.contains(&node.id);
+            is_present && map.has_given_all(node.id)
         });
         let emptied: Vec<&Node> = emptied.collect();
         let is_emptied = |id: &NodeId| emptied.iter().any(|node| node.id == *id);
         self.emptied.retain(|id, _| is_emptied(id));
         let mut since = |node: &&Node| *self.emptied.entry(node.id).or_insert_with(Instant::now);
-        let may_go = emptied.iter().filter(|node| {
-            since(node).elapsed() >= LAST_REQUESTS || node.state != NodeState::NodeUp
-        });
+        let may_go = emptied
+            .iter()
+            .filter(|node| since(node).elapsed() >= DRAIN_TIME || node.state != NodeState::NodeUp);
         may_go.copied().collect()
     }
 }
@@ -180,9 +180,9 @@ async fn change_voters(control: &RaftGroup, before: &BTreeSet<NodeId>, after: &B
 
 /// Chooses the control plane's voters. Current voters are kept unless they are leaving, and
 /// vacancies go to nodes that are up.
-fn votes(before: &BTreeSet<NodeId>, there: &[&Node]) -> BTreeSet<NodeId> {
+fn votes(before: &BTreeSet<NodeId>, present: &[&Node]) -> BTreeSet<NodeId> {
     let stays = |node: &&&Node| node.leaving_since.is_none();
-    let staying: Vec<&&Node> = there.iter().filter(stays).collect();
+    let staying: Vec<&&Node> = present.iter().filter(stays).collect();
     let n = n_voters(staying.len());
     let is_staying = |id: &&NodeId| staying.iter().any(|node| node.id == **id);
     let mut after: BTreeSet<NodeId> = before.iter().filter(is_staying).copied().collect();
@@ -216,7 +216,7 @@ fn voting_nodes(map: &ClusterMap) -> Vec<VotingNode> {
 
 /// Assigns new voters to index groups whose voters are leaving, or to spread the groups over nodes
 /// that joined.
-async fn keep_votes(groups: &Groups, map: &ClusterMap, evens_out: bool) {
+async fn reconcile_index_voters(groups: &Groups, map: &ClusterMap, rebalance: bool) {
     if map.cluster.feature_level < 2 {
         return;
     }
@@ -224,7 +224,7 @@ async fn keep_votes(groups: &Groups, map: &ClusterMap, evens_out: bool) {
     let index_groups = map.index_groups.values();
     let now: Vec<_> = index_groups.map(|group| (group.id, group.voters.clone())).collect();
     let staying = nodes.iter().filter(|node| !node.leaves).count();
-    let plan = match evens_out {
+    let plan = match rebalance {
         true => plan_votes(&nodes, &now, n_voters(staying)),
         false => plan_needed_votes(&nodes, &now, n_voters(staying)),
     };
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_gives_its_vote_to_one_who_stays() {
+    fn leaving_voters_are_replaced() {
         let set = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
         let check = |before: &[u64], leaving: &[u64], expected: &[u64]| {
             let nodes = (1..=4).map(|id| Node {
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_has_given_all_away_ends_its_last_requests() {
+    async fn an_emptied_node_drains_before_it_is_removed() {
         let node = |id, state| Node {
             leaving_since: (id != 1).then_some(TimestampMs(1)),
             ..node(id, state)
@@ -317,11 +317,11 @@ mod tests {
             emptied.iter().map(|node| node.id.0).collect::<Vec<_>>()
         };
         assert_eq!(go(&[1, 4]), [3]);
-        tokio::time::advance(LAST_REQUESTS).await;
+        tokio::time::advance(DRAIN_TIME).await;
         assert_eq!(go(&[1, 4]), [2, 3]);
         // The timer starts when the node holds nothing, which includes its vote.
         assert_eq!(go(&[1]), [2, 3]);
-        tokio::time::advance(LAST_REQUESTS).await;
+        tokio::time::advance(DRAIN_TIME).await;
         assert_eq!(go(&[1]), [2, 3, 4]);
     }
 }

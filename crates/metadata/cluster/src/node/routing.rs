@@ -17,7 +17,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// How long the local replica may take to confirm, or a peer to answer a query, before another node
 /// is tried. The replica or peer may be catching up, paused, or silently gone.
-const PATIENCE: Duration = Duration::from_secs(1);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The last known leaders of the groups that have no local replica.
 #[derive(Default)]
@@ -101,7 +101,7 @@ impl Groups {
             group.confirm(self.read_timeout).await?;
             return Ok(Some(group));
         }
-        match group.confirm(PATIENCE.min(self.read_timeout)).await {
+        match group.confirm(ATTEMPT_TIMEOUT.min(self.read_timeout)).await {
             Ok(()) => Ok(Some(group)),
             // A node whose replica has failed forwards its queries until it exits.
             Err(MetadataError::Unavailable { .. } | MetadataError::Fatal { .. }) => Ok(None),
@@ -124,7 +124,7 @@ impl Groups {
                 if left.is_zero() {
                     break;
                 }
-                let allowed = left.min(PATIENCE);
+                let allowed = left.min(ATTEMPT_TIMEOUT);
                 let requested = self.ask(plane, node, Question::Query(query.clone()), allowed);
                 match requested.await {
                     Ok(Some(Reply::Done(answer))) => return Ok(answer),
@@ -188,7 +188,7 @@ impl Groups {
     ) -> Result<Option<Reply>, ()> {
         let peer = Peer { plane, node, address: String::new() };
         let mut asking = std::pin::pin!(self.transport.ask(&peer, question, allowed));
-        let answer = match tokio::time::timeout(PATIENCE, &mut asking).await {
+        let answer = match tokio::time::timeout(ATTEMPT_TIMEOUT, &mut asking).await {
             Ok(answer) => answer,
             Err(_) => {
                 // Clearing the hint keeps other requests from waiting for the same node.

@@ -18,7 +18,7 @@ const EVERY: Duration = Duration::from_secs(5);
 
 /// A leader keeps a group for at least this long, however slow it is. An attempted transfer
 /// restarts the timer.
-const STAYS: Duration = Duration::from_secs(30);
+const MIN_TENURE: Duration = Duration::from_secs(30);
 
 /// Runs on every node.
 pub(super) async fn run(groups: Arc<Groups>, job: Job) {
@@ -32,13 +32,13 @@ async fn check(groups: &Groups, led: &mut Led) -> Result<(), Failure> {
     let leading = groups.all().into_iter().filter(|group| group.leads());
     let leading: Vec<_> = leading.collect();
     let now = groups.deps.clock.monotonic();
-    led.look(leading.iter().map(|group| group.plane()), now);
+    led.observe(leading.iter().map(|group| group.plane()), now);
     let Some(own) = groups.deps.writer.slow_flush() else {
         return Ok(());
     };
     for group in leading {
         let plane = group.plane();
-        if !led.may_go(plane, now) {
+        if !led.may_transfer(plane, now) {
             continue;
         }
         if let Some(faster) = group.faster_voter(own).await {
@@ -58,7 +58,7 @@ struct Led {
 
 impl Led {
     /// Starts the timer of newly led groups, and forgets those that are no longer led.
-    fn look(&mut self, leading: impl Iterator<Item = Plane>, now: Duration) {
+    fn observe(&mut self, leading: impl Iterator<Item = Plane>, now: Duration) {
         let before = std::mem::take(&mut self.since);
         let since = |plane: &Plane| before.get(plane).copied().unwrap_or(now);
         self.since = leading.map(|plane| (plane, since(&plane))).collect();
@@ -68,9 +68,9 @@ impl Led {
         self.since.insert(plane, now);
     }
 
-    fn may_go(&self, plane: Plane, now: Duration) -> bool {
+    fn may_transfer(&self, plane: Plane, now: Duration) -> bool {
         let since = self.since.get(&plane);
-        since.is_some_and(|since| now.saturating_sub(*since) >= STAYS)
+        since.is_some_and(|since| now.saturating_sub(*since) >= MIN_TENURE)
     }
 }
 
@@ -82,26 +82,26 @@ mod tests {
 
     /// Otherwise leadership would rotate every few seconds when all logs are slow.
     #[test]
-    fn leadership_stays_for_a_while_where_it_came_to() {
+    fn a_new_leader_keeps_its_group_for_the_minimum_tenure() {
         let (clock, mut led) = (ManualClock::default(), Led::default());
         let (old, new) = (Plane::Control, Plane::Index(IndexGroupId(1)));
-        led.look([old].into_iter(), clock.monotonic());
-        assert!(!led.may_go(old, clock.monotonic()));
-        clock.advance(STAYS);
-        led.look([old, new].into_iter(), clock.monotonic());
-        assert!(led.may_go(old, clock.monotonic()));
-        assert!(!led.may_go(new, clock.monotonic()));
+        led.observe([old].into_iter(), clock.monotonic());
+        assert!(!led.may_transfer(old, clock.monotonic()));
+        clock.advance(MIN_TENURE);
+        led.observe([old, new].into_iter(), clock.monotonic());
+        assert!(led.may_transfer(old, clock.monotonic()));
+        assert!(!led.may_transfer(new, clock.monotonic()));
 
         // A failed transfer is not retried at once.
         led.begin(old, clock.monotonic());
-        assert!(!led.may_go(old, clock.monotonic()));
-        clock.advance(STAYS);
-        led.look([old].into_iter(), clock.monotonic());
-        assert!(led.may_go(old, clock.monotonic()));
+        assert!(!led.may_transfer(old, clock.monotonic()));
+        clock.advance(MIN_TENURE);
+        led.observe([old].into_iter(), clock.monotonic());
+        assert!(led.may_transfer(old, clock.monotonic()));
 
         // Leadership was lost and regained.
-        led.look(std::iter::empty(), clock.monotonic());
-        led.look([old].into_iter(), clock.monotonic());
-        assert!(!led.may_go(old, clock.monotonic()));
+        led.observe(std::iter::empty(), clock.monotonic());
+        led.observe([old].into_iter(), clock.monotonic());
+        assert!(!led.may_transfer(old, clock.monotonic()));
     }
 }

@@ -14,14 +14,14 @@ use tokio::time::Instant;
 const FIRST_WAIT: Duration = Duration::from_secs(2);
 const LONGEST_WAIT: Duration = Duration::from_secs(30);
 /// A node's backoff is reset after it has been up for this long.
-const FORGIVEN_AFTER: Duration = Duration::from_secs(60);
+const RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// The control leader's backoff state. A new leader starts without any.
 #[derive(Debug, Default)]
-pub(super) struct SlowNodes(BTreeMap<NodeId, Past>);
+pub(super) struct SlowNodes(BTreeMap<NodeId, Backoff>);
 
 #[derive(Debug)]
-struct Past {
+struct Backoff {
     wait: Duration,
     /// When the node began to respond continuously.
     answers_since: Option<Instant>,
@@ -34,30 +34,31 @@ impl SlowNodes {
     pub(super) fn was_slow(&mut self, node: NodeId) {
         let wait = match self.0.get(&node) {
             None => FIRST_WAIT,
-            Some(past) => match past.up_since {
-                None => past.wait,
-                Some(up) if up.elapsed() < FORGIVEN_AFTER => (past.wait * 2).min(LONGEST_WAIT),
+            Some(backoff) => match backoff.up_since {
+                None => backoff.wait,
+                Some(up) if up.elapsed() < RESET_AFTER => (backoff.wait * 2).min(LONGEST_WAIT),
                 Some(_) => FIRST_WAIT,
             },
         };
-        let past = Past { wait, answers_since: None, up_since: None };
-        self.0.insert(node, past);
+        let backoff = Backoff { wait, answers_since: None, up_since: None };
+        self.0.insert(node, backoff);
     }
 
     /// Whether a node that is down may be marked as up. Call this in every round, so that gaps in
     /// its responses are noticed.
     pub(super) fn may_return(&mut self, node: NodeId, answers: bool) -> bool {
-        let Some(past) = self.0.get_mut(&node).filter(|past| past.up_since.is_none()) else {
+        let Some(backoff) = self.0.get_mut(&node).filter(|backoff| backoff.up_since.is_none())
+        else {
             return answers;
         };
         if !answers {
-            past.answers_since = None;
+            backoff.answers_since = None;
             return false;
         }
-        let since = past.answers_since.get_or_insert_with(Instant::now);
-        let is_steady = since.elapsed() >= past.wait;
+        let since = backoff.answers_since.get_or_insert_with(Instant::now);
+        let is_steady = since.elapsed() >= backoff.wait;
         if is_steady {
-            past.up_since = Some(Instant::now());
+            backoff.up_since = Some(Instant::now());
         }
         is_steady
     }
@@ -88,7 +89,7 @@ mod tests {
             assert_eq!(returns_after(&mut nodes).await, expected);
             tokio::time::advance(Duration::from_secs(9)).await;
         }
-        tokio::time::advance(FORGIVEN_AFTER).await;
+        tokio::time::advance(RESET_AFTER).await;
         nodes.was_slow(NODE);
         assert_eq!(returns_after(&mut nodes).await, 2);
     }

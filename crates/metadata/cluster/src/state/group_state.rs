@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::fatal::FatalHook;
 use crate::format::{Applied, FormatError};
 use crate::keys;
-use crate::log::Patience;
+use crate::log::SpaceRetry;
 use crate::types::{
     BatchOutcome, COMMAND_POSITION_BITS, CommandBatch, Entry, LogId, Payload, SnapshotMeta,
     StoredMembership,
@@ -47,7 +47,7 @@ pub(crate) struct GroupState {
     /// Generation of the rows in use. Held for reading while a view is made, for writing while a
     /// snapshot takes the place of the rows: a view never looks at the wrong ones.
     generation: RwLock<u32>,
-    pub(super) patience: Patience,
+    pub(super) space_retry: SpaceRetry,
     /// Whether a snapshot is being taken in.
     pub(super) staging: Arc<AtomicBool>,
     pub(super) transfer: Mutex<Option<Transfer>>,
@@ -77,7 +77,7 @@ impl GroupState {
             machine,
             generation: RwLock::new(applied.generation),
             applied: Mutex::new(applied),
-            patience: Patience::default(),
+            space_retry: SpaceRetry::default(),
             staging: Arc::default(),
             transfer: Mutex::default(),
             fatal,
@@ -127,7 +127,7 @@ impl GroupState {
 
     /// Applying no longer waits while the store has no space, but fails. For the end of the node.
     pub(crate) fn stop_waiting(&self) {
-        self.patience.give_up();
+        self.space_retry.give_up();
     }
 
     /// What was applied last, and the membership in it.
@@ -235,7 +235,7 @@ impl GroupState {
                 None => batch.delete(keys::ROWS, key),
             }
         }
-        self.patience.insist(|| self.write_mark(applied, batch.clone(), Durability::Buffered))
+        self.space_retry.run(|| self.write_mark(applied, batch.clone(), Durability::Buffered))
     }
 
     fn apply_batch(
@@ -321,7 +321,7 @@ impl GroupState {
             *in_use = generation;
             Ok(())
         };
-        blocking(|| self.patience.insist(replace)).map_err(|e| self.fail(e))
+        blocking(|| self.space_retry.run(replace)).map_err(|e| self.fail(e))
     }
 
     /// A store that fails a write has failed for good. A lack of space is waited out, except by a node that is ending

@@ -159,6 +159,6 @@ impl GroupState {
         let batch = std::mem::take(&mut intake.batch);
         let write = || self.kv().write(batch.clone(), Durability::Buffered);
         // Told here: to the sender it is a snapshot that did not arrive, and it would send the next one for ever.
-        self.patience.insist(write).map_err(|e| self.fail(e))
+        self.space_retry.run(write).map_err(|e| self.fail(e))
     }
 }

@@ -52,7 +52,7 @@ async fn a_group_that_has_voted_and_has_no_log_begins() {
     started.unwrap().shutdown().await;
 }
 
-/// Nobody judged the leader: whom the one before it had recorded as down was down for as long as it led.
+/// A leader that its predecessor marked as down must mark itself as up, since no other node will.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_leads_is_up() {
     let kv: Arc<dyn Kv> = Arc::new(MemKv::new());

@@ -1,6 +1,6 @@
 //! Followers that need a snapshot.
 
-use super::mesh::{Cluster, Net, patient_cluster_over};
+use super::mesh::{Cluster, Net, long_timeout_cluster_over};
 use super::support::{Room, TightKv};
 use crate::network::{Calls, PeerService};
 use bytes::Bytes;
@@ -139,7 +139,7 @@ async fn write_large(cluster: &Cluster, n: usize) {
 async fn with_a_member_behind() -> (Cluster, usize) {
     let stores = [TightKv::new(), TightKv::new(), TightKv::new()];
     stores.iter().for_each(|kv| kv.set(Room::Removals));
-    let cluster = patient_cluster_over(stores.map(|kv| kv as Arc<dyn Kv>)).await;
+    let cluster = long_timeout_cluster_over(stores.map(|kv| kv as Arc<dyn Kv>)).await;
     cluster.write("first".into()).await;
     let behind = (cluster.leader().await + 1) % 3;
     cluster.cut(behind);

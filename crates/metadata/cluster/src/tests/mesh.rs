@@ -154,7 +154,7 @@ pub(super) struct Cluster {
 const QUICK: Timing = Timing { heartbeat_ms: 50, election_min_ms: 200, election_max_ms: 400 };
 
 /// Nobody stands for election because time has passed.
-const PATIENT: Timing =
+const LONG_TIMEOUTS: Timing =
     Timing { heartbeat_ms: 50, election_min_ms: 3_600_000, election_max_ms: 7_200_000 };
 
 fn settings(timing: Timing) -> Settings {
@@ -208,12 +208,12 @@ pub(super) async fn cluster_over(stores: [Arc<dyn Kv>; 3]) -> Cluster {
 }
 
 /// A cluster that the first member leads for as long as nobody takes it for gone.
-pub(super) async fn patient_cluster() -> Cluster {
-    patient_cluster_over(stores()).await
+pub(super) async fn long_timeout_cluster() -> Cluster {
+    long_timeout_cluster_over(stores()).await
 }
 
-pub(super) async fn patient_cluster_over(stores: [Arc<dyn Kv>; 3]) -> Cluster {
-    let cluster = cluster_with(stores, PATIENT).await;
+pub(super) async fn long_timeout_cluster_over(stores: [Arc<dyn Kv>; 3]) -> Cluster {
+    let cluster = cluster_with(stores, LONG_TIMEOUTS).await;
     let first = cluster.members[0].group.raft();
     first.trigger().elect(false).await.unwrap();
     cluster

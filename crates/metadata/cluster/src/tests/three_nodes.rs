@@ -1,6 +1,6 @@
 //! That our log, state and snapshots do what openraft asks of them when leaders change and followers fall behind.
 
-use super::mesh::{Cluster, Mesh, Net, cluster, cluster_over, member, patient_cluster};
+use super::mesh::{Cluster, Mesh, Net, cluster, cluster_over, long_timeout_cluster, member};
 use super::support::{PLANE, Room, TightKv};
 use crate::LedGroup;
 use crate::recovery::go_on_alone;
@@ -44,10 +44,11 @@ async fn leaders_come_and_go_and_nothing_acknowledged_is_lost() {
     cluster.check_alive();
 }
 
-/// Writes waited for two seconds after a node was killed, though its machine said at once that it was gone.
+/// Writes must not wait two seconds for a killed node whose machine reports at once that it is
+/// gone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_is_gone_is_not_waited_for() {
-    let cluster = patient_cluster().await;
+    let cluster = long_timeout_cluster().await;
     cluster.write("before".into()).await;
     cluster.cut(0);
     cluster.take_for_gone(&[1, 2], 0);
@@ -58,7 +59,7 @@ async fn a_leader_that_is_gone_is_not_waited_for() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_broken_line_deposes_nobody() {
-    let cluster = patient_cluster().await;
+    let cluster = long_timeout_cluster().await;
     cluster.write("before".into()).await;
     let term = cluster.members[0].log.vote();
     cluster.take_for_gone(&[1], 0);
@@ -293,7 +294,7 @@ async fn a_node_learns_that_its_clock_is_wrong() {
 /// The leader died between the two entries of such a change: both majorities had to agree from then on, for good.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_of_votes_that_was_cut_off_is_ended() {
-    let cluster = patient_cluster().await;
+    let cluster = long_timeout_cluster().await;
     cluster.write("before".into()).await;
     let group = &cluster.members[0].group;
     let voters = [BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2])];

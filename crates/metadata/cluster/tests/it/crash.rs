@@ -39,7 +39,7 @@ async fn restarts(n: u64, guard_dirs: Vec<PathBuf>, keep: impl Fn(&MemKv, u64) -
                 }
             });
         }
-        // The moment of the cut differs from incarnation to incarnation.
+        // The moment of the cut differs between runs.
         while acknowledged.lock().len() < known.len() + 40 + 17 * incarnation as usize {
             tokio::task::yield_now().await;
         }

@@ -3,23 +3,23 @@ use lakeport_kv::Error;
 use parking_lot::{Condvar, Mutex};
 use std::time::Duration;
 
-/// Pause between two tries: short beside what it takes to free space, long beside a try.
+/// The pause between attempts: shorter than it takes to free space, but longer than an attempt.
 const RETRY: Duration = Duration::from_millis(200);
 
 /// Waits for space. A store that has none has changed nothing and goes on later, so what a group has
 /// to write waits as well: a log that gave up would end the node, and nothing could be deleted.
 #[derive(Default)]
-pub(crate) struct Patience {
+pub(crate) struct SpaceRetry {
     given_up: Mutex<bool>,
     changed: Condvar,
 }
 
-impl Patience {
+impl SpaceRetry {
     /// Does a write, and does it again for as long as the store has no space for it. Blocks.
     ///
     /// # Errors
     /// As the write. [`Error::OutOfSpace`] only after [`Self::give_up`].
-    pub(crate) fn insist(&self, mut write: impl FnMut() -> Result<(), Error>) -> Result<(), Error> {
+    pub(crate) fn run(&self, mut write: impl FnMut() -> Result<(), Error>) -> Result<(), Error> {
         let mut waited = false;
         loop {
             let error = match write() {

@@ -5,9 +5,9 @@
 //! continues where its predecessor stopped. The down state is advisory: writes expect fewer shards
 //! because of it, but it never causes a deletion.
 
-use super::farewell::{Farewells, Seen};
 use super::groups::Groups;
 use super::members::Members;
+use super::shutdown_notice::{Observation, ShutdownNotices};
 use super::slow_nodes::SlowNodes;
 use crate::group::{MemberAck, RaftGroup};
 use lakeport_jobs::Job;
@@ -32,13 +32,13 @@ const UP_WITHIN: Duration = Duration::from_secs(1);
 /// Runs on every node, but acts only on the control leader.
 pub(super) async fn run(groups: Arc<Groups>, job: Job) {
     let mut led_for = Duration::ZERO;
-    let mut farewells = Farewells::default();
+    let mut notices = ShutdownNotices::default();
     let mut slow = SlowNodes::default();
     let mut members = Members::default();
     loop {
         job.round_after(EVERY, async {
             let Some(control) = groups.local(Plane::Control).filter(|group| group.leads()) else {
-                (led_for, farewells, slow) = Default::default();
+                (led_for, notices, slow) = Default::default();
                 return Ok(());
             };
             led_for += EVERY;
@@ -46,15 +46,15 @@ pub(super) async fn run(groups: Arc<Groups>, job: Job) {
             let Some(map) = view.map()? else {
                 return Ok(());
             };
-            members.keep(&groups, &control, &view, &map).await;
+            members.reconcile(&groups, &control, &view, &map).await;
             let has_unbound = view.has_unbound_tables().unwrap_or_default();
             if let Ok(hold) = FEATURE_LEVEL_HOLD.try_get(&view) {
                 raise_level(&groups, &map, hold, has_unbound).await;
             }
             // Until then, nodes may not have had time to respond to this leader.
             let knows_all = led_for > DOWN_AFTER;
-            let past = (&mut farewells, &mut slow);
-            judge(&groups, &control, &map, past, knows_all).await;
+            let past = (&mut notices, &mut slow);
+            update_node_states(&groups, &control, &map, past, knows_all).await;
             Ok(())
         })
         .await;
@@ -64,13 +64,13 @@ pub(super) async fn run(groups: Arc<Groups>, job: Job) {
 /// Raises the feature level to the highest one that all nodes support, as after a rolling upgrade.
 /// That rules out a downgrade, so the level stops at the operator's `hold`. A level's migration may
 /// take several commands, so the command is repeated while `has_pending_work` is set.
-async fn raise_level(groups: &Groups, map: &ClusterMap, hold: Option<u32>, is_left: bool) {
+async fn raise_level(groups: &Groups, map: &ClusterMap, hold: Option<u32>, has_pending_work: bool) {
     let nodes = map.nodes.values();
     let nodes = nodes.filter(|node| node.state != NodeState::NodeRemoved && !node.lost);
     let common = nodes.map(|node| node.feature_level).min();
     let common = common.map(|common| hold.map_or(common, |hold| common.min(hold)));
     let now = map.cluster.feature_level;
-    let Some(level) = common.filter(|level| *level > now || is_left) else {
+    let Some(level) = common.filter(|level| *level > now || has_pending_work) else {
         return;
     };
     let raise = RaiseFeatureLevel { feature_level: level };
@@ -95,11 +95,11 @@ struct Signs {
 }
 
 /// Marks nodes as up or down according to their liveness.
-async fn judge(
+async fn update_node_states(
     groups: &Groups,
     control: &RaftGroup,
     map: &ClusterMap,
-    (farewells, slow): (&mut Farewells, &mut SlowNodes),
+    (notices, slow): (&mut ShutdownNotices, &mut SlowNodes),
     knows_all: bool,
 ) {
     let mut acks = control.acks();
@@ -115,7 +115,7 @@ async fn judge(
         let Some(known) = map.nodes.get(&node) else {
             continue;
         };
-        farewells.learn(Seen {
+        notices.learn(Observation {
             node,
             is_up: known.state == NodeState::NodeUp,
             answers: signs.answers(),
@@ -127,10 +127,10 @@ async fn judge(
             continue;
         };
         match state {
-            NodeState::NodeUp if farewells.is_leaving(node) || !is_steady => continue,
+            NodeState::NodeUp if notices.is_leaving(node) || !is_steady => continue,
             NodeState::NodeUp => {}
             _ => {
-                farewells.not_said(node);
+                notices.mark_silent(node);
                 if !signs.is_away {
                     slow.was_slow(node);
                 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 /// How long a shutdown waits for its notice to be committed. That never happens when all nodes stop
 /// at once.
-const SAID_WITHIN: Duration = Duration::from_secs(2);
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node may keep responding after its shutdown notice. This exceeds the listener's drain
 /// time of five minutes. A draining node that was marked as up would be given leadership again just
 /// before it exits.
@@ -23,8 +23,8 @@ const RECORDED_WITHIN: Duration = Duration::from_secs(40);
 
 impl Groups {
     /// Records this node as down, unless no other node is up.
-    pub(super) async fn say_farewell(&self) {
-        match tokio::time::timeout(SAID_WITHIN, self.record_down()).await {
+    pub(super) async fn announce_shutdown(&self) {
+        match tokio::time::timeout(NOTICE_TIMEOUT, self.record_down()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 tracing::warn!(%error, "failed to announce the shutdown to other nodes")
@@ -56,10 +56,10 @@ impl Groups {
 /// Tracks the nodes that marked themselves as down. They keep responding while they drain, which
 /// must not mark them as up again.
 #[derive(Debug, Default)]
-pub(super) struct Farewells {
+pub(super) struct ShutdownNotices {
     /// The nodes that were up at this leader's last check.
     up: BTreeSet<NodeId>,
-    said: BTreeMap<NodeId, Instant>,
+    announced: BTreeMap<NodeId, Instant>,
     /// The nodes that this leader found silent, and when. Its proposal to mark one as down may
     /// commit late, and must not be mistaken for a shutdown notice.
     silent: BTreeMap<NodeId, Instant>,
@@ -67,31 +67,31 @@ pub(super) struct Farewells {
 
 /// What the control leader observes of a node in one round.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Seen {
+pub(super) struct Observation {
     pub(super) node: NodeId,
     /// Whether committed state records the node as up.
     pub(super) is_up: bool,
     pub(super) answers: bool,
 }
 
-impl Farewells {
+impl ShutdownNotices {
     /// A node that changes from up to down while it still responds has sent a shutdown notice,
     /// unless this leader marked it as down.
-    pub(super) fn learn(&mut self, seen: Seen) {
-        let Seen { node, .. } = seen;
+    pub(super) fn learn(&mut self, seen: Observation) {
+        let Observation { node, .. } = seen;
         if seen.is_up {
             self.up.insert(node);
         } else if self.up.remove(&node) && seen.answers && !self.was_silent(node) {
-            self.said.insert(node, Instant::now());
+            self.announced.insert(node, Instant::now());
             return;
         }
         if seen.is_up || !seen.answers {
-            self.said.remove(&node);
+            self.announced.remove(&node);
         }
     }
 
     /// Notes that the leader itself is marking the node as down.
-    pub(super) fn not_said(&mut self, node: NodeId) {
+    pub(super) fn mark_silent(&mut self, node: NodeId) {
         self.up.remove(&node);
         self.silent.insert(node, Instant::now());
     }
@@ -103,8 +103,8 @@ impl Farewells {
 
     /// Whether a node is draining after its shutdown notice.
     pub(super) fn is_leaving(&self, node: NodeId) -> bool {
-        let said = self.said.get(&node);
-        said.is_some_and(|since| since.elapsed() < GONE_WITHIN)
+        let announced = self.announced.get(&node);
+        announced.is_some_and(|since| since.elapsed() < GONE_WITHIN)
     }
 }
 
@@ -113,12 +113,12 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn who_says_farewell_is_back_only_after_it_was_silent() {
+    async fn a_draining_node_is_up_again_only_after_it_was_silent() {
         let node = NodeId(1);
-        let mut farewells = Farewells::default();
+        let mut notices = ShutdownNotices::default();
         let mut check = |is_up, answers, is_leaving| {
-            farewells.learn(Seen { node, is_up, answers });
-            assert_eq!(farewells.is_leaving(node), is_leaving, "{is_up} {answers}");
+            notices.learn(Observation { node, is_up, answers });
+            assert_eq!(notices.is_leaving(node), is_leaving, "{is_up} {answers}");
         };
         // The node was down before this leader took over, so there was no notice.
         check(false, true, false);
@@ -133,28 +133,28 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_the_leader_found_out_itself_is_no_farewell_and_none_lasts_for_ever() {
+    async fn a_detected_failure_is_not_a_notice_and_notices_expire() {
         let (silent, leaving) = (NodeId(1), NodeId(2));
-        let mut farewells = Farewells::default();
+        let mut notices = ShutdownNotices::default();
         for is_up in [true, false] {
             for node in [silent, leaving] {
-                farewells.learn(Seen { node, is_up, answers: true });
+                notices.learn(Observation { node, is_up, answers: true });
             }
-            farewells.not_said(silent);
+            notices.mark_silent(silent);
         }
-        assert!(!farewells.is_leaving(silent) && farewells.is_leaving(leaving));
+        assert!(!notices.is_leaving(silent) && notices.is_leaving(leaving));
         // The leader's proposal commits only after the node was seen as up again.
         for is_up in [true, false] {
-            farewells.learn(Seen { node: silent, is_up, answers: true });
+            notices.learn(Observation { node: silent, is_up, answers: true });
         }
-        assert!(!farewells.is_leaving(silent));
+        assert!(!notices.is_leaving(silent));
         // After that window, the node's own notice counts again.
         tokio::time::advance(RECORDED_WITHIN).await;
         for is_up in [true, false] {
-            farewells.learn(Seen { node: silent, is_up, answers: true });
+            notices.learn(Observation { node: silent, is_up, answers: true });
         }
-        assert!(farewells.is_leaving(silent));
+        assert!(notices.is_leaving(silent));
         tokio::time::advance(GONE_WITHIN).await;
-        assert!(!farewells.is_leaving(leaving));
+        assert!(!notices.is_leaving(leaving));
     }
 }
