@@ -3,7 +3,9 @@
 use crate::space::{check_room_for_store, fits_twice};
 use crate::{Home, Occupancy, read_small_file, swap_file};
 use crate::{RocksKv, RocksOptions};
-use lakeport_kv::{CopyPlace, Look, MIRROR, MirrorOptions, MirrorReport, MirroredKv, WitnessPlace};
+use lakeport_kv::{
+    CopyPlace, Look, MIRROR, MirrorOptions, MirrorReport, MirroredKv, WitnessLocation,
+};
 use lakeport_kv::{Error, Family, Kv};
 use parking_lot::Mutex;
 use std::io;
@@ -31,25 +33,25 @@ pub fn open_mirror(
     families: &[Family],
     options: RocksMirrorOptions,
 ) -> Result<(MirroredKv, MirrorReport), Error> {
-    let place = |dir| RocksKv::copy_place(dir, families, options.rocks.clone());
-    let places = copies.into_iter().map(place).collect();
+    let location = |dir| RocksKv::copy_place(dir, families, options.rocks.clone());
+    let locations = copies.into_iter().map(location).collect();
     let witnesses = options.witness_dirs.into_iter().map(RocksKv::witness_place).collect();
-    MirroredKv::open_places(places, witnesses, families, options.mirror)
+    MirroredKv::open_locations(locations, witnesses, families, options.mirror)
 }
 
 impl RocksKv {
-    /// A directory as a place for a copy, for [`MirroredKv::set_place`]. Touches nothing.
+    /// Wraps a directory as a copy's location, for [`MirroredKv::set_place`]. Does no I/O.
     pub fn copy_place(
         dir: PathBuf,
         families: &[Family],
         options: RocksOptions,
     ) -> Arc<dyn CopyPlace> {
         let stored = families.iter().copied().chain([MIRROR]).collect();
-        Arc::new(RocksPlace::new(dir, stored, options))
+        Arc::new(RocksLocation::new(dir, stored, options))
     }
 
-    /// A directory as a place for a witness file, for [`MirroredKv::add_witness`].
-    pub fn witness_place(dir: PathBuf) -> Arc<dyn WitnessPlace> {
+    /// Wraps a directory as a witness file's location, for [`MirroredKv::add_witness`].
+    pub fn witness_place(dir: PathBuf) -> Arc<dyn WitnessLocation> {
         Arc::new(WitnessDir::new(dir))
     }
 
@@ -72,7 +74,7 @@ fn failed_in(dir: &Path, error: &io::Error) -> Error {
 
 /// A directory, on a drive that may come and go, for a copy in RocksDB. The directory itself is
 /// never made here: on an unmounted drive it is missing, and must not be made on the drive below.
-struct RocksPlace {
+struct RocksLocation {
     witness: WitnessDir,
     families: Vec<Family>,
     options: RocksOptions,
@@ -96,7 +98,7 @@ impl WitnessDir {
     }
 }
 
-impl RocksPlace {
+impl RocksLocation {
     fn new(dir: PathBuf, families: Vec<Family>, options: RocksOptions) -> Self {
         Self {
             witness: WitnessDir::new(dir),
@@ -118,7 +120,7 @@ impl RocksPlace {
     }
 }
 
-impl RocksPlace {
+impl RocksLocation {
     fn look_into(&self, home: &Arc<Home>) -> Result<Look, Error> {
         if home.occupancy() == Occupancy::Blank {
             return Ok(Look::Blank);
@@ -133,7 +135,7 @@ impl RocksPlace {
     }
 }
 
-impl WitnessPlace for WitnessDir {
+impl WitnessLocation for WitnessDir {
     fn name(&self) -> String {
         self.dir.display().to_string()
     }
@@ -148,7 +150,7 @@ impl WitnessPlace for WitnessDir {
     }
 }
 
-impl WitnessPlace for RocksPlace {
+impl WitnessLocation for RocksLocation {
     fn name(&self) -> String {
         self.witness.name()
     }
@@ -162,7 +164,7 @@ impl WitnessPlace for RocksPlace {
     }
 }
 
-impl CopyPlace for RocksPlace {
+impl CopyPlace for RocksLocation {
     fn look(&self) -> Look {
         if !self.witness.dir.is_dir() {
             let reason = "no such directory".into();

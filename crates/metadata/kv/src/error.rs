@@ -107,7 +107,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the store that said this never serves again before it is opened again.
+    /// Whether the store that returned this error is unusable until it is reopened.
     pub fn is_final(&self) -> bool {
         matches!(self, Self::Failed { .. } | Self::WriteUnknown { .. })
     }

@@ -25,6 +25,6 @@ pub use kv::{Direction, Durability, Family, Kv, RowIter, Rows};
 pub use mem::MemKv;
 pub use mirror::{
     CopyPlace, CopyReport, CopyState, Look, MIRROR, MirrorOptions, MirrorReport, MirroredKv,
-    Missing, WitnessPlace,
+    Missing, WitnessLocation,
 };
 pub use range::OwnedRange;

@@ -18,7 +18,7 @@ const F: Family = Family("f");
 const G: Family = Family("g");
 
 /// How long a test waits for something that takes a moment.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn options() -> RocksMirrorOptions {
     static MEMORY: OnceLock<RocksMemory> = OnceLock::new();
@@ -90,7 +90,7 @@ fn check(kv: &dyn Kv, n: u32) {
 }
 
 fn wait_for_live(kv: &MirroredKv, n_live: usize) {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     while kv.report().n_live() < n_live {
         assert!(Instant::now() < until, "{:?}", kv.report());
         std::thread::yield_now();
@@ -194,7 +194,7 @@ fn a_drive_replaced_while_open() {
     fs::remove_dir_all(&drives.dirs[0]).unwrap();
     // The copy is given up when its log can't be rolled, which large values make soon, or when its
     // directory is found gone.
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     loop {
         let mut batch = WriteBatch::new();
         batch.put(G, b"fat", vec![1; 4 << 20]);
@@ -406,7 +406,7 @@ fn a_directory_swapped_under_a_running_mirror_is_a_lost_copy() {
         fs::create_dir(dir).unwrap();
     }
     kv.look_now();
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     while kv.report().generation == 1 {
         assert!(Instant::now() < until, "{:?}", kv.report());
         std::thread::yield_now();

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 use tempfile::TempDir;
 
 /// How long an image waits for a store to come to rest.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Copies a directory as the page cache shows it now: what a killed process leaves.
 ///
@@ -16,7 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// meanwhile would make an image of no moment at all: a MANIFEST that names a table which the listing
 /// came too early for. Such a copy is thrown away, and begun again.
 pub(super) fn image(dir: &Path) -> TempDir {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     loop {
         let copy = tempfile::tempdir().unwrap();
         let before = listing(dir);

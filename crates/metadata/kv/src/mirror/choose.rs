@@ -6,7 +6,7 @@ use super::witness::Witness;
 use crate::Error;
 
 /// A location as it was found when the mirror was opened.
-pub(super) struct Seat {
+pub(super) struct Candidate {
     pub(super) name: String,
     pub(super) seen: Seen,
     pub(super) witness: Option<Witness>,
@@ -25,7 +25,7 @@ pub(super) enum Seen {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Plan {
     /// Create a new set over all locations.
-    Found,
+    Initialize,
     /// Continue with the existing set.
     Join(Join),
 }
@@ -36,7 +36,7 @@ pub(super) struct Join {
     /// The copy with the newest state.
     pub(super) winner: usize,
     /// The other live copies, which are at the same batch or a few batches behind.
-    pub(super) keepers: Vec<usize>,
+    pub(super) followers: Vec<usize>,
     /// The live copies that are missing. This excludes a copy whose location is present and shows
     /// that it never finished joining.
     pub(super) lost: Vec<Id>,
@@ -48,39 +48,39 @@ pub(super) struct Join {
 /// [`Error::ForeignCopy`], [`Error::Parted`], [`Error::CurrentCopyMissing`] or
 /// [`Error::NotFormatted`], and [`Error::Open`] for a cloned drive.
 pub(super) fn choose(
-    seats: &[Seat],
+    candidates: &[Candidate],
     witnesses: &[(String, Witness)],
     missing: Missing,
     initialize_if_blank: bool,
 ) -> Result<Plan, Error> {
-    check_one_set(seats, witnesses)?;
-    let newest = copies(seats).map(|(_, rows)| rows.members.generation().number);
+    check_one_set(candidates, witnesses)?;
+    let newest = copies(candidates).map(|(_, rows)| rows.members.generation().number);
     let Some(newest) = newest.max() else {
-        return choose_without_copies(seats, witnesses, initialize_if_blank);
+        return choose_without_copies(candidates, witnesses, initialize_if_blank);
     };
     let missing_copy = |reason: String| Error::CurrentCopyMissing { generation: newest, reason };
-    let winner = copies(seats)
+    let winner = copies(candidates)
         .filter(|(_, rows)| rows.members.generation().number == newest && is_live(rows))
         .max_by_key(|(index, rows)| (rows.sequence, std::cmp::Reverse(*index)));
     let Some((winner, current)) = winner else {
         return Err(missing_copy("the available copies were dropped in that generation".into()));
     };
-    check_one_history(seats, witnesses, winner, &current.members)?;
+    check_one_history(candidates, witnesses, winner, &current.members)?;
     let keeps = |rows: &CopyRows| {
         let known = current.members.live.contains(&rows.record.copy);
         known && rows.sequence <= current.sequence
     };
-    let keepers: Vec<usize> = copies(seats)
+    let followers: Vec<usize> = copies(candidates)
         .filter(|(index, rows)| *index != winner && keeps(rows))
         .map(|(index, _)| index)
         .collect();
-    check_no_twins(seats, winner, &keepers)?;
+    check_no_clones(candidates, winner, &followers)?;
     let there = |id: &Id| {
-        let mut kept = keepers.iter().chain([&winner]);
-        kept.any(|index| matches!(&seats[*index].seen, Seen::Copy(r) if r.record.copy == *id))
+        let mut kept = followers.iter().chain([&winner]);
+        kept.any(|index| matches!(&candidates[*index].seen, Seen::Copy(r) if r.record.copy == *id))
     };
     let never_joined = |id: &Id| {
-        let witnesses = seats.iter().filter_map(|seat| seat.witness.as_ref());
+        let witnesses = candidates.iter().filter_map(|candidate| candidate.witness.as_ref());
         witnesses.filter_map(|w| w.joining).any(|joining| joining == *id)
     };
     let lost: Vec<Id> = (current.members.live.iter().copied())
@@ -93,12 +93,12 @@ pub(super) fn choose(
             current.members.live.len()
         )));
     }
-    Ok(Plan::Join(Join { winner, keepers, lost }))
+    Ok(Plan::Join(Join { winner, followers, lost }))
 }
 
-fn copies(seats: &[Seat]) -> impl Iterator<Item = (usize, &CopyRows)> {
-    let seats = seats.iter().enumerate();
-    seats.filter_map(|(index, seat)| match &seat.seen {
+fn copies(candidates: &[Candidate]) -> impl Iterator<Item = (usize, &CopyRows)> {
+    let candidates = candidates.iter().enumerate();
+    candidates.filter_map(|(index, candidate)| match &candidate.seen {
         Seen::Copy(rows) => Some((index, rows)),
         _ => None,
     })
@@ -110,16 +110,17 @@ fn is_live(rows: &CopyRows) -> bool {
 
 /// Returns all witness files with their locations' names, including those next to copies.
 fn all_witnesses<'a>(
-    seats: &'a [Seat],
+    candidates: &'a [Candidate],
     witnesses: &'a [(String, Witness)],
 ) -> impl Iterator<Item = (&'a String, &'a Witness)> {
-    let beside = seats.iter().filter_map(|s| Some((&s.name, s.witness.as_ref()?)));
-    beside.chain(witnesses.iter().map(|(name, witness)| (name, witness)))
+    let colocated = candidates.iter().filter_map(|s| Some((&s.name, s.witness.as_ref()?)));
+    colocated.chain(witnesses.iter().map(|(name, witness)| (name, witness)))
 }
 
-fn check_one_set(seats: &[Seat], witnesses: &[(String, Witness)]) -> Result<(), Error> {
-    let of_copies = copies(seats).map(|(index, rows)| (&seats[index].name, rows.record.set));
-    let of_witnesses = all_witnesses(seats, witnesses).map(|(name, w)| (name, w.set));
+fn check_one_set(candidates: &[Candidate], witnesses: &[(String, Witness)]) -> Result<(), Error> {
+    let of_copies =
+        copies(candidates).map(|(index, rows)| (&candidates[index].name, rows.record.set));
+    let of_witnesses = all_witnesses(candidates, witnesses).map(|(name, w)| (name, w.set));
     let mut sets = of_copies.chain(of_witnesses);
     let Some((store, set)) = sets.next() else {
         return Ok(());
@@ -136,25 +137,25 @@ fn check_one_set(seats: &[Seat], witnesses: &[(String, Witness)]) -> Result<(), 
 }
 
 fn check_one_history(
-    seats: &[Seat],
+    candidates: &[Candidate],
     witnesses: &[(String, Witness)],
     winner: usize,
     members: &Members,
 ) -> Result<(), Error> {
     let newest = members.generation().number;
     let parted = |other: &String, generation: Generation| Error::Parted {
-        store: seats[winner].name.clone(),
+        store: candidates[winner].name.clone(),
         other_store: other.clone(),
         generation: generation.number,
     };
-    for (index, rows) in copies(seats) {
+    for (index, rows) in copies(candidates) {
         let generation = rows.members.generation();
         let same_but_unlike = generation.number == newest && rows.members != *members;
-        if members.parted_from(generation) || same_but_unlike {
-            return Err(parted(&seats[index].name, generation));
+        if members.diverged_from(generation) || same_but_unlike {
+            return Err(parted(&candidates[index].name, generation));
         }
     }
-    for (name, witness) in all_witnesses(seats, witnesses) {
+    for (name, witness) in all_witnesses(candidates, witnesses) {
         if witness.generation.number > newest {
             return Err(Error::CurrentCopyMissing {
                 generation: witness.generation.number,
@@ -163,7 +164,7 @@ fn check_one_history(
                 ),
             });
         }
-        if members.parted_from(witness.generation) {
+        if members.diverged_from(witness.generation) {
             return Err(parted(name, witness.generation));
         }
     }
@@ -171,10 +172,14 @@ fn check_one_history(
 }
 
 /// Rejects a cloned drive, because only one of the two clones has received the later writes.
-fn check_no_twins(seats: &[Seat], winner: usize, keepers: &[usize]) -> Result<(), Error> {
-    let mut ids: Vec<(Id, &String)> = copies(seats)
-        .filter(|(index, _)| *index == winner || keepers.contains(index))
-        .map(|(index, rows)| (rows.record.copy, &seats[index].name))
+fn check_no_clones(
+    candidates: &[Candidate],
+    winner: usize,
+    followers: &[usize],
+) -> Result<(), Error> {
+    let mut ids: Vec<(Id, &String)> = copies(candidates)
+        .filter(|(index, _)| *index == winner || followers.contains(index))
+        .map(|(index, rows)| (rows.record.copy, &candidates[index].name))
         .collect();
     ids.sort_unstable();
     match ids.windows(2).find(|pair| pair[0].0 == pair[1].0) {
@@ -187,21 +192,21 @@ fn check_no_twins(seats: &[Seat], winner: usize, keepers: &[usize]) -> Result<()
 }
 
 fn choose_without_copies(
-    seats: &[Seat],
+    candidates: &[Candidate],
     witnesses: &[(String, Witness)],
     initialize_if_blank: bool,
 ) -> Result<Plan, Error> {
-    let generations = all_witnesses(seats, witnesses).map(|(_, w)| w.generation.number);
+    let generations = all_witnesses(candidates, witnesses).map(|(_, w)| w.generation.number);
     let witnessed = generations.max();
-    let not_blank = seats.iter().find(|s| !matches!(s.seen, Seen::Blank));
-    if let Some(seat) = not_blank {
-        let what = match seat.seen {
+    let not_blank = candidates.iter().find(|s| !matches!(s.seen, Seen::Blank));
+    if let Some(candidate) = not_blank {
+        let what = match candidate.seen {
             Seen::Absent => "is missing",
             _ => "holds an unusable store",
         };
         return Err(Error::CurrentCopyMissing {
             generation: witnessed.unwrap_or(0),
-            reason: format!("no copy was found, and {} {what}", seat.name),
+            reason: format!("no copy was found, and {} {what}", candidate.name),
         });
     }
     if let Some(generation) = witnessed {
@@ -209,8 +214,8 @@ fn choose_without_copies(
         return Err(Error::CurrentCopyMissing { generation, reason });
     }
     if initialize_if_blank {
-        return Ok(Plan::Found);
+        return Ok(Plan::Initialize);
     }
-    let names: Vec<&str> = seats.iter().map(|s| s.name.as_str()).collect();
+    let names: Vec<&str> = candidates.iter().map(|s| s.name.as_str()).collect();
     Err(Error::NotFormatted { places: names.join(", ") })
 }

@@ -58,7 +58,7 @@ impl Shared {
         self.drop_full(&mut commit)?;
         let mut batch = std::mem::take(&mut group.batch);
         let sequence = commit.sequence + 1;
-        let trimmed = self.places.len() > 1 && commit.add_touched(&mut batch, sequence);
+        let trimmed = self.locations.len() > 1 && commit.add_touched(&mut batch, sequence);
         put_sequence(&mut batch, sequence);
         self.do_on_all(&mut commit, Work::Write(batch, group.durability))?;
         commit.sequence = sequence;
@@ -81,13 +81,13 @@ impl Shared {
         commit.live = good;
         let suspects: Vec<Member> = suspects;
         let with_reason = |member: Member| {
-            let reason = match self.places[member.place].moved.load(Ordering::Acquire) {
+            let reason = match self.locations[member.location].moved.load(Ordering::Acquire) {
                 false => "a read failed",
                 true => "its directory was removed, unmounted or replaced",
             };
             (member, reason.to_owned())
         };
-        self.go_on_without(commit, suspects.into_iter().map(with_reason).collect())
+        self.continue_without(commit, suspects.into_iter().map(with_reason).collect())
     }
 
     /// Runs `work` on all live copies, and drops those that fail.
@@ -107,14 +107,14 @@ impl Shared {
             }
         }
         if !lost.is_empty() {
-            self.go_on_without(commit, lost)?;
+            self.continue_without(commit, lost)?;
         }
         outcome
     }
 
     /// Raises the generation until all remaining copies have stored it, and then updates the
     /// witness files. A write that the lost copies lack may be acknowledged only after that.
-    pub(super) fn go_on_without(
+    pub(super) fn continue_without(
         &self,
         commit: &mut Commit,
         mut lost: Vec<(Member, String)>,
@@ -128,10 +128,10 @@ impl Shared {
         }
         for (member, reason) in &lost {
             counter!("lakeport_kv_mirror_lost_copies_total").increment(1);
-            let place = &self.places[member.place];
-            tracing::error!(place = %place.place.name(), %reason, "dropped a metadata copy");
+            let location = &self.locations[member.location];
+            tracing::error!(place = %location.location.name(), %reason, "dropped a metadata copy");
             let reason = reason.clone();
-            self.set_state(member.place, CopyState::Lost { reason });
+            self.set_state(member.location, CopyState::Lost { reason });
         }
         self.publish(commit);
         if commit.live.is_empty() {
@@ -140,15 +140,15 @@ impl Shared {
             return Err(Error::WriteUnknown { store: "mirror".into(), reason });
         }
         drop(lost);
-        self.bear_witness(commit);
-        self.bell.ring();
+        self.update_witnesses(commit);
+        self.notifier.notify();
         Ok(())
     }
 
     /// Raises the generation after an open that found a different set of live copies than was
     /// recorded.
-    pub(super) fn go_on_with_what_is_left(&self) -> Result<(), Error> {
-        self.go_on_without(&mut self.commit.lock(), Vec::new())
+    pub(super) fn continue_with_remaining(&self) -> Result<(), Error> {
+        self.continue_without(&mut self.commit.lock(), Vec::new())
     }
 
     /// Raises the generation on the live copies to one that also names the `joining` copy. Returns
@@ -162,7 +162,7 @@ impl Shared {
         if lost.is_empty() {
             return Ok(true);
         }
-        self.go_on_without(commit, lost)?;
+        self.continue_without(commit, lost)?;
         Ok(false)
     }
 
@@ -186,7 +186,7 @@ impl Shared {
             let is_full =
                 |result: &Result<(), Error>| matches!(result, Err(Error::OutOfSpace { .. }));
             let are_full = !results.is_empty() && results.iter().all(is_full);
-            if !are_full || !self.bell.pause(SPACE_RETRY_PAUSE) {
+            if !are_full || !self.notifier.pause(SPACE_RETRY_PAUSE) {
                 break;
             }
             results = on_all(&commit.live, &work, self.options.stall_limit);

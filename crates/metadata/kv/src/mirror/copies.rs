@@ -13,7 +13,7 @@ const LAG_STEPS: u32 = 20;
 
 /// A live copy, as writers see it.
 pub(super) struct Member {
-    pub(super) place: usize,
+    pub(super) location: usize,
     pub(super) copy: Id,
     pub(super) kv: Arc<dyn Kv>,
     /// `None` when copies are written inline.

@@ -49,7 +49,7 @@ struct Source {
 impl Shared {
     /// Fills the copy at a location and makes it live.
     pub(super) fn fill(&self, index: usize) -> Result<(), FillError> {
-        let target = self.places[index].place.build()?;
+        let target = self.locations[index].location.build()?;
         let source = self.begin_fill(index)?;
         let result = self.fill_from(index, &target, source);
         self.commit.lock().filling.remove(&index);
@@ -62,13 +62,13 @@ impl Shared {
         target: &Arc<dyn Kv>,
         source: Source,
     ) -> Result<(), FillError> {
-        let name = self.places[index].place.name();
+        let name = self.locations[index].location.name();
         self.check_fits(&name, &*source.kv, &**target)?;
         let mut step = Step::new(self, &name, target)?;
         for (family, rows) in &source.families {
             let family = *family;
             for row in rows.scan(Bound::Unbounded, Bound::Unbounded, Direction::Forward) {
-                let (key, value) = row.inspect_err(|_| self.blame(&source))?;
+                let (key, value) = row.inspect_err(|_| self.mark_suspect(&source))?;
                 step.add(Op::Put { family, key, value })?;
             }
         }
@@ -80,7 +80,7 @@ impl Shared {
             if through - at <= LAST_ROUND {
                 break;
             }
-            self.bring_over(&source, &mut step, (at, through))?;
+            self.copy_changes(&source, &mut step, (at, through))?;
             at = through;
             self.commit.lock().filling.insert(index, at);
         }
@@ -109,12 +109,12 @@ impl Shared {
     }
 
     /// Marks the source as suspect after a failed read, so that fills and readers use another copy.
-    fn blame(&self, source: &Source) {
+    fn mark_suspect(&self, source: &Source) {
         source.suspect.store(true, Ordering::Release);
-        self.bell.ring();
+        self.notifier.notify();
     }
 
-    fn bring_over(
+    fn copy_changes(
         &self,
         source: &Source,
         step: &mut Step<'_>,
@@ -122,7 +122,7 @@ impl Shared {
     ) -> Result<(), FillError> {
         while at < through {
             let found = Touched::collect(&*source.kv, &self.families, (at, through), STEP_BYTES);
-            let found = found.inspect_err(|_| self.blame(source))?;
+            let found = found.inspect_err(|_| self.mark_suspect(source))?;
             let (touched, last) = found.ok_or_else(|| Error::Corrupt {
                 store: "copy".into(),
                 reason: format!("change records after {at} are missing"),
@@ -131,7 +131,7 @@ impl Shared {
             let done = touched
                 .changes(&*source.kv, |op| step.add(op).inspect_err(|_| target_failed = true));
             if done.is_err() && !target_failed {
-                self.blame(source);
+                self.mark_suspect(source);
             }
             done?;
             at = last;
@@ -152,7 +152,7 @@ impl Shared {
         mut step: Step<'_>,
         at: u64,
     ) -> Result<(), FillError> {
-        let place = &self.places[index];
+        let location = &self.locations[index];
         let copy = self.random_id();
         self.announce(index, copy)?;
         let mut commit = self.commit.lock();
@@ -160,7 +160,7 @@ impl Shared {
         if !commit.live.iter().any(|m| Arc::ptr_eq(&m.kv, &source.kv)) {
             return Err(lost_meanwhile());
         }
-        self.bring_over(source, &mut step, (at, commit.sequence))?;
+        self.copy_changes(source, &mut step, (at, commit.sequence))?;
         if !self.raise_with(&mut commit, copy)? {
             return Err(lost_meanwhile());
         }
@@ -168,17 +168,17 @@ impl Shared {
         put_copy(&mut step.batch, CopyRecord { set, copy });
         put_members(&mut step.batch, &commit.members);
         put_sequence(&mut step.batch, commit.sequence);
-        let activate = Work::Activate(place.place.clone());
+        let activate = Work::Activate(location.location.clone());
         let done = step.end().and_then(|()| Ok(step.run(activate)?));
         if let Err(error) = done {
             // The copy may have been activated despite the error, so the others must move to a
             // higher generation before anything else is written.
-            self.go_on_without(&mut commit, Vec::new())?;
+            self.continue_without(&mut commit, Vec::new())?;
             return Err(error);
         }
-        place.ours.store(true, Ordering::Release);
+        location.ours.store(true, Ordering::Release);
         commit.live.push(Member {
-            place: index,
+            location: index,
             copy,
             kv: target.clone(),
             lane: step.lane,
@@ -186,14 +186,14 @@ impl Shared {
         });
         self.set_state(index, CopyState::Live);
         self.publish(&commit);
-        self.bear_witness(&commit);
+        self.update_witnesses(&commit);
         Ok(())
     }
 
     /// Records in the location's witness file which copy is about to become live there.
     fn announce(&self, index: usize, copy: Id) -> Result<(), Error> {
         let witness = Witness { joining: Some(copy), ..self.commit.lock().witness() };
-        self.places[index].place.write_witness(&witness.encode())
+        self.locations[index].location.write_witness(&witness.encode())
     }
 }
 
@@ -223,7 +223,7 @@ impl<'a> Step<'a> {
         if self.batch.approximate_bytes() < STEP_BYTES {
             return Ok(());
         }
-        if self.shared.bell.is_closed() {
+        if self.shared.notifier.is_closed() {
             return Err(FillError::Closed);
         }
         // The remaining space is reserved for the stores that are in use on that drive.

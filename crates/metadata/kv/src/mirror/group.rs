@@ -164,7 +164,7 @@ mod tests {
     /// If a leader panics, the writers in its group get an unknown outcome, and another writer
     /// leads the next group.
     #[test]
-    fn a_panic_leaves_nobody_waiting() {
+    fn a_panic_blocks_no_writer() {
         let queue = GroupQueue::default();
         let submit = |panics: bool| {
             queue.submit(WriteBatch::new(), Durability::Synced, |group| {

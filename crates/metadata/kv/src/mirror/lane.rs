@@ -1,4 +1,4 @@
-use super::place::CopyPlace;
+use super::location::CopyPlace;
 use crate::{Durability, Error, Kv, WriteBatch};
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
@@ -30,14 +30,14 @@ impl Work {
         match self {
             Self::Write(batch, durability) => kv.write(batch, durability),
             Self::Flush => kv.flush(),
-            Self::Activate(place) => place.activate(),
+            Self::Activate(location) => location.activate(),
         }
     }
 }
 
 impl Lane {
     /// Starts the thread. It exits when the lane is dropped, or later if its drive hangs.
-    pub(super) fn start(place: &str) -> Result<Self, Error> {
+    pub(super) fn start(location: &str) -> Result<Self, Error> {
         let (jobs, queue) = channel::<Job>();
         let worker = move || {
             for job in queue {
@@ -51,7 +51,7 @@ impl Lane {
         };
         let thread = std::thread::Builder::new().name("kv-copy".into());
         thread.spawn(worker).map_err(|error| Error::Open {
-            store: place.to_owned(),
+            store: location.to_owned(),
             reason: format!("failed to start a thread: {error}"),
         })?;
         Ok(Self { jobs })

@@ -1,6 +1,6 @@
+use super::location::{CopyPlace, WitnessLocation};
 use super::open::{Parts, open};
 use super::options::MirrorOptions;
-use super::place::{CopyPlace, WitnessPlace};
 use super::report::MirrorReport;
 use super::rows::{MirrorRows, MirrorSnapshot};
 use super::shared::Shared;
@@ -33,13 +33,13 @@ impl MirroredKv {
     /// - [`Error::CurrentCopyMissing`]: only stale copies are present.
     /// - [`Error::Parted`], [`Error::ForeignCopy`]: the copies don't belong together.
     /// - [`Error::InUse`]: another process has one of them open.
-    pub fn open_places(
-        places: Vec<Arc<dyn CopyPlace>>,
-        witnesses: Vec<Arc<dyn WitnessPlace>>,
+    pub fn open_locations(
+        locations: Vec<Arc<dyn CopyPlace>>,
+        witnesses: Vec<Arc<dyn WitnessLocation>>,
         families: &[Family],
         options: MirrorOptions,
     ) -> Result<(Self, MirrorReport), Error> {
-        let shared = open(Parts { places, witnesses, families: families.to_vec(), options })?;
+        let shared = open(Parts { locations, witnesses, families: families.to_vec(), options })?;
         let report = shared.report();
         if !report.bootstrapped {
             tracing::info!(copies = report.copies.len(), "metadata store is open");
@@ -61,9 +61,9 @@ impl MirroredKv {
     ///
     /// # Errors
     /// More than 1,024 locations have been named since the store was opened.
-    pub fn set_place(&self, place: Arc<dyn CopyPlace>, is_wanted: bool) -> Result<(), Error> {
-        self.shared.places.set(place, is_wanted)?;
-        self.shared.bell.ring();
+    pub fn set_place(&self, location: Arc<dyn CopyPlace>, is_wanted: bool) -> Result<(), Error> {
+        self.shared.locations.set(location, is_wanted)?;
+        self.shared.notifier.notify();
         Ok(())
     }
 
@@ -71,14 +71,14 @@ impl MirroredKv {
     ///
     /// # Errors
     /// The location can't be read, or its file belongs to another set or a diverged history.
-    pub fn add_witness(&self, place: Arc<dyn WitnessPlace>) -> Result<(), Error> {
-        self.shared.add_witness(place)
+    pub fn add_witness(&self, location: Arc<dyn WitnessLocation>) -> Result<(), Error> {
+        self.shared.add_witness(location)
     }
 
     /// Triggers an immediate check of the locations without a live copy, as after a drive was
     /// replaced.
     pub fn look_now(&self) {
-        self.shared.bell.ring();
+        self.shared.notifier.notify();
     }
 
     /// Runs the background maintenance on the calling thread. It drops copies that failed a read,
@@ -104,7 +104,7 @@ impl MirroredKv {
 impl Drop for MirroredKv {
     /// Stops fills at their next step. The copies close when the last view or snapshot is dropped.
     fn drop(&mut self) {
-        self.shared.bell.close(CLOSE_LIMIT);
+        self.shared.notifier.close(CLOSE_LIMIT);
     }
 }
 

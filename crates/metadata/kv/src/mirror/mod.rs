@@ -27,13 +27,13 @@ mod disk_reads;
 mod errors;
 mod fill;
 mod group;
-mod keeper;
 mod lane;
+mod location;
+mod locations;
 mod mirrored_kv;
 mod open;
 mod options;
-mod place;
-mod places;
+mod reconciler;
 mod records;
 mod report;
 mod rows;
@@ -45,8 +45,8 @@ mod witness;
 #[cfg(test)]
 mod tests;
 
+pub use location::{CopyPlace, Look, WitnessLocation};
 pub use mirrored_kv::MirroredKv;
 pub use options::{MirrorOptions, Missing};
-pub use place::{CopyPlace, Look, WitnessPlace};
 pub use records::MIRROR;
 pub use report::{CopyReport, CopyState, MirrorReport};

@@ -1,19 +1,19 @@
 //! Opens a mirrored store.
 
-use super::choose::{Join, Plan, Seat, Seen, choose};
+use super::choose::{Candidate, Join, Plan, Seen, choose};
 use super::commit::Commit;
 use super::copies::Member;
 use super::group::GroupQueue;
-use super::keeper::{Bell, keep};
+use super::location::{CopyPlace, Look, WitnessLocation};
+use super::locations::Locations;
 use super::options::MirrorOptions;
-use super::place::{CopyPlace, Look, WitnessPlace};
-use super::places::Places;
+use super::reconciler::{Notifier, run_reconciler};
 use super::records::{
     CopyRecord, CopyRows, Generation, Id, MAX_COPIES, MIRROR, Members, put_copy, put_members,
     put_sequence, read_rows,
 };
 use super::report::CopyState;
-use super::shared::{Place, Shared};
+use super::shared::{Location, Shared};
 use super::touched::{Touched, first_kept};
 use super::witness::Witness;
 use crate::{Durability, Error, Family, Kv, MAX_BATCH_BYTES, WriteBatch};
@@ -28,15 +28,15 @@ use std::sync::{Arc, Weak};
 const CATCH_UP_BYTES: usize = MAX_BATCH_BYTES / 2;
 
 pub(super) struct Parts {
-    pub(super) places: Vec<Arc<dyn CopyPlace>>,
-    pub(super) witnesses: Vec<Arc<dyn WitnessPlace>>,
+    pub(super) locations: Vec<Arc<dyn CopyPlace>>,
+    pub(super) witnesses: Vec<Arc<dyn WitnessLocation>>,
     pub(super) families: Vec<Family>,
     pub(super) options: MirrorOptions,
 }
 
 /// The result of inspecting a location.
-struct Looked {
-    seat: Seat,
+struct Inspection {
+    candidate: Candidate,
     kv: Option<Arc<dyn Kv>>,
     state: CopyState,
 }
@@ -47,54 +47,54 @@ pub(super) fn read_copy(name: &str, kv: &dyn Kv) -> Result<Option<CopyRows>, Err
 }
 
 pub(super) fn open(parts: Parts) -> Result<Arc<Shared>, Error> {
-    let n_places = parts.places.len();
-    if n_places == 0 || n_places > MAX_COPIES {
+    let n_locations = parts.locations.len();
+    if n_locations == 0 || n_locations > MAX_COPIES {
         return Err(Error::Open {
             store: "mirror".into(),
             reason: format!(
-                "{n_places} metadata directories given; 1 to {MAX_COPIES} are supported"
+                "{n_locations} metadata directories given; 1 to {MAX_COPIES} are supported"
             ),
         });
     }
-    let looked = look_at_all(&parts)?;
+    let inspected = inspect_all(&parts)?;
     let witnesses = read_witnesses(&parts);
-    let (seats, rest): (Vec<Seat>, Vec<_>) =
-        looked.into_iter().map(|l| (l.seat, (l.kv, l.state))).unzip();
+    let (candidates, rest): (Vec<Candidate>, Vec<_>) =
+        inspected.into_iter().map(|l| (l.candidate, (l.kv, l.state))).unzip();
     let options = &parts.options;
-    let plan = choose(&seats, &witnesses, options.missing, options.initialize_if_blank)?;
+    let plan = choose(&candidates, &witnesses, options.missing, options.initialize_if_blank)?;
     let shared = match plan {
-        Plan::Found => initialize(parts)?,
-        Plan::Join(join) => rejoin(parts, &seats, rest, &join)?,
+        Plan::Initialize => initialize(parts)?,
+        Plan::Join(join) => rejoin(parts, &candidates, rest, &join)?,
     };
     let generation = shared.commit.lock().members.generation();
-    let beside = seats.iter().map(|s| s.witness.as_ref());
+    let colocated = candidates.iter().map(|s| s.witness.as_ref());
     let apart = shared.witnesses.read().len() == witnesses.len();
     let told = apart
-        && beside
+        && colocated
             .chain(witnesses.iter().map(|w| Some(&w.1)))
             .all(|witness| witness.is_some_and(|w| w.generation == generation));
     if !told {
-        shared.bear_witness(&shared.commit.lock());
+        shared.update_witnesses(&shared.commit.lock());
     }
     if !shared.options.inline {
-        start_keeper(&shared)?;
+        start_reconciler(&shared)?;
     }
     Ok(shared)
 }
 
-fn start_keeper(shared: &Arc<Shared>) -> Result<(), Error> {
-    let (weak, bell) = (Arc::downgrade(shared), shared.bell.clone());
-    bell.enter();
-    let keep = move || {
-        let (weak, bell): (Weak<Shared>, Arc<Bell>) = (weak, bell);
-        keep(&weak);
-        bell.leave();
+fn start_reconciler(shared: &Arc<Shared>) -> Result<(), Error> {
+    let (weak, notifier) = (Arc::downgrade(shared), shared.notifier.clone());
+    notifier.enter();
+    let task = move || {
+        let (weak, notifier): (Weak<Shared>, Arc<Notifier>) = (weak, notifier);
+        run_reconciler(&weak);
+        notifier.leave();
     };
     let thread = std::thread::Builder::new().name("kv-keeper".into());
-    match thread.spawn(keep) {
+    match thread.spawn(task) {
         Ok(_) => Ok(()),
         Err(error) => {
-            shared.bell.leave();
+            shared.notifier.leave();
             Err(Error::Open {
                 store: "mirror".into(),
                 reason: format!("failed to start a thread: {error}"),
@@ -104,7 +104,7 @@ fn start_keeper(shared: &Arc<Shared>) -> Result<(), Error> {
 }
 
 /// Runs blocking work on several locations concurrently. A location that hangs yields an error.
-fn on_places<T: Send + 'static>(
+fn on_locations<T: Send + 'static>(
     options: &MirrorOptions,
     work: impl Iterator<Item = (String, impl FnOnce() -> T + Send + 'static)>,
 ) -> Vec<io::Result<T>> {
@@ -115,42 +115,42 @@ fn on_places<T: Send + 'static>(
 }
 
 /// Inspects all locations, and treats one that hangs as absent.
-fn look_at_all(parts: &Parts) -> Result<Vec<Looked>, Error> {
-    let places = parts.places.iter().cloned();
-    let looks = places.map(|place| (place.name(), move || look_at(&*place)));
-    let named = parts.places.iter().zip(on_places(&parts.options, looks));
-    let looked = named.map(|(place, looked)| {
-        looked.unwrap_or_else(|error| Ok(Looked::silent(place.name(), error.to_string())))
+fn inspect_all(parts: &Parts) -> Result<Vec<Inspection>, Error> {
+    let locations = parts.locations.iter().cloned();
+    let looks = locations.map(|location| (location.name(), move || inspect(&*location)));
+    let named = parts.locations.iter().zip(on_locations(&parts.options, looks));
+    let inspected = named.map(|(location, inspected)| {
+        inspected.unwrap_or_else(|error| Ok(Inspection::silent(location.name(), error.to_string())))
     });
-    looked.collect()
+    inspected.collect()
 }
 
 fn read_witnesses(parts: &Parts) -> Vec<(String, Witness)> {
-    let places = parts.witnesses.iter().cloned();
-    let reads = places.map(|place| (place.name(), move || read_witness(&*place)));
-    let named = parts.witnesses.iter().zip(on_places(&parts.options, reads));
-    let read = named.filter_map(|(place, read)| {
+    let locations = parts.witnesses.iter().cloned();
+    let reads = locations.map(|location| (location.name(), move || read_witness(&*location)));
+    let named = parts.witnesses.iter().zip(on_locations(&parts.options, reads));
+    let read = named.filter_map(|(location, read)| {
         let read =
             read.inspect_err(|error| tracing::warn!(%error, "failed to read a witness file"));
-        Some((place.name(), read.ok()??))
+        Some((location.name(), read.ok()??))
     });
     read.collect()
 }
 
-impl Looked {
+impl Inspection {
     fn silent(name: String, reason: String) -> Self {
         Self {
-            seat: Seat { name, seen: Seen::Absent, witness: None },
+            candidate: Candidate { name, seen: Seen::Absent, witness: None },
             kv: None,
             state: CopyState::Absent { reason },
         }
     }
 }
 
-fn look_at(place: &dyn CopyPlace) -> Result<Looked, Error> {
-    let name = place.name();
-    let witness = read_witness(place);
-    let (seen, kv, state) = match place.look() {
+fn inspect(location: &dyn CopyPlace) -> Result<Inspection, Error> {
+    let name = location.name();
+    let witness = read_witness(location);
+    let (seen, kv, state) = match location.look() {
         Look::Busy { .. } => return Err(Error::InUse { store: name }),
         Look::Absent { reason } => (Seen::Absent, None, CopyState::Absent { reason }),
         Look::Blank => (Seen::Blank, None, CopyState::Blank),
@@ -171,24 +171,24 @@ fn look_at(place: &dyn CopyPlace) -> Result<Looked, Error> {
             }
         },
     };
-    let seat = Seat { name, seen, witness };
-    Ok(Looked { seat, kv, state })
+    let candidate = Candidate { name, seen, witness };
+    Ok(Inspection { candidate, kv, state })
 }
 
 /// An unreadable witness file is ignored, since witnesses are only an extra safeguard against a
 /// rare failure.
-fn read_witness<P: WitnessPlace + ?Sized>(place: &P) -> Option<Witness> {
-    match place.read_witness() {
+fn read_witness<P: WitnessLocation + ?Sized>(location: &P) -> Option<Witness> {
+    match location.read_witness() {
         Ok(content) => {
             let content = content?;
             let witness = Witness::decode(&content);
             if witness.is_none() {
-                tracing::warn!(place = %place.name(), "witness file is corrupt");
+                tracing::warn!(place = %location.name(), "witness file is corrupt");
             }
             witness
         }
         Err(error) => {
-            tracing::warn!(place = %place.name(), %error, "failed to read a witness file");
+            tracing::warn!(place = %location.name(), %error, "failed to read a witness file");
             None
         }
     }
@@ -203,35 +203,36 @@ fn initialize(parts: Parts) -> Result<Arc<Shared>, Error> {
         Id(id)
     };
     let set = random_id();
-    let ids: Vec<Id> = parts.places.iter().map(|_| random_id()).collect();
+    let ids: Vec<Id> = parts.locations.iter().map(|_| random_id()).collect();
     let mark = parts.options.random.next_u64();
     let members = Members::new(Generation { number: 1, mark }, ids.clone());
     let mut live = Vec::new();
-    for (place, copy) in parts.places.iter().zip(ids) {
-        let kv = place.build()?;
+    for (location, copy) in parts.locations.iter().zip(ids) {
+        let kv = location.build()?;
         kv.check_room_to_grow()?;
         let mut batch = WriteBatch::new();
         put_copy(&mut batch, CopyRecord { set, copy });
         put_members(&mut batch, &members);
         put_sequence(&mut batch, 0);
         kv.write(batch, Durability::Synced)?;
-        place.activate()?;
+        location.activate()?;
         live.push((live.len(), copy, kv));
     }
-    let places = parts.places.iter();
-    let places = places.map(|place| Place::new(place.clone(), CopyState::Live, true));
-    let places = places.collect();
-    share(parts, places, set, members, 0, live, true)
+    let locations = parts.locations.iter();
+    let locations =
+        locations.map(|location| Location::new(location.clone(), CopyState::Live, true));
+    let locations = locations.collect();
+    share(parts, locations, set, members, 0, live, true)
 }
 
 /// Opens an existing set.
 fn rejoin(
     parts: Parts,
-    seats: &[Seat],
+    candidates: &[Candidate],
     mut rest: Vec<(Option<Arc<dyn Kv>>, CopyState)>,
     join: &Join,
 ) -> Result<Arc<Shared>, Error> {
-    let rows = |index: usize| match &seats[index].seen {
+    let rows = |index: usize| match &candidates[index].seen {
         Seen::Copy(rows) => rows,
         _ => unreachable!("only copies are joined"),
     };
@@ -242,17 +243,17 @@ fn rejoin(
     rest[join.winner].1 = CopyState::Live;
     let mut live = vec![(join.winner, current.record.copy, source.clone())];
     let take = |index: &usize| rest[*index].0.take().expect("a copy has a store");
-    let keepers: Vec<Arc<dyn Kv>> = join.keepers.iter().map(take).collect();
-    let work = join.keepers.iter().zip(&keepers).map(|(index, kv)| {
+    let followers: Vec<Arc<dyn Kv>> = join.followers.iter().map(take).collect();
+    let work = join.followers.iter().zip(&followers).map(|(index, kv)| {
         let (families, source, kv) = (parts.families.clone(), source.clone(), kv.clone());
         let (current, behind) = (current.clone(), rows(*index).clone());
         let work = move || {
             catch_up(&families, &*source, &*kv, &current, &behind).map_err(io::Error::other)
         };
-        (seats[*index].name.clone(), work)
+        (candidates[*index].name.clone(), work)
     });
-    let results = on_places(&parts.options, work);
-    for ((index, kv), result) in join.keepers.iter().zip(keepers).zip(results) {
+    let results = on_locations(&parts.options, work);
+    for ((index, kv), result) in join.followers.iter().zip(followers).zip(results) {
         let behind = current.sequence - rows(*index).sequence;
         match result.and_then(|result| result) {
             Ok(()) => {
@@ -263,22 +264,22 @@ fn rejoin(
                 live.push((*index, rows(*index).record.copy, kv));
             }
             Err(error) => {
-                let place = &seats[*index].name;
-                tracing::warn!(%place, %error, behind, "metadata copy can't catch up and will be rebuilt");
+                let location = &candidates[*index].name;
+                tracing::warn!(place = %location, %error, behind, "metadata copy can't catch up and will be rebuilt");
             }
         }
     }
     let changed = live.len() != current.members.live.len();
-    let places = parts.places.iter().zip(seats).zip(rest);
-    let places = places.map(|((place, seat), (_, state))| {
-        let ours = seat.witness.is_some() || matches!(seat.seen, Seen::Copy(_));
-        Place::new(place.clone(), state, ours)
+    let locations = parts.locations.iter().zip(candidates).zip(rest);
+    let locations = locations.map(|((location, candidate), (_, state))| {
+        let ours = candidate.witness.is_some() || matches!(candidate.seen, Seen::Copy(_));
+        Location::new(location.clone(), state, ours)
     });
-    let places = places.collect();
+    let locations = locations.collect();
     let (set, members) = (current.record.set, current.members.clone());
-    let shared = share(parts, places, set, members, current.sequence, live, false)?;
+    let shared = share(parts, locations, set, members, current.sequence, live, false)?;
     if changed {
-        shared.go_on_with_what_is_left()?;
+        shared.continue_with_remaining()?;
     }
     Ok(shared)
 }
@@ -317,7 +318,7 @@ fn catch_up(
 
 fn share(
     parts: Parts,
-    places: Vec<Place>,
+    locations: Vec<Location>,
     set: Id,
     members: Members,
     sequence: u64,
@@ -338,7 +339,7 @@ fn share(
         failed: None,
     };
     let shared = Shared {
-        places: Places::new(places),
+        locations: Locations::new(locations),
         witnesses: RwLock::new(parts.witnesses),
         families: parts.families,
         options: parts.options,
@@ -346,13 +347,13 @@ fn share(
         queue: GroupQueue::default(),
         commit: Mutex::new(commit),
         readers: RwLock::new(Arc::from(Vec::new())),
-        bell: Arc::default(),
+        notifier: Arc::default(),
     };
     let mut commit = shared.commit.lock();
-    for (place, copy, kv) in live {
-        let lane = shared.new_lane(&shared.places[place].place.name())?;
+    for (location, copy, kv) in live {
+        let lane = shared.new_lane(&shared.locations[location].location.name())?;
         commit.live.push(Member {
-            place,
+            location,
             copy,
             kv,
             lane,

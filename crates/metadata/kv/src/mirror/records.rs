@@ -97,7 +97,7 @@ impl Members {
 
     /// Whether `other` is newer than this generation, or has another mark than this history
     /// records. A generation that is older than the history is assumed to be an ancestor.
-    pub(super) fn parted_from(&self, other: Generation) -> bool {
+    pub(super) fn diverged_from(&self, other: Generation) -> bool {
         match self.history.iter().find(|g| g.number == other.number) {
             Some(known) => known.mark != other.mark,
             None => other.number > self.generation().number,
@@ -242,18 +242,18 @@ mod tests {
     }
 
     #[test]
-    fn history_tells_old_from_parted() {
+    fn history_distinguishes_stale_from_diverged() {
         let mut members = Members::new(generation(1), vec![Id([1; 16])]);
         for number in 2..100 {
             members = members.next(number * 1000, vec![Id([1; 16])]);
         }
         assert_eq!(members.history.len(), HISTORY_LEN);
         for number in 1..100 {
-            assert!(!members.parted_from(generation(number)), "{number} is old");
+            assert!(!members.diverged_from(generation(number)), "{number} is old");
             let other = Generation { number, mark: 5 };
             let remembered = number > 99 - HISTORY_LEN as u64;
-            assert_eq!(members.parted_from(other), remembered, "{number}");
+            assert_eq!(members.diverged_from(other), remembered, "{number}");
         }
-        assert!(members.parted_from(generation(100)), "newer than this");
+        assert!(members.diverged_from(generation(100)), "newer than this");
     }
 }

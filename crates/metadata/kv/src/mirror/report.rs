@@ -49,7 +49,9 @@ pub enum CopyState {
         reason: String,
     },
     /// The copy was dropped or its fill failed after an error. It will be filled again.
-    Lost { reason: String },
+    Lost {
+        reason: String,
+    },
     /// The location holds something that must not be overwritten, such as a copy of another set or
     /// a diverged copy. An operator must resolve this.
     Refused {

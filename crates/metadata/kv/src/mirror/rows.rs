@@ -95,7 +95,7 @@ impl Shared {
         if reader.suspect() {
             counter!("lakeport_kv_mirror_read_failures_total").increment(1);
             tracing::error!(%error, "read of a metadata copy failed");
-            self.bell.ring();
+            self.notifier.notify();
         }
     }
 }
@@ -107,14 +107,14 @@ impl CopyRef {
 
     /// Marks the copy as suspect if it caused the error. If a healthy copy remains, the error
     /// becomes [`Error::ReadFailed`], which tells the caller to retry.
-    fn judge(&self, error: Error) -> Error {
+    fn classify_error(&self, error: Error) -> Error {
         if !is_copys_fault(&error) {
             return error;
         }
         if !self.suspect.swap(true, Ordering::AcqRel) {
             counter!("lakeport_kv_mirror_read_failures_total").increment(1);
             tracing::error!(%error, "read of a metadata copy failed");
-            self.shared.bell.ring();
+            self.shared.notifier.notify();
         }
         let readers = self.shared.readers.read().clone();
         if readers.iter().all(Reader::is_suspect) {
@@ -150,7 +150,7 @@ impl Rows for MirrorRows {
         match begun {
             Err(error) => Box::new(std::iter::once(Err(error))),
             Ok((first, scan, copy)) => {
-                let rest = scan.map(move |row| row.map_err(|error| copy.judge(error)));
+                let rest = scan.map(move |row| row.map_err(|error| copy.classify_error(error)));
                 Box::new(first.map(Ok).into_iter().chain(rest))
             }
         }
@@ -163,7 +163,7 @@ impl Rows for MirrorSnapshot {
             Some(cached) => self.copy.get((&self.rows, &**cached), key),
             None => self.rows.get(key),
         };
-        found.map_err(|error| self.copy.judge(error))
+        found.map_err(|error| self.copy.classify_error(error))
     }
 
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, dir: Direction) -> RowIter<'_> {
@@ -171,6 +171,6 @@ impl Rows for MirrorSnapshot {
             Some(_) => self.copy.scan(self.rows.clone(), (from, to), dir),
             None => self.rows.scan(from, to, dir),
         };
-        Box::new(rows.map(|row| row.map_err(|error| self.copy.judge(error))))
+        Box::new(rows.map(|row| row.map_err(|error| self.copy.classify_error(error))))
     }
 }

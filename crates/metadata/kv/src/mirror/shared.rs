@@ -1,11 +1,11 @@
 use super::commit::Commit;
 use super::copies::Reader;
 use super::group::GroupQueue;
-use super::keeper::Bell;
 use super::lane::Lane;
+use super::location::{CopyPlace, WitnessLocation};
+use super::locations::Locations;
 use super::options::MirrorOptions;
-use super::place::{CopyPlace, WitnessPlace};
-use super::places::Places;
+use super::reconciler::Notifier;
 use super::records::Id;
 use super::report::{CopyReport, CopyState, MirrorReport};
 use super::witness::Witness;
@@ -23,9 +23,9 @@ const WITNESS_LIMIT: Duration = Duration::from_secs(2);
 
 /// The state that the writers, the readers and the reconciler of a mirrored store share.
 pub(super) struct Shared {
-    pub(super) places: Places,
+    pub(super) locations: Locations,
     /// The locations on other drives that hold only a witness file.
-    pub(super) witnesses: RwLock<Vec<Arc<dyn WitnessPlace>>>,
+    pub(super) witnesses: RwLock<Vec<Arc<dyn WitnessLocation>>>,
     pub(super) families: Vec<Family>,
     pub(super) options: MirrorOptions,
     pub(super) bootstrapped: bool,
@@ -33,15 +33,15 @@ pub(super) struct Shared {
     /// Held while a group is committed and while a copy joins.
     pub(super) commit: Mutex<Commit>,
     pub(super) readers: RwLock<Arc<[Reader]>>,
-    pub(super) bell: Arc<Bell>,
+    pub(super) notifier: Arc<Notifier>,
 }
 
 /// A copy's location and its current state.
-pub(super) struct Place {
-    pub(super) place: Arc<dyn CopyPlace>,
+pub(super) struct Location {
+    pub(super) location: Arc<dyn CopyPlace>,
     pub(super) state: Mutex<CopyState>,
     /// Whether a thread is inspecting or filling the location.
-    pub(super) tended: AtomicBool,
+    pub(super) busy: AtomicBool,
     /// Whether a copy of this set was ever found here. A blank location gets no witness file.
     pub(super) ours: AtomicBool,
     /// Whether the location should hold a copy. If not, its copy is dropped and deleted.
@@ -54,12 +54,12 @@ pub(super) struct Place {
     pub(super) lacks_space: AtomicBool,
 }
 
-impl Place {
-    pub(super) fn new(place: Arc<dyn CopyPlace>, state: CopyState, ours: bool) -> Self {
+impl Location {
+    pub(super) fn new(location: Arc<dyn CopyPlace>, state: CopyState, ours: bool) -> Self {
         Self {
-            place,
+            location,
             state: Mutex::new(state),
-            tended: AtomicBool::new(false),
+            busy: AtomicBool::new(false),
             ours: AtomicBool::new(ours),
             wanted: AtomicBool::new(true),
             moved: AtomicBool::new(false),
@@ -76,11 +76,11 @@ impl Shared {
             let generation = commit.members.generation().number;
             (commit.set, generation, commit.sequence)
         };
-        let copies = self.places.iter().map(|place| CopyReport {
-            place: place.place.name(),
-            state: place.state.lock().clone(),
-            is_wanted: place.is_wanted(),
-            is_in_place: !place.moved.load(Ordering::Acquire),
+        let copies = self.locations.iter().map(|location| CopyReport {
+            place: location.location.name(),
+            state: location.state.lock().clone(),
+            is_wanted: location.is_wanted(),
+            is_in_place: !location.moved.load(Ordering::Acquire),
         });
         MirrorReport {
             set: set.to_string(),
@@ -100,15 +100,15 @@ impl Shared {
         gauge!("lakeport_kv_mirror_live_copies").set(commit.live.len() as f64);
     }
 
-    pub(super) fn set_state(&self, place: usize, state: CopyState) {
-        *self.places[place].state.lock() = state;
+    pub(super) fn set_state(&self, location: usize, state: CopyState) {
+        *self.locations[location].state.lock() = state;
     }
 
-    pub(super) fn new_lane(&self, place: &str) -> Result<Option<Lane>, Error> {
+    pub(super) fn new_lane(&self, location: &str) -> Result<Option<Lane>, Error> {
         if self.options.inline {
             return Ok(None);
         }
-        Lane::start(place).map(Some)
+        Lane::start(location).map(Some)
     }
 
     pub(super) fn random_id(&self) -> Id {
@@ -119,16 +119,16 @@ impl Shared {
 
     /// Writes the generation to every writable witness file. The live copies have already stored
     /// it, so a crash before this loses nothing.
-    pub(super) fn bear_witness(&self, commit: &Commit) {
-        let ours = self.places.iter().filter(|place| place.is_ours());
-        let beside = ours.map(|place| Target::Beside(place.place.clone()));
-        let apart = self.witnesses.read().clone().into_iter().map(Target::Apart);
-        let targets = beside.chain(apart).collect();
+    pub(super) fn update_witnesses(&self, commit: &Commit) {
+        let ours = self.locations.iter().filter(|location| location.is_ours());
+        let colocated = ours.map(|location| Target::Colocated(location.location.clone()));
+        let standalone = self.witnesses.read().clone().into_iter().map(Target::Standalone);
+        let targets = colocated.chain(standalone).collect();
         write_witnesses(targets, commit.witness(), self.options.inline);
     }
 }
 
-impl Place {
+impl Location {
     fn is_ours(&self) -> bool {
         self.ours.load(Ordering::Acquire)
     }
@@ -139,15 +139,15 @@ impl Place {
 }
 
 enum Target {
-    Beside(Arc<dyn CopyPlace>),
-    Apart(Arc<dyn WitnessPlace>),
+    Colocated(Arc<dyn CopyPlace>),
+    Standalone(Arc<dyn WitnessLocation>),
 }
 
 impl Target {
     fn write(&self, content: &[u8]) {
         let (name, result) = match self {
-            Self::Beside(place) => (place.name(), place.write_witness(content)),
-            Self::Apart(place) => (place.name(), place.write_witness(content)),
+            Self::Colocated(location) => (location.name(), location.write_witness(content)),
+            Self::Standalone(location) => (location.name(), location.write_witness(content)),
         };
         if let Err(error) = result {
             tracing::warn!(place = %name, %error, "failed to write a witness file");

@@ -69,7 +69,7 @@ impl Shared {
                 false => full.push((member, "out of space: its drive is full".to_owned())),
             }
         }
-        self.go_on_without(commit, full)
+        self.continue_without(commit, full)
     }
 
     /// Checks that a new copy has room for all of `source`, so that it is not dropped again at

@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_told() {
+    fn a_gap_is_detected() {
         let kv = MemKv::new();
         for sequence in [1, 2, 4] {
             write(&kv, WriteBatch::new(), sequence);

@@ -1,4 +1,4 @@
-use super::super::choose::{Join, Plan, Seat, Seen, choose};
+use super::super::choose::{Candidate, Join, Plan, Seen, choose};
 use super::super::options::Missing::{self, AssumeLost, Refuse};
 use super::super::records::{CopyRecord, CopyRows, Generation, Id, Members};
 use super::super::witness::Witness;
@@ -24,10 +24,10 @@ fn copy(n: u8, members: Members, sequence: u64) -> Seen {
     Seen::Copy(CopyRows { record: CopyRecord { set: SET, copy: id(n) }, members, sequence })
 }
 
-fn seats(seen: Vec<Seen>) -> Vec<Seat> {
-    let seats = seen.into_iter().enumerate();
-    let seat = |(n, seen)| Seat { name: format!("d{n}"), seen, witness: None };
-    seats.map(seat).collect()
+fn candidates(seen: Vec<Seen>) -> Vec<Candidate> {
+    let candidates = seen.into_iter().enumerate();
+    let candidate = |(n, seen)| Candidate { name: format!("d{n}"), seen, witness: None };
+    candidates.map(candidate).collect()
 }
 
 fn witness(number: u64, mark: u64) -> Witness {
@@ -35,29 +35,29 @@ fn witness(number: u64, mark: u64) -> Witness {
 }
 
 fn chosen(seen: Vec<Seen>, missing: Missing) -> Result<Plan, Error> {
-    choose(&seats(seen), &[], missing, true)
+    choose(&candidates(seen), &[], missing, true)
 }
 
-fn join(winner: usize, keepers: &[usize], lost: &[u8]) -> Result<Plan, Error> {
+fn join(winner: usize, followers: &[usize], lost: &[u8]) -> Result<Plan, Error> {
     Ok(Plan::Join(Join {
         winner,
-        keepers: keepers.to_vec(),
+        followers: followers.to_vec(),
         lost: lost.iter().map(|n| id(*n)).collect(),
     }))
 }
 
 #[test]
-fn blank_places() {
+fn blank_locations() {
     let blank = || vec![Seen::Blank, Seen::Blank];
-    assert_eq!(chosen(blank(), AssumeLost), Ok(Plan::Found));
-    let not_allowed = choose(&seats(blank()), &[], AssumeLost, false);
+    assert_eq!(chosen(blank(), AssumeLost), Ok(Plan::Initialize));
+    let not_allowed = choose(&candidates(blank()), &[], AssumeLost, false);
     assert!(matches!(not_allowed, Err(Error::NotFormatted { .. })));
     for other in [Seen::Absent, Seen::Unusable] {
         let found = chosen(vec![Seen::Blank, other], AssumeLost);
         assert!(matches!(found, Err(Error::CurrentCopyMissing { .. })));
     }
     let elsewhere = [("w".to_owned(), witness(3, 3))];
-    let found = choose(&seats(blank()), &elsewhere, AssumeLost, true);
+    let found = choose(&candidates(blank()), &elsewhere, AssumeLost, true);
     assert!(matches!(found, Err(Error::CurrentCopyMissing { generation: 3, .. })));
 }
 
@@ -91,14 +91,14 @@ fn live_copies_that_are_not_there() {
 
 #[test]
 fn a_copy_that_was_about_to_join_is_not_missed() {
-    let mut there = seats(vec![copy(1, members(2, &[1, 2]), 7), Seen::Blank]);
+    let mut there = candidates(vec![copy(1, members(2, &[1, 2]), 7), Seen::Blank]);
     there[1].witness = Some(Witness { joining: Some(id(2)), ..witness(1, 1) });
     assert_eq!(choose(&there, &[], Refuse, false), join(0, &[], &[]));
 }
 
 #[test]
 fn only_copies_that_were_given_up() {
-    let mut there = seats(vec![copy(1, members(2, &[1, 2]), 7), Seen::Absent]);
+    let mut there = candidates(vec![copy(1, members(2, &[1, 2]), 7), Seen::Absent]);
     there[0].witness = Some(witness(3, 3));
     for missing in [AssumeLost, Refuse] {
         let refused = choose(&there, &[], missing, true);
@@ -123,7 +123,7 @@ fn copies_that_parted_are_refused() {
         let parted = chosen(vec![copy(1, a, 9), copy(2, b, 9)], AssumeLost);
         assert!(matches!(parted, Err(Error::Parted { generation: 3, .. })));
     }
-    let mut there = seats(vec![copy(1, one, 9), Seen::Absent]);
+    let mut there = candidates(vec![copy(1, one, 9), Seen::Absent]);
     there[1].witness = Some(witness(3, 200));
     let parted = choose(&there, &[], AssumeLost, true);
     assert!(matches!(parted, Err(Error::Parted { .. })));
@@ -136,7 +136,7 @@ fn other_sets_and_clones_are_refused() {
     foreign.record.set = Id([8; 16]);
     let refused = chosen(vec![ours(), Seen::Copy(foreign)], AssumeLost);
     assert!(matches!(refused, Err(Error::ForeignCopy { .. })));
-    let mut there = seats(vec![ours(), Seen::Blank]);
+    let mut there = candidates(vec![ours(), Seen::Blank]);
     there[1].witness = Some(Witness { set: Id([8; 16]), ..witness(1, 1) });
     let refused = choose(&there, &[], AssumeLost, true);
     assert!(matches!(refused, Err(Error::ForeignCopy { .. })));

@@ -56,7 +56,7 @@ struct Tally {
 }
 
 impl Run {
-    fn lived(&self) -> Node {
+    fn run_script(&self) -> Node {
         let mut world = World::new(self.n_disks, self.fault);
         if self.witness {
             world = world.with_witness();
@@ -64,14 +64,14 @@ impl Run {
         let mut node = Node::new(world, self.missing);
         // A fault may hit the bootstrap.
         if node.open().is_ok() {
-            node.live_through(self.script);
+            node.run_events(self.script);
         }
         node.kv = None;
         node
     }
 
     fn run(&self, tally: &mut Tally) {
-        let mut node = self.lived();
+        let mut node = self.run_script();
         node.world.restart(self.keeps);
         for (index, disk) in node.world.disks.iter().enumerate() {
             if !disk.is_there() {
@@ -121,16 +121,16 @@ impl Run {
 fn witness_tells(node: &Node) -> bool {
     let disks = node.world.disks.iter().chain(&node.world.witness);
     let there = disks.filter(|disk| disk.is_there());
-    let papers: Vec<_> = there.map(|disk| disk.papers()).collect();
-    let witnessed = papers.iter().filter_map(|p| Some(p.1?.generation.number)).max();
-    let known = papers.iter().filter_map(|p| Some(p.0.as_ref()?.members.generation().number));
+    let records: Vec<_> = there.map(|disk| disk.records()).collect();
+    let witnessed = records.iter().filter_map(|p| Some(p.1?.generation.number)).max();
+    let known = records.iter().filter_map(|p| Some(p.0.as_ref()?.members.generation().number));
     witnessed > known.max()
 }
 
 /// Checks that the store keeps serving, that returning drives are filled, and that a single copy
 /// then suffices.
 fn go_on(node: &mut Node, what: &str, tally: &mut Tally) {
-    node.live_through(&[Write, Maintain]);
+    node.run_events(&[Write, Maintain]);
     node.check_state(what);
     let parted = |node: &Node| {
         let report = node.kv.as_ref().expect("open").report();
@@ -140,7 +140,7 @@ fn go_on(node: &mut Node, what: &str, tally: &mut Tally) {
     for disk in &node.world.disks {
         disk.set_absent(false);
     }
-    node.live_through(&[Maintain, Write]);
+    node.run_events(&[Maintain, Write]);
     node.check_state(what);
     if parted(node) {
         tally.parted += 1;
@@ -176,7 +176,7 @@ fn run_all(
     let mut tally = Tally::default();
     for script in scripts {
         let run = Run { n_disks, script, fault: None, missing, keeps: 1, there: 1, witness };
-        let n_steps = run.lived().world.steps();
+        let n_steps = run.run_script().world.steps();
         assert!(n_steps > 0);
         let at_each = (0..n_steps).flat_map(|step| FAULTS.map(|fault| Some((step, fault))));
         for fault in at_each.chain([None]) {

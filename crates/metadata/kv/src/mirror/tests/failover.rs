@@ -25,8 +25,8 @@ fn passes_the_suite() {
         suite::run(&|| {
             let options =
                 MirrorOptions { initialize_if_blank: true, inline, ..MirrorOptions::default() };
-            let places = World::new(n_disks, None).places();
-            let opened = MirroredKv::open_places(places, Vec::new(), &FAMILIES, options);
+            let locations = World::new(n_disks, None).locations();
+            let opened = MirroredKv::open_locations(locations, Vec::new(), &FAMILIES, options);
             Arc::new(opened.unwrap().0)
         });
     }
@@ -42,7 +42,7 @@ impl Cut {
     fn open(world: World) -> Self {
         let options =
             MirrorOptions { initialize_if_blank: true, inline: true, ..MirrorOptions::default() };
-        let opened = MirroredKv::open_places(world.places(), Vec::new(), &FAMILIES, options);
+        let opened = MirroredKv::open_locations(world.locations(), Vec::new(), &FAMILIES, options);
         let (kv, report) = opened.unwrap();
         assert_eq!(report.n_live(), world.disks.len(), "{report:?}");
         let kv = Arc::new(kv);
@@ -72,7 +72,7 @@ fn passes_the_durability_suite() {
 #[test]
 fn a_damaged_copy_is_read_around_and_filled_again() {
     let mut node = node(2);
-    node.live_through(&[Event::Write, Event::Write]);
+    node.run_events(&[Event::Write, Event::Write]);
     let kv = node.kv.take().unwrap();
     let rows = kv.rows(G);
     let snapshot = kv.snapshot(G).unwrap();
@@ -83,10 +83,10 @@ fn a_damaged_copy_is_read_around_and_filled_again() {
     assert_eq!(all(&*kv.rows(F)).unwrap().len(), 2);
     assert!(kv.snapshot(G).unwrap().get(b"number").unwrap().is_some());
     node.kv = Some(kv);
-    node.live_through(&[Event::Write]);
+    node.run_events(&[Event::Write]);
     assert!(matches!(state(&node, 0), CopyState::Lost { .. }));
     node.world.disks[0].set_unreadable(false);
-    node.live_through(&[Event::Maintain]);
+    node.run_events(&[Event::Maintain]);
     assert_eq!(state(&node, 0), CopyState::Live);
     node.check_state("healed");
 }
@@ -116,13 +116,13 @@ fn a_scan_that_breaks_says_try_again() {
 #[test]
 fn damage_on_all_copies_gives_none_up() {
     let mut node = node(2);
-    node.live_through(&[Event::Write]);
+    node.run_events(&[Event::Write]);
     for disk in &node.world.disks {
         disk.set_unreadable(true);
     }
     let kv = node.kv.as_ref().unwrap();
     assert!(matches!(kv.rows(G).get(b"number"), Err(Error::Corrupt { .. })));
-    node.live_through(&[Event::Write, Event::Maintain]);
+    node.run_events(&[Event::Write, Event::Maintain]);
     assert_eq!(node.live, [0, 1]);
     node.world.disks[1].set_unreadable(false);
     node.check_state("one copy is well again");
@@ -131,7 +131,7 @@ fn damage_on_all_copies_gives_none_up() {
 #[test]
 fn a_returning_copy_of_another_history_is_not_touched() {
     let mut node = node(2);
-    node.live_through(&[Event::Write]);
+    node.run_events(&[Event::Write]);
     node.kv = None;
     // Each copy continues alone while the other is absent.
     for alone in [0, 1] {
@@ -139,13 +139,13 @@ fn a_returning_copy_of_another_history_is_not_touched() {
         node.world.disks[1 - alone].set_absent(true);
         node.world.disks[alone].set_absent(false);
         node.open().unwrap();
-        node.live_through(&[Event::Write]);
+        node.run_events(&[Event::Write]);
         if alone == 0 {
             node.kv = None;
         }
     }
     node.world.disks[0].set_absent(false);
-    node.live_through(&[Event::Maintain, Event::Write]);
+    node.run_events(&[Event::Maintain, Event::Write]);
     assert!(matches!(state(&node, 0), CopyState::Refused { .. }));
     assert_eq!(node.live, [1]);
     node.kv = None;
@@ -157,9 +157,9 @@ fn a_returning_copy_of_another_history_is_not_touched() {
 fn a_foreign_copy_is_not_touched() {
     let mut node = node(2);
     let mut other = self::node(2);
-    other.live_through(&[Event::Write]);
+    other.run_events(&[Event::Write]);
     other.kv = None;
-    node.live_through(&[Event::Write]);
+    node.run_events(&[Event::Write]);
     node.kv = None;
     // The mirror gets one drive from each node.
     let mixed = World::new(2, None);
@@ -170,9 +170,9 @@ fn a_foreign_copy_is_not_touched() {
     node.world.disks[1].set_absent(true);
     node.open().unwrap();
     node.world.disks[1].set_absent(false);
-    node.live_through(&[Event::Maintain]);
+    node.run_events(&[Event::Maintain]);
     assert!(matches!(state(&node, 1), CopyState::Refused { .. }));
-    let (rows, _) = node.world.disks[1].papers();
+    let (rows, _) = node.world.disks[1].records();
     assert_ne!(rows.unwrap().record.set.to_string(), node.kv.unwrap().report().set);
 }
 
@@ -198,7 +198,7 @@ fn batches_of_unknown_families_change_nothing() {
 #[test]
 fn full_drives_cost_no_copy() {
     let mut node = node(3);
-    node.live_through(&[Event::Write]);
+    node.run_events(&[Event::Write]);
     for disk in &node.world.disks {
         disk.set_full(true);
     }
@@ -209,12 +209,12 @@ fn full_drives_cost_no_copy() {
     assert!(matches!(refused, Err(Error::OutOfSpace { .. })));
     assert!(kv.check_space().is_err() && kv.check_room_to_grow().is_err());
     node.world.disks[0].kill();
-    node.live_through(&[Event::Flush]);
+    node.run_events(&[Event::Flush]);
     assert_eq!(node.live, [1, 2]);
     for disk in &node.world.disks {
         disk.set_full(false);
     }
-    node.live_through(&[Event::Write]);
+    node.run_events(&[Event::Write]);
     assert_eq!(node.live, [1, 2]);
     node.check_state("there is space again");
 }
@@ -223,10 +223,10 @@ fn full_drives_cost_no_copy() {
 #[test]
 fn a_full_copy_is_dropped_and_returns_only_with_room() {
     let mut node = node(3);
-    node.live_through(&[Event::Write]);
+    node.run_events(&[Event::Write]);
     node.world.disks[0].set_full(true);
     assert_eq!(node.kv.as_ref().unwrap().check_room_to_grow(), Ok(()));
-    node.live_through(&[Event::Write]);
+    node.run_events(&[Event::Write]);
     assert_eq!(node.live, [1, 2]);
     let kv = node.kv.as_ref().unwrap();
     let generation = kv.report().generation;
@@ -234,7 +234,7 @@ fn a_full_copy_is_dropped_and_returns_only_with_room() {
     assert_eq!((kv.report().generation, kv.report().n_live()), (generation, 2));
     node.world.disks[0].set_full(false);
     kv.maintain().unwrap();
-    node.live_through(&[Event::Write]);
+    node.run_events(&[Event::Write]);
     assert_eq!(node.live, [0, 1, 2]);
     node.check_state("the drive has room again");
 }
@@ -246,7 +246,7 @@ fn writers_never_notice_copies_that_come_and_go() {
     const THREADS: u8 = 4;
     let world = World::new(3, None);
     let options = MirrorOptions { initialize_if_blank: true, ..MirrorOptions::default() };
-    let opened = MirroredKv::open_places(world.places(), Vec::new(), &[F, G], options);
+    let opened = MirroredKv::open_locations(world.locations(), Vec::new(), &[F, G], options);
     let kv = opened.unwrap().0;
     let stop = std::sync::atomic::AtomicBool::new(false);
     let written: Vec<u32> = std::thread::scope(|scope| {

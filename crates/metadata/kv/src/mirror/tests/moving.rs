@@ -9,8 +9,8 @@ use crate::{Durability, Error, Kv, WriteBatch};
 fn open(world: &World, n: usize) -> Result<MirroredKv, Error> {
     let options =
         MirrorOptions { initialize_if_blank: true, inline: true, ..MirrorOptions::default() };
-    let places = world.places()[..n].to_vec();
-    Ok(MirroredKv::open_places(places, world.witnesses(), &[F, G], options)?.0)
+    let locations = world.locations()[..n].to_vec();
+    Ok(MirroredKv::open_locations(locations, world.witnesses(), &[F, G], options)?.0)
 }
 
 fn write(kv: &MirroredKv, n: u8) -> Result<(), Error> {
@@ -21,9 +21,9 @@ fn write(kv: &MirroredKv, n: u8) -> Result<(), Error> {
 
 /// Moves the only copy from disk 0 to disks 1 and 2, and counts the writes acknowledged on the way.
 fn move_away(world: &World, acked: &mut u8) -> Result<(), Error> {
-    let (kv, places) = (open(world, 1)?, world.places());
-    for (place, is_wanted) in [(0, true), (1, true), (0, false), (2, true)] {
-        kv.set_place(places[place].clone(), is_wanted)?;
+    let (kv, locations) = (open(world, 1)?, world.locations());
+    for (location, is_wanted) in [(0, true), (1, true), (0, false), (2, true)] {
+        kv.set_place(locations[location].clone(), is_wanted)?;
         kv.maintain()?;
         write(&kv, *acked)?;
         *acked += 1;
@@ -35,7 +35,7 @@ fn move_away(world: &World, acked: &mut u8) -> Result<(), Error> {
 fn a_move_loses_nothing_wherever_the_power_is_cut() {
     let world = World::new(3, None).with_witness();
     move_away(&world, &mut 0).unwrap();
-    let has_copy = world.disks.iter().map(|disk| disk.papers().0.is_some());
+    let has_copy = world.disks.iter().map(|disk| disk.records().0.is_some());
     assert_eq!(has_copy.collect::<Vec<_>>(), [false, true, true]);
     for step in 0..world.steps() {
         for done in [false, true] {
@@ -55,9 +55,9 @@ fn a_move_loses_nothing_wherever_the_power_is_cut() {
 #[test]
 fn the_last_copy_is_never_retired() {
     let world = World::new(2, None);
-    let (kv, places) = (open(&world, 2).unwrap(), world.places());
-    for place in places {
-        kv.set_place(place, false).unwrap();
+    let (kv, locations) = (open(&world, 2).unwrap(), world.locations());
+    for location in locations {
+        kv.set_place(location, false).unwrap();
     }
     kv.maintain().unwrap();
     assert_eq!(kv.report().n_live(), 2);
@@ -69,9 +69,9 @@ fn a_copy_of_another_store_is_not_deleted() {
     drop(open(&other, 1).unwrap());
     world.disks[1].take_from(&other.disks[0]);
     let kv = open(&world, 1).unwrap();
-    kv.set_place(world.places()[1].clone(), false).unwrap();
+    kv.set_place(world.locations()[1].clone(), false).unwrap();
     kv.maintain().unwrap();
     let state = &kv.report().copies[1].state;
     assert!(matches!(state, CopyState::Refused { .. }));
-    assert!(world.disks[1].papers().0.is_some());
+    assert!(world.disks[1].records().0.is_some());
 }

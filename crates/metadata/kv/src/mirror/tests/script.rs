@@ -59,24 +59,24 @@ impl Node {
             random: Arc::new(SeededRandom::new(OPENS.fetch_add(1, Ordering::Relaxed))),
             ..MirrorOptions::default()
         };
-        let (places, witnesses) = (self.world.places(), self.world.witnesses());
-        let (kv, _) = MirroredKv::open_places(places, witnesses, &[F, G], options)?;
+        let (locations, witnesses) = (self.world.locations(), self.world.witnesses());
+        let (kv, _) = MirroredKv::open_locations(locations, witnesses, &[F, G], options)?;
         self.kv = Some(kv);
         self.note_live();
         Ok(())
     }
 
     /// Runs events until the power is cut or no copy is left.
-    pub(super) fn live_through(&mut self, events: &[Event]) {
+    pub(super) fn run_events(&mut self, events: &[Event]) {
         for event in events {
             if self.world.is_off() || self.kv.is_none() {
                 return;
             }
-            self.live_through_one(*event);
+            self.run_event(*event);
         }
     }
 
-    fn live_through_one(&mut self, event: Event) {
+    fn run_event(&mut self, event: Event) {
         let kv = self.kv.as_ref().expect("open");
         let done = match event {
             Event::Write => {

@@ -1,6 +1,6 @@
 //! In-memory drives that inject power cuts and drive failures at chosen steps.
 
-use super::super::place::{CopyPlace, Look, WitnessPlace};
+use super::super::location::{CopyPlace, Look, WitnessLocation};
 use super::super::records::read_rows;
 use super::super::records::{CopyRows, MIRROR};
 use super::super::witness::Witness;
@@ -71,16 +71,18 @@ impl World {
         Arc::new(Disk { name, power: self.power.clone(), state: Mutex::default() })
     }
 
-    pub(super) fn witnesses(&self) -> Vec<Arc<dyn WitnessPlace>> {
+    pub(super) fn witnesses(&self) -> Vec<Arc<dyn WitnessLocation>> {
         let disks = self.witness.iter();
-        let place = |disk: &Arc<Disk>| Arc::new(DiskPlace(disk.clone())) as Arc<dyn WitnessPlace>;
-        disks.map(place).collect()
+        let location =
+            |disk: &Arc<Disk>| Arc::new(DiskLocation(disk.clone())) as Arc<dyn WitnessLocation>;
+        disks.map(location).collect()
     }
 
-    pub(super) fn places(&self) -> Vec<Arc<dyn CopyPlace>> {
+    pub(super) fn locations(&self) -> Vec<Arc<dyn CopyPlace>> {
         let disks = self.disks.iter();
-        let place = |disk: &Arc<Disk>| Arc::new(DiskPlace(disk.clone())) as Arc<dyn CopyPlace>;
-        disks.map(place).collect()
+        let location =
+            |disk: &Arc<Disk>| Arc::new(DiskLocation(disk.clone())) as Arc<dyn CopyPlace>;
+        disks.map(location).collect()
     }
 
     pub(super) fn steps(&self) -> usize {
@@ -151,7 +153,7 @@ impl Disk {
     }
 
     /// Returns the mirror's own rows and the witness file on this drive.
-    pub(super) fn papers(&self) -> (Option<CopyRows>, Option<Witness>) {
+    pub(super) fn records(&self) -> (Option<CopyRows>, Option<Witness>) {
         let state = self.state.lock();
         let rows = state.active.as_ref();
         let rows = rows.and_then(|kv| read_rows("test", &*kv.rows(MIRROR)).unwrap());
@@ -193,16 +195,16 @@ impl Disk {
     }
 }
 
-struct DiskPlace(Arc<Disk>);
+struct DiskLocation(Arc<Disk>);
 
-impl DiskPlace {
+impl DiskLocation {
     fn store(&self, kv: MemKv) -> Arc<dyn Kv> {
         let disk = self.0.clone();
         Arc::new(DiskKv { kv, disk })
     }
 }
 
-impl WitnessPlace for DiskPlace {
+impl WitnessLocation for DiskLocation {
     fn name(&self) -> String {
         self.0.name.clone()
     }
@@ -223,7 +225,7 @@ impl WitnessPlace for DiskPlace {
     }
 }
 
-impl CopyPlace for DiskPlace {
+impl CopyPlace for DiskLocation {
     fn is_in_place(&self) -> bool {
         // A missing disk fails its operations instead.
         true

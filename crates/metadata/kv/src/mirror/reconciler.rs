@@ -2,8 +2,8 @@
 //! overwritten, and leaves all others untouched.
 
 use super::fill::FillError;
+use super::location::Look;
 use super::open::read_copy;
-use super::place::Look;
 use super::records::CopyRows;
 use super::report::CopyState;
 use super::shared::Shared;
@@ -21,24 +21,24 @@ const PROBE_LIMIT: Duration = Duration::from_secs(1);
 
 /// Wakes and stops the reconciler.
 #[derive(Default)]
-pub(super) struct Bell {
-    state: Mutex<BellState>,
-    rung: Condvar,
+pub(super) struct Notifier {
+    state: Mutex<NotifierState>,
+    condvar: Condvar,
 }
 
 #[derive(Default)]
-struct BellState {
-    ringing: bool,
+struct NotifierState {
+    notified: bool,
     closed: bool,
     /// The number of background threads that hold a reference to the store.
     running: usize,
 }
 
-impl Bell {
+impl Notifier {
     /// Wakes the reconciler immediately, or at its next wait.
-    pub(super) fn ring(&self) {
-        self.state.lock().ringing = true;
-        self.rung.notify_all();
+    pub(super) fn notify(&self) {
+        self.state.lock().notified = true;
+        self.condvar.notify_all();
     }
 
     /// Stops the reconciler, and every fill at its next step. Waits up to `limit` for them.
@@ -46,9 +46,9 @@ impl Bell {
         let until = Instant::now() + limit;
         let mut state = self.state.lock();
         state.closed = true;
-        self.rung.notify_all();
+        self.condvar.notify_all();
         while state.running > 0 {
-            if self.rung.wait_until(&mut state, until).timed_out() {
+            if self.condvar.wait_until(&mut state, until).timed_out() {
                 return;
             }
         }
@@ -61,7 +61,7 @@ impl Bell {
     /// Sleeps for `time` or until the store is closed. Returns whether it is still open.
     pub(super) fn pause(&self, time: Duration) -> bool {
         let mut state = self.state.lock();
-        self.rung.wait_while_for(&mut state, |s| !s.closed, time);
+        self.condvar.wait_while_for(&mut state, |s| !s.closed, time);
         !state.closed
     }
 
@@ -73,30 +73,30 @@ impl Bell {
     /// Unregisters a thread that has released the store.
     pub(super) fn leave(&self) {
         self.state.lock().running -= 1;
-        self.rung.notify_all();
+        self.condvar.notify_all();
     }
 
     /// Waits for a notification or the timeout. Returns `false` if the store is closed.
     fn wait(&self, time: Duration) -> bool {
         let mut state = self.state.lock();
-        if !state.ringing && !state.closed {
-            self.rung.wait_for(&mut state, time);
+        if !state.notified && !state.closed {
+            self.condvar.wait_for(&mut state, time);
         }
-        state.ringing = false;
+        state.notified = false;
         !state.closed
     }
 }
 
 /// Runs until the store is closed.
-pub(super) fn keep(shared: &Weak<Shared>) {
+pub(super) fn run_reconciler(shared: &Weak<Shared>) {
     while let Some(held) = shared.upgrade() {
-        if held.bell.is_closed() {
+        if held.notifier.is_closed() {
             return;
         }
-        tend_all(&held);
-        let (bell, time) = (held.bell.clone(), held.options.look_every);
+        reconcile_all(&held);
+        let (notifier, time) = (held.notifier.clone(), held.options.look_every);
         drop(held);
-        if !bell.wait(time) {
+        if !notifier.wait(time) {
             return;
         }
     }
@@ -104,26 +104,26 @@ pub(super) fn keep(shared: &Weak<Shared>) {
 
 /// Reconciles every location without a live copy. Each gets its own thread, because a drive may
 /// hang.
-fn tend_all(shared: &Arc<Shared>) {
+fn reconcile_all(shared: &Arc<Shared>) {
     probe_all(shared);
     if let Err(error) = shared.drop_unfit() {
         return tracing::error!(%error, "no metadata copy is usable");
     }
-    for index in 0..shared.places.len() {
-        let place = &shared.places[index];
-        if place.state.lock().is_live() || place.tended.load(Ordering::Acquire) {
+    for index in 0..shared.locations.len() {
+        let location = &shared.locations[index];
+        if location.state.lock().is_live() || location.busy.load(Ordering::Acquire) {
             continue;
         }
-        let (shared, bell) = (shared.clone(), shared.bell.clone());
-        bell.enter();
-        let leaver = bell.clone();
-        let tend = move || {
-            shared.tend(index);
+        let (shared, notifier) = (shared.clone(), shared.notifier.clone());
+        notifier.enter();
+        let leaver = notifier.clone();
+        let task = move || {
+            shared.reconcile(index);
             drop(shared);
-            bell.leave();
+            notifier.leave();
         };
         let thread = std::thread::Builder::new().name("kv-fill".into());
-        if let Err(error) = thread.spawn(tend) {
+        if let Err(error) = thread.spawn(task) {
             leaver.leave();
             tracing::warn!(%error, "failed to start a thread to rebuild a metadata copy");
         }
@@ -134,24 +134,25 @@ fn tend_all(shared: &Arc<Shared>) {
 /// is abandoned, since the next write drops that copy.
 fn probe_all(shared: &Arc<Shared>) {
     let (done, finished) = channel::<()>();
-    for (index, place) in shared.places.iter().enumerate() {
-        if !place.state.lock().is_live() || place.probing.swap(true, Ordering::AcqRel) {
+    for (index, location) in shared.locations.iter().enumerate() {
+        if !location.state.lock().is_live() || location.probing.swap(true, Ordering::AcqRel) {
             continue;
         }
-        let (weak, target, done) = (Arc::downgrade(shared), place.place.clone(), done.clone());
+        let (weak, target, done) =
+            (Arc::downgrade(shared), location.location.clone(), done.clone());
         let probe = move || {
             let is_moved = !target.is_in_place();
             drop(target);
             if let Some(shared) = weak.upgrade() {
-                let place = &shared.places[index];
-                place.moved.store(is_moved, Ordering::Release);
-                place.probing.store(false, Ordering::Release);
+                let location = &shared.locations[index];
+                location.moved.store(is_moved, Ordering::Release);
+                location.probing.store(false, Ordering::Release);
             }
             drop(done);
         };
         let thread = std::thread::Builder::new().name("kv-probe".into());
         if thread.spawn(probe).is_err() {
-            place.probing.store(false, Ordering::Release);
+            location.probing.store(false, Ordering::Release);
         }
     }
     drop(done);
@@ -162,21 +163,21 @@ fn probe_all(shared: &Arc<Shared>) {
 impl Shared {
     /// Runs one full round of reconciliation on the calling thread.
     pub(super) fn maintain(&self) -> Result<(), Error> {
-        for place in self.places.iter() {
-            let is_moved = !place.place.is_in_place();
-            place.moved.store(is_moved, Ordering::Release);
+        for location in self.locations.iter() {
+            let is_moved = !location.location.is_in_place();
+            location.moved.store(is_moved, Ordering::Release);
         }
         self.drop_unfit()?;
-        (0..self.places.len()).for_each(|index| self.tend(index));
+        (0..self.locations.len()).for_each(|index| self.reconcile(index));
         Ok(())
     }
 
     /// Drops the live copies that failed a read, lost their directory, or are no longer wanted.
     fn drop_unfit(&self) -> Result<(), Error> {
-        let is_moved = |place: usize| self.places[place].moved.load(Ordering::Acquire);
+        let is_moved = |location: usize| self.locations[location].moved.load(Ordering::Acquire);
         let mut commit = self.commit.lock();
         commit.check()?;
-        for member in commit.live.iter().filter(|m| is_moved(m.place)) {
+        for member in commit.live.iter().filter(|m| is_moved(m.location)) {
             member.suspect.store(true, Ordering::Release);
         }
         self.drop_suspects(&mut commit)?;
@@ -184,49 +185,49 @@ impl Shared {
     }
 
     /// Inspects a location without a live copy, and fills or deletes it if that is allowed.
-    pub(super) fn tend(&self, index: usize) {
-        let place = &self.places[index];
-        if place.tended.swap(true, Ordering::AcqRel) {
+    pub(super) fn reconcile(&self, index: usize) {
+        let location = &self.locations[index];
+        if location.busy.swap(true, Ordering::AcqRel) {
             return;
         }
-        if !place.state.lock().is_live() {
-            self.tend_held(index);
+        if !location.state.lock().is_live() {
+            self.reconcile_claimed(index);
         }
-        place.tended.store(false, Ordering::Release);
+        location.busy.store(false, Ordering::Release);
     }
 
-    fn tend_held(&self, index: usize) {
-        let place = &self.places[index].place;
-        let found = match self.judge(index) {
-            Judgement::Leave(state) => return self.set_state(index, state),
-            Judgement::Wait => return,
-            Judgement::Fill(state) => state,
+    fn reconcile_claimed(&self, index: usize) {
+        let location = &self.locations[index].location;
+        let found = match self.classify(index) {
+            Action::Leave(state) => return self.set_state(index, state),
+            Action::Wait => return,
+            Action::Fill(state) => state,
         };
-        let entry = &self.places[index];
+        let entry = &self.locations[index];
         if !entry.is_wanted() {
             return self.discard(index);
         }
         entry.moved.store(false, Ordering::Release);
         let is_retry = entry.lacks_space.swap(false, Ordering::AcqRel);
         if !is_retry {
-            tracing::info!(place = %place.name(), "rebuilding a metadata copy");
+            tracing::info!(place = %location.name(), "rebuilding a metadata copy");
         }
         if found != CopyState::Blank {
             // A stale copy has returned. It must be marked as stale before it can disappear again.
-            self.tell(index);
+            self.write_witness_at(index);
         }
         self.set_state(index, CopyState::Filling);
         let result = self.fill(index);
         let label = if result.is_ok() { "ok" } else { "failed" };
         counter!("lakeport_kv_mirror_fills_total", "result" => label).increment(1);
         match result {
-            Ok(()) => tracing::info!(place = %place.name(), "metadata copy is in sync"),
+            Ok(()) => tracing::info!(place = %location.name(), "metadata copy is in sync"),
             Err(FillError::Closed) => self.set_state(index, found),
             Err(FillError::Failed(error)) => {
                 let lacks_space = matches!(error, Error::OutOfSpace { .. });
                 entry.lacks_space.store(lacks_space, Ordering::Release);
                 if !(is_retry && lacks_space) {
-                    tracing::warn!(place = %place.name(), %error, "failed to rebuild a metadata copy");
+                    tracing::warn!(place = %location.name(), %error, "failed to rebuild a metadata copy");
                 }
                 let reason = error.to_string();
                 self.set_state(index, CopyState::Lost { reason });
@@ -235,19 +236,19 @@ impl Shared {
     }
 
     /// Writes the current generation to the witness file of a copy that is not live.
-    fn tell(&self, index: usize) {
-        let place = &self.places[index].place;
+    fn write_witness_at(&self, index: usize) {
+        let location = &self.locations[index].location;
         let witness = self.commit.lock().witness();
-        if let Err(error) = place.write_witness(&witness.encode()) {
-            tracing::warn!(place = %place.name(), %error, "failed to write a witness file");
+        if let Err(error) = location.write_witness(&witness.encode()) {
+            tracing::warn!(place = %location.name(), %error, "failed to write a witness file");
         }
     }
 
     /// Decides from a location's contents whether it may be overwritten.
-    fn judge(&self, index: usize) -> Judgement {
-        let place = &self.places[index];
-        let look = place.place.look();
-        let witness = place.place.read_witness().ok().flatten();
+    fn classify(&self, index: usize) -> Action {
+        let location = &self.locations[index];
+        let look = location.location.look();
+        let witness = location.location.read_witness().ok().flatten();
         let witness = witness.and_then(|bytes| Witness::decode(&bytes));
         let (set, members) = {
             let commit = self.commit.lock();
@@ -257,46 +258,46 @@ impl Shared {
             && witness.set != set
         {
             let reason = format!("witness file of set {}", witness.set);
-            return Judgement::Leave(CopyState::Refused { reason });
+            return Action::Leave(CopyState::Refused { reason });
         }
         let ours = witness.is_some();
         let (record, generation) = match look {
-            Look::Absent { reason } => return Judgement::Leave(CopyState::Absent { reason }),
-            Look::Busy { .. } => return Judgement::Wait,
-            Look::Blank => return Judgement::Fill(CopyState::Blank),
-            Look::Foreign { reason } => return Judgement::Leave(CopyState::Refused { reason }),
+            Look::Absent { reason } => return Action::Leave(CopyState::Absent { reason }),
+            Look::Busy { .. } => return Action::Wait,
+            Look::Blank => return Action::Fill(CopyState::Blank),
+            Look::Foreign { reason } => return Action::Leave(CopyState::Refused { reason }),
             Look::Damaged { reason } if ours => {
-                return Judgement::Fill(CopyState::Damaged { reason });
+                return Action::Fill(CopyState::Damaged { reason });
             }
-            Look::Damaged { reason } => return Judgement::Leave(CopyState::Damaged { reason }),
-            Look::Store(kv) => match read_copy(&place.place.name(), &*kv) {
+            Look::Damaged { reason } => return Action::Leave(CopyState::Damaged { reason }),
+            Look::Store(kv) => match read_copy(&location.location.name(), &*kv) {
                 Ok(Some(CopyRows { record, members, .. })) => (record, members.generation()),
                 Err(error) if ours => {
                     let reason = error.to_string();
-                    return Judgement::Fill(CopyState::Damaged { reason });
+                    return Action::Fill(CopyState::Damaged { reason });
                 }
                 Ok(None) | Err(_) => {
                     let reason = "not a metadata copy".into();
-                    return Judgement::Leave(CopyState::Refused { reason });
+                    return Action::Leave(CopyState::Refused { reason });
                 }
             },
         };
         if record.set != set {
             let reason = format!("copy of set {}", record.set);
-            return Judgement::Leave(CopyState::Refused { reason });
+            return Action::Leave(CopyState::Refused { reason });
         }
-        if members.parted_from(generation) {
+        if members.diverged_from(generation) {
             let reason = format!("diverged in generation {}", generation.number);
-            tracing::error!(place = %place.place.name(), %reason, "leaving a diverged metadata copy unchanged");
-            return Judgement::Leave(CopyState::Refused { reason });
+            tracing::error!(place = %location.location.name(), %reason, "leaving a diverged metadata copy unchanged");
+            return Action::Leave(CopyState::Refused { reason });
         }
-        place.ours.store(true, Ordering::Release);
+        location.ours.store(true, Ordering::Release);
         let generation = generation.number;
-        Judgement::Fill(CopyState::Stale { generation })
+        Action::Fill(CopyState::Stale { generation })
     }
 }
 
-enum Judgement {
+enum Action {
     /// The contents must not be changed.
     Leave(CopyState),
     /// The location is busy, and is checked again later.

@@ -5,29 +5,21 @@ use std::sync::Arc;
 /// The contents of a mirror's location.
 pub enum Look {
     /// The location is missing, for example because its drive is not mounted.
-    Absent {
-        reason: String,
-    },
+    Absent { reason: String },
     /// Another process has the location open.
-    Busy {
-        reason: String,
-    },
+    Busy { reason: String },
     /// The location exists and has never held a completed store.
     Blank,
     /// The store was created for another purpose. It was left unchanged.
-    Foreign {
-        reason: String,
-    },
+    Foreign { reason: String },
     /// The store opened successfully.
     Store(Arc<dyn Kv>),
     /// The store failed to open.
-    Damaged {
-        reason: String,
-    },
+    Damaged { reason: String },
 }
 
 /// A location that can hold a witness file.
-pub trait WitnessPlace: Send + Sync + 'static {
+pub trait WitnessLocation: Send + Sync + 'static {
     /// Returns the name that identifies the location, also in reports.
     fn name(&self) -> String;
 
@@ -52,7 +44,7 @@ pub trait WitnessPlace: Send + Sync + 'static {
 ///
 /// The mirror calls `build` and `activate` one at a time, and only while the location's copy is not
 /// live.
-pub trait CopyPlace: WitnessPlace {
+pub trait CopyPlace: WitnessLocation {
     /// Opens the active store, if there is one.
     fn look(&self) -> Look;
 
