@@ -58,7 +58,7 @@ pub(crate) fn run_all(args: &Args, seeds: Range<u64>) -> Result<bool> {
     Ok(args.mutant.is_some() == (found > 0))
 }
 
-/// Runs one seed and returns what it said, when that is a finding.
+/// Runs one seed and returns its output, when that is a finding.
 fn run_one(args: &Args, seed: u64) -> Result<Option<String>> {
     let mut child = Command::new(std::env::current_exe()?);
     child.args(["--seed", &seed.to_string()]);
@@ -70,9 +70,9 @@ fn run_one(args: &Args, seed: u64) -> Result<Option<String>> {
     if output.status.success() {
         return Ok(None);
     }
-    let said = String::from_utf8_lossy(&output.stdout);
+    let printed = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
-    Ok(Some(format!("seed {seed}: {}\n{said}{errors}", output.status)))
+    Ok(Some(format!("seed {seed}: {}\n{printed}{errors}", output.status)))
 }
 
 fn command_of(seed: u64, steps: u32, mutant: Option<Mutant>) -> String {

@@ -68,8 +68,8 @@ impl Replica {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Replicas {
     pub(crate) groups: BTreeMap<Group, Replica>,
-    /// Every row by its place, to know what a removal removes.
-    places: BTreeMap<(Family, Bytes), StoredRow>,
+    /// Every row by its family and key, to know what a removal removes.
+    rows_by_key: BTreeMap<(Family, Bytes), StoredRow>,
 }
 
 impl Replicas {
@@ -98,16 +98,17 @@ impl Replicas {
                     let row = StoredRow::read(*family, key, value);
                     let row = row.expect("nodes write what can be read");
                     self.put(&row, value, &mut events);
-                    self.places.insert((*family, key.clone()), row);
+                    self.rows_by_key.insert((*family, key.clone()), row);
                 }
                 Op::Delete { family, key } => {
-                    removed.extend(self.places.remove(&(*family, key.clone())));
+                    removed.extend(self.rows_by_key.remove(&(*family, key.clone())));
                 }
                 Op::DeleteRange { family, from, to } => {
                     let range = (*family, from.clone())..(*family, to.clone());
-                    let keys: Vec<_> = self.places.range(range).map(|(k, _)| k.clone()).collect();
+                    let keys: Vec<_> =
+                        self.rows_by_key.range(range).map(|(k, _)| k.clone()).collect();
                     for key in keys {
-                        removed.extend(self.places.remove(&key));
+                        removed.extend(self.rows_by_key.remove(&key));
                     }
                 }
             }

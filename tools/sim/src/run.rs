@@ -77,8 +77,8 @@ pub fn run(options: Options) -> Report {
         restart_ended(&mut sim, &world);
         stage = stage.step(&mut sim, &world, options);
     }
-    let judged = world.history.lock().judge();
-    if let Err(broken) = judged {
+    let validated = world.history.lock().validate();
+    if let Err(broken) = validated {
         world.violated(broken);
     }
     let (digest, n_lines) = world.digest();

@@ -48,7 +48,7 @@ struct Watch {
     coverage: Coverage,
     stored: Stored,
     invariants: Invariants,
-    /// Numbers of all lives that nodes have begun.
+    /// Numbers of all incarnations that nodes have begun.
     incarnations: BTreeSet<u64>,
 }
 
@@ -98,7 +98,7 @@ impl World {
         self.trace.digest()
     }
 
-    /// Says that something is wrong. The run ends with the first that is said.
+    /// Reports a violation. The run ends with the first one.
     pub(crate) fn violated(&self, what: String) {
         self.note(format_args!("VIOLATION {what}"));
         self.violation.lock().get_or_insert(what);

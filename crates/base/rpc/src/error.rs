@@ -8,7 +8,7 @@ pub enum Error {
     Unreachable {
         /// Who was called.
         peer: String,
-        /// What the network said.
+        /// The network's error message.
         reason: String,
     },
     /// The peer took the call and did nothing of it.
@@ -16,7 +16,7 @@ pub enum Error {
     Refused {
         /// Who was called.
         peer: String,
-        /// What it said.
+        /// The peer's error message.
         reason: String,
     },
     /// The call was sent. Whether the peer has acted on it, or will, is not known.

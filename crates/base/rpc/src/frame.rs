@@ -1,4 +1,4 @@
-use crate::beside::Beside;
+use crate::zero_copy_body::ZeroCopyBody;
 use bytes::{Buf, BufMut, Bytes};
 use lakeport_env::AlignedBuf;
 use tonic::Status;
@@ -64,7 +64,7 @@ impl From<AlignedFrame> for Frame {
 pub(crate) enum Arrived {
     /// It was read as a whole.
     Whole(Frame),
-    /// Its body came beside it.
+    /// Its body bypassed tonic's buffer.
     Parted(AlignedFrame),
 }
 
@@ -90,12 +90,12 @@ impl From<Arrived> for AlignedFrame {
 #[derive(Clone, Default)]
 pub(crate) struct FrameCodec {
     /// Where the bodies are, when tonic gets none.
-    beside: Option<Beside>,
+    zero_copy_body: Option<ZeroCopyBody>,
 }
 
 impl FrameCodec {
-    pub(crate) fn new(beside: Option<Beside>) -> Self {
-        Self { beside }
+    pub(crate) fn new(zero_copy_body: Option<ZeroCopyBody>) -> Self {
+        Self { zero_copy_body }
     }
 }
 
@@ -114,8 +114,8 @@ impl Codec for FrameCodec {
     }
 }
 
-/// A frame leaves as soon as it is encoded: gathering small ones would hold up a heartbeat, and bodies that travel
-/// beside would not find theirs.
+/// A frame leaves as soon as it is encoded. Gathering small ones would delay a heartbeat, and would
+/// separate a zero-copy body from its head.
 const BUFFERS: (usize, usize) = (8 * 1024, 1);
 
 impl Encoder for FrameCodec {
@@ -128,9 +128,9 @@ impl Encoder for FrameCodec {
             return Err(too_large());
         }
         let head_len = u32::try_from(frame.head.len()).map_err(|_| too_large())?;
-        let body = match &self.beside {
-            Some(beside) => {
-                beside.put_leaving(frame.body);
+        let body = match &self.zero_copy_body {
+            Some(zero_copy_body) => {
+                zero_copy_body.put_leaving(frame.body);
                 Bytes::new()
             }
             None => frame.body,
@@ -162,8 +162,10 @@ impl Decoder for FrameCodec {
             return Err(cut());
         }
         let head = from.copy_to_bytes(head_len);
-        Ok(Some(match &self.beside {
-            Some(beside) => Arrived::Parted(AlignedFrame { head, body: beside.take_arrived() }),
+        Ok(Some(match &self.zero_copy_body {
+            Some(zero_copy_body) => {
+                Arrived::Parted(AlignedFrame { head, body: zero_copy_body.take_arrived() })
+            }
             None => Arrived::Whole(Frame { head, body: from.copy_to_bytes(from.remaining()) }),
         }))
     }

@@ -11,7 +11,6 @@
 //! deadline. A caller is a node only by a certificate of this cluster, checked against its membership
 //! on every call. Knows no message.
 
-mod beside;
 mod client;
 mod error;
 mod frame;
@@ -19,6 +18,7 @@ mod framed;
 mod server;
 mod service;
 mod tls;
+mod zero_copy_body;
 
 pub use client::{Lane, Peers, Route};
 pub use error::{Error, Refusal};

@@ -79,8 +79,8 @@ pub trait ShardStore: Send + Sync + 'static {
     /// The drives that can be reached through this store, and how they are.
     fn drives(&self) -> Vec<DriveStatus>;
 
-    /// How one of them is; `None` when it can't be reached, or nobody has said it lately. Large stores have tens of
-    /// thousands, and each write asks about some.
+    /// How one of them is; `None` when it can't be reached, or it has no recent report. Large
+    /// stores have tens of thousands, and each write asks about some.
     fn status(&self, drive: DriveId) -> Option<DriveStatus>;
 
     /// Whether a drive is in this node: what lies there comes without the network.

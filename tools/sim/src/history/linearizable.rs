@@ -18,7 +18,7 @@ pub(super) enum Verdict {
 
 /// Looks for an order of the operations on one register that explains all outcomes. (Wing and Gong, "Testing
 /// and Verifying Concurrent Objects", 1993, with the memory of Lowe, "Testing for Linearizability", 2017.)
-pub(super) fn judge(operations: &[Operation]) -> Verdict {
+pub(super) fn validate(operations: &[Operation]) -> Verdict {
     let mut operations: Vec<&Operation> = operations.iter().filter(|o| counts(o)).collect();
     operations.sort_by_key(|o| o.invoked);
     if operations.len() > OPERATIONS_MAX {
@@ -90,7 +90,7 @@ mod tests {
     }
 
     fn check(operations: &[Operation], expected: Verdict) {
-        assert_eq!(judge(operations), expected, "{operations:?}");
+        assert_eq!(validate(operations), expected, "{operations:?}");
     }
 
     #[test]

@@ -5,7 +5,7 @@ mod linearizable;
 
 use crate::replica::Group;
 use freshness::Freshness;
-use linearizable::{Verdict, judge};
+use linearizable::{Verdict, validate};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// Notes the beginning of an operation. Until more is said its outcome is unknown.
+    /// Notes the beginning of an operation. Its outcome is unknown until one is recorded.
     pub(crate) fn invoke(&mut self, register: &Register, action: Action, now: Duration) -> Ticket {
         let operations = self.registers.entry(register.clone()).or_default();
         operations.push(Operation {
@@ -103,9 +103,9 @@ impl History {
     ///
     /// # Errors
     /// The first register of which that is not so.
-    pub(crate) fn judge(&self) -> Result<(), String> {
+    pub(crate) fn validate(&self) -> Result<(), String> {
         for (register, operations) in &self.registers {
-            if judge(operations) == Verdict::No {
+            if validate(operations) == Verdict::No {
                 let story: Vec<String> = operations.iter().map(Operation::describe).collect();
                 return Err(format!(
                     "linearizable: no order explains {register:?}:\n  {}",

@@ -82,7 +82,7 @@ pub(crate) struct Known {
     pub(crate) committed: BTreeMap<u64, LogId>,
     /// Some of them, each with the vote of who applied it: the leader that committed it is not above that.
     pub(crate) committed_by: Vec<(LogId, LeaderId)>,
-    /// Every entry that said who votes from there on.
+    /// Every entry that changed the voters.
     voters: Vec<(LogId, Vec<BTreeSet<u64>>)>,
 }
 
@@ -186,7 +186,7 @@ impl Known {
         let next = before.filter(|word| word.0.index < index).map(|word| &word.1);
         let next = next.and_then(|sets| sets.last()).map(std::slice::from_ref);
         let later = words.filter(|word| word.0.index > index && is_logged(&word.0));
-        let said = before.into_iter().chain(later).map(|word| &word.1[..]);
-        said.chain(next).collect()
+        let configs = before.into_iter().chain(later).map(|word| &word.1[..]);
+        configs.chain(next).collect()
     }
 }

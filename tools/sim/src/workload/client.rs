@@ -70,7 +70,7 @@ impl Client {
     async fn say_what_is_wanted(&self) {
         let wish = self.world.workload.lock().open_wish();
         if let Some(wish) = wish {
-            membership::say(self, wish).await;
+            membership::propose_wish(self, wish).await;
         }
     }
 
@@ -148,7 +148,7 @@ impl Client {
             // What was asked for during the faults is still wanted.
             let wish = self.world.workload.lock().open_wish();
             let Some(wish) = wish else { break };
-            membership::say(self, wish).await;
+            membership::propose_wish(self, wish).await;
             tokio::time::sleep(RETRY).await;
         }
         while self.world.plan.moves_ranges && !Box::pin(ranges::settle(self)).await {

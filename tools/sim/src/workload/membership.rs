@@ -11,8 +11,8 @@ use lakeport_proto::control::{
 };
 use lakeport_types::NodeId;
 
-/// Says it once. It may have been said before.
-pub(super) async fn say(client: &Client, wish: Wish) {
+/// Proposes the change once. It may have been proposed before.
+pub(super) async fn propose_wish(client: &Client, wish: Wish) {
     let command = match wish {
         Wish::Join(node) => join(client, node),
         Wish::AddGroup(group) => Command::AddIndexGroups(AddIndexGroups {

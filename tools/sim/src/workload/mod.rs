@@ -16,7 +16,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Operations on a register before another one takes its place: short histories are quickly judged.
+/// A register is replaced after this many operations, because short histories are quick to check.
 const OPERATIONS: u32 = 50;
 /// Unknown outcomes before that: each may have happened at any time since.
 const UNKNOWN: u32 = 5;
@@ -100,7 +100,7 @@ impl Workload {
         self.wishes.push_back(wish);
     }
 
-    /// What is wanted and was not said yet. Who says it may die on the way, so others say it too.
+    /// What is wanted but not committed yet. Its proposer may die, so other nodes propose it too.
     fn open_wish(&self) -> Option<Wish> {
         self.wishes.front().copied()
     }

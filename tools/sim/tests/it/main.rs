@@ -2,12 +2,12 @@
 
 use std::process::Command;
 
-/// Runs the program and returns how it ended and what it said.
+/// Runs the program and returns whether it succeeded, and its output.
 fn simulate(args: &[&str]) -> (bool, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_lakeport-sim")).args(args).output();
     let output = output.expect("the program can be started");
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    (output.status.success(), said)
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    (output.status.success(), stdout)
 }
 
 /// Nothing of the machine gets into a run: not its time, not its random numbers, not the order in which it runs
@@ -22,8 +22,8 @@ fn one_seed_is_one_run() {
 
 #[test]
 fn many_seeds_break_nothing() {
-    let (is_fine, said) = simulate(&["--seeds", "1..201"]);
-    assert!(is_fine, "{said}");
+    let (is_fine, stdout) = simulate(&["--seeds", "1..201"]);
+    assert!(is_fine, "{stdout}");
 }
 
 /// Each mistake around the nodes is found, and by the check that it should be found by.
@@ -35,7 +35,7 @@ fn mistakes_are_found() {
         ("ack-before-commit", "linearizable"),
         ("old-read-index", "linearizable"),
     ] {
-        let (is_found, said) = simulate(&["--seeds", "1..201", "--mutant", mutant]);
-        assert!(is_found && said.contains(invariant), "{mutant}: {said}");
+        let (is_found, stdout) = simulate(&["--seeds", "1..201", "--mutant", mutant]);
+        assert!(is_found && stdout.contains(invariant), "{mutant}: {stdout}");
     }
 }

@@ -1,4 +1,4 @@
-//! Where nodes are: by control state, and by what they have said themselves since.
+//! The nodes' addresses, from control state and from what the nodes have since reported themselves.
 
 use lakeport_types::NodeId;
 use std::collections::BTreeMap;

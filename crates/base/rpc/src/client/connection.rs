@@ -2,7 +2,7 @@ use super::limits::{
     CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, Pings, READ_BUFFER_BYTES, STREAM_WINDOW_BYTES,
 };
 use super::pulse::{Heard, Pulse};
-use crate::beside::{Arriving, Beside, Leaving};
+use crate::zero_copy_body::{Arriving, Leaving, ZeroCopyBody};
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
@@ -52,7 +52,7 @@ pub(super) struct Connection {
     /// Closed when the connection is.
     open: watch::Receiver<()>,
     /// Where the bodies of one call are, when tonic gets none.
-    beside: Option<Beside>,
+    zero_copy_body: Option<ZeroCopyBody>,
 }
 
 impl Connection {
@@ -87,7 +87,7 @@ impl Connection {
                     }
                     drop(is_open);
                 });
-                Ok(Self { requests, open, beside: None })
+                Ok(Self { requests, open, zero_copy_body: None })
             };
             match tokio::time::timeout(CONNECT_TIMEOUT, opening).await {
                 Ok(opened) => opened,
@@ -98,11 +98,11 @@ impl Connection {
 
     /// The same for one call whose frames may have large bodies.
     pub(super) fn for_shards(self) -> Self {
-        Self { beside: Some(Beside::default()), ..self }
+        Self { zero_copy_body: Some(ZeroCopyBody::default()), ..self }
     }
 
-    pub(super) fn beside(&self) -> Option<Beside> {
-        self.beside.clone()
+    pub(super) fn zero_copy_body(&self) -> Option<ZeroCopyBody> {
+        self.zero_copy_body.clone()
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -126,12 +126,12 @@ impl tower::Service<http::Request<Body>> for Connection {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let beside = self.beside();
-        let request = request.map(|body| Leaving::over(body, beside.as_ref()));
+        let zero_copy_body = self.zero_copy_body();
+        let request = request.map(|body| Leaving::over(body, zero_copy_body.as_ref()));
         let answer = self.requests.send_request(request);
         Box::pin(async move {
             let answer = answer.await?;
-            Ok(answer.map(|body| Arriving::over(body, beside.as_ref())))
+            Ok(answer.map(|body| Arriving::over(body, zero_copy_body.as_ref())))
         })
     }
 }

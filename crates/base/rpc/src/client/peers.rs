@@ -380,7 +380,7 @@ impl<'a> Call<'a> {
         peer: String,
         frame: Frame,
     ) -> Result<Arrived, Error> {
-        let codec = FrameCodec::new(connection.beside());
+        let codec = FrameCodec::new(connection.zero_copy_body());
         let mut grpc = grpc(connection);
         let answer = grpc.unary(self.request(frame), self.path(), codec);
         self.outcome(peer, timeout_at(self.deadline, answer).await)
@@ -392,7 +392,7 @@ impl<'a> Call<'a> {
         peer: String,
         frames: BoxStream<'static, Frame>,
     ) -> Result<Arrived, Error> {
-        let codec = FrameCodec::new(connection.beside());
+        let codec = FrameCodec::new(connection.zero_copy_body());
         let mut grpc = grpc(connection);
         let answer = grpc.client_streaming(self.request(frames), self.path(), codec);
         self.outcome(peer, timeout_at(self.deadline, answer).await)

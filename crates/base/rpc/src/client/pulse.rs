@@ -83,7 +83,7 @@ impl Pulse {
     }
 
     /// How long the node may owe a sign of life.
-    fn patience(&self) -> Duration {
+    fn silence_timeout(&self) -> Duration {
         let slowest_ms = self.slowest_ms.load(Ordering::Relaxed);
         SILENT_AFTER.max(Duration::from_millis(2 * slowest_ms))
     }
@@ -91,14 +91,14 @@ impl Pulse {
     /// Whether the node was asked so long ago, and nothing has arrived since.
     pub(super) fn is_silent(&self) -> bool {
         let owing = self.owing_for();
-        owing.is_some_and(|owing| owing >= self.patience())
+        owing.is_some_and(|owing| owing >= self.silence_timeout())
     }
 
     /// Returns when the node is silent. Cancel safe.
     pub(super) async fn silence(&self) {
         loop {
             let left = match self.owing_for() {
-                Some(owing) => self.patience().saturating_sub(owing),
+                Some(owing) => self.silence_timeout().saturating_sub(owing),
                 None => LOOK_EVERY,
             };
             if left.is_zero() {

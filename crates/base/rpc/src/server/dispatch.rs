@@ -1,8 +1,8 @@
-use crate::beside::{Arriving, Beside, Leaving};
 use crate::error::Refusal;
 use crate::frame::{Arrived, Frame, FrameCodec};
 use crate::service::message_bytes_max;
 use crate::service::{ALLOWED, CALL, Caller, Frames, GrpcServer, Service, Services, TAKE};
+use crate::zero_copy_body::{Arriving, Leaving, ZeroCopyBody};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use std::sync::Arc;
@@ -36,9 +36,9 @@ pub(super) async fn answer(
             .into_http();
     };
     let method = method.to_owned();
-    let beside = is_bulk.then(Beside::default);
-    let request = request.map(|body| Arriving::over(body, beside.as_ref()));
-    let mut grpc = GrpcServer::new(FrameCodec::new(beside.clone()))
+    let zero_copy_body = is_bulk.then(ZeroCopyBody::default);
+    let request = request.map(|body| Arriving::over(body, zero_copy_body.as_ref()));
+    let mut grpc = GrpcServer::new(FrameCodec::new(zero_copy_body.clone()))
         .max_decoding_message_size(message_bytes_max())
         .max_encoding_message_size(message_bytes_max());
     let answer = match kind {
@@ -58,7 +58,7 @@ pub(super) async fn answer(
         }
         _ => refuse(&path),
     };
-    answer.map(|body| Leaving::over(body, beside.as_ref()))
+    answer.map(|body| Leaving::over(body, zero_copy_body.as_ref()))
 }
 
 fn refuse(path: &str) -> Response<Body> {

@@ -3,7 +3,7 @@
 //! A cluster has an authority of its own, whose key lies sealed in control state. Each node makes
 //! itself a certificate from it that names cluster and node, and takes only peers with such a one.
 //! Before there is a cluster, both ends show certificates of an authority whose key is derived from
-//! the join secret: who can't derive it gets no connection, and nothing that is said on one can be
+//! the join secret: who can't derive it gets no connection, and nothing that is sent on one can be
 //! taken from it. Which of the two a connection is about stands in the name that the caller asks for,
 //! so a certificate of one kind is never taken for the other.
 

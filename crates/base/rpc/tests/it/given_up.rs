@@ -9,14 +9,14 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Answers when it is told to, and can be made to stand still.
-struct Patient {
+struct WaitingService {
     may_answer: Arc<Notify>,
     stands_still: parking_lot::Mutex<mpsc::Receiver<()>>,
     is_still: Arc<Notify>,
 }
 
 #[async_trait]
-impl Service for Patient {
+impl Service for WaitingService {
     async fn call(
         &self,
         _: Caller,
@@ -44,7 +44,7 @@ async fn many_calls_given_up_end_no_other() {
     let authority = authority();
     let (go_on, stands_still) = mpsc::channel();
     let (may_answer, is_still) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let service = Arc::new(Patient {
+    let service = Arc::new(WaitingService {
         may_answer: Arc::clone(&may_answer),
         stands_still: parking_lot::Mutex::new(stands_still),
         is_still: Arc::clone(&is_still),

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 /// often, so that no node has more than some hundred such questions to answer a second.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 const REQUESTED: usize = 250;
-/// What a node said is taken for true until it has not answered so many times; after that its drives count as unwell.
+/// A node's report is trusted for this many polling intervals. Then its drives count as unhealthy.
 const FRESH: u32 = 6;
 
 /// The drives of all nodes: those of this one by a call, the others over the network.
@@ -30,8 +30,8 @@ pub struct ClusterShards {
     limits: Limits,
     /// Which node has a drive, by the newest map.
     places: ArcSwap<HashMap<DriveId, NodeId>>,
-    /// What each of the others said last.
-    said: RwLock<BTreeMap<NodeId, (Instant, Vec<DriveStatus>)>>,
+    /// The latest report of each other node.
+    reports: RwLock<BTreeMap<NodeId, (Instant, Vec<DriveStatus>)>>,
 }
 
 /// Where a drive is.
@@ -54,7 +54,7 @@ impl ClusterShards {
             peers,
             limits,
             places: ArcSwap::default(),
-            said: RwLock::default(),
+            reports: RwLock::default(),
         })
     }
 
@@ -69,7 +69,7 @@ impl ClusterShards {
 
     /// The pause that has to follow each [`Self::look`].
     pub fn until_next_look(&self) -> Duration {
-        ask_every(self.said.read().len())
+        ask_every(self.reports.read().len())
     }
 
     /// Asks all of them once, and waits a second at most. Before the first time only the drives of this
@@ -81,13 +81,13 @@ impl ClusterShards {
                 let nodes = places.values().copied();
                 nodes.filter(|node| *node != self.node).collect()
             };
-            self.said.write().retain(|node, _| others.contains(node));
+            self.reports.write().retain(|node, _| others.contains(node));
             let requested = others
                 .into_iter()
                 .map(|node| async move { (node, self.remote(node).drives().await) });
             for (node, drives) in futures::future::join_all(requested).await {
                 if let Some(drives) = drives {
-                    self.said.write().insert(node, (Instant::now(), drives));
+                    self.reports.write().insert(node, (Instant::now(), drives));
                 }
             }
         })
@@ -207,9 +207,9 @@ impl ShardStore for ClusterShards {
 
     fn drives(&self) -> Vec<DriveStatus> {
         let mut drives = self.here.drives();
-        let said = self.said.read();
-        let fresh = ask_every(said.len()) * FRESH;
-        let fresh = said.values().filter(|(at, _)| at.elapsed() < fresh);
+        let reports = self.reports.read();
+        let fresh = ask_every(reports.len()) * FRESH;
+        let fresh = reports.values().filter(|(at, _)| at.elapsed() < fresh);
         drives.extend(fresh.flat_map(|(_, drives)| drives.iter().cloned()));
         drives
     }
@@ -219,9 +219,9 @@ impl ShardStore for ClusterShards {
             Side::Here(here) => return here.status(drive),
             Side::There(remote) => remote.node,
         };
-        let said = self.said.read();
-        let (at, drives) = said.get(&node)?;
-        let is_fresh = at.elapsed() < ask_every(said.len()) * FRESH;
+        let reports = self.reports.read();
+        let (at, drives) = reports.get(&node)?;
+        let is_fresh = at.elapsed() < ask_every(reports.len()) * FRESH;
         let mut drives = drives.iter().filter(|_| is_fresh);
         drives.find(|status| status.drive == drive).cloned()
     }

@@ -25,7 +25,7 @@ const NUMBER_LEN: usize = 4;
 
 /// The body of the message that tonic is at, in each direction of a call.
 #[derive(Clone, Default)]
-pub(crate) struct Beside(Arc<Bodies>);
+pub(crate) struct ZeroCopyBody(Arc<Bodies>);
 
 #[derive(Default)]
 struct Bodies {
@@ -33,7 +33,7 @@ struct Bodies {
     arrived: Mutex<Option<AlignedBuf>>,
 }
 
-impl Beside {
+impl ZeroCopyBody {
     /// Takes the body of a message that is encoded without it.
     pub(crate) fn put_leaving(&self, body: Bytes) {
         *self.0.leaving.lock() = Some(body).filter(|body| !body.is_empty());
@@ -57,17 +57,19 @@ impl Beside {
 /// What one end of a call sends: tonic's messages, with the bodies that belong to them.
 pub(crate) struct Leaving {
     messages: Body,
-    beside: Beside,
+    zero_copy_body: ZeroCopyBody,
     /// The body of the message that was sent last.
     next: Option<Bytes>,
 }
 
 impl Leaving {
-    /// Without a `beside` the bodies are in the messages.
-    pub(crate) fn over(messages: Body, beside: Option<&Beside>) -> Body {
-        match beside {
+    /// Without a `zero_copy_body` the bodies are in the messages.
+    pub(crate) fn over(messages: Body, zero_copy_body: Option<&ZeroCopyBody>) -> Body {
+        match zero_copy_body {
             None => messages,
-            Some(beside) => Body::new(Self { messages, beside: beside.clone(), next: None }),
+            Some(zero_copy_body) => {
+                Body::new(Self { messages, zero_copy_body: zero_copy_body.clone(), next: None })
+            }
         }
     }
 }
@@ -91,7 +93,7 @@ impl HttpBody for Leaving {
         // A chunk is one message: tonic hands each over as soon as it is encoded, see `FrameCodec`.
         let chunk = match chunk.into_data() {
             Ok(message) => {
-                this.next = this.beside.take_leaving();
+                this.next = this.zero_copy_body.take_leaving();
                 Chunk::data(match &this.next {
                     Some(body) => lengthened(&message, body.len()),
                     None => message,
@@ -135,8 +137,11 @@ pub(crate) struct Arriving<B> {
 }
 
 impl<B> Arriving<B> {
-    pub(crate) fn over(chunks: B, beside: Option<&Beside>) -> Self {
-        Self { chunks, parting: beside.map(|beside| Parting::new(beside.clone())) }
+    pub(crate) fn over(chunks: B, zero_copy_body: Option<&ZeroCopyBody>) -> Self {
+        Self {
+            chunks,
+            parting: zero_copy_body.map(|zero_copy_body| Parting::new(zero_copy_body.clone())),
+        }
     }
 }
 
@@ -175,7 +180,7 @@ impl<B: HttpBody<Data = Bytes> + Unpin> HttpBody for Arriving<B> {
 
 /// Parts messages from their bodies.
 struct Parting {
-    beside: Beside,
+    zero_copy_body: ZeroCopyBody,
     /// What has arrived and was not looked at yet.
     chunk: Bytes,
     /// The present message up to its body.
@@ -185,11 +190,12 @@ struct Parting {
 }
 
 impl Parting {
-    fn new(beside: Beside) -> Self {
-        Self { beside, chunk: Bytes::new(), front: BytesMut::new(), body: None }
+    fn new(zero_copy_body: ZeroCopyBody) -> Self {
+        Self { zero_copy_body, chunk: Bytes::new(), front: BytesMut::new(), body: None }
     }
 
-    /// The next message without its body, which is beside from then on. `None` when more has to arrive first.
+    /// The next message without its body, which is stored in the [`ZeroCopyBody`].
+    /// `None` when more has to arrive first.
     fn next(&mut self) -> Option<Bytes> {
         loop {
             let missing = self.front_len().saturating_sub(self.front.len());
@@ -210,7 +216,7 @@ impl Parting {
                 return None;
             }
             let body = self.body.take().map(|(body, _)| body);
-            self.beside.put_arrived(body);
+            self.zero_copy_body.put_arrived(body);
             set_len(&mut self.front, front_len);
         }
         Some(self.front.split().freeze())
@@ -285,12 +291,12 @@ mod tests {
     }
 
     /// What is sent for these frames.
-    async fn sent(frames: &[Frame], beside: Option<Beside>) -> Bytes {
+    async fn sent(frames: &[Frame], zero_copy_body: Option<ZeroCopyBody>) -> Bytes {
         let frames: Vec<Result<Frame, Status>> = frames.iter().cloned().map(Ok).collect();
-        let encoder = FrameCodec::new(beside.clone()).encoder();
+        let encoder = FrameCodec::new(zero_copy_body.clone()).encoder();
         let max = Some(message_bytes_max());
         let messages = EncodeBody::new_client(encoder, stream::iter(frames), None, max);
-        let mut body = Leaving::over(Body::new(messages), beside.as_ref());
+        let mut body = Leaving::over(Body::new(messages), zero_copy_body.as_ref());
         let mut bytes = BytesMut::new();
         while let Some(chunk) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
             bytes.extend_from_slice(&chunk.unwrap().into_data().unwrap());
@@ -299,9 +305,9 @@ mod tests {
     }
 
     async fn received(bytes: &Bytes, cut: usize) -> Result<Vec<AlignedFrame>, Status> {
-        let beside = Beside::default();
-        let chunks = Arriving::over(Chunks::of(bytes, cut), Some(&beside));
-        let decoder = FrameCodec::new(Some(beside)).decoder();
+        let zero_copy_body = ZeroCopyBody::default();
+        let chunks = Arriving::over(Chunks::of(bytes, cut), Some(&zero_copy_body));
+        let decoder = FrameCodec::new(Some(zero_copy_body)).decoder();
         let max = Some(message_bytes_max());
         let mut messages = Streaming::new_request(decoder, chunks, None, max);
         let mut frames = Vec::new();
@@ -331,7 +337,7 @@ mod tests {
         ) {
             run(async {
                 let frames: Vec<Frame> = sizes.iter().map(|(head, body)| frame(*head, *body)).collect();
-                let bytes = sent(&frames, Some(Beside::default())).await;
+                let bytes = sent(&frames, Some(ZeroCopyBody::default())).await;
                 assert_eq!(bytes, sent(&frames, None).await);
                 let received = received(&bytes, cut).await.unwrap();
                 assert_eq!(received.len(), frames.len());
@@ -344,7 +350,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_breaks_off_is_no_frame() {
-        let bytes = sent(&[frame(10, 1_000)], Some(Beside::default())).await;
+        let bytes = sent(&[frame(10, 1_000)], Some(ZeroCopyBody::default())).await;
         for len in [1, 5, 8, 12, 20, 500, bytes.len() - 1] {
             let error = received(&bytes.slice(..len), 64).await.unwrap_err();
             assert_eq!(error.code(), Code::Internal, "{len}: {error}");
