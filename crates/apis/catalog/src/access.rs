@@ -1,6 +1,8 @@
-//! How clients reach the files of a table: by credentials of their own, or by such that come with the
-//! table's metadata, good for its place alone and for an hour. With them comes where to get the next ones: queries
-//! may take longer.
+//! Storage access for clients: vended credentials and the configuration for remote signing.
+//!
+//! A client either has S3 credentials of its own or receives temporary ones with the table's
+//! metadata. These cover only the table's locations and last an hour. Queries may take longer, so
+//! the response also names a refresh endpoint.
 
 use crate::error::Error;
 use crate::place::Place;
@@ -17,13 +19,13 @@ use lakeport_metadata::control::{ControlView, TableLocations};
 use serde_json::{Value, json as object};
 use uuid::Uuid;
 
-/// Clients want a region, and this store has none.
+/// Clients require a region, although this store has none.
 pub(crate) const REGION: &str = "us-east-1";
 
-/// Header by which clients ask for credentials.
+/// The header with which a client asks for vended credentials or remote signing.
 const DELEGATION: &str = "x-iceberg-access-delegation";
 
-/// What a client is given besides the metadata.
+/// The storage configuration and credentials that are returned with a table's metadata.
 #[derive(Default)]
 pub(crate) struct Access {
     config: Value,
@@ -33,8 +35,9 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// Credentials for a table's place, if the client asked for them and may have them. Metadata are
-    /// good without: most clients have keys, and those that have none say so better than we could.
+    /// Vends credentials for a table's locations if the client asked for them and is allowed to
+    /// have them. A failure does not fail the request: most clients have their own keys, and the
+    /// others report the missing credentials themselves.
     pub(crate) async fn to(
         req: &CatalogRequest,
         name: &Name<'_>,
@@ -43,7 +46,7 @@ impl Access {
         Self::if_wanted(req, name, locations, None).await
     }
 
-    /// The same for a table that is not made yet, and has been promised this UUID.
+    /// Like [`Self::to`], for a staged table that will be created with `uuid`.
     pub(crate) async fn to_staged(
         req: &CatalogRequest,
         name: &Name<'_>,
@@ -75,7 +78,7 @@ impl Access {
         }
     }
 
-    /// Credentials, as properties of clients, for the files in these locations.
+    /// Wraps the credentials in `config` as storage credentials for `locations`.
     pub(crate) fn with(req: &CatalogRequest, config: Value, locations: &TableLocations) -> Self {
         let prefixes = prefixes(locations, is_duckdb(req)).into_iter();
         Self {
@@ -87,13 +90,14 @@ impl Access {
         }
     }
 
-    /// For the answer to who asks for credentials alone.
+    /// Returns the body of a `loadCredentials` response.
     pub(crate) fn alone(self) -> Value {
         object!({"storage-credentials": self.credentials})
     }
 
-    /// For the answer. Without credentials there is nothing in it: DuckDB would take anything else for some, and
-    /// pass over those that it was given by hand.
+    /// Returns the fields to add to a table response. Without credentials `config` must be empty,
+    /// because DuckDB would take any content for credentials and ignore those that its user
+    /// configured.
     pub(crate) fn fields(&self) -> Vec<(&'static str, Value)> {
         match &self.config {
             Value::Null => vec![("config", object!({}))],
@@ -105,9 +109,9 @@ impl Access {
     }
 }
 
-/// The prefixes by which a client picks credentials for a file; they grant nothing. Java refuses a refresh that returns more
-/// than one, so it gets the folder that all locations share. DuckDB keeps the credentials of all tables together and
-/// needs one for each location.
+/// The prefixes by which a client picks credentials for a file; they grant nothing. Java refuses a
+/// refresh that returns more than one, so it gets the folder that all locations share. DuckDB keeps
+/// the credentials of all tables together and needs one for each location.
 fn prefixes(locations: &TableLocations, is_one_each: bool) -> Vec<String> {
     let each = locations.iter().map(|(key, _)| {
         let end = if locations.is_file(key) { "" } else { "/" };
@@ -122,8 +126,8 @@ fn prefixes(locations: &TableLocations, is_one_each: bool) -> Vec<String> {
     common.map(str::to_owned).into_iter().collect()
 }
 
-/// What makes an answer with credentials another one than that of half an hour ago: who is told that
-/// nothing has changed keeps the credentials that they have.
+/// Returns the part of the ETag that depends on storage access. A client that gets 304 keeps its
+/// old credentials, so with vended credentials the value changes every half hour.
 pub(crate) fn mark(req: &CatalogRequest) -> String {
     match is_wanted(req) {
         true => mark_with_credentials(req),
@@ -132,11 +136,11 @@ pub(crate) fn mark(req: &CatalogRequest) -> String {
     }
 }
 
-/// The same where credentials always come with a table.
+/// Like [`etag_suffix`], for responses that always include credentials.
 pub(crate) fn mark_with_credentials(req: &CatalogRequest) -> String {
     let half_life_ms = SESSION_TTL.as_millis() / 2;
     let half_lives = u128::from(req.api.now().0) / half_life_ms;
-    // They end with the session that asked for them, or the token of an identity provider, which may be sooner.
+    // Credentials may expire sooner, with the caller's session or identity provider token.
     let ends = req.caller.principal.ends().map_or(0, |ends| ends.0);
     format!("{half_lives} {ends} {}", req.principal())
 }
@@ -157,7 +161,7 @@ fn accepts(req: &CatalogRequest, delegation: &str) -> bool {
     accepted.any(|way| way.trim() == delegation)
 }
 
-/// Makes credentials, as properties of clients.
+/// Vends credentials and returns them as client properties.
 async fn vend(
     req: &CatalogRequest,
     name: &Name<'_>,
@@ -179,14 +183,14 @@ async fn vend(
     Ok(config(req, &view, &credentials, &renewal))
 }
 
-/// The query that names a table which is not created yet.
+/// Returns the query string that identifies a staged table. It is empty for any other table.
 fn staged_query(locations: &TableLocations, staged: Option<Uuid>) -> String {
     let location = format!("s3://{}/{}", locations.bucket(), locations.current());
     let query = staged.map(|uuid| format!("?staged={uuid}&location={}", encode(&location)));
     query.unwrap_or_default()
 }
 
-/// Where requests for a table's files are signed: beside its credentials.
+/// Returns the path of the table's remote signing endpoint.
 fn signer(
     req: &CatalogRequest,
     name: &Name<'_>,
@@ -198,7 +202,7 @@ fn signer(
     format!("{table}/sign{}", staged_query(locations, staged))
 }
 
-/// Why there are no credentials, and what to do about it.
+/// Explains why no credentials were vended, and what the user can do about it.
 fn refusal(error: &VendError) -> String {
     match error {
         VendError::Insecure => format!(
@@ -208,15 +212,15 @@ fn refusal(error: &VendError) -> String {
     }
 }
 
-/// Where the next credentials for a table are, as clients want it: behind the address by which they know the
-/// catalog. `before` stands there before the warehouse or the share.
+/// Returns the path of a table's credential refresh endpoint, relative to the catalog's URI.
+/// `before` is inserted in front of the warehouse or share name.
 pub(crate) fn renewal(req: &CatalogRequest, before: &str, table: &str) -> String {
     let [prefix, namespace] = ["prefix", "namespace"].map(|name| encode(req.param(name)));
     let table = encode(table);
     format!("v1/{before}{prefix}/namespaces/{namespace}/tables/{table}/credentials")
 }
 
-/// Credentials as properties of clients, with where to use them, and where to get the next ones.
+/// Builds the client properties for credentials, including the S3 and refresh endpoints.
 pub(crate) fn config(
     req: &CatalogRequest,
     view: &ControlView,
@@ -238,13 +242,15 @@ pub(crate) fn config(
     config
 }
 
-/// The S3 endpoint of vended credentials. `ClickHouse` finds no file of a table unless it ends in a slash.
+/// The S3 endpoint of vended credentials. `ClickHouse` finds no file of a table unless it ends in a
+/// slash.
 fn s3_endpoint(req: &CatalogRequest, view: &ControlView) -> String {
     format!("{}/", req.caller.endpoint(view))
 }
 
-/// Whether a client may be told where the next credentials are: Java's and Trino ask there five minutes before the
-/// end. Before version 1.9 that of Java asked at once, without saying who it is, and read nothing.
+/// Whether the client can be given a refresh endpoint. Iceberg Java and Trino call it five minutes
+/// before the credentials expire. Iceberg Java before 1.9 calls it immediately and without
+/// authentication, and then can't read anything.
 fn can_renew(client_version: &str) -> bool {
     let minor = client_version.strip_prefix("Apache Iceberg 1.");
     let minor = minor.and_then(|rest| rest.split(|c: char| !c.is_ascii_digit()).next());
@@ -257,7 +263,8 @@ pub(crate) async fn load_credentials(req: CatalogRequest) -> Result<Response, Er
     Ok(json(&Access::with(&req, config, &locations).alone()))
 }
 
-/// Credentials for the table that the path names, as properties of clients, and its locations.
+/// Vends credentials for the table in the request path, and returns them as client properties
+/// together with the table's locations.
 pub(crate) async fn credentials(req: &CatalogRequest) -> Result<(Value, TableLocations), Error> {
     let (view, warehouse, levels) = req.namespace().await?;
     let name = Name::table(&levels, req.param("table"));

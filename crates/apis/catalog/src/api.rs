@@ -21,61 +21,61 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use uuid::{Builder, Uuid};
 
-/// Delta tables that are written down at a time. Each takes one of the threads that read tables for recipients, a minute
-/// long for the largest.
+/// How many Delta tables are converted to Iceberg concurrently. Each conversion occupies one of the
+/// threads that read tables for recipients, for up to a minute.
 const CONVERSIONS_AT_ONCE: usize = 2;
 
-/// What does not change while the process runs.
+/// Settings that are fixed for the lifetime of the process.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// Memory for the metadata of tables, in bytes. Tables beyond it are read from the store at each
-    /// request.
+    /// The size of the metadata cache in bytes. Metadata that does not fit is read from the store
+    /// on every request.
     pub cache_bytes: u64,
 }
 
 impl Default for Settings {
-    /// Five thousand tables of 10 KB, or fifty of 1 MB.
+    /// The default cache holds 5,000 tables with 10 KB of metadata each, or 50 with 1 MB.
     fn default() -> Self {
         Self { cache_bytes: 256 * 1024 * 1024 }
     }
 }
 
-/// The API: what all its routes stand on.
+/// The state that all catalog routes share.
 pub struct CatalogApi {
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) engine: Engine,
     pub(crate) files: MetadataFiles,
-    /// Memory for request bodies.
+    /// The memory budget for request bodies.
     pub(crate) body_bytes: usize,
     /// Reads and writes the rows of tables, for their maintenance.
     pub(crate) reader: Arc<TableReader>,
     /// Finds the published versions of shared tables, and copies restricted ones.
     pub(crate) rewriter: Arc<Rewriter>,
-    /// One commit to a table at a time.
+    /// Serialises the commits to each table.
     pub(crate) commit_locks: CommitLocks,
     pub(crate) keyed: KeyedAnswers,
     pub(crate) claims: Claims,
     pub(crate) removal: Arc<dyn RemovalCheck>,
     /// What purges and file removals on this node have learned about other tables.
     pub(crate) self_contained: SelfContained,
-    /// Delta tables that are written down for clients of Iceberg, at a time.
+    /// Limits concurrent conversions of shared tables for Iceberg clients.
     pub(crate) conversions: Semaphore,
-    /// The files of snapshots of tables that are shared without their history.
+    /// Caches the file lists of snapshots that are shared without history.
     pub(crate) served: ServedCache,
-    /// Manifests for recipients that the store could not write.
+    /// Holds the manifests for recipients that could not be written to the store.
     pub(crate) generated: Generated,
 }
 
-/// A warehouse that is there.
+/// An existing warehouse.
 #[derive(Clone, Debug)]
 pub struct Warehouse {
     pub id: Uuid,
-    /// Its row in control state.
     pub row: WarehouseRow,
 }
 
 impl CatalogApi {
-    /// An API. Among several nodes, commits to one table take turns.
+    /// Creates the catalog. With `neighbours`, commits to a table are serialised across the
+    /// cluster.
     pub fn new(
         gateway: Arc<Gateway>,
         engine: Engine,
@@ -109,22 +109,19 @@ impl CatalogApi {
         api
     }
 
-    /// What gives turns to other nodes.
+    /// Returns the RPC service that grants commit locks to other nodes.
     pub fn commit_lock_service(&self) -> CommitLockService {
         self.commit_locks.service()
     }
 
-    /// Authentication, authorisation, the clock and the metadata client.
     pub fn gateway(&self) -> &Arc<Gateway> {
         &self.gateway
     }
 
-    /// The storage engine.
     pub fn engine(&self) -> &Engine {
         &self.engine
     }
 
-    /// The table engine.
     pub fn reader(&self) -> &Arc<TableReader> {
         &self.reader
     }
@@ -134,8 +131,8 @@ impl CatalogApi {
         self.files.delete_places(bucket, files, owner).await;
     }
 
-    /// The catalog with everything acknowledged until now. All answers of this API are control state,
-    /// so none rests on less.
+    /// Returns a linearizable view of control state. Every response of the catalog is derived from
+    /// control state, so it must reflect all acknowledged changes.
     pub async fn view(&self) -> Result<ControlView, Error> {
         let metadata = self.gateway.metadata();
         let freshness = match Mutant::StaleCatalog.is_on() {
@@ -145,13 +142,12 @@ impl CatalogApi {
         Ok(metadata.control(freshness).await?)
     }
 
-    /// The bucket of a warehouse.
     pub async fn bucket(&self, warehouse: &Warehouse) -> Result<BucketHandle, Error> {
         let row = &warehouse.row;
         self.files.bucket(&row.name, row.bucket_id).await
     }
 
-    /// What clients join the levels of a namespace with beside the character that is always good.
+    /// Returns the configured namespace separator, which is accepted in addition to `0x1F`.
     pub(crate) fn separator(&self, view: &ControlView) -> Result<Option<char>, Error> {
         let set = view.setting_value(ICEBERG_NAMESPACE_SEPARATOR.name())?;
         Ok(set.and_then(|text| ICEBERG_NAMESPACE_SEPARATOR.parse(&text).ok()))
@@ -162,17 +158,13 @@ impl CatalogApi {
         self.gateway.clock().wall()
     }
 
-    /// A random UUID.
     pub fn new_uuid(&self) -> Uuid {
         Uuid::from_bytes(self.gateway.random().uuid_bytes())
     }
 }
 
 impl Warehouse {
-    /// A warehouse by its name.
-    ///
-    /// # Errors
-    /// [`Kind::NoSuchWarehouse`]
+    /// Looks up a warehouse by name, and fails with [`Kind::NoSuchWarehouse`] if there is none.
     pub(crate) fn find(view: &ControlView, name: &str) -> Result<Self, Error> {
         let row = view.warehouse(name)?.ok_or_else(|| {
             let message = format!("Warehouse does not exist: {name}");
@@ -181,28 +173,28 @@ impl Warehouse {
         Self::of(row)
     }
 
-    /// The warehouse of a row.
     pub fn of(row: WarehouseRow) -> Result<Self, Error> {
         let id = id_of("warehouse", &row.warehouse_id)?;
         Ok(Self { id, row })
     }
 
-    /// Its name, which is also that of its bucket.
+    /// Returns the warehouse's name, which is also the name of its bucket.
     pub fn name(&self) -> &str {
         &self.row.name
     }
 
-    /// A place that no table ever had. It says nothing of names: they change, and the place stays.
+    /// Returns the default location of a new table or view. It is derived from the UUID because
+    /// names can change while the location stays.
     ///
     /// # Errors
-    /// The warehouse's name is none of a bucket.
+    /// The warehouse's name is not a valid bucket name.
     pub(crate) fn new_place(&self, uuid: Uuid) -> Result<Place, Error> {
         Place::new(self.name(), &uuid.to_string())
     }
 
-    /// The folder of a namespace, for clients that choose the places of new tables themselves. It is not called
-    /// after the namespace: a folder of that name may be a Delta table, and what cleans up there knows no
-    /// others.
+    /// Returns the default location of a namespace, for clients that choose table locations
+    /// themselves. It is a hash and not the namespace's name: a folder of that name may hold a
+    /// Delta table, whose vacuum would delete files that it does not know.
     pub(crate) fn folder(&self, levels: &[String]) -> Result<Place, Error> {
         let mut hasher = blake3::Hasher::new();
         hasher.update(self.id.as_bytes());
@@ -216,7 +208,7 @@ impl Warehouse {
     }
 }
 
-/// The id in a row.
+/// Parses a UUID from a control state row. `what` names the row in the corruption error.
 pub fn id_of(what: &'static str, id: &[u8]) -> Result<Uuid, Error> {
     let corrupt = |_| ReadError::Corrupt { what, key: id.to_vec() };
     Ok(Uuid::from_slice(id).map_err(corrupt)?)

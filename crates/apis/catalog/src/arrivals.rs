@@ -1,13 +1,13 @@
-//! Whose files lie in the place of a table.
+//! Markers that record which files in a location belong to which table.
 //!
-//! Who drops a table and not its files may want it back. But its place is free, and another table may come there.
-//! Maintenance of that one would delete what it does not need, and a purge would delete everything. So a table that is
-//! made where something lies leaves a mark there, and what is older than the mark is never deleted as a file of this
-//! table. That is judged by the order in which the bucket itself took the files: clocks have no say.
+//! A table that is dropped without purge may be wanted back, but its location is free for another
+//! table, whose maintenance or purge would delete the old files. A table that is created in a
+//! non-empty location therefore writes an arrival marker, and files older than the marker are never
+//! deleted as files of that table. Age is compared by the bucket's commit order, not by clocks.
 //!
-//! A table that is registered has its past in its place, so what is there may be its own, unless another table has come
-//! there since. Anybody's files may be there too, so it leaves a marker that limits a purge to the files that its
-//! metadata names.
+//! A registered table has its history in its location, so existing files may be its own unless
+//! another table has used the location since. The location may also hold unrelated files, so
+//! registration writes a marker that limits a purge to the files that the metadata references.
 
 use crate::api::CatalogApi;
 use crate::error::Error;
@@ -17,26 +17,25 @@ use bytes::Bytes;
 use lakeport_object::{BucketHandle, Exemption, ListObjects, ListVersions};
 use uuid::Uuid;
 
-/// Folder of the marks in a place. Engines that look for orphans pass over such names.
+/// The folder of the arrival markers in a location. Engines skip hidden names when they look for
+/// orphan files.
 const MARKS: &str = ".lakeport-arrivals";
 
-/// Folder of the markers of registered tables.
 const REGISTERED: &str = ".lakeport-registered";
 
-/// Marks that are listed at a time.
 const PAGE: u32 = 1_000;
 
-/// What the marks in a place say of one table.
+/// What the arrival markers in a location record about one table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Arrivals {
-    /// Where the table's own files begin, in the order of the bucket. 0: all are its own.
+    /// The commit order from which files belong to the table. 0 means that all files do.
     pub own: u64,
-    /// When a table has come last, whichever it was.
+    /// The commit order of the newest marker of any table.
     last: u64,
 }
 
 impl Arrivals {
-    /// Whether another table has come to the place since this one did.
+    /// Whether another table has arrived in the location after this one.
     pub(crate) fn is_outdated(self) -> bool {
         self.own < self.last
     }
@@ -50,10 +49,11 @@ impl Arrivals {
 }
 
 impl CatalogApi {
-    /// The mark of a table that comes to a place where something lies. It is written before the table is there.
+    /// Builds the arrival marker for a table that takes over a non-empty location. It must be
+    /// written before the table is created.
     ///
     /// # Errors
-    /// The name of the place is too long.
+    /// The location is too long.
     pub(crate) fn arrival(&self, place: &Place, table: Uuid) -> Result<NewFile, Error> {
         Ok(NewFile {
             place: place.join(&format!("{MARKS}/{table}.{}", self.new_uuid()))?,
@@ -64,10 +64,10 @@ impl CatalogApi {
         })
     }
 
-    /// The marker of a table that is registered. It is written before the table is there.
+    /// Builds the marker of a registered table. It must be written before the table is created.
     ///
     /// # Errors
-    /// The name of the place is too long.
+    /// The location is too long.
     pub(crate) fn registration_marker(&self, place: &Place, table: Uuid) -> Result<NewFile, Error> {
         Ok(NewFile {
             place: place.join(&format!("{REGISTERED}/{table}.{}", self.new_uuid()))?,
@@ -78,7 +78,8 @@ impl CatalogApi {
         })
     }
 
-    /// Whether the table was registered in this place. Those that an earlier version registered have no marker.
+    /// Whether the table was registered in this location. Tables that an earlier release registered
+    /// have no marker.
     pub(crate) async fn was_registered(
         &self,
         bucket: &BucketHandle,
@@ -91,7 +92,8 @@ impl CatalogApi {
         Ok(!page.objects.is_empty())
     }
 
-    /// Whether any table was registered in this place after this position in the bucket's order, even if it is gone again.
+    /// Whether any table was registered in this location after `commit_order`, even if it has been
+    /// dropped since.
     pub(crate) async fn was_any_registered_after(
         &self,
         bucket: &BucketHandle,
@@ -119,7 +121,7 @@ impl CatalogApi {
         Ok(false)
     }
 
-    /// Reads the marks in a place for a table that lies there, or is to.
+    /// Reads the arrival markers in a location for a table that is there or is about to be.
     pub async fn arrivals(
         &self,
         bucket: &BucketHandle,

@@ -1,11 +1,11 @@
-//! Bodies of the smaller requests. Read by the reader of table metadata, which bounds their depth and
-//! refuses a name that stands twice.
+//! Parsing of small request bodies. It uses the JSON parser for table metadata, which limits
+//! nesting and rejects duplicate keys.
 
 use crate::error::Error;
 use lakeport_iceberg_format::{Json, Object};
 use lakeport_proto::control::Property;
 
-/// A request that is an object.
+/// A request body that is a JSON object.
 pub(crate) struct Body(Object);
 
 impl Body {
@@ -16,7 +16,7 @@ impl Body {
         }
     }
 
-    /// A text that must be there.
+    /// Returns a required string field.
     pub(crate) fn text(&self, name: &str) -> Result<&str, Error> {
         let value = self.0.get(name).and_then(Json::as_str);
         value.ok_or_else(|| expected(name, "a string"))
@@ -26,7 +26,7 @@ impl Body {
         self.0.get(name).map(|_| self.text(name)).transpose()
     }
 
-    /// `true` or `false`; `false` when nothing is said.
+    /// Returns a boolean field, which defaults to `false`.
     pub(crate) fn flag(&self, name: &str) -> Result<bool, Error> {
         match self.0.get(name) {
             None => Ok(false),
@@ -35,7 +35,7 @@ impl Body {
         }
     }
 
-    /// Texts; none when there is no such field.
+    /// Returns an array of strings, which defaults to empty.
     pub(crate) fn texts(&self, name: &str) -> Result<Vec<String>, Error> {
         let items = match self.0.get(name) {
             None => return Ok(Vec::new()),
@@ -47,7 +47,7 @@ impl Body {
         texts.ok_or_else(|| expected(name, "an array of strings"))
     }
 
-    /// Names and their values, sorted by name as control state wants them.
+    /// Returns a map of strings, sorted by name as control state requires.
     pub(crate) fn properties(&self, name: &str) -> Result<Vec<Property>, Error> {
         let object = match self.0.get(name) {
             None => return Ok(Vec::new()),
@@ -63,7 +63,7 @@ impl Body {
         Ok(properties)
     }
 
-    /// A namespace and a name in it.
+    /// Returns the namespace levels and the name of a table identifier.
     pub(crate) fn identifier(&self, name: &str) -> Result<(Vec<String>, String), Error> {
         match self.0.get(name) {
             Some(Json::Object(object)) => {

@@ -1,10 +1,12 @@
-//! Who may make a table where something lies already.
+//! Authorisation for creating a table in a location that already holds files.
 //!
-//! Rights to a table open the files in its place. So a table is made where nothing is, or by somebody who may
-//! read, write and delete what is there anyway: else whoever may make tables could open the whole bucket.
+//! Access to a table grants access to the files in its location. A table can therefore be created
+//! only in an empty location, or by a caller who may already read, write and delete the files
+//! there. Otherwise the permission to create tables would open the whole bucket.
 //!
-//! Clients that stage a table fill its place before they make it. That the place was empty when it was staged,
-//! and for whom, is said by the table's UUID, which no one but the store can make.
+//! A client that stages a table writes files before it creates the table. The table's UUID, which
+//! only the server can generate, proves that the location was empty when it was staged, and for
+//! which principal.
 
 use crate::api::{CatalogApi, Warehouse};
 use crate::error::{Error, Kind};
@@ -19,16 +21,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::{Builder, Uuid};
 
-/// How long a staged table may take to be made. Its first rows are written in this time.
+/// How long a staged table can wait for its commit. The client writes the first rows in this time.
 const STAGED_FOR: Duration = Duration::from_hours(24);
 
-/// How far the clock of the node that stages a table may be ahead of that of the node that makes it.
+/// How far the clock of the staging node may be ahead of the clock of the committing node.
 const AHEAD_MINUTES: u32 = 5;
 
 const MINUTE_MS: u64 = 60_000;
 
-/// Makes and knows the UUIDs of staged tables: three bytes for the minute, three by chance, and a keyed hash
-/// of these, the principal and the place. 74 bits of it are left beside what makes a UUID one of version 4.
+/// Issues and verifies the UUIDs of staged tables. A UUID has three bytes for the minute, three
+/// random bytes, and a keyed hash of these, the principal and the location. 74 bits of the hash
+/// remain after the version and variant bits.
 pub(crate) struct Claims {
     sealer: Arc<Sealer>,
 }
@@ -38,7 +41,8 @@ impl Claims {
         Self { sealer: Arc::clone(sealer) }
     }
 
-    /// The UUID of a table that `principal` may make at `place`, which is empty. `chance` is any new UUID.
+    /// Issues the UUID of a table that `principal` may create in the empty `location`. `random`
+    /// supplies the random bytes.
     pub(crate) fn claim(
         &self,
         principal: &str,
@@ -54,7 +58,7 @@ impl Claims {
     fn is_claimed(&self, uuid: Uuid, principal: &str, place: &Place, now: TimestampMs) -> bool {
         let [a, b, c, d, e, f, ..] = *uuid.as_bytes();
         let made = u32::from_be_bytes([0, a, b, c]);
-        // Three bytes of minutes begin again every 31 years.
+        // The three-byte minute counter wraps every 31 years.
         #[allow(clippy::cast_possible_truncation, reason = "the lower bytes are wanted")]
         let now = ((now.0 / MINUTE_MS) as u32).wrapping_add(AHEAD_MINUTES);
         let age = now.wrapping_sub(made) & 0x00ff_ffff;
@@ -77,11 +81,11 @@ impl Claims {
 }
 
 impl CatalogRequest {
-    /// Checks that the caller may make a table at a place of their choice. `uuid` is what the table is to have. Returns
-    /// whether something lies there that is not the table's.
+    /// Checks that the caller may create a table with `uuid` in a location of their choice. Returns
+    /// whether the location holds files that are not the table's.
     ///
     /// # Errors
-    /// Something lies there that the caller has no rights to.
+    /// The location holds files that the caller may not access.
     pub(crate) async fn may_settle(
         &self,
         warehouse: &Warehouse,
@@ -98,11 +102,12 @@ impl CatalogRequest {
         Ok(true)
     }
 
-    /// The place and the UUID of a table that the caller has staged and not made yet, if the request names them
-    /// ([`crate::access`]): to write its first rows may take longer than credentials last.
+    /// Returns the location and UUID of the caller's staged table, if the query names one (see
+    /// [`crate::access`]). Writing the first rows may outlast the vended credentials, so they can
+    /// be refreshed before the table exists.
     ///
     /// # Errors
-    /// The caller may not make the table any more.
+    /// The caller may no longer create the table.
     pub(crate) async fn staged(
         &self,
         warehouse: &Warehouse,
@@ -122,10 +127,8 @@ impl CatalogRequest {
         Ok(Some((place, uuid)))
     }
 
-    /// Checks that the caller may do to the files below a place what rights to a table there would let them.
-    ///
-    /// # Errors
-    /// They may not.
+    /// Checks that the caller already has the access to the files in `location` that a table there
+    /// would grant.
     pub(crate) async fn may_open(&self, place: &Place) -> Result<(), Error> {
         for action in [A::GetObject, A::PutObject, A::DeleteObject] {
             let may = self.may(action, On::Files(place)).await;
@@ -141,7 +144,7 @@ impl CatalogRequest {
         Ok(())
     }
 
-    /// Whether there is no object below a place.
+    /// Whether there is no object below `location`.
     pub(crate) async fn is_empty(
         &self,
         warehouse: &Warehouse,
@@ -156,10 +159,8 @@ impl CatalogRequest {
 }
 
 impl CatalogApi {
-    /// Whether something that was deleted at a place can be had back: its bucket may keep versions.
-    ///
-    /// # Errors
-    /// That can't be found out now.
+    /// Whether the location has any object version, including those of deleted objects that a
+    /// versioned bucket could restore.
     pub(crate) async fn has_versions(
         &self,
         warehouse: &Warehouse,
@@ -191,7 +192,7 @@ mod tests {
         let claims =
             Claims::new(&Arc::new(Sealer::new(&lakeport_types::Secret::new([7; 32]), random)));
         let place = |url| Place::parse(url).unwrap();
-        // The last minute before the three bytes begin again.
+        // This is the last minute before the counter wraps.
         let then = TimestampMs(0x0200_0000 * MINUTE_MS - 1);
         let after = |hours: u64| TimestampMs(then.0 + hours * 60 * MINUTE_MS);
         let t = place("s3://lake/t");
@@ -200,7 +201,7 @@ mod tests {
         assert!(claims.is_claimed(uuid, "anna", &t, then));
         assert!(claims.is_claimed(uuid, "anna", &t, after(23)));
         assert!(!claims.is_claimed(uuid, "anna", &t, after(25)));
-        // Two nodes, a moment before and after the full minute.
+        // The verifying node's clock may be slightly behind.
         let before = |minutes: u64| TimestampMs(then.0 - minutes * MINUTE_MS);
         assert!(claims.is_claimed(uuid, "anna", &t, before(1)));
         assert!(!claims.is_claimed(uuid, "anna", &t, before(6)));

@@ -1,4 +1,4 @@
-//! What clients ask first: how to go on.
+//! The configuration endpoint, which clients call first.
 
 use crate::access::REGION;
 use crate::api::Warehouse;
@@ -38,7 +38,7 @@ pub(crate) async fn get_config(req: CatalogRequest) -> Result<Response, Error> {
     })))
 }
 
-/// How clients reach files.
+/// Returns the default client properties for reaching the S3 API.
 pub(crate) fn defaults(req: &CatalogRequest, view: &ControlView) -> Value {
     object!({
         "s3.endpoint": req.caller.endpoint(view),
@@ -47,14 +47,14 @@ pub(crate) fn defaults(req: &CatalogRequest, view: &ControlView) -> Value {
     })
 }
 
-/// Clients write a warehouse by its name, as the place of its bucket, or as policies do.
+/// Clients give a warehouse as its name, as the URL of its bucket, or as the ARN that policies use.
 fn warehouse_name(text: &str) -> &str {
     let rest =
         text.strip_prefix("s3://").or_else(|| text.strip_prefix("arn:aws:s3tables:::bucket/"));
     rest.unwrap_or(text).trim_end_matches('/')
 }
 
-/// Part of the protocol, and not of this server: not declared, and said plainly to those who ask.
+/// Handles the routes of the specification that this server neither implements nor advertises.
 pub(crate) async fn not_implemented(_: CatalogRequest) -> Result<Response, Error> {
     let message = "this endpoint is not supported: GET /v1/config lists the supported ones";
     Err(Error::new(Kind::NotImplemented, message))

@@ -1,4 +1,5 @@
-//! Dry runs for `lakeport table migrate`. The real requests' checks run on a preview of control state.
+//! Dry runs for `lakeport table migrate`. The real requests' checks run on a preview of control
+//! state.
 //!
 //! They have their own paths, because an older server would ignore a parameter and make the change.
 
@@ -25,14 +26,16 @@ use lakeport_proto::control::{ChangeEntries, CreateNamespace, UpdateNamespace};
 use lakeport_types::ObjectKey;
 use serde_json::{Value, json};
 
-/// Files after which a request starts no further manifest, so that it ends long before its time limit.
+/// After this many files a request starts no further manifest, so that it ends long before its time
+/// limit.
 const FILES_PER_PAGE: usize = 10_000;
-/// The same for manifests with few files.
+/// Limits a page if its manifests have few files.
 const MANIFESTS_PER_PAGE: usize = 100;
-/// Lookups at a time, which share their round trips.
+/// How many files are looked up concurrently, so that the lookups share round trips.
 const CONCURRENCY: usize = 32;
 
-/// `POST /namespaces/{namespace}/dry-run`: whether the namespace could be created with these properties, or be given them.
+/// `POST /namespaces/{namespace}/dry-run`: whether the namespace could be created with these
+/// properties, or be given them.
 pub(crate) async fn namespace(req: CatalogRequest) -> Result<Response, Error> {
     let (view, warehouse, levels) = req.namespace().await?;
     let on = || On::Namespace(warehouse.name(), &levels);
@@ -72,7 +75,7 @@ fn with_namespace(
     Ok(view)
 }
 
-/// The state after a registration, as if its namespace existed.
+/// Returns the state that a registration would produce, as if its namespace existed.
 pub(crate) async fn registered(
     req: &CatalogRequest,
     registration: &impl Request,
@@ -130,7 +133,8 @@ pub(crate) async fn check_files(
     }))
 }
 
-/// Returns the path if the file is outside the table's locations. The caller then needs a permission of their own on it.
+/// Returns the path if the file is outside the table's locations. The caller then needs a
+/// permission of their own on it.
 async fn check_file(
     req: &CatalogRequest,
     site: Site<'_>,

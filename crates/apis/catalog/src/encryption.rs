@@ -1,4 +1,5 @@
-//! The routes for the KMS key of a warehouse or table. The engine gives that key to every new object there.
+//! The routes for the KMS key of a warehouse or table. The engine gives that key to every new
+//! object there.
 
 use crate::api::{CatalogApi, Warehouse};
 use crate::change::{Plan, Request, decide};
@@ -18,7 +19,7 @@ use lakeport_types::{ErrorClass, HasClass};
 use serde_json::{Value, json as object};
 use std::time::Duration;
 
-/// Other nodes write by control state that is at most this old.
+/// Other nodes use control state that is at most this old when they write objects.
 const PROPAGATION: Duration = Duration::from_secs(1);
 
 /// `GET /warehouses/{warehouse}/encryption`
@@ -47,7 +48,7 @@ pub(crate) async fn get_table(req: CatalogRequest) -> Result<Response, Error> {
 
 /// `PUT …/tables/{table}/encryption`
 pub(crate) async fn put_table(req: CatalogRequest) -> Result<Response, Error> {
-    // Only who may set a key learns which keys exist.
+    // Authorise first, so that only a caller who may set a key learns which keys exist.
     let (view, warehouse, levels) = req.namespace().await?;
     let name = Name::table(&levels, req.param("table"));
     req.entry(&view, &warehouse, &name, req.action).await?;
@@ -133,7 +134,7 @@ async fn propagate(api: &CatalogApi) {
     }
 }
 
-/// The name of the key in the request, if objects can be written with it.
+/// Returns the name of the requested key, after checking that objects can be written with it.
 async fn validated_key(req: &CatalogRequest) -> Result<String, Error> {
     let sse = parse(&req.body)?;
     let cluster = req.api.view().await?.cluster()?;

@@ -1,8 +1,9 @@
-//! Errors as the protocol has them: `{"error": {"message", "type", "code"}}`.
+//! Errors in the format of the REST specification: `{"error": {"message", "type", "code"}}`.
 //!
-//! What a client does next hangs on the status. After 409 and every other 4xx it deletes the files of
-//! its commit, so these are only ever sent for what surely was not applied and never will be. 429 says
-//! that nothing was proposed, and is sent again by all clients. Everything else is unknown to them.
+//! The status decides what a client does next. After 409 or any other 4xx it deletes the files of
+//! its commit, so these are sent only for a change that was not applied and never will be. 429
+//! means that nothing was proposed, and all clients retry it. Clients treat every other error as an
+//! unknown outcome.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -13,62 +14,54 @@ use lakeport_metadata::control::ReadError;
 use lakeport_types::{ErrorClass, HasClass};
 use serde_json::json;
 
-/// Seconds after which a client may ask again: an election is over by then.
+/// The seconds after which a client may retry. An election is over by then.
 const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
 
 const QUOTA_EXCEEDED: &str = "the warehouse's quota is exceeded: expire snapshots, purge tables, or raise it with \
                               `lakeport admin quota set`";
 
-/// What a request ends with instead of an answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
     pub kind: Kind,
-    /// For people. Never a secret.
+    /// The message is shown to users and must never contain a secret.
     pub message: String,
 }
 
-/// Each has one status and one type on the wire.
+/// The kind of an error, which determines its HTTP status and exception type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A request that can't be read.
+    /// The request can't be parsed.
     Malformed,
-    /// A request that can be read, and must not be carried out.
+    /// The request is well-formed but fails validation.
     Invalid,
-    /// A body that is longer than is read.
+    /// The request body exceeds the size limit.
     TooLarge,
-    /// Nobody knows who asks.
     Unauthenticated,
-    /// The caller may not do this.
     Forbidden,
-    /// No such warehouse.
     NoSuchWarehouse,
-    /// No such namespace.
     NoSuchNamespace,
-    /// No such table.
     NoSuchTable,
-    /// No such view.
     NoSuchView,
-    /// A metadata file that is not there.
+    /// A file or location does not exist.
     NoSuchFile,
-    /// A metadata file that a pointer led to is not there. Most often the pointer leads to another one now, and the
-    /// owner of the table has earlier ones deleted. If not, the table is damaged, and not absent.
+    /// The metadata file that a pointer referred to is missing. Usually a concurrent commit has
+    /// moved the pointer and deleted the previous file. Otherwise the table is damaged, and must
+    /// not be reported as absent.
     Gone,
-    /// No such route.
     NoSuchRoute,
-    /// A route without this method.
     WrongMethod,
-    /// A warehouse, namespace, table or view of this name is there.
+    /// A warehouse, namespace, table or view of this name exists.
     AlreadyExists,
-    /// A namespace or warehouse that still holds something.
+    /// The namespace or warehouse is not empty.
     NotEmpty,
-    /// A requirement does not hold: the client should look again.
+    /// A commit requirement failed, and the client should refresh the table.
     CommitFailed,
-    /// One name in two places, or a used idempotency key.
+    /// A property is both set and removed, or an idempotency key was reused.
     Contradiction,
-    /// Part of the protocol, but not of this server.
+    /// The specification has this route, but this server does not implement it.
     NotImplemented,
-    /// Nothing was proposed: a group without a leader, or a limit of this node.
+    /// Nothing was proposed, because a group has no leader or this node has reached a limit.
     NotNow,
     /// Nothing was proposed: the drives are full.
     Full,
@@ -76,15 +69,15 @@ pub enum Kind {
     QuotaExceeded,
     /// The change may have been made, or may still be.
     Unknown,
-    /// The same, and it took too long to find out.
+    /// The outcome is unknown because the request timed out.
     TimedOut,
-    /// A fault of the server.
     Internal,
 }
 
 impl Kind {
-    /// Status and type. `is_change`: of a request that changes something. Then 503 would be read as
-    /// "unknown" by some clients, and a fault as a failure by others.
+    /// Returns the HTTP status and exception type. They differ for mutating requests (`is_change`),
+    /// where some clients would read 503 as an unknown outcome, and others an internal error as a
+    /// definite failure.
     fn wire(self, is_change: bool) -> (u16, &'static str) {
         match self {
             Self::Malformed => (400, "BadRequestException"),
@@ -115,47 +108,42 @@ impl Kind {
 }
 
 impl Error {
-    /// An error.
     pub fn new(kind: Kind, message: impl Into<String>) -> Self {
         let message = message.into();
         Self { kind, message }
     }
 
-    /// A request that can't be read.
     pub fn malformed(message: impl Into<String>) -> Self {
         Self::new(Kind::Malformed, message)
     }
 
-    /// A request that must not be carried out.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(Kind::Invalid, message)
     }
 
-    /// A body of more than `max` bytes.
     pub(crate) fn too_large(max: usize) -> Self {
         let message = format!("the request body exceeds the limit of {max} bytes");
         Self::new(Kind::TooLarge, message)
     }
 
-    /// Whether the request itself was refused: such an answer is given again to a request that comes
-    /// twice. Rights may have been given meanwhile, which is why it is made again.
+    /// Whether this refusal is replayed to a retry with the same idempotency key. Authorisation
+    /// failures are not, because permissions may have been granted since.
     pub(crate) fn is_final(&self) -> bool {
         let (status, _) = self.kind.wire(true);
         (400..500).contains(&status) && !matches!(status, 401 | 403 | 429)
     }
 
-    /// Whether a change that ended so surely was not made, and never will be: only then its files may go.
+    /// Whether the change was definitely not applied and never will be. Only then may its files be
+    /// deleted.
     pub fn is_surely_not_made(&self) -> bool {
         matches!(self.kind.wire(true), (400..500 | 503, _))
     }
 
-    /// Status of the answer.
     pub(crate) fn status(&self, is_change: bool) -> StatusCode {
         let (status, _) = self.kind.wire(is_change);
         StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
-    /// The answer.
     pub(crate) fn response(&self, is_change: bool) -> Response {
         let (code, kind) = self.kind.wire(is_change);
         let body = json!({"error": {"message": self.message, "type": kind, "code": code}});
@@ -174,14 +162,15 @@ impl Error {
         response
     }
 
-    /// An outcome of another kind than the command has. The change was made.
+    /// Reports an outcome whose kind does not match the command. The change was applied, and the
+    /// client is told that the outcome is unknown.
     pub(crate) fn unexpected(outcome: &impl std::fmt::Debug) -> Self {
         tracing::error!(?outcome, "unexpected outcome of a catalog command");
         Self::new(Kind::Unknown, UNKNOWN)
     }
 
-    /// A metadata file that could not be read or written. No pointer was touched, so whatever became
-    /// of the file itself, the catalog is as it was.
+    /// Translates a failure to read or write a metadata file. No pointer has moved, so the catalog
+    /// is unchanged whatever happened to the file.
     pub fn of_file(error: &lakeport_object::Error, file: &str) -> Self {
         let kind = match error.class() {
             ErrorClass::NotFound => Kind::NoSuchFile,
@@ -200,7 +189,7 @@ impl Error {
             Kind::NoSuchFile => Self::new(kind, format!("Location does not exist: {file}")),
             Kind::Full => Self::new(kind, "no space is left for metadata"),
             Kind::NotNow => Self::new(kind, "metadata can't be read or written now, try again"),
-            // Such as a file that is encrypted with a customer's key.
+            // For example, the file is encrypted with SSE-C.
             _ if error.class() == ErrorClass::InvalidInput => {
                 Self::new(kind, format!("{file} can't be read or written: {error}"))
             }
@@ -209,7 +198,7 @@ impl Error {
     }
 }
 
-/// A failed proof of identity.
+/// Builds the response to a failed authentication.
 pub(crate) fn unauthenticated(error: &AuthError, info: &RequestInfo) -> Response {
     if let AuthError::TooLarge { max } = error {
         return Error::too_large(*max).response(true);
@@ -218,7 +207,7 @@ pub(crate) fn unauthenticated(error: &AuthError, info: &RequestInfo) -> Response
         return Error::new(Kind::Forbidden, error.to_string()).response(false);
     }
     if let AuthError::TooMany { retry_after } = error {
-        // 429 to reads too: it is not the server that can't answer.
+        // Reads get 429 too, because the client is throttled and the server is available.
         let mut response = Error::new(Kind::NotNow, error.to_string()).response(true);
         let wait = HeaderValue::from(retry_after.as_secs());
         response.headers_mut().insert(header::RETRY_AFTER, wait);
@@ -250,7 +239,7 @@ impl From<Denied> for Error {
 }
 
 impl From<VendError> for Error {
-    /// For requests that are about nothing else, or come to nothing without credentials.
+    /// This is for requests that ask only for credentials, or are useless without them.
     fn from(error: VendError) -> Self {
         let kind = match error.class() {
             ErrorClass::Forbidden => Kind::Forbidden,
@@ -263,7 +252,8 @@ impl From<VendError> for Error {
 }
 
 impl From<MetadataError> for Error {
-    /// For reads, and for proposals that were not made: see [`crate::change`] for the others.
+    /// This is for reads and for proposals that were not made. [`crate::change`] handles the
+    /// others.
     fn from(error: MetadataError) -> Self {
         tracing::warn!(%error, "the catalog can't be read or changed");
         match error.class() {
@@ -279,7 +269,7 @@ impl From<MetadataError> for Error {
     }
 }
 
-/// What clients are told when nobody knows.
+/// The message for a change whose outcome is unknown.
 pub(crate) const UNKNOWN: &str = "the outcome of the change is unknown: check whether it was applied \
                                   before you retry, and do not delete any files";
 
@@ -291,7 +281,6 @@ impl From<ReadError> for Error {
 }
 
 impl From<lakeport_iceberg_format::Error> for Error {
-    /// What is wrong with a request, or with what it asks for.
     fn from(error: lakeport_iceberg_format::Error) -> Self {
         use lakeport_iceberg_format::Error as Iceberg;
         let kind = match &error {
@@ -314,7 +303,7 @@ mod tests {
     use lakeport_types::RequestId;
     use std::time::Duration;
 
-    /// The table of what clients make of an answer to a change. A 4xx lets them delete files.
+    /// Pins the status of each failed change, because a 4xx lets clients delete their files.
     #[test]
     fn answers_to_changes() {
         let plane = Plane::Control;

@@ -11,7 +11,8 @@
 //! | keep commits off files that are about to be deleted | write a [`Mark`] first, and implement [`RemovalCheck`] |
 //! | run the catalog's own periodic cleanup | [`finish_purges`], [`delayed_purges`], [`ConvertedCleanup`] |
 //!
-//! Writing metadata files and moving a table's pointer stay private, so an extension can't bypass commit validation.
+//! Writing metadata files and moving a table's pointer stay private, so an extension can't bypass
+//! commit validation.
 
 // Requests and responses.
 pub use crate::change::OnceKey;

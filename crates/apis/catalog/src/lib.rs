@@ -1,17 +1,17 @@
 //! The Iceberg REST catalog.
 //!
-//! Engines make tables and views in warehouses, which are buckets, and commit to them. A commit is judged
-//! against the table as it is, written to a new metadata file, and made by one entry of control state
-//! that moves the table's pointer, or the pointers of many tables at once ([`change`] tells the order).
-//! What clients are told hangs on what surely happened, and is decided in [`error`]. Table maintenance is the
-//! crate `lakeport-table-maintenance`, which builds on [`extension`].
+//! Engines create tables and views in warehouses, which are buckets, and commit to them. A commit
+//! is validated against the current table and written to a new metadata file. One control state
+//! entry then moves the pointers of one or several tables (see [`change`]). The status of an error
+//! depends on whether the outcome is certain (see [`error`]). Table maintenance is in the crate
+//! `lakeport-table-maintenance`, which builds on [`extension`].
 //!
-//! Recipients of a share find its tables in a catalog of their own, which is read and not written
-//! ([`shares`]).
+//! Recipients of a share find its tables in a separate, read-only catalog ([`shares`]).
 //!
-//! **Invariants:** a 4xx means that nothing was changed. A pointer moves only to a file that is durable,
-//! and only from where the commit was judged. No path that a table names leads out of it. What clients
-//! are told to be served is served: both come from one list of routes.
+//! **Invariants:** A 4xx means that nothing was changed. A pointer moves only to a durable file,
+//! and only from the state that the commit was validated against. No path that a commit adds leads
+//! outside the table's locations. The advertised endpoints are the served ones, because both come
+//! from one list of routes.
 
 mod access;
 mod api;

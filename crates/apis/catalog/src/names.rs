@@ -1,14 +1,14 @@
-//! Namespaces in paths and queries: their levels, joined by a separator.
+//! Multi-level namespace names in paths and query strings.
 
 use crate::error::{Error, Kind};
 
-/// Joins levels for clients that were told of no other separator, and for those that ignore it.
+/// The default separator. Clients use it if no other is configured, or if they ignore the setting.
 const UNIT_SEPARATOR: char = '\u{1f}';
 
-/// The levels of a namespace. Both separators are good.
+/// Splits a namespace into its levels, at either separator.
 ///
 /// # Errors
-/// There is no such namespace: one without levels, or with an empty one.
+/// [`Kind::NoSuchNamespace`] if a level is empty.
 pub(crate) fn levels(joined: &str, other_separator: Option<char>) -> Result<Vec<String>, Error> {
     let is_separator = |c: char| c == UNIT_SEPARATOR || Some(c) == other_separator;
     let levels: Vec<String> = joined.split(is_separator).map(str::to_owned).collect();
@@ -18,11 +18,8 @@ pub(crate) fn levels(joined: &str, other_separator: Option<char>) -> Result<Vec<
     Ok(levels)
 }
 
-/// Checks the names of something new, beside what control state has to say of them. In a path `.` and `..` mean
-/// another path to every client, escaped or not: what is called so could never be asked for.
-///
-/// # Errors
-/// One of them is such a name.
+/// Rejects `.` and `..` as new names, in addition to the checks of control state. Clients resolve
+/// them in URL paths even when escaped, so such an entity could never be addressed.
 pub(crate) fn check_new<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<(), Error> {
     match names.into_iter().find(|name| matches!(*name, "." | "..")) {
         None => Ok(()),
@@ -33,13 +30,12 @@ pub(crate) fn check_new<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<
     }
 }
 
-/// The error for a namespace that does not exist.
 pub fn no_such_namespace(levels: &[String]) -> Error {
     let message = format!("Namespace does not exist: {}", rendered(levels));
     Error::new(Kind::NoSuchNamespace, message)
 }
 
-/// Levels as people write them.
+/// Joins levels with dots, for messages.
 pub(crate) fn rendered(levels: &[String]) -> String {
     levels.join(".")
 }

@@ -1,4 +1,4 @@
-//! Namespaces: folders of tables, with properties, in one another.
+//! The namespace routes. Namespaces can be nested, and hold tables, views and properties.
 
 use crate::api::Warehouse;
 use crate::body::Body;
@@ -22,7 +22,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Value, json as object};
 use std::collections::BTreeSet;
 
-/// Property that says where clients put new tables.
+/// The property that tells clients where to put new tables.
 const LOCATION: &str = "location";
 
 /// `GET /namespaces`
@@ -53,8 +53,8 @@ pub(crate) async fn list_namespaces(req: CatalogRequest) -> Result<Response, Err
     )
 }
 
-/// The levels of `parent`. PyIceberg escapes each level before it escapes the whole, so that a space
-/// comes as `%2520`: where there is no such namespace, it is read once more.
+/// Parses the `parent` parameter. PyIceberg escapes each level and then the whole value, so a space
+/// arrives as `%2520`. If the namespace does not exist as given, it is decoded once more.
 fn parent_of(
     req: &CatalogRequest,
     view: &ControlView,
@@ -72,10 +72,11 @@ fn parent_of(
     Ok(if is_there { decoded } else { levels })
 }
 
-/// `GET /namespaces/{namespace}`: with a `location`, even if nobody has set one.
+/// `GET /namespaces/{namespace}`
 ///
-/// Trino takes the places of new tables from it. Where there is none it makes a table before it has its
-/// rows, so that a query that fails leaves an empty one; and versions before 483 then refuse to write.
+/// A default `location` is added if none is set, because Trino derives the locations of new tables
+/// from it. Without one it creates a table before it writes the rows, so a failed query leaves an
+/// empty table, and versions before 483 then refuse to write.
 pub(crate) async fn load_namespace(req: CatalogRequest) -> Result<Response, Error> {
     let (warehouse, row) = find(&req).await?;
     let folder = warehouse.folder(&row.levels)?;
@@ -87,8 +88,8 @@ pub(crate) async fn load_namespace(req: CatalogRequest) -> Result<Response, Erro
     Ok(json(&namespace))
 }
 
-/// Whether the caller can write the files of a table before it is there: with credentials that come with it,
-/// or by rights of their own. Whoever can't needs a table first, whose rights then hold.
+/// Whether the caller can write a table's files before the table exists, with vended credentials or
+/// with their own permissions. Other callers get access only through an existing table.
 async fn may_fill(req: &CatalogRequest, folder: &Place) -> Result<bool, Error> {
     if req.api.gateway.may_vend(&req.caller.context()) {
         return Ok(true);
@@ -182,7 +183,7 @@ pub(crate) async fn update_properties(req: CatalogRequest) -> Result<Response, E
     }
 }
 
-/// What is set, what is removed, and what was to be removed and is not there.
+/// Builds the response that lists the updated, removed and missing properties.
 fn summary(before: &[Property], set: &[Property], unset: &BTreeSet<String>) -> Value {
     let is_there = |name: &&String| before.iter().any(|p| p.name == **name);
     let (removed, missing): (Vec<&String>, Vec<&String>) = unset.iter().partition(is_there);

@@ -3,7 +3,7 @@
 use http::StatusCode;
 use std::time::Instant;
 
-/// A request under way.
+/// Measures a request in progress.
 pub(crate) struct Observed {
     route: &'static str,
     began: Instant,
@@ -14,7 +14,6 @@ impl Observed {
         Self { route, began: Instant::now() }
     }
 
-    /// Counts the answer.
     pub(crate) fn end(self, status: StatusCode) {
         metrics::counter!("lakeport_catalog_requests_total",
             "route" => self.route, "code" => status.as_u16().to_string())
@@ -24,8 +23,8 @@ impl Observed {
     }
 }
 
-/// Counts what became of a change that was judged: `applied`, `unchanged`, `repeated`, `refused`,
-/// `lost` to another that came first, `unknown`.
+/// Counts a change by its result: `applied`, `unchanged`, `repeated`, `refused`, `lost` (a race) or
+/// `unknown`.
 pub(crate) fn change(result: &'static str) {
     metrics::counter!("lakeport_catalog_changes_total", "result" => result).increment(1);
 }

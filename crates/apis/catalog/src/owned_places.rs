@@ -1,4 +1,5 @@
-//! The locations that a table owns: the current one, and those that it had before. Commits may name paths in these only.
+//! The locations that a table owns: the current one, and those that it had before. Commits may name
+//! paths in these only.
 
 use crate::error::Error;
 use crate::place::Place;
@@ -22,10 +23,10 @@ impl OwnedPlaces {
         })
     }
 
-    /// Those that the table has once `updates` are applied.
+    /// Returns the locations that the table owns after `updates` are applied.
     ///
     /// # Errors
-    /// They set a location that is not a folder of the warehouse.
+    /// The updates set a location that is not a folder of the warehouse.
     pub(crate) fn after(row: &EntryRow, updates: &[TableUpdate]) -> Result<Self, Error> {
         let mut places = Self::of(row)?;
         let last = updates.iter().rev().find_map(|update| match update {
@@ -41,30 +42,31 @@ impl OwnedPlaces {
         Ok(places)
     }
 
-    /// Whether a folder is one of them, or inside one.
+    /// Whether `folder` is an owned location or is inside one.
     pub(crate) fn own(&self, folder: &Place) -> bool {
         folder.is_in(&self.current) || self.previous.iter().any(|own| folder.is_in(own))
     }
 
-    /// The one that holds a path. For a path that none holds it is the current one, which then refuses it.
+    /// Returns the location that contains `path`. If none does, this is the current location, whose
+    /// [`Place::inside`] then rejects the path.
     pub(crate) fn holding(&self, path: &str) -> &Place {
         let mut all = std::iter::once(&self.current).chain(&self.previous);
         let holding = all.find(|place| place.inside(path).is_ok());
         holding.unwrap_or(&self.current)
     }
 
-    /// The one that new metadata files go to.
+    /// Returns the location that new metadata files are written to.
     pub(crate) fn for_metadata(&self, properties: &BTreeMap<String, String>) -> &Place {
         let path = properties.get("write.metadata.path");
         path.map_or(&self.current, |path| self.holding(path))
     }
 
-    /// As [`Place::inside`], for any of them.
+    /// Like [`Place::inside`], for any of the owned locations.
     pub(crate) fn inside(&self, path: &str) -> Result<Place, Error> {
         self.holding(path).inside(path)
     }
 
-    /// Checks every path that updates bring into the table.
+    /// Checks that every path in `updates` is inside an owned location.
     pub(crate) fn check_updates(&self, updates: &[TableUpdate]) -> Result<(), Error> {
         let others = updates.iter().filter(|u| !matches!(u, TableUpdate::SetLocation(_)));
         let mut paths = others.flat_map(TableUpdate::locations);

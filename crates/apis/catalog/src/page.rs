@@ -1,8 +1,8 @@
-//! Lists: whole ones, or page by page for clients that ask so.
+//! Paginated and unpaginated list responses.
 //!
-//! A client that sends no `pageToken` must get everything in one answer. With a million tables that is
-//! more than a node should hold for one client, so the answer is written while control state is read,
-//! all of it from one view. If that fails halfway, the connection is cut off: a list that ends is whole.
+//! A client that sends no `pageToken` must get the whole list in one response. A million tables are
+//! too many to buffer, so the response is streamed from a single view of control state. If a read
+//! fails halfway the connection is aborted, so that a truncated list never looks complete.
 
 use crate::error::Error;
 use axum::body::Body;
@@ -15,28 +15,29 @@ use http::{HeaderValue, header};
 use lakeport_metadata::control::ReadError;
 use serde_json::Value;
 
-/// Items of a page when the client names no number, the most there are, and how many are read at once
-/// for a whole list.
+/// The default and maximum page size, and the batch size of an unpaginated list.
 const PAGE_MAX: usize = 1_000;
 
-/// Longest token that is looked at: the longest name, escaped and encoded.
+/// The longest accepted token, which fits the longest name after escaping and encoding.
 const TOKEN_BYTES_MAX: usize = 8_192;
 
-/// Reads up to so many items from behind a name: each with its own name, behind which the next come.
+/// Reads up to a number of items after a name. Each item comes with its name, which is the cursor
+/// for the next read.
 pub(crate) type Items =
     Box<dyn Fn(Option<&str>, usize) -> Result<Vec<(String, Value)>, ReadError> + Send>;
 
-/// What a client asks of a list.
+/// The pagination parameters of a list request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Page {
-    /// `None`: everything.
+    /// `None` requests the whole list.
     size: Option<usize>,
     after: Option<String>,
     scope: String,
 }
 
 impl Page {
-    /// Reads `pageToken` and `pageSize`. `scope` names the list: a token of another one is refused.
+    /// Parses `pageToken` and `pageSize`. `scope` identifies the list, so that the token of another
+    /// list is rejected.
     pub(crate) fn parse(
         token: Option<&str>,
         size: Option<&str>,
@@ -56,7 +57,7 @@ impl Page {
         Ok(Self { size: token.map(|_| size), after, scope })
     }
 
-    /// The answer: the items under `field`, and where the next page begins.
+    /// Builds the response, with the items under `field` and the next page token.
     pub(crate) fn answer(self, field: &'static str, items: Items) -> Result<Response, Error> {
         let head = Bytes::from(format!("{{\"{field}\":["));
         let body = match self.size {
@@ -113,15 +114,15 @@ fn end(next: Option<&str>) -> Bytes {
     format!("],\"next-page-token\":{next}}}").into()
 }
 
-/// The token of a page that begins behind something.
+/// Encodes the token of the page that follows the item `after`.
 pub fn token(after: &str, scope: &str) -> String {
     URL_SAFE_NO_PAD.encode(Value::from(vec![scope, after]).to_string())
 }
 
-/// What the page begins behind that a token of this scope names.
+/// Decodes a token into the name after which its page starts.
 ///
 /// # Errors
-/// It is none of this scope.
+/// The token is malformed or belongs to another scope.
 pub fn open(token: &str, scope: &str) -> Result<String, Error> {
     let invalid = || Error::malformed("pageToken is not valid for this listing");
     if token.len() > TOKEN_BYTES_MAX {

@@ -1,31 +1,32 @@
-//! Where tables and their files lie.
+//! Validated locations of tables and their files.
 //!
-//! A path that two readers understand differently leads one of them out of the table: so there is one
-//! way to write a place, and whatever has another (`..`, `//`, a query) is refused, never tidied up.
+//! If two readers interpret a path differently, one of them may end up outside the table. A
+//! location therefore has one canonical form, and ambiguous ones (`..`, `//`, a query) are rejected
+//! and never normalised.
 
 use crate::error::Error;
 use lakeport_iceberg_format::TableUpdate;
 use lakeport_metadata::control::limits::CATALOG_LOCATION_BYTES_MAX;
 
-/// Schemes that clients write for the same store. We write the first.
+/// The schemes that clients use for this store. The server writes the first.
 const SCHEMES: [&str; 3] = ["s3://", "s3a://", "s3n://"];
 
-/// What a metadata file's name adds to the place of its table, at most.
+/// The most bytes that a metadata file's name adds to the location of its table.
 const FILE_NAME_BYTES_MAX: usize = 128;
 
-/// The key of a file that a table names, as it stands there, if it lies in this bucket.
+/// Returns the key of `path` verbatim, if the path is in `bucket`.
 pub(crate) fn key_in<'a>(bucket: &str, path: &'a str) -> Option<&'a str> {
     let rest = SCHEMES.iter().find_map(|s| path.strip_prefix(s))?;
     rest.strip_prefix(bucket)?.strip_prefix('/')
 }
 
-/// The bucket and the key of a file that a table names, as they stand there.
+/// Splits `path` into its bucket and key, without validating them.
 pub(crate) fn bucket_and_key(path: &str) -> Option<(&str, &str)> {
     let rest = SCHEMES.iter().find_map(|s| path.strip_prefix(s))?;
     rest.split_once('/')
 }
 
-/// A bucket and a key in it, without a slash at the end.
+/// A bucket and a key in it, without a trailing slash.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Place {
     bucket: String,
@@ -33,10 +34,10 @@ pub struct Place {
 }
 
 impl Place {
-    /// Reads `s3://BUCKET/KEY`.
+    /// Parses `s3://BUCKET/KEY`.
     ///
     /// # Errors
-    /// It is written in a way that readers may take for different places, or names a whole bucket.
+    /// The location is ambiguous or too long, or names a whole bucket.
     pub fn parse(location: &str) -> Result<Self, Error> {
         let refused =
             |why: &str| Err(Error::invalid(format!("Invalid location {location:?}: it {why}")));
@@ -51,7 +52,7 @@ impl Place {
         if location.len() > CATALOG_LOCATION_BYTES_MAX - FILE_NAME_BYTES_MAX {
             return refused("is too long");
         }
-        // Some clients take what follows these for a query or a fragment, and drop it.
+        // Some clients treat the rest as a query or fragment, and drop it.
         if key.contains(|c: char| c.is_control() || "?#\\".contains(c)) {
             return refused("must not contain ?, #, \\ or control characters");
         }
@@ -61,12 +62,10 @@ impl Place {
         Ok(Self { bucket: bucket.to_owned(), key: key.to_owned() })
     }
 
-    /// A place in a bucket.
     pub(crate) fn new(bucket: &str, key: &str) -> Result<Self, Error> {
         Self::parse(&format!("s3://{bucket}/{key}"))
     }
 
-    /// The name of the bucket.
     pub fn bucket(&self) -> &str {
         &self.bucket
     }
@@ -76,26 +75,22 @@ impl Place {
         &self.key
     }
 
-    /// As it is kept in control state, whatever scheme a client wrote.
+    /// Returns the `s3://` form that control state stores, whichever scheme the client used.
     pub fn url(&self) -> String {
         format!("s3://{}/{}", self.bucket, self.key)
     }
 
-    /// Whether this is `outer` or lies in it. `t2` does not lie in `t`.
+    /// Whether this is `outer` or is inside it. Whole segments are compared, so `t2` is not in `t`.
     pub(crate) fn is_in(&self, outer: &Self) -> bool {
         let rest = self.key.strip_prefix(&outer.key);
         self.bucket == outer.bucket && rest.is_some_and(|r| r.is_empty() || r.starts_with('/'))
     }
 
-    /// A file in this folder.
     pub(crate) fn join(&self, rest: &str) -> Result<Self, Error> {
         Self::new(&self.bucket, &format!("{}/{rest}", self.key))
     }
 
-    /// Checks that the place is one that tables of a warehouse may have.
-    ///
-    /// # Errors
-    /// It lies in another bucket.
+    /// Checks that the location is in the warehouse's bucket.
     pub(crate) fn check_warehouse(&self, bucket: &str) -> Result<(), Error> {
         if self.bucket == bucket {
             return Ok(());
@@ -106,16 +101,16 @@ impl Place {
         Err(Error::invalid(message))
     }
 
-    /// The place of a path that a table names: it must lie in the table. Credentials for the table open
-    /// no other place, and what is deleted with it is deleted here.
+    /// Resolves a path that the table at this location references. It must be inside the location,
+    /// because vended credentials and purges cover nothing else.
     ///
     /// # Errors
-    /// It lies elsewhere, or is written in a way that may lead elsewhere.
+    /// The path is outside the location, or is ambiguous.
     pub fn inside(&self, path: &str) -> Result<Self, Error> {
         let place = match path {
             "" => return Err(Error::invalid("a path is empty")),
             _ if path.contains("://") => Self::parse(path)?,
-            // Relative to the table.
+            // The path is relative to the table.
             _ => self.join(path)?,
         };
         if place.is_in(self) {
@@ -126,7 +121,7 @@ impl Place {
         Err(Error::invalid(message))
     }
 
-    /// Checks every path that updates bring into a table at this place.
+    /// Checks that every path in `updates` is inside this location.
     pub(crate) fn check_updates(&self, updates: &[TableUpdate]) -> Result<(), Error> {
         let mut paths = updates.iter().flat_map(TableUpdate::locations);
         paths.try_for_each(|path| self.inside(path).map(drop))
@@ -196,8 +191,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever a client writes: a path that is let through has the table's key in front, as
-        /// bytes, and no part that walks away from it.
+        /// Every accepted path starts with the table's key, byte for byte, and has no `..` segment.
         #[test]
         fn nothing_leads_out(path in "(s3://(lake|x)/)?[a-c./ ?%]{0,12}") {
             let table = place("s3://lake/a");

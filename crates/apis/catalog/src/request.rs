@@ -1,4 +1,4 @@
-//! A request, read whole.
+//! Reading and decoding of requests.
 
 use crate::api::CatalogApi;
 use crate::change::OnceKey;
@@ -12,38 +12,35 @@ use lakeport_iam::Action;
 use percent_encoding::percent_decode_str;
 use std::sync::Arc;
 
-/// What a handler is given.
+/// An authenticated request with its complete body, as handlers receive it.
 pub struct CatalogRequest {
     pub api: Arc<CatalogApi>,
-    /// Who sent the request.
     pub caller: Caller,
-    /// Routes that are served, as clients are told of them.
+    /// The endpoints that `GET /config` advertises.
     pub(crate) endpoints: Arc<[String]>,
-    /// What the route is about.
+    /// The IAM action of the route.
     pub action: Action,
-    /// Set when the client wants the request to be made once.
+    /// The idempotency key, if the client sent one with a mutating request.
     pub once: Option<OnceKey>,
     pub(crate) headers: HeaderMap,
-    /// The whole body.
     pub body: Bytes,
     params: Vec<(String, String)>,
     query: Vec<(String, String)>,
 }
 
-/// What all handlers share.
+/// The router state that all handlers share.
 #[derive(Clone)]
 pub(crate) struct Served {
     pub(crate) api: Arc<CatalogApi>,
     pub(crate) endpoints: Arc<[String]>,
-    /// Longest body.
     pub(crate) body_max: usize,
 }
 
 impl CatalogRequest {
-    /// Reads a request to its end. `route` is the path with names in the place of what differs.
+    /// Reads a whole request. `route` is the path template, with `{name}` placeholders.
     ///
     /// # Errors
-    /// The path can't be read, or the body is too long, too slow, or cut off.
+    /// The path can't be decoded, or the body is too large, too slow or truncated.
     pub(crate) async fn read(
         served: Served,
         caller: Caller,
@@ -84,10 +81,10 @@ impl CatalogRequest {
         })
     }
 
-    /// The body, parsed on a thread of its own if it is long.
+    /// Parses the body, on a blocking thread if it is large.
     ///
     /// # Errors
-    /// It is not what the route wants, or there is no room for it now.
+    /// The body is invalid, or no memory is available to parse it.
     pub(crate) async fn parsed<T: Send + 'static>(
         &self,
         parse: fn(&[u8]) -> Result<T, lakeport_iceberg_format::Error>,
@@ -98,27 +95,25 @@ impl CatalogRequest {
         Ok(workers.run(self.body.len(), parse).await??)
     }
 
-    /// Who asks: owns what is made, and the idempotency keys.
+    /// Returns the caller's name, which owns new objects and scopes idempotency keys.
     pub fn principal(&self) -> String {
         self.caller.principal.name()
     }
 
-    /// A part of the path, decoded.
+    /// Returns a decoded path parameter, or an empty string if the route has none of this name.
     pub fn param(&self, name: &str) -> &str {
         let found = self.params.iter().find(|(n, _)| n == name);
         found.map_or("", |(_, value)| value)
     }
 
-    /// A parameter of the query, decoded.
+    /// Returns a decoded query parameter.
     pub fn query(&self, name: &str) -> Option<&str> {
         let found = self.query.iter().find(|(n, _)| n == name);
         found.map(|(_, value)| value.as_str())
     }
 
-    /// A parameter that is true or false, as Java, Python and people write it.
-    ///
-    /// # Errors
-    /// It is neither.
+    /// Returns a boolean query parameter, which defaults to `false`. Case is ignored, because Java
+    /// and Python clients differ in it.
     pub fn flag(&self, name: &str) -> Result<bool, Error> {
         match self.query(name) {
             None | Some("") => Ok(false),
@@ -128,25 +123,23 @@ impl CatalogRequest {
         }
     }
 
-    /// A header, if it can be read as text.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 }
 
-/// Whether a request can change something.
 pub(crate) fn is_change(method: &Method) -> bool {
     *method != Method::GET && *method != Method::HEAD
 }
 
-/// Whether a client writes paths as others write forms, with `+` for a space: that of Java did before version
-/// 1.12, and is in Spark, Flink and Trino.
+/// Whether the client form-encodes paths, with `+` for a space. Iceberg Java, which Spark, Flink
+/// and Trino use, does so before version 1.12.
 fn writes_forms(headers: &HeaderMap) -> bool {
     let version = headers.get("x-client-version").map(HeaderValue::as_bytes);
     version.is_some_and(|version| version.starts_with(b"Apache Iceberg "))
 }
 
-/// The parts of a path that its route names, decoded.
+/// Extracts and decodes the path parameters that `route` names.
 fn params(route: &str, path: &str, is_form: bool) -> Result<Vec<(String, String)>, Error> {
     let mut params = Vec::new();
     for (name, part) in route.split('/').zip(path.split('/')) {

@@ -1,7 +1,7 @@
-//! Who may do what. Every route asks here, and this asks the gateway, which decides.
+//! Authorisation. Every route checks permissions here, and the gateway evaluates the policies.
 //!
-//! One rule for what a caller may not see: whoever may do something to every table of a warehouse learns
-//! that one is missing; everybody else is forbidden the missing and the foreign alike.
+//! Only a caller who may perform an action on every table of a warehouse learns that a table is
+//! missing. All others get 403 for missing and forbidden tables alike.
 
 use crate::api::{Warehouse, id_of};
 use crate::error::{Error, Kind};
@@ -14,36 +14,36 @@ use lakeport_proto::control::{EntryKind, EntryRow};
 use std::fmt;
 use uuid::Uuid;
 
-/// What something is to be done to.
+/// The resource that an action is authorised on.
 #[derive(Clone, Copy)]
 pub enum On<'a> {
-    /// A bucket of S3.
+    /// An S3 bucket.
     Bucket(&'a str),
     /// All objects of a bucket.
     Objects(&'a str),
-    /// All files below a place.
+    /// All objects below a location.
     Files(&'a Place),
     /// One object.
     File(&'a Place),
     /// The list of warehouses.
     Warehouses,
-    /// A warehouse, whether or not it is there.
+    /// A warehouse, whether or not it exists.
     Warehouse(&'a str),
-    /// A namespace, or what is in it as a whole.
+    /// A namespace, or its contents as a whole.
     Namespace(&'a str, &'a [String]),
-    /// A table or view that is to get this name.
+    /// A table or view that is to be created with this name.
     New(&'a str, &'a Name<'a>),
-    /// The same, by a metadata file that is there.
+    /// A table or view that is to be registered from this metadata file.
     Registered(&'a str, &'a Name<'a>, &'a str),
-    /// A table or view that is there.
+    /// An existing table or view.
     Entry(&'a str, &'a EntryRow),
-    /// One that is there, under the name that it is to get.
+    /// An existing table or view, under the name that it is to be renamed to.
     Renamed(&'a str, &'a EntryRow, &'a Name<'a>),
-    /// One that is not there.
+    /// A table or view that does not exist.
     Missing(&'a str, &'a Name<'a>),
 }
 
-/// What a table or view is called.
+/// The identifier of a table or view.
 #[derive(Clone, Copy, Debug)]
 pub struct Name<'a> {
     pub(crate) kind: EntryKind,
@@ -52,7 +52,6 @@ pub struct Name<'a> {
 }
 
 impl<'a> Name<'a> {
-    /// The name of a table.
     pub fn table(levels: &'a [String], name: &'a str) -> Self {
         let kind = EntryKind::EntryTable;
         Self { kind, levels, name }
@@ -63,12 +62,12 @@ impl<'a> Name<'a> {
         Self { kind, levels, name }
     }
 
-    /// The name in a row.
     pub fn of(row: &'a EntryRow) -> Self {
         Self { kind: row.kind(), levels: &row.levels, name: &row.name }
     }
 
-    /// That there is none. Here and below the words are those of Iceberg's Java library, which users and tests look for.
+    /// Builds the not-found error. This and the following messages match those of Iceberg Java,
+    /// which users and tests look for.
     pub(crate) fn is_missing(&self) -> Error {
         let kind = match self.kind {
             EntryKind::EntryView => Kind::NoSuchView,
@@ -77,7 +76,7 @@ impl<'a> Name<'a> {
         Error::new(kind, format!("{} does not exist: {self}", word(self.kind)))
     }
 
-    /// That a table or view, by `kind`, has the name.
+    /// Builds the error for a name that an entry of `kind` already has.
     pub(crate) fn is_taken_by(&self, kind: EntryKind) -> Error {
         let message = match kind == self.kind {
             true => format!("{} already exists: {self}", word(kind)),
@@ -86,7 +85,7 @@ impl<'a> Name<'a> {
         Error::new(Kind::AlreadyExists, message)
     }
 
-    /// That it can't be renamed to `to`, which a table or view has, by `kind`.
+    /// Builds the error for a rename to a name that an entry of `kind` already has.
     pub(crate) fn cannot_become(&self, to: &Self, kind: EntryKind) -> Error {
         let message = format!("Cannot rename {self} to {to}. {} already exists", word(kind));
         Error::new(Kind::AlreadyExists, message)
@@ -125,19 +124,14 @@ fn word(kind: EntryKind) -> &'static str {
 }
 
 impl CatalogRequest {
-    /// Asks whether the caller may do something.
-    ///
-    /// # Errors
-    /// [`Kind::Forbidden`]
+    /// Checks that the caller may perform `action`, and fails with [`Kind::Forbidden`] otherwise.
     pub async fn may(&self, action: Action, on: On<'_>) -> Result<(), Error> {
         let (resource, context) = self.resource(on)?;
         Ok(self.caller.authorize_in(action, &resource, &context).await?)
     }
 
-    /// Checks only that no policy explicitly denies something.
-    ///
-    /// # Errors
-    /// [`Kind::Forbidden`]
+    /// Checks only that no policy explicitly denies `action`, and fails with [`Kind::Forbidden`] if
+    /// one does.
     pub(crate) async fn refuse_if_denied(&self, action: Action, on: On<'_>) -> Result<(), Error> {
         let (resource, context) = self.resource(on)?;
         Ok(self.caller.refuse_if_denied(action, &resource, &context).await?)
@@ -184,12 +178,12 @@ impl CatalogRequest {
         Ok((resource, context))
     }
 
-    /// The warehouse that the path names.
+    /// Looks up the warehouse in the request path.
     ///
     /// # Errors
-    /// There is none, or the caller has no business to know.
+    /// The warehouse does not exist. A caller without permission on it gets 403 instead of 404.
     pub async fn warehouse(&self, view: &ControlView) -> Result<Warehouse, Error> {
-        // Routes of ours call it by its name.
+        // The routes under `/warehouses` call the parameter `warehouse`.
         let name = match self.param("prefix") {
             "" => self.param("warehouse"),
             prefix => prefix,
@@ -203,10 +197,7 @@ impl CatalogRequest {
         }
     }
 
-    /// The table or view of this name, if the caller may do `action` to it.
-    ///
-    /// # Errors
-    /// There is none, or the caller may not.
+    /// Looks up a table or view, and checks that the caller may perform `action` on it.
     pub async fn entry(
         &self,
         view: &ControlView,
@@ -227,17 +218,17 @@ impl CatalogRequest {
         }
     }
 
-    /// Control state, with the warehouse and the levels of the namespace that the path names.
+    /// Returns a current view, and the warehouse and namespace levels in the request path.
     pub(crate) async fn namespace(&self) -> Result<(ControlView, Warehouse, Vec<String>), Error> {
         let view = self.api.view().await?;
         let (warehouse, levels) = (self.warehouse(&view).await?, self.levels(&view)?);
         Ok((view, warehouse, levels))
     }
 
-    /// The levels of the namespace that the path names.
+    /// Returns the levels of the namespace in the request path.
     ///
     /// # Errors
-    /// There can't be such a namespace.
+    /// A level is empty.
     pub fn levels(&self, view: &ControlView) -> Result<Vec<String>, Error> {
         let separator = self.api.separator(view)?;
         crate::names::levels(self.param("namespace"), separator)

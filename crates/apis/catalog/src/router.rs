@@ -1,4 +1,4 @@
-//! How routes are added: each with its action, and declared to clients by the same call that serves it.
+//! Route registration. Each route has an IAM action, and one call both serves and advertises it.
 
 use crate::api::CatalogApi;
 use crate::error::{Error, Kind, UNKNOWN, unauthenticated};
@@ -20,40 +20,38 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tracing::Instrument;
 
-/// Where warehouses are mounted. Clients are given it without the version.
+/// The base path of the warehouse catalog. Clients are configured with it, without `/v1`.
 pub const BASE: &str = "/_iceberg";
 
-/// After this a client is told that the outcome is unknown, and the work goes on. Balancers give up a
-/// minute after the request, and some clients take a connection that breaks for a failure.
+/// After this time the client is told that the outcome is unknown, while the change continues. Load
+/// balancers time out after a minute, and some clients treat a broken connection as a definite
+/// failure.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(50);
 
-/// What a permit stands for. Most commits take one or two.
+/// The body bytes that one permit stands for. Most commits take one or two permits.
 const BODY_PAGE: usize = 16 * 1024;
 
-/// How long a request waits for room.
+/// How long a request waits for memory for its body.
 const ROOM_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Where a set of routes is, and whom it is for.
+/// The base path, authentication and body limit of a set of routes.
 #[derive(Clone, Copy)]
 pub(crate) struct Mount {
-    /// What paths begin with. Clients are given it without the version.
+    /// The path that clients are configured with, without `/v1`.
     pub(crate) base: &'static str,
-    /// What paths have where the protocol's description says `{prefix}`.
+    /// What replaces `{prefix}` in the paths of the specification.
     pub(crate) prefix: &'static str,
-    /// How clients prove who they are.
+    /// How clients authenticate.
     pub(crate) proof: Proof,
-    /// Longest body of a request.
     pub(crate) body_max: usize,
 }
 
-/// The work of a request.
 type Working = BoxFuture<'static, Result<Response, Error>>;
 
-/// What a route does, whatever that is. What all routes share is compiled for each type of it, and this is
-/// the only one.
+/// A type-erased handler, so that the code that all routes share is compiled only once.
 type Work = Arc<dyn Fn(CatalogRequest) -> Working + Send + Sync>;
 
-/// Routes, and what clients are told of them.
+/// A set of routes, with the list of endpoints that is advertised to clients.
 pub struct Mounts {
     mount: Mount,
     routes: Routes<Served>,
@@ -70,7 +68,7 @@ impl Mounts {
         }
     }
 
-    /// A route of the protocol. `path` is written as the protocol's own description has it.
+    /// Adds and advertises a route of the specification. `path` is written as it is there.
     #[must_use]
     pub(crate) fn declared<W, F>(
         mut self,
@@ -88,8 +86,7 @@ impl Mounts {
         self.on(method, path, action, name, work)
     }
 
-    /// A route that clients of the protocol are not told of: one of ours, or one that answers "not
-    /// implemented".
+    /// Adds a route without advertising it: an extension, or one that responds "not implemented".
     #[must_use]
     pub fn on<W, F>(
         self,
@@ -143,14 +140,16 @@ impl Mounts {
         self
     }
 
-    /// All of it, with `others` that need no proof, and with answers for what is not there.
+    /// Builds the router, with the unauthenticated routes in `others` and fallbacks for unknown
+    /// paths and methods.
     pub(crate) fn finish(self, api: &Arc<CatalogApi>, others: Router) -> Router {
         let Mount { base, body_max, .. } = self.mount;
         let served = Served { api: Arc::clone(api), endpoints: self.endpoints.into(), body_max };
         let router = self.routes.with_state(served);
         let router = router.method_not_allowed_fallback(wrong_method);
-        // Memory for the bodies of all requests to this mount. Half of it is for those with a bearer token, which is checked
-        // before the body is read. A signature can't be: whoever knows the id of an access key can take the other half.
+        // The memory for request bodies is split in two. One half is reserved for requests with a
+        // bearer token, which is checked before the body is read. A signature can't be checked that
+        // early, so anyone who knows an access key ID can exhaust the other half.
         let half_bytes = api.body_bytes.div_ceil(2).max(2 * body_max);
         let half = || Arc::new(Semaphore::new(half_bytes / BODY_PAGE));
         let rooms = [half(), half()];
@@ -159,15 +158,16 @@ impl Mounts {
         let nothing_here = move |request: Request<Body>| nothing_here(base, request);
         router
             .layer(with_room)
-            // Strangers ask there, and take no room from others.
+            // These routes are merged after the layer, so that anonymous callers use none of that
+            // memory.
             .merge(others.method_not_allowed_fallback(wrong_method))
             .route(base, any(nothing_here))
             .route(&format!("{base}/{{*rest}}"), any(nothing_here))
     }
 }
 
-/// Lets a request in when there is room for its body. One that is too long is refused before its signature is checked,
-/// for which it would have to be read.
+/// Admits a request when there is memory for its body. An oversized request is rejected before its
+/// signature is checked, because that would require reading the body.
 async fn with_room(
     [with_token, signed]: [Arc<Semaphore>; 2],
     body_max: usize,
@@ -195,7 +195,7 @@ async fn with_room(
     }
 }
 
-/// Does the work of a request, once if it has a key.
+/// Runs a handler, at most once for each idempotency key.
 async fn keyed(req: CatalogRequest, work: Work) -> Result<Response, Error> {
     let Some(once) = req.once else {
         return work(req).await;
@@ -205,8 +205,8 @@ async fn keyed(req: CatalogRequest, work: Work) -> Result<Response, Error> {
     api.keyed.run(&warehouse, &principal, once, work(req)).await
 }
 
-/// Carries a change to its end, whether or not the client waits for it: one that is cut off between the
-/// file and the pointer would leave a file behind that nobody knows.
+/// Runs a change in its own task, so that it completes even if the client disconnects. Cancelling
+/// it between the file write and the pointer swap would leave an orphan file.
 async fn to_its_end(
     work: impl Future<Output = Result<Response, Error>> + Send + 'static,
 ) -> Result<Response, Error> {

@@ -30,13 +30,13 @@ use lakeport_iam::Action as A;
 use lakeport_iceberg_format::REQUEST_BYTES_MAX;
 use std::sync::Arc;
 
-/// Where warehouses are.
 const CATALOG: Mount =
     Mount { base: BASE, prefix: "{prefix}", proof: Proof::Tables, body_max: REQUEST_BYTES_MAX };
 
-/// All routes of the API: those to warehouses, and those by which recipients read shares.
+/// Builds the routes of the warehouse catalog and of the catalog that recipients read shares from.
 ///
-/// `extend` adds routes under [`BASE`]. They share the authentication, limits, error format and metrics of the others.
+/// `extend` adds routes under [`BASE`]. They share the authentication, limits, error format and
+/// metrics of the others.
 pub fn routes(api: &Arc<CatalogApi>, extend: impl FnOnce(Mounts) -> Mounts) -> Router {
     let mounts = Mounts::new(api, CATALOG);
     let mounts = views(tables(namespaces(mounts)));
@@ -115,7 +115,7 @@ const ALL_DROPPED: &str = "/{prefix}/dropped-tables";
 const DROPPED: &str = "/{prefix}/dropped-tables/{uuid}";
 const UNDROP: &str = "/{prefix}/dropped-tables/{uuid}/undrop";
 
-/// What clients ask before they know of any route, and what the protocol leaves to each server.
+/// Adds the configuration endpoint and Lakeport's extensions, none of which are advertised.
 #[rustfmt::skip]
 fn ours(mounts: Mounts) -> Mounts {
     mounts
@@ -141,12 +141,13 @@ fn ours(mounts: Mounts) -> Mounts {
         .on(M::DELETE, TABLE_KEY, A::DeleteTableEncryption, "delete_table_encryption", encryption::delete_table)
 }
 
-/// Parts of the protocol that the catalog of shares lacks. Its clients always get credentials.
+/// Adds the routes that the catalog of shares does not implement. These include remote signing,
+/// because recipients always get credentials.
 pub(crate) fn missing(mounts: Mounts) -> Mounts {
     unsupported(mounts).on(M::POST, SIGN, A::GetTableData, "other", not_implemented)
 }
 
-/// Parts of the protocol that this version has not.
+/// Adds the routes of the specification that are not implemented.
 fn unsupported(mut mounts: Mounts) -> Mounts {
     for (method, path, action) in [
         (M::POST, format!("{TABLE}/plan"), A::GetTableData),

@@ -1,7 +1,8 @@
-//! Remote signing: the client holds no credentials for S3, and has each request signed here.
+//! Remote signing: the client holds no S3 credentials, and has each request signed here.
 //!
-//! A request is signed with the credentials that would be vended for the table, whose secret stays here. So this module
-//! decides nothing: the S3 API authorises the signed request as it does any other of such a session.
+//! A request is signed with the credentials that would be vended for the table, whose secret stays
+//! on the server. This module therefore needs no authorisation of its own: the S3 API authorises
+//! the signed request like any other request of such a session.
 
 use crate::access::{REGION, credentials};
 use crate::error::Error;
@@ -25,7 +26,8 @@ const CONTENT_SHA256: &str = "x-amz-content-sha256";
 /// The payload of an `aws-chunked` body with a checksum at its end.
 const UNSIGNED_TRAILER: &str = "STREAMING-UNSIGNED-PAYLOAD-TRAILER";
 
-/// The protocol's `RemoteSignRequest`. Its `body` is not needed: the S3 API checks each key of a `DeleteObjects`.
+/// The protocol's `RemoteSignRequest`. Its `body` is not needed: the S3 API checks each key of a
+/// `DeleteObjects`.
 #[derive(Deserialize)]
 struct SignRequest {
     method: String,
@@ -35,7 +37,7 @@ struct SignRequest {
     headers: Option<BTreeMap<String, Vec<String>>>,
 }
 
-/// Turns vended credentials, as properties of clients, into the properties for remote signing at `endpoint`.
+/// Turns the client properties of vended credentials into those for remote signing at `endpoint`.
 pub(crate) fn config(vended: &Value, endpoint: &str) -> Value {
     object!({
         "s3.endpoint": vended["s3.endpoint"],
@@ -43,7 +45,7 @@ pub(crate) fn config(vended: &Value, endpoint: &str) -> Value {
         "client.region": REGION,
         "s3.remote-signing-enabled": "true",
         "signer.endpoint": endpoint,
-        // Its name in PyIceberg, and in Java before 1.11.
+        // PyIceberg, and Iceberg Java before 1.11, use this name.
         "s3.signer.endpoint": endpoint,
         // PyIceberg's default FileIO can't sign remotely.
         "s3.signer": "S3V4RestSigner",
@@ -81,7 +83,7 @@ pub(crate) async fn sign(req: CatalogRequest) -> Result<Response, Error> {
     headers.insert("x-amz-security-token".to_owned(), property("s3.session-token").to_owned());
     let mut headers: Vec<(String, String)> = headers.into_iter().collect();
 
-    // Any region is good here, and only one that can't break the header is taken.
+    // Any region is accepted, provided that it can't corrupt the header.
     let is_plain = |region: &String| {
         (1..=64).contains(&region.len())
             && region.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
@@ -120,7 +122,8 @@ fn host_of(uri: &Uri) -> Option<String> {
     })
 }
 
-/// The headers of a request that are signed, by their lower-case names. Clients and proxies may change the others later.
+/// Selects the headers to sign, by their lower-case names. Clients and proxies may change the
+/// others later.
 fn signed_headers(all: BTreeMap<String, Vec<String>>) -> Result<BTreeMap<String, String>, Error> {
     let mut signed = BTreeMap::new();
     for (name, values) in all {

@@ -1,4 +1,4 @@
-//! Bearer tokens for clients that know OAuth2 and no signatures. The gateway makes them.
+//! The OAuth2 token endpoint, for clients that can't sign requests. The gateway issues the tokens.
 
 use crate::observe::Observed;
 use crate::router::BASE;
@@ -12,13 +12,13 @@ use lakeport_gateway::{Gateway, RequestInfo};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longest form: an old token that is to be exchanged is in it.
+/// The size limit of the form, which may contain a token to exchange.
 const FORM_BYTES_MAX: usize = 16 * 1024;
 
-/// How long a client may take to send it.
+/// How long a client may take to send the form.
 const FORM_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// `POST /oauth/tokens`: whoever asks has no proof yet.
+/// `POST /oauth/tokens`, which needs no prior authentication.
 pub(crate) fn route(gateway: Arc<Gateway>) -> Router {
     let path = format!("{BASE}/v1/oauth/tokens");
     Router::new().route(&path, post(give)).with_state(gateway)
@@ -38,7 +38,7 @@ async fn answer(gateway: &Gateway, request: Request<Body>) -> Response {
     };
     let form = axum::body::to_bytes(body, FORM_BYTES_MAX);
     let form = tokio::time::timeout(FORM_TIME_MAX, form).await;
-    // A form that can't be read is one without parameters: the answer has a form of its own here.
+    // An unreadable form is treated as empty, so that the error has the OAuth2 format.
     let form = form.ok().and_then(Result::ok).unwrap_or_default();
     match gateway.oauth_token(info, &parts.headers, &form).await {
         Ok(token) => token.into_response(),

@@ -1,10 +1,11 @@
-//! Changes to tables and views: judged against the catalog as it is, written down, and made by one
-//! command to control state.
+//! The commit protocol for tables and views: validate against the current state, write the metadata
+//! files, and propose one command to control state.
 //!
-//! The order is what keeps tables whole. First the new metadata files are durable, then the pointers move
-//! to them, all in one entry and only from where they were when the change was judged. Who comes second
-//! is judged again, here, so that clients see a conflict only when there is one. Files of a change that
-//! was refused are deleted; those of a change whose outcome is unknown never are.
+//! This order keeps tables consistent. The new metadata files are durable first. Then one log entry
+//! moves all pointers, and only if they still have the values that the change was validated
+//! against. The loser of a race is validated again on the server, so clients see only real
+//! conflicts. The files of a refused change are deleted, but never those of a change whose outcome
+//! is unknown.
 
 mod once;
 mod propose;
@@ -26,20 +27,22 @@ use lakeport_object::BucketHandle;
 use lakeport_proto::control::{ChangeEntries, EntryChange, EntryRow};
 use propose::Proposed;
 
-/// How often a change is judged. Commits take locks, so that the second time is mostly the last. Where nodes can't
-/// agree on locks they race, and with four at one table a commit in a hundred lost sixteen times in a row.
+/// How often a change is validated before it fails as a conflict. With commit locks the second
+/// attempt is usually the last. Without them commits race: with four writers on one table, one
+/// commit in a hundred lost sixteen times in a row.
 const ATTEMPTS_MAX: usize = 64;
 
-/// Metadata files written at a time for one transaction.
+/// How many metadata files of one transaction are written concurrently.
 const FILES_AT_ONCE: usize = 8;
 
 /// A request that changes tables or views.
 #[async_trait]
 pub(crate) trait Request: Send + Sync {
-    /// What is kept until the change is made.
+    /// The result of validation that the caller needs after the commit.
     type Judged: Send;
 
-    /// Says what is to be done, as the catalog is in this view. May be asked again, of a later one.
+    /// Validates the request against `view` and plans the change. After a lost race it is called
+    /// again with a newer view.
     async fn judge(&self, view: &ControlView) -> Result<Plan<Self::Judged>, Error>;
 
     /// The table lock that it holds, which is taken again after a lost race.
@@ -48,34 +51,36 @@ pub(crate) trait Request: Send + Sync {
     }
 }
 
-/// What a request comes to.
+/// The files and pointer changes that implement a request.
 pub(crate) struct Plan<T> {
-    /// Written before the pointers move.
+    /// These are written before the pointers move.
     pub(crate) files: Vec<NewFile>,
-    /// All or none. Empty when everything is as asked already.
+    /// These are applied atomically. The list is empty if the request changes nothing.
     pub(crate) changes: Vec<EntryChange>,
-    /// For the answer.
     pub(crate) judged: T,
 }
 
-/// How a change ended, when it did not fail.
+/// The outcome of a successful change.
 pub(crate) enum Changed<T> {
-    /// It was made now. The rows are as they are now; removed ones as they were.
+    /// This call committed the change. The rows are the new ones, or the last ones of removed
+    /// entries.
     Now(T, Vec<EntryRow>),
-    /// Nothing had to be done.
+    /// The request changed nothing.
     Unchanged(T),
-    /// An earlier try of the same request made it: these are the rows of then.
+    /// An earlier attempt with the same idempotency key committed the change and returned these
+    /// rows.
     Before(Vec<EntryRow>),
 }
 
 impl CatalogApi {
-    /// Carries out a request.
+    /// Validates and commits a request, and retries it after a lost race.
     ///
     /// # Durability
     /// When `Ok`, the change is committed and its files are durable.
     ///
     /// # Errors
-    /// A 4xx or [`Kind::NotNow`] when surely nothing was changed; else the outcome is unknown.
+    /// A 4xx or [`Kind::NotNow`] means that nothing was changed. After other errors the outcome is
+    /// unknown.
     pub(crate) async fn change<R: Request>(
         &self,
         warehouse: &Warehouse,
@@ -92,8 +97,8 @@ impl CatalogApi {
             }
             let plan = match request.judge(&view).await {
                 Ok(plan) => plan,
-                // Others committed meanwhile, and have earlier files deleted. If the same file is missing again,
-                // the pointer still leads to it: then it is lost.
+                // A concurrent commit may have deleted the previous metadata file. If the same file
+                // is missing twice, the pointer still refers to it and the file is lost.
                 Err(error) if error.kind == Kind::Gone && gone.as_ref() != Some(&error) => {
                     gone = Some(error);
                     continue;
@@ -116,7 +121,8 @@ impl CatalogApi {
             };
             match self.propose(warehouse, command).await {
                 Proposed::Done(done) if done.repeated_request => {
-                    // Found out only now: the other try was under way. Nothing leads to these files.
+                    // An earlier attempt was still in flight and won, so nothing references these
+                    // files.
                     self.files.discard(&bucket, written, principal).await;
                     observe::change("repeated");
                     return Ok(Changed::Before(done.entries));
@@ -147,7 +153,7 @@ impl CatalogApi {
         Err(Error::new(Kind::CommitFailed, message))
     }
 
-    /// Writes all files or none.
+    /// Writes all files. If one write fails, the others are deleted again.
     async fn write_all(
         &self,
         bucket: &BucketHandle,
@@ -155,7 +161,7 @@ impl CatalogApi {
         principal: &str,
     ) -> Result<Vec<Written>, Error> {
         let mut written = Vec::with_capacity(files.len());
-        // Marks of arrivals, which alone are empty, come before what they say is the table's own.
+        // Markers, the only empty files, must precede the files that they attribute to the table.
         let (marks, files): (Vec<_>, Vec<_>) = files.into_iter().partition(|f| f.text.is_empty());
         let marks = marks.chunks(FILES_AT_ONCE);
         for files in marks.chain(files.chunks(FILES_AT_ONCE)) {

@@ -1,7 +1,8 @@
-//! Requests that carry an idempotency key: made once, and answered as often as they come.
+//! Idempotency keys: a request is executed once, and its response is replayed to retries.
 //!
-//! What a change answered stands in control state, in the same entry as the change. Refusals change
-//! nothing and stand nowhere but in the memory of the node that gave them: another node judges again.
+//! The result of a change is stored in control state by the same log entry as the change. Refusals
+//! change nothing and are cached only in the memory of the node that issued them, so another node
+//! validates the request again.
 
 use crate::commit_locks::Locks;
 use crate::error::{Error, Kind};
@@ -16,10 +17,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Refusals that are remembered: some hundred bytes each.
+/// How many refusals are cached. Each takes a few hundred bytes.
 const REFUSALS: usize = 10_000;
 
-/// The key of a request, and what makes it that request.
+/// An idempotency key, with a digest of the request that it was sent with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OnceKey {
     key: Uuid,
@@ -27,7 +28,7 @@ pub struct OnceKey {
 }
 
 impl OnceKey {
-    /// A key for a request that came without one, when the catalog is to remember that it was made.
+    /// Creates a key for a request that has none, so that the catalog records its outcome.
     pub(crate) fn new(key: Uuid) -> Self {
         let digest = [0; 32];
         Self { key, digest }
@@ -37,10 +38,11 @@ impl OnceKey {
         self.key
     }
 
-    /// Reads the header. `parts` are what a request that is sent again has again.
+    /// Parses the `Idempotency-Key` header. `parts` are the parts of the request that a retry must
+    /// repeat.
     ///
     /// # Errors
-    /// It is no UUID.
+    /// The header is not a UUID.
     pub(crate) fn parse(header: &str, parts: &[&[u8]]) -> Result<Self, Error> {
         let key = header.parse::<Uuid>();
         let key = key.map_err(|_| Error::malformed("Idempotency-Key must be a UUID"))?;
@@ -53,7 +55,6 @@ impl OnceKey {
         Ok(Self { key, digest })
     }
 
-    /// For the command that makes the change.
     pub(crate) fn to_command(self, principal: &str) -> Once {
         Once {
             principal: principal.to_owned(),
@@ -71,7 +72,7 @@ impl OnceKey {
     }
 }
 
-/// What an earlier try of a request answered.
+/// Returns the stored outcome of an earlier attempt with the same key.
 ///
 /// # Errors
 /// The key was used for another request.
@@ -97,10 +98,10 @@ fn answer_of(row: OnceRow) -> Result<Outcome, Error> {
     answer.ok_or_else(|| corrupt().into())
 }
 
-/// The rows of an earlier try that changed tables or views.
+/// Extracts the table or view rows from a stored outcome.
 ///
 /// # Errors
-/// It did something else: the key is the same, and so was the request, so this can't be.
+/// The outcome is of another kind, which should be impossible because key and digest matched.
 pub(super) fn entries_of(answer: Outcome) -> Result<Vec<EntryRow>, Error> {
     match answer {
         Outcome::Entries(done) => Ok(done.entries),
@@ -111,14 +112,14 @@ pub(super) fn entries_of(answer: Outcome) -> Result<Vec<EntryRow>, Error> {
     }
 }
 
-/// Locks and refusals of requests with keys, on this node.
+/// This node's locks and cached refusals for requests with idempotency keys.
 pub(crate) struct KeyedAnswers {
     commit_locks: Locks,
     refusals: Cache<Scope, Arc<Refusal>>,
     clock: Arc<dyn Clock>,
 }
 
-/// Keys are unique for one caller in one warehouse.
+/// A key is scoped to one warehouse and one principal.
 type Scope = (String, String, Uuid);
 
 struct Refusal {
@@ -132,7 +133,8 @@ impl KeyedAnswers {
         Self { commit_locks: Locks::new(), refusals: Cache::new(REFUSALS), clock }
     }
 
-    /// Does the work, after any other try of the same request, and unless that was refused.
+    /// Runs `work` after any concurrent attempt with the same key has finished. If an earlier
+    /// attempt was refused, that refusal is returned instead.
     pub(crate) async fn run<T>(
         &self,
         warehouse: &str,
@@ -197,7 +199,7 @@ mod tests {
         assert_eq!(reused.kind, Kind::Contradiction);
         clock.advance(Duration::from_millis(ONCE_KEPT_MS));
         assert_eq!(ask(once, Ok(())).await, Ok(()));
-        // What may have happened, or may work in a moment, is not remembered.
+        // Unknown outcomes and transient errors are not cached.
         for kind in [Kind::Unknown, Kind::NotNow] {
             let key = OnceKey::parse(&Uuid::from_u128(kind as u128).to_string(), &[]).unwrap();
             assert!(ask(key, Err(Error::new(kind, "x"))).await.is_err());

@@ -1,4 +1,4 @@
-//! One command to control state, and what became of it.
+//! Proposes a command to control state and determines its outcome.
 
 use super::refusal::refused;
 use crate::api::{CatalogApi, Warehouse};
@@ -15,28 +15,28 @@ use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// How long it is tried to find out what became of a command: through an election, and well within the
-/// time after which clients and balancers give up.
+/// How long an unknown outcome is retried. This outlasts an election and stays well below the
+/// timeouts of clients and load balancers.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// Between two tries: about as often as a new leader could be there.
+/// The pause between attempts, which is about the time in which a new leader can appear.
 const SETTLE_EVERY: Duration = Duration::from_millis(250);
 
-/// What became of a command.
 pub(super) enum Proposed {
-    /// It was applied.
+    /// The command was applied.
     Done(EntriesChanged),
-    /// Another change came first; nothing of this one was applied.
+    /// A concurrent change won the race, and nothing of this command was applied.
     Lost,
-    /// It was not applied, and must not be made again as it is.
+    /// The command was not applied and must not be retried unchanged.
     Refused(Error),
-    /// Nobody knows.
+    /// The command may or may not have been applied.
     Unknown(Error),
 }
 
 impl CatalogApi {
-    /// Proposes a command. When its outcome is lost, most often because a leader was, it is proposed
-    /// again: each change names the state that it was made for, so that it can't be applied twice.
+    /// Proposes a command, and proposes it again while its outcome is unknown, usually after the
+    /// loss of a leader. That is safe because each change names the state that it expects, so it
+    /// can't be applied twice.
     pub(super) async fn propose(&self, warehouse: &Warehouse, command: ChangeEntries) -> Proposed {
         let metadata = self.gateway.metadata();
         let propose = || metadata.propose_control(command::Kind::ChangeEntries(command.clone()));
@@ -54,7 +54,7 @@ impl CatalogApi {
                 (Ok(Outcome::Refused(why)), false) => {
                     return Proposed::Refused(refused(&why, &command));
                 }
-                // The first one may be what this one was refused for.
+                // The retry may have been refused because the first attempt was applied.
                 (Ok(Outcome::Refused(_)), true) => {
                     return self.look_whether_done(warehouse, &command).await;
                 }
@@ -74,8 +74,8 @@ impl CatalogApi {
         }
     }
 
-    /// Whether the catalog shows what a command was to make. If not, that proves nothing: others may
-    /// have gone on from there.
+    /// Checks whether the catalog shows the command's result. If it does not, the outcome stays
+    /// unknown, because later commits may have replaced the result.
     async fn look_whether_done(&self, warehouse: &Warehouse, command: &ChangeEntries) -> Proposed {
         let metadata = self.gateway.metadata();
         let Ok(view) = metadata.control(Freshness::Linearizable).await else {
@@ -92,8 +92,8 @@ impl CatalogApi {
     }
 }
 
-/// Whether this command made the change that was answered with: the first try of it, whose outcome was
-/// lost. Files have names of their own, so it is known by them.
+/// Whether `done` is the result of this very command, from an attempt whose response was lost.
+/// Metadata file names are unique, so they identify the command.
 fn is_by(done: &EntriesChanged, command: &ChangeEntries) -> bool {
     let files = command.changes.iter().map(|c| match &c.change {
         Some(Change::Create(create) | Change::Restore(create) | Change::Undrop(create)) => {
@@ -107,7 +107,7 @@ fn is_by(done: &EntriesChanged, command: &ChangeEntries) -> bool {
     pairs.all(|(file, row)| file.map(|f| &f.metadata_location) == row.map(|f| &f.metadata_location))
 }
 
-/// The row of a table or view, if it is as `change` was to make it.
+/// Returns the row of the table or view if it shows the result of `change`.
 fn result_in(
     view: &ControlView,
     warehouse: Uuid,
@@ -134,7 +134,8 @@ fn result_in(
             edit.add.iter().all(|added| has(&added.location)) && !edit.remove.iter().any(has)
         }),
         Some(Change::KmsKey(set)) => by_id(&set.uuid)?.filter(|row| row.kms_key == set.kms_key),
-        // Gone is gone, whoever did it. The row is told as far as it is known.
+        // A removal counts as done no matter who removed the entry. The row has only the fields
+        // that the command knows.
         Some(Change::Remove(remove)) => match by_id(&remove.uuid)? {
             None => Some(EntryRow {
                 uuid: remove.uuid.clone(),

@@ -1,7 +1,8 @@
-//! What clients are told when control state refuses a change. Nothing was changed then.
+//! Translates the refusals of control state into client errors. A refused command has changed
+//! nothing.
 //!
-//! The details of refusals are part of the replicated format and can't be reworded. So the messages that users of Iceberg
-//! know from its Java library are made here, from the command.
+//! The details of refusals are part of the replicated format and can't be reworded, so the messages
+//! that users know from Iceberg Java are built here from the command.
 
 use crate::api::CatalogApi;
 use crate::error::{Error, Kind};
@@ -14,7 +15,7 @@ use lakeport_proto::control::entry_change::Change;
 use lakeport_proto::control::outcome::Kind as Outcome;
 use lakeport_proto::control::{ChangeEntries, EntryChange, EntryKind, Reason, Refused};
 
-/// The refusal of a change to tables and views.
+/// Translates the refusal of a change to tables or views.
 pub(super) fn refused(why: &Refused, command: &ChangeEntries) -> Error {
     if let [only] = &command.changes[..]
         && let Some(error) = of_entry(why, only)
@@ -25,13 +26,13 @@ pub(super) fn refused(why: &Refused, command: &ChangeEntries) -> Error {
     let are_views = command.changes.iter().any(|c| is_view(c.kind));
     match why.reason() {
         Reason::NoSuchEntry if are_views => Error::new(Kind::NoSuchView, &why.detail),
-        // So much happens at once that answers can't be remembered: in a moment they can.
+        // The limit on stored idempotent responses is reached, which is temporary.
         Reason::LimitReached if command.once.is_some() => Error::new(Kind::NotNow, &why.detail),
         _ => refusal(why),
     }
 }
 
-/// The refusal of a command that is about one table or view.
+/// Translates the refusal of a command that affects a single table or view.
 fn of_entry(why: &Refused, change: &EntryChange) -> Option<Error> {
     let name = Name { kind: change.kind(), levels: &change.levels, name: &change.name };
     let (target, facts) = match change.change.as_ref()? {
@@ -58,13 +59,13 @@ fn of_entry(why: &Refused, change: &EntryChange) -> Option<Error> {
     }
 }
 
-/// Part of the detail of a refusal whose UUID is taken, and not its name.
+/// The detail of a refusal contains this text if the UUID is taken, as opposed to the name.
 const UUID_TAKEN: &str = "a table or view with the uuid ";
 
-/// The refusal of a change to a namespace or warehouse.
+/// Translates a refusal, with specific messages for namespace commands.
 fn of_command(why: &Refused, command: &Command) -> Error {
     let levels = match command {
-        // What is missing is its parent.
+        // The missing namespace is the parent.
         Command::CreateNamespace(create) if why.reason() == Reason::NoSuchNamespace => {
             create.levels.split_last().map_or(&[][..], |(_, parent)| parent)
         }
@@ -89,7 +90,7 @@ fn of_command(why: &Refused, command: &Command) -> Error {
     }
 }
 
-/// The refusal of any change to the catalog.
+/// Translates any refusal by its reason alone.
 fn refusal(why: &Refused) -> Error {
     let (kind, lead) = match why.reason() {
         Reason::NoSuchWarehouse | Reason::NoSuchBucket => {
@@ -103,7 +104,7 @@ fn refusal(why: &Refused) -> Error {
         Reason::NotEmpty => (Kind::NotEmpty, ""),
         Reason::KeyReused => (Kind::Contradiction, ""),
         Reason::PointerMoved | Reason::StaleRevision => (Kind::CommitFailed, "Cannot commit: "),
-        // A cluster that is being upgraded, a bucket on its way in or out.
+        // The cluster is being upgraded, or the bucket is being created or deleted.
         Reason::WrongState | Reason::NotBootstrapped | Reason::BucketBusy => (Kind::NotNow, ""),
         Reason::InvalidCommand | Reason::InvalidName | Reason::ReservedName => {
             (Kind::Malformed, "")
@@ -116,8 +117,8 @@ fn refusal(why: &Refused) -> Error {
 /// Proposes a change of a warehouse or namespace and waits for its outcome.
 ///
 /// # Errors
-/// It was refused, or not even proposed; or nobody knows. These changes are small and rare: a client
-/// that is told so looks for itself.
+/// The command was refused or not proposed, or its outcome is unknown. These changes are small and
+/// rare, so an unknown outcome is left to the client to check.
 pub async fn decide(api: &CatalogApi, command: Command) -> Result<Outcome, Error> {
     match api.gateway.metadata().propose_control(command.clone()).await? {
         Outcome::Refused(why) => Err(of_command(&why, &command)),
@@ -125,10 +126,10 @@ pub async fn decide(api: &CatalogApi, command: Command) -> Result<Outcome, Error
     }
 }
 
-/// The state after a command, which is not proposed.
+/// Returns the state that a command would produce, without proposing it.
 ///
 /// # Errors
-/// It would be refused.
+/// The command would be refused.
 pub(crate) fn preview(
     api: &CatalogApi,
     view: &ControlView,

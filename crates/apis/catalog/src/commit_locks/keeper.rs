@@ -1,4 +1,4 @@
-//! The locks of all nodes, on the one that keeps them, and how the others ask for them.
+//! The cluster-wide lock table on the control leader, and the RPCs by which other nodes use it.
 
 use super::Locks;
 use async_trait::async_trait;
@@ -21,22 +21,22 @@ const END: &str = "end";
 /// A lock that its holder does not renew for this long is released.
 const LOCK_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How often a holder renews its lock. Most commits end before the first time.
+/// How often a holder renews its lock. Most commits finish before the first renewal.
 const RENEW_EVERY: Duration = Duration::from_millis(500);
 
-/// How long a lock is waited for: a dozen commits, or one node that has stopped in its lock.
+/// How long a request waits for a lock. This covers a dozen commits, or one holder that has
+/// stalled.
 const WAIT_MAX: Duration = Duration::from_secs(4);
 
-/// Word that a lock has ended.
+/// The timeout of the calls that renew or release a lock.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Tables of one lock: a transaction of more has no lock among the nodes.
+/// The most tables that one lock covers. A larger transaction runs without a cluster-wide lock.
 pub(super) const TABLES_MAX: usize = 1_000;
 
-/// Bytes of a table's digest, and of a lock's number.
+/// The encoded size of a table's digest and of a lock's number.
 const NUMBER_BYTES: usize = 8;
 
-/// Keeps locks.
 pub(super) struct Keeper {
     tables: Locks,
     /// The locks of other nodes. Sending renews one, and dropping releases it.
@@ -45,11 +45,11 @@ pub(super) struct Keeper {
     peers: Option<Arc<Peers>>,
 }
 
-/// A lock among the nodes.
+/// A cluster-wide lock, which is released on drop.
 pub(super) enum Lent {
-    /// This node keeps them.
+    /// The lock is in this node's lock table.
     Here { _tables: Vec<OwnedMutexGuard<()>> },
-    /// Another one does, and is told when it ends.
+    /// The lock is in the leader's lock table, and is released by an RPC.
     By { peers: Arc<Peers>, keeper: NodeId, number: u64, renewal: JoinHandle<()> },
 }
 
@@ -64,14 +64,14 @@ impl Drop for Lent {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
                 let method = (SERVICE, END);
-                // The keeper ends it by itself if it does not hear this.
+                // If this call is lost, the lock expires on the leader.
                 let _ = peers.call(keeper, Lane::Calls, method, request, END_TIMEOUT).await;
             });
         }
     }
 }
 
-/// Waits for a lock at the node that keeps them. `None` if it has none to give in time, or does not answer.
+/// Requests a lock from the leader. Returns `None` if it is not granted in time or the call fails.
 pub(super) async fn ask(peers: &Arc<Peers>, keeper: NodeId, tables: &[u64]) -> Option<Lent> {
     let request: Vec<u8> = tables.iter().flat_map(|table| table.to_be_bytes()).collect();
     let method = (SERVICE, TAKE);
@@ -96,7 +96,7 @@ pub(super) async fn ask(peers: &Arc<Peers>, keeper: NodeId, tables: &[u64]) -> O
     }
 }
 
-/// A keeper of an older version refuses the call, and releases the lock after [`LOCK_TIME_MAX`].
+/// A leader of an older release refuses the call, and releases the lock after [`LOCK_TIME_MAX`].
 async fn keep_renewing(peers: Arc<Peers>, keeper: NodeId, number: [u8; NUMBER_BYTES]) {
     loop {
         sleep(RENEW_EVERY).await;
@@ -115,13 +115,13 @@ impl Keeper {
         })
     }
 
-    /// A lock for this node.
+    /// Takes a lock for a request of this node.
     pub(super) async fn take(&self, tables: &[u64]) -> Option<Lent> {
         let tables = timeout(WAIT_MAX, self.tables.lock(tables)).await.ok()?;
         Some(Lent::Here { _tables: tables })
     }
 
-    /// A lock for another node: until it releases the lock, is gone, or stops renewing it.
+    /// Grants a lock to another node until that node releases it, is gone, or stops renewing it.
     async fn lend(
         self: &Arc<Self>,
         tables: &[u64],
@@ -156,11 +156,11 @@ impl Keeper {
     }
 }
 
-/// Gives locks to other nodes.
+/// The RPC service that grants commit locks to other nodes.
 pub struct CommitLockService(pub(super) Arc<Keeper>);
 
 impl CommitLockService {
-    /// Name that it is to be registered by.
+    /// The name under which the service must be registered.
     pub const NAME: &'static str = SERVICE;
 }
 

@@ -1,14 +1,15 @@
-//! A lock for each of any number of things.
+//! Striped locks.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::Arc;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// Enough that two tables rarely share one, which costs the one the time of a commit to the other.
+/// With this many stripes two tables rarely share one. If they do, each waits for the other's
+/// commits.
 const STRIPES: usize = 4_096;
 
-/// A fixed number of locks for any number of things.
+/// A fixed number of locks that covers any number of keys.
 pub(crate) struct Locks {
     stripes: Vec<Arc<Mutex<()>>>,
     hasher: RandomState,
@@ -19,8 +20,8 @@ impl Locks {
         Self { stripes: (0..STRIPES).map(|_| Arc::default()).collect(), hasher: RandomState::new() }
     }
 
-    /// Waits until nobody else has any of these things. All take them in one order, so nobody waits for
-    /// ever. Cancel safe.
+    /// Locks all the given keys. Stripes are always taken in ascending order, which prevents
+    /// deadlocks. Cancel safe.
     pub(crate) async fn lock<T: Hash>(&self, things: &[T]) -> Vec<OwnedMutexGuard<()>> {
         let n = self.stripes.len() as u64;
         let stripe_of = |thing: &T| {

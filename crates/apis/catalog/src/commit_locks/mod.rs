@@ -1,9 +1,9 @@
-//! Commit locks of tables and views: one commit at a time, first come, first served.
+//! Commit locks, which queue the commits to each table or view in order of arrival.
 //!
-//! They only save work. What is true is decided in control state, where a commit that comes second is
-//! judged again. But a node that made the last commit has the table at hand and is ahead of all others, so
-//! that somebody at another node may lose for as long as it goes on. So the nodes take locks: whoever
-//! leads the control plane keeps them. Where it can't be asked, commits race as they did.
+//! The locks are only an optimisation: control state decides every commit, and the loser of a race
+//! is validated again. But the node that made the last commit has the metadata cached and is faster
+//! than the others, so it could starve writers on other nodes. The control leader therefore keeps a
+//! cluster-wide lock table. While it is unreachable, commits race.
 
 mod keeper;
 mod locks;
@@ -20,25 +20,23 @@ use std::sync::Arc;
 use tokio::sync::OwnedMutexGuard;
 use uuid::Uuid;
 
-/// The other nodes of a cluster, and who keeps the locks.
+/// What the commit locks need to know about the cluster.
 pub struct Neighbours {
-    /// Calls the others.
     pub peers: Arc<Peers>,
     pub node: NodeId,
-    /// Who leads the control plane, as far as this node knows.
+    /// Returns the control leader, as far as this node knows it.
     pub leader: Box<dyn Fn() -> Option<NodeId> + Send + Sync>,
 }
 
-/// The locks of this node's requests.
 pub(crate) struct CommitLocks {
-    /// Requests of this node: one of them at a time waits among the nodes.
+    /// Local locks, so that only one request for each table waits for the cluster-wide lock.
     here: Locks,
-    /// Locks of all nodes, for as long as this one keeps them.
+    /// The cluster-wide locks, which are used while this node is the leader.
     keeper: Arc<Keeper>,
     neighbours: Option<Neighbours>,
 }
 
-/// A lock. It ends when this is dropped.
+/// A commit lock, which is released on drop.
 pub(crate) struct CommitLock {
     tables: Vec<u64>,
     among_nodes: Mutex<Option<Lent>>,
@@ -46,7 +44,7 @@ pub(crate) struct CommitLock {
 }
 
 impl CommitLocks {
-    /// Without neighbours, a node is alone.
+    /// Without `neighbours`, only local locks are taken.
     pub(crate) fn new(neighbours: Option<Neighbours>) -> Self {
         Self {
             here: Locks::new(),
@@ -55,21 +53,20 @@ impl CommitLocks {
         }
     }
 
-    /// What the other nodes ask for locks.
     pub(crate) fn service(&self) -> CommitLockService {
         CommitLockService(Arc::clone(&self.keeper))
     }
 
-    /// Waits for a lock at tables or views of a warehouse, for some seconds at most where other nodes have
-    /// a part in it. Cancel safe.
+    /// Locks tables or views of a warehouse. The wait for the cluster-wide lock is limited to a few
+    /// seconds, after which the commit proceeds without it. Cancel safe.
     pub(crate) async fn take(&self, warehouse: Uuid, names: &[(&[String], &str)]) -> CommitLock {
         let tables: Vec<u64> = names.iter().map(|name| digest(warehouse, *name)).collect();
         let here = self.here.lock(&tables).await;
         CommitLock { among_nodes: Mutex::new(self.among_nodes(&tables).await), tables, _here: here }
     }
 
-    /// Queues for the cluster's lock again. A commit that lost a race did not get it in time, or got it from a former
-    /// leader, and without it would keep losing to shorter commits.
+    /// Queues for the cluster's lock again. A commit that lost a race did not get it in time, or
+    /// got it from a former leader, and without it would keep losing to shorter commits.
     pub(crate) async fn retake(&self, commit_lock: &CommitLock) {
         *commit_lock.among_nodes.lock() = None;
         let lock = self.among_nodes(&commit_lock.tables).await;
@@ -77,7 +74,7 @@ impl CommitLocks {
     }
 
     async fn among_nodes(&self, tables: &[u64]) -> Option<Lent> {
-        // Faults of commits that race would hardly ever show.
+        // With locks, these injected faults would hardly ever show, because they need a race.
         let is_race = Mutant::UnjudgedPointer.is_on() || Mutant::TornTransactions.is_on();
         let neighbours = self.neighbours.as_ref().filter(|_| !is_race);
         match neighbours {
@@ -91,7 +88,7 @@ impl CommitLocks {
     }
 }
 
-/// A name that is the same on all nodes. Two that share one wait for each other without need.
+/// Returns a lock key that is the same on all nodes. A collision only causes needless waiting.
 fn digest(warehouse: Uuid, (levels, name): (&[String], &str)) -> u64 {
     let mut hasher = blake3::Hasher::new();
     hasher.update(warehouse.as_bytes());

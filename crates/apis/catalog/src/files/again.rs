@@ -1,10 +1,10 @@
 use crate::error::{Error, Kind};
 
-/// How often it is tried to read a file that a pointer leads to, each time where it leads then.
+/// How often a read follows the pointer before it reports the file as missing.
 const READS_MAX: usize = 8;
 
-/// Does `read`, which looks up a pointer and reads its file. When the file is gone it is done again: between the two
-/// the table may have gone on, and its owner has earlier files deleted.
+/// Runs `read`, which looks up a pointer and reads its file, and retries it if the file is missing.
+/// Between the two steps a commit may have moved the pointer and deleted the previous file.
 pub(crate) async fn again_if_gone<T, F>(read: impl Fn() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
@@ -24,7 +24,7 @@ mod tests {
     use super::*;
     use std::cell::Cell;
 
-    /// A table that was committed to all the time was answered with 404 now and then.
+    /// A load that races with commits must not fail with 404.
     #[tokio::test]
     async fn a_file_that_is_gone_is_looked_up_again() {
         let n_reads = Cell::new(0);

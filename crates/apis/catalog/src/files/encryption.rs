@@ -7,8 +7,8 @@ use futures::future::try_join_all;
 use lakeport_object::{BucketHandle, EncryptionMode, Engine, GetRequest, SourceEncryption, Sse};
 use lakeport_types::{ErrorClass, HasClass, ObjectKey};
 
-/// A metadata file takes the encryption of its sources. A commit's own files decide where those have different keys, since
-/// a writer may change its key.
+/// A metadata file takes the encryption of its sources. A commit's own files decide where those
+/// have different keys, since a writer may change its key.
 ///
 /// # Errors
 /// The bucket's policy denies the file.
@@ -36,7 +36,8 @@ pub(super) async fn of_new_file(
     Ok(engine.server_encryption(bucket, key, &source).await?)
 }
 
-/// `None` also for a file that is not in the bucket. The server has no key of SSE-C, and SSE-S3 is the closest.
+/// Returns the encryption of a stored file, or `None` if it has none or is not in the bucket. SSE-C
+/// is reported as SSE-S3, the closest mode, because the server does not have the key.
 async fn stored(
     engine: &Engine,
     bucket: &BucketHandle,

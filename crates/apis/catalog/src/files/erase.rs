@@ -1,8 +1,8 @@
-//! Deletes files for good, with all that the bucket has kept of them.
+//! Permanent deletion of files, including their noncurrent versions.
 //!
-//! A bucket may keep former versions: what is deleted in it lies on behind a mark. That is there for people who delete
-//! something over S3 and want it back. What the catalog itself deletes has had its time, and nobody else would ever
-//! delete it. Versions under Object Lock stay.
+//! A versioned bucket keeps deleted objects behind delete markers so that S3 users can restore
+//! them. Files that the catalog deletes are already past their retention, and nothing else would
+//! ever remove their versions. Versions under Object Lock are kept.
 
 use lakeport_object::{
     BucketHandle, DeleteItem, Engine, Error, ListVersions, ObjectInfo, Precondition, Versioning,
@@ -10,53 +10,52 @@ use lakeport_object::{
 use lakeport_types::ObjectKey;
 use std::ops::RangeInclusive;
 
-/// Versions that are listed, and most that the engine deletes, at a time.
+/// How many versions are listed at a time, which is also the engine's limit for one batch delete.
 const PAGE: u32 = 1_000;
 
-/// The same for a single file, which rarely has more.
+/// The page size for a single file, which rarely has more versions.
 const PAGE_OF_FILE: u32 = 100;
 
-/// Delete markers of one key that may wait until it is known whether they can go. Others stay: they take no space.
+/// How many delete markers of one key are buffered until it is known whether they can be deleted.
+/// Further ones are kept, since they take no space.
 const MARKERS_MAX: usize = 1_000;
 
-/// Says whether an object version may be deleted.
+/// Decides whether an object version may be deleted.
 type Filter<'a> = &'a (dyn Fn(&ObjectInfo) -> bool + Sync);
 
-/// What became of the chosen versions.
+/// The result of deleting the selected versions.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Erased {
     pub(crate) n_deleted: u64,
-    /// Those whose deletion the index refused because of Object Lock.
+    /// Versions whose deletion the index refused because of Object Lock.
     pub(crate) n_refused: u64,
 }
 
-/// Deletes in one bucket, for somebody.
+/// Permanently deletes object versions in one bucket.
 #[derive(Clone, Copy)]
 pub struct Eraser<'a> {
-    /// The storage engine.
     pub engine: &'a Engine,
-    /// The bucket to delete in.
     pub bucket: &'a BucketHandle,
-    /// On whose behalf.
+    /// The principal on whose behalf objects are deleted.
     pub owner: &'a str,
 }
 
 impl Eraser<'_> {
-    /// Whether the bucket may keep what is deleted in the common way.
+    /// Whether an ordinary delete may leave versions behind in this bucket.
     pub fn keeps_versions(self) -> bool {
         self.bucket.versioning != Versioning::Unversioned
     }
 
-    /// Deletes what lies in a folder and came into the bucket in this part of its order. What is older comes to light
-    /// where it was covered, unless somebody has deleted it. Returns how many versions went.
+    /// Deletes the versions in a folder whose commit order is in `own`, and returns their number.
+    /// An older version becomes current again unless a delete marker hides it.
     ///
     /// # Errors
-    /// Something could not be deleted, or may not have been.
+    /// A deletion failed, or its outcome is unknown.
     pub(crate) async fn folder(self, folder: &str, own: RangeInclusive<u64>) -> Result<u64, Error> {
         Ok(self.some_of_folder(folder, own, &|_| true).await?.n_deleted)
     }
 
-    /// The same for those versions that `goes` chooses.
+    /// Like [`Self::folder`], but only for the versions that `should_delete` selects.
     pub(crate) async fn some_of_folder(
         self,
         folder: &str,
@@ -67,10 +66,11 @@ impl Eraser<'_> {
         self.erase(format!("{folder}/"), None, PAGE, Choice::new(own, &goes)).await
     }
 
-    /// Permanently deletes the versions of one file whose commit order is in `own`. Returns how many.
+    /// Permanently deletes the versions of one file whose commit order is in `own`. Returns how
+    /// many.
     ///
     /// # Errors
-    /// Something could not be deleted, or may not have been.
+    /// A deletion failed, or its outcome is unknown.
     pub async fn file(self, key: &str, own: RangeInclusive<u64>) -> Result<u64, Error> {
         self.erase(
             key.to_owned(),
@@ -101,7 +101,7 @@ impl Eraser<'_> {
         loop {
             let page = self.engine.list_versions(&request).await?;
             let is_wanted = |version: &ObjectInfo| only.is_none_or(|key| version.key == key);
-            // The key comes before all others that begin with it.
+            // A key sorts before all longer keys that start with it.
             let is_over = !page.versions.iter().all(is_wanted);
             for version in page.versions.iter().filter(|version| is_wanted(version)) {
                 choice.see(version);
@@ -125,7 +125,7 @@ impl Eraser<'_> {
                 match outcome {
                     Ok(deleted) => erased.n_deleted += u64::from(!deleted.delete_marker),
                     Err(Error::Locked { .. }) => erased.n_refused += 1,
-                    // Overwritten or deleted meanwhile.
+                    // The version was overwritten or deleted since it was listed.
                     Err(Error::PreconditionFailed | Error::NoSuchKey { .. }) => {}
                     Err(error) => return Err(error),
                 }
@@ -135,7 +135,8 @@ impl Eraser<'_> {
     }
 }
 
-/// Deletes this version of an object, for good, and no other: one without an id may be written again any moment.
+/// Builds a permanent delete of exactly this version. It is conditional because a null version can
+/// be overwritten at any time.
 pub fn this_very(object: &ObjectInfo) -> Option<DeleteItem> {
     let precondition = match object.delete_marker {
         true => Precondition { if_none_match_any: true, ..Precondition::default() },
@@ -154,13 +155,14 @@ pub fn this_very(object: &ObjectInfo) -> Option<DeleteItem> {
     })
 }
 
-/// Says which versions go. They come as they are listed: key after key, the newest first.
+/// Selects the versions to delete. They must arrive in listing order: by key, and newest first.
 struct Choice<'a> {
     own: RangeInclusive<u64>,
     goes: Filter<'a>,
     chosen: Vec<DeleteItem>,
     key: String,
-    /// Delete markers of the key. They stay if something lies behind them that stays: it would be there again.
+    /// The delete markers of the current key. They are kept if they hide a version that is kept,
+    /// which would otherwise reappear.
     markers: Vec<DeleteItem>,
 }
 
@@ -247,7 +249,7 @@ mod tests {
         check(&[marker("spared", 6), version("spared", 5)], &[]);
     }
 
-    /// What somebody had deleted before does not come back.
+    /// An object that was deleted earlier must not reappear.
     #[test]
     fn markers_that_hide_what_stays() {
         let older = version("a", 2);

@@ -1,8 +1,8 @@
-//! Metadata files: read through a cache, written once, deleted when nobody can need them.
+//! Reading, caching, writing and deleting metadata files.
 //!
-//! A file that a pointer leads to never changes, so what was read of it is right for as long as the
-//! pointer stays. The cache goes by the pointer's row and its revision: a table that was dropped and
-//! registered again over a file of the same name is another one.
+//! A file never changes while a pointer refers to it, so a cached copy is valid until the pointer
+//! moves. The cache key includes the revision of the pointer's row, because a table can be dropped
+//! and registered again from a different file of the same name.
 
 mod again;
 mod encryption;
@@ -30,21 +30,20 @@ use std::slice::from_ref;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Parsed metadata takes about four times its text, which is kept too.
+/// A cache entry holds the JSON text and the parsed metadata, which is about four times as large.
 const MEMORY_PER_TEXT: u64 = 5;
 
-/// Tables that the cache makes room for at its start; it grows.
+/// The number of entries that the cache is initially sized for. It can grow beyond that.
 const CACHED_FILES: usize = 10_000;
 
-/// Metadata that was read, with its text for answers.
+/// Parsed metadata, together with the JSON text that responses return.
 pub struct Loaded<T> {
-    /// The parsed metadata.
     pub metadata: T,
     pub(crate) json: Bytes,
 }
 
 impl Loaded<TableMetadata> {
-    /// Metadata that is in no file yet.
+    /// Wraps table metadata that has not been written to a file.
     pub(crate) fn of_table(metadata: TableMetadata) -> Self {
         let json = metadata.to_json().into();
         Self { metadata, json }
@@ -52,14 +51,14 @@ impl Loaded<TableMetadata> {
 }
 
 impl Loaded<ViewMetadata> {
-    /// Metadata that is in no file yet.
+    /// Wraps view metadata that has not been written to a file.
     pub(crate) fn of_view(metadata: ViewMetadata) -> Self {
         let json = metadata.to_json().into();
         Self { metadata, json }
     }
 }
 
-/// Names a state of a pointer: the file, and the revision of the row that led to it.
+/// The URL of a metadata file, and the revision of the row that pointed to it.
 type Key = (String, u64);
 
 type Files<T> = Cache<Key, Arc<Loaded<T>>, ByMemory>;
@@ -73,7 +72,7 @@ impl<T> Weighter<Key, Arc<Loaded<T>>> for ByMemory {
     }
 }
 
-/// The files, and what is remembered of them.
+/// Access to metadata files, with a cache for tables and one for views.
 pub(crate) struct MetadataFiles {
     engine: Engine,
     workers: Workers,
@@ -81,14 +80,14 @@ pub(crate) struct MetadataFiles {
     views: Files<ViewMetadata>,
 }
 
-/// A file to be written.
 #[derive(Clone, Debug)]
 pub(crate) struct NewFile {
     pub(crate) place: Place,
     pub(crate) text: Bytes,
     pub(crate) is_packed: bool,
     pub(crate) exemption: Exemption,
-    /// The files whose encryption it takes, the oldest first. `None` for a marker or a record of the catalog's own work.
+    /// The files whose encryption it takes, the oldest first. `None` for a marker or a record of
+    /// the catalog's own work.
     pub(crate) sources: Option<Vec<String>>,
 }
 
@@ -103,7 +102,7 @@ impl NewFile {
     }
 }
 
-/// A file that was written, to be deleted when no pointer will lead to it.
+/// A written file, which must be deleted if its change is not committed.
 pub(crate) struct Written {
     place: Place,
     version_id: Option<String>,
@@ -121,7 +120,7 @@ impl MetadataFiles {
             engine,
             workers: Workers::new(cache_bytes / 4),
             tables: Cache::with_weighter(CACHED_FILES, cache_bytes, ByMemory),
-            // Views are small, and there are fewer.
+            // Views are smaller and fewer than tables.
             views: Cache::with_weighter(CACHED_FILES, cache_bytes / 8, ByMemory),
         }
     }
@@ -130,10 +129,11 @@ impl MetadataFiles {
         &self.workers
     }
 
-    /// The bucket of a warehouse. One that was made later under the same name is another bucket.
+    /// Opens the bucket of a warehouse. The ID distinguishes it from a later bucket of the same
+    /// name.
     ///
     /// # Errors
-    /// [`Kind::NoSuchWarehouse`] when it is gone.
+    /// [`Kind::NoSuchWarehouse`] if the bucket was deleted.
     pub(crate) async fn bucket(&self, name: &str, id: u64) -> Result<BucketHandle, Error> {
         let gone = || {
             let message = format!("Warehouse does not exist: the bucket of {name} was deleted");
@@ -147,8 +147,8 @@ impl MetadataFiles {
         }
     }
 
-    /// The metadata of a table whose pointer has this revision. Old tables that were registered without
-    /// an identity get the one that the catalog gave them.
+    /// Loads the metadata of a table whose row has `revision`. Old metadata without a UUID gets
+    /// `uuid`, which the catalog assigned at registration.
     pub(crate) async fn table(
         &self,
         bucket: &BucketHandle,
@@ -172,7 +172,7 @@ impl MetadataFiles {
         Ok(loaded)
     }
 
-    /// The metadata of a view, likewise.
+    /// Loads the metadata of a view whose row has `revision`.
     pub(crate) async fn view(
         &self,
         bucket: &BucketHandle,
@@ -191,13 +191,13 @@ impl MetadataFiles {
         Ok(loaded)
     }
 
-    /// Remembers what a commit of this node wrote.
+    /// Caches the table metadata that this node has committed.
     pub(crate) fn keep_table(&self, file: &str, revision: u64, loaded: Arc<Loaded<TableMetadata>>) {
         self.tables.insert((file.to_owned(), revision), loaded);
         self.measure();
     }
 
-    /// Remembers a view, likewise.
+    /// Caches the view metadata that this node has committed.
     pub(crate) fn keep_view(&self, file: &str, revision: u64, loaded: Arc<Loaded<ViewMetadata>>) {
         self.views.insert((file.to_owned(), revision), loaded);
         self.measure();
@@ -209,10 +209,10 @@ impl MetadataFiles {
         metrics::gauge!("lakeport_catalog_metadata_cache_bytes").set(bytes as f64);
     }
 
-    /// Reads a file whoever wrote it, past the cache.
+    /// Reads and parses any metadata file, bypassing the cache.
     ///
     /// # Errors
-    /// It is not there, too long, or not what it should be.
+    /// The file is missing, too large or invalid.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         bucket: &BucketHandle,
@@ -230,7 +230,7 @@ impl MetadataFiles {
         }
         let bytes = body.collect(METADATA_BYTES_MAX as u64).await.map_err(failed)?;
         count_read("store");
-        // Nobody knows how long a packed file is before it is unpacked. Metadata shrinks to a tenth.
+        // The decompressed size is not known in advance. Metadata compresses to about a tenth.
         let is_packed = packing::is_packed(&bytes);
         let text_bytes = bytes.len() * if is_packed { 10 } else { 1 };
         let read = move || -> Result<Loaded<T>, Error> {
@@ -246,13 +246,13 @@ impl MetadataFiles {
         Ok(Arc::new(loaded.map_err(named)?))
     }
 
-    /// Writes a file under a name that was never used.
+    /// Writes a file under a new name. It never overwrites an object.
     ///
     /// # Durability
-    /// When `Ok`, the file is as durable as every object.
+    /// When `Ok`, the file is as durable as any other object.
     ///
     /// # Errors
-    /// It is not there then, or nobody knows; nothing leads to it in any case.
+    /// The file may or may not exist after an error, but nothing references it.
     pub(crate) async fn write(
         &self,
         bucket: &BucketHandle,
@@ -281,7 +281,7 @@ impl MetadataFiles {
             Ok(committed) => committed,
             Err(error) => {
                 if error.class() == ErrorClass::OutcomeUnknown {
-                    // It may be there, and nothing will ever lead to it.
+                    // The file may exist, and nothing will ever reference it.
                     self.delete_places(bucket, from_ref(&file.place), owner).await;
                 }
                 return Err(Error::of_file(&error, &url));
@@ -290,8 +290,8 @@ impl MetadataFiles {
         Ok(Written::new(file.place.clone(), committed.version_id))
     }
 
-    /// Deletes files that were written for a change that surely was not made. One that can't be deleted
-    /// only takes space.
+    /// Deletes the files of a change that was definitely not committed. Failures are only logged,
+    /// because a leftover file merely takes space.
     pub(crate) async fn discard(&self, bucket: &BucketHandle, files: Vec<Written>, owner: &str) {
         let items = files.into_iter().filter_map(|file| {
             Some(DeleteItem::new(ObjectKey::new(file.place.key()).ok()?, file.version_id))
@@ -299,7 +299,8 @@ impl MetadataFiles {
         self.delete(bucket, items.collect(), owner).await;
     }
 
-    /// Deletes files by their places: earlier metadata that the table's owner wants gone.
+    /// Deletes files with all their versions, such as metadata files that have expired from a
+    /// table's log.
     pub(crate) async fn delete_places(&self, bucket: &BucketHandle, files: &[Place], owner: &str) {
         let items = files
             .iter()
@@ -327,10 +328,11 @@ impl MetadataFiles {
     }
 }
 
-/// What the engine takes at once.
+/// The engine's limit for one batch delete.
 const DELETED_AT_ONCE: usize = 1_000;
 
-/// A file that a pointer leads to was good once: if it is not, that is no fault of the client.
+/// A file that a pointer refers to was valid when it was committed, so a failure to load it is a
+/// server error and not the client's.
 fn damaged(error: Error) -> Error {
     match error.kind {
         Kind::NoSuchFile => {

@@ -2,21 +2,21 @@
 
 use uuid::Uuid;
 
-/// The next file after `current`: `00002-UUID.metadata.json`, as clients and people expect it. Names
-/// that say `gz` are unpacked by every client.
+/// Returns the name that follows `current`, in the conventional form `00002-UUID.metadata.json`.
+/// All clients decompress a file whose name ends in `.gz.metadata.json`.
 pub(crate) fn next_name(current: Option<&str>, uuid: Uuid, is_packed: bool) -> String {
     let number = current.and_then(number_of).map_or(0, |n| n.saturating_add(1));
     let packed = if is_packed { ".gz" } else { "" };
     format!("{number:05}-{uuid}{packed}.metadata.json")
 }
 
-/// The number in front of a file's name, or in names such as `v3.metadata.json`.
+/// Parses the version number from names such as `00003-….metadata.json` and `v3.metadata.json`.
 fn number_of(location: &str) -> Option<u32> {
     let name = location.rsplit('/').next()?;
     let name = name.strip_prefix('v').unwrap_or(name);
     let n_digits = name.bytes().take_while(u8::is_ascii_digit).count();
     let follows = name.as_bytes().get(n_digits)?;
-    // A name that is only a UUID begins with digits too.
+    // A name that is only a UUID can begin with digits too.
     (*follows == b'-' && n_digits <= 7 || *follows == b'.').then_some(())?;
     name[..n_digits].parse().ok()
 }

@@ -1,4 +1,4 @@
-//! Metadata files may be packed by gzip.
+//! Gzip compression of metadata files.
 
 use crate::error::Error;
 use flate2::Compression;
@@ -7,18 +7,18 @@ use flate2::write::GzEncoder;
 use lakeport_iceberg_format::METADATA_BYTES_MAX;
 use std::io::{Read, Write};
 
-/// What every gzip file begins with, and no JSON does.
+/// Every gzip file begins with these bytes, and no JSON text does.
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
 
-/// Whether these bytes must be unpacked before they are read.
 pub(crate) fn is_packed(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC)
 }
 
-/// Unpacks a file, but not a bomb.
+/// Decompresses a file. To defuse compression bombs, the output stops one byte past the metadata
+/// size limit, so that the parser rejects it.
 ///
 /// # Errors
-/// It is damaged, or longer than metadata may be.
+/// The gzip data is corrupt.
 pub(crate) fn unpack(packed: &[u8]) -> Result<Vec<u8>, Error> {
     let limit = METADATA_BYTES_MAX as u64 + 1;
     let mut text = Vec::new();
@@ -29,7 +29,6 @@ pub(crate) fn unpack(packed: &[u8]) -> Result<Vec<u8>, Error> {
     Ok(text)
 }
 
-/// Packs a file.
 pub(crate) fn pack(text: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(text)?;
@@ -54,7 +53,7 @@ mod tests {
     fn a_bomb_is_not_unpacked() {
         let packed = pack(&vec![b' '; 2 * METADATA_BYTES_MAX]).unwrap();
         assert!(packed.len() < METADATA_BYTES_MAX / 20);
-        // One byte too many, for the reader to complain about.
+        // The extra byte makes the parser reject the text.
         assert_eq!(unpack(&packed).unwrap().len(), METADATA_BYTES_MAX + 1);
     }
 }

@@ -3,34 +3,36 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// What a permit stands for.
+/// The bytes of metadata that one permit stands for.
 const PAGE: usize = 4 * 1024;
 
-/// Below this, reading or writing takes a millisecond or less, and handing it over would cost as much.
+/// Smaller metadata is processed inline. That takes a millisecond or less, and moving it to another
+/// thread would cost as much.
 const IN_PLACE_BYTES: usize = 128 * 1024;
 
-/// How long a request waits for its turn.
+/// How long a request waits for permits.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Does what takes long for large metadata on threads of its own, in a bounded amount of memory.
+/// Processes large metadata on blocking threads, within a memory budget.
 pub(crate) struct Workers {
     pages: Arc<Semaphore>,
     n_pages: usize,
 }
 
 impl Workers {
-    /// Works on up to `text_bytes` of metadata at a time, which takes some five times as much memory. A larger file is
-    /// worked on alone.
+    /// Allows up to `text_bytes` of metadata at a time, which takes about five times as much
+    /// memory. A larger file is processed alone.
     pub(crate) fn new(text_bytes: u64) -> Self {
         let n_pages = u32::try_from(text_bytes / PAGE as u64).unwrap_or(u32::MAX);
         let n_pages = n_pages.max(1) as usize;
         Self { pages: Arc::new(Semaphore::new(n_pages)), n_pages }
     }
 
-    /// Runs `work` over metadata of about so many bytes of text.
+    /// Runs `work`, which processes about `text_bytes` of JSON.
     ///
     /// # Errors
-    /// [`Kind::NotNow`] when there was no room in time; [`Kind::Internal`] when the work panicked.
+    /// [`Kind::NotNow`] if no memory became free in time, and [`Kind::Internal`] if `work`
+    /// panicked.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         text_bytes: usize,

@@ -1,9 +1,10 @@
 //! Tables whose history is withheld, for Iceberg clients.
 //!
-//! Hiding earlier snapshots in the metadata is not enough. The current manifests still have entries for deleted files, with
-//! their paths and column bounds, and credentials for the table's location would open those files. So recipients get copies
-//! of such manifests without the deleted entries, and their credentials open only the files of the snapshot that they were
-//! issued for and of the latest ones. Format: `docs/internals/formats/current-snapshots.md`.
+//! Hiding earlier snapshots in the metadata is not enough. The current manifests still have entries
+//! for deleted files, with their paths and column bounds, and credentials for the table's location
+//! would open those files. So recipients get copies of such manifests without the deleted entries,
+//! and their credentials open only the files of the snapshot that they were issued for and of the
+//! latest ones. Format: `docs/internals/formats/current-snapshots.md`.
 
 use super::delta::{DeltaTable, State, generated_version};
 use super::generated::no_such_file;
@@ -41,17 +42,20 @@ use std::time::Duration;
 const FOLDER: &str = ".lakeport-current";
 /// The name of a copied manifest list.
 const LIST: &str = "list.avro";
-/// Files of one snapshot, at 8 bytes each: a quarter of the cache.
+/// The most files in one snapshot. At 8 bytes each they fill a quarter of the cache.
 const FILES_MAX: usize = 2_000_000;
 const CACHE_BYTES: u64 = 64 * 1024 * 1024;
-/// Recent snapshots that older credentials open too: an engine may load the table again and keep its credentials.
+/// How many recent snapshots older credentials also open, because an engine may reload the table
+/// and keep its credentials.
 const RECENT_SNAPSHOTS: usize = 4;
-/// How long copies stay after those of a newer snapshot were written: the life of credentials, and a margin for clocks.
+/// How long copies are kept after those of a newer snapshot were written: the lifetime of
+/// credentials, plus a margin for clock skew.
 const KEPT: Duration = SESSION_TTL.saturating_add(Duration::from_hours(2));
 
 /// What recipients may read of one snapshot.
 pub(crate) struct Served {
-    /// The folder of its copies, and their names; none if no manifest has deleted entries.
+    /// The folder of the manifest copies. `copies` has their names, and is empty if no manifest has
+    /// deleted entries.
     folder: Place,
     copies: Vec<String>,
     /// Fingerprints of all keys, sorted.
@@ -67,7 +71,7 @@ impl Weighter<String, Arc<Served>> for ByFiles {
     }
 }
 
-/// By the folder of the copies, which names the manifest list.
+/// The cache key is the folder of the copies, which identifies the manifest list.
 pub(crate) type ServedCache = Cache<String, Arc<Served>, ByFiles>;
 
 pub(crate) fn new_cache() -> ServedCache {
@@ -79,7 +83,7 @@ fn site<'a>(api: &'a CatalogApi, bucket: &'a BucketHandle, place: &'a Place) -> 
     Site { engine: &api.engine, bucket, place, owner: &bucket.owner }
 }
 
-/// A list without counts does not say whether a manifest has deleted entries.
+/// If the list has no counts, the manifest may have deleted entries and is copied too.
 fn needs_copy(listed: &ListedManifest) -> bool {
     listed.counts.is_none_or(|counts| counts.files[2] != 0)
 }
@@ -97,7 +101,7 @@ async fn manifests(site: Site<'_>, list: &str) -> Result<Vec<ListedManifest>, Er
     on_own_thread(list, move || read_listed_manifests(&*bytes, MANIFESTS_MAX)).await
 }
 
-/// The files that a manifest list leads to, as recipients get it.
+/// Returns the files that recipients can reach from a manifest list.
 async fn served(api: &CatalogApi, site: Site<'_>, list: &str) -> Result<Arc<Served>, Error> {
     let folder = folder_of(site.place, list)?;
     let key = folder.url();
@@ -139,8 +143,8 @@ async fn served(api: &CatalogApi, site: Site<'_>, list: &str) -> Result<Arc<Serv
     api.served.get_or_insert_async(&key, Box::pin(read)).await
 }
 
-/// The metadata of an Iceberg table for recipients of its current snapshot. `json` is what
-/// [`TableMetadata::for_readers`] left of it.
+/// Returns the metadata of an Iceberg table for recipients of its current snapshot. `json` is the
+/// output of [`TableMetadata::for_readers`].
 pub(super) async fn metadata(
     api: &CatalogApi,
     warehouse: &Warehouse,
@@ -165,7 +169,7 @@ pub(super) async fn metadata(
     let site = site(api, &bucket, &place);
     let served = match served(api, site, list).await {
         Err(error) if error.kind == Kind::Forbidden => return Err(error),
-        // The credentials of a damaged snapshot open nothing.
+        // The metadata of a damaged snapshot is still served, but its credentials open no files.
         read => if_readable(read)?,
     };
     if let Some(served) = served.filter(|served| !served.copies.is_empty()) {
@@ -179,7 +183,8 @@ pub(super) async fn metadata(
     Ok(json.to_string())
 }
 
-/// The copies of one snapshot. Every node makes the same bytes, so several can do it at once.
+/// The manifest copies of one snapshot. Every node produces the same bytes, so nodes can write them
+/// concurrently.
 struct Copies<'a> {
     site: Site<'a>,
     table: &'a TableMetadata,
@@ -188,7 +193,7 @@ struct Copies<'a> {
 }
 
 impl Copies<'_> {
-    /// Writes them unless they are there, and returns whether they are there now.
+    /// Writes the copies unless they exist, and returns whether they are stored.
     async fn store(&self, api: &CatalogApi, served: &Served) -> Result<bool, Error> {
         let (site, folder) = (self.site, &served.folder);
         if objects(site, folder).await?.len() >= served.copies.len() {
@@ -213,14 +218,15 @@ impl Copies<'_> {
         Ok(true)
     }
 
-    /// Where they are if they are no objects. It names what their bytes depend on besides the snapshot.
+    /// Returns the virtual folder of copies that could not be stored. Its name includes the format
+    /// version and schema ID, on which their bytes also depend.
     fn generated_folder(&self) -> Result<Place, Error> {
         let (format, schema) = (self.table.format_version(), self.table.current_schema().id());
         let folder = folder_of(self.site.place, self.list)?;
         folder.join(&format!("{GENERATED_FOLDER}/v{format}-{schema}"))
     }
 
-    /// The one with this key in the generated folder.
+    /// Generates the copy that has this key in the virtual folder.
     async fn generate(&self, key: &str) -> Result<Vec<u8>, Error> {
         let folder = self.generated_folder()?;
         let name = key.strip_prefix(&format!("{}/", folder.key()));
@@ -252,7 +258,8 @@ impl Copies<'_> {
         on_own_thread(&listed.manifest.path, copy).await
     }
 
-    /// The list that names the copies in `folder`. It has their lengths, so all are made, and with `stores` written.
+    /// Builds the manifest list for the copies in `folder`. It contains their lengths, so all of
+    /// them are generated. With `stores` they are also written.
     async fn manifest_list(&self, folder: &Place, stores: bool) -> Result<Vec<u8>, Error> {
         let mut all = manifests(self.site, self.list).await?;
         for (index, listed) in all.iter_mut().enumerate() {
@@ -277,7 +284,7 @@ impl Copies<'_> {
     }
 }
 
-/// What the header of a manifest needs of its table.
+/// The table metadata that the header of a manifest needs.
 struct Head {
     format_version: u8,
     snapshot_id: i64,
@@ -354,7 +361,7 @@ async fn put(site: Site<'_>, place: &Place, bytes: Vec<u8>, original: &str) -> R
     written.await.map(drop).map_err(failed)
 }
 
-/// The objects in a folder, up to one more than a snapshot has manifests.
+/// Lists a folder, and stops after the page that exceeds [`MANIFESTS_MAX`] objects.
 async fn objects(site: Site<'_>, folder: &Place) -> Result<Vec<ObjectInfo>, Error> {
     let mut request = ListObjects::new(site.bucket, format!("{}/", folder.key()), 1_000);
     let mut found = Vec::new();
@@ -369,7 +376,7 @@ async fn objects(site: Site<'_>, folder: &Place) -> Result<Vec<ObjectInfo>, Erro
     }
 }
 
-/// Deletes the copies that newer ones replaced longer ago than any credentials live.
+/// Deletes the copies that were superseded more than [`KEPT`] ago.
 async fn delete_old_copies(site: Site<'_>, now_ms: u64) -> Result<(), Error> {
     let root = site.place.join(FOLDER)?;
     let mut written = BTreeMap::<String, u64>::new();
@@ -390,7 +397,8 @@ async fn delete_old_copies(site: Site<'_>, now_ms: u64) -> Result<(), Error> {
     Ok(())
 }
 
-/// The manifest lists that credentials for the snapshot `pin` may read: its own, the current one, and a few between.
+/// The manifest lists that credentials for the snapshot `pin` may read: its own, the current one,
+/// and a few between.
 fn lists_since(table: &TableMetadata, pin: i64) -> Vec<&str> {
     let log = table.snapshot_log();
     let since = log.iter().rposition(|entry| entry.snapshot_id == pin);
@@ -459,7 +467,7 @@ impl CatalogApi {
         key: &str,
     ) -> Result<bool, Error> {
         let later = (pin.saturating_add(1)..=state.version()).rev();
-        // The versions between two published ones were never the latest.
+        // Recipients never saw the versions between two published ones.
         let n_later = if state.is_held_back { 1 } else { RECENT_SNAPSHOTS };
         let mut versions = std::iter::once(pin).chain(later.take(n_later));
         if let Some(generated) = generated_version(key) {
@@ -479,7 +487,7 @@ impl CatalogApi {
         if !key.ends_with(".parquet") {
             return Ok(false);
         }
-        // Any node may have generated them, and left no trace.
+        // Any node may have converted these versions in memory, without storing anything.
         for version in unwritten {
             let conversion = if_readable(state.conversion(self, version).await)?;
             if conversion.is_some_and(|conversion| conversion.has_data_file(key)) {
@@ -576,7 +584,8 @@ impl CurrentFiles for CatalogApi {
 mod tests {
     use super::*;
 
-    /// A node allows the copies that another one wrote, so all versions must name them alike.
+    /// A node authorises reads of copies that another node wrote, so all releases must name them
+    /// alike.
     #[test]
     fn golden() {
         let location = Place::parse("s3://lake/t").unwrap();

@@ -1,6 +1,7 @@
-//! What a node keeps for manifests that are generated on request, because the store could not write them.
+//! Per-node state for manifests that are generated on request because they could not be stored.
 //!
-//! Their keys are in a [`lakeport_gateway::GENERATED_FOLDER`], and determine their bytes, so any node can answer.
+//! Their keys are in a [`lakeport_gateway::GENERATED_FOLDER`] and determine their content, so any
+//! node can serve them.
 
 use super::delta::{Conversions, new_conversions};
 use crate::error::{Error, Kind};
@@ -12,11 +13,12 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// How long nothing is written to a folder after a write failed. Each attempt reads all of a table's manifests or footers.
+/// How long nothing is written to a folder after a write failed. Each attempt reads all of a
+/// table's manifests or footers.
 const WRITE_PAUSE: Duration = Duration::from_secs(30);
-/// Folders of which that is remembered.
+/// How many folders with failed writes are tracked.
 const FOLDERS_MAX: usize = 4_096;
-/// Bytes of the generated files that clients are reading.
+/// The memory budget for generated files that clients are downloading.
 const RESPONSE_BYTES: usize = 256 << 20;
 
 pub(crate) struct Generated {
@@ -59,7 +61,7 @@ impl Generated {
         self.write_failed.insert(folder.url(), Instant::now());
     }
 
-    /// The same bytes, counted until the last of them is sent.
+    /// Charges `bytes` to the memory budget until the response has been sent.
     pub(super) fn response(&self, bytes: Bytes) -> Result<Bytes, Error> {
         let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let memory = Arc::clone(&self.responses).try_acquire_many_owned(size);

@@ -1,4 +1,4 @@
-//! What there is in a share.
+//! The configuration and listing routes of a share.
 
 use crate::config::defaults;
 use crate::error::Error;
@@ -27,11 +27,11 @@ pub(super) async fn get_config(req: CatalogRequest) -> Result<Response, Error> {
     })))
 }
 
-/// What a share is called in paths. Some clients escape what they are told here, some don't, and some do
-/// it once more: so a share goes by its id if there is anything to escape in its name.
+/// Returns the share's name for use in paths. Clients escape the prefix never, once or twice, so a
+/// share whose name needs escaping is addressed by its ID.
 fn name_in_paths(share: &Share) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    // `..` would lead elsewhere.
+    // This excludes `.` and `..`, which clients would resolve.
     let begins_well = share.name.starts_with(|c: char| c.is_ascii_alphanumeric());
     match begins_well && share.name.chars().all(is_plain) {
         true => share.name.clone(),
@@ -49,7 +49,7 @@ pub(super) async fn list_namespaces(req: CatalogRequest) -> Result<Response, Err
     {
         return Err(no_such_namespace(&[parent.to_owned()]));
     }
-    // Schemas have no schemas in them.
+    // Schemas are not nested.
     let is_inside = parent.is_some();
     let scope = format!("schemas of {share} {parent:?}");
     let page = Page::parse(req.query("pageToken"), req.query("pageSize"), scope)?;
@@ -92,7 +92,8 @@ pub(super) async fn list_tables(req: CatalogRequest) -> Result<Response, Error> 
     page.answer(
         "identifiers",
         Box::new(move |after, n_max| {
-            // Tables that can't be loaded here are left out: engines load all that they list.
+            // Tables that can't be loaded here are omitted, because engines load every table that
+            // they list.
             let (mut tables, mut after) = (Vec::new(), after.map(str::to_owned));
             let has_copies = view.has_level(lakeport_metadata::control::SHARING_RULES)?;
             while tables.len() < n_max {

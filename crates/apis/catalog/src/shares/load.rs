@@ -1,4 +1,4 @@
-//! Tables of a share.
+//! Loading the tables of a share.
 
 use super::delta::{DeltaTable, State, is_duckdb};
 use super::lookup::{FoundTable, Source, has_history};
@@ -42,7 +42,7 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     let version = state.as_ref().map_or(row.delta_version, |state| state.version);
     audit::version(version);
     let file = &state.as_ref().map_or_else(|| file_of(row).to_owned(), published::identity);
-    // Another generation may show more or less of the same file.
+    // The generation is in the ETag because it changes how much of the same file is exposed.
     let (id, generation) = (found.table.id, found.table.generation);
     let mark = format!("{id} {generation} {}", mark_with_credentials(req));
     let tag = tag(file, snapshots, &mark);
@@ -83,7 +83,7 @@ async fn load_copies(
     }))
 }
 
-/// A Delta table, as it is now: it has one snapshot, whichever are wanted.
+/// Loads a Delta table. It has a single snapshot, so the `snapshots` parameter has no effect.
 async fn load_delta(
     req: &CatalogRequest,
     view: &ControlView,
@@ -149,8 +149,9 @@ pub(super) async fn report_metrics(req: CatalogRequest) -> Result<Response, Erro
     count_report(&req)
 }
 
-/// Credentials for the table's files. Recipients have no others: so they come whether or not a client asks
-/// for them, and without them the table is refused, with the reason. `pin` is the table's current snapshot or version.
+/// Vends credentials for the table's files. Recipients have no others, so credentials are returned
+/// whether or not the client asks, and a failure to vend them fails the request. `pin` is the
+/// table's current snapshot or version.
 async fn access(
     req: &CatalogRequest,
     view: &ControlView,
@@ -174,7 +175,7 @@ fn pin_of(row: &EntryRow, published: Option<&IcebergState>) -> u64 {
     published.map_or(current, |state| state.snapshot_id).unwrap_or_default().cast_unsigned()
 }
 
-/// Why a table can't be read, without what it is called and where it lies. The log has it.
+/// Removes the table's name and location from an error. The original is logged.
 pub(super) fn unnamed(error: Error) -> Error {
     tracing::warn!(%error, "a shared table can't be read");
     match error.kind {

@@ -1,4 +1,4 @@
-//! Finds what recipients ask for, if it is theirs.
+//! Looks up shares, schemas and tables on behalf of a recipient.
 
 use super::delta::DeltaTable;
 use crate::api::Warehouse;
@@ -15,15 +15,14 @@ use uuid::Uuid;
 /// A table in a share.
 pub(super) struct FoundTable {
     pub(super) share: Uuid,
-    /// What is shared of it.
+    /// The terms on which the table is shared.
     pub(super) table: SharedTable,
-    /// The table itself.
     pub(super) source: Source,
 }
 
-/// What is behind a shared table.
+/// The table behind a shared table.
 pub(super) enum Source {
-    /// A table of the catalog.
+    /// A table in this catalog.
     Iceberg {
         warehouse: Warehouse,
         row: Box<EntryRow>,
@@ -32,7 +31,6 @@ pub(super) enum Source {
 }
 
 impl CatalogRequest {
-    /// Who asks.
     pub(super) fn recipient(&self) -> Result<&RecipientInfo, Error> {
         let Principal::Recipient(recipient) = &self.caller.principal else {
             let message = "a share can only be read with a recipient's bearer token";
@@ -41,10 +39,10 @@ impl CatalogRequest {
         Ok(recipient)
     }
 
-    /// The share of this name or id, if the caller may do there what the route is for.
+    /// Looks up a share by name or ID, and authorises the route's action on it.
     ///
     /// # Errors
-    /// There is none, or it is not granted to them: both look the same.
+    /// The share does not exist or is not granted to the caller. Both give the same error.
     pub(super) async fn share(&self, view: &ControlView, name: &str) -> Result<Share, Error> {
         let absent = || {
             let message = format!("Share does not exist: {name}");
@@ -62,7 +60,7 @@ impl CatalogRequest {
         }
     }
 
-    /// The schema that the path names, with its share.
+    /// Looks up the share and schema in the request path.
     ///
     /// # Errors
     /// As [`Self::share`]; or the share has no such schema.
@@ -74,10 +72,10 @@ impl CatalogRequest {
         Ok((share, schema))
     }
 
-    /// The table that the path names.
+    /// Looks up the shared table in the request path.
     ///
     /// # Errors
-    /// As [`Self::share`]; or the share has no such table, or its owner removed what was behind it.
+    /// As [`Self::share`]; or the share has no such table, or the provider removed its source.
     pub(super) async fn shared_table(&self, view: &ControlView) -> Result<FoundTable, Error> {
         let share = self.share(view, self.param("prefix")).await?.id;
         let (schema, name) = (self.param("namespace"), self.param("table"));
@@ -131,7 +129,7 @@ impl CatalogRequest {
 }
 
 impl FoundTable {
-    /// Where all files lie that its readers need.
+    /// Returns the locations of all files that readers of the table need.
     pub(super) fn locations(&self) -> Result<TableLocations, Error> {
         match &self.source {
             Source::Iceberg { row, .. } => Ok(TableLocations::of(row)),
@@ -140,8 +138,8 @@ impl FoundTable {
     }
 }
 
-/// Whether all that the table was before is shared too. Of a table that is shared from some version on
-/// only the present is shown: snapshots don't say which versions they were.
+/// Whether the table's whole history is shared. A table that is shared from a start version exposes
+/// only its current state, because snapshots don't record their version numbers.
 pub(super) fn has_history(table: &SharedTable) -> bool {
     table.has_all_versions()
 }

@@ -1,8 +1,10 @@
-//! The metadata file that a recipient is given as `metadata-location`. Some engines read it and ignore the response.
+//! The metadata file that a recipient is given as `metadata-location`. Some engines read it and
+//! ignore the response.
 //!
-//! It is no object: any node generates it from the table's own metadata. Its name has a keyed hash of the shared table, its
-//! generation and that source, so a recipient can read only what the catalog has returned under the current terms of the share.
-//! Format: `docs/internals/formats/current-snapshots.md`.
+//! The file is not stored: any node generates it from the table's own metadata. Its name contains a
+//! keyed hash of the shared table, its generation and that source, so a recipient can read only
+//! what the catalog has returned under the current terms of the share. Format:
+//! `docs/internals/formats/current-snapshots.md`.
 
 use super::delta::{DeltaTable, Record, State};
 use super::generated::no_such_file;
@@ -29,14 +31,15 @@ pub(super) struct MetadataFile<'a> {
 }
 
 impl MetadataFile<'_> {
-    /// Its URL in the table's `location`. `source` identifies what it is generated from.
+    /// Returns the file's URL in the table's `location`. `source` identifies what it is generated
+    /// from.
     pub(super) fn url(&self, location: &str, source: &str) -> String {
         let location = location.trim_end_matches('/');
         format!("{location}/{GENERATED_FOLDER}/{}", self.name(source))
     }
 
-    /// `VERSION-UUID.metadata.json`, which engines parse. The UUID's first half depends on no source, so that a wrong
-    /// name is refused before anything is read.
+    /// `VERSION-UUID.metadata.json`, which engines parse. The UUID's first half depends on no
+    /// source, so that a wrong name is refused before anything is read.
     fn name(&self, source: &str) -> String {
         let id = Uuid::from_u64_pair(self.hash(""), self.hash(source));
         format!("{:05}-{id}.metadata.json", self.version)
@@ -96,7 +99,7 @@ impl MetadataFile<'_> {
     }
 }
 
-/// The content of the metadata file with this key.
+/// Generates the metadata file that has this key.
 pub(super) async fn generate(
     api: &CatalogApi,
     view: &ControlView,
@@ -112,8 +115,9 @@ pub(super) async fn generate(
     Ok(file.generate(view, name).await?.into())
 }
 
-/// Whether a client would read wrong rows with this metadata. iceberg-rust 0.10 returns nulls for partition columns that are
-/// not in the data files, and those of Delta tables are not. Its `OpenDAL` sends no user agent by default.
+/// Whether a client would read wrong rows with this metadata. iceberg-rust 0.10 returns nulls for
+/// partition columns that are not in the data files, and those of Delta tables are not. Its
+/// `OpenDAL` sends no user agent by default.
 pub(super) fn is_misread(shared: &SharedTable, json: &[u8], user_agent: &str) -> bool {
     let is_iceberg_rust = user_agent.is_empty() || user_agent.starts_with("opendal");
     is_iceberg_rust
@@ -127,7 +131,8 @@ fn parse(name: &str) -> Option<(u64, Uuid)> {
     version.parse().ok().zip(Uuid::parse_str(id).ok())
 }
 
-/// What recipients get of an Iceberg table's metadata. With `only_refs`, only the snapshot that `main` refers to.
+/// Renders an Iceberg table's metadata for recipients. With `only_refs`, it has only the snapshot
+/// that `main` refers to.
 pub(super) async fn for_recipients(
     api: &CatalogApi,
     warehouse: &Warehouse,

@@ -1,14 +1,14 @@
-//! Shares as catalogs that are read: for recipients whose engines know Iceberg, and not Delta Sharing.
+//! A read-only Iceberg catalog of shares, for recipients whose engines don't support Delta Sharing.
 //!
-//! A share is what a warehouse is elsewhere, its schemas are namespaces, and its tables have the names that
-//! they have in the share. Recipients prove who they are by the token of their profile. They get a table as
-//! [`lakeport_iceberg_format::TableMetadata::for_readers`] leaves it, with credentials that read its files and do
-//! nothing else. They never learn what else there is in the warehouse.
+//! A share appears as a warehouse, its schemas as namespaces, and its tables under their shared
+//! names. Recipients authenticate with the token in their profile. They get metadata that is
+//! filtered by [`lakeport_iceberg_format::TableMetadata::for_readers`], with read-only credentials
+//! for the table's files. They learn nothing about the rest of the warehouse.
 //!
-//! Delta tables are there too ([`delta`]), as they are now. Who asks for one that clients of Iceberg would read wrongly is
-//! told why.
+//! Delta tables are served too, without history ([`delta`]). One that Iceberg clients would read
+//! incorrectly is refused with the reason.
 //!
-//! **Invariant:** what is not there and what is not granted look the same.
+//! **Invariant:** A recipient can't distinguish what does not exist from what is not granted.
 
 pub(crate) mod current;
 mod delta;

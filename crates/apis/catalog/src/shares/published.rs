@@ -1,4 +1,5 @@
-//! Iceberg tables of shares that don't publish every commit: what recipients get, and what the table must keep for them.
+//! Iceberg tables of shares that don't publish every commit: what recipients get, and what the
+//! table must keep for them.
 
 use super::restricted::explain;
 use crate::api::CatalogApi;
@@ -12,7 +13,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A version of such a table, where [`At::Latest`] is the published one; `None` for any other table.
+/// Resolves a version of a table whose share holds commits back, where [`At::Latest`] is the
+/// published one. Returns `None` for any other table.
 pub(super) async fn state(
     api: &CatalogApi,
     view: &ControlView,
@@ -35,12 +37,12 @@ fn missing() -> Error {
     )
 }
 
-/// Tells it from the table's other states.
+/// Returns a value that distinguishes this state from the table's other states.
 pub(super) fn identity(state: &IcebergState) -> String {
     format!("{:?} {}", state.snapshot_id, state.schema_id)
 }
 
-/// The table's metadata in that state.
+/// Returns the table's metadata as of `state`.
 pub(super) fn metadata(
     latest: &Loaded<TableMetadata>,
     state: &IcebergState,
@@ -49,7 +51,8 @@ pub(super) fn metadata(
     Ok(Arc::new(Loaded { json: latest.json.clone(), metadata }))
 }
 
-/// What shares need of a table, each with the name of one of them.
+/// The snapshots, schemas and refs of a table that shares need, each with the name of one such
+/// share.
 #[derive(Default)]
 pub struct Published {
     snapshots: HashMap<i64, String>,
@@ -57,7 +60,8 @@ pub struct Published {
     references: HashMap<String, String>,
 }
 
-/// The versions that are or will be published, and those that were until `reading` ago.
+/// Returns the versions that are or will be published, and those that were superseded less than
+/// `reading` ago.
 fn needed(
     view: &ControlView,
     table: &SharedTable,
@@ -83,7 +87,8 @@ fn needed(
 }
 
 impl Published {
-    /// `reading` is how long a version stays after the next one is published.
+    /// Collects what shares need of a table. `reading` is how long a version is kept after the next
+    /// one is published.
     pub fn of(
         view: &ControlView,
         (warehouse, entry): (&str, &EntryRow),
@@ -121,7 +126,7 @@ impl Published {
         self.snapshots.get(&snapshot).or_else(following)
     }
 
-    /// Takes what shares need out of the updates of a snapshot expiry.
+    /// Removes from the updates of a snapshot expiry whatever shares still need.
     pub fn spare(&self, table: &TableMetadata, updates: &mut Vec<TableUpdate>) {
         updates.retain_mut(|update| match update {
             TableUpdate::RemoveSnapshotRef(name) => !self.references.contains_key(name),

@@ -1,4 +1,5 @@
-//! Tables with a column list, masks or filters. Recipients get only copies, which `lakeport-share-rewrite` makes.
+//! Tables with a column list, masks or filters. Recipients get only copies, which
+//! `lakeport-share-rewrite` makes.
 
 use super::lookup::FoundTable;
 use crate::error::{Error, Kind};
@@ -8,7 +9,7 @@ use lakeport_share_rewrite::IcebergCopies;
 use lakeport_table_read::{At, Error as TableError};
 use lakeport_types::{ErrorClass, HasClass};
 
-/// The latest version for the caller.
+/// Opens the caller's copies of the table's latest version.
 pub(super) async fn open(
     req: &CatalogRequest,
     view: &ControlView,
@@ -24,7 +25,8 @@ pub(super) async fn open(
     copies.await.map_err(explain)
 }
 
-/// An error without the paths, column names and values that a table may withhold. The log has them.
+/// Translates an error without the paths, column names and values that a table may withhold. Those
+/// are only logged.
 #[allow(clippy::needless_pass_by_value, reason = "for map_err")]
 pub(super) fn explain(error: TableError) -> Error {
     let (kind, message) = match (&error, error.class()) {

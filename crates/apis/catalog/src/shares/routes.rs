@@ -19,10 +19,10 @@ use lakeport_gateway::Proof;
 use lakeport_iam::Action as A;
 use std::sync::Arc;
 
-/// Where recipients find their shares. Profiles name it, without the version.
+/// The base path of the catalog of shares. Profiles contain it, without `/v1`.
 pub const SHARES_BASE: &str = "/_iceberg-sharing";
 
-/// Paths are those that recipients of other servers know.
+/// The paths match those that recipients know from other servers.
 const SHARES: Mount = Mount {
     base: SHARES_BASE,
     prefix: "shares/{prefix}",
@@ -30,7 +30,6 @@ const SHARES: Mount = Mount {
     body_max: REPORT_BYTES_MAX,
 };
 
-/// All of them.
 pub(crate) fn routes(api: &Arc<CatalogApi>) -> Router {
     let mounts = refused(read(Mounts::new(api, SHARES)));
     missing(mounts).finish(api, Router::new())
@@ -50,7 +49,7 @@ fn read(mounts: Mounts) -> Mounts {
         .declared(M::POST, METRICS, A::SharingQueryTable, "shared_report_metrics", report_metrics)
 }
 
-/// What recipients can't do, and views, which shares have not.
+/// Adds the routes that refuse changes, and those for views, which shares don't have.
 fn refused(mut mounts: Mounts) -> Mounts {
     for (method, path) in [
         (M::POST, NAMESPACES),

@@ -1,13 +1,14 @@
 //! Files of a bucket that tables use outside their own locations.
 //!
-//! A table can take in files of any folder and bucket (`add_files`), with or without adding their folder as a location.
-//! Only its manifests tell, so those of all tables are read. Metadata never changes, and nearly all of it names no such
-//! file: that is remembered, and later searches read only what is new.
+//! A table can import files from any folder and bucket (`add_files`), with or without adding their
+//! folder as a location. Only its manifests show this, so those of all tables are read. Metadata is
+//! immutable and nearly all of it references no such file. That result is cached, so later searches
+//! read only new metadata.
 //!
-//! A dropped table counts while it can be undropped. Its own locations need nothing here: a table that comes there leaves
-//! the older files alone ([`crate::arrivals`]).
+//! A dropped table counts while it can be undropped. Its own locations need no protection here,
+//! because a table that takes them over leaves older files alone ([`crate::arrivals`]).
 //!
-//! A table whose metadata can't be read may use any file that was there at its last commit.
+//! A table whose metadata can't be read is assumed to use any file that existed at its last commit.
 
 use super::folders::is_named_like_table_file;
 use super::needed::{FILES_MAX, name_of};
@@ -30,26 +31,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use uuid::Uuid;
 
-/// Metadata files, manifest lists and manifests that are remembered, with some 60 bytes each.
+/// How many metadata files, manifest lists and manifests are cached, at about 60 bytes each.
 const REMEMBERED_MAX: usize = 500_000;
 
 /// The table property by which its owner states that all its files are in its locations.
 const SELF_CONTAINED: &str = "lakeport.self-contained";
 
-/// How far the time of an object may be ahead of that of a later commit: different Raft groups stamp them.
+/// How far an object's timestamp may be ahead of that of a later commit, since different Raft
+/// groups assign them.
 const STAMPS_APART_MS: u64 = 1_000;
 
-/// How often a table is read again because a commit may have deleted the metadata that was being read.
+/// How often a table is read again because a commit may have deleted the metadata that was being
+/// read.
 const STATES_MAX: usize = 3;
 
-/// A set of buckets, as one bit for each. Two buckets may share a bit: then metadata is read needlessly.
+/// A set of buckets, as one bit for each. Two buckets may share a bit: then metadata is read
+/// needlessly.
 type Buckets = u64;
 
 fn bit_of(bucket: &str) -> Buckets {
     1 << (fingerprint(bucket.as_bytes()) % 64)
 }
 
-/// For metadata that was read whole: the buckets in which it leads to files outside the locations of its table.
+/// Caches, for each completely read metadata file, the buckets in which it references files outside
+/// the locations of its table.
 pub(crate) struct SelfContained {
     files: Cache<u64, Buckets>,
     hasher: RandomState,
@@ -61,12 +66,13 @@ impl Default for SelfContained {
     }
 }
 
-/// What other tables use.
+/// The files and folders of a bucket that other tables use.
 #[derive(Default)]
 pub struct Borrowed {
     locations: Vec<AddedLocation>,
     files: HashSet<u64>,
-    /// Of the bucket's own warehouse, and of all others: the unreadable table with the latest commit.
+    /// The unreadable table with the latest commit: first in the bucket's own warehouse, then in
+    /// all others.
     unreadable: [Option<Unreadable>; 2],
 }
 
@@ -131,7 +137,8 @@ impl Borrowed {
         table.map(|table| table.name.as_str())
     }
 
-    /// Tells people why files stay for the result of [`Self::unreadable_user`], and what they can do.
+    /// Explains to users why files are kept for the result of [`Self::unreadable_user`], and what
+    /// they can do.
     pub fn unreadable_message(table: &str) -> String {
         format!(
             "the metadata of table {table} can't be read, and it may use them: repair or drop that table, or set its \
@@ -139,7 +146,7 @@ impl Borrowed {
         )
     }
 
-    /// `except` is a table of the warehouse in `bucket`.
+    /// Searches the tables of all warehouses. `except` is a table of the warehouse in `bucket`.
     async fn search(api: &CatalogApi, bucket: &str, except: Option<Uuid>) -> Result<Self, Error> {
         let mut found = Self::default();
         let warehouses = api.view().await?.warehouses(None, usize::MAX)?;
@@ -155,11 +162,11 @@ impl Borrowed {
             }
             let dropped = dropped_tables(&view, warehouse.id)?.into_iter();
             rows.extend(dropped.filter(|(table, _)| Some(*table) != except));
-            // It keeps old rows alive, and the search may take long.
+            // The view keeps old rows alive, and the search may take long.
             drop(view);
             for table in rows {
                 match found.add(api, bucket, &warehouse, table).await {
-                    // Its bucket was deleted, and its tables with it.
+                    // The warehouse's bucket was deleted, and its tables with it.
                     Err(error) if error.kind == Kind::NoSuchWarehouse => break,
                     added => added?,
                 }
@@ -203,7 +210,7 @@ impl Borrowed {
     }
 }
 
-/// The dropped tables of a warehouse that may come back.
+/// Returns the dropped tables of a warehouse that can still be undropped.
 fn dropped_tables(view: &ControlView, warehouse: Uuid) -> Result<Vec<(Uuid, EntryRow)>, Error> {
     let rows = retained_tables(view, warehouse)?.into_iter();
     let rows = rows.filter_map(|dropped| dropped.entry);
@@ -216,7 +223,7 @@ fn is_declared_self_contained(table: &TableMetadata) -> bool {
 }
 
 impl Search<'_> {
-    /// Notes the table's files. Returns whether all of them are known.
+    /// Collects the table's files, and returns whether all of them are known.
     async fn table(mut self, warehouse: &Warehouse, row: &EntryRow) -> Result<bool, Error> {
         if self.elsewhere(file_of(row)).is_some() {
             return Ok(true);
@@ -230,7 +237,7 @@ impl Search<'_> {
         let Some(loaded) = if_readable(self.api.table(warehouse, row).await)? else {
             return Ok(false);
         };
-        // `None` once something is unknown.
+        // This becomes `None` if any part is unreadable.
         let mut of_table = Some(0);
         for snapshot in loaded.metadata.snapshots() {
             let list = snapshot.manifest_list();
@@ -252,8 +259,8 @@ impl Search<'_> {
         Ok(of_table.is_some() || is_declared_self_contained(&loaded.metadata))
     }
 
-    /// Notes the wanted files of a manifest. Returns the buckets of all that it has outside the table's locations, or
-    /// `None` if it can't be read.
+    /// Collects a manifest's files in the wanted bucket. Returns the buckets of all its files
+    /// outside the table's locations, or `None` if it can't be read.
     async fn manifest(
         &mut self,
         site: Site<'_>,
@@ -298,7 +305,7 @@ impl Search<'_> {
         known.hasher.hash_one((&*self.locations, path))
     }
 
-    /// The buckets of a metadata file, if they are known and the wanted one is not among them.
+    /// Returns the cached buckets of a metadata file, unless the wanted bucket is among them.
     fn elsewhere(&self, path: &str) -> Option<Buckets> {
         let known = self.api.self_contained.files.get(&self.id(path));
         known.filter(|buckets| buckets & bit_of(self.bucket) == 0)

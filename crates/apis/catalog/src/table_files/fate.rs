@@ -1,9 +1,10 @@
-//! Files that a change leads a table to, while maintenance deletes files of it.
+//! Prevents a commit from referencing files that maintenance is about to delete.
 //!
-//! A sweep looks at the table and then deletes files; a change looks at files and then moves the table's pointer. Each
-//! could miss what the other does meanwhile. But no file goes before it has been marked for a day, and no change takes
-//! longer than minutes. So a change keeps off files whose time is over, or is soon, and the sweep that could take
-//! any other one sees the table as the change has left it.
+//! A sweep reads the table and then deletes files, while a commit checks files and then moves the
+//! pointer, so each could miss the other. But a file is deleted only after it has been marked for a
+//! day, and a commit takes minutes at most. A commit therefore rejects files whose grace period has
+//! ended or is about to. Any sweep that could delete another file starts after the commit and sees
+//! its result.
 
 use super::site::{MARKS, Mark, Site};
 use crate::api::{CatalogApi, Warehouse};
@@ -17,14 +18,15 @@ use lakeport_types::ObjectKey;
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// A file that is younger is never marked: this is the least that `unreferencedDays` can say.
+/// A younger file is never marked, because this is the minimum of `unreferencedDays`.
 const UNMARKED_MS: u64 = 24 * HOUR_MS;
 
-/// Implemented by whatever deletes marked files. The catalog asks it before a commit or a registration makes a table
-/// refer to such a file again.
+/// Implemented by whatever deletes marked files. The catalog asks it before a commit or a
+/// registration makes a table refer to such a file again.
 #[async_trait]
 pub trait RemovalCheck: Send + Sync {
-    /// Whether the marked file may be deleted before the change to `target` is committed. If so, the change is refused.
+    /// Whether the marked file may be deleted before the change to `target` is committed. If so,
+    /// the change is refused.
     async fn may_remove(
         &self,
         target: &Target<'_>,
@@ -33,34 +35,34 @@ pub trait RemovalCheck: Send + Sync {
     ) -> Result<bool, Error>;
 }
 
-/// What becomes of a file.
+/// Whether a commit can rely on a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It is there, and stays until the change is made.
+    /// The file exists and will not be deleted before the commit.
     Stays,
-    /// A sweep has deleted it, or may do so any moment.
+    /// A sweep has deleted the file, or may do so at any moment.
     Swept,
-    /// It is not there, and no sweep has ever marked anything in the place.
+    /// The file does not exist, and no sweep has ever marked anything in the location.
     Missing,
 }
 
-/// A table that a change is about to lead elsewhere.
+/// A table whose pointer a change is about to move.
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
     pub api: &'a CatalogApi,
     /// The control state that the change is validated against.
     pub view: &'a ControlView,
-    /// The warehouse of the table.
     pub warehouse: &'a Warehouse,
     /// The location that holds the file.
     pub place: &'a Place,
-    /// The table until now, if there is one that can be read.
+    /// The table's metadata before the change, if it exists and can be read.
     pub table: Option<&'a TableMetadata>,
 }
 
 impl Target<'_> {
-    /// Checks that no sweep takes the manifest lists of new snapshots. Their other files are not looked up: that would
-    /// cost every commit the reading of manifests. Neither is a list that its writer never wrote: that is up to them.
+    /// Checks that no sweep deletes the manifest lists of new snapshots. Their other files are not
+    /// checked, because every commit would then have to read manifests. A list that was never
+    /// written is the client's responsibility, and is accepted unless a sweep may have deleted it.
     ///
     /// # Errors
     /// [`Kind::CommitFailed`]: the client must write the list again.
@@ -81,17 +83,14 @@ impl Target<'_> {
                     );
                     return Err(Error::new(Kind::CommitFailed, message));
                 }
-                // So it is with all others.
+                // No sweep has marked anything here, so the other lists are safe too.
                 Fate::Missing => return Ok(()),
             }
         }
         Ok(())
     }
 
-    /// What becomes of a file in the place of the table.
-    ///
-    /// # Errors
-    /// That can't be found out now.
+    /// Determines whether a file in the table's location exists and is safe from sweeps.
     pub(crate) async fn fate(&self, file: &Place) -> Result<Fate, Error> {
         let api = self.api;
         let bucket = api.bucket(self.warehouse).await?;

@@ -1,11 +1,11 @@
-//! Tells a table's own files from other files in its locations, by where they are and what they are called.
+//! Distinguishes a table's own files from other files in its locations, by folder and name.
 
 use crate::place::{Place, key_in};
 use lakeport_iceberg_format::TableMetadata;
 use std::collections::HashSet;
 use url::form_urlencoded::byte_serialize;
 
-/// Suffixes of the files that writers of tables make.
+/// The suffixes of the files that table writers produce.
 const SUFFIXES: [&str; 8] = [
     ".parquet",
     ".parq",
@@ -30,14 +30,15 @@ pub struct Folders {
     locations: Vec<String>,
     /// Where writers put data and metadata.
     written: Vec<String>,
-    /// Those that hold its metadata files.
+    /// The folders that hold the table's metadata files.
     metadata: HashSet<String>,
     /// How the names of partition folders begin, such as `_day=`.
     partitions: Vec<String>,
 }
 
 impl Folders {
-    /// `places` are the locations that the table owns, the current one first. `table` is `None` if its metadata is gone.
+    /// `locations` are those that the table owns, the current one first. `table` is `None` if its
+    /// metadata is gone.
     pub fn new(places: &[Place], table: Option<&TableMetadata>) -> Self {
         let below = |name: &'static str| places.iter().map(move |p| format!("{}/{name}", p.key()));
         let mut folders = Self {
@@ -68,7 +69,8 @@ impl Folders {
         folders
     }
 
-    /// The rest of a key after `place`. `None` if it is elsewhere, or in another of the table's locations inside `place`.
+    /// Returns a key relative to `location`, or `None` if it is elsewhere or in another of the
+    /// table's locations that is nested in this one.
     pub fn name_in<'k>(&self, place: &Place, key: &'k str) -> Option<&'k str> {
         let name = key.strip_prefix(place.key())?.strip_prefix('/')?;
         (shortest_rest(&self.locations, key) == Some(name)).then_some(name)
@@ -79,14 +81,15 @@ impl Folders {
         self.metadata.contains(folder_of(key))
     }
 
-    /// Whether the key is in the table's data or metadata folder, and named as writers name their files.
+    /// Whether the key is in the table's data or metadata folder, and named as writers name their
+    /// files.
     pub fn is_written(&self, key: &str) -> bool {
         shortest_rest(&self.written, key)
             .is_some_and(|name| !self.is_hidden(name) && (has_suffix(name) || is_task_output(name)))
     }
 
-    /// Whether the key is where a migrated Hive table has its data files: in partition folders directly below the
-    /// location, or at the top under the name of a task's output.
+    /// Whether the key is where a migrated Hive table has its data files: in partition folders
+    /// directly below the location, or at the top under the name of a task's output.
     pub fn is_migrated(&self, name: &str) -> bool {
         let folders = folder_of(name);
         let is_data = is_task_output(name) || !folders.is_empty() && has_suffix(name);
@@ -98,7 +101,8 @@ impl Folders {
         has_suffix(name) && !self.is_hidden(name)
     }
 
-    /// Engines ignore names that begin with a dot or an underscore, except for the folders of partition fields.
+    /// Engines ignore names that begin with a dot or an underscore, except for the folders of
+    /// partition fields.
     fn is_hidden(&self, name: &str) -> bool {
         name.split_inclusive('/').any(|part| {
             let is_partition = |start: &String| part.starts_with(start) && part.ends_with('/');
@@ -127,8 +131,8 @@ fn has_suffix(name: &str) -> bool {
     SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
 }
 
-/// Whether Hive (`000000_0`), Trino (`20260101_120000_00001_…`), Spark or MapReduce (`part-00000`) has named the file.
-/// These often have no suffix.
+/// Whether Hive (`000000_0`), Trino (`20260101_120000_00001_…`), Spark or MapReduce (`part-00000`)
+/// has named the file. These often have no suffix.
 fn is_task_output(name: &str) -> bool {
     let file = &name[folder_of(name).len()..];
     let is_numbered = file.split_once('_').is_some_and(|(task, attempt)| {

@@ -1,7 +1,8 @@
 //! Which files in a table's locations belong to it, are still needed, or belong to another table.
 //!
-//! A purge uses this to choose what it deletes, and so does the unreferenced file removal of `lakeport-table-maintenance`.
-//! Commits and registrations use [`fate`] to stay clear of files that the removal may delete.
+//! A purge uses this to choose what it deletes, and so does the unreferenced file removal of
+//! `lakeport-table-maintenance`. Commits and registrations use [`deletion_race`] to avoid files
+//! that the removal may delete.
 
 mod borrowed;
 mod fate;
@@ -28,14 +29,16 @@ use lakeport_iceberg_format::TableMetadata;
 use lakeport_metadata::control::TableLocations;
 use lakeport_proto::control::EntryRow;
 
-/// The locations that a table owns, the current one first. Files are never deleted in added locations.
+/// The locations that a table owns, the current one first. Files are never deleted in added
+/// locations.
 pub fn owned_places(row: &EntryRow) -> Result<Vec<Place>, Error> {
     let locations = TableLocations::of(row);
     let owned = locations.iter().filter(|(_, kind)| kind.is_owned());
     owned.map(|(key, _)| Place::new(locations.bucket(), key)).collect()
 }
 
-/// Whether the table's files may be needed elsewhere. Iceberg's Java library takes every value but `true` for false.
+/// Whether `gc.enabled` forbids deleting the table's files, which may be needed elsewhere. As in
+/// Iceberg Java, every value other than `true` counts as false.
 pub fn is_gc_disabled(table: &TableMetadata) -> bool {
     let gc = table.properties().get("gc.enabled");
     gc.is_some_and(|value| !value.eq_ignore_ascii_case("true"))

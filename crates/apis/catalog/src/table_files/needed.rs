@@ -1,8 +1,9 @@
-//! Which files a table needs: all that any of its snapshots leads to, and its metadata.
+//! Computes the files that a table references: its metadata, and everything reachable from any
+//! snapshot.
 //!
-//! Paths are compared as if everybody wrote them alike. Some clients encode characters of a key or double a
-//! slash, some drop what follows a question mark: whatever one of them may take for the file that another one
-//! wrote counts as needed.
+//! Paths are normalised before they are compared, because some clients percent-encode keys, double
+//! a slash, or drop what follows a question mark. A file counts as needed if any client could
+//! resolve a referenced path to it.
 
 use super::site::Site;
 use super::walk::fingerprint;
@@ -14,39 +15,39 @@ use percent_encoding::percent_decode_str;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Files of one table, old ones and manifests among them. They take 150 MB of memory, for one table at a
-/// time on one node.
+/// The most files that one table can reference, including manifests and those of old snapshots.
+/// They take 150 MB of memory, and a node processes one table at a time.
 pub(crate) const FILES_MAX: usize = 14_000_000;
 
-/// Manifests of one snapshot. Writers merge them from a hundred on.
+/// The most manifests in one snapshot. Writers start merging them at a hundred.
 pub const MANIFESTS_MAX: usize = 100_000;
 
-/// The files that a table needs, as far as they were looked up.
+/// The referenced files of a table that have been collected so far.
 pub struct Needed<'a> {
     site: Site<'a>,
     names: Arc<Names>,
     files: HashSet<u64>,
 }
 
-/// How the paths of a table become names of files.
+/// Resolves the paths in a table's metadata to fingerprints.
 struct Names {
     bucket: String,
     folder: String,
 }
 
 impl Names {
-    /// A number for the file that a table writes so. Two files rarely share one, and then neither goes.
+    /// Returns the fingerprint of a referenced path. Collisions are rare, and only keep a file.
     fn of_path(&self, path: &str) -> u64 {
         match key_in(&self.bucket, path) {
             Some(key) => name_of(key),
-            // It lies elsewhere, where nothing is looked for.
+            // The file is in another bucket or store, which is never swept for this table.
             None if path.contains("://") => name_of(path),
             None => name_of(&format!("{}/{path}", self.folder)),
         }
     }
 }
 
-/// The same of a key.
+/// Returns the fingerprint of a key, after normalising it.
 pub(crate) fn name_of(key: &str) -> u64 {
     let plain = key.split(['?', '#']).next().unwrap_or_default();
     let mut name: Vec<u8> = percent_decode_str(plain).collect();
@@ -55,7 +56,6 @@ pub(crate) fn name_of(key: &str) -> u64 {
 }
 
 impl<'a> Needed<'a> {
-    /// Nothing is known yet.
     pub fn new(site: Site<'a>) -> Self {
         Self {
             site,
@@ -72,10 +72,11 @@ impl<'a> Needed<'a> {
         self.files.contains(&name_of(key))
     }
 
-    /// Adds what a state of the table leads to. What an earlier one led to is not read again.
+    /// Adds the files that one version of the metadata references. Manifests that an earlier call
+    /// has read are skipped.
     ///
     /// # Errors
-    /// Something can't be read or understood: then it isn't known what the table needs.
+    /// A file can't be read or parsed, so the set is incomplete.
     pub async fn add(&mut self, file: &str, table: &TableMetadata) -> Result<(), Error> {
         self.note(file)?;
         for earlier in table.metadata_log() {
@@ -131,7 +132,7 @@ impl<'a> Needed<'a> {
         self.check_number()
     }
 
-    /// Notes a file, and says whether it is a new one.
+    /// Adds a file, and returns whether it is new.
     fn note(&mut self, path: &str) -> Result<bool, Error> {
         let is_new = self.files.insert(self.names.of_path(path));
         self.check_number().map(|()| is_new)
@@ -145,7 +146,8 @@ impl<'a> Needed<'a> {
     }
 }
 
-/// Reads a file where requests don't wait for it: a manifest may take a second.
+/// Parses a file on a blocking thread, because a manifest may take a second and must not stall
+/// requests.
 pub async fn on_own_thread<T: Send + 'static>(
     path: &str,
     read: impl FnOnce() -> Result<T, FileError> + Send + 'static,

@@ -1,4 +1,5 @@
-//! Finds tables that the catalog does not know in a location of one that it does. Their files must not be deleted.
+//! Finds foreign tables, which the catalog does not know, inside a table's location. Their files
+//! must not be deleted.
 
 use super::folders::Folders;
 use super::site::Site;
@@ -12,10 +13,9 @@ use std::collections::HashSet;
 use std::ops::RangeInclusive;
 use uuid::Uuid;
 
-/// Objects that are listed at a time.
 const PAGE: u32 = 1_000;
 
-/// Tables in subfolders that are remembered, with up to a kilobyte each.
+/// The most tables in subfolders that are tracked, at up to a kilobyte each.
 const NESTED_MAX: usize = 100_000;
 
 /// How catalogs and Hadoop tables name the first metadata file of a table.
@@ -24,7 +24,7 @@ const FIRST_METADATA: [&str; 3] = ["00000-", "v0.", "v1."];
 /// The other tables in one location.
 #[derive(Default)]
 pub struct OtherTables {
-    /// A table in the very same folder, with the newest of its metadata files that was seen.
+    /// A table in the same folder, with the newest of its metadata files that was seen.
     pub sharing: Option<(TableKind, ObjectInfo)>,
     /// First metadata files that were read and are the table's own.
     pub(crate) own_first: HashSet<String>,
@@ -33,10 +33,11 @@ pub struct OtherTables {
 }
 
 impl OtherTables {
-    /// Lists the location. `own` is the part of the bucket's commit order in which objects may be the table's.
+    /// Lists the location. `own` is the range of the bucket's commit order in which objects may
+    /// belong to the table.
     ///
     /// # Errors
-    /// It can't be listed now, or holds too many tables.
+    /// The location can't be listed, or holds too many tables.
     pub async fn find(
         api: &CatalogApi,
         site: Site<'_>,
@@ -73,7 +74,8 @@ impl OtherTables {
                 None => break,
             }
         }
-        // Commit orders of different key ranges don't say which file came first, so that table may name any file.
+        // Commit orders of different key ranges don't say which file came first, so that table may
+        // name any file.
         if let Some((_, newest)) = &mut found.sharing
             && site.engine.has_ranges(site.bucket)
         {
@@ -82,7 +84,8 @@ impl OtherTables {
         Ok(found)
     }
 
-    /// Two catalogs can each make a table in the same folder. Only the first metadata file of each is read to see that.
+    /// Detects a table that another catalog created in the same folder, by the UUID in its first
+    /// metadata file. Later files are not read.
     async fn check_identity(
         &mut self,
         api: &CatalogApi,
@@ -97,15 +100,15 @@ impl OtherTables {
         let url = format!("s3://{}/{}", site.place.bucket(), object.key);
         let read = api.files.read(site.bucket, &url, TableMetadata::parse_foreign);
         let loaded = match read.await {
-            // Deleted since it was listed.
+            // The file was deleted since it was listed.
             Err(error) if error.kind == Kind::NoSuchFile => return Ok(()),
             read => if_readable(read)?,
         };
         match loaded.map(|loaded| loaded.metadata.uuid()) {
             Some(Some(uuid)) if uuid == table => drop(self.own_first.insert(object.key)),
-            // Written before tables had a UUID.
+            // The file predates table UUIDs.
             Some(None) => {}
-            // One that can't be read may be another table's.
+            // An unreadable file may belong to another table.
             Some(Some(_)) | None => self.note_sharing(TableKind::Iceberg, object),
         }
         Ok(())

@@ -1,8 +1,9 @@
-//! Reads and writes in a table's location: its manifests, and the records that maintenance keeps there (the results of
-//! the last runs, and which files were unreferenced then). Any node can continue from those.
+//! Reads and writes in a table's location: its manifests, and the records that maintenance keeps
+//! there (the results of the last runs, and which files were unreferenced then). Any node can
+//! continue from those.
 //!
-//! Whoever may write the table's files could write these too. They can't make anything go that the table
-//! needs or that is young: that is always found out again.
+//! Anyone who may write the table's files can also write these records. A forged record can't cause
+//! a referenced or recent file to be deleted, because both are always checked again.
 
 use crate::error::{Error, Kind};
 use crate::files::Eraser;
@@ -16,47 +17,45 @@ use lakeport_types::{ObjectKey, TimestampMs};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// Longest record that is read: a hundred thousand marks with long keys.
+/// The size limit of a record, which fits 100,000 marks with long keys.
 const RECORD_BYTES_MAX: u64 = 128 * 1024 * 1024;
 
-/// Longest manifest. Writers begin another one at 8 MB.
+/// The size limit of a manifest. Writers start a new one at 8 MB.
 const MANIFEST_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// How often a record is changed again because somebody else was faster. There are three jobs, and few who ask for them.
+/// How often an update of a record is attempted when it loses races. Only three jobs and a few
+/// requests write records.
 const CHANGES_MAX: usize = 16;
 
-/// A file that was not needed.
+/// A file that a sweep found unreferenced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Mark {
-    /// Its key in the bucket.
     pub key: String,
-    /// Names the very object: one that was written later has another.
+    /// Identifies the exact object, since an overwrite gets a new commit order.
     pub commit_order: u64,
-    /// When that was seen first, milliseconds since the epoch.
+    /// When the file was first seen unreferenced, in milliseconds since the epoch.
     pub since_ms: u64,
 }
 
-/// Names the list of [`Mark`]s in the place of the table.
+/// The name of the record that lists the [`Mark`]s in a table's location.
 pub const MARKS: &str = ".lakeport-unreferenced";
 
-/// The place of a table, with what is needed to read and write there.
+/// A table's location, with what is needed to read and write there.
 #[derive(Clone, Copy)]
 pub struct Site<'a> {
-    /// The storage engine.
     pub engine: &'a Engine,
-    /// The bucket of the warehouse.
     pub bucket: &'a BucketHandle,
     pub place: &'a Place,
-    /// Owns what is written.
+    /// The owner of the objects that are written.
     pub owner: &'a str,
 }
 
 impl Site<'_> {
-    /// Reads a manifest, or a list of them, as the table names it.
+    /// Reads a manifest or manifest list by the path that the metadata gives.
     ///
     /// # Errors
-    /// It can't be read now, or lies elsewhere.
+    /// The file can't be read, or is outside the warehouse.
     pub async fn read_manifest(&self, path: &str) -> Result<Bytes, Error> {
         let key = key_in(self.place.bucket(), path).and_then(|key| ObjectKey::new(key).ok());
         let elsewhere = || Error::invalid(format!("{path} is outside the warehouse"));
@@ -67,16 +66,16 @@ impl Site<'_> {
         body.collect(MANIFEST_BYTES_MAX).await.map_err(failed)
     }
 
-    /// Reads a record. One that is not there or can't be understood is a new one: what hangs on it begins
-    /// again, and takes longer.
+    /// Reads a record. A missing or unparsable one yields the default, so the work that it tracked
+    /// starts over.
     ///
     /// # Errors
-    /// It may be there, and can't be read now.
+    /// The record may exist but could not be read.
     pub async fn read<T: Default + DeserializeOwned>(&self, name: &str) -> Result<T, Error> {
         Ok(self.find(name).await?.unwrap_or_default())
     }
 
-    /// The same; `None` if it is not there.
+    /// Like [`Self::read`], but returns `None` for a missing record.
     pub(crate) async fn find<T: Default + DeserializeOwned>(
         &self,
         name: &str,
@@ -84,7 +83,7 @@ impl Site<'_> {
         Ok(self.look_up(name).await?.map(|(record, _)| record))
     }
 
-    /// Finds a record with the ETag that it has now.
+    /// Reads a record together with its current ETag.
     async fn look_up<T: Default + DeserializeOwned>(
         &self,
         name: &str,
@@ -106,21 +105,22 @@ impl Site<'_> {
         Ok(Some((record, etag)))
     }
 
-    /// Writes a record, and returns the time by the clock that all files of the bucket were dated by.
+    /// Writes a record and returns its modification time, which comes from the same clock as those
+    /// of all other objects in the bucket.
     ///
     /// # Errors
-    /// It may not be written.
+    /// The write failed, or its outcome is unknown.
     pub async fn write<T: Serialize>(&self, name: &str, record: &T) -> Result<TimestampMs, Error> {
         let written = self.put(name, record, Precondition::default()).await?;
         let unexpected = || Error::new(Kind::Internal, format!("{name} can't be written"));
         written.ok_or_else(unexpected)
     }
 
-    /// Changes a record, however many do so at a time. Returns the time like [`Self::write`]; `None` if
-    /// `change` says that there is nothing to be changed.
+    /// Updates a record by compare-and-swap, so that concurrent updates are safe. Returns the time
+    /// like [`Self::write`], or `None` if `change` returns `false`.
     ///
     /// # Errors
-    /// It may not be changed.
+    /// The update failed, or its outcome is unknown.
     pub async fn update<T: Default + DeserializeOwned + Serialize>(
         &self,
         name: &str,
@@ -145,7 +145,7 @@ impl Site<'_> {
         Err(Error::new(Kind::NotNow, message))
     }
 
-    /// Writes a record, if the precondition holds.
+    /// Writes a record, or returns `None` if the precondition fails.
     async fn put<T: Serialize>(
         &self,
         name: &str,
@@ -193,7 +193,7 @@ impl Site<'_> {
 mod tests {
     use super::*;
 
-    /// What was written by a released version is read for ever.
+    /// Records that a released version wrote must stay readable.
     #[test]
     fn golden() {
         let marks = include_str!("../../tests/data/v1/marks.json").trim_end();

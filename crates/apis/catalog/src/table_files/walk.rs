@@ -6,7 +6,6 @@ use crate::error::{Error, Kind};
 use lakeport_iceberg_format::{Entry, ManifestFile, ManifestReader, Snapshot, read_manifest_list};
 
 impl Site<'_> {
-    /// The manifests of a snapshot.
     pub(crate) async fn manifests(&self, snapshot: &Snapshot) -> Result<Vec<ManifestFile>, Error> {
         let Some(list) = snapshot.manifest_list() else {
             let paths = snapshot.manifests().into_iter();
@@ -16,7 +15,7 @@ impl Site<'_> {
         on_own_thread(list, move || read_manifest_list(&*bytes, MANIFESTS_MAX)).await
     }
 
-    /// What `pick` returns for the entries of a manifest.
+    /// Reads a manifest, and collects what `pick` returns for its entries.
     pub(crate) async fn pick_entries<T: Send + 'static>(
         &self,
         manifest: ManifestFile,
@@ -41,8 +40,8 @@ impl Site<'_> {
     }
 }
 
-/// `None` for a file that is missing, damaged or encrypted with a key that the server lacks. What it names is then
-/// unknown, which never means that it names nothing.
+/// Maps the error for a file that is missing, damaged or encrypted with a key that the server lacks
+/// to `None`. Callers must treat its references as unknown, never as empty.
 pub(crate) fn if_readable<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
     match read {
         Ok(read) => Ok(Some(read)),
@@ -54,7 +53,7 @@ pub(crate) fn if_readable<T>(read: Result<T, Error>) -> Result<Option<T>, Error>
     }
 }
 
-/// A number that stands for a name, so that millions of names fit in memory.
+/// Hashes a name to 64 bits, so that millions of names fit in memory.
 pub(crate) fn fingerprint(name: &[u8]) -> u64 {
     let hash = blake3::hash(name);
     let start = hash.as_bytes().first_chunk().copied();

@@ -6,10 +6,9 @@ use lakeport_metadata::control::{ControlView, ReadError};
 use lakeport_proto::control::{EntryKind, EntryRow, NamespaceRow};
 use uuid::Uuid;
 
-/// Rows that are read at a time.
 const PAGE: usize = 1_000;
 
-/// All tables of a warehouse, at any depth.
+/// Returns the UUIDs of all tables of a warehouse, in namespaces of any depth.
 pub fn tables_of(view: &ControlView, warehouse: Uuid) -> Result<Vec<Uuid>, Error> {
     let mut tables = Vec::new();
     let mut namespaces = vec![Vec::new()];
@@ -29,7 +28,8 @@ pub fn tables_of(view: &ControlView, warehouse: Uuid) -> Result<Vec<Uuid>, Error
     Ok(tables)
 }
 
-/// Shows all rows of a list to `see`, page by page. It returns the name behind which the next ones come.
+/// Calls `visit` for every row of a paginated list. It returns the row's name, which is the cursor
+/// for the next page.
 fn for_all<T>(
     page: impl Fn(Option<&str>) -> Result<Vec<T>, ReadError>,
     mut see: impl FnMut(&T) -> Result<String, Error>,

@@ -1,4 +1,4 @@
-//! What clients are told of a table.
+//! Table responses, and helpers for building other responses.
 
 use super::judged::file_of;
 use crate::access::Access;
@@ -15,23 +15,21 @@ use lakeport_iceberg_format::TableMetadata;
 use lakeport_proto::control::EntryRow;
 use serde_json::Value;
 
-/// Says why a client that asked for credentials gets none with a table.
+/// The header that explains why a client that asked for credentials got none.
 const NO_CREDENTIALS: &str = "lakeport-no-credentials";
 
-/// A table as a client gets it.
 pub(crate) struct TableResponse<'a> {
-    /// The metadata file; none of a table that is not made yet.
+    /// The URL of the metadata file, which a staged table does not have.
     pub(crate) file: Option<&'a str>,
-    /// Its metadata, or what the client wants of them.
+    /// The metadata, possibly reduced to the snapshots that the client asked for.
     pub(crate) json: &'a [u8],
-    /// How the client reaches the table's files.
     pub(crate) access: Access,
-    /// Names this answer.
+    /// The ETag.
     pub(crate) tag: Option<String>,
 }
 
 impl<'a> TableResponse<'a> {
-    /// A table after a commit. The client has access already.
+    /// Builds the response to a commit. It has no credentials, since the client already has access.
     pub(crate) fn committed(file: &'a str, loaded: &'a Loaded<TableMetadata>) -> Self {
         Self {
             file: Some(file),
@@ -42,8 +40,8 @@ impl<'a> TableResponse<'a> {
     }
 }
 
-/// Names what a client gets: another file, another choice of snapshots or other credentials make it
-/// another answer. `mark`: see [`crate::access::mark`].
+/// Computes the ETag of a table response from the metadata file, the `snapshots` parameter and the
+/// credentials (see [`crate::access::etag_suffix`]).
 pub(crate) fn tag(file: &str, snapshots: &str, mark: &str) -> String {
     let mut hasher = blake3::Hasher::new();
     for part in [file, snapshots, mark] {
@@ -53,7 +51,7 @@ pub(crate) fn tag(file: &str, snapshots: &str, mark: &str) -> String {
     format!("\"{}\"", hex::encode(&hasher.finalize().as_bytes()[..16]))
 }
 
-/// The answer to a load, a creation or a commit.
+/// Builds the response to a load, a creation or a commit.
 pub(crate) fn table(rendered: &TableResponse<'_>) -> Response {
     let mut response = object(rendered.file, rendered.json, &rendered.access.fields());
     let tag = rendered.tag.as_deref().map(HeaderValue::from_str);
@@ -67,8 +65,8 @@ pub(crate) fn table(rendered: &TableResponse<'_>) -> Response {
     response
 }
 
-/// An object of a metadata file, its content and further fields. The content is copied as it is: it may
-/// have megabytes.
+/// Builds a JSON object of a metadata file's URL, its content and further fields. The content can
+/// have megabytes, so it is copied without being parsed.
 pub(crate) fn object(file: Option<&str>, json: &[u8], fields: &[(&str, Value)]) -> Response {
     let file = file.map_or(Value::Null, Value::from);
     let mut body = format!("{{\"metadata-location\":{file},\"metadata\":").into_bytes();
@@ -83,7 +81,6 @@ pub(crate) fn object(file: Option<&str>, json: &[u8], fields: &[(&str, Value)]) 
     response
 }
 
-/// An answer in JSON.
 pub fn json(value: &Value) -> Response {
     let mut response = Response::new(Body::from(value.to_string()));
     let json = HeaderValue::from_static("application/json");
@@ -91,16 +88,15 @@ pub fn json(value: &Value) -> Response {
     response
 }
 
-/// An answer without a body.
 pub fn empty(status: StatusCode) -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
     response
 }
 
-/// The answer to a request that was carried out before: the table as it was then, or as it is now if
-/// that file is gone. The client must never hear "no": it would delete the files of its commit. Nor must it see what
-/// others have done since, if it may not load the table any more.
+/// Replays the response to a request that was already committed. It returns the table as of that
+/// commit, or the current table if that file is gone and the caller may still load it. The replay
+/// must never be a refusal, because the client would then delete the files of its commit.
 pub(crate) async fn again(
     req: &CatalogRequest,
     warehouse: &Warehouse,

@@ -1,4 +1,4 @@
-//! Commits: to one table, or to many at once.
+//! Table commits and multi-table transactions.
 
 use super::answer::{self, TableResponse};
 use super::judged::{Judged, create, facts, file_of, next_file, place_of, swap};
@@ -74,7 +74,8 @@ impl Named {
         Name::table(&self.levels, &self.name)
     }
 
-    /// The table, if the caller may commit to it; `None` if it is to be made, and they may do that.
+    /// Authorises the commit and returns the table's row, or `None` if the commit creates the
+    /// table.
     async fn row(
         &self,
         req: &CatalogRequest,
@@ -92,15 +93,15 @@ impl Named {
     }
 }
 
-/// Refuses who may not commit before they wait for their lock: in it they would keep those waiting who may. There all
-/// is judged again.
+/// Rejects unauthorised callers before they queue for the commit lock, where they would delay
+/// authorised ones. Permissions are checked again under the lock.
 async fn check_rights(
     req: &CatalogRequest,
     view: &ControlView,
     warehouse: &Warehouse,
     commits: &[Named],
 ) -> Result<(), Error> {
-    // What was made before is never refused.
+    // A retry of a committed request is never refused.
     if answered(view, warehouse.id, &req.principal(), req.once.as_ref())?.is_some() {
         return Ok(());
     }
@@ -135,8 +136,8 @@ async fn carry_out(
     Ok(changed)
 }
 
-/// Deletes earlier metadata files whose tables no longer name them. Whoever reads one right now has
-/// its object until the end, and what can't be deleted only takes space.
+/// Deletes the metadata files that have dropped out of the metadata log. Reads in progress can
+/// finish, and a file that can't be deleted only takes space.
 async fn delete_expired(req: &CatalogRequest, warehouse: &Warehouse, expired: Vec<Place>) {
     if expired.is_empty() {
         return;
@@ -191,7 +192,7 @@ impl Request for Commits<'_> {
     }
 }
 
-/// What one table of a transaction comes to.
+/// The validated commit to one table of a transaction.
 pub(crate) enum Step {
     Unchanged { row: EntryRow, judged: Judged },
     Changed { files: Vec<NewFile>, change: EntryChange, judged: Judged },
@@ -251,7 +252,8 @@ impl Commits<'_> {
         Ok(step)
     }
 
-    /// What a commit makes of a table that is there, whoever makes it.
+    /// Validates and applies a commit to an existing table. Client commits and the server's own
+    /// edits share this step.
     pub(crate) async fn judge_existing(
         api: &CatalogApi,
         req: &Arc<TableCommit>,
@@ -268,7 +270,7 @@ impl Commits<'_> {
             return Ok(Step::Unchanged { row, judged });
         };
         let new_version = changed.is_data_changed || changed.is_schema_changed;
-        // What lies elsewhere is none of ours to delete, whatever an old table says of its past.
+        // Files outside the owned locations are never deleted, whatever the metadata log lists.
         let expired = changed.expired_metadata_files.iter();
         let expired = expired.filter_map(|file| places.inside(file).ok()).collect();
         let folder = places.for_metadata(changed.metadata.properties());
@@ -325,7 +327,8 @@ impl Commits<'_> {
         })
     }
 
-    /// Judges a commit on a thread of its own if the table is large.
+    /// Checks the requirements and applies the updates, on a blocking thread if the metadata is
+    /// large.
     async fn commit(
         api: &CatalogApi,
         req: &Arc<TableCommit>,
@@ -367,8 +370,8 @@ impl Commits<'_> {
         Ok((file, judged))
     }
 
-    /// Lets a table that others in the transaction were judged by take part in the command, so that the
-    /// requirements of all hold at one moment. Its pointer moves to a copy of what it has.
+    /// Includes an unchanged table in the transaction's command, so that the requirements of all
+    /// tables hold at the same moment. Its pointer moves to a copy of its metadata.
     fn confirm(
         &self,
         plan: &mut Plan<Vec<Judged>>,
@@ -393,8 +396,8 @@ impl Commits<'_> {
     }
 }
 
-/// Whether an update of a table says what is to be done to it. That takes a right of its own: who may only
-/// commit could have data deleted for good.
+/// Whether an update changes the table's maintenance configuration. That needs its own permission,
+/// because a caller who may only commit could otherwise have data deleted permanently.
 fn is_about_jobs(update: &TableUpdate) -> bool {
     let is_line = |name: &String| Job::ALL.iter().any(|job| job.setting() == name);
     match update {
@@ -404,8 +407,8 @@ fn is_about_jobs(update: &TableUpdate) -> bool {
     }
 }
 
-/// Whether a commit removes something from the table's history, and does nothing else. A table has only so much to
-/// remove, so such commits can't go on filling a warehouse that is over its quota.
+/// Whether a commit only removes parts of the table's history. Such commits are exempt from the
+/// quota: a table has only so much to remove, so they can't keep filling the warehouse.
 fn only_removes(updates: &[TableUpdate], before: &TableMetadata, after: &TableMetadata) -> bool {
     let is_removal = |update: &TableUpdate| {
         matches!(

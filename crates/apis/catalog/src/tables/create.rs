@@ -1,4 +1,4 @@
-//! New tables.
+//! Creating and staging tables.
 
 use super::answer::{self, TableResponse, tag};
 use super::judged::{Judged, create, facts, file_of, next_file};
@@ -37,7 +37,8 @@ pub(crate) async fn create_table(req: CatalogRequest) -> Result<Response, Error>
             check_not_added(&view, &warehouse, &location, uuid)?;
             is_used = req.may_settle(&warehouse, &location, None).await?;
             if !is_used && !wanted.is_staged {
-                // Who has it staged may go on only if the place is empty: a mark would be in the way.
+                // Staged tables skip this: they need an empty location, and a marker would make it
+                // non-empty.
                 is_used = req.api.has_versions(&warehouse, &location).await?;
             }
             location
@@ -64,21 +65,21 @@ pub(crate) async fn create_table(req: CatalogRequest) -> Result<Response, Error>
     }
 }
 
-/// A table that is to be made.
 struct Creation<'a> {
     req: &'a CatalogRequest,
     warehouse: &'a Warehouse,
     name: Name<'a>,
     uuid: Uuid,
     location: Place,
-    /// Whether something lies there already.
+    /// Whether the location already holds files, or versions of deleted ones.
     is_used: bool,
     table: Arc<Loaded<TableMetadata>>,
 }
 
 impl Creation<'_> {
-    /// Shows what the table would be. The client writes its files and makes it by a commit, which is
-    /// judged again; but already now it gets credentials for the place, so the place must be free.
+    /// Returns the metadata that the table would have. The client writes its files and then creates
+    /// the table with a commit, which is validated again. The location must already be free,
+    /// because the client gets credentials for it here.
     async fn stage(&self, view: &ControlView) -> Result<Response, Error> {
         check_free(view, self.warehouse, &self.name)?;
         let location = self.location.url();
@@ -86,7 +87,7 @@ impl Creation<'_> {
             return Err(location_taken(&location));
         }
         if view.cluster()?.is_some_and(|cluster| cluster.feature_level >= PROTECTION) {
-            // So that lifecycle rules spare its files.
+            // Staging the location in control state makes lifecycle rules spare its files.
             let stage = StageTable {
                 warehouse_id: self.warehouse.row.warehouse_id.clone(),
                 location,
@@ -95,7 +96,7 @@ impl Creation<'_> {
             decide(&self.req.api, Command::StageTable(stage)).await?;
         }
         if self.is_used {
-            // From now on its files come.
+            // The marker must precede the files that the client is about to write.
             let api = &self.req.api;
             let bucket = api.bucket(self.warehouse).await?;
             let arrival = api.arrival(&self.location, self.uuid)?;
@@ -123,7 +124,7 @@ impl Creation<'_> {
                 return Err(Error::new(Kind::Internal, "the table was not created"));
             }
         };
-        // The table is there: from here on nothing may end in an error.
+        // The table is committed, so nothing below may return an error.
         if let Some(row) = rows.first() {
             api.files.keep_table(file_of(row), row.revision, Arc::clone(&judged.loaded));
         }
@@ -158,10 +159,10 @@ impl Request for Creation<'_> {
     }
 }
 
-/// Checks that a new table or view can have a name.
+/// Checks that a name is available for a new table or view.
 ///
 /// # Errors
-/// There is no such namespace, or the name is taken, or none that can be asked for.
+/// The namespace does not exist, or the name is taken or can't be used in a URL path.
 pub(crate) fn check_free(
     view: &ControlView,
     warehouse: &Warehouse,

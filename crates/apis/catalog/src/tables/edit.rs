@@ -1,4 +1,4 @@
-//! Changes that the store itself makes to a table, by the way that all commits take.
+//! Commits that the server itself makes, through the same path as those of clients.
 
 use crate::api::{CatalogApi, Warehouse};
 use crate::change::{Changed, OnceKey, Plan, Request};
@@ -13,10 +13,10 @@ use lakeport_proto::control::EntryRow;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Says what is to change in a table.
+/// Computes the updates of a server-side commit.
 #[async_trait]
 pub trait Updates: Send + Sync {
-    /// What is to change in the table as it is here; nothing, if it is as it should be.
+    /// Returns the updates for this state of the table, or none if it needs no change.
     async fn of(&self, table: &TableMetadata) -> Result<Vec<TableUpdate>, Error>;
 }
 
@@ -31,8 +31,8 @@ where
 }
 
 impl CatalogApi {
-    /// Changes a table by what `updates` says of it. That is asked again for each state of the table that
-    /// the commit is tried on: whoever commits at the same time is neither overrun nor held up.
+    /// Commits the updates that `updates` computes. They are computed again for each attempt, so a
+    /// concurrent commit is not overwritten.
     ///
     /// # Errors
     /// The commit is refused, the table no longer exists, or the outcome is unknown: see
@@ -76,7 +76,7 @@ struct Edit<'a, U> {
 
 #[async_trait]
 impl<U: Updates> Request for Edit<'_, U> {
-    /// What the table becomes, if anything changes.
+    /// The table's new metadata, if anything changes.
     type Judged = Option<Judged>;
 
     async fn judge(&self, view: &ControlView) -> Result<Plan<Self::Judged>, Error> {

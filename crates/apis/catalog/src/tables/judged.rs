@@ -1,4 +1,4 @@
-//! New metadata on its way into the catalog: its file, and what control state keeps of it.
+//! Builds the metadata file and the control state changes of a validated commit.
 
 use crate::api::{Warehouse, id_of};
 use crate::error::Error;
@@ -16,20 +16,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// The metadata that a table is to have.
+/// The metadata that a table has after a validated commit.
 #[derive(Clone)]
 pub(crate) struct Judged {
     pub(crate) loaded: Arc<Loaded<TableMetadata>>,
-    /// The file, as clients get it.
+    /// The URL of the metadata file.
     pub(crate) file: String,
-    /// Earlier files that the table's owner wants deleted once the change is made.
+    /// Earlier metadata files that the table's properties say to delete after the commit.
     pub(crate) expired: Vec<Place>,
 }
 
-/// Where the next metadata file of a table or view goes, and whether it is packed.
+/// Chooses the location and compression of the next metadata file of a table or view.
 ///
 /// # Errors
-/// The properties name a place outside of it.
+/// `write.metadata.path` is outside `location`.
 pub(crate) fn next_file(
     location: &Place,
     properties: &BTreeMap<String, String>,
@@ -52,7 +52,7 @@ pub(crate) fn next_file(
     })
 }
 
-/// What control state keeps of a table's metadata.
+/// Extracts the fields of a table's metadata that control state stores.
 pub(crate) fn facts(table: &TableMetadata, location: &Place, file: &str) -> EntryFacts {
     let summary = table.summary();
     let snapshot = table.current_snapshot();
@@ -68,7 +68,7 @@ pub(crate) fn facts(table: &TableMetadata, location: &Place, file: &str) -> Entr
     }
 }
 
-/// Makes a table or view. `history` is what a table brings along of its past.
+/// Builds the change that creates a table or view. `history` lists the table's earlier versions.
 pub(crate) fn create(
     name: &Name<'_>,
     uuid: Uuid,
@@ -80,7 +80,7 @@ pub(crate) fn create(
     change(name, Change::Create(create))
 }
 
-/// Moves the pointer of a table or view, from where `row` has it.
+/// Builds the change that moves the pointer of a table or view, if it is still as in `row`.
 pub(crate) fn swap(row: &EntryRow, facts: EntryFacts, new_version: bool) -> EntryChange {
     let swap = SwapPointer {
         uuid: row.uuid.clone(),
@@ -100,18 +100,18 @@ pub(crate) fn change(name: &Name<'_>, change: Change) -> EntryChange {
     }
 }
 
-/// Where the pointer of a table or view leads.
+/// Returns the URL of the current metadata file of a table or view.
 pub fn file_of(row: &EntryRow) -> &str {
     row.facts.as_ref().map_or("", |f| &f.metadata_location)
 }
 
-/// The place of a table or view.
+/// Returns the current location of a table or view.
 pub fn place_of(row: &EntryRow) -> Result<Place, Error> {
     Place::parse(row.facts.as_ref().map_or("", |f| &f.location))
 }
 
 impl crate::api::CatalogApi {
-    /// The metadata of a table that is there.
+    /// Loads the metadata that a table's row points to, through the cache.
     pub async fn table(
         &self,
         warehouse: &Warehouse,

@@ -1,4 +1,4 @@
-//! Tables and views that leave the catalog.
+//! Dropping and unregistering tables and views.
 
 use super::answer;
 use super::judged::{change, file_of};
@@ -22,13 +22,13 @@ use lakeport_proto::control::entry_change::Change;
 use lakeport_proto::control::{EntryKind, EntryRow, RemoveEntry, UndropTerms};
 use std::sync::Arc;
 
-/// Says in an answer why files stay that were to go.
+/// The response header that explains why a requested purge keeps the files.
 const FILES_KEPT: &str = "lakeport-files-kept";
 
-/// Says in a response why some files may be deleted only later.
+/// The response header that explains why some files may be deleted only later.
 const PURGE_DELAYED: &str = "lakeport-purge-delayed";
 
-/// Says in a response until when the table can be undropped, in milliseconds since the epoch.
+/// The response header with the end of the undrop period, in milliseconds since the epoch.
 const UNDROP_UNTIL: &str = "lakeport-undrop-until";
 
 /// `DELETE …/tables/{table}`
@@ -73,7 +73,7 @@ pub(crate) async fn drop_table(req: CatalogRequest) -> Result<Response, Error> {
     Ok(response)
 }
 
-/// Takes a table or view out of the catalog; its files stay.
+/// Removes a table or view from the catalog, and keeps its files.
 pub(crate) async fn leave(
     req: &CatalogRequest,
     warehouse: &Warehouse,
@@ -89,20 +89,22 @@ struct Departure<'a> {
     warehouse: &'a Warehouse,
     name: Name<'a>,
     action: A,
-    /// Set if the files go too. The catalog remembers by this key that the table was dropped with them.
+    /// Set if the files are purged too. The catalog records under this key that this request
+    /// dropped the table.
     purge: Option<OnceKey>,
 }
 
-/// What is to be done about the files of what has left.
+/// What happens to the files of a dropped table.
 enum Files {
-    /// They go; which ones stands here.
+    /// The files are purged, as the purge record at this location describes.
     Go(Place),
-    /// Nothing. If they were to go, this says why they don't.
+    /// The files are kept. If a purge was requested, this has the reason.
     Stay(Option<Kept>),
 }
 
 impl Departure<'_> {
-    /// There is nothing to be done if an earlier try of the same request did it: that one sees to the files.
+    /// Commits the drop. If an earlier attempt of the same request already did, the purge is left
+    /// to that attempt.
     async fn make(&self) -> Result<(Files, Vec<EntryRow>), Error> {
         let once = self.purge.as_ref().or(self.req.once.as_ref());
         let principal = self.req.principal();
@@ -153,7 +155,7 @@ impl Request for Departure<'_> {
     }
 }
 
-/// Removes the very table or view that was looked at, with all commits until then.
+/// Plans the removal of exactly this table or view, provided that no commit has followed `row`.
 fn removal(row: EntryRow, undrop: Option<UndropTerms>) -> Plan<EntryRow> {
     let remove = RemoveEntry {
         uuid: row.uuid.clone(),
@@ -199,7 +201,7 @@ struct Unregistration<'a> {
 impl Request for Unregistration<'_> {
     type Judged = (EntryRow, Arc<Loaded<TableMetadata>>);
 
-    /// The metadata are read first: a table whose file is lost stays where somebody can find it.
+    /// The metadata is read first, so that a table whose file is lost stays in the catalog.
     async fn judge(&self, view: &ControlView) -> Result<Plan<Self::Judged>, Error> {
         let row = self.req.entry(view, self.warehouse, &self.name, A::DeleteTable);
         let plan = removal(row.await?, None);

@@ -1,4 +1,4 @@
-//! Reading tables.
+//! Loading and listing tables.
 
 use super::answer::{self, TableResponse, tag};
 use super::judged::file_of;
@@ -51,10 +51,7 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     }))
 }
 
-/// Which snapshots the client asks for: `all`, or `refs`, those that branches and tags point at.
-///
-/// # Errors
-/// It asks for others.
+/// Parses the `snapshots` parameter: `all`, or `refs` for those that branches and tags point to.
 pub(crate) fn wanted_snapshots(req: &CatalogRequest) -> Result<&'static str, Error> {
     match req.query("snapshots") {
         None | Some("" | "all") => Ok("all"),
@@ -63,7 +60,7 @@ pub(crate) fn wanted_snapshots(req: &CatalogRequest) -> Result<&'static str, Err
     }
 }
 
-/// The answer for a client that has the one with this tag already.
+/// Returns a 304 response if the client already has the response with this ETag.
 pub(crate) fn unchanged(req: &CatalogRequest, tag: &str) -> Option<Response> {
     let known = req.header("if-none-match")?;
     if !names(known, tag) {
@@ -76,7 +73,7 @@ pub(crate) fn unchanged(req: &CatalogRequest, tag: &str) -> Option<Response> {
     Some(answer)
 }
 
-/// Whether `If-None-Match` names a tag. Proxies may have made it a weak one.
+/// Whether `If-None-Match` matches an ETag. Proxies may have turned it into a weak one.
 fn names(tags: &str, tag: &str) -> bool {
     let mut tags = tags.split(',').map(str::trim);
     tags.any(|t| t == "*" || t.strip_prefix("W/").unwrap_or(t) == tag)
@@ -87,7 +84,7 @@ pub(crate) async fn table_exists(req: CatalogRequest) -> Result<Response, Error>
     exists(&req, EntryKind::EntryTable, req.param("table"), A::GetTable).await
 }
 
-/// Whether there is a table or view of this name.
+/// Responds with 204 if the table or view exists.
 pub(crate) async fn exists(
     req: &CatalogRequest,
     kind: EntryKind,
@@ -107,7 +104,7 @@ pub(crate) async fn list_tables(req: CatalogRequest) -> Result<Response, Error> 
     list(&req, EntryKind::EntryTable, A::ListTables).await
 }
 
-/// The names of all tables or views in a namespace.
+/// Lists the tables or views in a namespace.
 pub(crate) async fn list(
     req: &CatalogRequest,
     kind: EntryKind,

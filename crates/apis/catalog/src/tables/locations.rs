@@ -1,4 +1,4 @@
-//! Listing, adding and removing the further locations of a table.
+//! Listing, adding and removing the additional locations of a table.
 
 use super::answer;
 use super::judged::{change, place_of};
@@ -113,7 +113,7 @@ impl Request for LocationEdit<'_> {
 }
 
 impl LocationEdit<'_> {
-    /// The location to add; `None` if the table has it already.
+    /// Returns the location to add, or `None` if the table already has it.
     async fn addition(&self, row: &EntryRow) -> Result<Option<TableLocation>, Error> {
         let (place, url, warehouse) = (&self.place, self.place.url(), self.warehouse.name());
         if place.bucket() != warehouse {
@@ -167,7 +167,8 @@ impl LocationEdit<'_> {
 }
 
 impl CatalogRequest {
-    /// A location that the caller adds to a table. Everyone who can read the table will be able to read all of it.
+    /// Authorises and builds a location that the caller adds to a table. Everyone who can read the
+    /// table will be able to read all of it.
     ///
     /// # Errors
     /// The caller may not read all of it.

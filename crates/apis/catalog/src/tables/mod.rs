@@ -1,4 +1,4 @@
-//! Tables.
+//! The table routes.
 
 mod all;
 pub(crate) mod answer;

@@ -1,4 +1,5 @@
-//! Tables that come with their metadata: from another catalog, or back from having been unregistered.
+//! Registers tables from an existing metadata file, such as those of another catalog or
+//! unregistered ones.
 
 use super::answer::{self, TableResponse, tag};
 use super::judged::{self, facts, file_of, swap};
@@ -30,8 +31,8 @@ use lakeport_proto::control::{
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Versions of its past that a table brings along. Each takes a row with the name of the metadata file,
-/// and all of them one command.
+/// How many earlier versions a registration imports. Each takes a row with the name of the metadata
+/// file, and all must fit into one command.
 const HISTORY_MAX: usize = 500;
 
 /// `POST …/register`
@@ -101,7 +102,7 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
         Changed::Before(rows) => return answer::again(&req, &warehouse, rows).await,
         Changed::Unchanged(row) => row,
     };
-    // The table is there: from here on nothing may end in an error.
+    // The table is committed, so nothing below may return an error.
     let mut access = Access::default();
     if let Some(row) = row {
         let files = &req.api.files;
@@ -116,8 +117,9 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
     }))
 }
 
-/// The location of a table that is registered, and the earlier ones in which it still has manifest lists or statistics.
-/// Every other path that it names must be in its location, the metadata file too: other files could belong to anybody.
+/// Returns the location of a table that is being registered, and the earlier ones in which it still
+/// has manifest lists or statistics. Every other path, including the metadata file, must be in its
+/// location, because files elsewhere could belong to anyone.
 fn check_places(table: &TableMetadata, file: &Place) -> Result<(Place, Vec<Place>), Error> {
     let location = Place::parse(table.location())?;
     location.inside(&file.url())?;
@@ -152,7 +154,8 @@ struct Registration<'a> {
     location: Place,
     /// Locations that the table had before.
     earlier: Vec<Place>,
-    /// Those of them that it does not own now. It only reads there: nothing proves that all files in them are its own.
+    /// The earlier locations that the table does not own. It gets only read access to them, because
+    /// nothing proves that all files there are its own.
     added: Vec<TableLocation>,
     loaded: &'a Arc<Loaded<TableMetadata>>,
     overwrite: bool,
@@ -162,7 +165,7 @@ struct Registration<'a> {
 
 #[async_trait]
 impl Request for Registration<'_> {
-    /// The table, if it is what it shall be already.
+    /// The table's row, if it already points to this metadata file.
     type Judged = Option<EntryRow>;
 
     async fn judge(&self, view: &ControlView) -> Result<Plan<Self::Judged>, Error> {
@@ -228,8 +231,9 @@ impl Registration<'_> {
         Ok(answer::json(&found))
     }
 
-    /// Creates the table. Its UUID is whatever its metadata file says, and may be that of a dropped table that was shared.
-    /// It is back in those shares only if the caller could have added it to them.
+    /// Builds the change that creates the table. Its UUID comes from the metadata file, and may be
+    /// that of a dropped table that was shared. The table returns to those shares only if the
+    /// caller could have added it to them.
     async fn creation(&self, view: &ControlView, facts: EntryFacts) -> Result<EntryChange, Error> {
         let table = CreateEntry {
             uuid: Bytes::copy_from_slice(self.uuid.as_bytes()),
@@ -252,12 +256,12 @@ impl Registration<'_> {
         Ok(judged::change(&self.name, change))
     }
 
-    /// Checks that the files are there, and stay, without which the table can't be read as it is. `row` is the table
-    /// until now.
+    /// Checks that the metadata file and the current manifest list exist and are safe from sweeps.
+    /// `row` is the table that is being overwritten.
     async fn check_files(&self, view: &ControlView, row: Option<&EntryRow>) -> Result<(), Error> {
         let (api, warehouse) = (&self.req.api, self.warehouse);
         let table = match row {
-            // It may be lost: then this brings it back.
+            // The current metadata may be lost, which the overwrite repairs.
             Some(row) => api.table(warehouse, row).await.ok(),
             None => None,
         };
@@ -288,7 +292,7 @@ impl Registration<'_> {
         Ok(())
     }
 
-    /// The mark of a table that comes back to its place, if another one has been there since.
+    /// Returns an arrival marker if another table has used the location since this one did.
     async fn arrival(&self) -> Result<Option<NewFile>, Error> {
         let api = &self.req.api;
         let bucket = api.bucket(self.warehouse).await?;
@@ -298,8 +302,8 @@ impl Registration<'_> {
     }
 }
 
-/// What the table was until now, as recipients of a share will count it: each snapshot that `main` had
-/// and that is still there, and at the end the table as it is.
+/// Returns the table's versions as recipients of a share count them: each snapshot of `main` that
+/// still exists, followed by the current state.
 pub(super) fn history(table: &TableMetadata, file: &str) -> Vec<DeltaVersionRow> {
     let current = table.current_schema().id();
     let version = |snapshot_id, schema_id, timestamp_ms: i64| DeltaVersionRow {
@@ -356,7 +360,7 @@ mod tests {
             let versions = history(&table(&extra), "s3://w/t/metadata/3.json").into_iter();
             versions.map(|v| (v.snapshot_id, v.schema_id, v.timestamp_ms)).collect()
         };
-        // Since the last snapshot it got another schema.
+        // The schema changed after the last snapshot.
         let expected = [(Some(2), 0, 2_000), (Some(3), 0, 3_000), (Some(3), 1, 9_000)];
         assert_eq!(of(json!({})), expected);
         assert_eq!(of(json!({"current-schema-id": 0})), expected[..2]);

@@ -1,5 +1,5 @@
-//! Tables that get another location, by `set-location` or by being replaced. No file moves: the table keeps owning its
-//! previous location.
+//! Tables that get another location, by `set-location` or by being replaced. No file moves: the
+//! table keeps owning its previous location.
 
 use crate::api::{CatalogApi, Warehouse, id_of};
 use crate::change::decide;
@@ -21,7 +21,8 @@ use lakeport_proto::control::{EntryRow, StageTable};
 use lakeport_types::ErrorClass;
 use uuid::Uuid;
 
-/// Top-level entries of a new location that are looked at. A table's own files make a handful.
+/// How many top-level entries of a new location are checked. A table's own files make only a
+/// handful.
 const TOP_LEVEL_MAX: u32 = 100;
 
 /// A commit that gives a table another location.
@@ -35,8 +36,9 @@ pub(super) struct Relocation<'a> {
 }
 
 impl Relocation<'_> {
-    /// Checks that the table may move. `table` is what `updates` make of it. Returns the marker to write first if the
-    /// location has been used before: what is older is never deleted as a file of this table.
+    /// Checks that the table may move. `table` is its metadata after `updates`. If the location has
+    /// been used before, this returns the arrival marker to write first, which keeps older files
+    /// from being deleted as this table's.
     ///
     /// # Errors
     /// The location overlaps another table or other data, or the caller may not put a table there.
@@ -62,7 +64,7 @@ impl Relocation<'_> {
         let found = self.top_level().await?;
         let (data, now) = (format!("{}/data/", to.url()), req.api.now());
         if self.view.table_replaced_at(self.warehouse.id, &data, now)? == Some(uuid) {
-            // It was empty when it was staged for this table.
+            // The location was empty when it was staged for this table.
             self.check_own_files(&found, updates, table)?;
             return Ok(None);
         }
@@ -84,7 +86,8 @@ impl Relocation<'_> {
         }
     }
 
-    /// The objects and folders directly in the new location, as keys. Folders end in a slash.
+    /// Lists the keys of the objects and folders directly in the new location. Folders end in a
+    /// slash.
     async fn top_level(&self) -> Result<Vec<String>, Error> {
         let api = &self.req.api;
         let bucket = api.bucket(self.warehouse).await?;
@@ -103,8 +106,8 @@ impl Relocation<'_> {
         Ok(objects.chain(page.common_prefixes).collect())
     }
 
-    /// Checks that the new location holds only what can be the table's own. A client that replaces a table writes the first
-    /// snapshot there before it commits.
+    /// Checks that the new location holds only what can be the table's own. A client that replaces
+    /// a table writes the first snapshot there before it commits.
     fn check_own_files(
         &self,
         found: &[String],
@@ -125,7 +128,7 @@ impl Relocation<'_> {
         let is_own = |key: &&String| {
             let folder = key.ends_with('/').then(|| Place::new(to.bucket(), key).ok());
             folder.flatten().is_some_and(|folder| {
-                // The store's own bookkeeping, from an earlier try or an earlier table.
+                // An earlier attempt or an earlier table may have left the store's own records.
                 folder.key()[to.key().len()..].starts_with("/.lakeport")
                     || owned.own(&folder)
                     || expected.iter().any(|expected| expected.is_in(&folder))
@@ -191,10 +194,8 @@ impl NewLocations for CatalogApi {
     }
 }
 
-/// Checks that no other table has added a location at or inside `place`: its readers would get the files of `table`.
-///
-/// # Errors
-/// One has.
+/// Checks that no other table has added a location at or inside `location`, because its readers
+/// would gain access to the files of `table`.
 pub(super) fn check_not_added(
     view: &ControlView,
     warehouse: &Warehouse,
@@ -219,7 +220,7 @@ pub(crate) fn location_taken(url: &str) -> Error {
     ))
 }
 
-/// Checks that every node knows further locations of tables.
+/// Checks that all nodes support additional table locations.
 ///
 /// # Errors
 /// The cluster is being upgraded.

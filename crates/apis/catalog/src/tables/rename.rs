@@ -1,4 +1,4 @@
-//! New names for tables and views. Whatever hangs on a table goes by its uuid, and stays.
+//! Renaming tables and views. Everything that refers to a table uses its UUID, and is unaffected.
 
 use super::answer;
 use super::judged::change;
@@ -61,7 +61,7 @@ impl Request for Renaming<'_> {
     async fn judge(&self, view: &ControlView) -> Result<Plan<()>, Error> {
         let (req, warehouse, to) = (self.req, self.warehouse, &self.to);
         let row = req.entry(view, warehouse, &self.from, self.action).await?;
-        // Whoever may rename only within one namespace must not carry a table out of it.
+        // A caller who may rename only within one namespace must not move a table out of it.
         let on = On::Renamed(warehouse.name(), &row, to);
         req.may(self.action, on).await?;
         crate::names::check_new([to.name])?;

@@ -1,4 +1,4 @@
-//! What clients report of their scans and commits. It is counted, and not kept.
+//! The scan and commit reports of clients, which are counted but not stored.
 
 use super::answer;
 use crate::body::Body;
@@ -9,7 +9,7 @@ use axum::response::Response;
 use http::StatusCode;
 use lakeport_iam::Action as A;
 
-/// Longest report that is read: a filter over thousands of values fits in.
+/// The size limit of a report, which fits a filter over thousands of values.
 pub(crate) const REPORT_BYTES_MAX: usize = 1024 * 1024;
 
 /// `POST …/tables/{table}/metrics`
@@ -20,7 +20,7 @@ pub(crate) async fn report_metrics(req: CatalogRequest) -> Result<Response, Erro
     count_report(&req)
 }
 
-/// Counts a report of whoever may make one.
+/// Counts a report. The request must already be authorised.
 pub(crate) fn count_report(req: &CatalogRequest) -> Result<Response, Error> {
     if req.body.len() > REPORT_BYTES_MAX {
         return Err(Error::invalid("a metrics report is limited to 1 MiB"));
@@ -28,7 +28,7 @@ pub(crate) fn count_report(req: &CatalogRequest) -> Result<Response, Error> {
     let kind = match Body::parse(&req.body)?.text("report-type")? {
         "scan-report" => "scan",
         "commit-report" => "commit",
-        // The protocol lets further kinds come.
+        // The specification allows further report types.
         _ => "other",
     };
     metrics::counter!("lakeport_catalog_reports_total", "kind" => kind).increment(1);

@@ -1,7 +1,8 @@
-//! Dropped tables that can be brought back for a period.
+//! Dropped tables that can be restored during their undrop period.
 //!
-//! Control state retains the row of such a table until it is released: by maintenance when the period is over, or on
-//! request. Until then its purge waits, and lifecycle rules and the cleanup of other tables spare its files.
+//! Control state retains the row of such a table until it is released: by maintenance when the
+//! period is over, or on request. Until then its purge waits, and lifecycle rules and the cleanup
+//! of other tables spare its files.
 
 use super::answer::{empty, json};
 use super::judged::{change, file_of};
@@ -36,13 +37,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Dropped tables that are read, listed or released at a time.
+/// How many dropped tables are listed or released at a time.
 const PAGE: usize = 500;
 
-/// A period that ends sooner is not left to maintenance, which comes every five minutes.
+/// A period that ends within this time is not left to maintenance, which runs every five minutes.
 const SOON: Duration = Duration::from_mins(5);
 
-/// How long a table that is dropped now can be undropped.
+/// Returns the configured undrop period, or `None` if undrop is off.
 pub(super) fn period_ms(view: &ControlView) -> Result<Option<u64>, Error> {
     let Some(period) = ICEBERG_UNDROP_PERIOD.try_get(view)? else {
         return Ok(None);
@@ -56,7 +57,8 @@ pub(super) fn period_ms(view: &ControlView) -> Result<Option<u64>, Error> {
     Ok(u64::try_from(period.as_millis()).ok())
 }
 
-/// Until when a table that was just dropped can be undropped, if that can be read now.
+/// Returns the end of a dropped table's undrop period, or `None` if it has none or it can't be
+/// read.
 pub(super) async fn until_ms(
     api: &CatalogApi,
     warehouse: &Warehouse,
@@ -90,7 +92,7 @@ fn release_of(dropped: &RetainedTableRow) -> EntryChange {
     change(&Name::of(&entry), Change::Release(release))
 }
 
-/// Ends the periods of these tables.
+/// Ends the undrop periods of these tables.
 pub(crate) async fn release(
     api: &CatalogApi,
     warehouse: &Warehouse,
@@ -103,7 +105,7 @@ pub(crate) async fn release(
             once: None,
         };
         match decide(api, Command::ChangeEntries(command)).await {
-            // Somebody else was first with one of them. The others follow in the next round.
+            // Another request released or undropped one of them. The rest follow in the next round.
             Err(error) if matches!(error.kind, Kind::NoSuchTable | Kind::CommitFailed) => {}
             done => drop(done?),
         }
@@ -189,7 +191,8 @@ pub(crate) async fn list_dropped(req: CatalogRequest) -> Result<Response, Error>
     Ok(json(&object!({"tables": tables, "next-page-token": next})))
 }
 
-/// The dropped table that the path names, and its row, if the caller could have dropped it.
+/// Looks up the dropped table in the request path, and checks that the caller could have dropped
+/// it.
 async fn find(
     req: &CatalogRequest,
     view: &ControlView,
@@ -242,7 +245,8 @@ impl Request for Release<'_> {
     }
 }
 
-/// `POST /{prefix}/dropped-tables/{uuid}/undrop`, with a `destination` for another name than it had.
+/// `POST /{prefix}/dropped-tables/{uuid}/undrop`, with an optional `destination` that renames the
+/// table.
 pub(crate) async fn undrop_table(req: CatalogRequest) -> Result<Response, Error> {
     let warehouse = req.warehouse(&req.api.view().await?).await?;
     let is_empty = |body: Value| body.as_object().is_some_and(serde_json::Map::is_empty);
@@ -294,7 +298,7 @@ impl Undrop<'_> {
         let (req, warehouse) = (self.req, self.warehouse.name());
         req.may(A::CreateTable, On::New(warehouse, to)).await?;
         if to.levels != row.levels.as_slice() || to.name != row.name {
-            // Policies may go by names.
+            // Policies may depend on names, so a new name needs the permission to rename.
             req.may(A::RenameTable, On::Entry(warehouse, row)).await?;
             req.may(A::RenameTable, On::Renamed(warehouse, row, to)).await?;
             check_new([to.name])?;
@@ -310,8 +314,8 @@ impl Undrop<'_> {
         Err(Error::new(error.kind, message))
     }
 
-    /// Checks that the table's locations are free. Returns marks for those in which another table has been since: its files
-    /// are not this one's to delete.
+    /// Checks that the table's locations are free. Returns arrival markers for those that another
+    /// table has used since, so that this table never deletes that table's files.
     async fn arrivals(&self, view: &ControlView, row: &EntryRow) -> Result<Vec<NewFile>, Error> {
         let (api, uuid) = (&self.req.api, id_of("entry", &row.uuid)?);
         let (bucket, mut marks) = (api.bucket(self.warehouse).await?, Vec::new());
@@ -333,7 +337,8 @@ impl Undrop<'_> {
         Ok(marks)
     }
 
-    /// The table's past, if its metadata file and current manifest list are still there.
+    /// Returns the table's history, after checking that its metadata file and current manifest list
+    /// still exist.
     async fn history(
         &self,
         view: &ControlView,
@@ -356,7 +361,7 @@ impl Undrop<'_> {
         owned: &OwnedPlaces,
         file: &str,
     ) -> Result<(), Error> {
-        // A registered table may have it in an added location, which it only reads.
+        // A registered table may have the file in an added location, which it only reads.
         let Ok(inside) = owned.inside(file) else {
             return Ok(());
         };

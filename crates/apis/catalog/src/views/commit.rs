@@ -24,7 +24,8 @@ pub(crate) async fn replace_view(req: CatalogRequest) -> Result<Response, Error>
         name: Name::view(&levels, req.param("view")),
         commit: req.parsed(ViewCommit::parse).await?,
     };
-    // Who may not change it must not keep others waiting either. What was made before is never refused.
+    // Unauthorised callers must not queue for the lock. A retry of a committed request is never
+    // refused.
     if answered(&view, warehouse.id, &req.principal(), req.once.as_ref())?.is_none() {
         let row = req.entry(&view, &warehouse, &replacement.name, A::UpdateView);
         row.await?;
@@ -63,7 +64,7 @@ impl Request for Replacement<'_> {
                 judged: (file_of(&row).to_owned(), base),
             });
         };
-        // A view may move: it has no files but its metadata.
+        // A view can move freely, because its only files are its metadata.
         let location = Place::parse(metadata.location())?;
         location.check_warehouse(warehouse.name())?;
         let loaded = Arc::new(Loaded::of_view(*metadata));

@@ -1,4 +1,4 @@
-//! Reading views, and dropping them.
+//! Loading, listing and dropping views, and the commit step that all view changes share.
 
 use super::rendered;
 use crate::api::Warehouse;
@@ -44,7 +44,7 @@ pub(crate) async fn drop_view(req: CatalogRequest) -> Result<Response, Error> {
 }
 
 impl crate::api::CatalogApi {
-    /// The metadata of a view that is there.
+    /// Loads the metadata that a view's row points to, through the cache.
     pub(crate) async fn view_of(
         &self,
         warehouse: &Warehouse,
@@ -55,10 +55,10 @@ impl crate::api::CatalogApi {
     }
 }
 
-/// A view on its way into the catalog: its file, as clients get it, and its content.
+/// The URL and content of a view's metadata file after a validated change.
 pub(super) type Judged = (String, Arc<Loaded<ViewMetadata>>);
 
-/// Carries out a request that makes or changes a view, and shows the view as it is then.
+/// Commits a request that creates or changes a view, and responds with the resulting view.
 pub(super) async fn carry_out<R: Request<Judged = Judged>>(
     req: &CatalogRequest,
     warehouse: &Warehouse,

@@ -1,4 +1,5 @@
-//! Views. They are tables without data: the same names, the same pointers, the same commits.
+//! The view routes. Views share their names, pointers and commit protocol with tables, but have no
+//! data.
 
 mod commit;
 mod create;
@@ -18,12 +19,11 @@ use lakeport_iceberg_format::ViewMetadata;
 use lakeport_proto::control::EntryFacts;
 use serde_json::json;
 
-/// What a client gets of a view.
 fn rendered(file: &str, loaded: &Loaded<ViewMetadata>) -> Response {
     answer::object(Some(file), &loaded.json, &[("config", json!({}))])
 }
 
-/// What control state keeps of a view's metadata. It has no data, and so no snapshots.
+/// Extracts the fields of a view's metadata that control state stores. A view has no snapshots.
 fn facts(view: &ViewMetadata, location: &Place, file: &str) -> EntryFacts {
     let version = view.current_version();
     EntryFacts {

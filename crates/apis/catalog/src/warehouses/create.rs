@@ -15,7 +15,7 @@ use lakeport_proto::control::command::Kind as Command;
 use lakeport_proto::control::outcome::Kind as Outcome;
 use lakeport_types::BucketName;
 
-/// Names that stand in paths where warehouses do.
+/// These names would collide with other routes in the position of `{prefix}`.
 const RESERVED: [&str; 3] = ["config", "oauth", "warehouses"];
 
 /// `POST /warehouses`
@@ -35,7 +35,7 @@ pub(crate) async fn create_warehouse(req: CatalogRequest) -> Result<Response, Er
     }
     let is_new = match make_bucket(&req, &name, upgrades).await {
         Ok(is_new) => is_new,
-        // Another node may have been at the same request.
+        // Another node may have executed the same request concurrently.
         Err(error) if error.kind == Kind::AlreadyExists => {
             let view = req.api.view().await?;
             return made_before(&req, &view)?.ok_or(error);
@@ -54,7 +54,8 @@ pub(crate) async fn create_warehouse(req: CatalogRequest) -> Result<Response, Er
         Ok(Outcome::Warehouse(row)) => Ok(json(&rendered(&row))),
         Ok(other) => Err(Error::unexpected(&other)),
         Err(error) => {
-            // A refusal leaves things as they were. If nobody knows, the bucket may be in use already.
+            // A refusal removes the new bucket again. After an unknown outcome it may already be in
+            // use.
             let is_refused = error.is_final() || error.kind == Kind::NotNow;
             if is_new && is_refused {
                 let deleted = req.api.engine.delete_bucket(&name).await;
@@ -67,7 +68,7 @@ pub(crate) async fn create_warehouse(req: CatalogRequest) -> Result<Response, Er
     }
 }
 
-/// What an earlier try of the same request was answered.
+/// Returns the response of an earlier attempt with the same idempotency key.
 fn made_before(req: &CatalogRequest, view: &ControlView) -> Result<Option<Response>, Error> {
     let (principal, once) = (req.principal(), req.once.as_ref());
     Ok(match answered(view, NO_WAREHOUSE, &principal, once)? {
@@ -76,7 +77,8 @@ fn made_before(req: &CatalogRequest, view: &ControlView) -> Result<Option<Respon
     })
 }
 
-/// Makes the bucket of a warehouse, or finds that it is there and may become one. Returns whether it is new.
+/// Creates the warehouse's bucket, or checks that an existing one may be upgraded. Returns whether
+/// the bucket is new.
 async fn make_bucket(
     req: &CatalogRequest,
     name: &BucketName,
@@ -92,8 +94,8 @@ async fn make_bucket(
     match req.api.engine.create_bucket(bucket).await {
         Ok(_) => Ok(true),
         Err(lakeport_object::Error::BucketExists { .. }) if upgrades => {
-            // Whoever makes tables in it gets at the objects that lie there: so this is for those who
-            // could have given themselves every right to them anyway.
+            // Creating tables gives access to the bucket's existing objects, so the upgrade is
+            // limited to callers who could grant themselves that access anyway.
             req.may(A::PutBucketPolicy, On::Bucket(name.as_str())).await?;
             Ok(false)
         }
@@ -113,7 +115,7 @@ fn checked_name(name: &str) -> Result<BucketName, Error> {
     if RESERVED.contains(&name) {
         return Err(Error::malformed(format!("{name} is reserved and can't be a warehouse name")));
     }
-    // Some engines take a dot for the end of the name.
+    // Some engines treat a dot as the end of the name.
     match name.contains('.') {
         true => Err(Error::malformed("a warehouse name must not contain a dot")),
         false => Ok(bucket),

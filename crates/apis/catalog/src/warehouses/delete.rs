@@ -1,5 +1,4 @@
-//! Warehouses that go. Nothing is lost that was not asked for: by itself only an empty warehouse goes,
-//! and its bucket stays.
+//! Deleting warehouses. By default only an empty warehouse is deleted, and its bucket is kept.
 
 use super::{NO_WAREHOUSE, of_bucket, once};
 use crate::api::{CatalogApi, Warehouse};
@@ -23,14 +22,14 @@ use lakeport_proto::control::{
 };
 use lakeport_types::{BucketName, ObjectKey};
 
-/// Namespaces looked at, and versions of objects deleted, at a time.
+/// How many object versions are listed or deleted at a time.
 const PAGE: u32 = 1_000;
 
 /// `DELETE /warehouses/{warehouse}`
 ///
-/// `force` takes its tables, views and namespaces out of the catalog first. `preserve-bucket=false`
-/// deletes the bucket too, with `force` also one that holds objects. A client that is told that it takes
-/// too long asks again: the work goes on meanwhile, and what is done is done.
+/// `force` first removes the warehouse's tables, views and namespaces from the catalog.
+/// `preserve-bucket=false` deletes the bucket too, and with `force` also its objects. If the
+/// request times out, the deletion continues and the client can safely retry.
 pub(crate) async fn delete_warehouse(req: CatalogRequest) -> Result<Response, Error> {
     let name = req.param("warehouse");
     let keeps_bucket = req.query("preserve-bucket").is_none() || req.flag("preserve-bucket")?;
@@ -87,7 +86,8 @@ pub(crate) async fn delete_warehouse(req: CatalogRequest) -> Result<Response, Er
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
-/// Ends the undrop periods that are over, and with `force` all. Their purges run now: none does without the warehouse.
+/// Ends the undrop periods that are over, or with `force` all of them. Their purges run here,
+/// because they can't run after the warehouse is gone.
 async fn release_dropped(
     api: &CatalogApi,
     warehouse: &Warehouse,
@@ -113,8 +113,8 @@ async fn release_dropped(
     Err(Error::new(Kind::NotEmpty, message))
 }
 
-/// The bucket that an earlier try of the same request left behind: it came no further than the catalog. One that was
-/// made since is another, and one that is a warehouse again is in use.
+/// Returns the bucket if an earlier attempt of the same request removed the warehouse but not its
+/// bucket. A bucket that was created since, or that is a warehouse again, is not returned.
 fn left_bucket(
     req: &CatalogRequest,
     view: &ControlView,
@@ -142,7 +142,7 @@ async fn delete_bucket(engine: &Engine, name: &BucketName) -> Result<(), Error> 
     })
 }
 
-/// Takes everything out of the catalog that is in a warehouse: the deepest first.
+/// Removes all tables, views and namespaces of a warehouse, the deepest first.
 async fn empty_catalog(api: &CatalogApi, warehouse: &Warehouse) -> Result<(), Error> {
     let mut path: Vec<String> = Vec::new();
     loop {
@@ -240,7 +240,7 @@ async fn check_unlocked(engine: &Engine, bucket: &BucketHandle) -> Result<(), Er
 /// Deletes every version of every object.
 async fn empty_bucket(engine: &Engine, bucket: &BucketHandle, owner: &str) -> Result<(), Error> {
     loop {
-        // Always the first page: what was on it is gone.
+        // The first page is listed each time, because its previous contents are deleted.
         let page = engine.list_versions(&versions(bucket, PAGE)).await;
         let page = page.map_err(|error| of_bucket(&error))?;
         if page.versions.is_empty() && page.next.is_none() {

@@ -1,4 +1,5 @@
-//! Warehouses: buckets whose tables are in the catalog. These routes are ours, not the protocol's.
+//! Warehouses, which are buckets whose tables are in the catalog. These routes are extensions to
+//! the REST specification.
 
 mod create;
 mod delete;
@@ -19,15 +20,15 @@ use lakeport_types::{ErrorClass, HasClass};
 use serde_json::{Value, json as object};
 use uuid::Uuid;
 
-/// By this id control state keeps what requests that make or remove a warehouse were answered: their warehouse is not
-/// there before, or not after.
+/// The warehouse ID under which control state stores the idempotent responses to creating and
+/// deleting warehouses, since the real one does not exist before or after such a request.
 const NO_WAREHOUSE: Uuid = Uuid::nil();
 
-/// The feature level at which all nodes know that warehouses are made and removed once.
+/// The feature level from which creating and deleting warehouses support idempotency keys.
 const ONCE_LEVEL: u32 = 4;
 
-/// The key of a request, for the command that makes or removes a warehouse. While nodes are being upgraded there is
-/// none, and a request that comes twice is judged twice.
+/// Returns the idempotency key for a command that creates or deletes a warehouse. Below
+/// [`ONCE_LEVEL`] there is none, and a retry is validated again.
 fn once(req: &CatalogRequest, view: &ControlView) -> Result<Option<Once>, Error> {
     let cluster = view.cluster()?;
     let is_known = cluster.is_some_and(|cluster| cluster.feature_level >= ONCE_LEVEL);
@@ -75,7 +76,7 @@ fn rendered(row: &WarehouseRow) -> Value {
     })
 }
 
-/// A bucket that could not be made or deleted.
+/// Translates a failure to create or delete a bucket.
 fn of_bucket(error: &lakeport_object::Error) -> Error {
     tracing::warn!(%error, "the bucket of a warehouse can't be changed");
     let kind = match error.class() {

@@ -1,7 +1,8 @@
-//! A version of a Delta table that is converted in memory, because the store could not write its manifests.
+//! A version of a Delta table that is converted in memory, because the store could not write its
+//! manifests.
 //!
-//! Each manifest is named by the version and the hash of its bytes. Any node converts that version again, and serves a file
-//! only if it comes out the same.
+//! Each manifest is named after the version and the hash of its bytes. Any node can convert that
+//! version again, and serves a file only if the hash matches.
 
 use super::record::Record;
 use crate::error::Error;
@@ -25,10 +26,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Bytes of the manifests of one version: some hundred thousand files.
+/// The size limit for the manifests of one version, which allows a few hundred thousand files.
 const MANIFESTS_BYTES_MAX: u64 = 64 << 20;
 const CACHE_BYTES: u64 = 192 << 20;
-/// Then the footers are read again, which fails if their key was withdrawn.
+/// After this time the Parquet footers are read again, which fails if their key was revoked.
 const KEPT: Duration = Duration::from_secs(600);
 
 /// The Iceberg metadata of one version.
@@ -46,14 +47,14 @@ pub(in crate::shares) struct ByBytes;
 
 impl Weighter<String, Arc<Conversion>> for ByBytes {
     fn weight(&self, _: &String, conversion: &Arc<Conversion>) -> u64 {
-        // The record has the schema, as every manifest does.
+        // The record's size is estimated from the largest manifest, since both contain the schema.
         let files = conversion.files.values().map(Bytes::len);
         let record = files.clone().max().unwrap_or(0).min(1 << 20);
         (4_096 + 8 * record + files.sum::<usize>() + 8 * conversion.data_files.len()) as u64
     }
 }
 
-/// By the URL that the record would have.
+/// The cache key is the URL that the record would have.
 pub(in crate::shares) type Conversions = Cache<String, Arc<Conversion>, ByBytes>;
 
 pub(in crate::shares) fn new_conversions() -> Conversions {
@@ -61,7 +62,7 @@ pub(in crate::shares) fn new_conversions() -> Conversions {
     Cache::with_weighter(32, CACHE_BYTES, ByBytes)
 }
 
-/// The version that the key of a generated manifest names.
+/// Parses the Delta version from the key of a generated manifest.
 pub(in crate::shares) fn generated_version(key: &str) -> Option<u64> {
     let (version, _) = split_generated(key)?.1.split_once('/')?;
     version.parse().ok()
@@ -77,7 +78,7 @@ impl Conversion {
         }
     }
 
-    /// Gives the files in `written` their names in the generated folder of `place`.
+    /// Names the files in `written` by their hashes, in the generated folder of `location`.
     pub(super) async fn of(
         mut converted: ConvertedFiles,
         written: &InMemory,
@@ -139,7 +140,7 @@ impl Conversion {
     }
 }
 
-/// Takes the files of one conversion, up to a limit. Nothing can be read from it.
+/// A write-only store that collects the files of one conversion, up to a size limit.
 #[derive(Default)]
 pub(super) struct InMemory(Mutex<HashMap<String, Bytes>>);
 

@@ -1,22 +1,22 @@
-//! Where `DuckDB` reads tables in a way of its own, up to version 1.5.5 at least.
+//! Workarounds for `DuckDB`, which are needed up to version 1.5.5 at least.
 //!
-//! - Files without ids have a group for the entries of a map. It knows this by the name that Java gives it, and has to be
-//!   told others; but Java refuses a mapping that names a column twice.
-//! - Times that don't say whether they have a zone it takes for times of the zone that its user is in.
+//! - In files without field IDs, the entries of a map are in a group. `DuckDB` knows only the
+//!   name that Java gives this group, and needs the others in the name mapping. Java rejects a
+//!   mapping that names a column twice, so only `DuckDB` gets them.
+//! - `DuckDB` reads timestamps with an ambiguous time zone as local times.
 
 use crate::request::CatalogRequest;
 use serde_json::{Value, json};
 
-/// The property with the names that columns have in files.
+/// The table property that maps the column names in files to field IDs.
 const NAMES: &str = "schema.name-mapping.default";
 
-/// Whether a client is `DuckDB`.
 pub(crate) fn is_duckdb(req: &CatalogRequest) -> bool {
     let agent = req.header("user-agent").unwrap_or_default();
     agent.starts_with("duckdb/")
 }
 
-/// The metadata of a table with other names for the entries of maps, as writers in Rust have them, and old ones.
+/// Adds the names that Rust writers and legacy writers use for map entries to the name mapping.
 pub(super) fn adapted(mut metadata: Value) -> Value {
     let names = &mut metadata["properties"][NAMES];
     let text = names.as_str().unwrap_or_default();
@@ -58,7 +58,7 @@ mod tests {
         let entries = json!({"names": ["entries", "map"], "fields": [key, value]});
         let plain = names(json!([key, value]));
         assert_eq!(adapted(plain), names(json!([key, value, entries])));
-        // A struct.
+        // A struct is left unchanged.
         let other = names(json!([value, key]));
         assert_eq!(adapted(other.clone()), other);
     }

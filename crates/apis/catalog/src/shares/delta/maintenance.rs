@@ -1,4 +1,5 @@
-//! Deletes what was written down of Delta tables when nobody can be reading it any more.
+//! Deletes the Iceberg metadata that was generated for Delta tables when no client can still be
+//! reading it.
 
 use super::DeltaTable;
 use crate::api::CatalogApi;
@@ -12,40 +13,40 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Between two looks at all tables. What a table of a hundred thousand files leaves in an hour, with a version and a reader
-/// each minute, is a gigabyte.
+/// The interval between cleanups. A table of 100,000 files that gets a commit and a reader every
+/// minute accumulates a gigabyte in an hour.
 const EVERY: Duration = Duration::from_hours(1);
 
-/// How long it stays after a newer version was written down. Who has loaded the table plans queries by it, for as long as
-/// their credentials last; the rest is for clocks, and for the last query.
+/// How long a converted version is kept after a newer one was converted. A client plans queries
+/// with it for as long as its credentials last. The margin covers clock skew and the last query.
 const KEPT: Duration = SESSION_TTL.saturating_add(Duration::from_hours(2));
 
-/// Rows of control state that are read at a time.
+/// The page size for reading control state.
 const ROWS: usize = 1_000;
 
-/// Objects that are listed at a time.
 const PAGE: u32 = 1_000;
 
-/// Looks after what is written down of all shared Delta tables.
+/// The periodic cleanup of the generated metadata of all shared Delta tables.
 #[derive(Default)]
 pub struct ConvertedCleanup {
     next_ms: u64,
-    /// Tables of which something was there. When they are shared no more it goes. What nobody remembers, since another
-    /// node has taken over meanwhile, stays in the table's folder.
+    /// The tables that had generated metadata in the last round, which is deleted when they are no
+    /// longer shared. The set is not persisted, so files can remain in a table's folder if another
+    /// node takes over in between.
     seen: BTreeSet<DeltaTable>,
 }
 
-/// What is written down of a version.
+/// The stored files of one converted version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Written {
-    /// When its record was written; it is whole then.
+    /// When the record was written, which completes the conversion.
     noted_ms: Option<u64>,
-    /// When the last file of it was written.
+    /// When the newest file was written.
     last_ms: u64,
 }
 
 impl ConvertedCleanup {
-    /// Looks at all tables, if it is time to.
+    /// Cleans up all tables, if a round is due.
     pub async fn round(&mut self, api: &CatalogApi) {
         let Ok(now_ms) = api.gateway().metadata().clock().now().map(|now| now.0) else {
             return;
@@ -120,7 +121,7 @@ fn add_tables(
     }
 }
 
-/// Deletes all that is written down of a table.
+/// Deletes all generated metadata of a table.
 async fn forget(api: &CatalogApi, table: &DeltaTable) -> Result<(), Error> {
     let Some((bucket, place)) = where_it_is(api, table).await? else {
         return Ok(());
@@ -129,7 +130,8 @@ async fn forget(api: &CatalogApi, table: &DeltaTable) -> Result<(), Error> {
     erased.await.map(drop).map_err(|error| of_place(&error, &place))
 }
 
-/// Deletes what is written down of earlier versions, and says whether anything is left.
+/// Deletes the generated metadata of superseded versions, and returns whether the table had any
+/// generated metadata.
 async fn tidy(api: &CatalogApi, table: &DeltaTable, now_ms: u64) -> Result<bool, Error> {
     let Some((bucket, place)) = where_it_is(api, table).await? else {
         return Ok(false);
@@ -139,7 +141,7 @@ async fn tidy(api: &CatalogApi, table: &DeltaTable, now_ms: u64) -> Result<bool,
     for name in old(&written, now_ms) {
         let folder = format!("{}/{name}", place.key());
         let record = format!("{folder}.json");
-        // In this order: a record leads to files that are there.
+        // The record is deleted first, so that it never references missing files.
         let erased = eraser.file(&record, 0..=u64::MAX).await;
         erased.map_err(|error| of_place(&error, &place))?;
         let erased = eraser.folder(&folder, 0..=u64::MAX).await;
@@ -156,7 +158,8 @@ fn of_place(error: &lakeport_object::Error, place: &Place) -> Error {
     Error::of_file(error, &place.url())
 }
 
-/// `None` if nothing was ever written there, or the bucket is gone.
+/// Returns the bucket and folder of the generated metadata, or `None` if the folder name is invalid
+/// or the bucket was deleted.
 async fn where_it_is(
     api: &CatalogApi,
     table: &DeltaTable,
@@ -201,12 +204,12 @@ async fn list(
     }
 }
 
-/// Names of what nobody can be reading.
+/// Returns the names of the conversions that no client can still be reading.
 fn old(written: &BTreeMap<String, Written>, now_ms: u64) -> Vec<&str> {
     let noted = written.iter().filter_map(|(name, w)| Some((w.noted_ms?, name.as_str())));
     let mut noted: Vec<(u64, &str)> = noted.collect();
     noted.sort_unstable();
-    // Clients got each of them until the next one was written.
+    // Each conversion was served until the next one was written.
     let replaced = noted.windows(2).map(|pair| (pair[1].0, pair[0].1));
     let unfinished = written.iter().filter(|(_, w)| w.noted_ms.is_none());
     let unfinished = unfinished.map(|(name, w)| (w.last_ms, name.as_str()));
@@ -226,14 +229,14 @@ mod tests {
             ("1".to_owned(), written(Some(10), 10)),
             ("2".to_owned(), written(Some(20), 20)),
             ("3".to_owned(), written(Some(500), 500)),
-            // Its writer was cut off.
+            // This conversion was interrupted.
             ("4".to_owned(), written(None, 15)),
         ]);
         let kept = ms(KEPT);
         assert_eq!(old(&all, kept + 14), Vec::<&str>::new());
         assert_eq!(old(&all, kept + 15), ["4"]);
         assert_eq!(old(&all, kept + 20), ["1", "4"]);
-        // The last one stays, however old it is.
+        // The latest conversion is kept regardless of its age.
         assert_eq!(old(&all, u64::MAX), ["1", "2", "4"]);
     }
 }

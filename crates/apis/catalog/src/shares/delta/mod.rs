@@ -1,10 +1,12 @@
-//! Delta tables of a share, for recipients whose clients know Iceberg alone.
+//! Serves the Delta tables of a share to Iceberg clients.
 //!
-//! When somebody loads a table, its last version is written down once ([`lakeport_table_write::ConvertedTable`]), in a hidden folder
-//! beside its files ([`lakeport_gateway::CONVERTED_FOLDER`]): manifests that name the files as they are, and a [record] with
-//! the metadata, or the reason why there are none. All nodes find it there, and [`ConvertedCleanup`] deletes it when newer ones
-//! have been there for some hours. Rows that a client would read wrongly are refused, and read through Delta Sharing.
-//! While nothing can be written there, each node converts the table in memory ([`conversion`]).
+//! The first load of a version converts it ([`lakeport_table_write::ConvertedTable`]) into a hidden
+//! folder of the table ([`lakeport_gateway::CONVERTED_FOLDER`]). The result is a set of manifests
+//! that reference the existing data files, and a [record] with the Iceberg metadata or the reason
+//! why there is none. All nodes use the stored result, and [`ConvertedCleanup`] deletes it a few
+//! hours after it was superseded. A table that a client would read incorrectly is refused, and must
+//! be read through Delta Sharing. While the folder can't be written, each node converts the table
+//! in memory ([`conversion`]).
 
 mod conversion;
 mod duckdb;
@@ -29,15 +31,17 @@ use lakeport_types::{BucketName, ErrorClass, HasClass};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct DeltaTable {
     pub(super) bucket: String,
-    /// Its folder, without slashes at the ends. Empty for a table that fills its bucket.
+    /// The table's folder, without leading or trailing slashes. It is empty for a table at the root
+    /// of its bucket.
     pub(super) location: String,
 }
 
 impl DeltaTable {
-    /// Where everything lies that clients know of it.
+    /// Returns the folder of the generated metadata, which Iceberg clients see as the table's
+    /// location.
     ///
     /// # Errors
-    /// [`Kind::Invalid`] if clients differ in how they read the name of its folder.
+    /// [`Kind::Invalid`] if the folder's name is too long or ambiguous.
     pub(super) fn place(&self) -> Result<Place, Error> {
         let folder = match self.location.as_str() {
             "" => CONVERTED_FOLDER.to_owned(),
@@ -46,10 +50,7 @@ impl DeltaTable {
         Place::new(&self.bucket, &folder).map_err(|_| odd_folder())
     }
 
-    /// Its bucket.
-    ///
-    /// # Errors
-    /// [`Kind::NoSuchTable`] when it is gone.
+    /// Opens the table's bucket, and fails with [`Kind::NoSuchTable`] if it was deleted.
     pub(super) async fn handle(&self, api: &CatalogApi) -> Result<BucketHandle, Error> {
         let gone = || Error::new(Kind::NoSuchTable, NO_DATA);
         let name = BucketName::new(&self.bucket).map_err(|_| gone())?;
@@ -70,14 +71,14 @@ fn odd_folder() -> Error {
     refused("its folder name is too long, or contains ?, # or a backslash")
 }
 
-/// Says why clients of Iceberg can't read a table.
+/// Builds the error that explains why Iceberg clients can't read a table.
 fn refused(why: &str) -> Error {
     Error::invalid(format!(
         "Iceberg clients can't read this Delta table: {why}. Use Delta Sharing, with the endpoint in the same profile"
     ))
 }
 
-/// Why a table can't be shown, without what it is called and where it lies. The log has it.
+/// Translates a read error without revealing the table's name or location, which are only logged.
 fn unreadable(error: &lakeport_table_read::Error) -> Error {
     use lakeport_table_read::Error as Tables;
     tracing::warn!(%error, "failed to generate Iceberg metadata for a shared Delta table");

@@ -1,4 +1,4 @@
-//! What is written down of a version of a Delta table, beside its manifests.
+//! The record that is stored next to the manifests of a converted Delta version.
 
 use super::duckdb::adapted;
 use super::{NOT_NOW, refused};
@@ -13,7 +13,7 @@ use lakeport_types::ObjectKey;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The metadata that clients get, or why they get none.
+/// The Iceberg metadata of a version, or the reason why it could not be converted.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(in crate::shares) struct Record {
@@ -35,10 +35,10 @@ impl Record {
         Self { refusal: Some(why), metadata: Value::Null, has_vague_times: false }
     }
 
-    /// The metadata for a client.
+    /// Returns the metadata, adapted to the client.
     ///
     /// # Errors
-    /// [`crate::error::Kind::Invalid`] if it would read other rows than those of the table.
+    /// [`crate::error::Kind::Invalid`] if the client would read the table incorrectly.
     pub(in crate::shares) fn metadata_for(self, is_duckdb: bool) -> Result<Value, Error> {
         match self {
             Self { refusal: Some(why), .. } => Err(refused(&why)),
@@ -51,12 +51,11 @@ impl Record {
         }
     }
 
-    /// The list of the manifests that it leads to.
     pub(super) fn manifest_list(&self) -> Option<&str> {
         self.metadata["snapshots"][0]["manifest-list"].as_str()
     }
 
-    /// Differs between any two conversions that differ in content.
+    /// Returns a value that differs between any two conversions with different content.
     pub(in crate::shares) fn identity(&self) -> String {
         let [table, list] =
             [self.table_uuid(), self.manifest_list()].map(Option::unwrap_or_default);
@@ -67,10 +66,10 @@ impl Record {
         self.metadata["table-uuid"].as_str()
     }
 
-    /// Reads a record; `None` if there is none that can be read.
+    /// Reads a record. Returns `None` if it is missing or can't be parsed.
     ///
     /// # Errors
-    /// Nobody knows now.
+    /// The store could not be read.
     pub(super) async fn read(
         api: &CatalogApi,
         bucket: &BucketHandle,
@@ -91,11 +90,11 @@ impl Record {
         Ok(serde_json::from_slice(&text.map_err(not_now)?).ok())
     }
 
-    /// Writes it down, unless somebody else was faster: returns what clients are to get.
-    /// It takes the encryption of its manifest list, or else of `commit`.
+    /// Stores the record and returns it, or returns the one that a concurrent conversion stored
+    /// first. The file inherits the encryption of its manifest list, or else that of `commit`.
     ///
     /// # Errors
-    /// There is no record, so no node will allow its manifests.
+    /// No record is stored, so no node will authorise reads of its manifests.
     pub(super) async fn keep(
         self,
         api: &CatalogApi,
@@ -132,7 +131,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// What was written by a released version is read for ever.
+    /// Records that a released version wrote must stay readable.
     #[test]
     fn golden() {
         let list = "s3://lake/t/.lakeport-shared/0/m.avro";

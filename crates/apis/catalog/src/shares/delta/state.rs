@@ -1,4 +1,4 @@
-//! The last version of a Delta table, and what is written down of it.
+//! Finds the served version of a shared Delta table, and loads or creates its conversion.
 
 use super::conversion::{Conversion, InMemory};
 use super::record::Record;
@@ -20,33 +20,34 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-/// How long a client waits until a table is written down for the first time: some ten thousand files. Of a larger one
-/// this goes on, and the client comes again.
+/// How long a client waits for a conversion, which is enough for some ten thousand files. A larger
+/// conversion continues in the background, and the client retries.
 const PATIENCE: Duration = Duration::from_secs(50);
 
-/// Versions that are looked back for one whose files were looked at. Each has a record and a folder, and a page of a
-/// list a thousand entries.
+/// How many versions are searched for an earlier conversion to build on. Each has a record and a
+/// folder, and all must fit into one listing page.
 const EARLIER_VERSIONS: u64 = 400;
 
-/// Entries of that page.
 const PAGE: u32 = 1_000;
 
-/// The last version of a shared Delta table.
+/// The latest or the published version of a shared Delta table.
 pub(in crate::shares) struct State {
     table: DeltaTable,
     snapshot: Arc<TableSnapshot>,
     converted: ConvertedTable,
     place: Place,
-    /// Where the record of it is.
+    /// The location of this version's record.
     file: Place,
-    /// Whether it is the published version. That is converted in memory: stored manifests end when a later version has some.
+    /// Whether this is the published version of a share that holds commits back. It is converted in
+    /// memory, because stored manifests are deleted after a later version is converted.
     pub(in crate::shares) is_held_back: bool,
 }
 
 async fn converted(api: &CatalogApi, snapshot: &TableSnapshot) -> Result<ConvertedTable, Error> {
     let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
     let converted = ConvertedTable::of(snapshot).map_err(|error| unreadable(&error))?;
-    // Manifests that came from another site depend on its sealing key, which may have the same ID as this one's.
+    // Manifests that came from another site depend on its sealing key, which may have the same ID
+    // as this one's.
     if view.is_read_only() || view.site()?.epoch > 0 {
         let fingerprint = api.gateway.sealer().derive("sealing key fingerprint");
         return Ok(converted.for_key(&hex::encode(fingerprint.expose())));
@@ -58,10 +59,10 @@ async fn converted(api: &CatalogApi, snapshot: &TableSnapshot) -> Result<Convert
 }
 
 impl State {
-    /// Looks at a table that is shared from a version on.
+    /// Opens the version of a shared table that recipients get.
     ///
     /// # Errors
-    /// It can't be read, or clients of Iceberg can't.
+    /// The table can't be read, or can't be served to Iceberg clients.
     pub(in crate::shares) async fn of(
         api: &CatalogApi,
         table: &DeltaTable,
@@ -109,10 +110,8 @@ impl State {
         self.snapshot.version
     }
 
-    /// The manifest list of this or an earlier version, if a client has loaded that.
-    ///
-    /// # Errors
-    /// It can't be looked up now.
+    /// Returns the stored manifest list of this or an earlier version, if a client has loaded that
+    /// version.
     pub(in crate::shares) async fn manifest_list(
         &self,
         api: &CatalogApi,
@@ -123,10 +122,8 @@ impl State {
         Ok(record.and_then(|record| record.manifest_list().map(str::to_owned)))
     }
 
-    /// The record of this or an earlier version, if a client has loaded that.
-    ///
-    /// # Errors
-    /// It can't be looked up now.
+    /// Returns the stored record of this or an earlier version, if a client has loaded that
+    /// version.
     pub(in crate::shares) async fn stored_record(
         &self,
         api: &CatalogApi,
@@ -156,12 +153,13 @@ impl State {
         Ok(record.filter(|record| self.converted.follows(name) || record.table_uuid() == Some(id)))
     }
 
-    /// Names what clients get: another version has another one.
+    /// Returns the URL of the record, which identifies this version.
     pub(in crate::shares) fn url(&self) -> String {
         self.file.url()
     }
 
-    /// What is written down of it. If there is nothing yet, it is written now, or else converted in memory.
+    /// Returns this version's record. If none is stored, the version is converted and stored, or
+    /// else converted in memory.
     pub(in crate::shares) async fn record(self, api: &Arc<CatalogApi>) -> Result<Record, Error> {
         let bucket = self.table.handle(api).await?;
         if !self.is_held_back
@@ -169,7 +167,7 @@ impl State {
         {
             return Ok(record);
         }
-        // It goes on when the client is gone: the next one finds it done.
+        // The task outlives the request, so that a retry finds the conversion finished.
         let api = Arc::clone(api);
         let work = tokio::spawn(async move { self.write_or_generate(&api, bucket).await });
         match timeout(PATIENCE, work).await {
@@ -197,7 +195,7 @@ impl State {
                 Err(error) => failure = Some(error),
             }
         }
-        // If the table was at fault, and not the write, this fails too.
+        // If the table caused the failure, and not the write, this fails too.
         let conversion = Box::pin(self.conversion(api, self.version())).await?;
         if let Some(failure) = &failure {
             api.generated.pause(&self.place, failure);
@@ -205,7 +203,7 @@ impl State {
         Ok(conversion.record.clone())
     }
 
-    /// This or an earlier version, converted in memory.
+    /// Converts this or an earlier version in memory.
     pub(in crate::shares) async fn conversion(
         &self,
         api: &CatalogApi,
@@ -219,7 +217,7 @@ impl State {
             }
         };
         let snapshot = snapshot.map_err(|error| unreadable(&error))?;
-        // What is in memory must not outlast the key of the log.
+        // A cached conversion must not be served after the log's encryption key was revoked.
         let (store, commit) = (api.reader.table_store(), self.commit_key(version));
         let probed = store.read(&self.table.bucket, &commit, Some(0..1)).await;
         if let Err(error @ StoreError::Unavailable { .. }) = probed.map(drop) {
@@ -269,14 +267,14 @@ impl State {
     async fn write(&self, api: &CatalogApi, bucket: BucketHandle) -> Result<Record, Error> {
         let commit_lock = api.conversions.acquire().await;
         let _lock = commit_lock.map_err(|_| Error::new(Kind::NotNow, NOT_NOW))?;
-        // Others may have waited for the same.
+        // Another request may have converted this version while this one waited.
         if let Some(record) = Record::read(api, &bucket, &self.file).await? {
             return Ok(record);
         }
         let began = Instant::now();
         let store = EngineTableStore::new(api.engine.clone()).in_bucket(bucket.clone());
         let (store, earlier) = (FileIo::new(Arc::new(store)), self.earlier(api, &bucket).await?);
-        // The schema is from the log, and entries are taken over from the earlier manifests.
+        // The manifests inherit the encryption of their sources: the log and the earlier manifests.
         let commit = self.commit_key(self.version());
         let commit = format!("s3://{}/{commit}", self.table.bucket);
         let sources = [commit.as_str(), earlier.as_deref().unwrap_or(&commit)];
@@ -306,7 +304,7 @@ impl State {
         record.keep(api, &bucket, (&self.file, &commit)).await
     }
 
-    /// The manifests of the last version whose files can be taken over.
+    /// Finds the manifest list of the latest earlier conversion whose entries can be reused.
     async fn earlier(
         &self,
         api: &CatalogApi,

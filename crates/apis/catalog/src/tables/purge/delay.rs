@@ -6,13 +6,13 @@ use crate::table_files::Borrowed;
 use lakeport_object::{BucketHandle, Engine, LegalHold, ListVersions, ObjectInfo};
 use serde::{Deserialize, Serialize};
 
-/// Longest wait for a retention to end: one in governance mode may be removed earlier.
+/// The longest wait for a retention to end, because one in governance mode may be removed earlier.
 const WAIT_MS_MAX: u64 = 24 * 3_600_000;
 
-/// Pages of versions in which a request looks for locks before it responds.
+/// How many pages of versions a drop request searches for locks before it responds.
 const PAGES_MAX: usize = 20;
 
-/// What an attempt had to keep.
+/// The files that a purge attempt could not delete yet.
 #[derive(Debug, Default)]
 pub(super) struct Obstacles {
     n_locked: u64,
@@ -23,7 +23,7 @@ pub(super) struct Obstacles {
     unreadable: Option<(u64, String)>,
 }
 
-/// The same, as a purge's record has it.
+/// Why a purge is delayed, as its record stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Delay {
@@ -85,7 +85,7 @@ impl Obstacles {
     }
 }
 
-/// What to tell the client that requested a purge, if Object Lock may delay it.
+/// Returns a warning for the client that requested a purge, if Object Lock may delay it.
 pub(super) async fn forecast(
     engine: &Engine,
     bucket: &BucketHandle,

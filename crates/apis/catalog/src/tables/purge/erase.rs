@@ -1,8 +1,8 @@
 //! Chooses and deletes the files of a purged table.
 //!
-//! Files go before whatever names them: data files, then manifests, then manifest lists, and the current metadata file
-//! last. So a purge that is started again finds all that is left. For the same reason, a stage that has to keep a file
-//! for now is the last one that deletes.
+//! Files are deleted before those that reference them: data files, then manifests, then manifest
+//! lists, and the current metadata file last. A restarted purge therefore finds everything that is
+//! left. For the same reason, if a stage has to keep a file, the later stages delete nothing.
 
 use super::delay::Obstacles;
 use super::{Location, Purge};
@@ -20,23 +20,23 @@ use std::collections::HashSet;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// How the names of the catalog's own records in a location begin.
+/// The name prefix of the catalog's own records in a location.
 const RECORD: &str = ".lakeport-";
 
-/// Names the current metadata file for engines without a catalog.
+/// This file names the current metadata file for engines without a catalog.
 const HINT: &str = "/metadata/version-hint.text";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Data,
     Manifests,
-    /// With statistics files and earlier metadata files.
+    /// Manifest lists, statistics files and earlier metadata files.
     Lists,
     /// The current metadata file, and the catalog's records.
     Last,
 }
 
-/// The files that the table's metadata leads to, by the fingerprints of their exact keys.
+/// The files that the table's metadata references, by the fingerprints of their exact keys.
 #[derive(Default)]
 struct Named {
     data: HashSet<u64>,
@@ -58,12 +58,12 @@ struct Erasure<'a> {
     folders: Folders,
     areas: Vec<Area<'a>>,
     unnamed_since_ms: Option<u64>,
-    /// Files of the table that stay because another table may need them.
+    /// Counts the table's files that are kept because another table may need them.
     n_spared: AtomicU64,
     obstacles: Mutex<Obstacles>,
 }
 
-/// Returns how many object versions were deleted, and what keeps others for now.
+/// Returns how many object versions were deleted, and what blocks the deletion of others.
 pub(super) async fn erase(
     purge: &Purge,
     api: &CatalogApi,
@@ -97,7 +97,8 @@ pub(super) async fn erase(
         site,
         folders,
         areas,
-        // A record of an earlier version names no metadata file: the table's files are known by their names alone.
+        // A record of an earlier release names no metadata file, so files are recognised by their
+        // names alone.
         unnamed_since_ms: purge.metadata.as_ref().map_or(Some(0), |_| purge.unnamed_since_ms),
         n_spared: AtomicU64::new(0),
         obstacles: Mutex::default(),
@@ -110,7 +111,7 @@ pub(super) async fn erase(
     Ok((n_deleted, erasure.obstacles.into_inner()))
 }
 
-/// The fingerprint of the key of a file that the table at `place` names.
+/// Returns the fingerprint of the key of a file that the table at `location` references.
 fn key_print(place: &Place, path: &str) -> Option<u64> {
     match key_in(place.bucket(), path) {
         Some(key) => Some(fingerprint(key.as_bytes())),
@@ -135,8 +136,8 @@ impl Erasure<'_> {
         Ok(n_deleted)
     }
 
-    /// Finds the files that the metadata leads to. Data files that don't fit in memory are deleted on the way; returns
-    /// how many.
+    /// Collects the files that the metadata references. If the data files don't fit in memory, they
+    /// are deleted in batches along the way, and their number is returned.
     async fn collect(&self, table: &TableMetadata, named: &mut Named) -> Result<u64, Error> {
         let (site, mut n_deleted) = (self.site, 0);
         let print = |path: &str| key_print(site.place, path);
@@ -165,12 +166,13 @@ impl Erasure<'_> {
         Ok(n_deleted)
     }
 
-    /// `is_complete` says that all metadata has been read, so that other files are known not to be named.
+    /// Runs one stage. `is_complete` means that all metadata has been read, so any file that is not
+    /// in `named` is unreferenced.
     async fn delete(&self, named: &Named, stage: Stage, is_complete: bool) -> Result<u64, Error> {
         let eraser =
             Eraser { engine: self.site.engine, bucket: self.site.bucket, owner: self.site.owner };
         let mut n_deleted = 0;
-        // Later stages then only count what is locked.
+        // After a blocker, the later stages only count what is locked.
         let may_delete = stage == Stage::Data || self.obstacles.lock().is_empty();
         for area in &self.areas {
             let goes = |object: &ObjectInfo| {
@@ -202,7 +204,7 @@ impl Erasure<'_> {
         Ok(n_deleted)
     }
 
-    /// Whether a version that is to be deleted must stay for now. If so, that is noted.
+    /// Whether a version can't be deleted yet. If so, it is recorded as a blocker.
     fn must_wait(&self, area: &Area<'_>, object: &ObjectInfo, is_data: bool) -> bool {
         if object.delete_marker || !area.own.contains(&object.commit_order) {
             return false;
@@ -217,8 +219,8 @@ impl Erasure<'_> {
         true
     }
 
-    /// Whether a file that the metadata does not name was written for the table: by an expired snapshot or a failed
-    /// commit, for example.
+    /// Whether a file that the metadata does not name was written for the table: by an expired
+    /// snapshot or a failed commit, for example.
     fn is_leftover(&self, area: &Area<'_>, object: &ObjectInfo) -> bool {
         let (Some(since_ms), key) = (self.unnamed_since_ms, &object.key) else {
             return false;
@@ -242,7 +244,8 @@ impl Named {
 }
 
 impl Area<'_> {
-    /// A table in the same folder can name any data file that was there when its log was last written.
+    /// A table in the same folder can name any data file that was there when its log was last
+    /// written.
     fn spares(&self, object: &ObjectInfo, stage: Stage) -> bool {
         let sharing = self.others.sharing.as_ref().filter(|_| stage == Stage::Data);
         sharing.is_some_and(|(_, newest)| object.commit_order < newest.commit_order)

@@ -1,14 +1,15 @@
-//! Deletes the files of a table that is dropped for good.
+//! Deletes the files of a table that is dropped with purge.
 //!
-//! What goes is what the table's metadata leads to in the locations that it owns, and for a table that was created here
-//! also what its writers left behind ([`erase`]). The place is free as soon as the table is dropped, and somebody may
-//! make a table there at once. So a mark is written before that, while nobody else can have anything there: what is
-//! younger than the mark stays, by the order in which the bucket
-//! itself took it. Clocks have no say. Nothing is kept of what goes, former versions neither.
+//! A purge deletes the files that the table's metadata references in its owned locations. For a
+//! table that was created here it also deletes what its writers left behind ([`erase`]). Noncurrent
+//! versions are deleted too. The location is free as soon as the table is dropped, and another
+//! table may be created there immediately. A marker is therefore written before the drop, and all
+//! newer files are kept. Age is compared by the bucket's commit order, not by clocks.
 //!
-//! What is to go stands in a [record] from before the table is dropped until it is gone. Maintenance finishes what was
-//! cut off, and finds out whether a table was dropped when nobody had an answer. It also finishes what had to
-//! [wait](delay), or for the end of the table's [undrop period](super::undrop).
+//! A [record] describes the purge from before the drop until it is complete. Maintenance uses it to
+//! resume an interrupted purge, and to find out whether a drop with an unknown outcome was applied.
+//! It also finishes purges that had to [wait](delay), or that waited for the end of an [undrop
+//! period](super::undrop).
 
 mod delay;
 mod erase;
@@ -37,50 +38,52 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// How often a purge looks whether its table is back. Until then files go, some thousand in a second.
+/// How often a running purge checks whether its table is back. It deletes a few thousand files per
+/// second in between.
 const LOOKED_EVERY: Duration = Duration::from_secs(1);
 
-/// How far the time of a catalog entry may be ahead of that of an object written after it. Different Raft groups stamp
-/// them, and each advances by at least a millisecond for every command.
+/// How far the time of a catalog entry may be ahead of that of an object written after it.
+/// Different Raft groups stamp them, and each advances by at least a millisecond for every command.
 const STAMPS_APART_MS: u64 = 100;
 
-/// Name of the mark in the place of the table.
+/// The name of the purge marker in the table's location.
 const MARK: &str = ".lakeport-purge";
 
-/// Records that are listed at a time.
 const PAGE: u32 = 1_000;
 
-/// The files that go with a table.
+/// Describes which files a purge deletes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Purge {
     table: Uuid,
     location: String,
-    /// Where the files of the table begin in the order of the bucket. What is older was there before.
+    /// The commit order at which the table's files begin. Older objects predate the table.
     #[serde(default, skip_serializing_if = "is_start")]
     first_commit_order: u64,
-    /// The place of the mark in the order of the bucket.
+    /// The commit order of the purge marker.
     last_commit_order: u64,
-    /// Who is to drop the table, until it is known that they did.
+    /// The request that is to drop the table. It is cleared when the drop is confirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     request: Option<DropRequest>,
     /// The table's last metadata file. Records of earlier versions have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     metadata: Option<String>,
-    /// Where the table was before it moved.
+    /// The table's previous locations.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     previous: Vec<Location>,
-    /// Files that the metadata does not name go too if they look like the table's and were written from this time on.
-    /// Missing for a registered table.
+    /// Unreferenced files are deleted too if they look like the table's and were written at or
+    /// after this time. It is not set for a registered table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unnamed_since_ms: Option<u64>,
-    /// The levels of the table's namespace, and then its name. Records of earlier versions have none.
+    /// The levels of the table's namespace, and then its name. Records of earlier versions have
+    /// none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     name: Vec<String>,
     /// Why the last attempt did not finish.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     delay: Option<Delay>,
-    /// Set if the drop has an undrop period: the catalog's record of that drop has the same key. Feature level 11.
+    /// Set if the drop has an undrop period: the catalog's record of that drop has the same key.
+    /// Feature level 11.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     undrop_key: Option<Uuid>,
 }
@@ -98,26 +101,26 @@ fn is_start(commit_order: &u64) -> bool {
     *commit_order == 0
 }
 
-/// A request, as the catalog remembers it.
+/// The principal and idempotency key under which the catalog records a drop.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct DropRequest {
     principal: String,
     key: Uuid,
 }
 
-/// Why a table keeps its files though somebody wants them gone. Clients are told in a header.
+/// Why a table keeps its files although a purge was requested. Clients get it in a header.
 pub(super) type Kept = &'static str;
 
 const NEEDED_ELSEWHERE: Kept = "the table says gc.enabled=false";
 const UNREADABLE: Kept =
     "the table's metadata can't be read, so it is unknown whether its files are needed elsewhere";
 
-/// Says which files go with a table that the request with this key is about to drop, in a record that must be durable
-/// before it does.
+/// Builds the purge record for a table that the request with this key is about to drop. The record
+/// must be durable before the drop.
 ///
 /// # Errors
-/// None go if the owner of the table has said that they are needed elsewhere (`gc.enabled`), or if that can't be found
-/// out: what stays behind only takes space.
+/// No files are purged if `gc.enabled` is false or can't be read, because other tables may need
+/// them. Files that stay behind only take space.
 pub(super) async fn prepare(
     req: &CatalogRequest,
     warehouse: &Warehouse,
@@ -135,13 +138,14 @@ pub(super) async fn prepare(
     }
 }
 
-/// Why a table has kept its files that an earlier try of the request has dropped, if it has.
+/// Returns why the files were kept, if they were, when an earlier attempt of the request dropped
+/// the table.
 pub(super) async fn kept_before(
     api: &CatalogApi,
     warehouse: &Warehouse,
     table: &EntryRow,
 ) -> Option<Kept> {
-    // Where they went this one may be gone too.
+    // If the files were purged, the metadata file may be gone too.
     let loaded = api.table(warehouse, table).await.ok()?;
     is_gc_disabled(&loaded.metadata).then_some(NEEDED_ELSEWHERE)
 }
@@ -172,16 +176,16 @@ async fn mark(
             });
         }
     }
-    // A table that an earlier version registered has no marker, but nothing from before it came counts as its own. The
-    // default location was made for the table.
+    // A table that an earlier release registered has no marker, so unreferenced files count as its
+    // own only from its creation time. A default location has never held anything else.
     let since_ms = match place == warehouse.new_place(id)? {
         true => 0,
         false => table.created_ms.saturating_sub(STAMPS_APART_MS),
     };
     let marked = write_mark(&api.engine, &bucket, &place, &req.principal()).await;
     let last_commit_order = marked.map_err(|error| Error::of_file(&error, &place.url()))?;
-    // Somebody else may have dropped it just now, and another table may have been here before the mark. Then this
-    // request does not drop it.
+    // Another request may have just dropped the table, and a new table may have written here before
+    // the marker. In that case this request does not drop it.
     let row = api.view().await?.entry_by_uuid(warehouse.id, id)?;
     if !row.is_some_and(|row| place_of(&row).is_ok_and(|now| now == place)) {
         return Ok(None);
@@ -202,7 +206,7 @@ async fn mark(
     record::record_of(api, warehouse, &purge).map(Some)
 }
 
-/// Writes the mark and returns its place in the order of the bucket.
+/// Writes the purge marker and returns its commit order.
 async fn write_mark(
     engine: &Engine,
     bucket: &BucketHandle,
@@ -221,8 +225,8 @@ async fn write_mark(
     Ok(put.await?.commit_order)
 }
 
-/// Begins to delete the files of a table that was dropped, and goes on after the answer. The table is dropped whatever
-/// becomes of this. Returns what the client should know of a delay.
+/// Starts the purge of a dropped table in the background. The drop stands even if the purge fails.
+/// Returns a warning for the client if the purge may be delayed.
 pub(super) async fn begin(
     req: &CatalogRequest,
     warehouse: &Warehouse,
@@ -250,8 +254,9 @@ pub(super) async fn begin(
     forecast.ok().flatten()
 }
 
-/// Finds out later whether a table was dropped, and goes on from there. Maintenance does so too, but it may be at a
-/// large table until the catalog has forgotten the request.
+/// Checks later whether a drop with an unknown outcome was applied, and purges the table if so.
+/// Maintenance does this too, but a large table may occupy it until the catalog has forgotten the
+/// request.
 pub(super) fn begin_later(req: &CatalogRequest, warehouse: &Warehouse) {
     let (api, warehouse) = (Arc::clone(&req.api), warehouse.clone());
     tokio::spawn(async move {
@@ -263,7 +268,7 @@ pub(super) fn begin_later(req: &CatalogRequest, warehouse: &Warehouse) {
 }
 
 impl Purge {
-    /// The locations that the table owned, the last one first.
+    /// Returns the locations that the table owned, starting with the one it had at the drop.
     fn places(&self) -> Result<Vec<Place>, Error> {
         let previous = self.previous.iter().map(|at| &at.location);
         let locations = [&self.location].into_iter().chain(previous);
@@ -283,7 +288,7 @@ impl Purge {
         warehouse: &Warehouse,
         record: &Place,
     ) -> Result<(), Error> {
-        // Before `is_back`: an undrop between the two would go unnoticed otherwise.
+        // This check must precede `is_back`, or an undrop between the two would go unnoticed.
         if self.is_retained(&api.view().await?, warehouse)? {
             return Ok(());
         }
@@ -327,8 +332,9 @@ impl Purge {
         Ok(last.is_some_and(|last| last.purge_key != key.as_bytes()[..]))
     }
 
-    /// Whether somebody has undropped the table or registered it again, with what is left of it. It may have been dropped since, by
-    /// somebody who wants its files, and old metadata without a UUID gets a new one. So any registration counts.
+    /// Whether the table was undropped or registered again. Any registration in its locations
+    /// counts: the table may since have been dropped again without purge, and old metadata without
+    /// a UUID gets a new one.
     async fn is_back(&self, api: &CatalogApi, warehouse: &Warehouse) -> Result<bool, Error> {
         let view = api.view().await?;
         if view.entry_by_uuid(warehouse.id, self.table)?.is_some()
@@ -346,7 +352,7 @@ impl Purge {
         Ok(false)
     }
 
-    /// Ends when they have.
+    /// Returns when [`Self::is_back`] becomes true.
     async fn comes_back(&self, api: &CatalogApi, warehouse: &Warehouse) {
         loop {
             tokio::time::sleep(LOOKED_EVERY).await;

@@ -1,11 +1,13 @@
-//! Records of purges, by which somebody else can finish them.
+//! Purge records, which let any node finish a purge.
 //!
-//! A record is written before its table is dropped, so that none is dropped without one. It says which request is to
-//! do it. Whether that did is known to the catalog alone, which remembers for half an hour: nobody may have heard of
-//! it, or somebody else has dropped the table, and wants the files. So who opens a record asks the catalog first, and
-//! writes another one that needs no answer.
+//! A record is written before its table is dropped, so that no purge is lost, and it names the
+//! request that is to drop the table. That request's outcome may be unknown, or another request may
+//! have dropped the table without purge. Only the catalog knows which, and only for half an hour. A
+//! node that opens a record therefore asks the catalog first, and replaces the record with a
+//! confirmed one.
 //!
-//! Whoever may write to the bucket could have any files deleted by a record of their own, so records are sealed.
+//! Records are sealed, because anyone who may write to the bucket could otherwise forge one and
+//! have arbitrary files deleted.
 
 use super::{Delay, Purge, list};
 use crate::api::{CatalogApi, Warehouse};
@@ -23,28 +25,27 @@ use std::collections::HashSet;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Where the records of a warehouse lie.
+/// The folder of a warehouse's purge records.
 const RECORDS: &str = ".lakeport-purges";
 
-/// Longest record: the locations of a table are most of it.
+/// The size limit of a record, most of which is the table's locations.
 const RECORD_BYTES_MAX: u64 = 1024 * 1024;
 
-/// What records are sealed for, the oldest first.
+/// The purposes that records are sealed for, the oldest first.
 ///
-/// Nodes of an earlier version, which are there during an upgrade, ignore the fields that spare files, and would delete
-/// more. So each addition of such fields has a new name, which these nodes can't open.
+/// During an upgrade, nodes of an earlier release would ignore the fields that spare files, and
+/// delete too much. Each addition of such fields therefore gets a new purpose, which those nodes
+/// can't open.
 const KINDS: [&str; 3] = ["purge", "purge-if", "purge-named"];
 
-/// How long a purge is left to the node that began it. If it takes longer two nodes do it, which does no harm.
+/// How long a purge is left to the node that began it. If it takes longer two nodes do it, which
+/// does no harm.
 pub(super) const LEFT_ALONE: Duration = Duration::from_mins(10);
 
-// Others come in time, while the catalog remembers the request.
+// Other nodes must take over while the catalog still remembers the request.
 const _: () = assert!(LEFT_ALONE.as_millis() * 3 <= ONCE_KEPT_MS as u128);
 
-/// The record of a purge.
-///
-/// # Errors
-/// It can't be written down.
+/// Builds the sealed record file of a purge.
 pub(super) fn record_of(
     api: &CatalogApi,
     warehouse: &Warehouse,
@@ -60,11 +61,11 @@ pub(super) fn record_of(
     })
 }
 
-/// The purge that a record tells of, with the record that stays until it is done. `None` if nothing is to be done,
-/// or the record can't be read.
+/// Reads a record and confirms its drop. Returns the purge and the location of the confirmed
+/// record, or `None` if the drop did not happen or the record can't be read.
 ///
 /// # Errors
-/// The catalog can't be asked now. The record stays.
+/// The drop could not be confirmed. The record is kept.
 pub(super) async fn open(
     api: &CatalogApi,
     warehouse: &Warehouse,
@@ -94,10 +95,11 @@ pub(super) async fn open(
     Ok(opened)
 }
 
-/// Deletes a record. One that an earlier version wrote under a default retention is hidden by a delete marker.
+/// Deletes a record. One that an earlier version wrote under a default retention is hidden by a
+/// delete marker.
 ///
 /// # Errors
-/// It may still be there.
+/// The record may still exist.
 pub(super) async fn remove(
     api: &CatalogApi,
     warehouse: &Warehouse,
@@ -137,11 +139,11 @@ async fn is_dropped(api: &CatalogApi, warehouse: &Warehouse, purge: &Purge) -> R
     })
 }
 
-/// Releases the dropped tables of a warehouse whose undrop period is over, and finishes the purges that were cut off or had
-/// to wait. Does nothing while cluster time is paused.
+/// Releases the dropped tables of a warehouse whose undrop period is over, and finishes the purges
+/// that were interrupted or delayed. Does nothing while cluster time is paused.
 ///
 /// # Errors
-/// It can't be said which there are.
+/// The dropped tables or the records can't be read or updated.
 pub async fn finish_purges(api: &CatalogApi, warehouse: &Warehouse) -> Result<(), Error> {
     let bucket = api.bucket(warehouse).await?;
     let Ok(now) = api.view().await?.cluster_time() else {
@@ -155,12 +157,13 @@ pub async fn finish_purges(api: &CatalogApi, warehouse: &Warehouse) -> Result<()
         if written_ms.saturating_add(left_alone_ms) <= now.0 || is_future(written_ms, now) {
             opened.extend(open(api, warehouse, &object.key).await?);
         } else {
-            // No node is at work on one that has waited for an undrop period.
+            // No node is working on a purge that has waited for an undrop period.
             let young = read(api, warehouse, &bucket, &object.key).await;
             opened.extend(young.filter(|(p, _)| p.undrop_key.is_some() && p.request.is_none()));
         }
     }
-    // All are opened before: one purge may take longer than the catalog remembers the next.
+    // All records are confirmed first, because one purge may outlast the catalog's memory of the
+    // next request.
     let mut seen = HashSet::new();
     for (purge, record) in opened {
         let is_waiting = |delay: &Delay| now.0 < delay.retry_ms && !is_future(delay.tried_ms, now);
@@ -179,22 +182,17 @@ pub async fn finish_purges(api: &CatalogApi, warehouse: &Warehouse) -> Result<()
 /// A purge that has to wait.
 #[derive(Clone, Debug)]
 pub struct DelayedPurge {
-    /// The table's UUID.
     pub table: Uuid,
-    /// Its namespace. Empty if an earlier version began the purge.
+    /// The table's namespace. It is empty if an earlier release began the purge.
     pub levels: Vec<String>,
-    /// Its name, or else its location.
+    /// The table's name, or its location if the name is unknown.
     pub name: String,
-    /// Its last location.
+    /// The table's last location.
     pub location: String,
-    /// Why, and until when.
     pub delay: Delay,
 }
 
-/// The first `n_max` purges of a warehouse that have to wait.
-///
-/// # Errors
-/// It can't be said which there are.
+/// Returns the first `n_max` delayed purges of a warehouse.
 pub async fn delayed_purges(
     api: &CatalogApi,
     warehouse: &Warehouse,
@@ -234,7 +232,8 @@ async fn records(api: &CatalogApi, bucket: &BucketHandle) -> Result<Vec<ObjectIn
     }
 }
 
-/// Reads a record; `None` if it can't be read, or is none that this store has written for the warehouse.
+/// Reads a record. Returns `None` if it can't be read, or was not sealed by this store for this
+/// warehouse.
 async fn read(
     api: &CatalogApi,
     warehouse: &Warehouse,
@@ -249,13 +248,12 @@ async fn read(
     Some((purge, place))
 }
 
-/// What a record is sealed for. A bucket that is made again under the same name is another one.
+/// Binds a seal to the bucket's ID, which differs for a later bucket of the same name.
 fn purpose(warehouse: &Warehouse, kind: &str) -> String {
     format!("{kind}/{}", warehouse.row.bucket_id)
 }
 
 impl Purge {
-    /// The content of its record.
     fn seal(&self, sealer: &Sealer, warehouse: &Warehouse) -> Result<Vec<u8>, Error> {
         let text = serde_json::to_vec(self).map_err(|error| Error::invalid(error.to_string()))?;
         Ok(sealer.seal(&purpose(warehouse, self.kind()), &text))
@@ -268,7 +266,8 @@ impl Purge {
         serde_json::from_slice(text.expose()).ok()
     }
 
-    /// The oldest of [`KINDS`] whose readers know all of its fields.
+    /// Returns the oldest of [`KINDS`] whose readers know all fields of this purge that spare
+    /// files.
     fn kind(&self) -> &'static str {
         match self.metadata {
             Some(_) => KINDS[2],
@@ -292,8 +291,8 @@ mod tests {
         Warehouse { id: Uuid::nil(), row }
     }
 
-    /// An earlier version ignores the fields that it does not know, and would delete the files that they protect. So it
-    /// must fail to decrypt such a record, and still open the others.
+    /// An earlier version ignores the fields that it does not know, and would delete the files that
+    /// they protect. So it must fail to decrypt such a record, and still open the others.
     #[test]
     fn earlier_versions_open_no_record_that_spares_files() {
         // The purposes that the two earlier versions try, as their source has them.
@@ -324,7 +323,7 @@ mod tests {
         check(&as_written_today, [false, false]);
     }
 
-    /// What was written by a released version is read for ever.
+    /// Records that a released version wrote must stay readable.
     #[test]
     fn golden() {
         let purge = Purge {
