@@ -5,7 +5,7 @@
 //! the response also names a refresh endpoint.
 
 use crate::error::Error;
-use crate::place::Place;
+use crate::location::Location;
 use crate::request::CatalogRequest;
 use crate::rights::Name;
 use crate::shares::is_duckdb;
@@ -50,10 +50,10 @@ impl Access {
     pub(crate) async fn to_staged(
         req: &CatalogRequest,
         name: &Name<'_>,
-        place: &Place,
+        location: &Location,
         uuid: Uuid,
     ) -> Self {
-        Self::if_wanted(req, name, &TableLocations::single(&place.url()), Some(uuid)).await
+        Self::if_wanted(req, name, &TableLocations::single(&location.url()), Some(uuid)).await
     }
 
     async fn if_wanted(
@@ -91,7 +91,7 @@ impl Access {
     }
 
     /// Returns the body of a `loadCredentials` response.
-    pub(crate) fn alone(self) -> Value {
+    pub(crate) fn credentials_response(self) -> Value {
         object!({"storage-credentials": self.credentials})
     }
 
@@ -128,16 +128,16 @@ fn prefixes(locations: &TableLocations, is_one_each: bool) -> Vec<String> {
 
 /// Returns the part of the ETag that depends on storage access. A client that gets 304 keeps its
 /// old credentials, so with vended credentials the value changes every half hour.
-pub(crate) fn mark(req: &CatalogRequest) -> String {
+pub(crate) fn etag_suffix(req: &CatalogRequest) -> String {
     match is_wanted(req) {
-        true => mark_with_credentials(req),
+        true => etag_suffix_with_credentials(req),
         false if wants_signing(req) => format!("remote-signing {}", req.principal()),
         false => String::new(),
     }
 }
 
 /// Like [`etag_suffix`], for responses that always include credentials.
-pub(crate) fn mark_with_credentials(req: &CatalogRequest) -> String {
+pub(crate) fn etag_suffix_with_credentials(req: &CatalogRequest) -> String {
     let half_life_ms = SESSION_TTL.as_millis() / 2;
     let half_lives = u128::from(req.api.now().0) / half_life_ms;
     // Credentials may expire sooner, with the caller's session or identity provider token.
@@ -260,7 +260,7 @@ fn can_renew(client_version: &str) -> bool {
 /// `GET …/tables/{table}/credentials`
 pub(crate) async fn load_credentials(req: CatalogRequest) -> Result<Response, Error> {
     let (config, locations) = credentials(&req).await?;
-    Ok(json(&Access::with(&req, config, &locations).alone()))
+    Ok(json(&Access::with(&req, config, &locations).credentials_response()))
 }
 
 /// Vends credentials for the table in the request path, and returns them as client properties
@@ -273,7 +273,7 @@ pub(crate) async fn credentials(req: &CatalogRequest) -> Result<(Value, TableLoc
         None => req.staged(&warehouse, &name).await?,
     };
     let (locations, uuid) = match staged {
-        Some((place, uuid)) => (TableLocations::single(&place.url()), Some(uuid)),
+        Some((location, uuid)) => (TableLocations::single(&location.url()), Some(uuid)),
         None => {
             let row = req.entry(&view, &warehouse, &name, A::GetTable).await?;
             (TableLocations::of(&row), None)
@@ -289,7 +289,7 @@ mod tests {
     use super::can_renew;
 
     #[test]
-    fn clients_that_would_be_refused_are_not_told() {
+    fn old_java_clients_get_no_refresh_endpoint() {
         for good in [
             "",
             "PyIceberg 0.12.0",

@@ -3,7 +3,7 @@ use crate::claim::Claims;
 use crate::commit_locks::{CommitLockService, CommitLocks, Neighbours};
 use crate::error::{Error, Kind};
 use crate::files::MetadataFiles;
-use crate::place::Place;
+use crate::location::Location;
 use crate::shares::current::{ServedCache, new_cache};
 use crate::shares::generated::Generated;
 use crate::table_files::{RemovalCheck, SelfContained};
@@ -127,8 +127,8 @@ impl CatalogApi {
     }
 
     /// Deletes files that were written for a change that is known not to have been committed.
-    pub async fn discard(&self, bucket: &BucketHandle, files: &[Place], owner: &str) {
-        self.files.delete_places(bucket, files, owner).await;
+    pub async fn discard(&self, bucket: &BucketHandle, files: &[Location], owner: &str) {
+        self.files.delete_files(bucket, files, owner).await;
     }
 
     /// Returns a linearizable view of control state. Every response of the catalog is derived from
@@ -188,14 +188,14 @@ impl Warehouse {
     ///
     /// # Errors
     /// The warehouse's name is not a valid bucket name.
-    pub(crate) fn new_place(&self, uuid: Uuid) -> Result<Place, Error> {
-        Place::new(self.name(), &uuid.to_string())
+    pub(crate) fn default_location(&self, uuid: Uuid) -> Result<Location, Error> {
+        Location::new(self.name(), &uuid.to_string())
     }
 
     /// Returns the default location of a namespace, for clients that choose table locations
     /// themselves. It is a hash and not the namespace's name: a folder of that name may hold a
     /// Delta table, whose vacuum would delete files that it does not know.
-    pub(crate) fn folder(&self, levels: &[String]) -> Result<Place, Error> {
+    pub(crate) fn folder(&self, levels: &[String]) -> Result<Location, Error> {
         let mut hasher = blake3::Hasher::new();
         hasher.update(self.id.as_bytes());
         for level in levels {
@@ -204,7 +204,7 @@ impl Warehouse {
         }
         let mut bytes = [0; 16];
         hasher.finalize_xof().fill(&mut bytes);
-        self.new_place(Builder::from_random_bytes(bytes).into_uuid())
+        self.default_location(Builder::from_random_bytes(bytes).into_uuid())
     }
 }
 

@@ -12,7 +12,7 @@
 use crate::api::CatalogApi;
 use crate::error::Error;
 use crate::files::NewFile;
-use crate::place::Place;
+use crate::location::Location;
 use bytes::Bytes;
 use lakeport_object::{BucketHandle, Exemption, ListObjects, ListVersions};
 use uuid::Uuid;
@@ -54,11 +54,11 @@ impl CatalogApi {
     ///
     /// # Errors
     /// The location is too long.
-    pub(crate) fn arrival(&self, place: &Place, table: Uuid) -> Result<NewFile, Error> {
+    pub(crate) fn arrival(&self, location: &Location, table: Uuid) -> Result<NewFile, Error> {
         Ok(NewFile {
-            place: place.join(&format!("{MARKS}/{table}.{}", self.new_uuid()))?,
+            location: location.join(&format!("{MARKS}/{table}.{}", self.new_uuid()))?,
             text: Bytes::new(),
-            is_packed: false,
+            is_compressed: false,
             sources: None,
             exemption: Exemption::Bookkeeping,
         })
@@ -68,11 +68,15 @@ impl CatalogApi {
     ///
     /// # Errors
     /// The location is too long.
-    pub(crate) fn registration_marker(&self, place: &Place, table: Uuid) -> Result<NewFile, Error> {
+    pub(crate) fn registration_marker(
+        &self,
+        location: &Location,
+        table: Uuid,
+    ) -> Result<NewFile, Error> {
         Ok(NewFile {
-            place: place.join(&format!("{REGISTERED}/{table}.{}", self.new_uuid()))?,
+            location: location.join(&format!("{REGISTERED}/{table}.{}", self.new_uuid()))?,
             text: Bytes::new(),
-            is_packed: false,
+            is_compressed: false,
             sources: None,
             exemption: Exemption::Bookkeeping,
         })
@@ -83,12 +87,13 @@ impl CatalogApi {
     pub(crate) async fn was_registered(
         &self,
         bucket: &BucketHandle,
-        place: &Place,
+        location: &Location,
         table: Uuid,
     ) -> Result<bool, Error> {
-        let request = ListObjects::new(bucket, format!("{}/{REGISTERED}/{table}.", place.key()), 1);
+        let request =
+            ListObjects::new(bucket, format!("{}/{REGISTERED}/{table}.", location.key()), 1);
         let page = self.engine.list_objects(&request).await;
-        let page = page.map_err(|error| Error::of_file(&error, &place.url()))?;
+        let page = page.map_err(|error| Error::of_file(&error, &location.url()))?;
         Ok(!page.objects.is_empty())
     }
 
@@ -97,21 +102,21 @@ impl CatalogApi {
     pub(crate) async fn was_any_registered_after(
         &self,
         bucket: &BucketHandle,
-        place: &Place,
+        location: &Location,
         commit_order: u64,
     ) -> Result<bool, Error> {
         let mut next = Some(Default::default());
         while let Some((key_marker, version_marker)) = next {
             let request = ListVersions {
                 bucket,
-                prefix: format!("{}/{REGISTERED}/", place.key()),
+                prefix: format!("{}/{REGISTERED}/", location.key()),
                 delimiter: String::new(),
                 key_marker,
                 version_marker,
                 max_keys: PAGE,
             };
             let page = self.engine.list_versions(&request).await;
-            let page = page.map_err(|error| Error::of_file(&error, &place.url()))?;
+            let page = page.map_err(|error| Error::of_file(&error, &location.url()))?;
             let mut markers = page.versions.iter().filter(|version| !version.delete_marker);
             if markers.any(|marker| marker.commit_order > commit_order) {
                 return Ok(true);
@@ -125,16 +130,16 @@ impl CatalogApi {
     pub async fn arrivals(
         &self,
         bucket: &BucketHandle,
-        place: &Place,
+        location: &Location,
         table: Uuid,
     ) -> Result<Arrivals, Error> {
-        let folder = format!("{}/{MARKS}/", place.key());
+        let folder = format!("{}/{MARKS}/", location.key());
         let of_table = format!("{folder}{table}.");
         let mut request = ListObjects::new(bucket, folder, PAGE);
         let mut arrivals = Arrivals::default();
         loop {
             let page = self.engine.list_objects(&request).await;
-            let page = page.map_err(|error| Error::of_file(&error, &place.url()))?;
+            let page = page.map_err(|error| Error::of_file(&error, &location.url()))?;
             for object in page.objects {
                 arrivals.note(object.commit_order, object.key.starts_with(&of_table));
             }

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn errors_name_the_field() {
         for (body, named) in
             [("[]", "object"), ("{", "JSON"), (r#"{"a": "1", "a": "2"}"#, "duplicate key")]
         {

@@ -10,7 +10,7 @@
 
 use crate::api::{CatalogApi, Warehouse};
 use crate::error::{Error, Kind};
-use crate::place::Place;
+use crate::location::Location;
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
 use lakeport_gateway::Sealer;
@@ -46,16 +46,22 @@ impl Claims {
     pub(crate) fn claim(
         &self,
         principal: &str,
-        place: &Place,
+        location: &Location,
         now: TimestampMs,
-        chance: Uuid,
+        random: Uuid,
     ) -> Uuid {
         let [.., minute_2, minute_1, minute_0] = (now.0 / MINUTE_MS).to_be_bytes();
-        let [a, b, c, ..] = *chance.as_bytes();
-        self.uuid([minute_2, minute_1, minute_0, a, b, c], principal, place)
+        let [a, b, c, ..] = *random.as_bytes();
+        self.uuid([minute_2, minute_1, minute_0, a, b, c], principal, location)
     }
 
-    fn is_claimed(&self, uuid: Uuid, principal: &str, place: &Place, now: TimestampMs) -> bool {
+    fn is_claimed(
+        &self,
+        uuid: Uuid,
+        principal: &str,
+        location: &Location,
+        now: TimestampMs,
+    ) -> bool {
         let [a, b, c, d, e, f, ..] = *uuid.as_bytes();
         let made = u32::from_be_bytes([0, a, b, c]);
         // The three-byte minute counter wraps every 31 years.
@@ -63,16 +69,16 @@ impl Claims {
         let now = ((now.0 / MINUTE_MS) as u32).wrapping_add(AHEAD_MINUTES);
         let age = now.wrapping_sub(made) & 0x00ff_ffff;
         let is_young = u64::from(age.saturating_sub(AHEAD_MINUTES)) * 60 <= STAGED_FOR.as_secs();
-        is_young && uuid == self.uuid([a, b, c, d, e, f], principal, place)
+        is_young && uuid == self.uuid([a, b, c, d, e, f], principal, location)
     }
 
-    fn uuid(&self, start: [u8; 6], principal: &str, place: &Place) -> Uuid {
+    fn uuid(&self, start: [u8; 6], principal: &str, location: &Location) -> Uuid {
         let key = self.sealer.derive("places of staged tables");
         let mut hasher = blake3::Hasher::new_keyed(key.expose());
         hasher.update(&start);
         hasher.update(&(principal.len() as u64).to_le_bytes());
         hasher.update(principal.as_bytes());
-        hasher.update(place.url().as_bytes());
+        hasher.update(location.url().as_bytes());
         let mut bytes = [0; 16];
         hasher.finalize_xof().fill(&mut bytes);
         bytes[..6].copy_from_slice(&start);
@@ -86,19 +92,19 @@ impl CatalogRequest {
     ///
     /// # Errors
     /// The location holds files that the caller may not access.
-    pub(crate) async fn may_settle(
+    pub(crate) async fn check_new_location(
         &self,
         warehouse: &Warehouse,
-        place: &Place,
+        location: &Location,
         uuid: Option<Uuid>,
     ) -> Result<bool, Error> {
         let (claims, principal) = (&self.api.claims, self.principal());
         let is_claimed =
-            uuid.is_some_and(|id| claims.is_claimed(id, &principal, place, self.api.now()));
-        if is_claimed || self.is_empty(warehouse, place).await? {
+            uuid.is_some_and(|id| claims.is_claimed(id, &principal, location, self.api.now()));
+        if is_claimed || self.is_empty(warehouse, location).await? {
             return Ok(false);
         }
-        self.may_open(place).await?;
+        self.authorize_files(location).await?;
         Ok(true)
     }
 
@@ -112,29 +118,29 @@ impl CatalogRequest {
         &self,
         warehouse: &Warehouse,
         name: &Name<'_>,
-    ) -> Result<Option<(Place, Uuid)>, Error> {
+    ) -> Result<Option<(Location, Uuid)>, Error> {
         let uuid = self.query("staged").map(Uuid::parse_str);
-        let place = self.query("location").map(Place::parse);
-        let (Some(Ok(uuid)), Some(Ok(place))) = (uuid, place) else {
+        let location = self.query("location").map(Location::parse);
+        let (Some(Ok(uuid)), Some(Ok(location))) = (uuid, location) else {
             return Ok(None);
         };
         let (principal, now) = (self.principal(), self.api.now());
-        if !self.api.claims.is_claimed(uuid, &principal, &place, now) {
+        if !self.api.claims.is_claimed(uuid, &principal, &location, now) {
             return Ok(None);
         }
-        place.check_warehouse(warehouse.name())?;
+        location.check_warehouse(warehouse.name())?;
         self.may(A::CreateTable, On::New(warehouse.name(), name)).await?;
-        Ok(Some((place, uuid)))
+        Ok(Some((location, uuid)))
     }
 
     /// Checks that the caller already has the access to the files in `location` that a table there
     /// would grant.
-    pub(crate) async fn may_open(&self, place: &Place) -> Result<(), Error> {
+    pub(crate) async fn authorize_files(&self, location: &Location) -> Result<(), Error> {
         for action in [A::GetObject, A::PutObject, A::DeleteObject] {
-            let may = self.may(action, On::Files(place)).await;
+            let may = self.may(action, On::Files(location)).await;
             may.map_err(|error| match error.kind {
                 Kind::Forbidden => {
-                    let (action, url) = (action.as_str(), place.url());
+                    let (action, url) = (action.as_str(), location.url());
                     let why = format!("a table at {url} would give access to the files already there, and you are not allowed to perform {action} on all of them");
                     Error::new(Kind::Forbidden, why)
                 }
@@ -148,12 +154,12 @@ impl CatalogRequest {
     pub(crate) async fn is_empty(
         &self,
         warehouse: &Warehouse,
-        place: &Place,
+        location: &Location,
     ) -> Result<bool, Error> {
         let bucket = self.api.bucket(warehouse).await?;
-        let request = ListObjects::new(&bucket, format!("{}/", place.key()), 1);
+        let request = ListObjects::new(&bucket, format!("{}/", location.key()), 1);
         let page = self.api.engine.list_objects(&request).await;
-        let page = page.map_err(|error| Error::of_file(&error, &place.url()))?;
+        let page = page.map_err(|error| Error::of_file(&error, &location.url()))?;
         Ok(page.objects.is_empty())
     }
 }
@@ -164,19 +170,19 @@ impl CatalogApi {
     pub(crate) async fn has_versions(
         &self,
         warehouse: &Warehouse,
-        place: &Place,
+        location: &Location,
     ) -> Result<bool, Error> {
         let bucket = self.bucket(warehouse).await?;
         let request = ListVersions {
             bucket: &bucket,
-            prefix: format!("{}/", place.key()),
+            prefix: format!("{}/", location.key()),
             delimiter: String::new(),
             key_marker: String::new(),
             version_marker: String::new(),
             max_keys: 1,
         };
         let page = self.engine.list_versions(&request).await;
-        let page = page.map_err(|error| Error::of_file(&error, &place.url()))?;
+        let page = page.map_err(|error| Error::of_file(&error, &location.url()))?;
         Ok(!page.versions.is_empty())
     }
 }
@@ -187,15 +193,15 @@ mod tests {
     use lakeport_env::SeededRandom;
 
     #[test]
-    fn a_claim_is_for_one_principal_one_place_and_a_day() {
+    fn a_claim_is_for_one_principal_one_location_and_a_day() {
         let random = Arc::new(SeededRandom::new(1));
         let claims =
             Claims::new(&Arc::new(Sealer::new(&lakeport_types::Secret::new([7; 32]), random)));
-        let place = |url| Place::parse(url).unwrap();
+        let location = |url| Location::parse(url).unwrap();
         // This is the last minute before the counter wraps.
         let then = TimestampMs(0x0200_0000 * MINUTE_MS - 1);
         let after = |hours: u64| TimestampMs(then.0 + hours * 60 * MINUTE_MS);
-        let t = place("s3://lake/t");
+        let t = location("s3://lake/t");
         let uuid = claims.claim("anna", &t, then, Uuid::from_u128(u128::MAX / 3));
         assert_eq!(uuid.get_version_num(), 4);
         assert!(claims.is_claimed(uuid, "anna", &t, then));
@@ -206,7 +212,7 @@ mod tests {
         assert!(claims.is_claimed(uuid, "anna", &t, before(1)));
         assert!(!claims.is_claimed(uuid, "anna", &t, before(6)));
         assert!(!claims.is_claimed(uuid, "eve", &t, then));
-        assert!(!claims.is_claimed(uuid, "anna", &place("s3://lake/t2"), then));
+        assert!(!claims.is_claimed(uuid, "anna", &location("s3://lake/t2"), then));
         for bit in 0..128 {
             let other = Uuid::from_u128(uuid.as_u128() ^ 1 << bit);
             assert!(!claims.is_claimed(other, "anna", &t, then), "{bit}");

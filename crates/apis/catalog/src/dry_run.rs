@@ -7,8 +7,8 @@ use crate::api::Warehouse;
 use crate::body::Body;
 use crate::change::{Request, preview};
 use crate::error::Error;
+use crate::location::{Location, key_in};
 use crate::names::check_new;
-use crate::place::{Place, key_in};
 use crate::request::CatalogRequest;
 use crate::rights::On;
 use crate::table_files::Site;
@@ -82,7 +82,7 @@ pub(crate) async fn registered(
 ) -> Result<ControlView, Error> {
     let (view, warehouse, levels) = req.namespace().await?;
     let view = with_namespace(req, view, &warehouse, &levels)?;
-    let changes = registration.judge(&view).await?.changes;
+    let changes = registration.validate(&view).await?.changes;
     if changes.is_empty() {
         return Ok(view);
     }
@@ -103,7 +103,7 @@ pub(crate) async fn check_files(
     let site = Site {
         engine: &req.api.engine,
         bucket: &req.api.bucket(warehouse).await?,
-        place: &Place::parse(table.location())?,
+        place: &Location::parse(table.location())?,
         owner: &warehouse.row.owner,
     };
     let snapshot = table.current_snapshot();

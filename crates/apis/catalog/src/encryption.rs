@@ -7,7 +7,7 @@ use crate::error::{Error, Kind};
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
 use crate::tables::answer::json;
-use crate::tables::judged::change;
+use crate::tables::validated::change;
 use async_trait::async_trait;
 use axum::response::Response;
 use lakeport_metadata::control::{ControlView, PROTECTION};
@@ -24,7 +24,7 @@ const PROPAGATION: Duration = Duration::from_secs(1);
 
 /// `GET /warehouses/{warehouse}/encryption`
 pub(crate) async fn get_warehouse(req: CatalogRequest) -> Result<Response, Error> {
-    Ok(rendered(&warehouse(&req).await?.row.kms_key, ""))
+    Ok(encryption_response(&warehouse(&req).await?.row.kms_key, ""))
 }
 
 /// `PUT /warehouses/{warehouse}/encryption`
@@ -43,7 +43,7 @@ pub(crate) async fn get_table(req: CatalogRequest) -> Result<Response, Error> {
     let (view, warehouse, levels) = req.namespace().await?;
     let name = Name::table(&levels, req.param("table"));
     let row = req.entry(&view, &warehouse, &name, req.action).await?;
-    Ok(rendered(&row.kms_key, &warehouse.row.kms_key))
+    Ok(encryption_response(&row.kms_key, &warehouse.row.kms_key))
 }
 
 /// `PUT …/tables/{table}/encryption`
@@ -81,7 +81,7 @@ async fn set_warehouse(
         decide(&req.api, command).await?;
     }
     propagate(&req.api).await;
-    Ok(rendered(&key, ""))
+    Ok(encryption_response(&key, ""))
 }
 
 async fn set_table(req: &CatalogRequest, key: String) -> Result<Response, Error> {
@@ -96,7 +96,7 @@ async fn set_table(req: &CatalogRequest, key: String) -> Result<Response, Error>
     let changed = req.api.change(&warehouse, &principal, once, &request);
     changed.await?;
     propagate(&req.api).await;
-    Ok(rendered(&key, &warehouse.row.kms_key))
+    Ok(encryption_response(&key, &warehouse.row.kms_key))
 }
 
 struct SetTableKey<'a> {
@@ -108,9 +108,9 @@ struct SetTableKey<'a> {
 
 #[async_trait]
 impl Request for SetTableKey<'_> {
-    type Judged = ();
+    type Validated = ();
 
-    async fn judge(&self, view: &ControlView) -> Result<Plan<()>, Error> {
+    async fn validate(&self, view: &ControlView) -> Result<Plan<()>, Error> {
         let (req, name) = (self.req, &self.name);
         let row = req.entry(view, self.warehouse, name, req.action).await?;
         let is_change = row.kms_key != self.key;
@@ -118,7 +118,7 @@ impl Request for SetTableKey<'_> {
         Ok(Plan {
             files: Vec::new(),
             changes: is_change.then(|| change(name, set)).into_iter().collect(),
-            judged: (),
+            validated: (),
         })
     }
 }
@@ -166,7 +166,7 @@ fn parse(body: &[u8]) -> Result<Sse, Error> {
     }
 }
 
-fn rendered(own: &str, of_warehouse: &str) -> Response {
+fn encryption_response(own: &str, of_warehouse: &str) -> Response {
     let key = [own, of_warehouse].into_iter().find(|key| !key.is_empty());
     let configuration = key.map(|key| object!({ "sseAlgorithm": "aws:kms", "kmsKeyArn": key }));
     json(&object!({

@@ -305,7 +305,7 @@ mod tests {
 
     /// Pins the status of each failed change, because a 4xx lets clients delete their files.
     #[test]
-    fn answers_to_changes() {
+    fn statuses_of_failed_changes() {
         let plane = Plane::Control;
         let reason = "x";
         let check = |error: Error, status, kind, has_retry_after| {
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn who_sends_too_many_invalid_tokens_is_told_to_wait() {
+    fn too_many_invalid_tokens_get_retry_after() {
         let info = RequestInfo { id: RequestId(7), remote: [10, 0, 0, 1].into(), secure: true };
         let retry_after = Duration::from_secs(10);
         let response = unauthenticated(&AuthError::TooMany { retry_after }, &info);
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_that_are_not_possible_now() {
+    fn unavailable_reads_get_503() {
         let error = Error::new(Kind::NotNow, "x");
         assert_eq!(error.response(false).status(), 503);
         assert!(error.response(false).headers().contains_key("retry-after"));

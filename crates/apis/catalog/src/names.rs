@@ -31,12 +31,12 @@ pub(crate) fn check_new<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<
 }
 
 pub fn no_such_namespace(levels: &[String]) -> Error {
-    let message = format!("Namespace does not exist: {}", rendered(levels));
+    let message = format!("Namespace does not exist: {}", dotted(levels));
     Error::new(Kind::NoSuchNamespace, message)
 }
 
 /// Joins levels with dots, for messages.
-pub(crate) fn rendered(levels: &[String]) -> String {
+pub(crate) fn dotted(levels: &[String]) -> String {
     levels.join(".")
 }
 
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_no_path_can_have() {
+    fn dot_segments_are_invalid_names() {
         assert!(check_new(["a.b", "...", ". ", "a/../b", "%2E"]).is_ok());
         for bad in [".", ".."] {
             let refused = check_new(["a", bad]).unwrap_err();

@@ -4,9 +4,9 @@ use crate::api::Warehouse;
 use crate::body::Body;
 use crate::change::{answered, decide};
 use crate::error::{Error, Kind};
+use crate::location::Location;
 use crate::names::{check_new, no_such_namespace};
 use crate::page::Page;
-use crate::place::Place;
 use crate::request::CatalogRequest;
 use crate::rights::On;
 use crate::tables::answer::{empty, json};
@@ -80,9 +80,9 @@ fn parent_of(
 pub(crate) async fn load_namespace(req: CatalogRequest) -> Result<Response, Error> {
     let (warehouse, row) = find(&req).await?;
     let folder = warehouse.folder(&row.levels)?;
-    let mut namespace = rendered(row);
+    let mut namespace = namespace_json(row);
     let properties = &mut namespace["properties"];
-    if properties.get(LOCATION).is_none() && may_fill(&req, &folder).await? {
+    if properties.get(LOCATION).is_none() && can_write_before_create(&req, &folder).await? {
         properties[LOCATION] = folder.url().into();
     }
     Ok(json(&namespace))
@@ -90,11 +90,11 @@ pub(crate) async fn load_namespace(req: CatalogRequest) -> Result<Response, Erro
 
 /// Whether the caller can write a table's files before the table exists, with vended credentials or
 /// with their own permissions. Other callers get access only through an existing table.
-async fn may_fill(req: &CatalogRequest, folder: &Place) -> Result<bool, Error> {
+async fn can_write_before_create(req: &CatalogRequest, folder: &Location) -> Result<bool, Error> {
     if req.api.gateway.may_vend(&req.caller.context()) {
         return Ok(true);
     }
-    match req.may_open(folder).await {
+    match req.authorize_files(folder).await {
         Ok(()) => Ok(true),
         Err(error) if error.kind == Kind::Forbidden => Ok(false),
         Err(error) => Err(error),
@@ -116,7 +116,7 @@ async fn find(req: &CatalogRequest) -> Result<(Warehouse, NamespaceRow), Error> 
     Ok((warehouse, row))
 }
 
-fn rendered(row: NamespaceRow) -> Value {
+fn namespace_json(row: NamespaceRow) -> Value {
     let properties = row.properties.into_iter();
     let properties = properties.map(|p| (p.name, Value::from(p.value)));
     let properties: serde_json::Map<_, _> = properties.collect();
@@ -136,7 +136,7 @@ pub(crate) async fn create_namespace(req: CatalogRequest) -> Result<Response, Er
     if let Some(Outcome::Namespace(row)) =
         answered(&view, warehouse.id, &principal, req.once.as_ref())?
     {
-        return Ok(json(&rendered(row)));
+        return Ok(json(&namespace_json(row)));
     }
     let command = Command::CreateNamespace(CreateNamespace {
         warehouse_id: warehouse.row.warehouse_id,
@@ -145,7 +145,7 @@ pub(crate) async fn create_namespace(req: CatalogRequest) -> Result<Response, Er
         once: req.once.map(|once| once.to_command(&principal)),
     });
     match decide(&req.api, command).await? {
-        Outcome::Namespace(row) => Ok(json(&rendered(row))),
+        Outcome::Namespace(row) => Ok(json(&namespace_json(row))),
         other => Err(Error::unexpected(&other)),
     }
 }
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_became_of_properties() {
+    fn summary_lists_updated_removed_and_missing() {
         let property = |name: &str| Property { name: name.into(), value: "x".into() };
         let before = [property("a"), property("b")];
         let unset = ["b".to_owned(), "c".to_owned()].into();

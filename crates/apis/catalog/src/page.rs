@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_list_that_breaks_off_never_looks_whole() {
+    async fn a_truncated_list_is_an_error() {
         let items = Box::new(|after: Option<&str>, max| match after {
             None => numbers(PAGE_MAX)(None, max),
             Some(_) => Err(ReadError::Corrupt { what: "entry", key: Vec::new() }),

@@ -5,7 +5,7 @@
 
 use crate::api::{Warehouse, id_of};
 use crate::error::{Error, Kind};
-use crate::place::Place;
+use crate::location::Location;
 use crate::request::CatalogRequest;
 use lakeport_gateway::{Context, Resource};
 use lakeport_iam::Action;
@@ -22,9 +22,9 @@ pub enum On<'a> {
     /// All objects of a bucket.
     Objects(&'a str),
     /// All objects below a location.
-    Files(&'a Place),
+    Files(&'a Location),
     /// One object.
-    File(&'a Place),
+    File(&'a Location),
     /// The list of warehouses.
     Warehouses,
     /// A warehouse, whether or not it exists.
@@ -142,10 +142,11 @@ impl CatalogRequest {
         let resource = match on {
             On::Bucket(name) => Resource::Bucket(name.to_owned()),
             On::Objects(name) => Resource::folder(name, ""),
-            On::Files(place) => Resource::folder(place.bucket(), place.key()),
-            On::File(place) => {
-                Resource::Object { bucket: place.bucket().to_owned(), key: place.key().to_owned() }
-            }
+            On::Files(location) => Resource::folder(location.bucket(), location.key()),
+            On::File(location) => Resource::Object {
+                bucket: location.bucket().to_owned(),
+                key: location.key().to_owned(),
+            },
             On::Warehouses => Resource::Warehouses,
             On::Warehouse(name) => Resource::Warehouse(name.to_owned()),
             On::Namespace(warehouse, levels) => {

@@ -123,7 +123,7 @@ impl Mounts {
                     let method = request.method().clone();
                     let req = CatalogRequest::read(served, caller, action, &route, request).await;
                     let answer = match req {
-                        Ok(req) if is_change(&method) => to_its_end(keyed(req, work)).await,
+                        Ok(req) if is_change(&method) => run_to_completion(keyed(req, work)).await,
                         Ok(req) => work(req).await,
                         Err(error) => Err(error),
                     };
@@ -153,29 +153,29 @@ impl Mounts {
         let half_bytes = api.body_bytes.div_ceil(2).max(2 * body_max);
         let half = || Arc::new(Semaphore::new(half_bytes / BODY_PAGE));
         let rooms = [half(), half()];
-        let with_room =
-            from_fn(move |request, next| with_room(rooms.clone(), body_max, request, next));
-        let nothing_here = move |request: Request<Body>| nothing_here(base, request);
+        let limit_body_memory =
+            from_fn(move |request, next| limit_body_memory(rooms.clone(), body_max, request, next));
+        let no_such_route = move |request: Request<Body>| no_such_route(base, request);
         router
-            .layer(with_room)
+            .layer(limit_body_memory)
             // These routes are merged after the layer, so that anonymous callers use none of that
             // memory.
             .merge(others.method_not_allowed_fallback(wrong_method))
-            .route(base, any(nothing_here))
-            .route(&format!("{base}/{{*rest}}"), any(nothing_here))
+            .route(base, any(no_such_route))
+            .route(&format!("{base}/{{*rest}}"), any(no_such_route))
     }
 }
 
 /// Admits a request when there is memory for its body. An oversized request is rejected before its
 /// signature is checked, because that would require reading the body.
-async fn with_room(
+async fn limit_body_memory(
     [with_token, signed]: [Arc<Semaphore>; 2],
     body_max: usize,
     request: Request<Body>,
     next: Next,
 ) -> Response {
     if request.body().size_hint().lower() > body_max as u64 {
-        return elsewhere(&Error::too_large(body_max), request.method());
+        return error_response(&Error::too_large(body_max), request.method());
     }
     let announced = request.body().size_hint().upper();
     let bytes = announced.and_then(|n| usize::try_from(n).ok());
@@ -190,7 +190,7 @@ async fn with_room(
         Ok(Ok(_room)) => next.run(request).await,
         Ok(Err(_)) | Err(_) => {
             let error = Error::new(Kind::NotNow, "too many large requests, try again");
-            elsewhere(&error, request.method())
+            error_response(&error, request.method())
         }
     }
 }
@@ -207,7 +207,7 @@ async fn keyed(req: CatalogRequest, work: Work) -> Result<Response, Error> {
 
 /// Runs a change in its own task, so that it completes even if the client disconnects. Cancelling
 /// it between the file write and the pointer swap would leave an orphan file.
-async fn to_its_end(
+async fn run_to_completion(
     work: impl Future<Output = Result<Response, Error>> + Send + 'static,
 ) -> Result<Response, Error> {
     let work = tokio::spawn(lakeport_gateway::audit::propagate(work).in_current_span());
@@ -223,19 +223,19 @@ async fn to_its_end(
 
 async fn wrong_method(request: Request<Body>) -> Response {
     let message = format!("{} is not available at this path", request.method());
-    elsewhere(&Error::new(Kind::WrongMethod, message), request.method())
+    error_response(&Error::new(Kind::WrongMethod, message), request.method())
 }
 
-async fn nothing_here(base: &'static str, request: Request<Body>) -> Response {
+async fn no_such_route(base: &'static str, request: Request<Body>) -> Response {
     let path = request.uri().path();
     let message = format!(
         "there is no endpoint {path}: paths begin with {base}/v1/ and the prefix that GET {base}/v1/config \
          returns. Check the client's catalog properties `uri` and `warehouse`"
     );
-    elsewhere(&Error::new(Kind::NoSuchRoute, message), request.method())
+    error_response(&Error::new(Kind::NoSuchRoute, message), request.method())
 }
 
-fn elsewhere(error: &Error, method: &Method) -> Response {
+fn error_response(error: &Error, method: &Method) -> Response {
     let observed = Observed::begin("other");
     let answer = error.response(is_change(method));
     observed.end(answer.status());

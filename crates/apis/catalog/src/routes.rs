@@ -41,7 +41,7 @@ pub fn routes(api: &Arc<CatalogApi>, extend: impl FnOnce(Mounts) -> Mounts) -> R
     let mounts = Mounts::new(api, CATALOG);
     let mounts = views(tables(namespaces(mounts)));
     let tokens = tokens::route(Arc::clone(&api.gateway));
-    let warehouses = unsupported(extend(ours(mounts))).finish(api, tokens);
+    let warehouses = unsupported(extend(extensions(mounts))).finish(api, tokens);
     warehouses.merge(shares::routes(api))
 }
 
@@ -117,7 +117,7 @@ const UNDROP: &str = "/{prefix}/dropped-tables/{uuid}/undrop";
 
 /// Adds the configuration endpoint and Lakeport's extensions, none of which are advertised.
 #[rustfmt::skip]
-fn ours(mounts: Mounts) -> Mounts {
+fn extensions(mounts: Mounts) -> Mounts {
     mounts
         .on(M::GET, "/config", A::GetConfig, "config", get_config)
         .on(M::GET, WAREHOUSES, A::ListWarehouses, "list_warehouses", list_warehouses)

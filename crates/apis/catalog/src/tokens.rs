@@ -21,10 +21,10 @@ const FORM_TIME_MAX: Duration = Duration::from_secs(10);
 /// `POST /oauth/tokens`, which needs no prior authentication.
 pub(crate) fn route(gateway: Arc<Gateway>) -> Router {
     let path = format!("{BASE}/v1/oauth/tokens");
-    Router::new().route(&path, post(give)).with_state(gateway)
+    Router::new().route(&path, post(issue_token)).with_state(gateway)
 }
 
-async fn give(State(gateway): State<Arc<Gateway>>, request: Request<Body>) -> Response {
+async fn issue_token(State(gateway): State<Arc<Gateway>>, request: Request<Body>) -> Response {
     let observed = Observed::begin("token");
     let answer = answer(&gateway, request).await;
     observed.end(answer.status());

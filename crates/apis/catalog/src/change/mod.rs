@@ -39,11 +39,11 @@ const FILES_AT_ONCE: usize = 8;
 #[async_trait]
 pub(crate) trait Request: Send + Sync {
     /// The result of validation that the caller needs after the commit.
-    type Judged: Send;
+    type Validated: Send;
 
     /// Validates the request against `view` and plans the change. After a lost race it is called
     /// again with a newer view.
-    async fn judge(&self, view: &ControlView) -> Result<Plan<Self::Judged>, Error>;
+    async fn validate(&self, view: &ControlView) -> Result<Plan<Self::Validated>, Error>;
 
     /// The table lock that it holds, which is taken again after a lost race.
     fn commit_lock(&self) -> Option<&CommitLock> {
@@ -57,7 +57,7 @@ pub(crate) struct Plan<T> {
     pub(crate) files: Vec<NewFile>,
     /// These are applied atomically. The list is empty if the request changes nothing.
     pub(crate) changes: Vec<EntryChange>,
-    pub(crate) judged: T,
+    pub(crate) validated: T,
 }
 
 /// The outcome of a successful change.
@@ -87,7 +87,7 @@ impl CatalogApi {
         principal: &str,
         once: Option<&OnceKey>,
         request: &R,
-    ) -> Result<Changed<R::Judged>, Error> {
+    ) -> Result<Changed<R::Validated>, Error> {
         let mut gone: Option<Error> = None;
         for _ in 0..ATTEMPTS_MAX {
             let view = self.view().await?;
@@ -95,7 +95,7 @@ impl CatalogApi {
                 observe::change("repeated");
                 return once::entries_of(answer).map(Changed::Before);
             }
-            let plan = match request.judge(&view).await {
+            let plan = match request.validate(&view).await {
                 Ok(plan) => plan,
                 // A concurrent commit may have deleted the previous metadata file. If the same file
                 // is missing twice, the pointer still refers to it and the file is lost.
@@ -110,7 +110,7 @@ impl CatalogApi {
             };
             if plan.changes.is_empty() {
                 observe::change("unchanged");
-                return Ok(Changed::Unchanged(plan.judged));
+                return Ok(Changed::Unchanged(plan.validated));
             }
             let bucket = self.bucket(warehouse).await?;
             let written = self.write_all(&bucket, plan.files, principal).await?;
@@ -129,7 +129,7 @@ impl CatalogApi {
                 }
                 Proposed::Done(done) => {
                     observe::change("applied");
-                    return Ok(Changed::Now(plan.judged, done.entries));
+                    return Ok(Changed::Now(plan.validated, done.entries));
                 }
                 Proposed::Lost => {
                     self.files.discard(&bucket, written, principal).await;

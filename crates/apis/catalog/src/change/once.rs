@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn refusals_are_given_again_for_a_while() {
+    async fn refusals_are_replayed_until_they_expire() {
         let clock = Arc::new(ManualClock::at(TimestampMs(1)));
         let answers = KeyedAnswers::new(clock.clone());
         let once = OnceKey::parse(KEY, &[b"a"]).unwrap();

@@ -56,7 +56,7 @@ impl CatalogApi {
                 }
                 // The retry may have been refused because the first attempt was applied.
                 (Ok(Outcome::Refused(_)), true) => {
-                    return self.look_whether_done(warehouse, &command).await;
+                    return self.check_if_applied(warehouse, &command).await;
                 }
                 (Ok(other), _) => return Proposed::Unknown(Error::unexpected(&other)),
                 (Err(error), false) if is_surely_not_proposed(&error) => {
@@ -64,7 +64,7 @@ impl CatalogApi {
                 }
                 (Err(error), _) => {
                     is_unknown = true;
-                    if !is_worth_asking_again(&error) || started.elapsed() > SETTLE_TIME_MAX {
+                    if !is_retryable(&error) || started.elapsed() > SETTLE_TIME_MAX {
                         tracing::warn!(%error, "the outcome of a change is unknown");
                         return unknown();
                     }
@@ -76,7 +76,7 @@ impl CatalogApi {
 
     /// Checks whether the catalog shows the command's result. If it does not, the outcome stays
     /// unknown, because later commits may have replaced the result.
-    async fn look_whether_done(&self, warehouse: &Warehouse, command: &ChangeEntries) -> Proposed {
+    async fn check_if_applied(&self, warehouse: &Warehouse, command: &ChangeEntries) -> Proposed {
         let metadata = self.gateway.metadata();
         let Ok(view) = metadata.control(Freshness::Linearizable).await else {
             return unknown();
@@ -169,7 +169,7 @@ fn is_surely_not_proposed(error: &MetadataError) -> bool {
     )
 }
 
-fn is_worth_asking_again(error: &MetadataError) -> bool {
+fn is_retryable(error: &MetadataError) -> bool {
     let class = error.class();
     matches!(class, ErrorClass::OutcomeUnknown | ErrorClass::Unavailable)
 }

@@ -6,7 +6,7 @@
 
 use crate::api::CatalogApi;
 use crate::error::{Error, Kind};
-use crate::names::{no_such_namespace, rendered};
+use crate::names::{dotted, no_such_namespace};
 use crate::rights::Name;
 use crate::tables::location_taken;
 use lakeport_metadata::control::ControlView;
@@ -74,7 +74,7 @@ fn of_command(why: &Refused, command: &Command) -> Error {
         Command::RemoveNamespace(remove) => &remove.levels[..],
         _ => return refusal(why),
     };
-    let name = rendered(levels);
+    let name = dotted(levels);
     match why.reason() {
         Reason::NoSuchNamespace => no_such_namespace(levels),
         Reason::NamespaceExists => {

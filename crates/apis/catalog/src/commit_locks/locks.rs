@@ -22,13 +22,13 @@ impl Locks {
 
     /// Locks all the given keys. Stripes are always taken in ascending order, which prevents
     /// deadlocks. Cancel safe.
-    pub(crate) async fn lock<T: Hash>(&self, things: &[T]) -> Vec<OwnedMutexGuard<()>> {
+    pub(crate) async fn lock<T: Hash>(&self, keys: &[T]) -> Vec<OwnedMutexGuard<()>> {
         let n = self.stripes.len() as u64;
-        let stripe_of = |thing: &T| {
-            let hash = self.hasher.hash_one(thing);
+        let stripe_of = |key: &T| {
+            let hash = self.hasher.hash_one(key);
             usize::try_from(hash % n).unwrap_or(0)
         };
-        let stripes: BTreeSet<usize> = things.iter().map(stripe_of).collect();
+        let stripes: BTreeSet<usize> = keys.iter().map(stripe_of).collect();
         let mut guards = Vec::with_capacity(stripes.len());
         for stripe in stripes {
             let stripe = Arc::clone(&self.stripes[stripe]);
@@ -44,7 +44,7 @@ mod tests {
     use futures::FutureExt;
 
     #[tokio::test]
-    async fn the_same_thing_twice_is_one_lock() {
+    async fn a_repeated_key_takes_one_lock() {
         let locks = Locks::new();
         let guards = locks.lock(&["a", "a"]).await;
         assert_eq!(guards.len(), 1);
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn nobody_waits_for_ever() {
+    async fn overlapping_locks_do_not_deadlock() {
         let locks = Arc::new(Locks::new());
         let tasks = (0..8_usize).map(|n| {
             let locks = Arc::clone(&locks);

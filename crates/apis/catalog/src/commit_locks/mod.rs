@@ -5,16 +5,16 @@
 //! than the others, so it could starve writers on other nodes. The control leader therefore keeps a
 //! cluster-wide lock table. While it is unreachable, commits race.
 
-mod keeper;
+mod lock_table;
 mod locks;
 
-pub use keeper::CommitLockService;
+pub use lock_table::CommitLockService;
 pub(crate) use locks::Locks;
 
-use keeper::{Keeper, Lent, TABLES_MAX};
 use lakeport_env::Mutant;
 use lakeport_rpc::Peers;
 use lakeport_types::NodeId;
+use lock_table::{ClusterLock, LockTable, TABLES_MAX};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::OwnedMutexGuard;
@@ -32,14 +32,14 @@ pub(crate) struct CommitLocks {
     /// Local locks, so that only one request for each table waits for the cluster-wide lock.
     here: Locks,
     /// The cluster-wide locks, which are used while this node is the leader.
-    keeper: Arc<Keeper>,
+    lock_table: Arc<LockTable>,
     neighbours: Option<Neighbours>,
 }
 
 /// A commit lock, which is released on drop.
 pub(crate) struct CommitLock {
     tables: Vec<u64>,
-    among_nodes: Mutex<Option<Lent>>,
+    cluster_lock: Mutex<Option<ClusterLock>>,
     _here: Vec<OwnedMutexGuard<()>>,
 }
 
@@ -48,13 +48,13 @@ impl CommitLocks {
     pub(crate) fn new(neighbours: Option<Neighbours>) -> Self {
         Self {
             here: Locks::new(),
-            keeper: Keeper::new(neighbours.as_ref().map(|n| Arc::clone(&n.peers))),
+            lock_table: LockTable::new(neighbours.as_ref().map(|n| Arc::clone(&n.peers))),
             neighbours,
         }
     }
 
     pub(crate) fn service(&self) -> CommitLockService {
-        CommitLockService(Arc::clone(&self.keeper))
+        CommitLockService(Arc::clone(&self.lock_table))
     }
 
     /// Locks tables or views of a warehouse. The wait for the cluster-wide lock is limited to a few
@@ -62,25 +62,29 @@ impl CommitLocks {
     pub(crate) async fn take(&self, warehouse: Uuid, names: &[(&[String], &str)]) -> CommitLock {
         let tables: Vec<u64> = names.iter().map(|name| digest(warehouse, *name)).collect();
         let here = self.here.lock(&tables).await;
-        CommitLock { among_nodes: Mutex::new(self.among_nodes(&tables).await), tables, _here: here }
+        CommitLock {
+            cluster_lock: Mutex::new(self.cluster_lock(&tables).await),
+            tables,
+            _here: here,
+        }
     }
 
     /// Queues for the cluster's lock again. A commit that lost a race did not get it in time, or
     /// got it from a former leader, and without it would keep losing to shorter commits.
     pub(crate) async fn retake(&self, commit_lock: &CommitLock) {
-        *commit_lock.among_nodes.lock() = None;
-        let lock = self.among_nodes(&commit_lock.tables).await;
-        *commit_lock.among_nodes.lock() = lock;
+        *commit_lock.cluster_lock.lock() = None;
+        let lock = self.cluster_lock(&commit_lock.tables).await;
+        *commit_lock.cluster_lock.lock() = lock;
     }
 
-    async fn among_nodes(&self, tables: &[u64]) -> Option<Lent> {
+    async fn cluster_lock(&self, tables: &[u64]) -> Option<ClusterLock> {
         // With locks, these injected faults would hardly ever show, because they need a race.
         let is_race = Mutant::UnjudgedPointer.is_on() || Mutant::TornTransactions.is_on();
         let neighbours = self.neighbours.as_ref().filter(|_| !is_race);
         match neighbours {
             Some(neighbours) if tables.len() <= TABLES_MAX => match (neighbours.leader)() {
-                Some(leader) if leader == neighbours.node => self.keeper.take(tables).await,
-                Some(leader) => keeper::ask(&neighbours.peers, leader, tables).await,
+                Some(leader) if leader == neighbours.node => self.lock_table.take(tables).await,
+                Some(leader) => lock_table::ask(&neighbours.peers, leader, tables).await,
                 None => None,
             },
             _ => None,

@@ -2,7 +2,7 @@
 
 use super::NewFile;
 use crate::error::Error;
-use crate::place::Place;
+use crate::location::Location;
 use futures::future::try_join_all;
 use lakeport_object::{BucketHandle, EncryptionMode, Engine, GetRequest, SourceEncryption, Sse};
 use lakeport_types::{ErrorClass, HasClass, ObjectKey};
@@ -17,8 +17,8 @@ pub(super) async fn of_new_file(
     bucket: &BucketHandle,
     file: &NewFile,
 ) -> Result<Option<Sse>, Error> {
-    let failed = |error: lakeport_object::Error| Error::of_file(&error, &file.place.url());
-    let (key, mut source) = (file.place.key(), SourceEncryption::default());
+    let failed = |error: lakeport_object::Error| Error::of_file(&error, &file.location.url());
+    let (key, mut source) = (file.location.key(), SourceEncryption::default());
     let Some(urls) = &file.sources else {
         let sse = engine.bookkeeping_encryption(bucket, key, &source).await;
         return sse.map_err(failed);
@@ -43,9 +43,9 @@ async fn stored(
     bucket: &BucketHandle,
     url: &str,
 ) -> Result<Option<Sse>, lakeport_object::Error> {
-    let place = Place::parse(url).ok();
-    let place = place.filter(|place| place.bucket() == bucket.name.as_str());
-    let Some(key) = place.and_then(|place| ObjectKey::new(place.key()).ok()) else {
+    let location = Location::parse(url).ok();
+    let location = location.filter(|location| location.bucket() == bucket.name.as_str());
+    let Some(key) = location.and_then(|location| ObjectKey::new(location.key()).ok()) else {
         return Ok(None);
     };
     let encryption = match engine.head(&GetRequest::new(bucket, key)).await {

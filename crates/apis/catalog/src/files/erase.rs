@@ -60,10 +60,11 @@ impl Eraser<'_> {
         self,
         folder: &str,
         own: RangeInclusive<u64>,
-        goes: Filter<'_>,
+        should_delete: Filter<'_>,
     ) -> Result<Erased, Error> {
-        let goes = |version: &ObjectInfo| goes(version) && !self.engine.is_locked(version);
-        self.erase(format!("{folder}/"), None, PAGE, Choice::new(own, &goes)).await
+        let should_delete =
+            |version: &ObjectInfo| should_delete(version) && !self.engine.is_locked(version);
+        self.erase(format!("{folder}/"), None, PAGE, Choice::new(own, &should_delete)).await
     }
 
     /// Permanently deletes the versions of one file whose commit order is in `own`. Returns how
@@ -104,7 +105,7 @@ impl Eraser<'_> {
             // A key sorts before all longer keys that start with it.
             let is_over = !page.versions.iter().all(is_wanted);
             for version in page.versions.iter().filter(|version| is_wanted(version)) {
-                choice.see(version);
+                choice.visit(version);
             }
             let next = page.next.filter(|_| !is_over);
             if next.is_none() {
@@ -158,7 +159,7 @@ pub fn this_very(object: &ObjectInfo) -> Option<DeleteItem> {
 /// Selects the versions to delete. They must arrive in listing order: by key, and newest first.
 struct Choice<'a> {
     own: RangeInclusive<u64>,
-    goes: Filter<'a>,
+    should_delete: Filter<'a>,
     chosen: Vec<DeleteItem>,
     key: String,
     /// The delete markers of the current key. They are kept if they hide a version that is kept,
@@ -167,16 +168,16 @@ struct Choice<'a> {
 }
 
 impl<'a> Choice<'a> {
-    fn new(own: RangeInclusive<u64>, goes: Filter<'a>) -> Self {
-        Self { own, goes, chosen: Vec::new(), key: String::new(), markers: Vec::new() }
+    fn new(own: RangeInclusive<u64>, should_delete: Filter<'a>) -> Self {
+        Self { own, should_delete, chosen: Vec::new(), key: String::new(), markers: Vec::new() }
     }
 
-    fn see(&mut self, version: &ObjectInfo) {
+    fn visit(&mut self, version: &ObjectInfo) {
         if version.key != self.key {
             self.end_key();
             self.key.clone_from(&version.key);
         }
-        if version.commit_order < *self.own.start() || !(self.goes)(version) {
+        if version.commit_order < *self.own.start() || !(self.should_delete)(version) {
             self.markers.clear();
         } else if self.own.contains(&version.commit_order) {
             match version.delete_marker {
@@ -232,7 +233,7 @@ mod tests {
     fn check(versions: &[ObjectInfo], expected: &[&str]) {
         let mut choice = Choice::new(3..=7, &|version| version.key != "spared");
         for version in versions {
-            choice.see(version);
+            choice.visit(version);
         }
         choice.end_key();
         let chosen = choice.take().into_iter();
@@ -241,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes() {
+    fn selects_versions_in_the_commit_range() {
         check(&[], &[]);
         check(&[version("a", 9), version("a", 5)], &["5"]);
         check(&[version("a", 7), version("b", 3), version("c", 2)], &["7", "3"]);
@@ -251,7 +252,7 @@ mod tests {
 
     /// An object that was deleted earlier must not reappear.
     #[test]
-    fn markers_that_hide_what_stays() {
+    fn keeps_markers_that_hide_kept_versions() {
         let older = version("a", 2);
         check(&[marker("a", 6), version("a", 5), older.clone()], &["5"]);
         check(&[marker("a", 6), older, marker("b", 4)], &["4"]);

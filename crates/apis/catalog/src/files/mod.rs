@@ -7,8 +7,8 @@
 mod again;
 mod encryption;
 mod erase;
+mod gzip;
 mod name;
-mod packing;
 mod workers;
 
 pub(crate) use again::again_if_gone;
@@ -17,7 +17,7 @@ pub(crate) use name::next_name;
 pub(crate) use workers::Workers;
 
 use crate::error::{Error, Kind};
-use crate::place::Place;
+use crate::location::Location;
 use bytes::Bytes;
 use lakeport_iceberg_format::{METADATA_BYTES_MAX, TableMetadata, ViewMetadata};
 use lakeport_object::{
@@ -82,9 +82,9 @@ pub(crate) struct MetadataFiles {
 
 #[derive(Clone, Debug)]
 pub(crate) struct NewFile {
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     pub(crate) text: Bytes,
-    pub(crate) is_packed: bool,
+    pub(crate) is_compressed: bool,
     pub(crate) exemption: Exemption,
     /// The files whose encryption it takes, the oldest first. `None` for a marker or a record of
     /// the catalog's own work.
@@ -104,13 +104,13 @@ impl NewFile {
 
 /// A written file, which must be deleted if its change is not committed.
 pub(crate) struct Written {
-    place: Place,
+    location: Location,
     version_id: Option<String>,
 }
 
 impl Written {
-    pub(crate) fn new(place: Place, version_id: String) -> Self {
-        Self { place, version_id: Some(version_id).filter(|id| !id.is_empty()) }
+    pub(crate) fn new(location: Location, version_id: String) -> Self {
+        Self { location, version_id: Some(version_id).filter(|id| !id.is_empty()) }
     }
 }
 
@@ -219,8 +219,8 @@ impl MetadataFiles {
         file: &str,
         parse: fn(&[u8]) -> Result<T, lakeport_iceberg_format::Error>,
     ) -> Result<Arc<Loaded<T>>, Error> {
-        let place = Place::parse(file)?;
-        let key = ObjectKey::new(place.key());
+        let location = Location::parse(file)?;
+        let key = ObjectKey::new(location.key());
         let key = key.map_err(|error| Error::invalid(format!("{file}: {error}")))?;
         let failed = |error: lakeport_object::Error| Error::of_file(&error, file);
         let answer = self.engine.get(&GetRequest::new(bucket, key)).await;
@@ -231,11 +231,11 @@ impl MetadataFiles {
         let bytes = body.collect(METADATA_BYTES_MAX as u64).await.map_err(failed)?;
         count_read("store");
         // The decompressed size is not known in advance. Metadata compresses to about a tenth.
-        let is_packed = packing::is_packed(&bytes);
-        let text_bytes = bytes.len() * if is_packed { 10 } else { 1 };
+        let is_compressed = gzip::is_compressed(&bytes);
+        let text_bytes = bytes.len() * if is_compressed { 10 } else { 1 };
         let read = move || -> Result<Loaded<T>, Error> {
-            let json = match is_packed {
-                true => packing::unpack(&bytes)?.into(),
+            let json = match is_compressed {
+                true => gzip::decompress(&bytes)?.into(),
                 false => bytes,
             };
             let metadata = parse(&json)?;
@@ -259,18 +259,18 @@ impl MetadataFiles {
         file: &NewFile,
         owner: &str,
     ) -> Result<Written, Error> {
-        let url = file.place.url();
-        let body = match file.is_packed {
+        let url = file.location.url();
+        let body = match file.is_compressed {
             false => file.text.clone(),
             true => {
                 let text = file.text.clone();
-                let pack = move || packing::pack(&text);
-                let packed = self.workers.run(file.text.len(), pack).await?;
+                let compress = move || gzip::compress(&text);
+                let compressed = self.workers.run(file.text.len(), compress).await?;
                 let failed = |_| Error::new(Kind::Internal, "the metadata can't be compressed");
-                packed.map_err(failed)?.into()
+                compressed.map_err(failed)?.into()
             }
         };
-        let key = ObjectKey::new(file.place.key());
+        let key = ObjectKey::new(file.location.key());
         let key = key.map_err(|error| Error::invalid(format!("{url}: {error}")))?;
         let mut request = PutRequest::new(bucket, key, owner, Some(body.len() as u64));
         request.meta.headers = vec![("content-type".into(), "application/json".into())];
@@ -282,29 +282,34 @@ impl MetadataFiles {
             Err(error) => {
                 if error.class() == ErrorClass::OutcomeUnknown {
                     // The file may exist, and nothing will ever reference it.
-                    self.delete_places(bucket, from_ref(&file.place), owner).await;
+                    self.delete_files(bucket, from_ref(&file.location), owner).await;
                 }
                 return Err(Error::of_file(&error, &url));
             }
         };
-        Ok(Written::new(file.place.clone(), committed.version_id))
+        Ok(Written::new(file.location.clone(), committed.version_id))
     }
 
     /// Deletes the files of a change that was definitely not committed. Failures are only logged,
     /// because a leftover file merely takes space.
     pub(crate) async fn discard(&self, bucket: &BucketHandle, files: Vec<Written>, owner: &str) {
         let items = files.into_iter().filter_map(|file| {
-            Some(DeleteItem::new(ObjectKey::new(file.place.key()).ok()?, file.version_id))
+            Some(DeleteItem::new(ObjectKey::new(file.location.key()).ok()?, file.version_id))
         });
         self.delete(bucket, items.collect(), owner).await;
     }
 
     /// Deletes files with all their versions, such as metadata files that have expired from a
     /// table's log.
-    pub(crate) async fn delete_places(&self, bucket: &BucketHandle, files: &[Place], owner: &str) {
-        let items = files
-            .iter()
-            .filter_map(|place| Some(DeleteItem::new(ObjectKey::new(place.key()).ok()?, None)));
+    pub(crate) async fn delete_files(
+        &self,
+        bucket: &BucketHandle,
+        files: &[Location],
+        owner: &str,
+    ) {
+        let items = files.iter().filter_map(|location| {
+            Some(DeleteItem::new(ObjectKey::new(location.key()).ok()?, None))
+        });
         self.delete(bucket, items.collect(), owner).await;
     }
 

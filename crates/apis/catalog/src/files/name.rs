@@ -4,10 +4,10 @@ use uuid::Uuid;
 
 /// Returns the name that follows `current`, in the conventional form `00002-UUID.metadata.json`.
 /// All clients decompress a file whose name ends in `.gz.metadata.json`.
-pub(crate) fn next_name(current: Option<&str>, uuid: Uuid, is_packed: bool) -> String {
+pub(crate) fn next_name(current: Option<&str>, uuid: Uuid, is_compressed: bool) -> String {
     let number = current.and_then(number_of).map_or(0, |n| n.saturating_add(1));
-    let packed = if is_packed { ".gz" } else { "" };
-    format!("{number:05}-{uuid}{packed}.metadata.json")
+    let compressed = if is_compressed { ".gz" } else { "" };
+    format!("{number:05}-{uuid}{compressed}.metadata.json")
 }
 
 /// Parses the version number from names such as `00003-….metadata.json` and `v3.metadata.json`.
@@ -39,7 +39,7 @@ mod tests {
         check(Some("s3://w/t/metadata/table.json"), "00000");
         check(Some("s3://w/t/12345678-1234-1234-1234-123456789abc.json"), "00000");
         check(Some("s3://w/t/metadata/99999999999999.json"), "00000");
-        let packed = next_name(None, uuid, true);
-        assert_eq!(packed, format!("00000-{uuid}.gz.metadata.json"));
+        let compressed = next_name(None, uuid, true);
+        assert_eq!(compressed, format!("00000-{uuid}.gz.metadata.json"));
     }
 }

@@ -8,10 +8,10 @@ const PAGE: usize = 4 * 1024;
 
 /// Smaller metadata is processed inline. That takes a millisecond or less, and moving it to another
 /// thread would cost as much.
-const IN_PLACE_BYTES: usize = 128 * 1024;
+const INLINE_BYTES: usize = 128 * 1024;
 
 /// How long a request waits for permits.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Processes large metadata on blocking threads, within a memory budget.
 pub(crate) struct Workers {
@@ -38,13 +38,13 @@ impl Workers {
         text_bytes: usize,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        if text_bytes < IN_PLACE_BYTES {
+        if text_bytes < INLINE_BYTES {
             return Ok(work());
         }
         let pages = text_bytes.div_ceil(PAGE).min(self.n_pages);
         let pages = u32::try_from(pages).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.pages).acquire_many_owned(pages);
-        let Ok(Ok(room)) = tokio::time::timeout(PATIENCE, room).await else {
+        let Ok(Ok(room)) = tokio::time::timeout(PERMIT_TIMEOUT, room).await else {
             let message = "the server is busy processing metadata, try again";
             return Err(Error::new(Kind::NotNow, message));
         };
@@ -67,15 +67,15 @@ mod tests {
     const TEXT_BYTES_MAX: usize = 128 * 1024 * 1024;
 
     #[tokio::test(start_paused = true)]
-    async fn no_more_than_there_is_room_for() {
+    async fn work_is_limited_by_the_memory_budget() {
         let workers = Arc::new(Workers::new(TEXT_BYTES_MAX as u64));
         assert_eq!(workers.run(0, || 1).await, Ok(1));
         assert_eq!(workers.run(usize::MAX, || 2).await, Ok(2));
         let all = TEXT_BYTES_MAX / PAGE;
         let taken = workers.pages.acquire_many(u32::try_from(all).unwrap()).await;
-        let refused = workers.run(IN_PLACE_BYTES, || 3).await;
+        let refused = workers.run(INLINE_BYTES, || 3).await;
         assert_eq!(refused.unwrap_err().kind, Kind::NotNow);
         drop(taken);
-        assert_eq!(workers.run(IN_PLACE_BYTES, || 4).await, Ok(4));
+        assert_eq!(workers.run(INLINE_BYTES, || 4).await, Ok(4));
     }
 }

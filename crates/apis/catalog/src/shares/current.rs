@@ -12,7 +12,7 @@ use super::metadata_file;
 use crate::api::{CatalogApi, Warehouse};
 use crate::error::{Error, Kind};
 use crate::files::Eraser;
-use crate::place::{Place, key_in};
+use crate::location::{Location, key_in};
 use crate::table_files::{MANIFESTS_MAX, Site, fingerprint, if_readable, name_of, on_own_thread};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -56,7 +56,7 @@ const KEPT: Duration = SESSION_TTL.saturating_add(Duration::from_hours(2));
 pub(crate) struct Served {
     /// The folder of the manifest copies. `copies` has their names, and is empty if no manifest has
     /// deleted entries.
-    folder: Place,
+    folder: Location,
     copies: Vec<String>,
     /// Fingerprints of all keys, sorted.
     files: Vec<u64>,
@@ -79,8 +79,8 @@ pub(crate) fn new_cache() -> ServedCache {
     Cache::with_weighter(32, CACHE_BYTES, ByFiles)
 }
 
-fn site<'a>(api: &'a CatalogApi, bucket: &'a BucketHandle, place: &'a Place) -> Site<'a> {
-    Site { engine: &api.engine, bucket, place, owner: &bucket.owner }
+fn site<'a>(api: &'a CatalogApi, bucket: &'a BucketHandle, location: &'a Location) -> Site<'a> {
+    Site { engine: &api.engine, bucket, place: location, owner: &bucket.owner }
 }
 
 /// If the list has no counts, the manifest may have deleted entries and is copied too.
@@ -88,7 +88,7 @@ fn needs_copy(listed: &ListedManifest) -> bool {
     listed.counts.is_none_or(|counts| counts.files[2] != 0)
 }
 
-fn folder_of(location: &Place, list: &str) -> Result<Place, Error> {
+fn folder_of(location: &Location, list: &str) -> Result<Location, Error> {
     location.join(&format!("{FOLDER}/{:016x}", fingerprint(list.as_bytes())))
 }
 
@@ -165,8 +165,8 @@ pub(super) async fn metadata(
                        Use Delta Sharing, with the endpoint in the same profile";
         return Err(Error::new(Kind::Forbidden, message));
     };
-    let (bucket, place) = (api.bucket(warehouse).await?, Place::parse(table.location())?);
-    let site = site(api, &bucket, &place);
+    let (bucket, location) = (api.bucket(warehouse).await?, Location::parse(table.location())?);
+    let site = site(api, &bucket, &location);
     let served = match served(api, site, list).await {
         Err(error) if error.kind == Kind::Forbidden => return Err(error),
         // The metadata of a damaged snapshot is still served, but its credentials open no files.
@@ -220,7 +220,7 @@ impl Copies<'_> {
 
     /// Returns the virtual folder of copies that could not be stored. Its name includes the format
     /// version and schema ID, on which their bytes also depend.
-    fn generated_folder(&self) -> Result<Place, Error> {
+    fn generated_folder(&self) -> Result<Location, Error> {
         let (format, schema) = (self.table.format_version(), self.table.current_schema().id());
         let folder = folder_of(self.site.place, self.list)?;
         folder.join(&format!("{GENERATED_FOLDER}/v{format}-{schema}"))
@@ -249,9 +249,9 @@ impl Copies<'_> {
     async fn manifest(
         &self,
         listed: &ListedManifest,
-        place: &Place,
+        location: &Location,
     ) -> Result<(Vec<u8>, ListedManifest), Error> {
-        let (manifest, path, sync) = (listed.manifest.clone(), place.url(), self.sync());
+        let (manifest, path, sync) = (listed.manifest.clone(), location.url(), self.sync());
         let bytes = self.site.read_manifest(&manifest.path).await?;
         let head = Head::of(self.table, self.snapshot);
         let copy = move || head.without_deleted(&bytes, &manifest, path, sync);
@@ -260,16 +260,16 @@ impl Copies<'_> {
 
     /// Builds the manifest list for the copies in `folder`. It contains their lengths, so all of
     /// them are generated. With `stores` they are also written.
-    async fn manifest_list(&self, folder: &Place, stores: bool) -> Result<Vec<u8>, Error> {
+    async fn manifest_list(&self, folder: &Location, stores: bool) -> Result<Vec<u8>, Error> {
         let mut all = manifests(self.site, self.list).await?;
         for (index, listed) in all.iter_mut().enumerate() {
             if !needs_copy(listed) {
                 continue;
             }
-            let place = folder.join(&copy_name(index))?;
-            let (bytes, copied) = self.manifest(listed, &place).await?;
+            let location = folder.join(&copy_name(index))?;
+            let (bytes, copied) = self.manifest(listed, &location).await?;
             if stores {
-                put(self.site, &place, bytes, &listed.manifest.path).await?;
+                put(self.site, &location, bytes, &listed.manifest.path).await?;
             }
             *listed = copied;
         }
@@ -347,22 +347,27 @@ impl Head {
 }
 
 /// Writes a copy with the encryption of its original, if the bucket's policy allows that.
-async fn put(site: Site<'_>, place: &Place, bytes: Vec<u8>, original: &str) -> Result<(), Error> {
+async fn put(
+    site: Site<'_>,
+    location: &Location,
+    bytes: Vec<u8>,
+    original: &str,
+) -> Result<(), Error> {
     let key = |key: &str| ObjectKey::new(key).map_err(|error| Error::invalid(error.to_string()));
-    let failed = |error: lakeport_object::Error| Error::of_file(&error, &place.url());
+    let failed = |error: lakeport_object::Error| Error::of_file(&error, &location.url());
     let (engine, bucket) = (site.engine, site.bucket);
     let original = key(key_in(site.place.bucket(), original).unwrap_or_default())?;
     let original = engine.head(&GetRequest::new(bucket, original)).await;
     let source = SourceEncryption::of(original.map_err(failed)?.info.encryption.as_ref());
     let size = Some(bytes.len() as u64);
-    let mut request = PutRequest::new(bucket, key(place.key())?, site.owner, size);
-    request.meta.encryption = engine.server_encryption(bucket, place.key(), &source).await?;
+    let mut request = PutRequest::new(bucket, key(location.key())?, site.owner, size);
+    request.meta.encryption = engine.server_encryption(bucket, location.key(), &source).await?;
     let written = engine.put_exempt(request, body_of(bytes), Exemption::Bookkeeping);
     written.await.map(drop).map_err(failed)
 }
 
 /// Lists a folder, and stops after the page that exceeds [`MANIFESTS_MAX`] objects.
-async fn objects(site: Site<'_>, folder: &Place) -> Result<Vec<ObjectInfo>, Error> {
+async fn objects(site: Site<'_>, folder: &Location) -> Result<Vec<ObjectInfo>, Error> {
     let mut request = ListObjects::new(site.bucket, format!("{}/", folder.key()), 1_000);
     let mut found = Vec::new();
     loop {
@@ -429,8 +434,8 @@ impl CatalogApi {
                 };
                 let warehouse = Warehouse::of(warehouse)?;
                 let loaded = self.table(&warehouse, &row).await?;
-                let (bucket, place) =
-                    (self.bucket(&warehouse).await?, Place::parse(loaded.metadata.location())?);
+                let (bucket, location) =
+                    (self.bucket(&warehouse).await?, Location::parse(loaded.metadata.location())?);
                 // A generated copy is allowed like the stored one.
                 let stored = split_generated(key).and_then(|(folder, rest)| {
                     Some(format!("{folder}/{}", rest.split_once('/')?.1))
@@ -445,7 +450,7 @@ impl CatalogApi {
                     None => lists_since(metadata, pin),
                 };
                 for list in lists {
-                    if has_file(self, site(self, &bucket, &place), list, key).await? {
+                    if has_file(self, site(self, &bucket, &location), list, key).await? {
                         return Ok(true);
                     }
                 }
@@ -473,14 +478,14 @@ impl CatalogApi {
         if let Some(generated) = generated_version(key) {
             return Ok(versions.any(|version| version == generated));
         }
-        let (bucket, place) = (delta.handle(self).await?, delta.place()?);
+        let (bucket, location) = (delta.handle(self).await?, delta.converted_folder()?);
         let mut unwritten = Vec::new();
         for version in versions {
             let Ok(Some(list)) = state.manifest_list(self, &bucket, version).await else {
                 unwritten.push(version);
                 continue;
             };
-            if has_file(self, site(self, &bucket, &place), &list, key).await? {
+            if has_file(self, site(self, &bucket, &location), &list, key).await? {
                 return Ok(true);
             }
         }
@@ -517,14 +522,14 @@ impl CatalogApi {
         let warehouse = Warehouse::of(warehouse)?;
         let loaded = self.table(&warehouse, &row).await?;
         let (table, bucket) = (&loaded.metadata, self.bucket(&warehouse).await?);
-        let place = Place::parse(table.location())?;
+        let location = Location::parse(table.location())?;
         let (folder, _) = split_generated(key).ok_or_else(no_such_file)?;
         let found = table.snapshots().iter().find_map(|snapshot| {
             let list = snapshot.manifest_list()?;
-            (folder_of(&place, list).ok()?.key() == folder).then_some((snapshot, list))
+            (folder_of(&location, list).ok()?.key() == folder).then_some((snapshot, list))
         });
         let (snapshot, list) = found.ok_or_else(no_such_file)?;
-        let copies = Copies { site: site(self, &bucket, &place), table, snapshot, list };
+        let copies = Copies { site: site(self, &bucket, &location), table, snapshot, list };
         let permit = self.conversions.acquire().await;
         let _permit = permit.map_err(|_| Error::new(Kind::NotNow, "the node is stopping"))?;
         Ok(copies.generate(key).await?.into())
@@ -588,7 +593,7 @@ mod tests {
     /// alike.
     #[test]
     fn golden() {
-        let location = Place::parse("s3://lake/t").unwrap();
+        let location = Location::parse("s3://lake/t").unwrap();
         let folder = folder_of(&location, "s3://lake/t/metadata/snap-1.avro").unwrap();
         let expected = include_str!("../../tests/data/v1/current-snapshot.txt");
         assert_eq!(folder.url(), expected.trim_end());

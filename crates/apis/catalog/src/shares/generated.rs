@@ -5,7 +5,7 @@
 
 use super::delta::{Conversions, new_conversions};
 use crate::error::{Error, Kind};
-use crate::place::Place;
+use crate::location::Location;
 use bytes::Bytes;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
@@ -51,12 +51,12 @@ impl Generated {
         }
     }
 
-    pub(super) fn is_paused(&self, folder: &Place) -> bool {
+    pub(super) fn is_paused(&self, folder: &Location) -> bool {
         let failed = self.write_failed.get(&folder.url());
         failed.is_some_and(|at| at.elapsed() < WRITE_PAUSE)
     }
 
-    pub(super) fn pause(&self, folder: &Place, cause: &Error) {
+    pub(super) fn pause(&self, folder: &Location, cause: &Error) {
         tracing::warn!(%cause, folder = folder.url(), "manifests for recipients can't be stored, and are generated for each read");
         self.write_failed.insert(folder.url(), Instant::now());
     }

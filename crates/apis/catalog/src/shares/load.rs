@@ -4,12 +4,12 @@ use super::delta::{DeltaTable, State, is_duckdb};
 use super::lookup::{FoundTable, Source, has_history};
 use super::metadata_file::{MetadataFile, for_recipients};
 use super::{published, restricted};
-use crate::access::{Access, config, mark_with_credentials, renewal};
+use crate::access::{Access, config, etag_suffix_with_credentials, renewal};
 use crate::error::{Error, Kind};
 use crate::files::again_if_gone;
 use crate::request::CatalogRequest;
 use crate::tables::answer::{self, TableResponse, tag};
-use crate::tables::judged::file_of;
+use crate::tables::validated::file_of;
 use crate::tables::{count_report, unchanged, wanted_snapshots};
 use axum::response::Response;
 use http::StatusCode;
@@ -44,8 +44,8 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     let file = &state.as_ref().map_or_else(|| file_of(row).to_owned(), published::identity);
     // The generation is in the ETag because it changes how much of the same file is exposed.
     let (id, generation) = (found.table.id, found.table.generation);
-    let mark = format!("{id} {generation} {}", mark_with_credentials(req));
-    let tag = tag(file, snapshots, &mark);
+    let suffix = format!("{id} {generation} {}", etag_suffix_with_credentials(req));
+    let tag = tag(file, snapshots, &suffix);
     if let Some(answer) = unchanged(req, &tag) {
         return Ok(answer);
     }
@@ -77,7 +77,7 @@ async fn load_copies(
     let access =
         access(req, view, found, (copies.pin(), TableLocations::single(copies.location()))).await?;
     let (file, json) = copies.metadata().await.map_err(restricted::explain)?;
-    let tag = tag(&file, "all", &mark_with_credentials(req));
+    let tag = tag(&file, "all", &etag_suffix_with_credentials(req));
     Ok(unchanged(req, &tag).unwrap_or_else(|| {
         answer::table(&TableResponse { file: Some(&file), json: &json, access, tag: Some(tag) })
     }))
@@ -94,16 +94,16 @@ async fn load_delta(
     audit::version(state.version());
     let (file, is_duckdb) = (state.url(), is_duckdb(req));
     let (id, generation) = (found.table.id, found.table.generation);
-    let credentials = mark_with_credentials(req);
-    let mark = format!("{id} {generation} {is_duckdb} {credentials}");
-    let tag = tag(&file, "all", &mark);
+    let credentials = etag_suffix_with_credentials(req);
+    let suffix = format!("{id} {generation} {is_duckdb} {credentials}");
+    let tag = tag(&file, "all", &suffix);
     if let Some(answer) = unchanged(req, &tag) {
         return Ok(answer);
     }
     let access = access(req, view, found, (state.version(), found.locations()?)).await?;
     let generated = MetadataFile { api: &req.api, shared: &found.table, version: state.version() };
     let record = state.record(&req.api).await?;
-    let file = generated.url(&table.place()?.url(), &record.identity());
+    let file = generated.url(&table.converted_folder()?.url(), &record.identity());
     let json = record.metadata_for(is_duckdb)?.to_string();
     Ok(answer::table(&TableResponse {
         file: Some(&file),
@@ -139,7 +139,7 @@ pub(super) async fn load_credentials(req: CatalogRequest) -> Result<Response, Er
     };
     let locations = locations.map_or_else(|| found.locations(), Ok)?;
     let access = access(&req, &view, &found, (pin, locations)).await?;
-    Ok(answer::json(&access.alone()))
+    Ok(answer::json(&access.credentials_response()))
 }
 
 /// `POST …/tables/{table}/metrics`

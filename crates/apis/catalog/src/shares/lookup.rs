@@ -133,7 +133,7 @@ impl FoundTable {
     pub(super) fn locations(&self) -> Result<TableLocations, Error> {
         match &self.source {
             Source::Iceberg { row, .. } => Ok(TableLocations::of(row)),
-            Source::Delta(table) => Ok(TableLocations::single(&table.place()?.url())),
+            Source::Delta(table) => Ok(TableLocations::single(&table.converted_folder()?.url())),
         }
     }
 }

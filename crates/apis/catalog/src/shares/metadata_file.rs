@@ -13,7 +13,7 @@ use super::{current, published};
 use crate::api::{CatalogApi, Warehouse, id_of};
 use crate::error::{Error, Kind};
 use crate::files::Loaded;
-use crate::tables::judged::file_of;
+use crate::tables::validated::file_of;
 use bytes::Bytes;
 use lakeport_gateway::{GENERATED_FOLDER, split_generated};
 use lakeport_iceberg_format::TableMetadata;
@@ -147,10 +147,10 @@ pub(super) async fn for_recipients(
     }
     let whole = Arc::clone(loaded);
     let render = move || {
-        let rendered = whole.metadata.for_readers(has_history);
+        let filtered = whole.metadata.for_readers(has_history);
         match only_refs {
-            true => rendered.with_referenced_snapshots().to_json(),
-            false => rendered.to_json(),
+            true => filtered.with_referenced_snapshots().to_json(),
+            false => filtered.to_json(),
         }
     };
     let json = api.files.workers().run(loaded.json.len(), render).await?;

@@ -16,10 +16,10 @@ use super::site::Site;
 use super::walk::{fingerprint, if_readable};
 use crate::api::{CatalogApi, Warehouse, id_of};
 use crate::error::{Error, Kind};
-use crate::place::{bucket_and_key, key_in};
-use crate::tables::judged::{file_of, place_of};
+use crate::location::{bucket_and_key, key_in};
 use crate::tables::tables_of;
 use crate::tables::undrop::retained_tables;
+use crate::tables::validated::{file_of, location_of};
 use lakeport_iceberg_format::{Entry, ManifestFile, TableMetadata};
 use lakeport_metadata::control::{AddedLocation, ControlView, TableLocations, folders_overlap};
 use lakeport_object::ObjectInfo;
@@ -231,7 +231,7 @@ impl Search<'_> {
         let site = Site {
             engine: self.api.engine(),
             bucket: &self.api.bucket(warehouse).await?,
-            place: &place_of(row)?,
+            place: &location_of(row)?,
             owner: "",
         };
         let Some(loaded) = if_readable(self.api.table(warehouse, row).await)? else {

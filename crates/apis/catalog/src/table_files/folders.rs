@@ -1,6 +1,6 @@
 //! Distinguishes a table's own files from other files in its locations, by folder and name.
 
-use crate::place::{Place, key_in};
+use crate::location::{Location, key_in};
 use lakeport_iceberg_format::TableMetadata;
 use std::collections::HashSet;
 use url::form_urlencoded::byte_serialize;
@@ -39,8 +39,9 @@ pub struct Folders {
 impl Folders {
     /// `locations` are those that the table owns, the current one first. `table` is `None` if its
     /// metadata is gone.
-    pub fn new(places: &[Place], table: Option<&TableMetadata>) -> Self {
-        let below = |name: &'static str| places.iter().map(move |p| format!("{}/{name}", p.key()));
+    pub fn new(locations: &[Location], table: Option<&TableMetadata>) -> Self {
+        let below =
+            |name: &'static str| locations.iter().map(move |p| format!("{}/{name}", p.key()));
         let mut folders = Self {
             locations: below("").collect(),
             written: below("data/").chain(below("metadata/")).collect(),
@@ -51,12 +52,12 @@ impl Folders {
             return folders;
         };
         for path in PATHS.iter().filter_map(|name| table.properties().get(*name)) {
-            let folder = places.iter().find_map(|place| place.inside(path).ok());
+            let folder = locations.iter().find_map(|location| location.inside(path).ok());
             let folder = folder.map(|folder| format!("{}/", folder.key()));
             folders.written.extend(folder.clone());
             folders.metadata.extend(folder);
         }
-        let bucket = places.first().map_or("", Place::bucket);
+        let bucket = locations.first().map_or("", Location::bucket);
         let earlier = table.metadata_log().iter();
         let earlier = earlier.filter_map(|entry| key_in(bucket, &entry.file));
         let earlier = earlier.map(|key| folder_of(key).to_owned());
@@ -71,8 +72,8 @@ impl Folders {
 
     /// Returns a key relative to `location`, or `None` if it is elsewhere or in another of the
     /// table's locations that is nested in this one.
-    pub fn name_in<'k>(&self, place: &Place, key: &'k str) -> Option<&'k str> {
-        let name = key.strip_prefix(place.key())?.strip_prefix('/')?;
+    pub fn name_in<'k>(&self, location: &Location, key: &'k str) -> Option<&'k str> {
+        let name = key.strip_prefix(location.key())?.strip_prefix('/')?;
         (shortest_rest(&self.locations, key) == Some(name)).then_some(name)
     }
 
@@ -148,14 +149,14 @@ fn is_task_output(name: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn place(key: &str) -> Place {
-        Place::new("lake", key).unwrap()
+    fn location(key: &str) -> Location {
+        Location::new("lake", key).unwrap()
     }
 
     fn folders() -> Folders {
         Folders {
             partitions: vec!["_day=".to_owned()],
-            ..Folders::new(&[place("t/v2"), place("t")], None)
+            ..Folders::new(&[location("t/v2"), location("t")], None)
         }
     }
 
@@ -196,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_key_belongs_to_the_innermost_location() {
-        let name = |at, key| folders().name_in(&place(at), key);
+        let name = |at, key| folders().name_in(&location(at), key);
         assert_eq!(name("t", "t/data/1"), Some("data/1"));
         assert_eq!(name("t", "t/v2/data/1"), None);
         assert_eq!(name("t/v2", "t/v2/data/1"), Some("data/1"));

@@ -5,7 +5,7 @@
 //! that the removal may delete.
 
 mod borrowed;
-mod fate;
+mod deletion_race;
 mod folders;
 mod needed;
 mod other_tables;
@@ -14,8 +14,8 @@ mod walk;
 
 pub use borrowed::Borrowed;
 pub(crate) use borrowed::SelfContained;
-pub(crate) use fate::Fate;
-pub use fate::{RemovalCheck, Target};
+pub(crate) use deletion_race::FileStatus;
+pub use deletion_race::{RemovalCheck, Target};
 pub use folders::Folders;
 pub(crate) use needed::{FILES_MAX, name_of};
 pub use needed::{MANIFESTS_MAX, Needed, on_own_thread};
@@ -24,17 +24,17 @@ pub use site::{MARKS, Mark, Site};
 pub(crate) use walk::{fingerprint, if_readable};
 
 use crate::error::Error;
-use crate::place::Place;
+use crate::location::Location;
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_metadata::control::TableLocations;
 use lakeport_proto::control::EntryRow;
 
 /// The locations that a table owns, the current one first. Files are never deleted in added
 /// locations.
-pub fn owned_places(row: &EntryRow) -> Result<Vec<Place>, Error> {
+pub fn owned_locations(row: &EntryRow) -> Result<Vec<Location>, Error> {
     let locations = TableLocations::of(row);
     let owned = locations.iter().filter(|(_, kind)| kind.is_owned());
-    owned.map(|(key, _)| Place::new(locations.bucket(), key)).collect()
+    owned.map(|(key, _)| Location::new(locations.bucket(), key)).collect()
 }
 
 /// Whether `gc.enabled` forbids deleting the table's files, which may be needed elsewhere. As in

@@ -8,7 +8,7 @@
 use super::site::Site;
 use super::walk::fingerprint;
 use crate::error::{Error, Kind};
-use crate::place::key_in;
+use crate::location::key_in;
 use lakeport_iceberg_format::{Entry, FileError, ManifestFile, Snapshot, TableMetadata};
 use lakeport_proto::control::DeltaVersionRow;
 use percent_encoding::percent_decode_str;

@@ -7,7 +7,7 @@
 
 use crate::error::{Error, Kind};
 use crate::files::Eraser;
-use crate::place::{Place, key_in};
+use crate::location::{Location, key_in};
 use bytes::Bytes;
 use lakeport_object::{
     BucketHandle, Engine, Exemption, GetRequest, Precondition, PutRequest, SourceEncryption,
@@ -46,7 +46,7 @@ pub const MARKS: &str = ".lakeport-unreferenced";
 pub struct Site<'a> {
     pub engine: &'a Engine,
     pub bucket: &'a BucketHandle,
-    pub place: &'a Place,
+    pub place: &'a Location,
     /// The owner of the objects that are written.
     pub owner: &'a str,
 }

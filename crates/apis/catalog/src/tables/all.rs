@@ -32,13 +32,13 @@ pub fn tables_of(view: &ControlView, warehouse: Uuid) -> Result<Vec<Uuid>, Error
 /// for the next page.
 fn for_all<T>(
     page: impl Fn(Option<&str>) -> Result<Vec<T>, ReadError>,
-    mut see: impl FnMut(&T) -> Result<String, Error>,
+    mut visit: impl FnMut(&T) -> Result<String, Error>,
 ) -> Result<(), Error> {
     let mut after: Option<String> = None;
     loop {
         let rows = page(after.as_deref())?;
         for row in &rows {
-            after = Some(see(row)?);
+            after = Some(visit(row)?);
         }
         if rows.len() < PAGE {
             return Ok(());

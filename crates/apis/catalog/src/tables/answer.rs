@@ -1,6 +1,6 @@
 //! Table responses, and helpers for building other responses.
 
-use super::judged::file_of;
+use super::validated::file_of;
 use crate::access::Access;
 use crate::api::{Warehouse, id_of};
 use crate::error::{Error, Kind, UNKNOWN};
@@ -42,9 +42,9 @@ impl<'a> TableResponse<'a> {
 
 /// Computes the ETag of a table response from the metadata file, the `snapshots` parameter and the
 /// credentials (see [`crate::access::etag_suffix`]).
-pub(crate) fn tag(file: &str, snapshots: &str, mark: &str) -> String {
+pub(crate) fn tag(file: &str, snapshots: &str, suffix: &str) -> String {
     let mut hasher = blake3::Hasher::new();
-    for part in [file, snapshots, mark] {
+    for part in [file, snapshots, suffix] {
         hasher.update(&(part.len() as u64).to_be_bytes());
         hasher.update(part.as_bytes());
     }
@@ -52,13 +52,13 @@ pub(crate) fn tag(file: &str, snapshots: &str, mark: &str) -> String {
 }
 
 /// Builds the response to a load, a creation or a commit.
-pub(crate) fn table(rendered: &TableResponse<'_>) -> Response {
-    let mut response = object(rendered.file, rendered.json, &rendered.access.fields());
-    let tag = rendered.tag.as_deref().map(HeaderValue::from_str);
+pub(crate) fn table(table: &TableResponse<'_>) -> Response {
+    let mut response = object(table.file, table.json, &table.access.fields());
+    let tag = table.tag.as_deref().map(HeaderValue::from_str);
     if let Some(Ok(tag)) = tag {
         response.headers_mut().insert(header::ETAG, tag);
     }
-    let refusal = rendered.access.refusal.as_deref().map(HeaderValue::from_str);
+    let refusal = table.access.refusal.as_deref().map(HeaderValue::from_str);
     if let Some(Ok(refusal)) = refusal {
         response.headers_mut().insert(NO_CREDENTIALS, refusal);
     }
@@ -97,7 +97,7 @@ pub fn empty(status: StatusCode) -> Response {
 /// Replays the response to a request that was already committed. It returns the table as of that
 /// commit, or the current table if that file is gone and the caller may still load it. The replay
 /// must never be a refusal, because the client would then delete the files of its commit.
-pub(crate) async fn again(
+pub(crate) async fn replay(
     req: &CatalogRequest,
     warehouse: &Warehouse,
     rows: Vec<EntryRow>,
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tags_differ_where_answers_do() {
+    fn etags_differ_when_responses_do() {
         let all = tag("s3://w/t/metadata/1.json", "all", "");
         assert_eq!(all, tag("s3://w/t/metadata/1.json", "all", ""));
         assert_ne!(all, tag("s3://w/t/metadata/1.json", "all", "1 alice"));
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn metadata_stand_as_they_are_in_the_answer() {
+    async fn metadata_is_copied_verbatim() {
         let fields = [("config", serde_json::json!({"a": "b"}))];
         let response = object(None, br#"{"x": 1.10}"#, &fields);
         let body = axum::body::to_bytes(response.into_body(), 1_000).await;

@@ -1,14 +1,14 @@
 //! Table commits and multi-table transactions.
 
 use super::answer::{self, TableResponse};
-use super::judged::{Judged, create, facts, file_of, next_file, place_of, swap};
 use super::relocate::{Relocation, check_not_added};
+use super::validated::{Validated, create, facts, file_of, location_of, next_file, swap};
 use crate::api::{CatalogApi, Warehouse};
 use crate::change::{Changed, Plan, Request, answered};
 use crate::error::{Error, Kind};
 use crate::files::{Loaded, NewFile};
-use crate::owned_places::OwnedPlaces;
-use crate::place::Place;
+use crate::location::Location;
+use crate::owned_locations::OwnedLocations;
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
 use crate::shares::published::Published;
@@ -34,10 +34,10 @@ pub(crate) async fn commit_table(req: CatalogRequest) -> Result<Response, Error>
     let commit = req.parsed(TableCommit::parse).await?;
     let commits =
         vec![Named { levels, name: req.param("table").to_owned(), commit: Arc::new(commit) }];
-    check_rights(&req, &view, &warehouse, &commits).await?;
-    let tables = match carry_out(&req, &warehouse, commits).await? {
+    authorize(&req, &view, &warehouse, &commits).await?;
+    let tables = match execute(&req, &warehouse, commits).await? {
         Changed::Now(tables, _) | Changed::Unchanged(tables) => tables,
-        Changed::Before(rows) => return answer::again(&req, &warehouse, rows).await,
+        Changed::Before(rows) => return answer::replay(&req, &warehouse, rows).await,
     };
     let table = tables.first().ok_or_else(|| Error::malformed("the commit names no table"))?;
     Ok(answer::table(&TableResponse::committed(&table.file, &table.loaded)))
@@ -56,8 +56,8 @@ pub(crate) async fn commit_transaction(req: CatalogRequest) -> Result<Response, 
     });
     let commits = commits.collect::<Result<Vec<_>, Error>>()?;
     if !commits.is_empty() {
-        check_rights(&req, &view, &warehouse, &commits).await?;
-        carry_out(&req, &warehouse, commits).await?;
+        authorize(&req, &view, &warehouse, &commits).await?;
+        execute(&req, &warehouse, commits).await?;
     }
     Ok(answer::empty(StatusCode::NO_CONTENT))
 }
@@ -95,7 +95,7 @@ impl Named {
 
 /// Rejects unauthorised callers before they queue for the commit lock, where they would delay
 /// authorised ones. Permissions are checked again under the lock.
-async fn check_rights(
+async fn authorize(
     req: &CatalogRequest,
     view: &ControlView,
     warehouse: &Warehouse,
@@ -111,11 +111,11 @@ async fn check_rights(
     Ok(())
 }
 
-async fn carry_out(
+async fn execute(
     req: &CatalogRequest,
     warehouse: &Warehouse,
     commits: Vec<Named>,
-) -> Result<Changed<Vec<Judged>>, Error> {
+) -> Result<Changed<Vec<Validated>>, Error> {
     let api = &req.api;
     let names = commits.iter().map(|c| (&c.levels[..], &c.name[..]));
     let names: Vec<_> = names.collect();
@@ -138,13 +138,13 @@ async fn carry_out(
 
 /// Deletes the metadata files that have dropped out of the metadata log. Reads in progress can
 /// finish, and a file that can't be deleted only takes space.
-async fn delete_expired(req: &CatalogRequest, warehouse: &Warehouse, expired: Vec<Place>) {
+async fn delete_expired(req: &CatalogRequest, warehouse: &Warehouse, expired: Vec<Location>) {
     if expired.is_empty() {
         return;
     }
     if let Ok(bucket) = req.api.bucket(warehouse).await {
         let files = &req.api.files;
-        files.delete_places(&bucket, &expired, &req.principal()).await;
+        files.delete_files(&bucket, &expired, &req.principal()).await;
     }
 }
 
@@ -157,34 +157,34 @@ pub(crate) struct Commits<'a> {
 
 #[async_trait]
 impl Request for Commits<'_> {
-    type Judged = Vec<Judged>;
+    type Validated = Vec<Validated>;
 
     fn commit_lock(&self) -> Option<&crate::commit_locks::CommitLock> {
         Some(self.commit_lock)
     }
 
-    async fn judge(&self, view: &ControlView) -> Result<Plan<Vec<Judged>>, Error> {
+    async fn validate(&self, view: &ControlView) -> Result<Plan<Vec<Validated>>, Error> {
         let mut steps = Vec::with_capacity(self.commits.len());
         for named in self.commits {
-            steps.push(self.judge_one(view, named).await?);
+            steps.push(self.validate_one(view, named).await?);
         }
         let is_unchanged = steps.iter().all(|step| matches!(step, Step::Unchanged { .. }));
         let mut plan = Plan {
             files: Vec::new(),
             changes: Vec::new(),
-            judged: Vec::with_capacity(steps.len()),
+            validated: Vec::with_capacity(steps.len()),
         };
         for step in steps {
             match step {
-                Step::Unchanged { row, judged } if is_unchanged => {
+                Step::Unchanged { row, validated } if is_unchanged => {
                     tracing::debug!(table = %row.name, "the commit changes nothing");
-                    plan.judged.push(judged);
+                    plan.validated.push(validated);
                 }
-                Step::Unchanged { row, judged } => self.confirm(&mut plan, &row, judged)?,
-                Step::Changed { files, change, judged } => {
+                Step::Unchanged { row, validated } => self.confirm(&mut plan, &row, validated)?,
+                Step::Changed { files, change, validated } => {
                     plan.files.extend(files);
                     plan.changes.push(change);
-                    plan.judged.push(judged);
+                    plan.validated.push(validated);
                 }
             }
         }
@@ -194,21 +194,21 @@ impl Request for Commits<'_> {
 
 /// The validated commit to one table of a transaction.
 pub(crate) enum Step {
-    Unchanged { row: EntryRow, judged: Judged },
-    Changed { files: Vec<NewFile>, change: EntryChange, judged: Judged },
+    Unchanged { row: EntryRow, validated: Validated },
+    Changed { files: Vec<NewFile>, change: EntryChange, validated: Validated },
 }
 
 impl Commits<'_> {
-    async fn judge_one(&self, view: &ControlView, named: &Named) -> Result<Step, Error> {
+    async fn validate_one(&self, view: &ControlView, named: &Named) -> Result<Step, Error> {
         let Some(row) = named.row(self.req, view, self.warehouse).await? else {
             let found = view.entry(self.warehouse.id, &named.levels, &named.name)?;
             return match found.map(|row| row.kind()) {
-                None => self.judge_new(view, named).await,
+                None => self.validate_new(view, named).await,
                 Some(EntryKind::EntryView) => Err(named.name().is_taken_by(EntryKind::EntryView)),
                 Some(_) => Err(lakeport_iceberg_format::Error::AlreadyExists.into()),
             };
         };
-        if named.commit.updates.iter().any(is_about_jobs) {
+        if named.commit.updates.iter().any(changes_maintenance_config) {
             let on = On::Entry(self.warehouse.name(), &row);
             self.req.may(A::PutTableMaintenanceConfiguration, on).await?;
         }
@@ -216,37 +216,37 @@ impl Commits<'_> {
         let base = api.table(self.warehouse, &row).await?;
         let updates = &named.commit.updates;
         Published::check(view, (self.warehouse.name(), &row), &base.metadata, updates)?;
-        let (places, table) = (OwnedPlaces::after(&row, updates)?, Arc::clone(&base));
-        let mut step = Self::judge_existing(api, &named.commit, row.clone(), base).await?;
-        if let Step::Changed { files, judged, .. } = &mut step
-            && places.current != place_of(&row)?
+        let (locations, table) = (OwnedLocations::after(&row, updates)?, Arc::clone(&base));
+        let mut step = Self::validate_existing(api, &named.commit, row.clone(), base).await?;
+        if let Step::Changed { files, validated, .. } = &mut step
+            && locations.current != location_of(&row)?
         {
             let relocation = Relocation {
                 req: self.req,
                 view,
                 warehouse: self.warehouse,
                 row: &row,
-                to: &places.current,
+                to: &locations.current,
             };
-            files.extend(relocation.check(updates, &judged.loaded.metadata).await?);
+            files.extend(relocation.check(updates, &validated.loaded.metadata).await?);
         }
-        let place_of_list = |update: &TableUpdate| match update {
+        let location_of_list = |update: &TableUpdate| match update {
             TableUpdate::AddSnapshot(snapshot) => {
-                snapshot.manifest_list().map(|list| places.holding(list))
+                snapshot.manifest_list().map(|list| locations.holding(list))
             }
             _ => None,
         };
         let snapshots: Vec<_> =
-            updates.iter().filter_map(|u| Some((place_of_list(u)?, u))).collect();
-        for in_one_place in snapshots.chunk_by(|a, b| a.0 == b.0) {
+            updates.iter().filter_map(|u| Some((location_of_list(u)?, u))).collect();
+        for in_one_location in snapshots.chunk_by(|a, b| a.0 == b.0) {
             let target = Target {
                 api,
                 view,
                 warehouse: self.warehouse,
-                place: in_one_place[0].0,
+                location: in_one_location[0].0,
                 table: Some(&table.metadata),
             };
-            let updates: Vec<_> = in_one_place.iter().map(|(_, u)| (*u).clone()).collect();
+            let updates: Vec<_> = in_one_location.iter().map(|(_, u)| (*u).clone()).collect();
             target.check_lists(&updates).await?;
         }
         Ok(step)
@@ -254,35 +254,35 @@ impl Commits<'_> {
 
     /// Validates and applies a commit to an existing table. Client commits and the server's own
     /// edits share this step.
-    pub(crate) async fn judge_existing(
+    pub(crate) async fn validate_existing(
         api: &CatalogApi,
         req: &Arc<TableCommit>,
         row: EntryRow,
         base: Arc<Loaded<TableMetadata>>,
     ) -> Result<Step, Error> {
-        let places = OwnedPlaces::after(&row, &req.updates)?;
-        places.check_updates(&req.updates)?;
-        let location = &places.current;
+        let locations = OwnedLocations::after(&row, &req.updates)?;
+        locations.check_updates(&req.updates)?;
+        let location = &locations.current;
         let file = file_of(&row).to_owned();
         let committed = Self::commit(api, req, Some(&base), Some(&file), location).await?;
         let Committed::Changed(changed) = committed else {
-            let judged = Judged { loaded: base, file, expired: Vec::new() };
-            return Ok(Step::Unchanged { row, judged });
+            let validated = Validated { loaded: base, file, expired: Vec::new() };
+            return Ok(Step::Unchanged { row, validated });
         };
         let new_version = changed.is_data_changed || changed.is_schema_changed;
         // Files outside the owned locations are never deleted, whatever the metadata log lists.
         let expired = changed.expired_metadata_files.iter();
-        let expired = expired.filter_map(|file| places.inside(file).ok()).collect();
-        let folder = places.for_metadata(changed.metadata.properties());
-        let (mut file, judged) = Self::written(api, folder, *changed, Some(&file), expired)?;
-        if only_removes(&req.updates, &base.metadata, &judged.loaded.metadata) {
+        let expired = expired.filter_map(|file| locations.inside(file).ok()).collect();
+        let folder = locations.for_metadata(changed.metadata.properties());
+        let (mut file, validated) = Self::written(api, folder, *changed, Some(&file), expired)?;
+        if only_removes(&req.updates, &base.metadata, &validated.loaded.metadata) {
             file.exemption = Exemption::Quota;
         }
-        let facts = facts(&judged.loaded.metadata, location, &judged.file);
-        Ok(Step::Changed { change: swap(&row, facts, new_version), files: vec![file], judged })
+        let facts = facts(&validated.loaded.metadata, location, &validated.file);
+        Ok(Step::Changed { change: swap(&row, facts, new_version), files: vec![file], validated })
     }
 
-    async fn judge_new(&self, view: &ControlView, named: &Named) -> Result<Step, Error> {
+    async fn validate_new(&self, view: &ControlView, named: &Named) -> Result<Step, Error> {
         crate::names::check_new([named.name.as_str()])?;
         if view.namespace(self.warehouse.id, &named.levels)?.is_none() {
             return Err(crate::names::no_such_namespace(&named.levels));
@@ -290,7 +290,7 @@ impl Commits<'_> {
         let (mut wanted, mut uuid) = (None, None);
         for update in &named.commit.updates {
             match update {
-                TableUpdate::SetLocation(location) => wanted = Some(Place::parse(location)?),
+                TableUpdate::SetLocation(location) => wanted = Some(Location::parse(location)?),
                 TableUpdate::AssignUuid(assigned) => uuid = Some(*assigned),
                 _ => {}
             }
@@ -300,11 +300,11 @@ impl Commits<'_> {
             Some(location) => {
                 location.check_warehouse(self.warehouse.name())?;
                 check_not_added(view, self.warehouse, &location, Uuid::nil())?;
-                let settled = self.req.may_settle(self.warehouse, &location, uuid);
+                let settled = self.req.check_new_location(self.warehouse, &location, uuid);
                 is_used = settled.await?;
                 location
             }
-            None => self.warehouse.new_place(self.req.api.new_uuid())?,
+            None => self.warehouse.default_location(self.req.api.new_uuid())?,
         };
         location.check_updates(&named.commit.updates)?;
         let api = &self.req.api;
@@ -315,15 +315,15 @@ impl Commits<'_> {
                 "internal error: no metadata was generated for the new table",
             ));
         };
-        let (file, judged) = Self::written(api, &location, *changed, None, Vec::new())?;
-        let table = &judged.loaded.metadata;
+        let (file, validated) = Self::written(api, &location, *changed, None, Vec::new())?;
+        let table = &validated.loaded.metadata;
         let uuid = table.uuid().unwrap_or_default();
-        let facts = facts(table, &location, &judged.file);
+        let facts = facts(table, &location, &validated.file);
         let arrival = is_used.then(|| api.arrival(&location, uuid)).transpose()?;
         Ok(Step::Changed {
             change: create(&named.name(), uuid, facts, Vec::new()),
             files: arrival.into_iter().chain([file]).collect(),
-            judged,
+            validated,
         })
     }
 
@@ -334,13 +334,13 @@ impl Commits<'_> {
         req: &Arc<TableCommit>,
         base: Option<&Arc<Loaded<TableMetadata>>>,
         file: Option<&str>,
-        location: &Place,
+        location: &Location,
     ) -> Result<Committed, Error> {
         let (now, new_uuid) = (api.now(), api.new_uuid());
         let (req, base) = (Arc::clone(req), base.cloned());
         let (file, location) = (file.map(str::to_owned), location.url());
         let text_bytes = base.as_ref().map_or(0, |b| b.json.len());
-        let judge = move || {
+        let validate = move || {
             let context = CommitContext {
                 now,
                 metadata_location: file.as_deref(),
@@ -350,59 +350,59 @@ impl Commits<'_> {
             let current = base.as_ref().map(|b| &b.metadata);
             commit(current, &req.requirements, &req.updates, &context)
         };
-        Ok(api.files.workers().run(text_bytes, judge).await??)
+        Ok(api.files.workers().run(text_bytes, validate).await??)
     }
 
     fn written(
         api: &CatalogApi,
-        location: &Place,
+        location: &Location,
         change: Change,
         current: Option<&str>,
-        expired: Vec<Place>,
-    ) -> Result<(NewFile, Judged), Error> {
+        expired: Vec<Location>,
+    ) -> Result<(NewFile, Validated), Error> {
         let loaded = Arc::new(Loaded { json: change.json.into(), metadata: change.metadata });
         let uuid = api.new_uuid();
         let properties = loaded.metadata.properties();
         let text = loaded.json.clone();
         let mut file = next_file(location, properties, current, uuid, text)?;
         file.inherit_from_snapshots(&loaded.metadata);
-        let judged = Judged { file: file.place.url(), loaded, expired };
-        Ok((file, judged))
+        let validated = Validated { file: file.location.url(), loaded, expired };
+        Ok((file, validated))
     }
 
     /// Includes an unchanged table in the transaction's command, so that the requirements of all
     /// tables hold at the same moment. Its pointer moves to a copy of its metadata.
     fn confirm(
         &self,
-        plan: &mut Plan<Vec<Judged>>,
+        plan: &mut Plan<Vec<Validated>>,
         row: &EntryRow,
-        judged: Judged,
+        validated: Validated,
     ) -> Result<(), Error> {
-        let places = OwnedPlaces::of(row)?;
-        let table = &judged.loaded.metadata;
-        let (text, uuid) = (judged.loaded.json.clone(), self.req.api.new_uuid());
+        let locations = OwnedLocations::of(row)?;
+        let table = &validated.loaded.metadata;
+        let (text, uuid) = (validated.loaded.json.clone(), self.req.api.new_uuid());
         let file = next_file(
-            places.for_metadata(table.properties()),
+            locations.for_metadata(table.properties()),
             table.properties(),
-            Some(&judged.file),
+            Some(&validated.file),
             uuid,
             text,
         )?;
-        let url = file.place.url();
-        plan.changes.push(swap(row, facts(table, &places.current, &url), false));
+        let url = file.location.url();
+        plan.changes.push(swap(row, facts(table, &locations.current, &url), false));
         plan.files.push(file);
-        plan.judged.push(Judged { file: url, ..judged });
+        plan.validated.push(Validated { file: url, ..validated });
         Ok(())
     }
 }
 
 /// Whether an update changes the table's maintenance configuration. That needs its own permission,
 /// because a caller who may only commit could otherwise have data deleted permanently.
-fn is_about_jobs(update: &TableUpdate) -> bool {
-    let is_line = |name: &String| Job::ALL.iter().any(|job| job.setting() == name);
+fn changes_maintenance_config(update: &TableUpdate) -> bool {
+    let is_job_property = |name: &String| Job::ALL.iter().any(|job| job.setting() == name);
     match update {
-        TableUpdate::SetProperties(set) => set.iter().any(|(name, _)| is_line(name)),
-        TableUpdate::RemoveProperties(names) => names.iter().any(is_line),
+        TableUpdate::SetProperties(set) => set.iter().any(|(name, _)| is_job_property(name)),
+        TableUpdate::RemoveProperties(names) => names.iter().any(is_job_property),
         _ => false,
     }
 }

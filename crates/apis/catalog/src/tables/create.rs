@@ -1,14 +1,14 @@
 //! Creating and staging tables.
 
 use super::answer::{self, TableResponse, tag};
-use super::judged::{Judged, create, facts, file_of, next_file};
 use super::relocate::{check_not_added, location_taken};
-use crate::access::{Access, mark};
+use super::validated::{Validated, create, facts, file_of, next_file};
+use crate::access::{Access, etag_suffix};
 use crate::api::Warehouse;
 use crate::change::{Changed, Plan, Request, decide};
 use crate::error::{Error, Kind};
 use crate::files::Loaded;
-use crate::place::Place;
+use crate::location::Location;
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
 use async_trait::async_trait;
@@ -32,10 +32,10 @@ pub(crate) async fn create_table(req: CatalogRequest) -> Result<Response, Error>
     let mut is_used = false;
     let location = match &wanted.location {
         Some(location) => {
-            let location = Place::parse(location)?;
+            let location = Location::parse(location)?;
             location.check_warehouse(warehouse.name())?;
             check_not_added(&view, &warehouse, &location, uuid)?;
-            is_used = req.may_settle(&warehouse, &location, None).await?;
+            is_used = req.check_new_location(&warehouse, &location, None).await?;
             if !is_used && !wanted.is_staged {
                 // Staged tables skip this: they need an empty location, and a marker would make it
                 // non-empty.
@@ -43,7 +43,7 @@ pub(crate) async fn create_table(req: CatalogRequest) -> Result<Response, Error>
             }
             location
         }
-        None => warehouse.new_place(uuid)?,
+        None => warehouse.default_location(uuid)?,
     };
     if wanted.is_staged {
         let (principal, now) = (req.principal(), req.api.now());
@@ -61,7 +61,7 @@ pub(crate) async fn create_table(req: CatalogRequest) -> Result<Response, Error>
         Creation { req: &req, warehouse: &warehouse, name, uuid, location, is_used, table };
     match wanted.is_staged {
         true => creation.stage(&view).await,
-        false => creation.make().await,
+        false => creation.commit().await,
     }
 }
 
@@ -70,7 +70,7 @@ struct Creation<'a> {
     warehouse: &'a Warehouse,
     name: Name<'a>,
     uuid: Uuid,
-    location: Place,
+    location: Location,
     /// Whether the location already holds files, or versions of deleted ones.
     is_used: bool,
     table: Arc<Loaded<TableMetadata>>,
@@ -112,26 +112,26 @@ impl Creation<'_> {
         }))
     }
 
-    async fn make(&self) -> Result<Response, Error> {
+    async fn commit(&self) -> Result<Response, Error> {
         let api = &self.req.api;
         let once = self.req.once.as_ref();
         let principal = self.req.principal();
         let changed = api.change(self.warehouse, &principal, once, self).await?;
-        let (judged, rows) = match changed {
-            Changed::Now(judged, rows) => (judged, rows),
-            Changed::Before(rows) => return answer::again(self.req, self.warehouse, rows).await,
+        let (validated, rows) = match changed {
+            Changed::Now(validated, rows) => (validated, rows),
+            Changed::Before(rows) => return answer::replay(self.req, self.warehouse, rows).await,
             Changed::Unchanged(_) => {
                 return Err(Error::new(Kind::Internal, "the table was not created"));
             }
         };
         // The table is committed, so nothing below may return an error.
         if let Some(row) = rows.first() {
-            api.files.keep_table(file_of(row), row.revision, Arc::clone(&judged.loaded));
+            api.files.keep_table(file_of(row), row.revision, Arc::clone(&validated.loaded));
         }
         Ok(answer::table(&TableResponse {
-            tag: Some(tag(&judged.file, "all", &mark(self.req))),
-            file: Some(&judged.file),
-            json: &judged.loaded.json,
+            tag: Some(tag(&validated.file, "all", &etag_suffix(self.req))),
+            file: Some(&validated.file),
+            json: &validated.loaded.json,
             access: Access::to(self.req, &self.name, &TableLocations::single(&self.location.url()))
                 .await,
         }))
@@ -140,21 +140,25 @@ impl Creation<'_> {
 
 #[async_trait]
 impl Request for Creation<'_> {
-    type Judged = Judged;
+    type Validated = Validated;
 
-    async fn judge(&self, view: &ControlView) -> Result<Plan<Judged>, Error> {
+    async fn validate(&self, view: &ControlView) -> Result<Plan<Validated>, Error> {
         check_free(view, self.warehouse, &self.name)?;
         let table = &self.table.metadata;
         let (text, uuid) = (self.table.json.clone(), self.req.api.new_uuid());
         let file = next_file(&self.location, table.properties(), None, uuid, text)?;
-        let url = file.place.url();
+        let url = file.location.url();
         let facts = facts(table, &self.location, &url);
         let arrival = || self.req.api.arrival(&self.location, self.uuid);
         let arrival = self.is_used.then(arrival).transpose()?;
         Ok(Plan {
             changes: vec![create(&self.name, self.uuid, facts, Vec::new())],
             files: arrival.into_iter().chain([file]).collect(),
-            judged: Judged { loaded: Arc::clone(&self.table), file: url, expired: Vec::new() },
+            validated: Validated {
+                loaded: Arc::clone(&self.table),
+                file: url,
+                expired: Vec::new(),
+            },
         })
     }
 }

@@ -4,7 +4,7 @@ use crate::api::{CatalogApi, Warehouse};
 use crate::change::{Changed, OnceKey, Plan, Request};
 use crate::error::{Error, Kind};
 use crate::shares::published::Published;
-use crate::tables::judged::{Judged, file_of};
+use crate::tables::validated::{Validated, file_of};
 use crate::tables::{Commits, Step};
 use async_trait::async_trait;
 use lakeport_iceberg_format::{TableCommit, TableMetadata, TableRequirement, TableUpdate};
@@ -50,18 +50,18 @@ impl CatalogApi {
             Edit { api: self, warehouse, table: crate::api::id_of("entry", &table.uuid)?, updates };
         let changed = self.change(warehouse, principal, once, &edit).await?;
         drop(commit_lock);
-        let Changed::Now(Some(judged), rows) = changed else {
+        let Changed::Now(Some(validated), rows) = changed else {
             return Ok(());
         };
         if let Some(row) = rows.first() {
-            let loaded = Arc::clone(&judged.loaded);
+            let loaded = Arc::clone(&validated.loaded);
             self.files.keep_table(file_of(row), row.revision, loaded);
         }
-        if !judged.expired.is_empty()
+        if !validated.expired.is_empty()
             && let Ok(bucket) = self.bucket(warehouse).await
         {
             let files = &self.files;
-            files.delete_places(&bucket, &judged.expired, principal).await;
+            files.delete_files(&bucket, &validated.expired, principal).await;
         }
         Ok(())
     }
@@ -77,9 +77,9 @@ struct Edit<'a, U> {
 #[async_trait]
 impl<U: Updates> Request for Edit<'_, U> {
     /// The table's new metadata, if anything changes.
-    type Judged = Option<Judged>;
+    type Validated = Option<Validated>;
 
-    async fn judge(&self, view: &ControlView) -> Result<Plan<Self::Judged>, Error> {
+    async fn validate(&self, view: &ControlView) -> Result<Plan<Self::Validated>, Error> {
         let row = view.entry_by_uuid(self.warehouse.id, self.table)?;
         let row = row.ok_or_else(|| Error::new(Kind::NoSuchTable, "the table no longer exists"))?;
         let base = self.api.table(self.warehouse, &row).await?;
@@ -89,11 +89,13 @@ impl<U: Updates> Request for Edit<'_, U> {
             updates: self.updates.of(&base.metadata).await?,
         });
         Published::check(view, (self.warehouse.name(), &row), &base.metadata, &commit.updates)?;
-        let step = Commits::judge_existing(self.api, &commit, row, base).await?;
+        let step = Commits::validate_existing(self.api, &commit, row, base).await?;
         Ok(match step {
-            Step::Unchanged { .. } => Plan { files: Vec::new(), changes: Vec::new(), judged: None },
-            Step::Changed { files, change, judged } => {
-                Plan { files, changes: vec![change], judged: Some(judged) }
+            Step::Unchanged { .. } => {
+                Plan { files: Vec::new(), changes: Vec::new(), validated: None }
+            }
+            Step::Changed { files, change, validated } => {
+                Plan { files, changes: vec![change], validated: Some(validated) }
             }
         })
     }

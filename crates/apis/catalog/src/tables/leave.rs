@@ -1,14 +1,14 @@
 //! Dropping and unregistering tables and views.
 
 use super::answer;
-use super::judged::{change, file_of};
 use super::purge::{Kept, begin, begin_later, kept_before, prepare};
 use super::undrop;
+use super::validated::{change, file_of};
 use crate::api::Warehouse;
 use crate::change::{Changed, OnceKey, Plan, Request};
 use crate::error::{Error, Kind, UNKNOWN};
 use crate::files::Loaded;
-use crate::place::Place;
+use crate::location::Location;
 use crate::request::CatalogRequest;
 use crate::rights::Name;
 use async_trait::async_trait;
@@ -36,7 +36,7 @@ pub(crate) async fn drop_table(req: CatalogRequest) -> Result<Response, Error> {
     let purges = req.flag("purgeRequested")?;
     let (_, warehouse, levels) = req.namespace().await?;
     let name = Name::table(&levels, req.param("table"));
-    let departure = Departure {
+    let entry_drop = EntryDrop {
         req: &req,
         warehouse: &warehouse,
         name,
@@ -47,7 +47,7 @@ pub(crate) async fn drop_table(req: CatalogRequest) -> Result<Response, Error> {
         }),
     };
     let mut response = answer::empty(StatusCode::NO_CONTENT);
-    let (files, dropped) = departure.make().await.inspect_err(|error| {
+    let (files, dropped) = entry_drop.commit().await.inspect_err(|error| {
         if purges && !error.is_surely_not_made() {
             begin_later(&req, &warehouse);
         }
@@ -80,11 +80,11 @@ pub(crate) async fn leave(
     name: Name<'_>,
     action: A,
 ) -> Result<(), Error> {
-    let departure = Departure { req, warehouse, name, action, purge: None };
-    departure.make().await.map(drop)
+    let entry_drop = EntryDrop { req, warehouse, name, action, purge: None };
+    entry_drop.commit().await.map(drop)
 }
 
-struct Departure<'a> {
+struct EntryDrop<'a> {
     req: &'a CatalogRequest,
     warehouse: &'a Warehouse,
     name: Name<'a>,
@@ -97,15 +97,15 @@ struct Departure<'a> {
 /// What happens to the files of a dropped table.
 enum Files {
     /// The files are purged, as the purge record at this location describes.
-    Go(Place),
+    Go(Location),
     /// The files are kept. If a purge was requested, this has the reason.
     Stay(Option<Kept>),
 }
 
-impl Departure<'_> {
+impl EntryDrop<'_> {
     /// Commits the drop. If an earlier attempt of the same request already did, the purge is left
     /// to that attempt.
-    async fn make(&self) -> Result<(Files, Vec<EntryRow>), Error> {
+    async fn commit(&self) -> Result<(Files, Vec<EntryRow>), Error> {
         let once = self.purge.as_ref().or(self.req.once.as_ref());
         let principal = self.req.principal();
         let api = &self.req.api;
@@ -127,17 +127,17 @@ impl Departure<'_> {
 }
 
 #[async_trait]
-impl Request for Departure<'_> {
-    type Judged = Files;
+impl Request for EntryDrop<'_> {
+    type Validated = Files;
 
-    async fn judge(&self, view: &ControlView) -> Result<Plan<Self::Judged>, Error> {
+    async fn validate(&self, view: &ControlView) -> Result<Plan<Self::Validated>, Error> {
         let row = self.req.entry(view, self.warehouse, &self.name, self.action);
         let row = row.await?;
         let period_ms = undrop::period_ms(view)?.filter(|_| row.kind() == EntryKind::EntryTable);
-        let (judged, record) = match &self.purge {
+        let (validated, record) = match &self.purge {
             Some(once) => {
                 match prepare(self.req, self.warehouse, &row, once, period_ms.is_some()).await {
-                    Ok(record) => (Files::Go(record.place.clone()), Some(record)),
+                    Ok(record) => (Files::Go(record.location.clone()), Some(record)),
                     Err(why) => (Files::Stay(Some(why)), None),
                 }
             }
@@ -149,7 +149,7 @@ impl Request for Departure<'_> {
             .map(|period_ms| UndropTerms { period_ms, purge_key: purge_key.unwrap_or_default() });
         Ok(Plan {
             changes: removal(row, terms).changes,
-            judged,
+            validated,
             files: record.into_iter().collect(),
         })
     }
@@ -165,7 +165,7 @@ fn removal(row: EntryRow, undrop: Option<UndropTerms>) -> Plan<EntryRow> {
     Plan {
         files: Vec::new(),
         changes: vec![change(&Name::of(&row), Change::Remove(remove))],
-        judged: row,
+        validated: row,
     }
 }
 
@@ -199,13 +199,13 @@ struct Unregistration<'a> {
 
 #[async_trait]
 impl Request for Unregistration<'_> {
-    type Judged = (EntryRow, Arc<Loaded<TableMetadata>>);
+    type Validated = (EntryRow, Arc<Loaded<TableMetadata>>);
 
     /// The metadata is read first, so that a table whose file is lost stays in the catalog.
-    async fn judge(&self, view: &ControlView) -> Result<Plan<Self::Judged>, Error> {
+    async fn validate(&self, view: &ControlView) -> Result<Plan<Self::Validated>, Error> {
         let row = self.req.entry(view, self.warehouse, &self.name, A::DeleteTable);
         let plan = removal(row.await?, None);
-        let loaded = self.req.api.table(self.warehouse, &plan.judged).await?;
-        Ok(Plan { files: plan.files, changes: plan.changes, judged: (plan.judged, loaded) })
+        let loaded = self.req.api.table(self.warehouse, &plan.validated).await?;
+        Ok(Plan { files: plan.files, changes: plan.changes, validated: (plan.validated, loaded) })
     }
 }

@@ -1,8 +1,8 @@
 //! Loading and listing tables.
 
 use super::answer::{self, TableResponse, tag};
-use super::judged::file_of;
-use crate::access::{Access, mark};
+use super::validated::file_of;
+use crate::access::{Access, etag_suffix};
 use crate::error::Error;
 use crate::files::again_if_gone;
 use crate::page::Page;
@@ -27,7 +27,7 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     let row = req.entry(&view, &warehouse, &name, A::GetTable).await?;
     let snapshots = wanted_snapshots(req)?;
     let file = file_of(&row);
-    let tag = tag(file, snapshots, &mark(req));
+    let tag = tag(file, snapshots, &etag_suffix(req));
     if let Some(answer) = unchanged(req, &tag) {
         return Ok(answer);
     }
@@ -135,7 +135,7 @@ mod tests {
     use super::names;
 
     #[test]
-    fn tags_of_a_condition() {
+    fn if_none_match_accepts_lists_and_weak_etags() {
         for yes in ["\"a\"", "*", "\"b\", \"a\"", "W/\"a\""] {
             assert!(names(yes, "\"a\""), "{yes}");
         }

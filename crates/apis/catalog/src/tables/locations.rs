@@ -1,14 +1,14 @@
 //! Listing, adding and removing the additional locations of a table.
 
 use super::answer;
-use super::judged::{change, place_of};
 use super::relocate::check_feature_level;
+use super::validated::{change, location_of};
 use crate::api::Warehouse;
 use crate::body::Body;
 use crate::change::{Changed, Plan, Request};
 use crate::error::{Error, Kind, UNKNOWN};
-use crate::owned_places::OwnedPlaces;
-use crate::place::Place;
+use crate::location::Location;
+use crate::owned_locations::OwnedLocations;
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
 use async_trait::async_trait;
@@ -56,7 +56,7 @@ async fn edit(req: &CatalogRequest, edit: Edit, location: &str) -> Result<Respon
         warehouse: &warehouse,
         name: Name::table(&levels, req.param("table")),
         edit,
-        place: Place::parse(location)?,
+        location: Location::parse(location)?,
         may_be_file: !location.ends_with('/'),
     };
     let (principal, once) = (req.principal(), req.once.as_ref());
@@ -69,7 +69,7 @@ async fn edit(req: &CatalogRequest, edit: Edit, location: &str) -> Result<Respon
 }
 
 fn listed(row: &EntryRow) -> Result<Response, Error> {
-    let mut all = vec![json!({"location": place_of(row)?.url(), "kind": "current"})];
+    let mut all = vec![json!({"location": location_of(row)?.url(), "kind": "current"})];
     all.extend(row.locations.iter().map(|further| match further.kind() {
         LocationPrevious => json!({"location": further.location, "kind": "previous"}),
         kind => json!({
@@ -88,16 +88,16 @@ struct LocationEdit<'a> {
     warehouse: &'a Warehouse,
     name: Name<'a>,
     edit: Edit,
-    place: Place,
+    location: Location,
     may_be_file: bool,
 }
 
 #[async_trait]
 impl Request for LocationEdit<'_> {
     /// The table before the change.
-    type Judged = EntryRow;
+    type Validated = EntryRow;
 
-    async fn judge(&self, view: &ControlView) -> Result<Plan<EntryRow>, Error> {
+    async fn validate(&self, view: &ControlView) -> Result<Plan<EntryRow>, Error> {
         let row = self.req.entry(view, self.warehouse, &self.name, A::UpdateTable);
         let row = row.await?;
         check_feature_level(view, "change the locations of a table")?;
@@ -108,44 +108,45 @@ impl Request for LocationEdit<'_> {
         }
         let is_change = !edit.add.is_empty() || !edit.remove.is_empty();
         let changes = is_change.then(|| change(&self.name, Change::Locations(edit)));
-        Ok(Plan { files: Vec::new(), changes: changes.into_iter().collect(), judged: row })
+        Ok(Plan { files: Vec::new(), changes: changes.into_iter().collect(), validated: row })
     }
 }
 
 impl LocationEdit<'_> {
     /// Returns the location to add, or `None` if the table already has it.
     async fn addition(&self, row: &EntryRow) -> Result<Option<TableLocation>, Error> {
-        let (place, url, warehouse) = (&self.place, self.place.url(), self.warehouse.name());
-        if place.bucket() != warehouse {
+        let (location, url, warehouse) =
+            (&self.location, self.location.url(), self.warehouse.name());
+        if location.bucket() != warehouse {
             return Err(Error::invalid(format!(
                 "Cannot add location {url}: a table's locations must be in the bucket of its warehouse. Copy the files \
                  to a folder in s3://{warehouse}/ and add them to the table from there"
             )));
         }
         let is_listed = row.locations.iter().any(|l| l.location == url);
-        if is_listed || OwnedPlaces::of(row)?.own(place) {
+        if is_listed || OwnedLocations::of(row)?.own(location) {
             return Ok(None);
         }
         let is_file = self.may_be_file && self.is_file().await?;
-        self.req.added_location(place, is_file).await.map(Some)
+        self.req.added_location(location, is_file).await.map(Some)
     }
 
     /// Whether the location is an object, and not also a folder with files in it.
     async fn is_file(&self) -> Result<bool, Error> {
-        let (api, place) = (&self.req.api, &self.place);
+        let (api, location) = (&self.req.api, &self.location);
         let bucket = api.bucket(self.warehouse).await?;
-        let key = ObjectKey::new(place.key());
-        let key = key.map_err(|error| Error::invalid(format!("{}: {error}", place.url())))?;
+        let key = ObjectKey::new(location.key());
+        let key = key.map_err(|error| Error::invalid(format!("{}: {error}", location.url())))?;
         match api.engine.head(&GetRequest::new(&bucket, key)).await {
-            Ok(_) => self.req.is_empty(self.warehouse, place).await,
+            Ok(_) => self.req.is_empty(self.warehouse, location).await,
             Err(lakeport_object::Error::NoSuchKey { .. }) => Ok(false),
-            Err(error) => Err(Error::of_file(&error, &place.url())),
+            Err(error) => Err(Error::of_file(&error, &location.url())),
         }
     }
 
     async fn removal(&self, row: &EntryRow) -> Result<String, Error> {
-        let url = self.place.url();
-        if self.place == place_of(row)? {
+        let url = self.location.url();
+        if self.location == location_of(row)? {
             let message =
                 format!("Cannot remove location {url}: it is the table's current location");
             return Err(Error::invalid(message));
@@ -174,14 +175,14 @@ impl CatalogRequest {
     /// The caller may not read all of it.
     pub(super) async fn added_location(
         &self,
-        place: &Place,
+        location: &Location,
         is_file: bool,
     ) -> Result<TableLocation, Error> {
         let (on, kind) = match is_file {
-            true => (On::File(place), LocationAddedFile),
-            false => (On::Files(place), LocationAddedFolder),
+            true => (On::File(location), LocationAddedFile),
+            false => (On::Files(location), LocationAddedFolder),
         };
-        let url = place.url();
+        let url = location.url();
         self.may(A::GetObject, on).await.map_err(|error| match error.kind {
             Kind::Forbidden => {
                 let message = format!(

@@ -5,7 +5,6 @@ pub(crate) mod answer;
 mod commit;
 mod create;
 mod edit;
-pub(crate) mod judged;
 mod leave;
 mod load;
 mod locations;
@@ -15,6 +14,7 @@ mod relocate;
 mod rename;
 mod reports;
 pub(crate) mod undrop;
+pub(crate) mod validated;
 
 pub use all::tables_of;
 pub(crate) use commit::{Commits, Step, commit_table, commit_transaction};

@@ -2,20 +2,20 @@
 //! unregistered ones.
 
 use super::answer::{self, TableResponse, tag};
-use super::judged::{self, facts, file_of, swap};
 use super::relocate::check_feature_level;
-use crate::access::{Access, mark};
+use super::validated::{self, facts, file_of, swap};
+use crate::access::{Access, etag_suffix};
 use crate::api::Warehouse;
 use crate::body::Body;
 use crate::change::{Changed, Plan, Request};
 use crate::dry_run;
 use crate::error::{Error, Kind};
 use crate::files::{Loaded, NewFile};
-use crate::owned_places::OwnedPlaces;
-use crate::place::Place;
+use crate::location::Location;
+use crate::owned_locations::OwnedLocations;
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
-use crate::table_files::{Fate, Target};
+use crate::table_files::{FileStatus, Target};
 use async_trait::async_trait;
 use axum::response::Response;
 use bytes::Bytes;
@@ -49,7 +49,7 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
     let (view, warehouse, levels) = req.namespace().await?;
     let body = Body::parse(&req.body)?;
     let name = Name::table(&levels, body.text("name")?);
-    let file = Place::parse(body.text("metadata-location")?)?;
+    let file = Location::parse(body.text("metadata-location")?)?;
     let url = file.url();
     let overwrite = body.flag("overwrite")?;
     let on = On::Registered(warehouse.name(), &name, &url);
@@ -58,18 +58,18 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
     file.check_warehouse(warehouse.name())?;
     let bucket = req.api.bucket(&warehouse).await?;
     let loaded = req.api.files.read(&bucket, &url, TableMetadata::parse_foreign).await?;
-    let (location, earlier) = check_places(&loaded.metadata, &file)?;
+    let (location, earlier) = check_locations(&loaded.metadata, &file)?;
     location.check_warehouse(warehouse.name())?;
     let there = view.entry(warehouse.id, &levels, name.name)?;
-    let owned = there.and_then(|row| OwnedPlaces::of(&row).ok());
-    let is_owned = |place: &Place| owned.as_ref().is_some_and(|owned| owned.own(place));
+    let owned = there.and_then(|row| OwnedLocations::of(&row).ok());
+    let is_owned = |location: &Location| owned.as_ref().is_some_and(|owned| owned.own(location));
     if !is_owned(&location) {
-        req.may_open(&location).await?;
+        req.authorize_files(&location).await?;
     }
     let mut added = Vec::new();
-    for place in earlier.iter().filter(|place| !is_owned(place)) {
+    for location in earlier.iter().filter(|location| !is_owned(location)) {
         check_feature_level(&view, "register a table that has had another location")?;
-        added.push(req.added_location(place, false).await?);
+        added.push(req.added_location(location, false).await?);
     }
     let loaded = match loaded.metadata.uuid() {
         Some(_) => loaded,
@@ -99,7 +99,7 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
     let changed = req.api.change(&warehouse, &principal, once, &registration);
     let row = match changed.await? {
         Changed::Now(_, rows) => rows.into_iter().next_back(),
-        Changed::Before(rows) => return answer::again(&req, &warehouse, rows).await,
+        Changed::Before(rows) => return answer::replay(&req, &warehouse, rows).await,
         Changed::Unchanged(row) => row,
     };
     // The table is committed, so nothing below may return an error.
@@ -112,7 +112,7 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
     Ok(answer::table(&TableResponse {
         file: Some(&registration.url),
         json: &loaded.json,
-        tag: Some(tag(&registration.url, "all", &mark(&req))),
+        tag: Some(tag(&registration.url, "all", &etag_suffix(&req))),
         access,
     }))
 }
@@ -120,8 +120,11 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
 /// Returns the location of a table that is being registered, and the earlier ones in which it still
 /// has manifest lists or statistics. Every other path, including the metadata file, must be in its
 /// location, because files elsewhere could belong to anyone.
-fn check_places(table: &TableMetadata, file: &Place) -> Result<(Place, Vec<Place>), Error> {
-    let location = Place::parse(table.location())?;
+fn check_locations(
+    table: &TableMetadata,
+    file: &Location,
+) -> Result<(Location, Vec<Location>), Error> {
+    let location = Location::parse(table.location())?;
     location.inside(&file.url())?;
     let snapshots = table.snapshots().iter();
     let of_snapshots = snapshots.flat_map(|s| s.manifest_list().into_iter().chain(s.manifests()));
@@ -132,7 +135,7 @@ fn check_places(table: &TableMetadata, file: &Place) -> Result<(Place, Vec<Place
             continue;
         };
         let folder =
-            path.rsplit_once("/metadata/").and_then(|(folder, _)| Place::parse(folder).ok());
+            path.rsplit_once("/metadata/").and_then(|(folder, _)| Location::parse(folder).ok());
         let folder = folder.filter(|f| f.bucket() == location.bucket() && f.inside(path).is_ok());
         match folder {
             Some(folder) if earlier.contains(&folder) => {}
@@ -151,9 +154,9 @@ struct Registration<'a> {
     name: Name<'a>,
     uuid: Uuid,
     url: String,
-    location: Place,
+    location: Location,
     /// Locations that the table had before.
-    earlier: Vec<Place>,
+    earlier: Vec<Location>,
     /// The earlier locations that the table does not own. It gets only read access to them, because
     /// nothing proves that all files there are its own.
     added: Vec<TableLocation>,
@@ -166,9 +169,9 @@ struct Registration<'a> {
 #[async_trait]
 impl Request for Registration<'_> {
     /// The table's row, if it already points to this metadata file.
-    type Judged = Option<EntryRow>;
+    type Validated = Option<EntryRow>;
 
-    async fn judge(&self, view: &ControlView) -> Result<Plan<Self::Judged>, Error> {
+    async fn validate(&self, view: &ControlView) -> Result<Plan<Self::Validated>, Error> {
         let Name { levels, name, .. } = self.name;
         if view.namespace(self.warehouse.id, levels)?.is_none() {
             return Err(crate::names::no_such_namespace(levels));
@@ -198,7 +201,11 @@ impl Request for Registration<'_> {
                 let on = On::Entry(self.warehouse.name(), &row);
                 self.req.may(A::UpdateTable, on).await?;
                 if file_of(&row) == self.url {
-                    return Ok(Plan { files: Vec::new(), changes: Vec::new(), judged: Some(row) });
+                    return Ok(Plan {
+                        files: Vec::new(),
+                        changes: Vec::new(),
+                        validated: Some(row),
+                    });
                 }
                 if self.expected.is_some_and(|file| file != file_of(&row)) {
                     let message = "Cannot overwrite: the table has changed meanwhile";
@@ -215,9 +222,9 @@ impl Request for Registration<'_> {
                 add: self.added.clone(),
                 remove: Vec::new(),
             };
-            changes.push(judged::change(&self.name, Change::Locations(locations)));
+            changes.push(validated::change(&self.name, Change::Locations(locations)));
         }
-        Ok(Plan { files, changes, judged: None })
+        Ok(Plan { files, changes, validated: None })
     }
 }
 
@@ -253,7 +260,7 @@ impl Registration<'_> {
             true => Change::Restore(table),
             false => Change::Create(table),
         };
-        Ok(judged::change(&self.name, change))
+        Ok(validated::change(&self.name, change))
     }
 
     /// Checks that the metadata file and the current manifest list exist and are safe from sweeps.
@@ -268,20 +275,20 @@ impl Registration<'_> {
         let snapshot = self.loaded.metadata.current_snapshot();
         let list = snapshot.and_then(|snapshot| snapshot.manifest_list());
         for file in std::iter::once(self.url.as_str()).chain(list) {
-            let mut places = std::iter::once(&self.location).chain(&self.earlier);
-            let place = places.find(|place| place.inside(file).is_ok());
-            let place = place.unwrap_or(&self.location);
+            let mut locations = std::iter::once(&self.location).chain(&self.earlier);
+            let location = locations.find(|location| location.inside(file).is_ok());
+            let location = location.unwrap_or(&self.location);
             let target = Target {
                 api,
                 view,
                 warehouse,
-                place,
+                location,
                 table: table.as_deref().map(|loaded| &loaded.metadata),
             };
-            let message = match target.fate(&place.inside(file)?).await? {
-                Fate::Stays => continue,
-                Fate::Missing => format!("Location does not exist: {file}"),
-                Fate::Swept => {
+            let message = match target.file_status(&location.inside(file)?).await? {
+                FileStatus::Stays => continue,
+                FileStatus::Missing => format!("Location does not exist: {file}"),
+                FileStatus::Swept => {
                     format!(
                         "{file} was unreferenced for too long, and maintenance has deleted it or is about to"
                     )
@@ -355,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_table_was() {
+    fn history_lists_snapshots_and_the_current_state() {
         let of = |extra: Value| -> Vec<_> {
             let versions = history(&table(&extra), "s3://w/t/metadata/3.json").into_iter();
             versions.map(|v| (v.snapshot_id, v.schema_id, v.timestamp_ms)).collect()
@@ -369,9 +376,9 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_reaches_out_is_refused() {
+    fn paths_outside_the_location_are_refused() {
         let check = |extra: Value, file: &str, is_good| {
-            let checked = check_places(&table(&extra), &Place::parse(file).unwrap());
+            let checked = check_locations(&table(&extra), &Location::parse(file).unwrap());
             assert_eq!(checked.is_ok(), is_good, "{extra} {file}");
         };
         let file = "s3://w/t/metadata/3.json";

@@ -5,8 +5,8 @@ use crate::api::{CatalogApi, Warehouse, id_of};
 use crate::change::decide;
 use crate::error::{Error, Kind};
 use crate::files::NewFile;
-use crate::owned_places::OwnedPlaces;
-use crate::place::Place;
+use crate::location::Location;
+use crate::owned_locations::OwnedLocations;
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
 use async_trait::async_trait;
@@ -32,7 +32,7 @@ pub(super) struct Relocation<'a> {
     pub(super) warehouse: &'a Warehouse,
     /// The table before the commit.
     pub(super) row: &'a EntryRow,
-    pub(super) to: &'a Place,
+    pub(super) to: &'a Location,
 }
 
 impl Relocation<'_> {
@@ -52,7 +52,7 @@ impl Relocation<'_> {
         for action in [A::GetObject, A::PutObject] {
             req.refuse_if_denied(action, On::Files(to)).await?;
         }
-        if OwnedPlaces::of(self.row)?.own(to) {
+        if OwnedLocations::of(self.row)?.own(to) {
             return Ok(None);
         }
         // Choosing a free location takes the same permission as for a new table.
@@ -69,7 +69,7 @@ impl Relocation<'_> {
             return Ok(None);
         }
         if !found.is_empty() {
-            req.may_open(to).await?;
+            req.authorize_files(to).await?;
             self.check_own_files(&found, updates, table)?;
         }
         let is_used = !found.is_empty() || req.api.has_versions(self.warehouse, to).await?;
@@ -124,9 +124,9 @@ impl Relocation<'_> {
             let folders = properties.locations().into_iter().chain(["data", "metadata"]);
             expected.extend(folders.filter_map(|folder| to.inside(folder).ok()));
         }
-        let owned = OwnedPlaces::of(self.row)?;
+        let owned = OwnedLocations::of(self.row)?;
         let is_own = |key: &&String| {
-            let folder = key.ends_with('/').then(|| Place::new(to.bucket(), key).ok());
+            let folder = key.ends_with('/').then(|| Location::new(to.bucket(), key).ok());
             folder.flatten().is_some_and(|folder| {
                 // An earlier attempt or an earlier table may have left the store's own records.
                 folder.key()[to.key().len()..].starts_with("/.lakeport")
@@ -157,13 +157,13 @@ async fn stage(
     if cluster.is_none_or(|cluster| cluster.feature_level < PROTECTION) {
         return Err(Error::invalid(format!("it needs feature level {PROTECTION}")));
     }
-    let (warehouse, place) = (Warehouse::find(view, bucket)?, Place::new(bucket, folder)?);
-    let location = place.url();
+    let (warehouse, target) = (Warehouse::find(view, bucket)?, Location::new(bucket, folder)?);
+    let location = target.url();
     if view.is_taken(warehouse.id, &location)? {
         return Err(location_taken(&location));
     }
-    check_not_added(view, &warehouse, &place, table)?;
-    if api.has_versions(&warehouse, &place).await? {
+    check_not_added(view, &warehouse, &target, table)?;
+    if api.has_versions(&warehouse, &target).await? {
         return Err(Error::invalid("it has objects, or versions of deleted ones"));
     }
     let stage = StageTable {
@@ -199,12 +199,12 @@ impl NewLocations for CatalogApi {
 pub(super) fn check_not_added(
     view: &ControlView,
     warehouse: &Warehouse,
-    place: &Place,
+    location: &Location,
     table: Uuid,
 ) -> Result<(), Error> {
-    let url = place.url();
+    let url = location.url();
     for added in view.added_locations_overlapping(warehouse.id, &url)? {
-        if added.table != table && Place::parse(&added.location)?.is_in(place) {
+        if added.table != table && Location::parse(&added.location)?.is_in(location) {
             return Err(Error::invalid(format!(
                 "Location {url} overlaps a location that another table (UUID {}) has added: choose another folder",
                 added.table

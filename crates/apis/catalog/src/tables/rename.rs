@@ -1,7 +1,7 @@
 //! Renaming tables and views. Everything that refers to a table uses its UUID, and is unaffected.
 
 use super::answer;
-use super::judged::change;
+use super::validated::change;
 use crate::api::Warehouse;
 use crate::body::Body;
 use crate::change::{Plan, Request};
@@ -56,9 +56,9 @@ struct Renaming<'a> {
 
 #[async_trait]
 impl Request for Renaming<'_> {
-    type Judged = ();
+    type Validated = ();
 
-    async fn judge(&self, view: &ControlView) -> Result<Plan<()>, Error> {
+    async fn validate(&self, view: &ControlView) -> Result<Plan<()>, Error> {
         let (req, warehouse, to) = (self.req, self.warehouse, &self.to);
         let row = req.entry(view, warehouse, &self.from, self.action).await?;
         // A caller who may rename only within one namespace must not move a table out of it.
@@ -79,7 +79,7 @@ impl Request for Renaming<'_> {
         Ok(Plan {
             files: Vec::new(),
             changes: vec![change(&self.from, Change::Rename(rename))],
-            judged: (),
+            validated: (),
         })
     }
 }

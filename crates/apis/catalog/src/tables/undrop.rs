@@ -5,20 +5,20 @@
 //! of other tables spare its files.
 
 use super::answer::{empty, json};
-use super::judged::{change, file_of};
 use super::purge::finish_purges;
 use super::register::history;
+use super::validated::{change, file_of};
 use crate::api::{CatalogApi, Warehouse, id_of};
 use crate::body::Body;
 use crate::change::{Plan, Request, decide};
 use crate::error::{Error, Kind};
 use crate::files::NewFile;
 use crate::names::{check_new, no_such_namespace};
-use crate::owned_places::OwnedPlaces;
+use crate::owned_locations::OwnedLocations;
 use crate::page;
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
-use crate::table_files::{Fate, Target, owned_places};
+use crate::table_files::{FileStatus, Target, owned_locations};
 use async_trait::async_trait;
 use axum::response::Response;
 use http::StatusCode;
@@ -237,11 +237,11 @@ struct Release<'a> {
 
 #[async_trait]
 impl Request for Release<'_> {
-    type Judged = ();
+    type Validated = ();
 
-    async fn judge(&self, view: &ControlView) -> Result<Plan<()>, Error> {
+    async fn validate(&self, view: &ControlView) -> Result<Plan<()>, Error> {
         let (dropped, _) = find(self.req, view, self.warehouse).await?;
-        Ok(Plan { files: Vec::new(), changes: vec![release_of(&dropped)], judged: () })
+        Ok(Plan { files: Vec::new(), changes: vec![release_of(&dropped)], validated: () })
     }
 }
 
@@ -269,9 +269,9 @@ struct Undrop<'a> {
 
 #[async_trait]
 impl Request for Undrop<'_> {
-    type Judged = ();
+    type Validated = ();
 
-    async fn judge(&self, view: &ControlView) -> Result<Plan<()>, Error> {
+    async fn validate(&self, view: &ControlView) -> Result<Plan<()>, Error> {
         let (_, row) = find(self.req, view, self.warehouse).await?;
         let to = match &self.destination {
             Some((levels, name)) => Name::table(levels, name),
@@ -284,7 +284,7 @@ impl Request for Undrop<'_> {
             facts: row.facts.clone(),
             history: self.history(view, &row).await?,
         };
-        Ok(Plan { files, changes: vec![change(&to, Change::Undrop(create))], judged: () })
+        Ok(Plan { files, changes: vec![change(&to, Change::Undrop(create))], validated: () })
     }
 }
 
@@ -319,19 +319,19 @@ impl Undrop<'_> {
     async fn arrivals(&self, view: &ControlView, row: &EntryRow) -> Result<Vec<NewFile>, Error> {
         let (api, uuid) = (&self.req.api, id_of("entry", &row.uuid)?);
         let (bucket, mut marks) = (api.bucket(self.warehouse).await?, Vec::new());
-        for place in owned_places(row)? {
-            if view.is_taken(self.warehouse.id, &place.url())? {
+        for location in owned_locations(row)? {
+            if view.is_taken(self.warehouse.id, &location.url())? {
                 let message = format!(
                     "Cannot undrop {}: another table or view now has a location at, in or around {}. Drop that one first, \
                      without purge",
                     Name::of(row),
-                    place.url()
+                    location.url()
                 );
                 return Err(Error::new(Kind::AlreadyExists, message));
             }
-            if api.arrivals(&bucket, &place, uuid).await?.is_outdated() {
-                self.req.may_open(&place).await?;
-                marks.push(api.arrival(&place, uuid)?);
+            if api.arrivals(&bucket, &location, uuid).await?.is_outdated() {
+                self.req.authorize_files(&location).await?;
+                marks.push(api.arrival(&location, uuid)?);
             }
         }
         Ok(marks)
@@ -345,7 +345,7 @@ impl Undrop<'_> {
         row: &EntryRow,
     ) -> Result<Vec<DeltaVersionRow>, Error> {
         let (api, warehouse, file) = (&self.req.api, self.warehouse, file_of(row));
-        let owned = OwnedPlaces::of(row)?;
+        let owned = OwnedLocations::of(row)?;
         self.check_exists(view, &owned, file).await?;
         let loaded = api.table(warehouse, row).await?;
         let snapshot = loaded.metadata.current_snapshot();
@@ -358,7 +358,7 @@ impl Undrop<'_> {
     async fn check_exists(
         &self,
         view: &ControlView,
-        owned: &OwnedPlaces,
+        owned: &OwnedLocations,
         file: &str,
     ) -> Result<(), Error> {
         // A registered table may have the file in an added location, which it only reads.
@@ -369,10 +369,10 @@ impl Undrop<'_> {
             api: &self.req.api,
             view,
             warehouse: self.warehouse,
-            place: owned.holding(file),
+            location: owned.holding(file),
             table: None,
         };
-        if target.fate(&inside).await? == Fate::Stays {
+        if target.file_status(&inside).await? == FileStatus::Stays {
             return Ok(());
         }
         let message = format!(

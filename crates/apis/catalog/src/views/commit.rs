@@ -1,13 +1,13 @@
 use super::facts;
-use super::load::{Judged, carry_out};
+use super::load::{Validated, execute};
 use crate::api::Warehouse;
 use crate::change::{Plan, Request, answered};
 use crate::error::Error;
 use crate::files::Loaded;
-use crate::place::Place;
+use crate::location::Location;
 use crate::request::CatalogRequest;
 use crate::rights::Name;
-use crate::tables::judged::{file_of, next_file, swap};
+use crate::tables::validated::{file_of, next_file, swap};
 use async_trait::async_trait;
 use axum::response::Response;
 use lakeport_iam::Action as A;
@@ -32,7 +32,7 @@ pub(crate) async fn replace_view(req: CatalogRequest) -> Result<Response, Error>
     }
     let name = (&levels[..], req.param("view"));
     let _lock = req.api.commit_locks.take(warehouse.id, &[name]).await;
-    carry_out(&req, &warehouse, &replacement).await
+    execute(&req, &warehouse, &replacement).await
 }
 
 struct Replacement<'a> {
@@ -44,9 +44,9 @@ struct Replacement<'a> {
 
 #[async_trait]
 impl Request for Replacement<'_> {
-    type Judged = Judged;
+    type Validated = Validated;
 
-    async fn judge(&self, view: &ControlView) -> Result<Plan<Judged>, Error> {
+    async fn validate(&self, view: &ControlView) -> Result<Plan<Validated>, Error> {
         let (api, warehouse) = (&self.req.api, self.warehouse);
         let row = self.req.entry(view, warehouse, &self.name, A::UpdateView);
         let row = row.await?;
@@ -61,21 +61,21 @@ impl Request for Replacement<'_> {
             return Ok(Plan {
                 files: Vec::new(),
                 changes: Vec::new(),
-                judged: (file_of(&row).to_owned(), base),
+                validated: (file_of(&row).to_owned(), base),
             });
         };
         // A view can move freely, because its only files are its metadata.
-        let location = Place::parse(metadata.location())?;
+        let location = Location::parse(metadata.location())?;
         location.check_warehouse(warehouse.name())?;
         let loaded = Arc::new(Loaded::of_view(*metadata));
         let properties = loaded.metadata.properties();
         let (text, uuid) = (loaded.json.clone(), api.new_uuid());
         let file = next_file(&location, properties, Some(file_of(&row)), uuid, text)?;
-        let url = file.place.url();
+        let url = file.location.url();
         Ok(Plan {
             changes: vec![swap(&row, facts(&loaded.metadata, &location, &url), false)],
             files: vec![file],
-            judged: (url, loaded),
+            validated: (url, loaded),
         })
     }
 }

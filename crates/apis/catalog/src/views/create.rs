@@ -1,14 +1,14 @@
 use super::facts;
-use super::load::{Judged, carry_out};
+use super::load::{Validated, execute};
 use crate::api::Warehouse;
 use crate::change::{Plan, Request};
 use crate::error::Error;
 use crate::files::Loaded;
-use crate::place::Place;
+use crate::location::Location;
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
 use crate::tables::check_free;
-use crate::tables::judged::{create, next_file};
+use crate::tables::validated::{create, next_file};
 use async_trait::async_trait;
 use axum::response::Response;
 use lakeport_iam::Action as A;
@@ -25,8 +25,8 @@ pub(crate) async fn create_view(req: CatalogRequest) -> Result<Response, Error> 
     req.may(A::CreateView, On::New(warehouse.name(), &name)).await?;
     let uuid = req.api.new_uuid();
     let location = match &wanted.location {
-        Some(location) => Place::parse(location)?,
-        None => warehouse.new_place(uuid)?,
+        Some(location) => Location::parse(location)?,
+        None => warehouse.default_location(uuid)?,
     };
     location.check_warehouse(warehouse.name())?;
     let metadata = wanted.metadata(uuid, &location.url(), req.api.now())?;
@@ -38,7 +38,7 @@ pub(crate) async fn create_view(req: CatalogRequest) -> Result<Response, Error> 
         location,
         loaded: Arc::new(Loaded::of_view(metadata)),
     };
-    carry_out(&req, &warehouse, &creation).await
+    execute(&req, &warehouse, &creation).await
 }
 
 struct Creation<'a> {
@@ -46,25 +46,25 @@ struct Creation<'a> {
     warehouse: &'a Warehouse,
     name: Name<'a>,
     uuid: Uuid,
-    location: Place,
+    location: Location,
     loaded: Arc<Loaded<ViewMetadata>>,
 }
 
 #[async_trait]
 impl Request for Creation<'_> {
-    type Judged = Judged;
+    type Validated = Validated;
 
-    async fn judge(&self, view: &ControlView) -> Result<Plan<Judged>, Error> {
+    async fn validate(&self, view: &ControlView) -> Result<Plan<Validated>, Error> {
         check_free(view, self.warehouse, &self.name)?;
         let metadata = &self.loaded.metadata;
         let (text, uuid) = (self.loaded.json.clone(), self.req.api.new_uuid());
         let file = next_file(&self.location, metadata.properties(), None, uuid, text)?;
-        let url = file.place.url();
+        let url = file.location.url();
         let facts = facts(metadata, &self.location, &url);
         Ok(Plan {
             changes: vec![create(&self.name, self.uuid, facts, Vec::new())],
             files: vec![file],
-            judged: (url, Arc::clone(&self.loaded)),
+            validated: (url, Arc::clone(&self.loaded)),
         })
     }
 }

@@ -1,13 +1,13 @@
 //! Loading, listing and dropping views, and the commit step that all view changes share.
 
-use super::rendered;
+use super::view_response;
 use crate::api::Warehouse;
 use crate::change::{Changed, Request};
 use crate::error::{Error, Kind, UNKNOWN};
 use crate::files::Loaded;
 use crate::request::CatalogRequest;
 use crate::rights::Name;
-use crate::tables::judged::file_of;
+use crate::tables::validated::file_of;
 use crate::tables::{answer, exists, leave, list};
 use axum::response::Response;
 use http::StatusCode;
@@ -22,7 +22,7 @@ pub(crate) async fn load_view(req: CatalogRequest) -> Result<Response, Error> {
     let name = Name::view(&levels, req.param("view"));
     let row = req.entry(&view, &warehouse, &name, A::GetView).await?;
     let loaded = req.api.view_of(&warehouse, &row).await?;
-    Ok(rendered(file_of(&row), &loaded))
+    Ok(view_response(file_of(&row), &loaded))
 }
 
 /// `HEAD …/views/{view}`
@@ -56,10 +56,10 @@ impl crate::api::CatalogApi {
 }
 
 /// The URL and content of a view's metadata file after a validated change.
-pub(super) type Judged = (String, Arc<Loaded<ViewMetadata>>);
+pub(super) type Validated = (String, Arc<Loaded<ViewMetadata>>);
 
 /// Commits a request that creates or changes a view, and responds with the resulting view.
-pub(super) async fn carry_out<R: Request<Judged = Judged>>(
+pub(super) async fn execute<R: Request<Validated = Validated>>(
     req: &CatalogRequest,
     warehouse: &Warehouse,
     request: &R,
@@ -72,14 +72,14 @@ pub(super) async fn carry_out<R: Request<Judged = Judged>>(
             if let Some(row) = rows.first() {
                 api.files.keep_view(&file, row.revision, Arc::clone(&loaded));
             }
-            Ok(rendered(&file, &loaded))
+            Ok(view_response(&file, &loaded))
         }
-        Changed::Unchanged((file, loaded)) => Ok(rendered(&file, &loaded)),
+        Changed::Unchanged((file, loaded)) => Ok(view_response(&file, &loaded)),
         Changed::Before(rows) => {
             let unknown = || Error::new(Kind::Unknown, UNKNOWN);
             let row = rows.first().ok_or_else(unknown)?;
             let loaded = api.view_of(warehouse, row).await.map_err(|_| unknown())?;
-            Ok(rendered(file_of(row), &loaded))
+            Ok(view_response(file_of(row), &loaded))
         }
     }
 }

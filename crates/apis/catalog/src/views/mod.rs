@@ -12,19 +12,19 @@ pub(crate) use load::{drop_view, list_views, load_view, view_exists};
 pub(crate) use register::{check_view, register_view};
 
 use crate::files::Loaded;
-use crate::place::Place;
+use crate::location::Location;
 use crate::tables::answer;
 use axum::response::Response;
 use lakeport_iceberg_format::ViewMetadata;
 use lakeport_proto::control::EntryFacts;
 use serde_json::json;
 
-fn rendered(file: &str, loaded: &Loaded<ViewMetadata>) -> Response {
+fn view_response(file: &str, loaded: &Loaded<ViewMetadata>) -> Response {
     answer::object(Some(file), &loaded.json, &[("config", json!({}))])
 }
 
 /// Extracts the fields of a view's metadata that control state stores. A view has no snapshots.
-fn facts(view: &ViewMetadata, location: &Place, file: &str) -> EntryFacts {
+fn facts(view: &ViewMetadata, location: &Location, file: &str) -> EntryFacts {
     let version = view.current_version();
     EntryFacts {
         metadata_location: file.to_owned(),

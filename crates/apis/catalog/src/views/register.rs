@@ -1,14 +1,14 @@
 use super::facts;
-use super::load::{Judged, carry_out};
+use super::load::{Validated, execute};
 use crate::api::Warehouse;
 use crate::body::Body;
 use crate::change::{Plan, Request};
 use crate::error::Error;
 use crate::files::Loaded;
-use crate::place::Place;
+use crate::location::Location;
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
-use crate::tables::judged::create;
+use crate::tables::validated::create;
 use crate::tables::{answer, check_free};
 use async_trait::async_trait;
 use axum::response::Response;
@@ -31,7 +31,7 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
     let (_, warehouse, levels) = req.namespace().await?;
     let body = Body::parse(&req.body)?;
     let name = Name::view(&levels, body.text("name")?);
-    let file = Place::parse(body.text("metadata-location")?)?;
+    let file = Location::parse(body.text("metadata-location")?)?;
     let url = file.url();
     let on = On::Registered(warehouse.name(), &name, &url);
     req.may(A::RegisterView, on).await?;
@@ -40,7 +40,7 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
     req.refuse_if_denied(A::GetObject, On::File(&file)).await?;
     let bucket = req.api.bucket(&warehouse).await?;
     let loaded = req.api.files.read(&bucket, &url, ViewMetadata::parse_foreign).await?;
-    let location = Place::parse(loaded.metadata.location())?;
+    let location = Location::parse(loaded.metadata.location())?;
     location.check_warehouse(warehouse.name())?;
     location.inside(&url)?;
     if let Some(path) = loaded.metadata.properties().get("write.metadata.path") {
@@ -52,29 +52,29 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
         let uuid = registration.loaded.metadata.uuid().to_string();
         return Ok(answer::json(&serde_json::json!({ "uuid": uuid })));
     }
-    carry_out(&req, &warehouse, &registration).await
+    execute(&req, &warehouse, &registration).await
 }
 
 struct Registration<'a> {
     warehouse: &'a Warehouse,
     name: Name<'a>,
     url: String,
-    location: Place,
+    location: Location,
     loaded: Arc<Loaded<ViewMetadata>>,
 }
 
 #[async_trait]
 impl Request for Registration<'_> {
-    type Judged = Judged;
+    type Validated = Validated;
 
-    async fn judge(&self, view: &ControlView) -> Result<Plan<Judged>, Error> {
+    async fn validate(&self, view: &ControlView) -> Result<Plan<Validated>, Error> {
         check_free(view, self.warehouse, &self.name)?;
         let metadata = &self.loaded.metadata;
         let facts = facts(metadata, &self.location, &self.url);
         Ok(Plan {
             files: Vec::new(),
             changes: vec![create(&self.name, metadata.uuid(), facts, Vec::new())],
-            judged: (self.url.clone(), Arc::clone(&self.loaded)),
+            validated: (self.url.clone(), Arc::clone(&self.loaded)),
         })
     }
 }

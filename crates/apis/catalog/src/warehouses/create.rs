@@ -1,4 +1,4 @@
-use super::{NO_WAREHOUSE, of_bucket, once, rendered};
+use super::{NO_WAREHOUSE, of_bucket, once, warehouse_json};
 use crate::body::Body;
 use crate::change::{answered, decide};
 use crate::error::{Error, Kind};
@@ -26,7 +26,7 @@ pub(crate) async fn create_warehouse(req: CatalogRequest) -> Result<Response, Er
     let properties = body.properties("properties")?;
     req.may(req.action, On::Warehouse(name.as_str())).await?;
     let view = req.api.view().await?;
-    if let Some(made) = made_before(&req, &view)? {
+    if let Some(made) = replayed_response(&req, &view)? {
         return Ok(made);
     }
     if view.warehouse(name.as_str())?.is_some() {
@@ -38,7 +38,7 @@ pub(crate) async fn create_warehouse(req: CatalogRequest) -> Result<Response, Er
         // Another node may have executed the same request concurrently.
         Err(error) if error.kind == Kind::AlreadyExists => {
             let view = req.api.view().await?;
-            return made_before(&req, &view)?.ok_or(error);
+            return replayed_response(&req, &view)?.ok_or(error);
         }
         Err(error) => return Err(error),
     };
@@ -51,7 +51,7 @@ pub(crate) async fn create_warehouse(req: CatalogRequest) -> Result<Response, Er
         once: once(&req, &view)?,
     });
     match decide(&req.api, command).await {
-        Ok(Outcome::Warehouse(row)) => Ok(json(&rendered(&row))),
+        Ok(Outcome::Warehouse(row)) => Ok(json(&warehouse_json(&row))),
         Ok(other) => Err(Error::unexpected(&other)),
         Err(error) => {
             // A refusal removes the new bucket again. After an unknown outcome it may already be in
@@ -69,10 +69,10 @@ pub(crate) async fn create_warehouse(req: CatalogRequest) -> Result<Response, Er
 }
 
 /// Returns the response of an earlier attempt with the same idempotency key.
-fn made_before(req: &CatalogRequest, view: &ControlView) -> Result<Option<Response>, Error> {
+fn replayed_response(req: &CatalogRequest, view: &ControlView) -> Result<Option<Response>, Error> {
     let (principal, once) = (req.principal(), req.once.as_ref());
     Ok(match answered(view, NO_WAREHOUSE, &principal, once)? {
-        Some(Outcome::Warehouse(row)) => Some(json(&rendered(&row))),
+        Some(Outcome::Warehouse(row)) => Some(json(&warehouse_json(&row))),
         _ => None,
     })
 }

@@ -7,7 +7,7 @@ use crate::error::{Error, Kind};
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
 use crate::tables::answer::empty;
-use crate::tables::judged::change;
+use crate::tables::validated::change;
 use crate::tables::{finish_purges, undrop};
 use axum::response::Response;
 use http::StatusCode;

@@ -46,7 +46,7 @@ pub(crate) async fn list_warehouses(req: CatalogRequest) -> Result<Response, Err
         "warehouses",
         Box::new(move |after, n_max| {
             let rows = view.warehouses(after, n_max)?;
-            let named = rows.into_iter().map(|row| (row.name.clone(), rendered(&row)));
+            let named = rows.into_iter().map(|row| (row.name.clone(), warehouse_json(&row)));
             Ok(named.collect())
         }),
     )
@@ -57,10 +57,10 @@ pub(crate) async fn get_warehouse(req: CatalogRequest) -> Result<Response, Error
     let name = req.param("warehouse");
     req.may(req.action, On::Warehouse(name)).await?;
     let view = req.api.view().await?;
-    Ok(json(&rendered(&Warehouse::find(&view, name)?.row)))
+    Ok(json(&warehouse_json(&Warehouse::find(&view, name)?.row)))
 }
 
-fn rendered(row: &WarehouseRow) -> Value {
+fn warehouse_json(row: &WarehouseRow) -> Value {
     let properties = row.properties.iter();
     let properties = properties.map(|p| (p.name.clone(), Value::from(p.value.as_str())));
     let properties: serde_json::Map<_, _> = properties.collect();

@@ -120,7 +120,7 @@ async fn a_commit_that_changes_nothing_writes_nothing() {
     assert_ne!(first["metadata-location"], table["metadata-location"]);
 }
 
-/// A schema change and an append don't disturb each other: who comes second is judged again, here.
+/// A schema change and an append don't disturb each other: the loser of the race is validated again on the server.
 #[tokio::test(flavor = "multi_thread")]
 async fn writers_that_agree_all_succeed() {
     let world = World::new().await;

@@ -113,11 +113,11 @@ impl Table {
         while !self.commit(&self.state().await, &rows, content).await {}
     }
 
-    /// Deletes a row by its place.
+    /// Deletes a row by its position.
     pub(crate) async fn delete_one(&self, id: i64) {
         loop {
             let state = self.state().await;
-            let (path, position) = self.place_of(&state, id).await;
+            let (path, position) = self.position_of(&state, id).await;
             let rows = batch([
                 ("file_path", PATH, Arc::new(StringArray::from(vec![path]))),
                 ("pos", POSITION, Arc::new(Int64Array::from(vec![position]))),
@@ -129,7 +129,7 @@ impl Table {
         }
     }
 
-    async fn place_of(&self, state: &State, id: i64) -> (String, i64) {
+    async fn position_of(&self, state: &State, id: i64) -> (String, i64) {
         for file in self.files(state).await {
             if file.content == FileContent::Data {
                 let rows = self.rows_of(&file.path).await;
@@ -265,16 +265,16 @@ impl Table {
                 let by_position = positions.get(&(file.path.clone(), at));
                 let is_deleted = by_position.is_some_and(|age| *age >= file.age)
                     || ids.get(&id).is_some_and(|age| *age > file.age);
-                let at_place = |column: &[Option<i64>]| {
-                    let place = usize::try_from(at).unwrap();
-                    column.get(place).copied().flatten()
+                let at_position = |column: &[Option<i64>]| {
+                    let index = usize::try_from(at).unwrap();
+                    column.get(index).copied().flatten()
                 };
                 let inherited = file.first_row_id.map(|first| first + at);
                 if !is_deleted {
                     found.push(Row {
                         id,
-                        row_id: at_place(&row_ids).or(inherited),
-                        updated_by: at_place(&ages).or(inherited.map(|_| file.age)),
+                        row_id: at_position(&row_ids).or(inherited),
+                        updated_by: at_position(&ages).or(inherited.map(|_| file.age)),
                     });
                 }
             }

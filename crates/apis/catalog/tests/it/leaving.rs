@@ -118,7 +118,7 @@ async fn a_purged_table_does_not() {
     world.put("s3://lake/place/data/1.parquet", "x").await;
     world.put("s3://lake/place2/neighbour", "x").await;
     world.delete("/lake/namespaces/n/tables/t?purgeRequested=True").await.done();
-    // A table that comes to the same place at once keeps what it has.
+    // A table that comes to the same location at once keeps what it has.
     let next = world.post("/lake/namespaces/n/tables", wanted).await.ok();
     world.put("s3://lake/place/data/2.parquet", "y").await;
     let expected = [
@@ -165,7 +165,7 @@ async fn nothing_is_left_of_a_purged_table_where_versions_are_kept() {
     assert_eq!(world.versions().await, expected);
 }
 
-/// The bucket keeps it for whoever has deleted it, and the place looked empty.
+/// The bucket keeps it for whoever has deleted it, and the location looked empty.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_spares_what_was_deleted_before_the_table_came() {
     let world = World::new().await;
@@ -207,7 +207,7 @@ async fn clients_are_told_when_files_stay() {
     assert_eq!(dropped.header(KEPT), "");
 }
 
-/// Between the end of a table and the answer that says so others may have made one in its place.
+/// Between the end of a table and the answer that says so others may have made one in its location.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_spares_what_comes_before_the_answer() {
     let world = World::new().await;

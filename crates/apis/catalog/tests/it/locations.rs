@@ -30,7 +30,7 @@ fn refused(answer: &Answer, what: &str) {
 }
 
 /// A table at `s3://lake/place`.
-fn placed() -> Value {
+fn table_with_location() -> Value {
     let mut table = new_table("t");
     table["location"] = json!("s3://lake/place");
     table
@@ -41,19 +41,19 @@ async fn new_tables() {
     let world = World::new().await;
     for staged in [false, true] {
         for outside in &OUTSIDE[1..3] {
-            let mut table = placed();
+            let mut table = table_with_location();
             (table["location"], table["stage-create"]) = (json!(outside), json!(staged));
             refused(&world.post("/lake/namespaces/n/tables", table).await, outside);
         }
         for (outside, property) in OUTSIDE.iter().flat_map(|o| PROPERTIES.map(|p| (o, p))) {
-            let mut table = placed();
+            let mut table = table_with_location();
             table["stage-create"] = json!(staged);
             table["properties"] = json!({property: outside});
             let answer = world.post("/lake/namespaces/n/tables", table).await;
             refused(&answer, &format!("{property}={outside} staged={staged}"));
         }
     }
-    let mut table = placed();
+    let mut table = table_with_location();
     table["properties"] =
         json!({"write.data.path": "s3://lake/place/data", "write.metadata.path": "meta"});
     let made = world.post("/lake/namespaces/n/tables", table).await.ok();
@@ -63,7 +63,7 @@ async fn new_tables() {
 #[tokio::test]
 async fn commits() {
     let world = World::new().await;
-    let table = world.post("/lake/namespaces/n/tables", placed()).await.ok();
+    let table = world.post("/lake/namespaces/n/tables", table_with_location()).await.ok();
     let create = json!([{"type": "assert-create"}]);
     for outside in OUTSIDE {
         for property in PROPERTIES {
@@ -102,7 +102,7 @@ async fn commits() {
 #[tokio::test]
 async fn no_table_lies_in_another() {
     let world = World::new().await;
-    world.post("/lake/namespaces/n/tables", placed()).await.ok();
+    world.post("/lake/namespaces/n/tables", table_with_location()).await.ok();
     for (location, is_free) in [
         ("s3://lake/place", false),
         ("s3a://lake/place/", false),
@@ -131,7 +131,7 @@ async fn no_table_lies_in_another() {
 #[tokio::test]
 async fn registered_tables() {
     let world = World::new().await;
-    let table = world.post("/lake/namespaces/n/tables", placed()).await.ok();
+    let table = world.post("/lake/namespaces/n/tables", table_with_location()).await.ok();
     world.delete("/lake/namespaces/n/tables/t").await.done();
     let register = |file: &str| {
         let body = json!({"name": "r", "metadata-location": file});

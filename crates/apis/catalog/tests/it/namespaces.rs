@@ -14,10 +14,10 @@ async fn lifecycle_of_a_namespace() {
     assert_eq!(made, body);
     let again = world.post("/lake/namespaces", body.clone()).await;
     again.is(409, "AlreadyExistsException");
-    let rendered = world.get("/lake/namespaces/a").await.ok();
-    let location = &rendered["properties"]["location"];
+    let loaded = world.get("/lake/namespaces/a").await.ok();
+    let location = &loaded["properties"]["location"];
     body["properties"]["location"] = location.clone();
-    assert_eq!(rendered, body);
+    assert_eq!(loaded, body);
     assert_eq!(world.head("/lake/namespaces/a").await, 204);
     assert_eq!(world.head("/lake/namespaces/b").await, 404);
 

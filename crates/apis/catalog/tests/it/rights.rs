@@ -162,7 +162,7 @@ async fn a_bucket_of_others_does_not_become_a_warehouse() {
     world.post("/warehouses", body).await.ok();
 }
 
-/// Rights to a table open its files. So whoever may make tables must not choose a place where others have some.
+/// Rights to a table open its files. So whoever may make tables must not choose a location where others have some.
 #[tokio::test]
 async fn a_new_table_opens_no_files_of_others() {
     let world = World::new().await;
@@ -189,7 +189,7 @@ async fn a_new_table_opens_no_files_of_others() {
     let refused = post("tables/t", commit(json!([schema, there]))).await;
     refused.is(403, "ForbiddenException");
 
-    // What its client wrote into the place of a staged table is its own.
+    // What its client wrote into the location of a staged table is its own.
     let staged = post("tables", table("t", "s3://lake/mine", true)).await.ok();
     world.put("s3://lake/mine/data/1.parquet", "rows").await;
     let mut foreign = creation(&staged);
@@ -198,7 +198,7 @@ async fn a_new_table_opens_no_files_of_others() {
     refused.is(403, "ForbiddenException");
     post("tables/t", commit(creation(&staged))).await.ok();
 
-    // A metadata file can be written by whoever has a table, and may name any place around itself.
+    // A metadata file can be written by whoever has a table, and may name any location around itself.
     let mut metadata = world.table("plain").await["metadata"].clone();
     metadata["location"] = json!("s3://lake/payroll");
     let file = "s3://lake/payroll/x.metadata.json";

@@ -68,8 +68,8 @@ fn clock() -> Arc<ManualClock> {
     Arc::new(ManualClock::at(TimestampMs(1_795_132_800_000)))
 }
 
-/// What is written down for clients of Iceberg.
-async fn rendered(world: &World) -> Vec<String> {
+/// Lists the files that were generated for Iceberg clients.
+async fn converted_files(world: &World) -> Vec<String> {
     let files = world.files().await.into_iter();
     files.filter(|file| file.starts_with(CONVERTED)).collect()
 }
@@ -112,12 +112,12 @@ async fn a_delta_table_is_written_down_once() {
     assert_eq!(same.status, 304);
 
     // A record, a manifest, and the list of it.
-    let written = rendered(&world).await;
+    let written = converted_files(&world).await;
     assert_eq!(written.len(), 3, "{written:?}");
     let other = world.other_node();
     let again = get(&other, TABLE).await.ok();
     assert_eq!(again["metadata"], first["metadata"]);
-    assert_eq!(rendered(&world).await, written);
+    assert_eq!(converted_files(&world).await, written);
 
     let more = file(&world, "2.parquet", longs(&[4])).await;
     commit(&world, 1, &[more]).await;
@@ -139,11 +139,11 @@ async fn what_was_written_down_is_tidied_up() {
     commit(&world, 1, &[more]).await;
     get(&world, TABLE).await.ok();
     cleanup.round(&world.catalog).await;
-    assert_eq!(rendered(&world).await.len(), 6);
+    assert_eq!(converted_files(&world).await.len(), 6);
     assert_eq!(rows(&world, &first).await, [3], "somebody may read it still");
     clock.advance(Duration::from_secs(4 * 3_600));
     cleanup.round(&world.catalog).await;
-    assert_eq!(rendered(&world).await.len(), 3);
+    assert_eq!(converted_files(&world).await.len(), 3);
     let second = get(&world, TABLE).await.ok();
     assert_eq!(rows(&world, &second).await, [1, 3]);
 
@@ -153,7 +153,7 @@ async fn what_was_written_down_is_tidied_up() {
     world.propose(command::Kind::UpdateShare(update)).await;
     clock.advance(Duration::from_secs(2 * 3_600));
     cleanup.round(&world.catalog).await;
-    assert_eq!(rendered(&world).await, Vec::<String>::new());
+    assert_eq!(converted_files(&world).await, Vec::<String>::new());
     let data = world.read("s3://lake/a/1.parquet").await;
     assert!(data.is_some(), "the table itself stays");
 }
@@ -174,9 +174,9 @@ async fn refusals_say_why() {
     commit(&world, 1, &[odd]).await;
     refused(&world, "column 'n'").await;
     // That is written down too: nobody has to look at all files again.
-    let written = rendered(&world).await;
+    let written = converted_files(&world).await;
     refused(&world, "column 'n'").await;
-    assert_eq!(rendered(&world).await, written);
+    assert_eq!(converted_files(&world).await, written);
 
     let alter = AlterTable {
         schema: "eu".into(),

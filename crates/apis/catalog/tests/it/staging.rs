@@ -56,7 +56,7 @@ async fn without_its_table_a_commit_makes_none() {
     let body = json!({"requirements": create, "updates": schema});
     let nowhere = world.post("/lake/namespaces/x/tables/t", body).await;
     nowhere.is(404, "NoSuchNamespaceException");
-    // Engines that stage nothing leave the place to us.
+    // Engines that stage nothing leave the location to us.
     let made = world.commit("t", create, schema).await.ok();
     assert!(text(&made["metadata"], "location").starts_with("s3://lake/"));
 }

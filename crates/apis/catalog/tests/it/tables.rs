@@ -84,7 +84,7 @@ async fn only_snapshots_with_a_name_if_that_is_enough() {
     assert_eq!(ids(&world.get(path).await.ok()), [1, 2, 3]);
     let refs = world.get(&format!("{path}?snapshots=refs")).await.ok();
     assert_eq!(ids(&refs), [1, 3]);
-    // A commit after such a load is judged against the whole table, and loses nothing of it.
+    // A commit after such a load is validated against the whole table, and loses nothing of it.
     world.commit("t", main_at(Some(3)), append(&table, 4)).await.ok();
     assert_eq!(ids(&world.get(path).await.ok()), [1, 2, 3, 4]);
 }
@@ -107,7 +107,7 @@ async fn a_renamed_table_is_the_same_table() {
     let moved = world.get("/lake/namespaces/m/tables/u").await.ok();
     assert_eq!(moved["metadata"], table["metadata"]);
     world.get("/lake/namespaces/n/tables/t").await.is(404, "NoSuchTableException");
-    // Its old name is free, its place is not.
+    // Its old name is free, its location is not.
     let other = world.table("t").await;
     assert_ne!(other["metadata"]["location"], table["metadata"]["location"]);
 }
@@ -128,7 +128,7 @@ async fn reports_are_taken() {
 }
 
 #[tokio::test]
-async fn credentials_are_for_the_place_of_the_table() {
+async fn credentials_are_for_the_location_of_the_table() {
     let world = World::new().await;
     let table = world.table("t").await;
     assert_eq!(table["config"], json!({}));

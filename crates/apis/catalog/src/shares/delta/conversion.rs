@@ -6,7 +6,7 @@
 
 use super::record::Record;
 use crate::error::Error;
-use crate::place::{Place, key_in};
+use crate::location::{Location, key_in};
 use crate::table_files::{MANIFESTS_MAX, name_of, on_own_thread};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -82,9 +82,9 @@ impl Conversion {
     pub(super) async fn of(
         mut converted: ConvertedFiles,
         written: &InMemory,
-        (place, version): (&Place, u64),
+        (location, version): (&Location, u64),
     ) -> Result<Self, Error> {
-        let folder = place.join(&format!("{GENERATED_FOLDER}/{version}"))?;
+        let folder = location.join(&format!("{GENERATED_FOLDER}/{version}"))?;
         let written = std::mem::take(&mut *written.0.lock());
         let name = move || {
             let (mut files, mut data_files, bucket) = (HashMap::new(), Vec::new(), folder.bucket());
@@ -124,7 +124,7 @@ impl Conversion {
             data_files.sort_unstable();
             Ok(Self { record: converted.into(), made: Instant::now(), files, data_files })
         };
-        on_own_thread(&place.url(), name).await
+        on_own_thread(&location.url(), name).await
     }
 
     pub(super) fn has_expired(&self) -> bool {

@@ -5,7 +5,7 @@ use super::DeltaTable;
 use crate::api::CatalogApi;
 use crate::error::{Error, Kind};
 use crate::files::Eraser;
-use crate::place::Place;
+use crate::location::Location;
 use lakeport_gateway::SESSION_TTL;
 use lakeport_metadata::control::{ControlView, TableSource};
 use lakeport_object::{BucketHandle, ListObjects};
@@ -40,7 +40,7 @@ pub struct ConvertedCleanup {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Written {
     /// When the record was written, which completes the conversion.
-    noted_ms: Option<u64>,
+    record_ms: Option<u64>,
     /// When the newest file was written.
     last_ms: u64,
 }
@@ -65,8 +65,8 @@ impl ConvertedCleanup {
         let mut seen = BTreeSet::new();
         for table in shared.union(&self.seen) {
             let is_left = match shared.contains(table) {
-                true => tidy(api, table, now_ms).await,
-                false => forget(api, table).await.map(|()| false),
+                true => delete_superseded(api, table, now_ms).await,
+                false => delete_all(api, table).await.map(|()| false),
             };
             let is_left = is_left.unwrap_or_else(|error| {
                 tracing::warn!(%error, ?table, "failed to delete old generated Iceberg metadata of a Delta table");
@@ -122,30 +122,34 @@ fn add_tables(
 }
 
 /// Deletes all generated metadata of a table.
-async fn forget(api: &CatalogApi, table: &DeltaTable) -> Result<(), Error> {
-    let Some((bucket, place)) = where_it_is(api, table).await? else {
+async fn delete_all(api: &CatalogApi, table: &DeltaTable) -> Result<(), Error> {
+    let Some((bucket, location)) = open_folder(api, table).await? else {
         return Ok(());
     };
-    let erased = eraser(api, &bucket).folder(place.key(), 0..=u64::MAX);
-    erased.await.map(drop).map_err(|error| of_place(&error, &place))
+    let erased = eraser(api, &bucket).folder(location.key(), 0..=u64::MAX);
+    erased.await.map(drop).map_err(|error| file_error(&error, &location))
 }
 
 /// Deletes the generated metadata of superseded versions, and returns whether the table had any
 /// generated metadata.
-async fn tidy(api: &CatalogApi, table: &DeltaTable, now_ms: u64) -> Result<bool, Error> {
-    let Some((bucket, place)) = where_it_is(api, table).await? else {
+async fn delete_superseded(
+    api: &CatalogApi,
+    table: &DeltaTable,
+    now_ms: u64,
+) -> Result<bool, Error> {
+    let Some((bucket, location)) = open_folder(api, table).await? else {
         return Ok(false);
     };
-    let written = list(api, &bucket, &place).await?;
+    let written = list(api, &bucket, &location).await?;
     let eraser = eraser(api, &bucket);
     for name in old(&written, now_ms) {
-        let folder = format!("{}/{name}", place.key());
+        let folder = format!("{}/{name}", location.key());
         let record = format!("{folder}.json");
         // The record is deleted first, so that it never references missing files.
         let erased = eraser.file(&record, 0..=u64::MAX).await;
-        erased.map_err(|error| of_place(&error, &place))?;
+        erased.map_err(|error| file_error(&error, &location))?;
         let erased = eraser.folder(&folder, 0..=u64::MAX).await;
-        erased.map_err(|error| of_place(&error, &place))?;
+        erased.map_err(|error| file_error(&error, &location))?;
     }
     Ok(!written.is_empty())
 }
@@ -154,21 +158,21 @@ fn eraser<'a>(api: &'a CatalogApi, bucket: &'a BucketHandle) -> Eraser<'a> {
     Eraser { engine: &api.engine, bucket, owner: &bucket.owner }
 }
 
-fn of_place(error: &lakeport_object::Error, place: &Place) -> Error {
-    Error::of_file(error, &place.url())
+fn file_error(error: &lakeport_object::Error, location: &Location) -> Error {
+    Error::of_file(error, &location.url())
 }
 
 /// Returns the bucket and folder of the generated metadata, or `None` if the folder name is invalid
 /// or the bucket was deleted.
-async fn where_it_is(
+async fn open_folder(
     api: &CatalogApi,
     table: &DeltaTable,
-) -> Result<Option<(BucketHandle, Place)>, Error> {
-    let Ok(place) = table.place() else {
+) -> Result<Option<(BucketHandle, Location)>, Error> {
+    let Ok(location) = table.converted_folder() else {
         return Ok(None);
     };
     match table.handle(api).await {
-        Ok(bucket) => Ok(Some((bucket, place))),
+        Ok(bucket) => Ok(Some((bucket, location))),
         Err(error) if error.kind == Kind::NoSuchTable => Ok(None),
         Err(error) => Err(error),
     }
@@ -177,14 +181,14 @@ async fn where_it_is(
 async fn list(
     api: &CatalogApi,
     bucket: &BucketHandle,
-    place: &Place,
+    location: &Location,
 ) -> Result<BTreeMap<String, Written>, Error> {
-    let folder = format!("{}/", place.key());
+    let folder = format!("{}/", location.key());
     let mut request = ListObjects::new(bucket, folder.clone(), PAGE);
     let mut found: BTreeMap<String, Written> = BTreeMap::new();
     loop {
         let page = api.engine.list_objects(&request).await;
-        let page = page.map_err(|error| of_place(&error, place))?;
+        let page = page.map_err(|error| file_error(&error, location))?;
         for object in &page.objects {
             let inside = object.key.strip_prefix(&folder).unwrap_or_default();
             let (name, is_record) = match inside.split_once('/') {
@@ -194,7 +198,7 @@ async fn list(
             let written = found.entry(name.to_owned()).or_default();
             written.last_ms = written.last_ms.max(object.modified.0);
             if is_record {
-                written.noted_ms = Some(object.modified.0);
+                written.record_ms = Some(object.modified.0);
             }
         }
         match page.next_after {
@@ -206,12 +210,12 @@ async fn list(
 
 /// Returns the names of the conversions that no client can still be reading.
 fn old(written: &BTreeMap<String, Written>, now_ms: u64) -> Vec<&str> {
-    let noted = written.iter().filter_map(|(name, w)| Some((w.noted_ms?, name.as_str())));
-    let mut noted: Vec<(u64, &str)> = noted.collect();
-    noted.sort_unstable();
+    let recorded = written.iter().filter_map(|(name, w)| Some((w.record_ms?, name.as_str())));
+    let mut recorded: Vec<(u64, &str)> = recorded.collect();
+    recorded.sort_unstable();
     // Each conversion was served until the next one was written.
-    let replaced = noted.windows(2).map(|pair| (pair[1].0, pair[0].1));
-    let unfinished = written.iter().filter(|(_, w)| w.noted_ms.is_none());
+    let replaced = recorded.windows(2).map(|pair| (pair[1].0, pair[0].1));
+    let unfinished = written.iter().filter(|(_, w)| w.record_ms.is_none());
     let unfinished = unfinished.map(|(name, w)| (w.last_ms, name.as_str()));
     let is_past = |(since_ms, _): &(u64, &str)| since_ms.saturating_add(ms(KEPT)) <= now_ms;
     let old = replaced.chain(unfinished).filter(is_past);
@@ -223,8 +227,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_goes() {
-        let written = |noted_ms: Option<u64>, last_ms: u64| Written { noted_ms, last_ms };
+    fn superseded_and_unfinished_conversions_expire() {
+        let written = |record_ms: Option<u64>, last_ms: u64| Written { record_ms, last_ms };
         let all = BTreeMap::from([
             ("1".to_owned(), written(Some(10), 10)),
             ("2".to_owned(), written(Some(20), 20)),

@@ -22,7 +22,7 @@ pub(super) use state::State;
 
 use crate::api::CatalogApi;
 use crate::error::{Error, Kind};
-use crate::place::Place;
+use crate::location::Location;
 use lakeport_gateway::CONVERTED_FOLDER;
 use lakeport_object::BucketHandle;
 use lakeport_types::{BucketName, ErrorClass, HasClass};
@@ -42,12 +42,12 @@ impl DeltaTable {
     ///
     /// # Errors
     /// [`Kind::Invalid`] if the folder's name is too long or ambiguous.
-    pub(super) fn place(&self) -> Result<Place, Error> {
+    pub(super) fn converted_folder(&self) -> Result<Location, Error> {
         let folder = match self.location.as_str() {
             "" => CONVERTED_FOLDER.to_owned(),
             location => format!("{location}/{CONVERTED_FOLDER}"),
         };
-        Place::new(&self.bucket, &folder).map_err(|_| odd_folder())
+        Location::new(&self.bucket, &folder).map_err(|_| odd_folder())
     }
 
     /// Opens the table's bucket, and fails with [`Kind::NoSuchTable`] if it was deleted.

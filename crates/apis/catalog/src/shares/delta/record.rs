@@ -5,7 +5,7 @@ use super::{NOT_NOW, refused};
 use crate::api::CatalogApi;
 use crate::error::{Error, Kind};
 use crate::files::NewFile;
-use crate::place::Place;
+use crate::location::Location;
 use lakeport_iceberg_format::METADATA_BYTES_MAX;
 use lakeport_object::{BucketHandle, GetRequest};
 use lakeport_table_write::ConvertedFiles;
@@ -73,7 +73,7 @@ impl Record {
     pub(super) async fn read(
         api: &CatalogApi,
         bucket: &BucketHandle,
-        file: &Place,
+        file: &Location,
     ) -> Result<Option<Self>, Error> {
         let not_now = |error: lakeport_object::Error| {
             tracing::warn!(%error, file = file.url(), "failed to read the generated Iceberg metadata of a Delta table");
@@ -99,13 +99,13 @@ impl Record {
         self,
         api: &CatalogApi,
         bucket: &BucketHandle,
-        (file, commit): (&Place, &str),
+        (file, commit): (&Location, &str),
     ) -> Result<Self, Error> {
         let text = serde_json::to_vec(&self).unwrap_or_default();
         let new = NewFile {
-            place: file.clone(),
+            location: file.clone(),
             text: text.into(),
-            is_packed: false,
+            is_compressed: false,
             sources: Some(vec![self.manifest_list().unwrap_or(commit).to_owned()]),
             exemption: lakeport_object::Exemption::Bookkeeping,
         };

@@ -5,7 +5,7 @@ use super::record::Record;
 use super::{DeltaTable, NOT_NOW, odd_folder, refused, unreadable};
 use crate::api::CatalogApi;
 use crate::error::{Error, Kind};
-use crate::place::Place;
+use crate::location::Location;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::SharedTable;
 use lakeport_object::{BucketHandle, ListObjects};
@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 /// How long a client waits for a conversion, which is enough for some ten thousand files. A larger
 /// conversion continues in the background, and the client retries.
-const PATIENCE: Duration = Duration::from_secs(50);
+const CONVERSION_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// How many versions are searched for an earlier conversion to build on. Each has a record and a
 /// folder, and all must fit into one listing page.
@@ -35,9 +35,9 @@ pub(in crate::shares) struct State {
     table: DeltaTable,
     snapshot: Arc<TableSnapshot>,
     converted: ConvertedTable,
-    place: Place,
+    location: Location,
     /// The location of this version's record.
-    file: Place,
+    file: Location,
     /// Whether this is the published version of a share that holds commits back. It is converted in
     /// memory, because stored manifests are deleted after a later version is converted.
     pub(in crate::shares) is_held_back: bool,
@@ -68,7 +68,7 @@ impl State {
         table: &DeltaTable,
         shared: &SharedTable,
     ) -> Result<Self, Error> {
-        let (place, start_version) = (table.place()?, shared.start_version);
+        let (location, start_version) = (table.converted_folder()?, shared.start_version);
         let source = TableRef::of_shared(&table.bucket, &table.location, &shared.options);
         let source = source.map_err(|error| unreadable(&error))?;
         let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
@@ -95,14 +95,14 @@ impl State {
             )));
         }
         let converted = converted(api, &snapshot).await?;
-        let file = place.join(&format!("{}.json", converted.name()));
+        let file = location.join(&format!("{}.json", converted.name()));
         Ok(Self {
             table: table.clone(),
             file: file.map_err(|_| odd_folder())?,
             is_held_back: shared.is_held_back(),
             snapshot,
             converted,
-            place,
+            location,
         })
     }
 
@@ -133,7 +133,7 @@ impl State {
         if version == self.version() {
             return Record::read(api, bucket, &self.file).await;
         }
-        let folder = format!("{}/", self.place.key());
+        let folder = format!("{}/", self.location.key());
         let request = ListObjects {
             bucket,
             prefix: format!("{folder}{version:020}-"),
@@ -149,7 +149,7 @@ impl State {
         };
         // An earlier table in this folder may have left a record of the same version.
         let id = self.snapshot.metadata.id.as_str();
-        let record = Record::read(api, bucket, &self.place.join(name)?).await?;
+        let record = Record::read(api, bucket, &self.location.join(name)?).await?;
         Ok(record.filter(|record| self.converted.follows(name) || record.table_uuid() == Some(id)))
     }
 
@@ -170,7 +170,7 @@ impl State {
         // The task outlives the request, so that a retry finds the conversion finished.
         let api = Arc::clone(api);
         let work = tokio::spawn(async move { self.write_or_generate(&api, bucket).await });
-        match timeout(PATIENCE, work).await {
+        match timeout(CONVERSION_TIMEOUT, work).await {
             Ok(Ok(written)) => written,
             Ok(Err(error)) => {
                 tracing::error!(%error, "generating Iceberg metadata for a Delta table panicked or was cancelled");
@@ -189,7 +189,7 @@ impl State {
         bucket: BucketHandle,
     ) -> Result<Record, Error> {
         let mut failure = None;
-        if !self.is_held_back && !api.generated.is_paused(&self.place) {
+        if !self.is_held_back && !api.generated.is_paused(&self.location) {
             match Box::pin(self.write(api, bucket)).await {
                 Ok(record) => return Ok(record),
                 Err(error) => failure = Some(error),
@@ -198,7 +198,7 @@ impl State {
         // If the table caused the failure, and not the write, this fails too.
         let conversion = Box::pin(self.conversion(api, self.version())).await?;
         if let Some(failure) = &failure {
-            api.generated.pause(&self.place, failure);
+            api.generated.pause(&self.location, failure);
         }
         Ok(conversion.record.clone())
     }
@@ -224,7 +224,7 @@ impl State {
             return Err(unreadable(&error.into()));
         }
         let table = converted(api, &snapshot).await?.reproducible();
-        let key = format!("{}/{}", self.place.url(), table.name());
+        let key = format!("{}/{}", self.location.url(), table.name());
         let conversions = &api.generated.conversions;
         if conversions.get(&key).is_some_and(|old| old.has_expired()) {
             conversions.remove(&key);
@@ -234,7 +234,7 @@ impl State {
             let _permit = permit.map_err(|_| Error::new(Kind::NotNow, NOT_NOW))?;
             let written = Arc::new(InMemory::default());
             let options = ShowOptions {
-                location: self.place.url(),
+                location: self.location.url(),
                 id: Uuid::nil(),
                 earlier: None,
                 name_of: self.name_of(api),
@@ -242,7 +242,7 @@ impl State {
             };
             let conversion =
                 match write_iceberg_metadata(&api.reader, &snapshot, table, options).await {
-                    Ok(files) => Conversion::of(files, &written, (&self.place, version)).await?,
+                    Ok(files) => Conversion::of(files, &written, (&self.location, version)).await?,
                     Err(TableError::Unsupported { what }) => Conversion::refused(what),
                     Err(error) => return Err(unreadable(&error)),
                 };
@@ -281,7 +281,7 @@ impl State {
         let inherited = store.inherit(&sources).await;
         inherited.map_err(|error| unreadable(&error.into()))?;
         let options = ShowOptions {
-            location: self.place.url(),
+            location: self.location.url(),
             id: api.new_uuid(),
             earlier,
             name_of: self.name_of(api),
@@ -310,7 +310,7 @@ impl State {
         api: &CatalogApi,
         bucket: &BucketHandle,
     ) -> Result<Option<String>, Error> {
-        let folder = format!("{}/", self.place.key());
+        let folder = format!("{}/", self.location.key());
         let request = ListObjects {
             bucket,
             prefix: folder.clone(),
@@ -327,7 +327,7 @@ impl State {
             if !self.converted.follows(name) {
                 continue;
             }
-            let record = Record::read(api, bucket, &self.place.join(name)?).await?;
+            let record = Record::read(api, bucket, &self.location.join(name)?).await?;
             let list = record.as_ref().and_then(Record::manifest_list);
             if let Some(list) = list {
                 return Ok(Some(list.to_owned()));

@@ -1,7 +1,7 @@
 //! Why a purge can't finish yet, and when it is tried again.
 
 use crate::error::Error;
-use crate::place::Place;
+use crate::location::Location;
 use crate::table_files::Borrowed;
 use lakeport_object::{BucketHandle, Engine, LegalHold, ListVersions, ObjectInfo};
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ const PAGES_MAX: usize = 20;
 
 /// The files that a purge attempt could not delete yet.
 #[derive(Debug, Default)]
-pub(super) struct Obstacles {
+pub(super) struct Blockers {
     n_locked: u64,
     n_held: u64,
     /// When the first of the retentions ends.
@@ -36,7 +36,7 @@ pub struct Delay {
     pub retry_ms: u64,
 }
 
-impl Obstacles {
+impl Blockers {
     pub(super) fn is_empty(&self) -> bool {
         self.n_locked == 0 && self.unreadable.is_none()
     }
@@ -89,11 +89,11 @@ impl Obstacles {
 pub(super) async fn forecast(
     engine: &Engine,
     bucket: &BucketHandle,
-    places: &[Place],
+    locations: &[Location],
 ) -> Result<Option<String>, Error> {
     const LATER: &str = "locked files of the table are deleted when their locks end";
     let (mut n_locked, mut n_pages) = (0, 0);
-    for place in places.iter().filter(|_| bucket.settings.object_lock.is_some()) {
+    for location in locations.iter().filter(|_| bucket.settings.object_lock.is_some()) {
         let mut next = Some(Default::default());
         while let Some((key_marker, version_marker)) = next {
             if n_pages == PAGES_MAX {
@@ -101,14 +101,14 @@ pub(super) async fn forecast(
             }
             let request = ListVersions {
                 bucket,
-                prefix: format!("{}/", place.key()),
+                prefix: format!("{}/", location.key()),
                 delimiter: String::new(),
                 key_marker,
                 version_marker,
                 max_keys: super::PAGE,
             };
             let page = engine.list_versions(&request).await;
-            let page = page.map_err(|error| Error::of_file(&error, &place.url()))?;
+            let page = page.map_err(|error| Error::of_file(&error, &location.url()))?;
             n_locked += page.versions.iter().filter(|v| engine.is_locked(v)).count();
             (next, n_pages) = (page.next, n_pages + 1);
         }

@@ -4,12 +4,12 @@
 //! lists, and the current metadata file last. A restarted purge therefore finds everything that is
 //! left. For the same reason, if a stage has to keep a file, the later stages delete nothing.
 
-use super::delay::Obstacles;
-use super::{Location, Purge};
+use super::delay::Blockers;
+use super::{Purge, PurgedLocation};
 use crate::api::{CatalogApi, Warehouse};
 use crate::error::Error;
 use crate::files::Eraser;
-use crate::place::{Place, key_in};
+use crate::location::{Location, key_in};
 use crate::table_files::{
     Borrowed, FILES_MAX, Folders, OtherTables, Site, fingerprint, if_readable,
 };
@@ -47,7 +47,7 @@ struct Named {
 
 /// One location of the table, with what must be spared in it.
 struct Area<'a> {
-    place: &'a Place,
+    location: &'a Location,
     own: RangeInclusive<u64>,
     others: OtherTables,
     borrowed: Borrowed,
@@ -60,7 +60,7 @@ struct Erasure<'a> {
     unnamed_since_ms: Option<u64>,
     /// Counts the table's files that are kept because another table may need them.
     n_spared: AtomicU64,
-    obstacles: Mutex<Obstacles>,
+    blockers: Mutex<Blockers>,
 }
 
 /// Returns how many object versions were deleted, and what blocks the deletion of others.
@@ -69,12 +69,15 @@ pub(super) async fn erase(
     api: &CatalogApi,
     warehouse: &Warehouse,
     bucket: &BucketHandle,
-) -> Result<(u64, Obstacles), Error> {
-    let current =
-        Location { location: purge.location.clone(), first_commit_order: purge.first_commit_order };
-    let locations: Vec<&Location> = [&current].into_iter().chain(&purge.previous).collect();
-    let places = purge.places()?;
-    let site = Site { engine: &api.engine, bucket, place: &places[0], owner: &warehouse.row.owner };
+) -> Result<(u64, Blockers), Error> {
+    let current = PurgedLocation {
+        location: purge.location.clone(),
+        first_commit_order: purge.first_commit_order,
+    };
+    let recorded: Vec<&PurgedLocation> = [&current].into_iter().chain(&purge.previous).collect();
+    let locations = purge.locations()?;
+    let site =
+        Site { engine: &api.engine, bucket, place: &locations[0], owner: &warehouse.row.owner };
     let loaded = match &purge.metadata {
         Some(file) => {
             if_readable(api.files.read(bucket, file, TableMetadata::parse_foreign).await)?
@@ -82,14 +85,14 @@ pub(super) async fn erase(
         None => None,
     };
     let table = loaded.as_ref().map(|loaded| &loaded.metadata);
-    let (folders, mut areas) = (Folders::new(&places, table), Vec::new());
-    for (location, place) in locations.iter().zip(&places) {
-        let own = location.first_commit_order..=purge.last_commit_order;
-        let site = Site { place, ..site };
+    let (folders, mut areas) = (Folders::new(&locations, table), Vec::new());
+    for (recorded, location) in recorded.iter().zip(&locations) {
+        let own = recorded.first_commit_order..=purge.last_commit_order;
+        let site = Site { place: location, ..site };
         areas.push(Area {
             others: OtherTables::find(api, site, (purge.table, &folders), own.clone()).await?,
             borrowed: Borrowed::find(api, warehouse, site, purge.table).await?,
-            place,
+            location,
             own,
         });
     }
@@ -101,22 +104,22 @@ pub(super) async fn erase(
         // names alone.
         unnamed_since_ms: purge.metadata.as_ref().map_or(Some(0), |_| purge.unnamed_since_ms),
         n_spared: AtomicU64::new(0),
-        obstacles: Mutex::default(),
+        blockers: Mutex::default(),
     };
     let n_deleted = erasure.run(purge.metadata.as_deref(), table).await?;
     let (files, location) = (erasure.n_spared.into_inner(), &purge.location);
     if files > 0 {
         tracing::warn!(files, location, "the purge kept files that another table may use");
     }
-    Ok((n_deleted, erasure.obstacles.into_inner()))
+    Ok((n_deleted, erasure.blockers.into_inner()))
 }
 
 /// Returns the fingerprint of the key of a file that the table at `location` references.
-fn key_print(place: &Place, path: &str) -> Option<u64> {
-    match key_in(place.bucket(), path) {
+fn key_print(location: &Location, path: &str) -> Option<u64> {
+    match key_in(location.bucket(), path) {
         Some(key) => Some(fingerprint(key.as_bytes())),
         None if path.contains("://") => None,
-        None => Some(fingerprint(format!("{}/{path}", place.key()).as_bytes())),
+        None => Some(fingerprint(format!("{}/{path}", location.key()).as_bytes())),
     }
 }
 
@@ -153,8 +156,8 @@ impl Erasure<'_> {
                 if !print(&manifest.path).is_some_and(|print| named.manifests.insert(print)) {
                     continue;
                 }
-                let place = site.place.clone();
-                let pick = move |entry: &Entry<'_>| key_print(&place, entry.file.path);
+                let location = site.place.clone();
+                let pick = move |entry: &Entry<'_>| key_print(&location, entry.file.path);
                 let files = if_readable(site.pick_entries(manifest, pick).await)?;
                 named.data.extend(files.unwrap_or_default());
                 if named.data.len() > FILES_MAX {
@@ -173,10 +176,10 @@ impl Erasure<'_> {
             Eraser { engine: self.site.engine, bucket: self.site.bucket, owner: self.site.owner };
         let mut n_deleted = 0;
         // After a blocker, the later stages only count what is locked.
-        let may_delete = stage == Stage::Data || self.obstacles.lock().is_empty();
+        let may_delete = stage == Stage::Data || self.blockers.lock().is_empty();
         for area in &self.areas {
-            let goes = |object: &ObjectInfo| {
-                let Some(name) = self.folders.name_in(area.place, &object.key) else {
+            let should_delete = |object: &ObjectInfo| {
+                let Some(name) = self.folders.name_in(area.location, &object.key) else {
                     return false;
                 };
                 if !name.starts_with(RECORD) {
@@ -196,10 +199,11 @@ impl Erasure<'_> {
                     || stage == Stage::Lists && !self.folders.is_metadata(&object.key);
                 !self.must_wait(area, object, is_data) && may_delete
             };
-            let erased = eraser.some_of_folder(area.place.key(), area.own.clone(), &goes).await;
-            let erased = erased.map_err(|error| Error::of_file(&error, &area.place.url()))?;
+            let erased =
+                eraser.some_of_folder(area.location.key(), area.own.clone(), &should_delete).await;
+            let erased = erased.map_err(|error| Error::of_file(&error, &area.location.url()))?;
             n_deleted += erased.n_deleted;
-            self.obstacles.lock().note_refused(erased.n_refused);
+            self.blockers.lock().note_refused(erased.n_refused);
         }
         Ok(n_deleted)
     }
@@ -210,9 +214,9 @@ impl Erasure<'_> {
             return false;
         }
         if self.site.engine.is_locked(object) {
-            self.obstacles.lock().note_locked(object);
+            self.blockers.lock().note_locked(object);
         } else if is_data && let Some(table) = area.borrowed.unreadable_user(object) {
-            self.obstacles.lock().note_unreadable(table);
+            self.blockers.lock().note_unreadable(table);
         } else {
             return false;
         }

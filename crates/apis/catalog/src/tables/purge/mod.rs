@@ -18,15 +18,15 @@ mod record;
 pub use delay::Delay;
 pub use record::{DelayedPurge, delayed_purges, finish_purges};
 
-use super::judged::{file_of, place_of};
+use super::validated::{file_of, location_of};
 use crate::api::{CatalogApi, Warehouse, id_of};
 use crate::change::OnceKey;
 use crate::error::Error;
 use crate::files::NewFile;
-use crate::place::Place;
+use crate::location::Location;
 use crate::request::CatalogRequest;
-use crate::table_files::{is_gc_disabled, owned_places};
-use delay::Obstacles;
+use crate::table_files::{is_gc_disabled, owned_locations};
+use delay::Blockers;
 use lakeport_metadata::control::ControlView;
 use lakeport_object::{
     BucketHandle, Engine, Exemption, ListObjects, PutRequest, SourceEncryption, body_of,
@@ -40,7 +40,7 @@ use uuid::Uuid;
 
 /// How often a running purge checks whether its table is back. It deletes a few thousand files per
 /// second in between.
-const LOOKED_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How far the time of a catalog entry may be ahead of that of an object written after it.
 /// Different Raft groups stamp them, and each advances by at least a millisecond for every command.
@@ -70,7 +70,7 @@ struct Purge {
     metadata: Option<String>,
     /// The table's previous locations.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    previous: Vec<Location>,
+    previous: Vec<PurgedLocation>,
     /// Unreferenced files are deleted too if they look like the table's and were written at or
     /// after this time. It is not set for a registered table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -91,7 +91,7 @@ struct Purge {
 /// A location that the table owns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Location {
+struct PurgedLocation {
     location: String,
     /// As [`Purge::first_commit_order`].
     first_commit_order: u64,
@@ -128,7 +128,7 @@ pub(super) async fn prepare(
     once: &OnceKey,
     is_retained: bool,
 ) -> Result<NewFile, Kept> {
-    match mark(req, warehouse, table, once, is_retained).await {
+    match build_record(req, warehouse, table, once, is_retained).await {
         Ok(Some(record)) => Ok(record),
         Ok(None) => Err(NEEDED_ELSEWHERE),
         Err(error) => {
@@ -150,14 +150,14 @@ pub(super) async fn kept_before(
     is_gc_disabled(&loaded.metadata).then_some(NEEDED_ELSEWHERE)
 }
 
-async fn mark(
+async fn build_record(
     req: &CatalogRequest,
     warehouse: &Warehouse,
     table: &EntryRow,
     once: &OnceKey,
     is_retained: bool,
 ) -> Result<Option<NewFile>, Error> {
-    let (api, place) = (&req.api, place_of(table)?);
+    let (api, location) = (&req.api, location_of(table)?);
     let loaded = api.table(warehouse, table).await?;
     if is_gc_disabled(&loaded.metadata) {
         let table = &table.name;
@@ -165,12 +165,12 @@ async fn mark(
         return Ok(None);
     }
     let (bucket, id) = (api.bucket(warehouse).await?, id_of("entry", &table.uuid)?);
-    let arrivals = api.arrivals(&bucket, &place, id).await?;
+    let arrivals = api.arrivals(&bucket, &location, id).await?;
     let (mut previous, mut is_registered) = (Vec::new(), false);
-    for owned in owned_places(table)? {
+    for owned in owned_locations(table)? {
         is_registered |= api.was_registered(&bucket, &owned, id).await?;
-        if owned != place {
-            previous.push(Location {
+        if owned != location {
+            previous.push(PurgedLocation {
                 first_commit_order: api.arrivals(&bucket, &owned, id).await?.own,
                 location: owned.url(),
             });
@@ -178,21 +178,21 @@ async fn mark(
     }
     // A table that an earlier release registered has no marker, so unreferenced files count as its
     // own only from its creation time. A default location has never held anything else.
-    let since_ms = match place == warehouse.new_place(id)? {
+    let since_ms = match location == warehouse.default_location(id)? {
         true => 0,
         false => table.created_ms.saturating_sub(STAMPS_APART_MS),
     };
-    let marked = write_mark(&api.engine, &bucket, &place, &req.principal()).await;
-    let last_commit_order = marked.map_err(|error| Error::of_file(&error, &place.url()))?;
+    let marked = write_mark(&api.engine, &bucket, &location, &req.principal()).await;
+    let last_commit_order = marked.map_err(|error| Error::of_file(&error, &location.url()))?;
     // Another request may have just dropped the table, and a new table may have written here before
     // the marker. In that case this request does not drop it.
     let row = api.view().await?.entry_by_uuid(warehouse.id, id)?;
-    if !row.is_some_and(|row| place_of(&row).is_ok_and(|now| now == place)) {
+    if !row.is_some_and(|row| location_of(&row).is_ok_and(|now| now == location)) {
         return Ok(None);
     }
     let purge = Purge {
         table: id,
-        location: place.url(),
+        location: location.url(),
         first_commit_order: arrivals.own,
         last_commit_order,
         request: Some(DropRequest { principal: req.principal(), key: once.key() }),
@@ -210,10 +210,10 @@ async fn mark(
 async fn write_mark(
     engine: &Engine,
     bucket: &BucketHandle,
-    place: &Place,
+    location: &Location,
     owner: &str,
 ) -> Result<u64, lakeport_object::Error> {
-    let key = ObjectKey::new(format!("{}/{MARK}", place.key()));
+    let key = ObjectKey::new(format!("{}/{MARK}", location.key()));
     let key = key.map_err(|_| lakeport_object::Error::InvalidRequest {
         what: "the table's location is too long",
     })?;
@@ -230,7 +230,7 @@ async fn write_mark(
 pub(super) async fn begin(
     req: &CatalogRequest,
     warehouse: &Warehouse,
-    record: &Place,
+    record: &Location,
 ) -> Option<String> {
     let (api, warehouse) = (Arc::clone(&req.api), warehouse.clone());
     let opened = record::open(&api, &warehouse, record.key()).await;
@@ -239,7 +239,7 @@ pub(super) async fn begin(
         .ok()??;
     let forecast = async {
         let bucket = api.bucket(&warehouse).await?;
-        delay::forecast(&api.engine, &bucket, &purge.places()?).await
+        delay::forecast(&api.engine, &bucket, &purge.locations()?).await
     };
     let forecast = Box::pin(forecast).await;
     tokio::spawn(async move {
@@ -269,14 +269,14 @@ pub(super) fn begin_later(req: &CatalogRequest, warehouse: &Warehouse) {
 
 impl Purge {
     /// Returns the locations that the table owned, starting with the one it had at the drop.
-    fn places(&self) -> Result<Vec<Place>, Error> {
+    fn locations(&self) -> Result<Vec<Location>, Error> {
         let previous = self.previous.iter().map(|at| &at.location);
         let locations = [&self.location].into_iter().chain(previous);
-        locations.map(|location| Place::parse(location)).collect()
+        locations.map(|location| Location::parse(location)).collect()
     }
 
     /// Deletes the files, and then the record. If some must wait, a new record says why.
-    async fn finish(&self, api: &CatalogApi, warehouse: &Warehouse, record: &Place) {
+    async fn finish(&self, api: &CatalogApi, warehouse: &Warehouse, record: &Location) {
         if let Err(error) = Box::pin(self.attempt(api, warehouse, record)).await {
             tracing::warn!(%error, table = %self.table, "a purge was interrupted; maintenance will resume it");
         }
@@ -286,7 +286,7 @@ impl Purge {
         &self,
         api: &CatalogApi,
         warehouse: &Warehouse,
-        record: &Place,
+        record: &Location,
     ) -> Result<(), Error> {
         // This check must precede `is_back`, or an undrop between the two would go unnoticed.
         if self.is_retained(&api.view().await?, warehouse)? {
@@ -300,7 +300,7 @@ impl Purge {
                 () = self.comes_back(api, warehouse) => None,
             },
         };
-        let delay = |(_, obstacles): &(u64, Obstacles)| obstacles.delay(api.now().0);
+        let delay = |(_, blockers): &(u64, Blockers)| blockers.delay(api.now().0);
         match (erased.as_ref().and_then(delay), erased) {
             (Some(delay), _) => {
                 tracing::info!(table = %self.table, why = delay.message, "a purge has to wait");
@@ -344,8 +344,8 @@ impl Purge {
         }
         drop(view);
         let bucket = api.bucket(warehouse).await?;
-        for place in self.places()? {
-            if api.was_any_registered_after(&bucket, &place, self.last_commit_order).await? {
+        for location in self.locations()? {
+            if api.was_any_registered_after(&bucket, &location, self.last_commit_order).await? {
                 return Ok(true);
             }
         }
@@ -355,7 +355,7 @@ impl Purge {
     /// Returns when [`Self::is_back`] becomes true.
     async fn comes_back(&self, api: &CatalogApi, warehouse: &Warehouse) {
         loop {
-            tokio::time::sleep(LOOKED_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             if let Ok(true) = self.is_back(api, warehouse).await {
                 return;
             }

@@ -13,7 +13,7 @@ use super::{Delay, Purge, list};
 use crate::api::{CatalogApi, Warehouse};
 use crate::error::Error;
 use crate::files::{Eraser, NewFile};
-use crate::place::Place;
+use crate::location::Location;
 use crate::tables::undrop::release_expired;
 use lakeport_gateway::Sealer;
 use lakeport_metadata::control::limits::ONCE_KEPT_MS;
@@ -53,9 +53,9 @@ pub(super) fn record_of(
 ) -> Result<NewFile, Error> {
     let sealed = purge.seal(api.gateway.sealer(), warehouse)?;
     Ok(NewFile {
-        place: Place::new(warehouse.name(), &format!("{RECORDS}/{}", api.new_uuid()))?,
+        location: Location::new(warehouse.name(), &format!("{RECORDS}/{}", api.new_uuid()))?,
         text: sealed.into(),
-        is_packed: false,
+        is_compressed: false,
         sources: None,
         exemption: Exemption::Bookkeeping,
     })
@@ -70,7 +70,7 @@ pub(super) async fn open(
     api: &CatalogApi,
     warehouse: &Warehouse,
     key: &str,
-) -> Result<Option<(Purge, Place)>, Error> {
+) -> Result<Option<(Purge, Location)>, Error> {
     let bucket = api.bucket(warehouse).await?;
     let Some((purge, record)) = read(api, warehouse, &bucket, key).await else {
         tracing::debug!(key, "skipping an object that is not a purge record or can't be read now");
@@ -84,7 +84,7 @@ pub(super) async fn open(
         let purge = Purge { request: None, ..purge };
         let record = record_of(api, warehouse, &purge)?;
         api.files.write(&bucket, &record, owner).await?;
-        Some((purge, record.place))
+        Some((purge, record.location))
     } else {
         tracing::info!(table = %purge.table, "purge cancelled: the request did not drop the table");
         None
@@ -104,7 +104,7 @@ pub(super) async fn remove(
     api: &CatalogApi,
     warehouse: &Warehouse,
     bucket: &BucketHandle,
-    record: &Place,
+    record: &Location,
 ) -> Result<(), Error> {
     let (engine, owner) = (&api.engine, warehouse.row.owner.as_str());
     let failed = |error: lakeport_object::Error| Error::of_file(&error, &record.url());
@@ -239,13 +239,13 @@ async fn read(
     warehouse: &Warehouse,
     bucket: &BucketHandle,
     key: &str,
-) -> Option<(Purge, Place)> {
-    let place = Place::new(warehouse.name(), key).ok()?;
+) -> Option<(Purge, Location)> {
+    let location = Location::new(warehouse.name(), key).ok()?;
     let key = ObjectKey::new(key).ok()?;
     let found = api.engine.get(&GetRequest::new(bucket, key)).await.ok()?;
     let sealed = found.body.collect(RECORD_BYTES_MAX).await.ok()?;
     let purge = Purge::unseal(api.gateway.sealer(), warehouse, &sealed)?;
-    Some((purge, place))
+    Some((purge, location))
 }
 
 /// Binds a seal to the bucket's ID, which differs for a later bucket of the same name.
@@ -279,7 +279,7 @@ impl Purge {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{DropRequest, Location};
+    use super::super::{DropRequest, PurgedLocation};
     use super::*;
     use lakeport_env::SeededRandom;
     use lakeport_proto::control::WarehouseRow;
@@ -341,7 +341,7 @@ mod tests {
         };
         let named = Purge {
             metadata: Some("s3://lake/t/metadata/1.metadata.json".to_owned()),
-            previous: vec![Location {
+            previous: vec![PurgedLocation {
                 location: "s3://lake/old".to_owned(),
                 first_commit_order: 2,
             }],

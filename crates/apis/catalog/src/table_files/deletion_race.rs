@@ -9,7 +9,7 @@
 use super::site::{MARKS, Mark, Site};
 use crate::api::{CatalogApi, Warehouse};
 use crate::error::{Error, Kind};
-use crate::place::Place;
+use crate::location::Location;
 use async_trait::async_trait;
 use lakeport_iceberg_format::{TableMetadata, TableUpdate};
 use lakeport_metadata::control::ControlView;
@@ -37,7 +37,7 @@ pub trait RemovalCheck: Send + Sync {
 
 /// Whether a commit can rely on a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum FileStatus {
     /// The file exists and will not be deleted before the commit.
     Stays,
     /// A sweep has deleted the file, or may do so at any moment.
@@ -54,7 +54,7 @@ pub struct Target<'a> {
     pub view: &'a ControlView,
     pub warehouse: &'a Warehouse,
     /// The location that holds the file.
-    pub place: &'a Place,
+    pub location: &'a Location,
     /// The table's metadata before the change, if it exists and can be read.
     pub table: Option<&'a TableMetadata>,
 }
@@ -74,9 +74,9 @@ impl Target<'_> {
             let Some(list) = snapshot.manifest_list() else {
                 continue;
             };
-            match self.fate(&self.place.inside(list)?).await? {
-                Fate::Stays => {}
-                Fate::Swept => {
+            match self.file_status(&self.location.inside(list)?).await? {
+                FileStatus::Stays => {}
+                FileStatus::Swept => {
                     let message = format!(
                         "{list} was unreferenced for too long, and maintenance has deleted it or is about to: \
                          write the snapshot again"
@@ -84,14 +84,14 @@ impl Target<'_> {
                     return Err(Error::new(Kind::CommitFailed, message));
                 }
                 // No sweep has marked anything here, so the other lists are safe too.
-                Fate::Missing => return Ok(()),
+                FileStatus::Missing => return Ok(()),
             }
         }
         Ok(())
     }
 
     /// Determines whether a file in the table's location exists and is safe from sweeps.
-    pub(crate) async fn fate(&self, file: &Place) -> Result<Fate, Error> {
+    pub(crate) async fn file_status(&self, file: &Location) -> Result<FileStatus, Error> {
         let api = self.api;
         let bucket = api.bucket(self.warehouse).await?;
         let key = ObjectKey::new(file.key());
@@ -105,29 +105,29 @@ impl Target<'_> {
             && let Ok(now) = self.view.cluster_time()
             && info.modified.0.saturating_add(UNMARKED_MS) > now.0
         {
-            return Ok(Fate::Stays);
+            return Ok(FileStatus::Stays);
         }
         let site = Site {
             engine: &api.engine,
             bucket: &bucket,
-            place: self.place,
+            place: self.location,
             owner: &self.warehouse.row.owner,
         };
         let marks: Option<Vec<Mark>> = site.find(MARKS).await?;
         let (info, marks) = match (found, marks) {
             (Some(info), Some(marks)) => (info, marks),
-            (Some(_), None) => return Ok(Fate::Stays),
-            (None, Some(_)) => return Ok(Fate::Swept),
-            (None, None) => return Ok(Fate::Missing),
+            (Some(_), None) => return Ok(FileStatus::Stays),
+            (None, Some(_)) => return Ok(FileStatus::Swept),
+            (None, None) => return Ok(FileStatus::Missing),
         };
         let mut marks = marks.iter();
         let of_file = |m: &&Mark| m.key == file.key() && m.commit_order == info.commit_order;
         let Some(mark) = marks.find(of_file) else {
-            return Ok(Fate::Stays);
+            return Ok(FileStatus::Stays);
         };
         Ok(match api.removal.may_remove(self, mark, site).await? {
-            true => Fate::Swept,
-            false => Fate::Stays,
+            true => FileStatus::Swept,
+            false => FileStatus::Stays,
         })
     }
 }

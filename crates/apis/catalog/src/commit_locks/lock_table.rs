@@ -37,45 +37,45 @@ pub(super) const TABLES_MAX: usize = 1_000;
 /// The encoded size of a table's digest and of a lock's number.
 const NUMBER_BYTES: usize = 8;
 
-pub(super) struct Keeper {
+pub(super) struct LockTable {
     tables: Locks,
     /// The locks of other nodes. Sending renews one, and dropping releases it.
-    lent: Mutex<HashMap<u64, watch::Sender<()>>>,
+    granted: Mutex<HashMap<u64, watch::Sender<()>>>,
     next: AtomicU64,
     peers: Option<Arc<Peers>>,
 }
 
 /// A cluster-wide lock, which is released on drop.
-pub(super) enum Lent {
+pub(super) enum ClusterLock {
     /// The lock is in this node's lock table.
     Here { _tables: Vec<OwnedMutexGuard<()>> },
     /// The lock is in the leader's lock table, and is released by an RPC.
-    By { peers: Arc<Peers>, keeper: NodeId, number: u64, renewal: JoinHandle<()> },
+    By { peers: Arc<Peers>, leader: NodeId, number: u64, renewal: JoinHandle<()> },
 }
 
-impl Drop for Lent {
+impl Drop for ClusterLock {
     fn drop(&mut self) {
-        let Self::By { peers, keeper, number, renewal } = self else {
+        let Self::By { peers, leader, number, renewal } = self else {
             return;
         };
         renewal.abort();
-        let (peers, keeper) = (Arc::clone(peers), *keeper);
+        let (peers, leader) = (Arc::clone(peers), *leader);
         let request = Frame::of(number.to_be_bytes().to_vec());
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
                 let method = (SERVICE, END);
                 // If this call is lost, the lock expires on the leader.
-                let _ = peers.call(keeper, Lane::Calls, method, request, END_TIMEOUT).await;
+                let _ = peers.call(leader, Lane::Calls, method, request, END_TIMEOUT).await;
             });
         }
     }
 }
 
 /// Requests a lock from the leader. Returns `None` if it is not granted in time or the call fails.
-pub(super) async fn ask(peers: &Arc<Peers>, keeper: NodeId, tables: &[u64]) -> Option<Lent> {
+pub(super) async fn ask(peers: &Arc<Peers>, leader: NodeId, tables: &[u64]) -> Option<ClusterLock> {
     let request: Vec<u8> = tables.iter().flat_map(|table| table.to_be_bytes()).collect();
     let method = (SERVICE, TAKE);
-    let answer = peers.call(keeper, Lane::Calls, method, Frame::of(request), WAIT_MAX);
+    let answer = peers.call(leader, Lane::Calls, method, Frame::of(request), WAIT_MAX);
     let answer = answer.await;
     let number = answer.map_err(|error| error.to_string());
     let number = number.and_then(|frame| {
@@ -83,46 +83,46 @@ pub(super) async fn ask(peers: &Arc<Peers>, keeper: NodeId, tables: &[u64]) -> O
         number.map_err(|_| "the response has no lock id".to_owned())
     });
     match number {
-        Ok(number) => Some(Lent::By {
+        Ok(number) => Some(ClusterLock::By {
             peers: Arc::clone(peers),
-            keeper,
+            leader,
             number: u64::from_be_bytes(number),
-            renewal: tokio::spawn(keep_renewing(Arc::clone(peers), keeper, number)),
+            renewal: tokio::spawn(keep_renewing(Arc::clone(peers), leader, number)),
         }),
         Err(error) => {
-            tracing::debug!(%keeper, error, "failed to take the table lock; committing without it");
+            tracing::debug!(lock_table = %leader, error, "failed to take the table lock; committing without it");
             None
         }
     }
 }
 
 /// A leader of an older release refuses the call, and releases the lock after [`LOCK_TIME_MAX`].
-async fn keep_renewing(peers: Arc<Peers>, keeper: NodeId, number: [u8; NUMBER_BYTES]) {
+async fn keep_renewing(peers: Arc<Peers>, leader: NodeId, number: [u8; NUMBER_BYTES]) {
     loop {
         sleep(RENEW_EVERY).await;
         let (method, request) = ((SERVICE, RENEW), Frame::of(number.to_vec()));
-        let _ = peers.call(keeper, Lane::Calls, method, request, END_TIMEOUT).await;
+        let _ = peers.call(leader, Lane::Calls, method, request, END_TIMEOUT).await;
     }
 }
 
-impl Keeper {
+impl LockTable {
     pub(super) fn new(peers: Option<Arc<Peers>>) -> Arc<Self> {
         Arc::new(Self {
             tables: Locks::new(),
-            lent: Mutex::default(),
+            granted: Mutex::default(),
             next: AtomicU64::new(0),
             peers,
         })
     }
 
     /// Takes a lock for a request of this node.
-    pub(super) async fn take(&self, tables: &[u64]) -> Option<Lent> {
+    pub(super) async fn take(&self, tables: &[u64]) -> Option<ClusterLock> {
         let tables = timeout(WAIT_MAX, self.tables.lock(tables)).await.ok()?;
-        Some(Lent::Here { _tables: tables })
+        Some(ClusterLock::Here { _tables: tables })
     }
 
     /// Grants a lock to another node until that node releases it, is gone, or stops renewing it.
-    async fn lend(
+    async fn grant(
         self: &Arc<Self>,
         tables: &[u64],
         gone: impl Future<Output = ()> + Send + 'static,
@@ -130,8 +130,8 @@ impl Keeper {
         let tables = self.tables.lock(tables).await;
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let (renew, mut renewed) = watch::channel(());
-        self.lent.lock().insert(number, renew);
-        let keeper = Arc::clone(self);
+        self.granted.lock().insert(number, renew);
+        let lock_table = Arc::clone(self);
         tokio::spawn(async move {
             let held =
                 async { while let Ok(Ok(())) = timeout(LOCK_TIME_MAX, renewed.changed()).await {} };
@@ -139,25 +139,25 @@ impl Keeper {
                 () = held => {}
                 () = gone => {}
             }
-            keeper.lent.lock().remove(&number);
+            lock_table.granted.lock().remove(&number);
             drop(tables);
         });
         number
     }
 
     fn renew(&self, number: u64) {
-        if let Some(lock) = self.lent.lock().get(&number) {
+        if let Some(lock) = self.granted.lock().get(&number) {
             let _ = lock.send(());
         }
     }
 
     fn end(&self, number: u64) {
-        self.lent.lock().remove(&number);
+        self.granted.lock().remove(&number);
     }
 }
 
 /// The RPC service that grants commit locks to other nodes.
-pub struct CommitLockService(pub(super) Arc<Keeper>);
+pub struct CommitLockService(pub(super) Arc<LockTable>);
 
 impl CommitLockService {
     /// The name under which the service must be registered.
@@ -186,7 +186,7 @@ impl Service for CommitLockService {
                         None => std::future::pending().await,
                     }
                 };
-                let number = Box::pin(self.0.lend(tables, gone)).await;
+                let number = Box::pin(self.0.grant(tables, gone)).await;
                 Ok(Frame::of(number.to_be_bytes().to_vec()))
             }
             (RENEW, [number]) => {
@@ -217,45 +217,45 @@ mod tests {
     use std::future::pending;
 
     #[tokio::test(start_paused = true)]
-    async fn a_turn_ends_when_its_node_says_so_is_gone_or_takes_too_long() {
-        let keeper = Keeper::new(None);
-        let number = keeper.lend(&[1, 2], pending()).await;
-        assert!(keeper.lend(&[2], pending()).now_or_never().is_none());
-        assert!(keeper.lend(&[3], pending()).now_or_never().is_some());
+    async fn a_lock_ends_on_release_node_loss_or_expiry() {
+        let lock_table = LockTable::new(None);
+        let number = lock_table.grant(&[1, 2], pending()).await;
+        assert!(lock_table.grant(&[2], pending()).now_or_never().is_none());
+        assert!(lock_table.grant(&[3], pending()).now_or_never().is_some());
         let began = tokio::time::Instant::now();
-        keeper.end(number);
-        keeper.lend(&[2], std::future::ready(())).await;
-        keeper.lend(&[2], pending()).await;
+        lock_table.end(number);
+        lock_table.grant(&[2], std::future::ready(())).await;
+        lock_table.grant(&[2], pending()).await;
         assert_eq!(began.elapsed(), Duration::ZERO);
-        let Some(Lent::Here { .. }) = keeper.take(&[2]).await else {
+        let Some(ClusterLock::Here { .. }) = lock_table.take(&[2]).await else {
             panic!("a turn is given in the end");
         };
         assert_eq!(began.elapsed(), LOCK_TIME_MAX);
-        assert!(keeper.lent.lock().len() <= 1, "ended turns are forgotten");
+        assert!(lock_table.granted.lock().len() <= 1, "ended turns are forgotten");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_commit_keeps_its_lock_while_it_renews() {
-        let keeper = Keeper::new(None);
-        let number = keeper.lend(&[1], pending()).await;
+        let lock_table = LockTable::new(None);
+        let number = lock_table.grant(&[1], pending()).await;
         for _ in 0..20 {
             sleep(RENEW_EVERY).await;
-            keeper.renew(number);
-            assert!(keeper.tables.lock(&[1_u64]).now_or_never().is_none());
+            lock_table.renew(number);
+            assert!(lock_table.tables.lock(&[1_u64]).now_or_never().is_none());
         }
         let began = tokio::time::Instant::now();
-        assert!(keeper.take(&[1]).await.is_some());
+        assert!(lock_table.take(&[1]).await.is_some());
         assert_eq!(began.elapsed(), LOCK_TIME_MAX);
     }
 
     #[tokio::test]
-    async fn only_nodes_take_turns_and_bad_requests_are_refused() {
-        let keeper = Arc::new(CommitLockService(Keeper::new(None)));
+    async fn only_members_take_locks_and_bad_requests_are_refused() {
+        let lock_table = Arc::new(CommitLockService(LockTable::new(None)));
         let ask = |caller, method: &'static str, head: Vec<u8>| {
-            let keeper = Arc::clone(&keeper);
+            let lock_table = Arc::clone(&lock_table);
             async move {
                 let request = Frame::of(head);
-                keeper.call(caller, method, request, WAIT_MAX).await
+                lock_table.call(caller, method, request, WAIT_MAX).await
             }
         };
         let node = Caller::Node(NodeId(2));

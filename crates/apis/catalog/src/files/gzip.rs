@@ -10,7 +10,7 @@ use std::io::{Read, Write};
 /// Every gzip file begins with these bytes, and no JSON text does.
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
 
-pub(crate) fn is_packed(bytes: &[u8]) -> bool {
+pub(crate) fn is_compressed(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC)
 }
 
@@ -19,17 +19,17 @@ pub(crate) fn is_packed(bytes: &[u8]) -> bool {
 ///
 /// # Errors
 /// The gzip data is corrupt.
-pub(crate) fn unpack(packed: &[u8]) -> Result<Vec<u8>, Error> {
+pub(crate) fn decompress(compressed: &[u8]) -> Result<Vec<u8>, Error> {
     let limit = METADATA_BYTES_MAX as u64 + 1;
     let mut text = Vec::new();
-    let read = GzDecoder::new(packed).take(limit).read_to_end(&mut text);
+    let read = GzDecoder::new(compressed).take(limit).read_to_end(&mut text);
     read.map_err(|error| {
         Error::invalid(format!("the metadata file can't be decompressed: {error}"))
     })?;
     Ok(text)
 }
 
-pub(crate) fn pack(text: &[u8]) -> std::io::Result<Vec<u8>> {
+pub(crate) fn compress(text: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(text)?;
     encoder.finish()
@@ -42,18 +42,18 @@ mod tests {
     #[test]
     fn round_trip() {
         let text = br#"{"format-version": 2}"#.repeat(1_000);
-        let packed = pack(&text).unwrap();
-        assert!(is_packed(&packed) && !is_packed(&text));
-        assert!(packed.len() < text.len() / 10);
-        assert_eq!(unpack(&packed).unwrap(), text);
-        assert!(unpack(&packed[..packed.len() / 2]).is_err());
+        let compressed = compress(&text).unwrap();
+        assert!(is_compressed(&compressed) && !is_compressed(&text));
+        assert!(compressed.len() < text.len() / 10);
+        assert_eq!(decompress(&compressed).unwrap(), text);
+        assert!(decompress(&compressed[..compressed.len() / 2]).is_err());
     }
 
     #[test]
-    fn a_bomb_is_not_unpacked() {
-        let packed = pack(&vec![b' '; 2 * METADATA_BYTES_MAX]).unwrap();
-        assert!(packed.len() < METADATA_BYTES_MAX / 20);
+    fn decompression_stops_at_the_size_limit() {
+        let compressed = compress(&vec![b' '; 2 * METADATA_BYTES_MAX]).unwrap();
+        assert!(compressed.len() < METADATA_BYTES_MAX / 20);
         // The extra byte makes the parser reject the text.
-        assert_eq!(unpack(&packed).unwrap().len(), METADATA_BYTES_MAX + 1);
+        assert_eq!(decompress(&compressed).unwrap().len(), METADATA_BYTES_MAX + 1);
     }
 }

@@ -3,7 +3,7 @@
 use crate::api::{Warehouse, id_of};
 use crate::error::Error;
 use crate::files::{Loaded, NewFile, next_name};
-use crate::place::Place;
+use crate::location::Location;
 use crate::rights::Name;
 use bytes::Bytes;
 use lakeport_iceberg_format::TableMetadata;
@@ -18,12 +18,12 @@ use uuid::Uuid;
 
 /// The metadata that a table has after a validated commit.
 #[derive(Clone)]
-pub(crate) struct Judged {
+pub(crate) struct Validated {
     pub(crate) loaded: Arc<Loaded<TableMetadata>>,
     /// The URL of the metadata file.
     pub(crate) file: String,
     /// Earlier metadata files that the table's properties say to delete after the commit.
-    pub(crate) expired: Vec<Place>,
+    pub(crate) expired: Vec<Location>,
 }
 
 /// Chooses the location and compression of the next metadata file of a table or view.
@@ -31,7 +31,7 @@ pub(crate) struct Judged {
 /// # Errors
 /// `write.metadata.path` is outside `location`.
 pub(crate) fn next_file(
-    location: &Place,
+    location: &Location,
     properties: &BTreeMap<String, String>,
     current: Option<&str>,
     uuid: Uuid,
@@ -42,18 +42,18 @@ pub(crate) fn next_file(
         None => location.join("metadata")?,
     };
     let codec = properties.get("write.metadata.compression-codec");
-    let is_packed = codec.is_some_and(|codec| codec.eq_ignore_ascii_case("gzip"));
+    let is_compressed = codec.is_some_and(|codec| codec.eq_ignore_ascii_case("gzip"));
     Ok(NewFile {
-        place: folder.join(&next_name(current, uuid, is_packed))?,
+        location: folder.join(&next_name(current, uuid, is_compressed))?,
         text,
-        is_packed,
+        is_compressed,
         sources: Some(current.map(str::to_owned).into_iter().collect()),
         exemption: Exemption::None,
     })
 }
 
 /// Extracts the fields of a table's metadata that control state stores.
-pub(crate) fn facts(table: &TableMetadata, location: &Place, file: &str) -> EntryFacts {
+pub(crate) fn facts(table: &TableMetadata, location: &Location, file: &str) -> EntryFacts {
     let summary = table.summary();
     let snapshot = table.current_snapshot();
     EntryFacts {
@@ -106,8 +106,8 @@ pub fn file_of(row: &EntryRow) -> &str {
 }
 
 /// Returns the current location of a table or view.
-pub fn place_of(row: &EntryRow) -> Result<Place, Error> {
-    Place::parse(row.facts.as_ref().map_or("", |f| &f.location))
+pub fn location_of(row: &EntryRow) -> Result<Location, Error> {
+    Location::parse(row.facts.as_ref().map_or("", |f| &f.location))
 }
 
 impl crate::api::CatalogApi {

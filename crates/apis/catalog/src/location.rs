@@ -28,12 +28,12 @@ pub(crate) fn bucket_and_key(path: &str) -> Option<(&str, &str)> {
 
 /// A bucket and a key in it, without a trailing slash.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Place {
+pub struct Location {
     bucket: String,
     key: String,
 }
 
-impl Place {
+impl Location {
     /// Parses `s3://BUCKET/KEY`.
     ///
     /// # Errors
@@ -107,14 +107,14 @@ impl Place {
     /// # Errors
     /// The path is outside the location, or is ambiguous.
     pub fn inside(&self, path: &str) -> Result<Self, Error> {
-        let place = match path {
+        let location = match path {
             "" => return Err(Error::invalid("a path is empty")),
             _ if path.contains("://") => Self::parse(path)?,
             // The path is relative to the table.
             _ => self.join(path)?,
         };
-        if place.is_in(self) {
-            return Ok(place);
+        if location.is_in(self) {
+            return Ok(location);
         }
         let url = self.url();
         let message = format!("Path {path} is outside the table's location {url}");
@@ -133,16 +133,16 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn place(location: &str) -> Place {
-        Place::parse(location).unwrap()
+    fn location(location: &str) -> Location {
+        Location::parse(location).unwrap()
     }
 
     #[test]
-    fn one_way_to_write_a_place() {
+    fn locations_have_one_canonical_form() {
         for same in ["s3://lake/a/t", "s3://lake/a/t/", "s3a://lake/a/t", "s3n://lake/a/t/"] {
-            assert_eq!(place(same).url(), "s3://lake/a/t");
+            assert_eq!(location(same).url(), "s3://lake/a/t");
         }
-        assert_eq!(place("s3://lake/größe 1%/t").key(), "größe 1%/t");
+        assert_eq!(location("s3://lake/größe 1%/t").key(), "größe 1%/t");
         for bad in [
             "",
             "/a/t",
@@ -163,14 +163,14 @@ mod tests {
             "s3://lake/a\\..\\b",
             "s3://lake/a\nb",
         ] {
-            assert!(Place::parse(bad).is_err(), "{bad}");
+            assert!(Location::parse(bad).is_err(), "{bad}");
         }
-        assert!(Place::parse(&format!("s3://lake/{}", "x".repeat(2_000))).is_err());
+        assert!(Location::parse(&format!("s3://lake/{}", "x".repeat(2_000))).is_err());
     }
 
     #[test]
     fn a_path_belongs_to_a_table_by_whole_parts() {
-        let table = place("s3://lake/a/t");
+        let table = location("s3://lake/a/t");
         for inside in ["s3://lake/a/t", "s3a://lake/a/t/data", "data", "data/", "x/y.parquet"] {
             assert!(table.inside(inside).is_ok(), "{inside}");
         }
@@ -193,8 +193,8 @@ mod tests {
     proptest! {
         /// Every accepted path starts with the table's key, byte for byte, and has no `..` segment.
         #[test]
-        fn nothing_leads_out(path in "(s3://(lake|x)/)?[a-c./ ?%]{0,12}") {
-            let table = place("s3://lake/a");
+        fn accepted_paths_stay_inside(path in "(s3://(lake|x)/)?[a-c./ ?%]{0,12}") {
+            let table = location("s3://lake/a");
             if table.inside(&path).is_ok() {
                 let key = path.strip_prefix("s3://lake/").unwrap_or("a/x");
                 prop_assert!(key.strip_suffix('/').unwrap_or(key) == "a" || key.starts_with("a/"));
