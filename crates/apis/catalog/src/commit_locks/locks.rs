@@ -59,9 +59,9 @@ mod tests {
         let tasks = (0..8_usize).map(|n| {
             let locks = Arc::clone(&locks);
             tokio::spawn(async move {
-                for commit_lock in 0..200 {
+                for round in 0..200 {
                     let mut tables = [1, 2, 3, 4, 5];
-                    tables.rotate_left((n + commit_lock) % 5);
+                    tables.rotate_left((n + round) % 5);
                     let guards = locks.lock(&tables[..3]).await;
                     tokio::task::yield_now().await;
                     drop(guards);

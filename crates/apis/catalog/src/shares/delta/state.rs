@@ -265,8 +265,8 @@ impl State {
     }
 
     async fn write(&self, api: &CatalogApi, bucket: BucketHandle) -> Result<Record, Error> {
-        let commit_lock = api.conversions.acquire().await;
-        let _lock = commit_lock.map_err(|_| Error::new(Kind::NotNow, NOT_NOW))?;
+        let permit = api.conversions.acquire().await;
+        let _permit = permit.map_err(|_| Error::new(Kind::NotNow, NOT_NOW))?;
         // Another request may have converted this version while this one waited.
         if let Some(record) = Record::read(api, &bucket, &self.file).await? {
             return Ok(record);
