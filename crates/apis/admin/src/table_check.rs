@@ -74,7 +74,7 @@ impl Source {
                 let absent = || Error::NotATable { table: in_catalog.clone() };
                 let found = CatalogTable::find(view, source)
                     .and_then(|table| table.ok_or_else(absent)?.state(At::Latest));
-                let found = found.and_then(|state| Ok((state.place()?, state)));
+                let found = found.and_then(|state| Ok((state.table_ref()?, state)));
                 let (table_ref, state) = found.map_err(|error| {
                     unreadable((schema, name), Some(&*source), &in_catalog, &error)
                 })?;

@@ -103,7 +103,7 @@ pub(crate) async fn check_files(
     let site = Site {
         engine: &req.api.engine,
         bucket: &req.api.bucket(warehouse).await?,
-        place: &Location::parse(table.location())?,
+        location: &Location::parse(table.location())?,
         owner: &warehouse.row.owner,
     };
     let snapshot = table.current_snapshot();
@@ -141,7 +141,7 @@ async fn check_file(
     locations: &TableLocations,
     path: String,
 ) -> Result<Option<String>, Error> {
-    let bucket = site.place.bucket();
+    let bucket = site.location.bucket();
     let key = key_in(bucket, &path);
     let key = key.ok_or_else(|| Error::invalid(format!("{path} is outside the warehouse")))?;
     let is_outside = locations.kind_of(key).is_none();

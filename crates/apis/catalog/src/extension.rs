@@ -28,16 +28,16 @@ pub use crate::tables::answer::{empty, json};
 pub use crate::api::{CatalogApi, Warehouse, id_of};
 pub use crate::change::decide;
 pub use crate::files::Loaded;
-pub use crate::tables::validated::{file_of, location_of as place_of};
+pub use crate::tables::validated::{file_of, location_of};
 pub use crate::tables::{Updates, tables_of};
 
 // The files of a table.
 pub use crate::arrivals::Arrivals;
-pub use crate::files::{Eraser, this_very};
-pub use crate::location::Location as Place;
+pub use crate::files::{Eraser, delete_exact_version};
+pub use crate::location::Location;
 pub use crate::table_files::{
     Borrowed, Folders, MANIFESTS_MAX, MARKS, Mark, Needed, OtherTables, RemovalCheck, Site, Target,
-    is_gc_disabled, on_own_thread, owned_locations as owned_places,
+    is_gc_disabled, on_own_thread, owned_locations,
 };
 
 // Periodic cleanup.

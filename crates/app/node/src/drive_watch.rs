@@ -141,7 +141,7 @@ impl Watch {
             return;
         };
         links.set_map(Arc::clone(map));
-        if shards.set_places(places(map)) {
+        if shards.set_drive_nodes(places(map)) {
             // One that is new may have taken the place of a lost one: all nodes fill it together.
             self.healer.drive_was_replaced();
         }

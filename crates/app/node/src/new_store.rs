@@ -11,7 +11,7 @@ use lakeport_env::Randomness;
 use lakeport_gateway::{access_key_purpose, signing_key_purpose};
 use lakeport_metadata::control::{FEATURE_LEVEL, WITNESS_POOL};
 use lakeport_placement::{
-    DrivePlace, build_groups, choose_geometry, first_voters, group_count, metadata_copies,
+    DriveLocation, build_groups, choose_geometry, first_voters, group_count, metadata_copies,
     most_per_zone, most_votes_per_zone, node_sizes, promised,
 };
 use lakeport_proto::control::{
@@ -218,7 +218,7 @@ fn placement_groups(nodes: &[NewNode], drives: &[DriveRow]) -> Result<Vec<Placem
     let mut places = Vec::new();
     for row in drives.iter().filter(|row| row.pool_id == POOL) {
         let index = usize::try_from(row.node_id - 1)?;
-        places.push(DrivePlace {
+        places.push(DriveLocation {
             drive: DriveId(Uuid::from_slice(&row.drive_id)?),
             node: NodeId(row.node_id),
             zone: nodes[index].zone,

@@ -7,7 +7,7 @@ use crate::store::Opener;
 use crate::survey::{Caution, Plan, survey};
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
-use lakeport_cluster::{NodeCopies, RecoveryPlan, StartRecord, carry_out, plan_recovery};
+use lakeport_cluster::{NodeCopies, RecoveryPlan, StartRecord, execute_recovery, plan_recovery};
 use lakeport_env::SystemRandom;
 use lakeport_kv::Kv;
 use std::io::Write;
@@ -78,7 +78,7 @@ pub fn recover(args: &RecoverArgs) -> Result<()> {
                 false if plan.steps.is_empty() => Ok(()),
                 false => say("Nothing was changed. Run again with --yes on every surviving node."),
                 true => {
-                    let n = carry_out(&plan, &kv)?;
+                    let n = execute_recovery(&plan, &kv)?;
                     if n > 0 {
                         // The operator has chosen this copy, even if it was rolled back.
                         StartRecord::Unknown.write(&*kv)?;

@@ -320,7 +320,7 @@ impl Service {
             // A write chooses among drives that are known to be well.
             let view = first_view(&self.store).await?;
             if let Some(map) = view.map().map_err(MetadataError::from)? {
-                everywhere.set_places(places(&map));
+                everywhere.set_drive_nodes(places(&map));
                 everywhere.look().await;
             }
             jobs.spawn("drive-status", &everywhere, watch_remote_drives);
@@ -363,7 +363,7 @@ impl Service {
         self.health.drain();
         // First, so that nobody waits for an election.
         self.store.node.hand_over().await;
-        self.store.node.say_farewell().await;
+        self.store.node.announce_shutdown().await;
         tokio::select! {
             () = api.close() => {}
             () = signals.next() => tracing::warn!("second stop signal: aborting open requests"),
@@ -372,7 +372,7 @@ impl Service {
         audit.stop().await;
         // Again, should a new leader have taken the last answers for a return, and groups have come back here.
         self.store.node.hand_over().await;
-        self.store.node.say_farewell().await;
+        self.store.node.announce_shutdown().await;
         jobs.shutdown().await;
         if let Some(links) = &self.links {
             links.close().await;

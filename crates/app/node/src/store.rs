@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use lakeport_drive::{Drive, Expect, Identity};
 use lakeport_env::{DriveIo, Randomness};
 use lakeport_jobs::Runner;
-use lakeport_kv::{CopyPlace, Kv, MirrorOptions, MirrorReport, MirroredKv};
+use lakeport_kv::{CopyLocation, Kv, MirrorOptions, MirrorReport, MirroredKv};
 use lakeport_kv_rocksdb::{RocksKv, RocksMemory, RocksMirrorOptions, RocksOptions, open_mirror};
 use lakeport_types::{ClusterId, DriveId};
 use lakeport_uring::{Choice, DriveLock, open_drive_io_with};
@@ -103,8 +103,8 @@ impl Opener {
     }
 
     /// A directory as a place for a copy of the metadata store.
-    pub(crate) fn copy_place(&self, dir: PathBuf) -> Arc<dyn CopyPlace> {
-        RocksKv::copy_place(dir, &lakeport_cluster::FAMILIES, self.rocks.clone())
+    pub(crate) fn copy_location(&self, dir: PathBuf) -> Arc<dyn CopyLocation> {
+        RocksKv::copy_location(dir, &lakeport_cluster::FAMILIES, self.rocks.clone())
     }
 
     /// Reads which drive is at a path, without starting it. Fails when a server is using it.

@@ -20,7 +20,7 @@ pub enum Mutant {
     /// And is confirmed so seldom that a node just counts as ready.
     RareConfirmation,
     /// Conditions of a write are not evaluated where it is applied.
-    UnjudgedPrecondition,
+    UncheckedPrecondition,
     /// What a drive gives is taken for what was written.
     UnverifiedReads,
     /// A listing ends with its first page.
@@ -39,7 +39,7 @@ pub enum Mutant {
     StaleTable,
     /// Applying an Iceberg commit skips the check that the table is unchanged since the commit was
     /// validated.
-    UnjudgedPointer,
+    UncheckedPointer,
     /// Nobody remembers what a request with an idempotency key has done.
     ForgottenKeys,
     /// When a table refuses its part of a transaction, the parts of others are made.

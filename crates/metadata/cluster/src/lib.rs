@@ -46,7 +46,8 @@ pub use node::{
 };
 pub use one_thread::SimulatedDrives;
 pub use recovery::{
-    GroupCopy, NodeCopies, PlanError, RecoveryPlan, RecoveryStep, carry_out, plan as plan_recovery,
+    GroupCopy, NodeCopies, PlanError, RecoveryPlan, RecoveryStep, execute_recovery,
+    plan as plan_recovery,
 };
 pub use settings::{KeptLog, Settings, Timing};
 pub use state::{Frames, SnapshotData};

@@ -2,7 +2,7 @@
 //!
 //! A group without a majority decides nothing, not even who is to vote instead. So an operator has to: every
 //! node that is left says what it has of each group ([`NodeCopies`]), the best copy of each is chosen
-//! ([`plan`]), and its node makes itself the only voter ([`carry_out`]). Once it runs it gives the others
+//! ([`plan`]), and its node makes itself the only voter ([`execute_recovery`]). Once it runs it gives the others
 //! their copies and votes again. What only the lost nodes had is lost: the last changes, at most those that the
 //! survivors had not heard of yet.
 //!
@@ -197,7 +197,7 @@ pub fn plan(left: &[NodeCopies]) -> Result<RecoveryPlan, PlanError> {
 ///
 /// # Errors
 /// When the store can't be read or written.
-pub fn carry_out(plan: &RecoveryPlan, kv: &Arc<dyn Kv>) -> Result<usize, Error> {
+pub fn execute_recovery(plan: &RecoveryPlan, kv: &Arc<dyn Kv>) -> Result<usize, Error> {
     let row = IdentityRow::load(&**kv)?.ok_or(Error::NotBootstrapped)?;
     let me = row.identity.node;
     let mut done = 0;

@@ -4,7 +4,7 @@ use crate::space::{check_room_for_store, fits_twice};
 use crate::{Home, Occupancy, read_small_file, swap_file};
 use crate::{RocksKv, RocksOptions};
 use lakeport_kv::{
-    CopyPlace, Look, MIRROR, MirrorOptions, MirrorReport, MirroredKv, WitnessLocation,
+    CopyLocation, Look, MIRROR, MirrorOptions, MirrorReport, MirroredKv, WitnessLocation,
 };
 use lakeport_kv::{Error, Family, Kv};
 use parking_lot::Mutex;
@@ -33,25 +33,25 @@ pub fn open_mirror(
     families: &[Family],
     options: RocksMirrorOptions,
 ) -> Result<(MirroredKv, MirrorReport), Error> {
-    let location = |dir| RocksKv::copy_place(dir, families, options.rocks.clone());
+    let location = |dir| RocksKv::copy_location(dir, families, options.rocks.clone());
     let locations = copies.into_iter().map(location).collect();
-    let witnesses = options.witness_dirs.into_iter().map(RocksKv::witness_place).collect();
+    let witnesses = options.witness_dirs.into_iter().map(RocksKv::witness_location).collect();
     MirroredKv::open_locations(locations, witnesses, families, options.mirror)
 }
 
 impl RocksKv {
-    /// Wraps a directory as a copy's location, for [`MirroredKv::set_place`]. Does no I/O.
-    pub fn copy_place(
+    /// Wraps a directory as a copy's location, for [`MirroredKv::set_location`]. Does no I/O.
+    pub fn copy_location(
         dir: PathBuf,
         families: &[Family],
         options: RocksOptions,
-    ) -> Arc<dyn CopyPlace> {
+    ) -> Arc<dyn CopyLocation> {
         let stored = families.iter().copied().chain([MIRROR]).collect();
         Arc::new(RocksLocation::new(dir, stored, options))
     }
 
     /// Wraps a directory as a witness file's location, for [`MirroredKv::add_witness`].
-    pub fn witness_place(dir: PathBuf) -> Arc<dyn WitnessLocation> {
+    pub fn witness_location(dir: PathBuf) -> Arc<dyn WitnessLocation> {
         Arc::new(WitnessDir::new(dir))
     }
 
@@ -164,7 +164,7 @@ impl WitnessLocation for RocksLocation {
     }
 }
 
-impl CopyPlace for RocksLocation {
+impl CopyLocation for RocksLocation {
     fn look(&self) -> Look {
         if !self.witness.dir.is_dir() {
             let reason = "no such directory".into();

@@ -24,7 +24,7 @@ pub use floor::{Headroom, default_free_floor};
 pub use kv::{Direction, Durability, Family, Kv, RowIter, Rows};
 pub use mem::MemKv;
 pub use mirror::{
-    CopyPlace, CopyReport, CopyState, Look, MIRROR, MirrorOptions, MirrorReport, MirroredKv,
+    CopyLocation, CopyReport, CopyState, Look, MIRROR, MirrorOptions, MirrorReport, MirroredKv,
     Missing, WitnessLocation,
 };
 pub use range::OwnedRange;

@@ -4,7 +4,7 @@ use crate::extent::{ExtentRecord, INLINE_BYTES, Kind, Location, encode_tombstone
 use crate::keys::SHARD_KEY_BYTES;
 use crate::limits::MAX_TOMBSTONES;
 use crate::segment::Reservation;
-use crate::shard::ShardPlace;
+use crate::shard::ShardPlacement;
 use crate::space::Taker;
 use futures::future::BoxFuture;
 use lakeport_env::{ALIGN, AlignedBuf};
@@ -92,7 +92,7 @@ impl Drive {
             packed: false,
             shard: ExtentRecord::NO_SHARD,
             instance: number,
-            place: ShardPlace { placement_group: PlacementGroupId(0), group_epoch: 0 },
+            place: ShardPlacement { placement_group: PlacementGroupId(0), group_epoch: 0 },
             sequence: 0,
             relocation,
             at: shards.len() as u64,

@@ -1,6 +1,6 @@
 use crate::drive::Drive;
 use crate::error::Error;
-use crate::shard::ShardPlace;
+use crate::shard::ShardPlacement;
 use crate::superblock::MAX_GROUPS;
 use futures::future::BoxFuture;
 use lakeport_types::PlacementGroupId;
@@ -80,7 +80,7 @@ impl Drive {
         self.epochs.read().get(&group).copied().unwrap_or(0)
     }
 
-    pub(crate) fn check_epoch(&self, place: ShardPlace) -> Result<(), Error> {
+    pub(crate) fn check_epoch(&self, place: ShardPlacement) -> Result<(), Error> {
         let known = self.epoch(place.placement_group);
         if place.group_epoch < known {
             return Err(Error::StaleEpoch {

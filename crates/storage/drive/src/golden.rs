@@ -13,7 +13,7 @@ use crate::segment::{
     write_directory,
 };
 use crate::settings::{Identity, Sizes};
-use crate::shard::{ShardPlace, Trailer};
+use crate::shard::{ShardPlacement, Trailer};
 use crate::superblock::{SUPERBLOCK_BYTES, Superblock};
 use lakeport_checksum::block_hashes;
 use lakeport_env::sim::SimDrive;
@@ -49,8 +49,8 @@ fn shard() -> ShardId {
     }
 }
 
-fn place() -> ShardPlace {
-    ShardPlace {
+fn place() -> ShardPlacement {
+    ShardPlacement {
         placement_group: PlacementGroupId(0x4142_4344),
         group_epoch: 0x5152_5354_5556_5758,
     }
@@ -129,7 +129,7 @@ fn extents() -> Vec<(ExtentRecord, Vec<u8>, Vec<u8>)> {
         kind: Kind::Tombstones,
         shard: ExtentRecord::NO_SHARD,
         instance: 0x0300_0000_000a,
-        place: ShardPlace { placement_group: PlacementGroupId(0), group_epoch: 0 },
+        place: ShardPlacement { placement_group: PlacementGroupId(0), group_epoch: 0 },
         at: 2,
         len: 0,
         inline_len: u32::try_from(tombstones.len()).unwrap(),

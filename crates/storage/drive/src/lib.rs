@@ -67,7 +67,7 @@ pub use limits::{
 pub use losses::Unchecked;
 pub use maintenance::MaintenanceRound;
 pub use settings::{Expect, Identity, Settings};
-pub use shard::{Blocks, Purpose, ShardPlace, ShardStat, Trailer};
+pub use shard::{Blocks, Purpose, ShardPlacement, ShardStat, Trailer};
 pub use space::DriveSpace;
 pub use sparse::add_sparse_segments;
 pub use writer::ShardWriter;

@@ -4,7 +4,7 @@ use lakeport_types::PlacementGroupId;
 
 /// Where a shard belongs: what its writer says, and what a census by placement group goes by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct ShardPlace {
+pub struct ShardPlacement {
     /// The placement group the record names.
     pub placement_group: PlacementGroupId,
     /// The group's epoch as the writer knew it.
@@ -15,7 +15,7 @@ pub struct ShardPlace {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardStat {
     /// Where it belongs.
-    pub place: ShardPlace,
+    pub place: ShardPlacement,
     /// Bytes of its data.
     pub shard_len: u64,
 }

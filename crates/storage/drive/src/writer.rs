@@ -8,7 +8,7 @@ use crate::in_flight::InFlight;
 use crate::limits::{HOLD_BYTES, MAX_EXTENT_BYTES, MAX_SHARD_BYTES, MAX_WRITERS};
 use crate::map::Finished;
 use crate::segment::{Phase, Reservation};
-use crate::shard::{Purpose, ShardPlace, Trailer};
+use crate::shard::{Purpose, ShardPlacement, Trailer};
 use crate::space::Taker;
 use futures::future::BoxFuture;
 use lakeport_checksum::{BLOCK, Hash};
@@ -24,7 +24,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub struct ShardWriter {
     drive: Arc<Drive>,
     shard: ShardId,
-    place: ShardPlace,
+    place: ShardPlacement,
     taker: Taker,
     instance: u64,
     /// Bytes appended so far.
@@ -60,7 +60,7 @@ impl Drive {
     pub fn begin(
         self: &Arc<Self>,
         shard: ShardId,
-        place: ShardPlace,
+        place: ShardPlacement,
         purpose: Purpose,
     ) -> Result<ShardWriter, Error> {
         self.health.check_writable()?;

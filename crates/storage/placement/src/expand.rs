@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::geometry::Chosen;
-use crate::groups::{DrivePlace, build_groups, group_count};
+use crate::groups::{DriveLocation, build_groups, group_count};
 use crate::zones::choose_geometry;
 use lakeport_types::{DriveId, Geometry, Zone};
 use std::fmt;
@@ -76,7 +76,7 @@ impl Expansion {
     /// # Errors
     ///
     /// As [`build_groups`], where these drives are not those that the expansion was planned for.
-    pub fn build(self, drives: &[DrivePlace]) -> Result<Vec<Vec<DriveId>>, Error> {
+    pub fn build(self, drives: &[DriveLocation]) -> Result<Vec<Vec<DriveId>>, Error> {
         match self {
             Self::Nothing => Ok(Vec::new()),
             Self::MoreGroups { chosen, n_groups } | Self::NewGroups { chosen, n_groups } => {
@@ -131,16 +131,16 @@ mod tests {
         }
     }
 
-    fn places(nodes: &[u16]) -> Vec<DrivePlace> {
+    fn locations(nodes: &[u16]) -> Vec<DriveLocation> {
         let drives = (1..).zip(nodes);
         let drives = drives.flat_map(|(node, n)| (0..*n).map(move |drive| (node, drive)));
-        let places = drives.map(|(node, drive)| DrivePlace {
+        let locations = drives.map(|(node, drive)| DriveLocation {
             drive: DriveId(Uuid::from_u128(u128::from(node << 16 | u64::from(drive)))),
             node: NodeId(node),
             zone: Zone::NONE,
             capacity_bytes: 1 << 40,
         });
-        places.collect()
+        locations.collect()
     }
 
     #[test]
@@ -148,7 +148,7 @@ mod tests {
         let check = |before: &[u16], after: &[u16], expected: &str, most_per_node: u8| {
             let expansion = plan_expansion(after, Some(layout(before)), None).unwrap();
             assert_eq!(expansion.to_string(), expected, "{before:?} to {after:?}");
-            let groups = expansion.build(&places(after)).unwrap();
+            let groups = expansion.build(&locations(after)).unwrap();
             let (Expansion::MoreGroups { chosen, n_groups }
             | Expansion::NewGroups { chosen, n_groups }) = expansion
             else {
@@ -184,7 +184,7 @@ mod tests {
             let expansion = plan_expansion(&[4; 4], now, Geometry::new(k, m)).unwrap();
             assert_eq!(expansion.to_string(), expected);
             if expansion != Expansion::Nothing {
-                assert!(!expansion.build(&places(&[4; 4])).unwrap().is_empty());
+                assert!(!expansion.build(&locations(&[4; 4])).unwrap().is_empty());
             }
         };
         let now = Some(layout(&[4; 4]));

@@ -20,7 +20,7 @@ pub const MAX_GROUPS: u32 = 65_536;
 
 /// A drive and where it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DrivePlace {
+pub struct DriveLocation {
     pub drive: DriveId,
     /// The node it is plugged into.
     pub node: NodeId,
@@ -51,7 +51,7 @@ pub fn group_count(n_drives: usize, width: u8) -> u32 {
 /// [`Error::NoDrives`], [`Error::InvalidGeometry`], [`Error::DuplicateDrive`], [`Error::TooManyGroups`];
 /// [`Error::TooFewDrives`] when the rules leave no way to fill a group.
 pub fn build_groups(
-    drives: &[DrivePlace],
+    drives: &[DriveLocation],
     geometry: Geometry,
     most_per_node: u8,
     n_groups: u32,
@@ -66,14 +66,14 @@ pub fn build_groups(
         return Err(Error::TooManyGroups { requested: n_groups });
     }
     let mut sorted = drives.to_vec();
-    sorted.sort_unstable_by_key(|place| place.drive);
+    sorted.sort_unstable_by_key(|location| location.drive);
     if let Some(twice) = sorted.windows(2).find(|two| two[0].drive == two[1].drive) {
         return Err(Error::DuplicateDrive(twice[0].drive));
     }
 
     let mut on_node: BTreeMap<NodeId, u32> = BTreeMap::new();
-    for place in &sorted {
-        *on_node.entry(place.node).or_default() += 1;
+    for location in &sorted {
+        *on_node.entry(location.node).or_default() += 1;
     }
     let most = if on_node.len() == 1 { geometry.width() } else { most_per_node };
     let placeable = on_node.values().map(|n| (*n).min(u32::from(most))).sum();

@@ -30,7 +30,7 @@ mod zones;
 pub use error::Error;
 pub use expand::{Expansion, Layout, plan_expansion};
 pub use geometry::{Chosen, check_geometry, default_geometry};
-pub use groups::{DrivePlace, MAX_GROUPS, build_groups, group_count};
+pub use groups::{DriveLocation, MAX_GROUPS, build_groups, group_count};
 pub use moves::{
     Move, MovePlan, PlacedGroup, PlacedPosition, PoolDrive, Stuck, WhyStuck, plan_moves,
 };

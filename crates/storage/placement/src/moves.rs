@@ -19,7 +19,7 @@ mod stuck;
 #[cfg(test)]
 mod tests;
 
-use crate::groups::DrivePlace;
+use crate::groups::DriveLocation;
 use lakeport_types::{DriveId, PlacementGroupId};
 use pool::Pool;
 pub use stuck::{Stuck, WhyStuck};
@@ -28,7 +28,7 @@ pub use stuck::{Stuck, WhyStuck};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PoolDrive {
     /// The drive, its node and its capacity.
-    pub place: DrivePlace,
+    pub location: DriveLocation,
     /// It may get positions: it is up, ok, and not leaving.
     pub may_take: bool,
     /// It must give all its positions away.

@@ -120,8 +120,9 @@ pub fn promised(chosen: Chosen, nodes: &[u16], n_voters: usize, fixed: Option<us
     let copies = metadata_copies(chosen.geometry.parity, most, &voting, n_voters);
     let ends_with = |drives: usize| fixed.unwrap_or(copies.min(drives));
     let numbered = (0u64..).map(NodeId).zip(&nodes);
-    let places = numbered.flat_map(|(id, drives)| std::iter::repeat_n(Some(id), most.min(*drives)));
-    let positions: Vec<Option<NodeId>> = places.take(width).collect();
+    let locations =
+        numbered.flat_map(|(id, drives)| std::iter::repeat_n(Some(id), most.min(*drives)));
+    let positions: Vec<Option<NodeId>> = locations.take(width).collect();
     let drives_of = |node: NodeId| usize::try_from(node.0).ok().and_then(|n| nodes.get(n));
     let data = tolerated(chosen.geometry, &positions, |node| {
         ends_with(drives_of(node).copied().unwrap_or(1))

@@ -4,7 +4,7 @@
 
 use crate::error::Error;
 use crate::geometry::{Chosen, check_geometry, default_geometry, usual_parity};
-use crate::groups::DrivePlace;
+use crate::groups::DriveLocation;
 use lakeport_types::{Geometry, NodeId, Zone};
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 mod tests;
 
 /// The zone and the number of drives of each node, in the order of their ids.
-pub fn node_sizes(drives: impl IntoIterator<Item = DrivePlace>) -> Vec<(Zone, u16)> {
+pub fn node_sizes(drives: impl IntoIterator<Item = DriveLocation>) -> Vec<(Zone, u16)> {
     let mut nodes: BTreeMap<NodeId, (Zone, u16)> = BTreeMap::new();
-    for place in drives {
-        let (_, n) = nodes.entry(place.node).or_insert((place.zone, 0));
+    for location in drives {
+        let (_, n) = nodes.entry(location.node).or_insert((location.zone, 0));
         *n = n.saturating_add(1);
     }
     nodes.into_values().collect()

@@ -18,7 +18,7 @@ pub mod testing;
 
 pub use error::Error;
 pub use lakeport_drive::{
-    Answer, Blocks, Damage, DriveState, Purpose, ShardPlace, ShardStat, Trailer,
+    Answer, Blocks, Damage, DriveState, Purpose, ShardPlacement, ShardStat, Trailer,
     small_shard_footprint,
 };
 pub use local::{Limits, LocalShards};

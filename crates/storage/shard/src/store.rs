@@ -2,7 +2,7 @@ use crate::error::Error;
 use crate::status::DriveStatus;
 use async_trait::async_trait;
 use lakeport_checksum::Hash;
-use lakeport_drive::{Answer, Blocks, Purpose, ShardPlace, ShardStat, Trailer};
+use lakeport_drive::{Answer, Blocks, Purpose, ShardPlacement, ShardStat, Trailer};
 use lakeport_env::AlignedBuf;
 use lakeport_types::{DriveId, PlacementGroupId, ShardId, WriteId};
 
@@ -25,7 +25,7 @@ pub trait ShardStore: Send + Sync + 'static {
         &self,
         drive: DriveId,
         shard: ShardId,
-        place: ShardPlace,
+        place: ShardPlacement,
         purpose: Purpose,
     ) -> Result<Box<dyn ShardWrite>, Error>;
 

@@ -8,7 +8,7 @@
 use crate::error::Error;
 use crate::store::{ShardStore, ShardWrite};
 use lakeport_checksum::{BLOCK, Hash, block_hashes, shard_root, verify_blocks};
-use lakeport_drive::{Answer, DriveState, Purpose, ShardPlace, Trailer};
+use lakeport_drive::{Answer, DriveState, Purpose, ShardPlacement, Trailer};
 use lakeport_env::AlignedBuf;
 use lakeport_types::{DriveId, IndexGroupId, PlacementGroupId, ShardId, WriteId};
 use uuid::Uuid;
@@ -42,8 +42,8 @@ fn shard(counter: u64, index: u8) -> ShardId {
     ShardId { write: WriteId { group: IndexGroupId(3), epoch: 5, incarnation: 7, counter }, index }
 }
 
-fn place(group: u32, group_epoch: u64) -> ShardPlace {
-    ShardPlace { placement_group: PlacementGroupId(group), group_epoch }
+fn place(group: u32, group_epoch: u64) -> ShardPlacement {
+    ShardPlacement { placement_group: PlacementGroupId(group), group_epoch }
 }
 
 /// Bytes that differ from place to place and from seed to seed.
@@ -80,7 +80,7 @@ async fn write(
     store: &dyn ShardStore,
     drive: DriveId,
     shard: ShardId,
-    place: ShardPlace,
+    place: ShardPlacement,
     data: &[u8],
 ) {
     let begun = store.begin(drive, shard, place, Purpose::Client).await;
@@ -194,7 +194,7 @@ async fn refusal(
     store: &dyn ShardStore,
     drive: DriveId,
     shard: ShardId,
-    place: ShardPlace,
+    place: ShardPlacement,
 ) -> Option<Error> {
     let begun = store.begin(drive, shard, place, Purpose::Client).await;
     let mut writer = match begun {

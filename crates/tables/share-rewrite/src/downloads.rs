@@ -77,7 +77,7 @@ impl VirtualFiles for Downloads {
         if grant.commit_order != 0 && object.identity > grant.commit_order {
             return Err(ErrorClass::PreconditionFailed);
         }
-        let source = match (&vector, object.place()) {
+        let source = match (&vector, object.location()) {
             (VirtualVector::Gathered { file, .. }, _) => {
                 // Its deletes may be cached, but it ends with its data file.
                 let bucket = table.source.bucket();

@@ -8,8 +8,8 @@ use crate::runs::{Outcome, Runs};
 use crate::status::JobStatus;
 use axum::response::Response;
 use lakeport_catalog::extension::{
-    CatalogRequest, Error, Name, On, Site, Warehouse, delayed_purges, id_of, json,
-    no_such_namespace, open_page_token, page_token, place_of,
+    CatalogRequest, Error, Name, On, Site, Warehouse, delayed_purges, id_of, json, location_of,
+    no_such_namespace, open_page_token, page_token,
 };
 use lakeport_gateway::Resource;
 use lakeport_iam::Action as A;
@@ -153,7 +153,7 @@ async fn jobs_of(
     let site = Site {
         engine: req.api.engine(),
         bucket,
-        place: &place_of(row)?,
+        location: &location_of(row)?,
         owner: &warehouse.row.owner,
     };
     let runs: Runs = site.read(Runs::NAME).await?;

@@ -7,7 +7,7 @@ use crate::work::Work;
 use crate::{cluster_time, exemption};
 use futures::future::BoxFuture;
 use lakeport_catalog::extension::{
-    CatalogApi, ConvertedCleanup, Error, Site, Warehouse, finish_purges, place_of, tables_of,
+    CatalogApi, ConvertedCleanup, Error, Site, Warehouse, finish_purges, location_of, tables_of,
 };
 use lakeport_jobs::{Failure, JobSet, catch_panic};
 use lakeport_metadata::control::ControlView;
@@ -187,11 +187,11 @@ impl Maintenance {
         if wanted.is_empty() {
             return Ok(u64::MAX);
         }
-        let (bucket, place) = (self.api.bucket(warehouse).await?, place_of(row)?);
+        let (bucket, location) = (self.api.bucket(warehouse).await?, location_of(row)?);
         let site = Site {
             engine: self.api.engine(),
             bucket: &bucket,
-            place: &place,
+            location: &location,
             owner: &warehouse.row.owner,
         };
         let runs: Runs = site.read(Runs::NAME).await?;

@@ -10,7 +10,9 @@ use crate::runs::{Counts, Outcome, Run, Runs, StartedRun};
 use crate::work::Work;
 use crate::{exemption, exemption_from};
 use axum::response::Response;
-use lakeport_catalog::extension::{CatalogApi, CatalogRequest, Error, Kind, Site, json, place_of};
+use lakeport_catalog::extension::{
+    CatalogApi, CatalogRequest, Error, Kind, Site, json, location_of,
+};
 use lakeport_settings::maintenance::Job;
 use lakeport_table_write::RewriteMode;
 use lakeport_types::NodeId;
@@ -41,7 +43,7 @@ pub(crate) async fn status(board: Arc<Board>, req: CatalogRequest) -> Result<Res
     let site = Site {
         engine: api.engine(),
         bucket: &bucket,
-        place: &place_of(&row)?,
+        location: &location_of(&row)?,
         owner: &warehouse.row.owner,
     };
     let runs: Runs = site.read(Runs::NAME).await?;
@@ -81,7 +83,7 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
     let site = Site {
         engine: api.engine(),
         bucket: &bucket,
-        place: &place_of(&row)?,
+        location: &location_of(&row)?,
         owner: &warehouse.row.owner,
     };
     let work =

@@ -16,8 +16,8 @@ use crate::progress::{Amount, Progress};
 use crate::runs::Counts;
 use crate::{cluster_time, exemption, reading_time};
 use lakeport_catalog::extension::{
-    Borrowed, CatalogApi, Eraser, Error, Folders, Kind, MARKS, Mark, Needed, OtherTables, Place,
-    Site, Warehouse, file_of, owned_places, this_very,
+    Borrowed, CatalogApi, Eraser, Error, Folders, Kind, Location, MARKS, Mark, Needed, OtherTables,
+    Site, Warehouse, delete_exact_version, file_of, owned_locations,
 };
 use lakeport_metadata::is_future;
 use lakeport_object::{ListObjects, ObjectInfo};
@@ -57,7 +57,7 @@ struct TableState<'a> {
     /// The metadata file up to which `needed` is complete.
     state: String,
     /// The locations that the table owns.
-    locations: &'a [Place],
+    locations: &'a [Location],
     folders: Folders,
     /// When the table was created or registered.
     created_ms: u64,
@@ -133,7 +133,7 @@ impl Sweep<'_> {
     /// Fails if the table's references can't be determined, or if a file can't be deleted. The
     /// remaining files are left for the next run.
     pub(crate) async fn run(&self, row: &EntryRow) -> Result<String, Error> {
-        let locations = owned_places(row)?;
+        let locations = owned_locations(row)?;
         let mut known = TableState {
             needed: Needed::new(self.site),
             state: String::new(),
@@ -144,8 +144,8 @@ impl Sweep<'_> {
             doubtful: (0, String::new()),
         };
         self.catch_up(&mut known).await?;
-        for place in &locations {
-            self.sweep(Site { place, ..self.site }, &mut known).await?;
+        for location in &locations {
+            self.sweep(Site { location, ..self.site }, &mut known).await?;
         }
         Ok(known.warning(self.progress.counts().locked_files.unwrap_or(0)))
     }
@@ -153,7 +153,7 @@ impl Sweep<'_> {
     /// Sweeps one location, which has its own marks.
     async fn sweep(&self, site: Site<'_>, known: &mut TableState<'_>) -> Result<(), Error> {
         let api = self.api;
-        let own = api.arrivals(site.bucket, site.place, self.table).await?.own;
+        let own = api.arrivals(site.bucket, site.location, self.table).await?.own;
         let table = (self.table, &known.folders);
         let others = OtherTables::find(api, site, table, own..=u64::MAX).await?;
         if let Some((kind, file)) = &others.sharing {
@@ -212,7 +212,7 @@ impl Sweep<'_> {
             let view = self.api.view().await?;
             let row = view.entry_by_uuid(self.warehouse.id, self.table)?;
             let row = row.ok_or_else(gone)?;
-            if owned_places(&row)? != known.locations {
+            if owned_locations(&row)? != known.locations {
                 return Err(gone());
             }
             if file_of(&row) == known.state {
@@ -244,21 +244,21 @@ impl Sweep<'_> {
     ) -> Result<Found, Error> {
         let unreferenced_days = self.config.get(Number::UnreferencedDays);
         let wait_ms = waiting_ms(self.api, self.config, self.now).await?;
-        let Site { bucket, place, .. } = site;
+        let Site { bucket, location, .. } = site;
         let age_ms = unreferenced_days.saturating_mul(DAY_MS);
         let is_past = |from_ms: u64, ms: u64| from_ms.saturating_add(ms) <= self.now.0;
 
         let marks: HashMap<&str, &Mark> = marked.iter().map(|m| (m.key.as_str(), m)).collect();
         let mut room = MARKS_MAX.saturating_sub(marked.len());
         let (mut found, mut borrowed) = (Found::default(), None);
-        let mut request = ListObjects::new(bucket, format!("{}/", place.key()), PAGE);
+        let mut request = ListObjects::new(bucket, format!("{}/", location.key()), PAGE);
         loop {
             let page = site.engine.list_objects(&request).await;
-            let page = page.map_err(|error| Error::of_file(&error, &place.url()))?;
+            let page = page.map_err(|error| Error::of_file(&error, &location.url()))?;
             for object in page.objects {
                 // An object without a date may be of any age.
                 let is_old = object.modified.0 > 0 && is_past(object.modified.0, age_ms);
-                let name = known.folders.name_in(place, &object.key);
+                let name = known.folders.name_in(location, &object.key);
                 let is_own = own <= object.commit_order
                     && name.is_some_and(|name| known.is_of_table(name, &object));
                 if !is_own || !is_old || known.needed.has(&object.key) {
@@ -304,11 +304,13 @@ impl Sweep<'_> {
         let (locked, old): (Vec<_>, Vec<_>) =
             old.partition(|object| self.site.engine.is_locked(object));
         let mut locked: Vec<u64> = locked.iter().map(|object| object.commit_order).collect();
-        let (items, old): (Vec<_>, Vec<&ObjectInfo>) =
-            old.into_iter().filter_map(|object| Some((this_very(object)?, object))).unzip();
+        let (items, old): (Vec<_>, Vec<&ObjectInfo>) = old
+            .into_iter()
+            .filter_map(|object| Some((delete_exact_version(object)?, object)))
+            .unzip();
         let Site { engine, bucket, owner, .. } = self.site;
         let eraser = Eraser { engine, bucket, owner };
-        let failed = |error| Error::of_file(&error, &self.site.place.url());
+        let failed = |error| Error::of_file(&error, &self.site.location.url());
         let outcomes = engine.delete_many(bucket, items, owner).await;
         for (outcome, object) in outcomes.map_err(failed)?.into_iter().zip(old) {
             match outcome {

@@ -11,7 +11,7 @@ use crate::matching::children;
 use crate::reader::TableReader;
 use crate::schema::ColumnMapping;
 use crate::snapshot::TableSnapshot;
-use crate::table_ref::{TableRef, VectorPlace};
+use crate::table_ref::{TableRef, VectorLocation};
 use arrow::datatypes::{DataType, Fields};
 use futures::future::BoxFuture;
 use parquet::arrow::parquet_to_arrow_schema;
@@ -60,11 +60,11 @@ impl FlatFolder {
             return Ok(None);
         };
         let location = match table.vector_in_other_bucket(&vector) {
-            Some((_, key)) => VectorPlace::Object(key),
+            Some((_, key)) => VectorLocation::Object(key),
             None => table.resolve_vector(&vector)?,
         };
         Ok(match location {
-            VectorPlace::Object(key) if is_named_by_uuid(&key) => {
+            VectorLocation::Object(key) if is_named_by_uuid(&key) => {
                 (!self.insert(&key)).then_some("several deletion vectors are stored in one file")
             }
             _ => Some(Readability::VECTORS_ARE_NO_FILES),

@@ -68,5 +68,5 @@ pub use store::{
     TableStore, WriteMode,
 };
 pub use table_markers::{TableKind, table_of_marker};
-pub use table_ref::{TableRef, VectorPlace, needs_view, rewrites_files};
+pub use table_ref::{TableRef, VectorLocation, needs_view, rewrites_files};
 pub use totals::Totals;

@@ -72,7 +72,7 @@ impl TableReader {
         name: String,
     ) -> BoxFuture<'_, Result<Option<Head>, Error>> {
         Box::pin(async move {
-            let files = self.files_in(latest.place()?);
+            let files = self.files_in(latest.table_ref()?);
             let read = move |cancel: &Cancel| {
                 let table = read_metadata(&files.until(cancel), &latest.metadata_location)?;
                 Ok(Head::of_reference(&table, &name))

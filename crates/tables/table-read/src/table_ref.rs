@@ -150,19 +150,19 @@ impl TableRef {
     /// # Errors
     /// [`Error::OutsidePath`] as for files, [`Error::InvalidLog`] for a description that makes no
     /// sense.
-    pub fn resolve_vector(&self, vector: &DeletionVector<'_>) -> Result<VectorPlace, Error> {
+    pub fn resolve_vector(&self, vector: &DeletionVector<'_>) -> Result<VectorLocation, Error> {
         let path = vector.path_or_inline;
         if vector.is_virtual {
-            return Ok(VectorPlace::Virtual(path.to_owned()));
+            return Ok(VectorLocation::Virtual(path.to_owned()));
         }
         match vector.storage_type {
-            "i" => Ok(VectorPlace::Inline),
-            "p" => self.resolve(path).map(VectorPlace::Object),
+            "i" => Ok(VectorLocation::Inline),
+            "p" => self.resolve(path).map(VectorLocation::Object),
             "u" => {
                 let relative = relative_vector(vector).ok_or_else(|| Error::InvalidLog {
                     what: "a deletion vector's path can't be read".to_owned(),
                 })?;
-                self.resolve(&relative).map(VectorPlace::Object)
+                self.resolve(&relative).map(VectorLocation::Object)
             }
             other => Err(Error::Unsupported {
                 what: format!("deletion vectors of storage type '{other}'"),
@@ -175,9 +175,9 @@ impl TableRef {
         let (bucket, key) = match self.vector_in_other_bucket(vector) {
             Some(found) => found,
             None => match self.resolve_vector(vector)? {
-                VectorPlace::Inline => return Ok(None),
-                VectorPlace::Object(key) => (self.bucket.as_str(), key),
-                VectorPlace::Virtual(path) => {
+                VectorLocation::Inline => return Ok(None),
+                VectorLocation::Object(key) => (self.bucket.as_str(), key),
+                VectorLocation::Virtual(path) => {
                     let invalid =
                         || Error::invalid_metadata(format!("no vector has the path '{path}'"));
                     return VirtualVector::parse(&path).map(Some).ok_or_else(invalid);
@@ -217,7 +217,7 @@ fn below<'a>(prefix: &str, key: &'a str) -> Option<&'a str> {
 
 /// Where a deletion vector's bytes are.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum VectorPlace {
+pub enum VectorLocation {
     /// In the log itself.
     Inline,
     /// In an object of the table.
@@ -360,19 +360,19 @@ mod tests {
         };
         assert_eq!(
             resolve("i", "wi5b=000010000siXQKl0rr91000f55c8Xg0@@D72lkbi5=-{L"),
-            Ok(VectorPlace::Inline)
+            Ok(VectorLocation::Inline)
         );
         // The example of the Delta protocol.
         let name = "deletion_vector_d2c639aa-8816-431a-aaf6-d3fe2512ff61.bin";
         assert_eq!(
             resolve("u", "ab^-aqEH.-t@S}K{vb[*k^"),
-            Ok(VectorPlace::Object(format!("t/ab/{name}")))
+            Ok(VectorLocation::Object(format!("t/ab/{name}")))
         );
         assert_eq!(
             resolve("u", "^-aqEH.-t@S}K{vb[*k^"),
-            Ok(VectorPlace::Object(format!("t/{name}")))
+            Ok(VectorLocation::Object(format!("t/{name}")))
         );
-        assert_eq!(resolve("p", "s3://lake/t/x.bin"), Ok(VectorPlace::Object("t/x.bin".into())));
+        assert_eq!(resolve("p", "s3://lake/t/x.bin"), Ok(VectorLocation::Object("t/x.bin".into())));
         assert!(resolve("p", "s3://lake/other/x.bin").is_err());
         for bad in [
             "",
@@ -383,7 +383,7 @@ mod tests {
         ] {
             let got = resolve("u", bad);
             assert!(
-                !matches!(&got, Ok(VectorPlace::Object(key)) if !key.starts_with("t/")),
+                !matches!(&got, Ok(VectorLocation::Object(key)) if !key.starts_with("t/")),
                 "{got:?}"
             );
         }

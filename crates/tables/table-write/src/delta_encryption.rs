@@ -3,7 +3,7 @@
 use crate::delta_commit::{OldFile, entry_path};
 use lakeport_table_read::{
     Error, SourceEncryption, StoreError, TableReader, TableRef, TableSnapshot, TableStore,
-    VectorPlace,
+    VectorLocation,
 };
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ pub(crate) async fn of_files(
     for file in files {
         keys.push(table.resolve(&file.path)?);
         if let Some(vector) = &file.vector
-            && let VectorPlace::Object(key) = table.resolve_vector(&vector.as_row())?
+            && let VectorLocation::Object(key) = table.resolve_vector(&vector.as_row())?
         {
             keys.push(key);
         }

@@ -22,8 +22,8 @@ use lakeport_gateway::{Caller, Resource};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ClusterMap, Drive, PlacementGroup};
 use lakeport_placement::{
-    Chosen, DrivePlace, Error, Expansion, Layout, check_geometry, choose_geometry, most_per_zone,
-    n_voters, node_sizes, plan_expansion, promised,
+    Chosen, DriveLocation, Error, Expansion, Layout, check_geometry, choose_geometry,
+    most_per_zone, n_voters, node_sizes, plan_expansion, promised,
 };
 use lakeport_proto::control::{
     AddIndexGroups, AddPlacementGroups, DriveState, OpenLayout, PlacementGroupRow, Position,
@@ -206,7 +206,7 @@ impl ExpansionPlan {
         }
     }
 
-    fn locations(&self) -> impl Iterator<Item = DrivePlace> {
+    fn locations(&self) -> impl Iterator<Item = DriveLocation> {
         self.drives.iter().map(|drive| location_of(drive, &self.map))
     }
 
@@ -226,7 +226,7 @@ impl ExpansionPlan {
             Expansion::Nothing => return Ok(Vec::new()),
             Expansion::MoreGroups { chosen, .. } | Expansion::NewGroups { chosen, .. } => chosen,
         };
-        let locations: Vec<DrivePlace> = self.locations().collect();
+        let locations: Vec<DriveLocation> = self.locations().collect();
         let groups = self.expansion.build(&locations).map_err(|e| impossible(&e))?;
         let known = &self.map.placement_groups;
         let is_missing = |id: &u32| !known.contains_key(&PlacementGroupId(*id));

@@ -2,7 +2,7 @@
 
 use lakeport_metadata::control::{ClusterMap, Drive, Node, PlacementGroup};
 use lakeport_placement::{
-    DrivePlace, Move, MovePlan, PlacedGroup, PlacedPosition, PoolDrive, plan_moves,
+    DriveLocation, Move, MovePlan, PlacedGroup, PlacedPosition, PoolDrive, plan_moves,
 };
 use lakeport_proto::control::DriveState;
 use lakeport_types::{DriveId, NodeId, PoolId};
@@ -102,8 +102,8 @@ impl Pool {
     }
 }
 
-pub(super) fn location_of(drive: &Drive, map: &ClusterMap) -> DrivePlace {
-    DrivePlace {
+pub(super) fn location_of(drive: &Drive, map: &ClusterMap) -> DriveLocation {
+    DriveLocation {
         drive: drive.id,
         node: drive.node,
         zone: map.zone_of(drive.node),

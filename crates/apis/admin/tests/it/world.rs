@@ -20,7 +20,7 @@ use lakeport_heal::Healer;
 use lakeport_metadata::control::{ClusterMap, FEATURE_LEVEL};
 use lakeport_metadata::{Freshness, MemoryMetadata, MetadataClient, Plane, WriteIds};
 use lakeport_object::Engine;
-use lakeport_placement::{DrivePlace, build_groups, group_count};
+use lakeport_placement::{DriveLocation, build_groups, group_count};
 use lakeport_proto::control::{
     DriveRow, IndexGroupRow, Initialize, MetadataCopies, NodeRow, PlacementGroupRow, PoolRow,
     Position, command, outcome,
@@ -377,13 +377,13 @@ fn initialize(n_nodes: u64, n_drives: u64) -> Initialize {
 fn placement_groups(n_nodes: u64, drives: &[(u64, DriveId)]) -> Vec<PlacementGroupRow> {
     let (data, parity) = if n_nodes < 4 { (1, 0) } else { (2, 2) };
     let geometry = Geometry::new(data, parity).unwrap();
-    let places = drives.iter().map(|(node, drive)| DrivePlace {
+    let places = drives.iter().map(|(node, drive)| DriveLocation {
         drive: *drive,
         node: NodeId(*node),
         zone: lakeport_types::Zone::NONE,
         capacity_bytes: TIB,
     });
-    let places: Vec<DrivePlace> = places.collect();
+    let places: Vec<DriveLocation> = places.collect();
     let n_groups = group_count(drives.len(), geometry.width());
     let groups = build_groups(&places, geometry, 1, n_groups).unwrap();
     let groups = (0..).zip(groups).map(|(placement_group, drives)| {

@@ -79,7 +79,7 @@ impl CommitLocks {
 
     async fn cluster_lock(&self, tables: &[u64]) -> Option<ClusterLock> {
         // With locks, these injected faults would hardly ever show, because they need a race.
-        let is_race = Mutant::UnjudgedPointer.is_on() || Mutant::TornTransactions.is_on();
+        let is_race = Mutant::UncheckedPointer.is_on() || Mutant::TornTransactions.is_on();
         let neighbours = self.neighbours.as_ref().filter(|_| !is_race);
         match neighbours {
             Some(neighbours) if tables.len() <= TABLES_MAX => match (neighbours.leader)() {

@@ -138,7 +138,7 @@ impl Eraser<'_> {
 
 /// Builds a permanent delete of exactly this version. It is conditional because a null version can
 /// be overwritten at any time.
-pub fn this_very(object: &ObjectInfo) -> Option<DeleteItem> {
+pub fn delete_exact_version(object: &ObjectInfo) -> Option<DeleteItem> {
     let precondition = match object.delete_marker {
         true => Precondition { if_none_match_any: true, ..Precondition::default() },
         false => Precondition {
@@ -181,8 +181,10 @@ impl<'a> Choice<'a> {
             self.markers.clear();
         } else if self.own.contains(&version.commit_order) {
             match version.delete_marker {
-                false => self.chosen.extend(this_very(version)),
-                true if self.markers.len() < MARKERS_MAX => self.markers.extend(this_very(version)),
+                false => self.chosen.extend(delete_exact_version(version)),
+                true if self.markers.len() < MARKERS_MAX => {
+                    self.markers.extend(delete_exact_version(version))
+                }
                 true => {}
             }
         }

@@ -12,7 +12,7 @@ mod name;
 mod workers;
 
 pub(crate) use again::again_if_gone;
-pub use erase::{Eraser, this_very};
+pub use erase::{Eraser, delete_exact_version};
 pub(crate) use name::next_name;
 pub(crate) use workers::Workers;
 

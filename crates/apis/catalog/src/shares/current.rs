@@ -80,7 +80,7 @@ pub(crate) fn new_cache() -> ServedCache {
 }
 
 fn site<'a>(api: &'a CatalogApi, bucket: &'a BucketHandle, location: &'a Location) -> Site<'a> {
-    Site { engine: &api.engine, bucket, place: location, owner: &bucket.owner }
+    Site { engine: &api.engine, bucket, location, owner: &bucket.owner }
 }
 
 /// If the list has no counts, the manifest may have deleted entries and is copied too.
@@ -103,12 +103,12 @@ async fn manifests(site: Site<'_>, list: &str) -> Result<Vec<ListedManifest>, Er
 
 /// Returns the files that recipients can reach from a manifest list.
 async fn served(api: &CatalogApi, site: Site<'_>, list: &str) -> Result<Arc<Served>, Error> {
-    let folder = folder_of(site.place, list)?;
+    let folder = folder_of(site.location, list)?;
     let key = folder.url();
     let read = async move {
         let permit = api.conversions.acquire().await;
         let _permit = permit.map_err(|_| Error::new(Kind::NotNow, "the node is stopping"))?;
-        let bucket = site.place.bucket();
+        let bucket = site.location.bucket();
         let (mut copies, mut files) = (Vec::new(), Vec::new());
         for (index, listed) in manifests(site, list).await?.into_iter().enumerate() {
             match needs_copy(&listed) {
@@ -199,7 +199,7 @@ impl Copies<'_> {
         if objects(site, folder).await?.len() >= served.copies.len() {
             return Ok(true);
         }
-        if api.generated.is_paused(site.place) {
+        if api.generated.is_paused(site.location) {
             return Ok(false);
         }
         let written = async {
@@ -207,7 +207,7 @@ impl Copies<'_> {
             put(site, &folder.join(LIST)?, bytes, self.list).await
         };
         if let Err(error) = written.await {
-            api.generated.pause(site.place, &error);
+            api.generated.pause(site.location, &error);
             return Ok(false);
         }
         if let Ok(now) = api.gateway().metadata().clock().now()
@@ -222,7 +222,7 @@ impl Copies<'_> {
     /// version and schema ID, on which their bytes also depend.
     fn generated_folder(&self) -> Result<Location, Error> {
         let (format, schema) = (self.table.format_version(), self.table.current_schema().id());
-        let folder = folder_of(self.site.place, self.list)?;
+        let folder = folder_of(self.site.location, self.list)?;
         folder.join(&format!("{GENERATED_FOLDER}/v{format}-{schema}"))
     }
 
@@ -356,7 +356,7 @@ async fn put(
     let key = |key: &str| ObjectKey::new(key).map_err(|error| Error::invalid(error.to_string()));
     let failed = |error: lakeport_object::Error| Error::of_file(&error, &location.url());
     let (engine, bucket) = (site.engine, site.bucket);
-    let original = key(key_in(site.place.bucket(), original).unwrap_or_default())?;
+    let original = key(key_in(site.location.bucket(), original).unwrap_or_default())?;
     let original = engine.head(&GetRequest::new(bucket, original)).await;
     let source = SourceEncryption::of(original.map_err(failed)?.info.encryption.as_ref());
     let size = Some(bytes.len() as u64);
@@ -383,7 +383,7 @@ async fn objects(site: Site<'_>, folder: &Location) -> Result<Vec<ObjectInfo>, E
 
 /// Deletes the copies that were superseded more than [`KEPT`] ago.
 async fn delete_old_copies(site: Site<'_>, now_ms: u64) -> Result<(), Error> {
-    let root = site.place.join(FOLDER)?;
+    let root = site.location.join(FOLDER)?;
     let mut written = BTreeMap::<String, u64>::new();
     for object in objects(site, &root).await? {
         let folder = object.key.rsplit_once('/').map_or("", |(folder, _)| folder);

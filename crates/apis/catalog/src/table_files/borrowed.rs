@@ -102,7 +102,7 @@ impl Borrowed {
         site: Site<'_>,
         table: Uuid,
     ) -> Result<Self, Error> {
-        let url = site.place.url();
+        let url = site.location.url();
         let view = api.view().await?;
         let mut locations = view.added_locations_overlapping(warehouse.id, &url)?;
         for (table, row) in dropped_tables(&view, warehouse.id)? {
@@ -231,7 +231,7 @@ impl Search<'_> {
         let site = Site {
             engine: self.api.engine(),
             bucket: &self.api.bucket(warehouse).await?,
-            place: &location_of(row)?,
+            location: &location_of(row)?,
             owner: "",
         };
         let Some(loaded) = if_readable(self.api.table(warehouse, row).await)? else {

@@ -110,7 +110,7 @@ impl Target<'_> {
         let site = Site {
             engine: &api.engine,
             bucket: &bucket,
-            place: self.location,
+            location: self.location,
             owner: &self.warehouse.row.owner,
         };
         let marks: Option<Vec<Mark>> = site.find(MARKS).await?;

@@ -60,8 +60,8 @@ impl<'a> Needed<'a> {
         Self {
             site,
             names: Arc::new(Names {
-                bucket: site.place.bucket().to_owned(),
-                folder: site.place.key().to_owned(),
+                bucket: site.location.bucket().to_owned(),
+                folder: site.location.key().to_owned(),
             }),
             files: HashSet::new(),
         }

@@ -44,14 +44,14 @@ impl OtherTables {
         (table, folders): (Uuid, &Folders),
         own: RangeInclusive<u64>,
     ) -> Result<Self, Error> {
-        let prefix = format!("{}/", site.place.key());
+        let prefix = format!("{}/", site.location.key());
         let mut request = ListObjects::new(site.bucket, prefix.clone(), PAGE);
         let mut found = Self::default();
         loop {
             let page = site.engine.list_objects(&request).await;
-            let page = page.map_err(|error| Error::of_file(&error, &site.place.url()))?;
+            let page = page.map_err(|error| Error::of_file(&error, &site.location.url()))?;
             for object in page.objects {
-                let name = folders.name_in(site.place, &object.key);
+                let name = folders.name_in(site.location, &object.key);
                 match name.and_then(table_of_marker) {
                     None => {}
                     Some((_, TableKind::Iceberg)) if folders.is_metadata(&object.key) => {
@@ -65,7 +65,7 @@ impl OtherTables {
                 }
             }
             if found.nested.len() > NESTED_MAX {
-                let url = site.place.url();
+                let url = site.location.url();
                 let message = format!("{url} holds more than {NESTED_MAX} other tables");
                 return Err(Error::invalid(message));
             }
@@ -97,7 +97,7 @@ impl OtherTables {
         if !FIRST_METADATA.iter().any(|start| name.starts_with(start)) {
             return Ok(());
         }
-        let url = format!("s3://{}/{}", site.place.bucket(), object.key);
+        let url = format!("s3://{}/{}", site.location.bucket(), object.key);
         let read = api.files.read(site.bucket, &url, TableMetadata::parse_foreign);
         let loaded = match read.await {
             // The file was deleted since it was listed.

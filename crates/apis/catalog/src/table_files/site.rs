@@ -46,7 +46,7 @@ pub const MARKS: &str = ".lakeport-unreferenced";
 pub struct Site<'a> {
     pub engine: &'a Engine,
     pub bucket: &'a BucketHandle,
-    pub place: &'a Location,
+    pub location: &'a Location,
     /// The owner of the objects that are written.
     pub owner: &'a str,
 }
@@ -57,7 +57,7 @@ impl Site<'_> {
     /// # Errors
     /// The file can't be read, or is outside the warehouse.
     pub async fn read_manifest(&self, path: &str) -> Result<Bytes, Error> {
-        let key = key_in(self.place.bucket(), path).and_then(|key| ObjectKey::new(key).ok());
+        let key = key_in(self.location.bucket(), path).and_then(|key| ObjectKey::new(key).ok());
         let elsewhere = || Error::invalid(format!("{path} is outside the warehouse"));
         let key = key.ok_or_else(elsewhere)?;
         let failed = |error| Error::of_file(&error, path);
@@ -172,7 +172,7 @@ impl Site<'_> {
         };
         let eraser = Eraser { engine: self.engine, bucket: self.bucket, owner: self.owner };
         if eraser.keeps_versions() {
-            let key = format!("{}/{name}", self.place.key());
+            let key = format!("{}/{name}", self.location.key());
             let former = 0..=written.commit_order.saturating_sub(1);
             if let Err(error) = eraser.file(&key, former).await {
                 tracing::warn!(%error, url, "failed to delete old versions of a maintenance record");
@@ -182,8 +182,8 @@ impl Site<'_> {
     }
 
     fn key(&self, name: &str) -> Result<(ObjectKey, String), Error> {
-        let key = format!("{}/{name}", self.place.key());
-        let url = format!("{}/{name}", self.place.url());
+        let key = format!("{}/{name}", self.location.key());
+        let url = format!("{}/{name}", self.location.url());
         let key = ObjectKey::new(key).map_err(|error| Error::invalid(format!("{url}: {error}")));
         Ok((key?, url))
     }

@@ -1,7 +1,7 @@
 //! Tables that are dropped, unregistered, and registered again.
 
 use crate::engine::Table;
-use crate::lossy::{Fault, Obstacle};
+use crate::lossy::{DeleteFault, Fault};
 use crate::support::{World, append, main_at, new_table, text};
 use lakeport_env::{ManualClock, SeededRandom};
 use lakeport_gateway::Sealer;
@@ -275,9 +275,9 @@ async fn a_purge_that_was_never_made_takes_no_files() {
 async fn a_purge_ends_when_the_table_comes_back() {
     let world = World::new().await;
     let table = world.table("t").await;
-    world.metadata.obstruct(Some(Obstacle::Endless));
+    world.metadata.fail_deletes(Some(DeleteFault::Endless));
     world.delete(PURGE).await.done();
-    while world.metadata.n_obstructed() == 0 {
+    while world.metadata.n_failed_deletes() == 0 {
         tokio::task::yield_now().await;
     }
     let file = text(&table, "metadata-location");
@@ -301,7 +301,7 @@ async fn a_purge_ends_when_the_table_comes_back() {
 async fn a_purge_goes_on_when_others_delete_the_same() {
     let world = World::new().await;
     world.table("t").await;
-    world.metadata.obstruct(Some(Obstacle::Rival));
+    world.metadata.fail_deletes(Some(DeleteFault::Rival));
     world.delete(PURGE).await.done();
     while !world.files().await.is_empty() {
         tokio::task::yield_now().await;
@@ -327,12 +327,12 @@ async fn a_purge_of_a_registered_table_is_resumed() {
     let path = "/lake/namespaces/n/register";
     world.post(path, register).await.ok();
 
-    world.metadata.obstruct(Some(Obstacle::Unavailable));
+    world.metadata.fail_deletes(Some(DeleteFault::Unavailable));
     world.delete(PURGE).await.done();
-    while world.metadata.n_obstructed() < 2 {
+    while world.metadata.n_failed_deletes() < 2 {
         tokio::task::yield_now().await;
     }
-    world.metadata.obstruct(None);
+    world.metadata.fail_deletes(None);
     for name in ["data/1.parquet", "metadata/1-m0.avro"] {
         world.lose(&format!("{location}/{name}")).await;
     }

@@ -27,7 +27,7 @@ pub(crate) enum Fault {
 
 /// What all deletions of objects meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Obstacle {
+pub(crate) enum DeleteFault {
     /// Nobody leads; nothing is proposed.
     Unavailable,
     /// Somebody else deletes the same just before.
@@ -50,8 +50,8 @@ pub(crate) struct Lossy {
     pub(crate) inner: MemoryMetadata,
     faults: Mutex<VecDeque<Fault>>,
     gate: Mutex<Option<Arc<Gate>>>,
-    obstacle: Mutex<Option<Obstacle>>,
-    n_obstructed: AtomicUsize,
+    delete_fault: Mutex<Option<DeleteFault>>,
+    n_failed_deletes: AtomicUsize,
     n_views: AtomicUsize,
 }
 
@@ -61,8 +61,8 @@ impl Lossy {
             inner: MemoryMetadata::with_clock(2, clock),
             faults: Mutex::default(),
             gate: Mutex::default(),
-            obstacle: Mutex::default(),
-            n_obstructed: AtomicUsize::new(0),
+            delete_fault: Mutex::default(),
+            n_failed_deletes: AtomicUsize::new(0),
             n_views: AtomicUsize::new(0),
         }
     }
@@ -80,13 +80,13 @@ impl Lossy {
     }
 
     /// From now on deletions of objects meet this.
-    pub(crate) fn obstruct(&self, obstacle: Option<Obstacle>) {
-        *self.obstacle.lock() = obstacle;
+    pub(crate) fn fail_deletes(&self, delete_fault: Option<DeleteFault>) {
+        *self.delete_fault.lock() = delete_fault;
     }
 
     /// Deletions that have met something.
-    pub(crate) fn n_obstructed(&self) -> usize {
-        self.n_obstructed.load(Ordering::Relaxed)
+    pub(crate) fn n_failed_deletes(&self) -> usize {
+        self.n_failed_deletes.load(Ordering::Relaxed)
     }
 
     /// The next changes of tables, views and warehouses meet these, in this order.
@@ -121,14 +121,14 @@ impl MetadataClient for Lossy {
             _ => None,
         };
         let is_record = deleted.is_some_and(|key| key.starts_with(".lakeport-purges/"));
-        let obstacle = *self.obstacle.lock();
-        let obstacle = obstacle.filter(|o| *o != Obstacle::Endless || !is_record);
-        if let Some(obstacle) = obstacle.filter(|_| deleted.is_some()) {
-            self.n_obstructed.fetch_add(1, Ordering::Relaxed);
-            if obstacle == Obstacle::Endless {
+        let delete_fault = *self.delete_fault.lock();
+        let delete_fault = delete_fault.filter(|o| *o != DeleteFault::Endless || !is_record);
+        if let Some(delete_fault) = delete_fault.filter(|_| deleted.is_some()) {
+            self.n_failed_deletes.fetch_add(1, Ordering::Relaxed);
+            if delete_fault == DeleteFault::Endless {
                 std::future::pending::<()>().await;
             }
-            if obstacle == Obstacle::Unavailable {
+            if delete_fault == DeleteFault::Unavailable {
                 return Err(MetadataError::Unavailable {
                     plane: Plane::Index(group),
                     reason: "injected",

@@ -1,7 +1,7 @@
 //! Dropped tables within their undrop period.
 
 use crate::support::{World, new_table, text};
-use lakeport_catalog::extension::{Borrowed, Place, Site, Warehouse};
+use lakeport_catalog::extension::{Borrowed, Location, Site, Warehouse};
 use lakeport_env::ManualClock;
 use lakeport_proto::control::{SetSetting, command};
 use lakeport_types::TimestampMs;
@@ -154,8 +154,8 @@ async fn added_locations_are_spared_until_the_release() {
     world.delete(TABLE).await.done();
     let warehouse = Warehouse::of(world.view().await.warehouse("lake").unwrap().unwrap()).unwrap();
     let bucket = world.catalog.bucket(&warehouse).await.unwrap();
-    let place = Place::parse("s3://lake/landing").unwrap();
-    let site = Site { engine: &world.engine, bucket: &bucket, place: &place, owner: "root" };
+    let location = Location::parse("s3://lake/landing").unwrap();
+    let site = Site { engine: &world.engine, bucket: &bucket, location: &location, owner: "root" };
     let find = || Box::pin(Borrowed::find(&world.catalog, &warehouse, site, Uuid::nil()));
     assert!(find().await.unwrap().has("landing/1.parquet"));
     world.delete(&path(&table)).await.done();

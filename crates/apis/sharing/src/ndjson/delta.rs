@@ -4,7 +4,7 @@ use super::line::{FileLines, TableFacts, stable_id};
 use super::{json, relay};
 use crate::error::Error;
 use lakeport_table_read::{
-    DeletionVector, FileAction, FileRow, TableMetadata, TableProtocol, TableRef, VectorPlace,
+    DeletionVector, FileAction, FileRow, TableMetadata, TableProtocol, TableRef, VectorLocation,
 };
 use serde_json::{Map, Value, json};
 
@@ -135,9 +135,9 @@ fn write_vector(
     match table.vector_in_other_bucket(vector) {
         Some((bucket, key)) => by_url(out, &|out| urls.url_in(out, bucket, &key)),
         None => match table.resolve_vector(vector)? {
-            VectorPlace::Object(key) => by_url(out, &|out| urls.url(out, &key)),
-            VectorPlace::Virtual(path) => by_url(out, &|out| urls.vector_url(out, &path)),
-            VectorPlace::Inline => {
+            VectorLocation::Object(key) => by_url(out, &|out| urls.url(out, &key)),
+            VectorLocation::Virtual(path) => by_url(out, &|out| urls.vector_url(out, &path)),
+            VectorLocation::Inline => {
                 out.extend_from_slice(b"\"i\",\"pathOrInlineDv\":");
                 json::string(out, vector.path_or_inline);
             }

@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::ndjson::{EndStreamAction, FileLines, StateLines, TableFacts};
 use async_trait::async_trait;
 use lakeport_gateway::Grant;
-use lakeport_table_read::{Change, Changed, FileRow, TableRef, VectorPlace};
+use lakeport_table_read::{Change, Changed, FileRow, TableRef, VectorLocation};
 use std::sync::Arc;
 
 /// Files written in one go. Bounds the memory of a slow client, and the time that a thread of the
@@ -143,7 +143,7 @@ fn keys_of<'a>(table: &TableRef, rows: impl Iterator<Item = FileRow<'a>>) -> Vec
     for row in rows.filter(|row| row.rewritten_path().is_none()) {
         keys.extend(table.resolve(row.path()).ok());
         let vector = row.deletion_vector().map(|v| table.resolve_vector(&v));
-        if let Some(Ok(VectorPlace::Object(key))) = vector {
+        if let Some(Ok(VectorLocation::Object(key))) = vector {
             keys.push(key);
         }
     }

@@ -145,16 +145,16 @@ impl MetaReconciler {
             }
             let (kv, layout, set) = (self.kv.clone(), drive.layout.clone(), report.set.clone());
             let is_known = !self.named.is_empty() || copy_on(report, &layout).is_some();
-            let place = self.opener.copy_place(layout.meta());
+            let location = self.opener.copy_location(layout.meta());
             let adopted = on_drive(move || {
                 // The map gives the drive to this node, so another store on it is that of a former owner.
                 if sets_on(&layout).any(|found| found != set) {
                     clear_metadata(&layout)?;
                 }
                 make_inside(&layout.witness())?;
-                kv.add_witness(RocksKv::witness_place(layout.witness()))?;
+                kv.add_witness(RocksKv::witness_location(layout.witness()))?;
                 if !is_known && layout.meta().exists() {
-                    kv.set_place(place, false)?;
+                    kv.set_location(location, false)?;
                 }
                 Ok(())
             });
@@ -211,9 +211,9 @@ impl MetaReconciler {
         for (n, copy) in copies.into_iter().enumerate() {
             let is_surplus = !wanted[n] && (is_reported || sites[n].held != Held::Live);
             if let Some(copy) = copy.filter(|copy| copy.is_wanted && is_surplus) {
-                let place = self.opener.copy_place(PathBuf::from(&copy.place));
-                // The place is known, so this can't fail.
-                let _ = self.kv.set_place(place, false);
+                let location = self.opener.copy_location(PathBuf::from(&copy.location));
+                // The location is known, so this can't fail.
+                let _ = self.kv.set_location(location, false);
             }
         }
     }
@@ -234,10 +234,10 @@ impl MetaReconciler {
 
     async fn add_copy(&mut self, drive: &OwnDrive) {
         let (kv, dir) = (Arc::clone(&self.kv), drive.layout.meta());
-        let place = self.opener.copy_place(dir.clone());
+        let location = self.opener.copy_location(dir.clone());
         let added = on_drive(move || {
             make_inside(&dir)?;
-            Ok(kv.set_place(place, true)?)
+            Ok(kv.set_location(location, true)?)
         });
         if let Err(error) = added.await {
             self.fail(drive, &error);
@@ -249,7 +249,7 @@ impl MetaReconciler {
         self.kv.look_now();
         let live = report.copies.iter();
         let live = live.filter(|copy| held(Some(copy), true) == Held::Live);
-        let dirs: Vec<PathBuf> = live.map(|copy| PathBuf::from(&copy.place)).collect();
+        let dirs: Vec<PathBuf> = live.map(|copy| PathBuf::from(&copy.location)).collect();
         let (drives, allow_folders) = (self.drives.open_drives(), self.allow_folders);
         let devices = on_drive(move || {
             let disks = crate::hardware::disks_of(&dirs);
@@ -309,7 +309,7 @@ impl MetaReconciler {
 
 fn copy_on<'a>(report: &'a MirrorReport, layout: &Layout) -> Option<&'a CopyReport> {
     let dir = layout.meta().display().to_string();
-    report.copies.iter().find(|copy| copy.place == dir)
+    report.copies.iter().find(|copy| copy.location == dir)
 }
 
 fn held(copy: Option<&CopyReport>, is_healthy: bool) -> Held {

@@ -58,7 +58,7 @@ impl MetaStore<'_> {
         let opened = self.opener.metadata(copies, witness_dirs(&drives), false);
         let (kv, report) = opened.map_err(explain)?;
         for copy in report.copies.iter().filter(|copy| !copy.state.is_live()) {
-            tracing::warn!(place = %copy.place, state = ?copy.state, "a metadata copy is not current");
+            tracing::warn!(place = %copy.location, state = ?copy.state, "a metadata copy is not current");
         }
         Ok(kv)
     }
@@ -157,7 +157,7 @@ impl MetaStore<'_> {
 }
 
 fn mirror_set_in(dir: &Path) -> Option<String> {
-    RocksKv::witness_place(dir.to_owned()).witnessed_set()
+    RocksKv::witness_location(dir.to_owned()).witnessed_set()
 }
 
 /// The metadata stores that a drive's witness files name.

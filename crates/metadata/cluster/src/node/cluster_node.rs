@@ -303,7 +303,7 @@ impl ClusterNode {
     /// Tells the cluster that this node is about to stop, so that no write waits for it. Does
     /// nothing if it is already recorded as down or no other node is up. Times out after two
     /// seconds.
-    pub fn say_farewell(&self) -> BoxFuture<'_, ()> {
+    pub fn announce_shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.groups.announce_shutdown())
     }
 

@@ -1,4 +1,4 @@
-use super::location::CopyPlace;
+use super::location::CopyLocation;
 use crate::{Durability, Error, Kv, WriteBatch};
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
@@ -15,7 +15,7 @@ pub(super) enum Work {
     /// Flushes all earlier batches.
     Flush,
     /// Activates the most recently built store.
-    Activate(Arc<dyn CopyPlace>),
+    Activate(Arc<dyn CopyLocation>),
 }
 
 struct Job {

@@ -44,7 +44,7 @@ pub trait WitnessLocation: Send + Sync + 'static {
 ///
 /// The mirror calls `build` and `activate` one at a time, and only while the location's copy is not
 /// live.
-pub trait CopyPlace: WitnessLocation {
+pub trait CopyLocation: WitnessLocation {
     /// Opens the active store, if there is one.
     fn look(&self) -> Look;
 

@@ -2,7 +2,7 @@
 
 use super::commit::Commit;
 use super::copies::Member;
-use super::location::{CopyPlace, WitnessLocation};
+use super::location::{CopyLocation, WitnessLocation};
 use super::report::CopyState;
 use super::shared::{Location, Shared};
 use super::witness::Witness;
@@ -40,7 +40,11 @@ impl Locations {
     }
 
     /// Sets whether a location should hold a copy, and adds it if its name is unknown.
-    pub(super) fn set(&self, location: Arc<dyn CopyPlace>, is_wanted: bool) -> Result<(), Error> {
+    pub(super) fn set(
+        &self,
+        location: Arc<dyn CopyLocation>,
+        is_wanted: bool,
+    ) -> Result<(), Error> {
         let _adding = self.adding.lock();
         let name = location.name();
         if let Some(known) = self.iter().find(|known| known.location.name() == name) {

@@ -1,4 +1,4 @@
-use super::location::{CopyPlace, WitnessLocation};
+use super::location::{CopyLocation, WitnessLocation};
 use super::open::{Parts, open};
 use super::options::MirrorOptions;
 use super::report::MirrorReport;
@@ -34,7 +34,7 @@ impl MirroredKv {
     /// - [`Error::Parted`], [`Error::ForeignCopy`]: the copies don't belong together.
     /// - [`Error::InUse`]: another process has one of them open.
     pub fn open_locations(
-        locations: Vec<Arc<dyn CopyPlace>>,
+        locations: Vec<Arc<dyn CopyLocation>>,
         witnesses: Vec<Arc<dyn WitnessLocation>>,
         families: &[Family],
         options: MirrorOptions,
@@ -61,7 +61,11 @@ impl MirroredKv {
     ///
     /// # Errors
     /// More than 1,024 locations have been named since the store was opened.
-    pub fn set_place(&self, location: Arc<dyn CopyPlace>, is_wanted: bool) -> Result<(), Error> {
+    pub fn set_location(
+        &self,
+        location: Arc<dyn CopyLocation>,
+        is_wanted: bool,
+    ) -> Result<(), Error> {
         self.shared.locations.set(location, is_wanted)?;
         self.shared.notifier.notify();
         Ok(())

@@ -45,7 +45,7 @@ mod witness;
 #[cfg(test)]
 mod tests;
 
-pub use location::{CopyPlace, Look, WitnessLocation};
+pub use location::{CopyLocation, Look, WitnessLocation};
 pub use mirrored_kv::MirroredKv;
 pub use options::{MirrorOptions, Missing};
 pub use records::MIRROR;

@@ -4,7 +4,7 @@ use super::choose::{Candidate, Join, Plan, Seen, choose};
 use super::commit::Commit;
 use super::copies::Member;
 use super::group::GroupQueue;
-use super::location::{CopyPlace, Look, WitnessLocation};
+use super::location::{CopyLocation, Look, WitnessLocation};
 use super::locations::Locations;
 use super::options::MirrorOptions;
 use super::reconciler::{Notifier, run_reconciler};
@@ -28,7 +28,7 @@ use std::sync::{Arc, Weak};
 const CATCH_UP_BYTES: usize = MAX_BATCH_BYTES / 2;
 
 pub(super) struct Parts {
-    pub(super) locations: Vec<Arc<dyn CopyPlace>>,
+    pub(super) locations: Vec<Arc<dyn CopyLocation>>,
     pub(super) witnesses: Vec<Arc<dyn WitnessLocation>>,
     pub(super) families: Vec<Family>,
     pub(super) options: MirrorOptions,
@@ -147,7 +147,7 @@ impl Inspection {
     }
 }
 
-fn inspect(location: &dyn CopyPlace) -> Result<Inspection, Error> {
+fn inspect(location: &dyn CopyLocation) -> Result<Inspection, Error> {
     let name = location.name();
     let witness = read_witness(location);
     let (seen, kv, state) = match location.look() {

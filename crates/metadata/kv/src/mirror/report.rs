@@ -15,9 +15,9 @@ pub struct MirrorReport {
 /// The state of one location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyReport {
-    pub place: String,
+    pub location: String,
     pub state: CopyState,
-    /// Whether the location should hold a copy; see [`crate::MirroredKv::set_place`].
+    /// Whether the location should hold a copy; see [`crate::MirroredKv::set_location`].
     pub is_wanted: bool,
     /// `false` for a live copy whose directory was removed or unmounted. The last copy stays live
     /// even then.

@@ -2,7 +2,7 @@ use super::commit::Commit;
 use super::copies::Reader;
 use super::group::GroupQueue;
 use super::lane::Lane;
-use super::location::{CopyPlace, WitnessLocation};
+use super::location::{CopyLocation, WitnessLocation};
 use super::locations::Locations;
 use super::options::MirrorOptions;
 use super::reconciler::Notifier;
@@ -38,7 +38,7 @@ pub(super) struct Shared {
 
 /// A copy's location and its current state.
 pub(super) struct Location {
-    pub(super) location: Arc<dyn CopyPlace>,
+    pub(super) location: Arc<dyn CopyLocation>,
     pub(super) state: Mutex<CopyState>,
     /// Whether a thread is inspecting or filling the location.
     pub(super) busy: AtomicBool,
@@ -55,7 +55,7 @@ pub(super) struct Location {
 }
 
 impl Location {
-    pub(super) fn new(location: Arc<dyn CopyPlace>, state: CopyState, ours: bool) -> Self {
+    pub(super) fn new(location: Arc<dyn CopyLocation>, state: CopyState, ours: bool) -> Self {
         Self {
             location,
             state: Mutex::new(state),
@@ -77,7 +77,7 @@ impl Shared {
             (commit.set, generation, commit.sequence)
         };
         let copies = self.locations.iter().map(|location| CopyReport {
-            place: location.location.name(),
+            location: location.location.name(),
             state: location.state.lock().clone(),
             is_wanted: location.is_wanted(),
             is_in_place: !location.moved.load(Ordering::Acquire),
@@ -139,7 +139,7 @@ impl Location {
 }
 
 enum Target {
-    Colocated(Arc<dyn CopyPlace>),
+    Colocated(Arc<dyn CopyLocation>),
     Standalone(Arc<dyn WitnessLocation>),
 }
 

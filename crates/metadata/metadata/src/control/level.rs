@@ -15,11 +15,11 @@ pub const FEATURE_LEVEL: u32 = 13;
 pub const SHARED_BY_UUID: u32 = 4;
 /// A node may hold more positions of a closed placement group than the group's limit per node (s),
 /// so that the group's drives can be drained.
-pub const CLOSED_STAND_CLOSER: u32 = 5;
+pub const CLOSED_GROUPS_COLOCATED: u32 = 5;
 /// A replaced drive is rebuilt, for each placement group, by the node that holds the most source
 /// shards. Older versions choose the node of the group's first healthy drive. The rule is gated
 /// because all nodes must choose the same node.
-pub const MOST_READ_FILLS: u32 = 5;
+pub const REBUILD_BY_LOCALITY: u32 = 5;
 /// Objects are re-encoded out of closed placement groups that have another geometry. This takes
 /// index commands and queries that older nodes don't support.
 pub const OBJECTS_RESTRIPED: u32 = 6;

@@ -1,7 +1,7 @@
 //! Nodes join and leave, votes move, pools get new layouts.
 
 use crate::world::{World, drive, id, initialize, join, uuid};
-use lakeport_metadata::control::{CLOSED_STAND_CLOSER, INDEX_GROUPS_ADDED, IndexGroup};
+use lakeport_metadata::control::{CLOSED_GROUPS_COLOCATED, INDEX_GROUPS_ADDED, IndexGroup};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::outcome::Kind as Outcome;
 use lakeport_proto::control::{
@@ -310,11 +310,13 @@ fn positions_of_closed_groups_may_stand_closer_to_empty_a_node() {
     for node_id in 1..=4 {
         world.done(Kind::StartIncarnation(StartIncarnation {
             node_id,
-            feature_level: CLOSED_STAND_CLOSER,
+            feature_level: CLOSED_GROUPS_COLOCATED,
             ..StartIncarnation::default()
         }));
     }
-    world.done(Kind::RaiseFeatureLevel(RaiseFeatureLevel { feature_level: CLOSED_STAND_CLOSER }));
+    world.done(Kind::RaiseFeatureLevel(RaiseFeatureLevel {
+        feature_level: CLOSED_GROUPS_COLOCATED,
+    }));
 
     // As many as the group can lose, and no more.
     world.done(go(3, 1, 3, 21));

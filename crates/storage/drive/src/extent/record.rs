@@ -1,6 +1,6 @@
 use crate::keys::{SHARD_KEY_BYTES, parse_shard, shard as shard_key};
 use crate::limits::{MAX_EXTENT_BLOCKS, MAX_EXTENT_BYTES, MAX_TRAILER_BYTES};
-use crate::shard::ShardPlace;
+use crate::shard::ShardPlacement;
 use bytes::{Buf, BufMut};
 use lakeport_checksum::{BLOCK, Hash};
 use lakeport_env::{ALIGN, round_up};
@@ -47,7 +47,7 @@ pub(crate) struct ExtentRecord {
     /// tombstone deletes the attempts below its own number.
     pub(crate) instance: u64,
     /// Zero for tombstones.
-    pub(crate) place: ShardPlace,
+    pub(crate) place: ShardPlacement,
     /// Number of the extent in its attempt.
     pub(crate) sequence: u32,
     /// When it was copied forward, as a number of the drive that only rises; 0 for the original. Of
@@ -163,7 +163,7 @@ impl ExtentRecord {
         let placement_group = PlacementGroupId(at.get_u32_le());
         let sequence = at.get_u32_le();
         let group_epoch = at.get_u64_le();
-        let place = ShardPlace { placement_group, group_epoch };
+        let place = ShardPlacement { placement_group, group_epoch };
         let mut record = Self {
             kind,
             packed,

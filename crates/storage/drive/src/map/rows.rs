@@ -1,4 +1,4 @@
-use crate::shard::{ShardPlace, ShardStat};
+use crate::shard::{ShardPlacement, ShardStat};
 use bytes::{Buf, BufMut};
 use lakeport_types::{DriveId, PlacementGroupId};
 use std::collections::BTreeSet;
@@ -24,7 +24,7 @@ pub(crate) struct ShardRow {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LiveShard {
     pub(crate) instance: u64,
-    pub(crate) place: ShardPlace,
+    pub(crate) place: ShardPlacement,
     pub(crate) shard_len: u64,
 }
 
@@ -73,7 +73,7 @@ impl ShardRow {
             let group_epoch = at.try_get_u64_le().ok()?;
             row.live = Some(LiveShard {
                 instance,
-                place: ShardPlace { placement_group, group_epoch },
+                place: ShardPlacement { placement_group, group_epoch },
                 shard_len: at.try_get_u64_le().ok()?,
             });
         }
@@ -98,7 +98,7 @@ pub(crate) fn encode_stat(stat: &ShardStat) -> Vec<u8> {
 
 pub(crate) fn decode_stat(group: PlacementGroupId, mut bytes: &[u8]) -> Option<ShardStat> {
     let at = &mut bytes;
-    let place = ShardPlace { placement_group: group, group_epoch: at.try_get_u64_le().ok()? };
+    let place = ShardPlacement { placement_group: group, group_epoch: at.try_get_u64_le().ok()? };
     let shard_len = at.try_get_u64_le().ok()?;
     at.is_empty().then_some(ShardStat { place, shard_len })
 }
@@ -250,7 +250,7 @@ mod tests {
         ) {
             let live = live.map(|(instance, group, group_epoch, shard_len)| LiveShard {
                 instance,
-                place: ShardPlace { placement_group: PlacementGroupId(group), group_epoch },
+                place: ShardPlacement { placement_group: PlacementGroupId(group), group_epoch },
                 shard_len,
             });
             let row = ShardRow { live, tombstone, stale };

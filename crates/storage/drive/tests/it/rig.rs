@@ -2,7 +2,7 @@
 
 use lakeport_checksum::{BLOCK, Hash, block_hashes, shard_root, verify_blocks};
 use lakeport_drive::{
-    Answer, Drive, Error, Expect, Identity, Purpose, Settings, ShardPlace, Trailer,
+    Answer, Drive, Error, Expect, Identity, Purpose, Settings, ShardPlacement, Trailer,
 };
 use lakeport_env::sim::SimDrive;
 use lakeport_env::{AlignedBuf, SeededRandom};
@@ -39,8 +39,8 @@ pub(crate) fn id(counter: u64) -> ShardId {
     }
 }
 
-pub(crate) fn place() -> ShardPlace {
-    ShardPlace { placement_group: PlacementGroupId(7), group_epoch: 5 }
+pub(crate) fn place() -> ShardPlacement {
+    ShardPlacement { placement_group: PlacementGroupId(7), group_epoch: 5 }
 }
 
 /// Bytes that differ between shards and between blocks.

@@ -8,7 +8,7 @@ use lakeport_metadata::control::{
     ClusterMap, Drive, PlacementGroup, Position, basis_revision, level_of,
 };
 use lakeport_placement::{
-    DrivePlace, Move, PlacedGroup, PlacedPosition, PoolDrive, Stuck, plan_moves,
+    DriveLocation, Move, PlacedGroup, PlacedPosition, PoolDrive, Stuck, plan_moves,
 };
 use lakeport_proto::control::{
     DriveState, MovePosition, NodeState, SetDriveState, command, outcome,
@@ -158,7 +158,7 @@ fn pool_of(map: &ClusterMap, pool: PoolId, gather: bool) -> (Vec<PoolDrive>, Vec
     let drives = map.drives.values();
     let drives = drives.filter(|drive| drive.pool == pool && !drive.is_gone());
     let drives = drives.map(|drive| PoolDrive {
-        place: DrivePlace {
+        location: DriveLocation {
             drive: drive.id,
             node: drive.node,
             zone: map.zone_of(drive.node),

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use lakeport_shard::testing::MemShards;
 use lakeport_shard::{
-    Answer, Blocks, DriveStatus, Error, Purpose, ShardPlace, ShardStat, ShardStore, ShardWrite,
+    Answer, Blocks, DriveStatus, Error, Purpose, ShardPlacement, ShardStat, ShardStore, ShardWrite,
     Trailer,
 };
 use lakeport_types::{DriveId, PlacementGroupId, ShardId, WriteId};
@@ -60,7 +60,7 @@ impl ShardStore for Watched {
         &self,
         drive: DriveId,
         shard: ShardId,
-        place: ShardPlace,
+        place: ShardPlacement,
         purpose: Purpose,
     ) -> Result<Box<dyn ShardWrite>, Error> {
         self.shards.begin(drive, shard, place, purpose).await

@@ -7,7 +7,7 @@ use crate::limits::HEAL_MEMORY_WAIT;
 use crate::memory::Share;
 use lakeport_checksum::BLOCK;
 use lakeport_env::AlignedBuf;
-use lakeport_shard::{Purpose, ShardPlace, ShardWrite, Trailer};
+use lakeport_shard::{Purpose, ShardPlacement, ShardWrite, Trailer};
 use lakeport_types::DriveId;
 
 /// A shard being written again.
@@ -204,8 +204,8 @@ async fn append_all(
 }
 
 /// What a shard of this write is told of its place.
-pub(super) fn place_of(target: &Target) -> ShardPlace {
-    ShardPlace { placement_group: target.group.id, group_epoch: target.group.epoch }
+pub(super) fn place_of(target: &Target) -> ShardPlacement {
+    ShardPlacement { placement_group: target.group.id, group_epoch: target.group.epoch }
 }
 
 async fn append(

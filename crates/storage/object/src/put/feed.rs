@@ -3,7 +3,7 @@ use crate::memory::Share;
 use crate::task::Task;
 use lakeport_checksum::Hash;
 use lakeport_env::AlignedBuf;
-use lakeport_shard::{Error as ShardError, Purpose, ShardPlace, ShardStore, Trailer};
+use lakeport_shard::{Error as ShardError, Purpose, ShardPlacement, ShardStore, Trailer};
 use lakeport_types::{DriveId, ShardId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -40,7 +40,7 @@ impl Feed {
         store: Arc<dyn ShardStore>,
         drive: DriveId,
         shard: ShardId,
-        place: ShardPlace,
+        place: ShardPlacement,
     ) -> Self {
         let (queue, work) = mpsc::channel(FEED_DEPTH);
         let busy = Arc::new(Busy::new());
@@ -70,7 +70,7 @@ async fn run(
     store: Arc<dyn ShardStore>,
     drive: DriveId,
     shard: ShardId,
-    place: ShardPlace,
+    place: ShardPlacement,
     mut work: mpsc::Receiver<Work>,
     busy: Arc<Busy>,
 ) -> Result<(), ShardError> {

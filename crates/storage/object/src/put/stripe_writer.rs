@@ -11,7 +11,7 @@ use crate::stripes::all_block_bytes;
 use lakeport_checksum::{Hash, block_hashes, roots_hash, shard_root};
 use lakeport_env::AlignedBuf;
 use lakeport_erasure::{Codec, Layout};
-use lakeport_shard::{Error as ShardError, ShardPlace, ShardStore, Trailer};
+use lakeport_shard::{Error as ShardError, ShardPlacement, ShardStore, Trailer};
 use lakeport_types::{DriveId, ShardId, WriteId};
 use std::pin::pin;
 use std::sync::Arc;
@@ -320,7 +320,8 @@ impl StripeWriter {
     fn feed(&mut self, index: u8) -> &Feed {
         let shard = self.shard_id(index);
         let drive = self.group.positions[usize::from(index)].drive;
-        let place = ShardPlace { placement_group: self.group.id, group_epoch: self.group.epoch };
+        let place =
+            ShardPlacement { placement_group: self.group.id, group_epoch: self.group.epoch };
         let store = &self.store;
         self.shards[usize::from(index)]
             .feed

@@ -7,7 +7,7 @@ use lakeport_checksum::{block_hashes, shard_root};
 use lakeport_env::AlignedBuf;
 use lakeport_metadata::Fault;
 use lakeport_object::maintenance::Leftovers;
-use lakeport_shard::{Purpose, ShardPlace, ShardStore, Trailer};
+use lakeport_shard::{Purpose, ShardPlacement, ShardStore, Trailer};
 use lakeport_types::{DriveId, PlacementGroupId, ShardId};
 
 const MIB: usize = 1024 * 1024;
@@ -56,7 +56,7 @@ async fn leftovers_go_when_nobody_needs_them() {
 
 /// Writes a shard of one block.
 async fn write_block(world: &World, drive: DriveId, shard: ShardId) {
-    let place = ShardPlace { placement_group: GROUP, group_epoch: 1 };
+    let place = ShardPlacement { placement_group: GROUP, group_epoch: 1 };
     let begun = world.shards.begin(drive, shard, place, Purpose::Client);
     let mut writer = begun.await.unwrap();
     let data = AlignedBuf::from_slice(&[7; 100]);

@@ -12,7 +12,7 @@ use lakeport_proto::control::{
     DriveState, MovePosition, ReleasePrevious, SetDriveState, command, outcome,
 };
 use lakeport_shard::testing::ReadFault;
-use lakeport_shard::{Error as ShardError, Purpose, ShardPlace, ShardStore};
+use lakeport_shard::{Error as ShardError, Purpose, ShardPlacement, ShardStore};
 use lakeport_types::{DriveId, IndexGroupId, PlacementGroupId};
 use std::sync::Arc;
 
@@ -87,7 +87,7 @@ async fn drives_are_told_the_epochs_of_their_groups() {
     assert_eq!(world.engine.tell_epochs().await, Ok(Vec::new()));
     let (_, shard) = world.shards.all_shards()[0];
     for drive in &world.drives {
-        let place = ShardPlace { placement_group: GROUP, group_epoch: 1 };
+        let place = ShardPlacement { placement_group: GROUP, group_epoch: 1 };
         let begun = world.shards.begin(*drive, shard, place, Purpose::Client).await;
         let stale = ShardError::StaleEpoch { drive: *drive, seen: 2 };
         assert_eq!(begun.err(), Some(stale));

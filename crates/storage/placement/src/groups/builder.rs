@@ -1,4 +1,4 @@
-use super::DrivePlace;
+use super::DriveLocation;
 use crate::load::{load, mix};
 use lakeport_types::{DriveId, NodeId, Zone};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,21 +53,21 @@ impl Drive {
 impl Builder {
     /// A builder over drives in the order of their ids, which can fill groups of that width.
     pub(super) fn new(
-        places: &[DrivePlace],
+        locations: &[DriveLocation],
         width: usize,
         most_per_node: usize,
         most_per_zone: usize,
     ) -> Self {
         let mut zones: BTreeMap<Zone, usize> = BTreeMap::new();
         let mut nodes: BTreeMap<NodeId, usize> = BTreeMap::new();
-        let mut drives = Vec::with_capacity(places.len());
-        for (index, place) in places.iter().enumerate() {
+        let mut drives = Vec::with_capacity(locations.len());
+        for (index, location) in locations.iter().enumerate() {
             let (next, next_zone) = (nodes.len(), zones.len());
             drives.push(Drive {
-                id: place.drive,
-                node: *nodes.entry(place.node).or_insert(next),
-                zone: *zones.entry(place.zone).or_insert(next_zone),
-                capacity: u128::from(place.capacity_bytes.max(1)),
+                id: location.drive,
+                node: *nodes.entry(location.node).or_insert(next),
+                zone: *zones.entry(location.zone).or_insert(next_zone),
+                capacity: u128::from(location.capacity_bytes.max(1)),
                 groups: Vec::new(),
                 shard_numbers: vec![0; width],
                 tie: mix(index as u64),

@@ -8,26 +8,26 @@ use uuid::Uuid;
 const TIB: u64 = 1 << 40;
 
 /// Drives of nodes that have the given capacities, with ids in no order.
-fn places(rng: &mut StdRng, nodes: &[Vec<u64>]) -> Vec<DrivePlace> {
-    let mut places = Vec::new();
+fn locations(rng: &mut StdRng, nodes: &[Vec<u64>]) -> Vec<DriveLocation> {
+    let mut locations = Vec::new();
     for (node, capacities) in (1..).zip(nodes) {
-        places.extend(capacities.iter().map(|capacity| DrivePlace {
+        locations.extend(capacities.iter().map(|capacity| DriveLocation {
             drive: DriveId(Uuid::from_u128(rng.random())),
             node: NodeId(node),
             zone: Zone::NONE,
             capacity_bytes: *capacity,
         }));
     }
-    places
+    locations
 }
 
-fn equal_nodes(rng: &mut StdRng, n_nodes: usize, per_node: u16) -> Vec<DrivePlace> {
-    places(rng, &vec![vec![TIB; usize::from(per_node)]; n_nodes])
+fn equal_nodes(rng: &mut StdRng, n_nodes: usize, per_node: u16) -> Vec<DriveLocation> {
+    locations(rng, &vec![vec![TIB; usize::from(per_node)]; n_nodes])
 }
 
 /// What the tests look at, by drive.
 struct Counts<'a> {
-    places: &'a [DrivePlace],
+    locations: &'a [DriveLocation],
     loads: Vec<u32>,
     /// Common groups of two drives.
     meetings: Vec<Vec<u32>>,
@@ -35,12 +35,12 @@ struct Counts<'a> {
     shard_numbers: Vec<Vec<u32>>,
 }
 
-fn count<'a>(places: &'a [DrivePlace], groups: &[Vec<DriveId>], width: usize) -> Counts<'a> {
+fn count<'a>(locations: &'a [DriveLocation], groups: &[Vec<DriveId>], width: usize) -> Counts<'a> {
     let index: HashMap<DriveId, usize> =
-        (places.iter().map(|place| place.drive)).zip(0..).collect();
-    let n = places.len();
+        (locations.iter().map(|location| location.drive)).zip(0..).collect();
+    let n = locations.len();
     let mut counts = Counts {
-        places,
+        locations,
         loads: vec![0; n],
         meetings: vec![vec![0; n]; n],
         shard_numbers: vec![vec![0; width]; n],
@@ -61,9 +61,9 @@ impl Counts<'_> {
     /// Common groups of every two drives that may meet.
     fn pairs(&self, same_node_too: bool) -> Vec<u32> {
         let mut pairs = Vec::new();
-        for a in 0..self.places.len() {
-            for b in a + 1..self.places.len() {
-                if same_node_too || self.places[a].node != self.places[b].node {
+        for a in 0..self.locations.len() {
+            for b in a + 1..self.locations.len() {
+                if same_node_too || self.locations[a].node != self.locations[b].node {
                     pairs.push(self.meetings[a][b]);
                 }
             }
@@ -76,9 +76,9 @@ fn spread(values: &[u32]) -> u32 {
     values.iter().max().unwrap_or(&0) - values.iter().min().unwrap_or(&0)
 }
 
-fn check_rules(places: &[DrivePlace], groups: &[Vec<DriveId>], width: u8, most: u8) {
-    let node: HashMap<DriveId, NodeId> = places.iter().map(|p| (p.drive, p.node)).collect();
-    let n_nodes = places.iter().map(|p| p.node).max();
+fn check_rules(locations: &[DriveLocation], groups: &[Vec<DriveId>], width: u8, most: u8) {
+    let node: HashMap<DriveId, NodeId> = locations.iter().map(|p| (p.drive, p.node)).collect();
+    let n_nodes = locations.iter().map(|p| p.node).max();
     for group in groups {
         assert_eq!(group.len(), usize::from(width));
         let mut drives = group.clone();
@@ -104,7 +104,7 @@ proptest! {
         k in 1..13u8, m in 0..5u8, default in any::<bool>(), n_groups in 0..120u32, seed in any::<u64>(),
     ) {
         let mut rng = StdRng::seed_from_u64(seed);
-        let mut drives = places(&mut rng, &shape);
+        let mut drives = locations(&mut rng, &shape);
         let nodes: Vec<u16> = shape.iter().map(|node| u16::try_from(node.len()).unwrap()).collect();
         let chosen = if default {
             default_geometry(&nodes)
@@ -151,14 +151,14 @@ proptest! {
         shape in prop::collection::vec(prop::collection::vec(TIB..4 * TIB, 3..=5), 12..20), seed in any::<u64>(),
     ) {
         let mut rng = StdRng::seed_from_u64(seed);
-        let drives = places(&mut rng, &shape);
+        let drives = locations(&mut rng, &shape);
         let geometry = Geometry::new(4, 2).unwrap();
         let n_groups = group_count(drives.len(), geometry.width());
         let groups = build_groups(&drives, geometry, 2, n_groups).unwrap();
         let counts = count(&drives, &groups, 6);
-        let total: u64 = drives.iter().map(|place| place.capacity_bytes).sum();
-        for (place, load) in drives.iter().zip(&counts.loads) {
-            let fair = f64::from(n_groups * 6) * place.capacity_bytes as f64 / total as f64;
+        let total: u64 = drives.iter().map(|location| location.capacity_bytes).sum();
+        for (location, load) in drives.iter().zip(&counts.loads) {
+            let fair = f64::from(n_groups * 6) * location.capacity_bytes as f64 / total as f64;
             prop_assert!((f64::from(*load) - fair).abs() < 3.0, "{} for {}", load, fair);
         }
     }
@@ -191,7 +191,7 @@ fn a_giant_node_is_filled_to_its_limit() {
     let mut rng = StdRng::seed_from_u64(2);
     let mut shape = vec![vec![TIB; 2]; 5];
     shape[0] = vec![100 * TIB; 6];
-    let drives = places(&mut rng, &shape);
+    let drives = locations(&mut rng, &shape);
     let geometry = Geometry::new(4, 2).unwrap();
     let groups = build_groups(&drives, geometry, 2, 64).unwrap();
     check_rules(&drives, &groups, 6, 2);
@@ -221,7 +221,8 @@ fn what_cannot_be_built_is_refused() {
     let mut rng = StdRng::seed_from_u64(3);
     let drives = equal_nodes(&mut rng, 2, 3);
     let geometry = Geometry::new(4, 2).unwrap();
-    let build = |drives: &[DrivePlace], geometry, most, n| build_groups(drives, geometry, most, n);
+    let build =
+        |drives: &[DriveLocation], geometry, most, n| build_groups(drives, geometry, most, n);
     assert!(build(&drives, geometry, 3, 1).is_ok());
     assert_eq!(build(&[], geometry, 3, 1), Err(Error::NoDrives));
     assert_eq!(

@@ -71,7 +71,7 @@ pub(super) fn is_clearly_fuller(giver: Load, taker: Load) -> bool {
 
 impl Pool {
     pub(super) fn new(drives: &[PoolDrive], groups: &[PlacedGroup]) -> Self {
-        let staying = node_sizes(drives.iter().filter(|d| !d.leaves).map(|d| d.place));
+        let staying = node_sizes(drives.iter().filter(|d| !d.leaves).map(|d| d.location));
         let mut pool = Self {
             drives: Vec::with_capacity(drives.len()),
             groups: Vec::with_capacity(groups.len()),
@@ -88,18 +88,18 @@ impl Pool {
 
     fn add_drives(&mut self, drives: &[PoolDrive]) -> HashMap<DriveId, usize> {
         let mut sorted: Vec<&PoolDrive> = drives.iter().collect();
-        sorted.sort_unstable_by_key(|drive| drive.place.drive);
+        sorted.sort_unstable_by_key(|drive| drive.location.drive);
         let mut nodes: BTreeMap<NodeId, usize> = BTreeMap::new();
         let mut index = HashMap::with_capacity(drives.len());
         for drive in sorted {
             let next = nodes.len();
-            let node = *nodes.entry(drive.place.node).or_insert(next);
-            index.insert(drive.place.drive, self.drives.len());
+            let node = *nodes.entry(drive.location.node).or_insert(next);
+            index.insert(drive.location.drive, self.drives.len());
             self.add_drive(Drive {
-                id: drive.place.drive,
+                id: drive.location.drive,
                 node,
-                zone: drive.place.zone,
-                capacity: u128::from(drive.place.capacity_bytes.max(1)),
+                zone: drive.location.zone,
+                capacity: u128::from(drive.location.capacity_bytes.max(1)),
                 may_take: drive.may_take && !drive.leaves,
                 leaves: drive.leaves,
                 groups: Vec::new(),

@@ -39,7 +39,7 @@ impl World {
     fn join(&mut self, node: u64, capacities: &[u64]) {
         for capacity_bytes in capacities {
             self.drives.push(PoolDrive {
-                place: DrivePlace {
+                location: DriveLocation {
                     drive: id(self.drives.len()),
                     node: NodeId(node),
                     zone: lakeport_types::Zone::NONE,
@@ -53,15 +53,16 @@ impl World {
 
     /// The groups of a new pool.
     fn build(&mut self) {
-        let places: Vec<DrivePlace> = self.drives.iter().map(|drive| drive.place).collect();
+        let locations: Vec<DriveLocation> =
+            self.drives.iter().map(|drive| drive.location).collect();
         let mut per_node: BTreeMap<NodeId, u16> = BTreeMap::new();
-        for place in &places {
-            *per_node.entry(place.node).or_default() += 1;
+        for location in &locations {
+            *per_node.entry(location.node).or_default() += 1;
         }
         let per_node: Vec<u16> = per_node.into_values().collect();
         let Chosen { geometry, most_per_node } = default_geometry(&per_node).unwrap();
-        let n_groups = group_count(places.len(), geometry.width());
-        let groups = build_groups(&places, geometry, most_per_node, n_groups).unwrap();
+        let n_groups = group_count(locations.len(), geometry.width());
+        let groups = build_groups(&locations, geometry, most_per_node, n_groups).unwrap();
         for members in groups {
             self.add_group(&members, most_per_node, per_node.len() == 1);
         }
@@ -81,7 +82,7 @@ impl World {
     }
 
     fn drive(&self, id: DriveId) -> &PoolDrive {
-        let drive = self.drives.iter().find(|drive| drive.place.drive == id);
+        let drive = self.drives.iter().find(|drive| drive.location.drive == id);
         drive.expect("a drive of this world")
     }
 
@@ -99,7 +100,7 @@ impl World {
         let position = &mut group.positions[usize::from(begun.position)];
         assert_eq!(position.drive, begun.from);
         *position = PlacedPosition { drive: begun.to, is_moving: true };
-        let stays_on_node = from.place.node == to.place.node;
+        let stays_on_node = from.location.node == to.location.node;
         let group = &mut self.groups[number];
         if stays_on_node && group.at_worst.is_some() {
             return;
@@ -113,9 +114,9 @@ impl World {
         }
         let group = &self.groups[number];
         let is_member = |drive: DriveId| group.positions.iter().any(|p| p.drive == drive);
-        let neighbours = self.drives.iter().map(|drive| drive.place);
-        let neighbours = neighbours.filter(|place| place.node == to.place.node);
-        let on_node = neighbours.filter(|place| is_member(place.drive)).count();
+        let neighbours = self.drives.iter().map(|drive| drive.location);
+        let neighbours = neighbours.filter(|location| location.node == to.location.node);
+        let on_node = neighbours.filter(|location| is_member(location.drive)).count();
         let most = group.most_per_node.max(group.at_worst.unwrap_or(0));
         assert!(on_node <= usize::from(most), "{begun:?}, {group:?}");
     }
@@ -135,7 +136,7 @@ impl World {
             *loads.entry(position.drive).or_default() += 1;
         }
         let drives = self.drives.iter();
-        let loads = drives.map(|drive| loads.get(&drive.place.drive).copied().unwrap_or(0));
+        let loads = drives.map(|drive| loads.get(&drive.location.drive).copied().unwrap_or(0));
         loads.collect()
     }
 

@@ -31,19 +31,19 @@ fn random_nodes(rng: &mut StdRng, most_per_zone: usize) -> Vec<(Zone, u16)> {
 }
 
 /// A drive's id is its index.
-fn places(nodes: &[(Zone, u16)]) -> Vec<DrivePlace> {
-    let mut places = Vec::new();
+fn locations(nodes: &[(Zone, u16)]) -> Vec<DriveLocation> {
+    let mut locations = Vec::new();
     for (node, (zone, n_drives)) in (1..).zip(nodes) {
         for _ in 0..*n_drives {
-            places.push(DrivePlace {
-                drive: DriveId(Uuid::from_u128(places.len() as u128)),
+            locations.push(DriveLocation {
+                drive: DriveId(Uuid::from_u128(locations.len() as u128)),
                 node: NodeId(node),
                 zone: *zone,
                 capacity_bytes: 1 << 40,
             });
         }
     }
-    places
+    locations
 }
 
 fn index(drive: DriveId) -> usize {
@@ -122,8 +122,8 @@ fn converge(drives: &[PoolDrive], groups: &mut [PlacedGroup]) {
     panic!("the moves do not end");
 }
 
-fn placed(places: &[DrivePlace], chosen: Chosen) -> Vec<PlacedGroup> {
-    let groups = build_groups(places, chosen.geometry, chosen.most_per_node, 24).unwrap();
+fn placed(locations: &[DriveLocation], chosen: Chosen) -> Vec<PlacedGroup> {
+    let groups = build_groups(locations, chosen.geometry, chosen.most_per_node, 24).unwrap();
     let position = |drive| PlacedPosition { drive, is_moving: false };
     let groups = (0..).zip(groups).map(|(id, drives)| PlacedGroup {
         group: PlacementGroupId(id),
@@ -146,10 +146,10 @@ fn new_groups_keep_the_limit_and_old_ones_converge_to_it() {
         let Some(limit) = most_per_zone(&nodes, chosen).map(usize::from) else {
             continue;
         };
-        let places = places(&nodes);
+        let locations = locations(&nodes);
         let worst = |groups: &[PlacedGroup]| {
             let counts = groups.iter().map(|group| {
-                let own = group.positions.iter().map(|p| places[index(p.drive)]);
+                let own = group.positions.iter().map(|p| locations[index(p.drive)]);
                 assert_eq!(most_alike(own.clone().map(|p| p.drive)), 1);
                 assert!(
                     most_alike(own.clone().map(|p| p.node)) <= usize::from(chosen.most_per_node)
@@ -158,20 +158,24 @@ fn new_groups_keep_the_limit_and_old_ones_converge_to_it() {
             });
             counts.max().unwrap()
         };
-        assert!(worst(&placed(&places, chosen)) <= limit, "seed {seed}");
+        assert!(worst(&placed(&locations, chosen)) <= limit, "seed {seed}");
 
-        let unlabelled = places.iter().map(|place| DrivePlace { zone: Zone::NONE, ..*place });
+        let unlabelled =
+            locations.iter().map(|location| DriveLocation { zone: Zone::NONE, ..*location });
         let mut groups = placed(&unlabelled.collect::<Vec<_>>(), chosen);
         n_crowded += usize::from(worst(&groups) > limit);
-        let drives =
-            places.iter().map(|place| PoolDrive { place: *place, may_take: true, leaves: false });
+        let drives = locations.iter().map(|location| PoolDrive {
+            location: *location,
+            may_take: true,
+            leaves: false,
+        });
         let mut drives: Vec<PoolDrive> = drives.collect();
         converge(&drives, &mut groups);
         assert!(worst(&groups) <= limit, "seed {seed}");
 
         // The default for zones leaves a spare drive on each node that has several.
         if zoned_default(&nodes).is_some()
-            && let Some(lost) = places.windows(2).position(|two| two[0].node == two[1].node)
+            && let Some(lost) = locations.windows(2).position(|two| two[0].node == two[1].node)
         {
             drives[lost].leaves = true;
             converge(&drives, &mut groups);
@@ -185,18 +189,18 @@ fn new_groups_keep_the_limit_and_old_ones_converge_to_it() {
 
 #[test]
 fn a_rebuild_crowds_a_zone_rather_than_wait() {
-    let places = places(&nodes(&[&[1, 1], &[1, 1], &[1, 1]]));
+    let locations = locations(&nodes(&[&[1, 1], &[1, 1], &[1, 1]]));
     let chosen = Chosen { geometry: Geometry::new(1, 2).unwrap(), most_per_node: 1 };
-    let mut groups = placed(&places, chosen);
+    let mut groups = placed(&locations, chosen);
     // In the first zone one drive is lost, and the other is down.
-    let drives = places.iter().enumerate().map(|(n, place)| PoolDrive {
-        place: *place,
+    let drives = locations.iter().enumerate().map(|(n, location)| PoolDrive {
+        location: *location,
         may_take: n > 1,
         leaves: n == 0,
     });
     let mut drives: Vec<PoolDrive> = drives.collect();
     let zones = |group: &PlacedGroup| {
-        most_alike(group.positions.iter().map(|p| places[index(p.drive)].zone))
+        most_alike(group.positions.iter().map(|p| locations[index(p.drive)].zone))
     };
     converge(&drives, &mut groups);
     assert_eq!(groups.iter().map(zones).max(), Some(2));

@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::status::DriveStatus;
 use crate::store::{ShardStore, ShardWrite};
 use async_trait::async_trait;
-use lakeport_drive::{Answer, Blocks, Drive, Purpose, ShardPlace, ShardStat, Trailer};
+use lakeport_drive::{Answer, Blocks, Drive, Purpose, ShardPlacement, ShardStat, Trailer};
 use lakeport_types::{DriveId, PlacementGroupId, ShardId, WriteId};
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
@@ -91,7 +91,7 @@ impl ShardStore for LocalShards {
         &self,
         drive: DriveId,
         shard: ShardId,
-        place: ShardPlace,
+        place: ShardPlacement,
         purpose: Purpose,
     ) -> Result<Box<dyn ShardWrite>, Error> {
         let slot = self.slot(drive).ok_or(Error::NoSuchDrive { drive })?;

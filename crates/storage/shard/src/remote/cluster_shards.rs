@@ -6,7 +6,7 @@ use crate::store::{ShardStore, ShardWrite};
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
-use lakeport_drive::{Answer, Blocks, Purpose, ShardPlace, ShardStat, Trailer};
+use lakeport_drive::{Answer, Blocks, Purpose, ShardPlacement, ShardStat, Trailer};
 use lakeport_rpc::Peers;
 use lakeport_types::{DriveId, NodeId, PlacementGroupId, ShardId, WriteId};
 use parking_lot::RwLock;
@@ -59,7 +59,7 @@ impl ClusterShards {
     }
 
     /// Says where drives are, as the cluster map has it. Returns whether that is news.
-    pub fn set_places(&self, places: HashMap<DriveId, NodeId>) -> bool {
+    pub fn set_drive_nodes(&self, places: HashMap<DriveId, NodeId>) -> bool {
         let is_new = **self.places.load() != places;
         if is_new {
             self.places.store(Arc::new(places));
@@ -113,7 +113,7 @@ impl ShardStore for ClusterShards {
         &self,
         drive: DriveId,
         shard: ShardId,
-        place: ShardPlace,
+        place: ShardPlacement,
         purpose: Purpose,
     ) -> Result<Box<dyn ShardWrite>, Error> {
         match self.side(drive) {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use lakeport_checksum::Hash;
-use lakeport_drive::{Purpose, ShardPlace, ShardStat, Trailer};
+use lakeport_drive::{Purpose, ShardPlacement, ShardStat, Trailer};
 use lakeport_proto::shard as wire;
 use lakeport_types::{DriveId, PlacementGroupId, ShardId, WriteId};
 use uuid::Uuid;
@@ -37,13 +37,13 @@ pub(super) fn take_shard(shard: Option<wire::Shard>) -> Result<ShardId, Malforme
     })
 }
 
-pub(super) fn put_place(place: ShardPlace) -> wire::Place {
+pub(super) fn put_place(place: ShardPlacement) -> wire::Place {
     wire::Place { placement_group: place.placement_group.0, group_epoch: place.group_epoch }
 }
 
-pub(super) fn take_place(place: Option<wire::Place>) -> Result<ShardPlace, Malformed> {
+pub(super) fn take_place(place: Option<wire::Place>) -> Result<ShardPlacement, Malformed> {
     let place = place.ok_or(Malformed("place"))?;
-    Ok(ShardPlace {
+    Ok(ShardPlacement {
         placement_group: PlacementGroupId(place.placement_group),
         group_epoch: place.group_epoch,
     })

@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::local::Limits;
 use crate::status::DriveStatus;
 use bytes::Bytes;
-use lakeport_drive::{Answer, Blocks, Purpose, ShardPlace, ShardStat, Trailer};
+use lakeport_drive::{Answer, Blocks, Purpose, ShardPlacement, ShardStat, Trailer};
 use lakeport_env::AlignedBuf;
 use lakeport_proto::shard::{self as wire, ask, reply};
 use lakeport_rpc::{Lane, Peers, Route};
@@ -76,7 +76,7 @@ impl RemoteNode<'_> {
         &self,
         drive: DriveId,
         shard: ShardId,
-        place: ShardPlace,
+        place: ShardPlacement,
         purpose: Purpose,
     ) -> RemoteWrite {
         let begin = wire::Begin {

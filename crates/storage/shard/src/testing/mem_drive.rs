@@ -1,6 +1,6 @@
 use super::faults::{Counters, ReadFault, WriteFault};
 use lakeport_checksum::{BLOCK, Hash, block_hash, shard_root};
-use lakeport_drive::{Answer, Blocks, Damage, ShardPlace, ShardStat, Trailer};
+use lakeport_drive::{Answer, Blocks, Damage, ShardPlacement, ShardStat, Trailer};
 use lakeport_env::AlignedBuf;
 use lakeport_types::{PlacementGroupId, ShardId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -10,7 +10,7 @@ pub(super) struct MemShard {
     pub(super) data: Vec<u8>,
     pub(super) hashes: Vec<Hash>,
     pub(super) trailer: Trailer,
-    pub(super) place: ShardPlace,
+    pub(super) place: ShardPlacement,
 }
 
 /// Blocks that one read may have, as on a drive.

@@ -5,7 +5,9 @@ use crate::error::Error;
 use crate::status::DriveStatus;
 use crate::store::{ShardStore, ShardWrite};
 use async_trait::async_trait;
-use lakeport_drive::{Answer, Blocks, Damage, DriveState, Purpose, ShardPlace, ShardStat, Trailer};
+use lakeport_drive::{
+    Answer, Blocks, Damage, DriveState, Purpose, ShardPlacement, ShardStat, Trailer,
+};
 use lakeport_types::{DriveId, PlacementGroupId, ShardId, WriteId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -180,7 +182,7 @@ impl ShardStore for MemShards {
         &self,
         drive: DriveId,
         shard: ShardId,
-        place: ShardPlace,
+        place: ShardPlacement,
         _purpose: Purpose,
     ) -> Result<Box<dyn ShardWrite>, Error> {
         let begun = self.with(drive, |d| {

@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::store::ShardWrite;
 use async_trait::async_trait;
 use lakeport_checksum::{BLOCK, Hash};
-use lakeport_drive::{ShardPlace, Trailer};
+use lakeport_drive::{ShardPlacement, Trailer};
 use lakeport_env::AlignedBuf;
 use lakeport_types::{DriveId, ShardId};
 
@@ -17,14 +17,19 @@ pub(super) struct MemWrite {
     store: MemShards,
     drive: DriveId,
     shard: ShardId,
-    place: ShardPlace,
+    place: ShardPlacement,
     data: Vec<u8>,
     hashes: Vec<Hash>,
     n_appends: usize,
 }
 
 impl MemWrite {
-    pub(super) fn new(store: MemShards, drive: DriveId, shard: ShardId, place: ShardPlace) -> Self {
+    pub(super) fn new(
+        store: MemShards,
+        drive: DriveId,
+        shard: ShardId,
+        place: ShardPlacement,
+    ) -> Self {
         Self { store, drive, shard, place, data: Vec::new(), hashes: Vec::new(), n_appends: 0 }
     }
 

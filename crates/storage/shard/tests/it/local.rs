@@ -37,8 +37,8 @@ fn shard(counter: u64) -> ShardId {
     }
 }
 
-fn place() -> lakeport_shard::ShardPlace {
-    lakeport_shard::ShardPlace { placement_group: PlacementGroupId(1), group_epoch: 1 }
+fn place() -> lakeport_shard::ShardPlacement {
+    lakeport_shard::ShardPlacement { placement_group: PlacementGroupId(1), group_epoch: 1 }
 }
 
 #[tokio::test]

@@ -5,7 +5,8 @@ use lakeport_env::{AlignedBuf, Clock, SystemClock};
 use lakeport_rpc::{Authority, Peers, Server, ServerSettings, Services, Tls};
 use lakeport_shard::testing::{MemShards, WriteFault};
 use lakeport_shard::{
-    ClusterShards, Error, Limits, LocalShards, Purpose, ShardPlace, ShardService, ShardStore, suite,
+    ClusterShards, Error, Limits, LocalShards, Purpose, ShardPlacement, ShardService, ShardStore,
+    suite,
 };
 use lakeport_types::{
     ClusterId, DriveId, IndexGroupId, NodeId, PlacementGroupId, ShardId, WriteId,
@@ -47,7 +48,7 @@ async fn far(drives: &[DriveId], limits: Limits) -> (MemShards, Arc<ClusterShard
     tokio::spawn(server.serve(std::future::pending()));
     let here = Arc::new(LocalShards::new(limits.clone()));
     let store = ClusterShards::new(HERE, here, peers, limits);
-    store.set_places(drives.iter().map(|drive| (*drive, THERE)).collect());
+    store.set_drive_nodes(drives.iter().map(|drive| (*drive, THERE)).collect());
     store.look().await;
     let watched = Arc::clone(&store);
     tokio::spawn(async move {
@@ -75,7 +76,7 @@ async fn a_node_that_takes_nothing_holds_the_writer_up() {
     let (there, store) = far(&[drive], limits).await;
     there.write_fault(drive, Some(WriteFault::HangAppend));
     let write = WriteId { group: IndexGroupId(0), epoch: 1, incarnation: 1, counter: 1 };
-    let place = ShardPlace { placement_group: PlacementGroupId(1), group_epoch: 1 };
+    let place = ShardPlacement { placement_group: PlacementGroupId(1), group_epoch: 1 };
     let shard = ShardId { write, index: 0 };
     let begun = store.begin(drive, shard, place, Purpose::Client).await;
     let mut writer = begun.unwrap();

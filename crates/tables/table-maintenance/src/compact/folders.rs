@@ -1,6 +1,6 @@
 //! Chooses the folders that compaction writes to.
 
-use lakeport_catalog::extension::{Error, Place};
+use lakeport_catalog::extension::{Error, Location};
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_table_write::Folder;
 
@@ -10,13 +10,13 @@ use lakeport_table_write::Folder;
 /// # Errors
 /// Fails if a table property names a folder outside those locations.
 pub(super) fn owned_folder(
-    locations: &[Place],
+    locations: &[Location],
     table: &TableMetadata,
     folder: Folder,
 ) -> Result<String, Error> {
     let (property, path) = folder.configured(table).unwrap_or(("", folder.name()));
-    let owned = locations.iter().find_map(|place| place.inside(path).ok());
-    owned.map(|place| place.url()).ok_or_else(|| {
+    let owned = locations.iter().find_map(|location| location.inside(path).ok());
+    owned.map(|location| location.url()).ok_or_else(|| {
         Error::invalid(format!(
             "table property {property} is '{path}', which is outside the table's own location; change or remove it"
         ))

@@ -19,7 +19,8 @@ use super::runs::Counts;
 use crate::observe;
 use folders::owned_folder;
 use lakeport_catalog::extension::{
-    CatalogApi, Error, Kind, Loaded, Place, Site, Updates, Warehouse, owned_places, place_of,
+    CatalogApi, Error, Kind, Loaded, Location, Site, Updates, Warehouse, location_of,
+    owned_locations,
 };
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_metadata::control::{TableLocations, table_path};
@@ -159,7 +160,7 @@ impl Compaction<'_> {
         let setup = Setup {
             run,
             locations: readable(&row),
-            data: owned_folder(&owned_places(&row)?, &base.metadata, Folder::Data)?,
+            data: owned_folder(&owned_locations(&row)?, &base.metadata, Folder::Data)?,
             target_bytes: target_file_bytes(&base.metadata).unwrap_or(configured),
             bytes_max,
         };
@@ -272,7 +273,8 @@ impl Compaction<'_> {
     async fn state(&self) -> Result<(EntryRow, Arc<Loaded<TableMetadata>>), Error> {
         let view = self.api.view().await?;
         let row = view.entry_by_uuid(self.warehouse.id, self.table)?;
-        let is_here = |row: &EntryRow| place_of(row).is_ok_and(|place| place == *self.site.place);
+        let is_here =
+            |row: &EntryRow| location_of(row).is_ok_and(|location| location == *self.site.location);
         let gone = || Error::new(Kind::NoSuchTable, "the table no longer exists");
         let row = row.filter(is_here).ok_or_else(gone)?;
         drop(view);
@@ -296,7 +298,7 @@ impl Compaction<'_> {
         let replace = Replace {
             api: self.api,
             site: self.site,
-            locations: &owned_places(row)?,
+            locations: &owned_locations(row)?,
             survey,
             groups: Arc::new(groups),
             format_version: base.metadata.format_version(),
@@ -319,7 +321,7 @@ impl Compaction<'_> {
         let needed: HashSet<&str> = needed.map(String::as_str).collect();
         let mut others = files.created();
         others.retain(|url| !needed.contains(url.as_str()));
-        let others: Vec<Place> = others.iter().flat_map(|url| Place::parse(url)).collect();
+        let others: Vec<Location> = others.iter().flat_map(|url| Location::parse(url)).collect();
         self.api.discard(self.site.bucket, &others, self.site.owner).await;
         committed?;
         if let Some(done) = &done {

@@ -7,7 +7,9 @@
 use super::conflicts::{live_among, touched_since};
 use super::folders::owned_folder;
 use async_trait::async_trait;
-use lakeport_catalog::extension::{CatalogApi, Error, Kind, Place, Site, Updates, on_own_thread};
+use lakeport_catalog::extension::{
+    CatalogApi, Error, Kind, Location, Site, Updates, on_own_thread,
+};
 use lakeport_iceberg_format::{
     DataFile, FileContent, ListedManifest, Snapshot, TableCommit, TableMetadata, TableUpdate,
 };
@@ -25,7 +27,7 @@ pub(super) struct Replace<'a> {
     pub(super) api: &'a CatalogApi,
     pub(super) site: Site<'a>,
     /// The locations that the table owns.
-    pub(super) locations: &'a [Place],
+    pub(super) locations: &'a [Location],
     pub(super) survey: Arc<Survey>,
     pub(super) groups: Arc<Vec<Rewritten>>,
     /// The table's format version and schema id at the time of the survey.

@@ -1,6 +1,6 @@
 //! Each round also runs the catalog's own cleanup, which the catalog's tests cover in detail.
 
-use crate::lossy::Obstacle;
+use crate::lossy::DeleteFault;
 use crate::support::{World, text};
 use lakeport_env::ManualClock;
 use lakeport_proto::control::{CreateShare, DeltaSource, NewTable, command, new_table};
@@ -21,13 +21,13 @@ async fn a_purge_that_was_cut_off_is_finished() {
     let table = world.table("t").await;
     let location = text(&table["metadata"], "location");
     world.put(&format!("{location}/data/1.parquet"), "x").await;
-    world.metadata.obstruct(Some(Obstacle::Unavailable));
+    world.metadata.fail_deletes(Some(DeleteFault::Unavailable));
     world.delete(PURGE).await.done();
     // The first one was of a record that another has replaced.
-    while world.metadata.n_obstructed() < 2 {
+    while world.metadata.n_failed_deletes() < 2 {
         tokio::task::yield_now().await;
     }
-    world.metadata.obstruct(None);
+    world.metadata.fail_deletes(None);
     let mut maintenance = world.catalog.scheduler(|| true);
     maintenance.round().await.unwrap();
     assert_ne!(world.files().await.len(), 0, "somebody may be at it still");

@@ -77,7 +77,7 @@ impl TableReader {
         client: Uuid,
     ) -> BoxFuture<'_, Result<Arc<Commits>, Error>> {
         Box::pin(async move {
-            let files = self.files_in(latest.place()?);
+            let files = self.files_in(latest.table_ref()?);
             let caches = Arc::clone(&self.deletes);
             let _permit = self.scan_limits.take(client).await?;
             let remedies = Remedies { table: latest.name.clone(), is_past: false };
@@ -104,7 +104,7 @@ impl TableReader {
     ) -> BoxFuture<'_, Error> {
         Box::pin(async move {
             let Some((Ok(table_ref), latest)) =
-                states.last().map(|last| (last.place(), last.clone()))
+                states.last().map(|last| (last.table_ref(), last.clone()))
             else {
                 return Error::Expired { version: start };
             };

@@ -31,7 +31,7 @@ pub struct VectorObject {
 
 impl VectorObject {
     /// The bucket and key of the object that it is a part of.
-    pub fn place(&self) -> Option<(String, String)> {
+    pub fn location(&self) -> Option<(String, String)> {
         match &self.record {
             Record::Stored { bucket, key, .. } => Some((bucket.clone(), key.clone())),
             Record::Gathered(_) => None,
@@ -73,7 +73,7 @@ impl TableReader {
             }
             metrics::counter!("lakeport_sharing_snapshot_cache_misses_total", "kind" => "iceberg")
                 .increment(1);
-            let table = state.place()?;
+            let table = state.table_ref()?;
             let (files, wanted) = (self.files_in(table.clone()), Arc::clone(&state));
             let caches = Arc::clone(&self.deletes);
             let load = move |cancel: &Cancel| load(&files.until(cancel), &wanted, &caches);
@@ -100,7 +100,7 @@ impl TableReader {
         Box::pin(async move {
             match vector {
                 VirtualVector::Stored { key, offset, len } => {
-                    let files = self.files_in(state.place()?);
+                    let files = self.files_in(state.table_ref()?);
                     let bucket = files.table.bucket.clone();
                     files.key(&format!("s3://{bucket}/{key}"))?;
                     let facts = self.store.head(&bucket, key).await?;
@@ -237,7 +237,7 @@ impl IcebergState {
     ///
     /// # Errors
     /// [`Error::OutsidePath`] when that is not in this store.
-    pub fn place(&self) -> Result<TableRef, Error> {
+    pub fn table_ref(&self) -> Result<TableRef, Error> {
         let outside = || Error::OutsidePath { path: self.location.clone() };
         let folder = TableRef::of_uri(&self.location).ok_or_else(outside)?;
         Ok(folder.with_locations(self.further_locations.iter().cloned()))

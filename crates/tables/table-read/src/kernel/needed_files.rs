@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::limits::SNAPSHOT_DEADLINE;
 use crate::reader::{At, TableReader};
 use crate::snapshot::Log;
-use crate::table_ref::{TableRef, VectorPlace};
+use crate::table_ref::{TableRef, VectorLocation};
 use arrow::array::{Array, StructArray};
 use delta_kernel::Engine;
 use delta_kernel::engine::arrow_data::ArrowEngineData;
@@ -108,7 +108,7 @@ impl NeededFiles {
             self.add(&self.table.key(path));
         }
         match vector.map(|vector| self.table.resolve_vector(&vector)) {
-            Some(Ok(VectorPlace::Object(key))) => self.add(&key),
+            Some(Ok(VectorLocation::Object(key))) => self.add(&key),
             None | Some(Ok(_) | Err(Error::OutsidePath { .. })) => {}
             Some(Err(error)) => return Err(error),
         }

@@ -2,7 +2,9 @@
 
 use super::{DeltaMaintenance, MaintenanceError, STEP_DEADLINE};
 use lakeport_table_read::low_level::Cancel;
-use lakeport_table_read::{DeletionVector, Error, ListFrom, TableRef, TableSnapshot, VectorPlace};
+use lakeport_table_read::{
+    DeletionVector, Error, ListFrom, TableRef, TableSnapshot, VectorLocation,
+};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -106,7 +108,7 @@ fn ids(
     let file = id_of(&table.resolve(path)?);
     let location = vector.map(|vector| table.resolve_vector(&vector));
     let vector = match location.transpose()? {
-        Some(VectorPlace::Object(key)) => Some(id_of(&key)),
+        Some(VectorLocation::Object(key)) => Some(id_of(&key)),
         _ => None,
     };
     Ok(std::iter::once(file).chain(vector))

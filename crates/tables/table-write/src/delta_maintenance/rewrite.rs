@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use lakeport_iceberg_format::DeletedRows;
 use lakeport_table_read::low_level::{Cancel, FileShape};
-use lakeport_table_read::{Error, LocalFile, StoreError, TableRef, TableStore, VectorPlace};
+use lakeport_table_read::{Error, LocalFile, StoreError, TableRef, TableStore, VectorLocation};
 use parquet::file::metadata::KeyValue;
 use std::io::{self, Write};
 use std::ops::Range;
@@ -106,15 +106,15 @@ impl Rewrite {
             return Ok(DeletedRows::default());
         };
         let rows = match self.table.resolve_vector(&vector.as_row())? {
-            VectorPlace::Inline => DeletedRows::from_inline(&vector.path_or_inline_dv),
-            VectorPlace::Object(key) => {
+            VectorLocation::Inline => DeletedRows::from_inline(&vector.path_or_inline_dv),
+            VectorLocation::Object(key) => {
                 let start = vector.offset.unwrap_or(FIRST_VECTOR).max(0).unsigned_abs();
                 let len = u64::from(vector.size_in_bytes.max(0).unsigned_abs()) + AROUND_VECTOR;
                 let start = u64::from(start);
                 let blob = self.read(&key, start..start + len);
                 DeletedRows::from_blob(&blob.map_err(|error| missing(old, error))?)
             }
-            VectorPlace::Virtual(_) => {
+            VectorLocation::Virtual(_) => {
                 let what = "a Delta log names a deletion vector of an Iceberg table".to_owned();
                 return Err(Error::Internal { what }.into());
             }

@@ -6,7 +6,7 @@ use crate::cluster::{DriveSpace, HealBacklog};
 use lakeport_metadata::control::{
     ClusterInfo, ClusterMap, Drive, Node, PROTECTION, PlacementGroup, Pool, Position,
 };
-use lakeport_placement::{DrivePlace, build_groups};
+use lakeport_placement::{DriveLocation, build_groups};
 use lakeport_proto::control::{DriveRow, DriveState, NodeRow, NodeState};
 use lakeport_types::{ClusterId, DriveId, Geometry, NodeId, PlacementGroupId, PoolId, TimestampMs};
 use std::collections::BTreeMap;
@@ -173,7 +173,7 @@ impl Store {
 }
 
 fn add_groups(map: &mut ClusterMap) {
-    let locations = map.drives.values().map(|drive| DrivePlace {
+    let locations = map.drives.values().map(|drive| DriveLocation {
         drive: drive.id,
         node: drive.node,
         zone: map.zone_of(drive.node),

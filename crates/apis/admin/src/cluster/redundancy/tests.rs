@@ -3,7 +3,9 @@
 use super::*;
 use lakeport_env::{Randomness, SeededRandom};
 use lakeport_metadata::control::{ClusterInfo, Drive, IndexGroup, MetadataCopies, Node};
-use lakeport_placement::{DrivePlace, build_groups, default_geometry, metadata_copies, n_voters};
+use lakeport_placement::{
+    DriveLocation, build_groups, default_geometry, metadata_copies, n_voters,
+};
 use lakeport_proto::control::{DriveRow, DriveState, NodeRow};
 use lakeport_types::{ClusterId, IndexGroupId, PlacementGroupId, PoolId, TimestampMs};
 use uuid::Uuid;
@@ -71,13 +73,13 @@ fn store(n_nodes: usize, n_drives: u16) -> (ClusterMap, Vec<NodeId>) {
         };
         map.index_groups.insert(group.id, group);
     }
-    let locations = map.drives.values().map(|drive| DrivePlace {
+    let locations = map.drives.values().map(|drive| DriveLocation {
         drive: drive.id,
         node: drive.node,
         zone: lakeport_types::Zone::NONE,
         capacity_bytes: 1,
     });
-    let locations: Vec<DrivePlace> = locations.collect();
+    let locations: Vec<DriveLocation> = locations.collect();
     let groups = build_groups(&locations, geometry, chosen.most_per_node, 8).unwrap();
     for (id, drives) in (0..).map(PlacementGroupId).zip(groups) {
         let previous = None;

@@ -3,7 +3,7 @@
 use super::*;
 use lakeport_env::{Randomness, SeededRandom};
 use lakeport_metadata::control::{ClusterInfo, Drive, Node, Position};
-use lakeport_placement::{DrivePlace, build_groups, first_voters, n_voters};
+use lakeport_placement::{DriveLocation, build_groups, first_voters, n_voters};
 use lakeport_proto::control::{DriveRow, DriveState, NodeRow, NodeState};
 use lakeport_types::{ClusterId, Geometry, PlacementGroupId, PoolId, TimestampMs};
 use uuid::Uuid;
@@ -44,7 +44,7 @@ fn store(nodes: &[(&str, u16)], geometry: Option<Geometry>) -> (ClusterMap, Vec<
             map.drives.insert(DriveId(id), Drive::try_from(row).unwrap());
         }
     }
-    let locations: Vec<DrivePlace> = map.drives.values().map(|d| location_of(d, &map)).collect();
+    let locations: Vec<DriveLocation> = map.drives.values().map(|d| location_of(d, &map)).collect();
     let chosen = choose_geometry(&node_sizes(locations.iter().copied()), geometry).unwrap();
     let groups = build_groups(&locations, chosen.geometry, chosen.most_per_node, 4).unwrap();
     for (id, drives) in (0..).map(PlacementGroupId).zip(groups) {

@@ -77,7 +77,7 @@ pub(super) async fn erase(
     let recorded: Vec<&PurgedLocation> = [&current].into_iter().chain(&purge.previous).collect();
     let locations = purge.locations()?;
     let site =
-        Site { engine: &api.engine, bucket, place: &locations[0], owner: &warehouse.row.owner };
+        Site { engine: &api.engine, bucket, location: &locations[0], owner: &warehouse.row.owner };
     let loaded = match &purge.metadata {
         Some(file) => {
             if_readable(api.files.read(bucket, file, TableMetadata::parse_foreign).await)?
@@ -88,7 +88,7 @@ pub(super) async fn erase(
     let (folders, mut areas) = (Folders::new(&locations, table), Vec::new());
     for (recorded, location) in recorded.iter().zip(&locations) {
         let own = recorded.first_commit_order..=purge.last_commit_order;
-        let site = Site { place: location, ..site };
+        let site = Site { location, ..site };
         areas.push(Area {
             others: OtherTables::find(api, site, (purge.table, &folders), own.clone()).await?,
             borrowed: Borrowed::find(api, warehouse, site, purge.table).await?,
@@ -126,7 +126,7 @@ fn key_print(location: &Location, path: &str) -> Option<u64> {
 impl Erasure<'_> {
     async fn run(&self, file: Option<&str>, table: Option<&TableMetadata>) -> Result<u64, Error> {
         let mut named = Named {
-            current: file.and_then(|file| key_print(self.site.place, file)),
+            current: file.and_then(|file| key_print(self.site.location, file)),
             ..Named::default()
         };
         let mut n_deleted = match table {
@@ -143,7 +143,7 @@ impl Erasure<'_> {
     /// are deleted in batches along the way, and their number is returned.
     async fn collect(&self, table: &TableMetadata, named: &mut Named) -> Result<u64, Error> {
         let (site, mut n_deleted) = (self.site, 0);
-        let print = |path: &str| key_print(site.place, path);
+        let print = |path: &str| key_print(site.location, path);
         let earlier = table.metadata_log().iter();
         named.lists.extend(earlier.filter_map(|e| print(&e.file)));
         let statistics = table.statistics().iter();
@@ -156,7 +156,7 @@ impl Erasure<'_> {
                 if !print(&manifest.path).is_some_and(|print| named.manifests.insert(print)) {
                     continue;
                 }
-                let location = site.place.clone();
+                let location = site.location.clone();
                 let pick = move |entry: &Entry<'_>| key_print(&location, entry.file.path);
                 let files = if_readable(site.pick_entries(manifest, pick).await)?;
                 named.data.extend(files.unwrap_or_default());

@@ -23,7 +23,7 @@ fn write(kv: &MirroredKv, n: u8) -> Result<(), Error> {
 fn move_away(world: &World, acked: &mut u8) -> Result<(), Error> {
     let (kv, locations) = (open(world, 1)?, world.locations());
     for (location, is_wanted) in [(0, true), (1, true), (0, false), (2, true)] {
-        kv.set_place(locations[location].clone(), is_wanted)?;
+        kv.set_location(locations[location].clone(), is_wanted)?;
         kv.maintain()?;
         write(&kv, *acked)?;
         *acked += 1;
@@ -57,7 +57,7 @@ fn the_last_copy_is_never_retired() {
     let world = World::new(2, None);
     let (kv, locations) = (open(&world, 2).unwrap(), world.locations());
     for location in locations {
-        kv.set_place(location, false).unwrap();
+        kv.set_location(location, false).unwrap();
     }
     kv.maintain().unwrap();
     assert_eq!(kv.report().n_live(), 2);
@@ -69,7 +69,7 @@ fn a_copy_of_another_store_is_not_deleted() {
     drop(open(&other, 1).unwrap());
     world.disks[1].take_from(&other.disks[0]);
     let kv = open(&world, 1).unwrap();
-    kv.set_place(world.locations()[1].clone(), false).unwrap();
+    kv.set_location(world.locations()[1].clone(), false).unwrap();
     kv.maintain().unwrap();
     let state = &kv.report().copies[1].state;
     assert!(matches!(state, CopyState::Refused { .. }));

@@ -1,6 +1,6 @@
 //! In-memory drives that inject power cuts and drive failures at chosen steps.
 
-use super::super::location::{CopyPlace, Look, WitnessLocation};
+use super::super::location::{CopyLocation, Look, WitnessLocation};
 use super::super::records::read_rows;
 use super::super::records::{CopyRows, MIRROR};
 use super::super::witness::Witness;
@@ -78,10 +78,10 @@ impl World {
         disks.map(location).collect()
     }
 
-    pub(super) fn locations(&self) -> Vec<Arc<dyn CopyPlace>> {
+    pub(super) fn locations(&self) -> Vec<Arc<dyn CopyLocation>> {
         let disks = self.disks.iter();
         let location =
-            |disk: &Arc<Disk>| Arc::new(DiskLocation(disk.clone())) as Arc<dyn CopyPlace>;
+            |disk: &Arc<Disk>| Arc::new(DiskLocation(disk.clone())) as Arc<dyn CopyLocation>;
         disks.map(location).collect()
     }
 
@@ -225,7 +225,7 @@ impl WitnessLocation for DiskLocation {
     }
 }
 
-impl CopyPlace for DiskLocation {
+impl CopyLocation for DiskLocation {
     fn is_in_place(&self) -> bool {
         // A missing disk fails its operations instead.
         true

@@ -212,7 +212,8 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
         let row: EntryRow = self.change.get(what, &row_key, Reason::NoSuchEntry, &name)?;
         let current = row.facts.as_ref().map_or("", |f| &f.metadata_location);
         let is_meant = uuid.is_empty() || uuid == row.uuid;
-        let is_newest = pointer.is_empty() || pointer == current || Mutant::UnjudgedPointer.is_on();
+        let is_newest =
+            pointer.is_empty() || pointer == current || Mutant::UncheckedPointer.is_on();
         if !is_meant || !is_newest {
             let detail = format!("{what} {name} was modified concurrently");
             return Err(refuse(Reason::PointerMoved, detail));

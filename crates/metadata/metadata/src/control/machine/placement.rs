@@ -2,7 +2,7 @@ use super::change::{Applied, Area, Change, Stop, check_basis, done, refuse};
 use super::check;
 use super::drives::get_drive;
 use crate::control::keys as key;
-use crate::control::level::{CLOSED_STAND_CLOSER, NODES_REJOIN};
+use crate::control::level::{CLOSED_GROUPS_COLOCATED, NODES_REJOIN};
 use bytes::Bytes;
 use lakeport_proto::control::{
     DriveRow, DriveState, MovePosition, PlacementGroupRow, PlacementGroupState, Position, Reason,
@@ -172,7 +172,7 @@ impl Spread {
     /// How the positions of a group are spread as they are now.
     pub(super) fn of(change: &Change<'_>, group: &PlacementGroupRow) -> Result<Self, Stop> {
         if group.state() == PlacementGroupState::PlacementGroupClosed
-            && super::nodes::feature_level(change)? >= CLOSED_STAND_CLOSER
+            && super::nodes::feature_level(change)? >= CLOSED_GROUPS_COLOCATED
         {
             return Ok(Self::Closed);
         }

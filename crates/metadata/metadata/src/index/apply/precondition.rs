@@ -7,7 +7,7 @@ use lakeport_proto::index::{ObjectVersion, Precondition, Reason};
 /// `If-None-Match` fails only on an object that is there, `If-Match` on an absent one is
 /// `NO_SUCH_KEY` (S3), and everything else that does not hold is `PRECONDITION_FAILED`.
 pub(super) fn check(precondition: Option<&Precondition>, live: Option<&ObjectVersion>) -> Step<()> {
-    let Some(p) = precondition.filter(|_| !Mutant::UnjudgedPrecondition.is_on()) else {
+    let Some(p) = precondition.filter(|_| !Mutant::UncheckedPrecondition.is_on()) else {
         return Ok(());
     };
     let failed = |detail: &str| Err(Stop::refused(Reason::PreconditionFailed, detail));

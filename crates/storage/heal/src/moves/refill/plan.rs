@@ -1,6 +1,6 @@
 use super::super::steps::positions_of;
 use crate::duties::Duties;
-use lakeport_metadata::control::{ClusterMap, MOST_READ_FILLS, PlacementGroup};
+use lakeport_metadata::control::{ClusterMap, PlacementGroup, REBUILD_BY_LOCALITY};
 use lakeport_types::{DriveId, NodeId, PlacementGroupId};
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ impl Plan {
         let node_of = |drive: DriveId| map.drives.get(&drive).map(|drive| drive.node);
         let (mut workers, mut receivers) = (BTreeSet::<NodeId>::new(), BTreeSet::new());
         let mut gaps = BTreeSet::new();
-        let by_most = map.cluster.feature_level >= MOST_READ_FILLS;
+        let by_most = map.cluster.feature_level >= REBUILD_BY_LOCALITY;
         for group in map.placement_groups.values() {
             let home = |position: u8| group.positions[usize::from(position)].drive;
             let is_up = |position: &u8| !map.is_known_down(home(*position));
@@ -226,7 +226,7 @@ mod tests {
         // healthy drive does the work.
         assert_eq!(plan(&map, Tends(&[2])), [(0, 0b1)]);
         assert_eq!(plan(&map, Tends(&[11, 3, 4])), []);
-        map.cluster.feature_level = MOST_READ_FILLS;
+        map.cluster.feature_level = REBUILD_BY_LOCALITY;
         assert_eq!(plan(&map, Tends(&[3])), [(0, 0b1)]);
         assert_eq!(plan(&map, Tends(&[11, 2, 4])), []);
     }

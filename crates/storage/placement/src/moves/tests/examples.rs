@@ -96,7 +96,7 @@ fn closed_groups_stand_closer_where_drives_can_t_be_emptied_otherwise() {
             };
             world.start(begun);
             world.end_moves(|| true);
-            went.push(world.drive(begun.to).place.node.0);
+            went.push(world.drive(begun.to).location.node.0);
         };
         let stuck: usize = plan.stuck.iter().map(|stuck| stuck.positions).sum();
         went.sort_unstable();

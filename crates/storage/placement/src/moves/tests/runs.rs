@@ -40,7 +40,7 @@ impl World {
     /// What each drive should have, if nothing but its capacity counted.
     fn fair(&self) -> Vec<f64> {
         let capacity = |drive: &PoolDrive| match drive.may_take {
-            true => drive.place.capacity_bytes as f64,
+            true => drive.location.capacity_bytes as f64,
             false => 0.0,
         };
         let total: f64 = self.drives.iter().map(capacity).sum();
@@ -153,7 +153,7 @@ fn a_pool_that_grew_is_well_mixed() {
                 }
             }
         }
-        let node = |drive: usize| world.drives[drive].place.node;
+        let node = |drive: usize| world.drives[drive].location.node;
         let pairs = (0..n_drives).flat_map(|a| (0..a).map(move |b| (a, b)));
         let pairs = pairs.filter(|(a, b)| node(*a) != node(*b));
         let pairs: Vec<u32> = pairs.map(|(a, b)| common[a][b]).collect();

@@ -9,7 +9,7 @@ use delta_kernel::engine::arrow_data::ArrowEngineData;
 use delta_kernel_default_engine::DefaultEngineBuilder;
 use futures::TryStreamExt;
 use lakeport_table_read::{
-    FileRow, IcebergState, TableSnapshot, TableStore, VectorObject, VectorPlace, VirtualVector,
+    FileRow, IcebergState, TableSnapshot, TableStore, VectorLocation, VectorObject, VirtualVector,
 };
 use object_store::memory::InMemory;
 use object_store::path::Path;
@@ -96,15 +96,15 @@ async fn fetch(
     });
     if let Some(vector) = row.deletion_vector() {
         let (kind, location) = match snapshot.table.resolve_vector(&vector).unwrap() {
-            VectorPlace::Inline => ("i", vector.path_or_inline.to_owned()),
-            VectorPlace::Virtual(path) => {
+            VectorLocation::Inline => ("i", vector.path_or_inline.to_owned()),
+            VectorLocation::Virtual(path) => {
                 let vector = VirtualVector::parse(&path).unwrap();
                 let vector = lake.reader.open_vector(state, &vector).await.unwrap();
                 let location = Path::from(format!("vectors/{}", path.replace('/', "-")));
                 client.put(&location, whole(lake, &vector).await.into()).await.unwrap();
                 ("p", format!("memory:///{location}"))
             }
-            VectorPlace::Object(_) => panic!("Iceberg has no files of Delta's"),
+            VectorLocation::Object(_) => panic!("Iceberg has no files of Delta's"),
         };
         add["deletionVector"] = json!({
             "storageType": kind,

@@ -1,6 +1,6 @@
 use super::recipient::read;
 use super::story::Lake;
-use lakeport_table_read::{Error, IcebergState, StoreError, VectorPlace, VirtualVector};
+use lakeport_table_read::{Error, IcebergState, StoreError, VectorLocation, VirtualVector};
 use lakeport_types::TimestampMs;
 
 async fn refusal(lake: &Lake, state: &IcebergState) -> Error {
@@ -95,7 +95,7 @@ async fn a_vector_that_is_gone_is_not_sent() {
     let batch = files.next().await.unwrap().unwrap();
     let listed = batch.row(0).deletion_vector().unwrap();
     let resolved = snapshot.table.resolve_vector(&listed).unwrap();
-    let VectorPlace::Virtual(path) = resolved else {
+    let VectorLocation::Virtual(path) = resolved else {
         panic!("{resolved:?}");
     };
     let vector = VirtualVector::parse(&path).unwrap();
