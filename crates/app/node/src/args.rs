@@ -108,6 +108,10 @@ pub struct ServerArgs {
     #[arg(long, env = "LAKEPORT_LIFECYCLE_DAY", value_name = "DURATION", default_value = "1d",
         value_parser = |text: &str| lakeport_settings::parse::duration(text, "1s", "1d"))]
     pub(crate) lifecycle_day: Duration,
+    /// Divide the waits for garbage collection and drive moves by this factor. For testing only
+    #[arg(long, env = "LAKEPORT_TIMER_SPEEDUP", value_name = "FACTOR", default_value_t = 1, hide = true,
+        value_parser = clap::value_parser!(u32).range(1..=10))]
+    pub(crate) timer_speedup: u32,
     /// Make one round of a background job panic for each time that it is named. For testing only
     #[arg(
         long,

@@ -512,7 +512,7 @@ fn duties(setup: &Setup<'_>, store: &Store) -> Arc<dyn Duties> {
 
 fn healer(setup: &Setup<'_>, store: &Store, engine: &Engine, duties: Arc<dyn Duties>) -> Healer {
     Healer::new(
-        lakeport_heal::Settings::default(),
+        lakeport_heal::Settings::default().sped_up(setup.args.timer_speedup),
         engine.clone(),
         store.node.client(),
         Arc::clone(setup.clock),

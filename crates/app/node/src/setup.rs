@@ -85,6 +85,7 @@ impl Setup<'_> {
         });
         settings.kept_log.entries = self.args.raft_log_entries;
         settings.kept_log.entries_min = self.args.raft_log_entries / 10;
+        settings.renew_interval /= self.args.timer_speedup;
         settings.accept_log_loss = self.args.accept_log_loss;
         settings.api_address = endpoint.to_owned();
         settings.feature_level = FEATURE_LEVEL;

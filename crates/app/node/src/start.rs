@@ -286,6 +286,11 @@ fn watch_peers(setup: &Setup<'_>, store: &Store) -> JobSet {
 }
 
 fn runner(args: &ServerArgs) -> Runner {
+    if args.timer_speedup > 1 {
+        tracing::warn!(
+            "LAKEPORT_TIMER_SPEEDUP is set: deleted objects are freed before their grace ends"
+        );
+    }
     if !args.panic_jobs.is_empty() {
         tracing::warn!(jobs = ?args.panic_jobs, "LAKEPORT_PANIC_JOBS is set: background jobs will panic");
     }

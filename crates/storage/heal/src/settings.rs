@@ -14,6 +14,11 @@ pub struct Settings {
     pub backlog_again: Duration,
     /// The pause between searches for shards that moves have left behind.
     pub leftovers_every: Duration,
+    /// A new leader waits this long before it plans moves, because the last proposals of its
+    /// predecessor may still arrive.
+    pub plan_after: Duration,
+    /// Divides the grace period of garbage. It is 1 except in tests.
+    pub grace_divisor: u32,
 }
 
 impl Default for Settings {
@@ -23,6 +28,21 @@ impl Default for Settings {
             backlog_every: Duration::from_secs(10),
             backlog_again: Duration::from_secs(60),
             leftovers_every: Duration::from_secs(60),
+            plan_after: Duration::from_secs(60),
+            grace_divisor: 1,
+        }
+    }
+}
+
+impl Settings {
+    /// Shortens the waits for garbage collection and moves by `factor`, for tests.
+    pub fn sped_up(self, factor: u32) -> Self {
+        Self {
+            garbage_every: self.garbage_every / factor,
+            leftovers_every: self.leftovers_every / factor,
+            plan_after: self.plan_after / factor,
+            grace_divisor: self.grace_divisor * factor,
+            ..self
         }
     }
 }

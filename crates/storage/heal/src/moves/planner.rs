@@ -20,9 +20,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const PLAN_EVERY: Duration = Duration::from_secs(5);
-/// A new leader waits this long before it plans, because the last proposals of its predecessor may
-/// still arrive.
-const LED_FOR: Duration = Duration::from_secs(60);
 /// The most positions that move to one drive at a time, which is usually all that it gets. They are
 /// filled a few at a time, and share the wait for the fence, which takes half a minute.
 const MOVING_TO_A_DRIVE: usize = 64;
@@ -60,7 +57,7 @@ impl Shared {
                     (led_since, idle, missing_since) = (None, None, None);
                     return Ok(());
                 }
-                if led_since.get_or_insert_with(Instant::now).elapsed() < LED_FOR {
+                if led_since.get_or_insert_with(Instant::now).elapsed() < self.settings.plan_after {
                     return Ok(());
                 }
                 let (view, map) = self.control(Freshness::Linearizable).await?;
