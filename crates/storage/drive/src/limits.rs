@@ -11,8 +11,9 @@ pub(crate) const MAX_EXTENT_BLOCKS: usize = MAX_EXTENT_BYTES / BLOCK;
 /// bounded whatever the caller asks for.
 pub const MAX_READ_BLOCKS: u32 = 64;
 
-/// Longest shard: the largest body of one write (5 GiB), all of it in one data shard.
-pub const MAX_SHARD_BYTES: u64 = 5 << 30;
+/// Longest shard: the largest body of one write (5 GiB) and its encryption tags (1.25 MiB), all in
+/// one data shard.
+pub const MAX_SHARD_BYTES: u64 = (5 << 30) + (2 << 20);
 
 /// Longest trailer. The largest write has 5 GiB / 64 KiB = 81,920 data blocks, at worst as many
 /// parity blocks again (m = k), and 32 bytes for each: 5 MiB.

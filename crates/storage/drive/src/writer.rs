@@ -140,7 +140,7 @@ impl ShardWriter {
         } else if hashes.len() != data.len().div_ceil(BLOCK) {
             "an append has one hash for each block of 64 KiB"
         } else if self.len + data.len() as u64 > MAX_SHARD_BYTES {
-            "a shard has at most 5 GiB"
+            "a shard has at most 5 GiB and 2 MiB"
         } else {
             return Ok(());
         };

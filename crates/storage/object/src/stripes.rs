@@ -5,6 +5,7 @@ use crate::error::Error;
 use crate::limits::MAX_PUT_BYTES;
 use lakeport_checksum::{BLOCK, Hash};
 use lakeport_erasure::Layout;
+use lakeport_metadata::index::limits::stored_size;
 use lakeport_proto::index;
 use lakeport_types::{Geometry, PlacementGroupId, ShardId, WriteId};
 
@@ -31,7 +32,8 @@ impl Stripes {
         let geometry =
             Geometry::new(u8::try_from(record.data).ok()?, u8::try_from(record.parity).ok()?)?;
         let layout = Layout::new(geometry, record.cell_bytes, record.size).ok()?;
-        if record.size > MAX_PUT_BYTES {
+        // The size is that of the stored bytes, which encryption lengthens.
+        if record.size > stored_size(MAX_PUT_BYTES, true) {
             return None;
         }
         Some(Self {
@@ -83,4 +85,25 @@ pub(crate) fn all_block_bytes(geometry: Geometry, size: u64) -> usize {
 /// Bits of all shards of a geometry.
 pub(crate) fn all_bits(geometry: Geometry) -> u32 {
     (1u32 << geometry.width()) - 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_record_of_the_largest_encrypted_body_is_valid() {
+        let record = |size| index::Striped {
+            write_id: vec![1; WriteId::ENCODED_LEN].into(),
+            data: 4,
+            parity: 2,
+            cell_bytes: 1 << 20,
+            size,
+            roots_hash: vec![0; size_of::<Hash>()].into(),
+            ..index::Striped::default()
+        };
+        let largest = stored_size(MAX_PUT_BYTES, true);
+        assert!(Stripes::parse(&record(largest)).is_ok());
+        assert!(Stripes::parse(&record(largest + 1)).is_err());
+    }
 }
