@@ -9,10 +9,7 @@ pub const INLINE_MAX: usize = 16 * 1024;
 /// Largest body of one PUT or part (S3).
 pub const MAX_PUT_BYTES: u64 = 5 * 1024 * 1024 * 1024;
 
-/// Largest object, made of parts (S3).
-pub const MAX_OBJECT_BYTES: u64 = 5 * 1024 * 1024 * 1024 * 1024;
-
-/// Highest part number (S3).
+/// Highest part number (S3). With [`MAX_PUT_BYTES`] it is the only bound on the size of an object.
 pub const MAX_PARTS: u32 = 10_000;
 
 /// Smallest part but the last (S3).
