@@ -8,7 +8,7 @@ use crate::args::ServerArgs;
 use clap::Args;
 use futures::future::BoxFuture;
 use lakeport_console::{Console, ConsoleSettings};
-use lakeport_env::Randomness;
+use lakeport_env::{Backoff, Randomness, retry};
 use lakeport_gateway::{
     BucketHosts, Dispatch, Listener, ListenerSettings, Shutdown, TlsReloader, request_host,
 };
@@ -197,15 +197,6 @@ pub(crate) async fn bind_before_consoles<T>(
     let Ok(_request) = requested else {
         return Err(error);
     };
-    let released = async {
-        loop {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-            match bind() {
-                Err(error) if is_taken(&error) => {}
-                other => return other,
-            }
-        }
-    };
-    let released = tokio::time::timeout(RELEASE_TIME, released).await;
-    released.unwrap_or(Err(error))
+    let backoff = Backoff::constant(Duration::from_millis(20)).within(RELEASE_TIME);
+    retry(backoff, || std::future::ready(bind()), is_taken).await
 }

@@ -4,6 +4,7 @@
 //! thread has completed, as the kernel counts them, so long work on a slow drive is not mistaken for a hang. Without
 //! `/proc` the limits are plain timeouts.
 
+use crate::Backoff;
 use parking_lot::Mutex;
 use std::fs::File;
 use std::io;
@@ -139,8 +140,9 @@ fn is_backing_off(path: &Path) -> bool {
     abandoned.retain(|call| call.thread.strong_count() > 0);
     let here =
         abandoned.iter().filter(|call| call.path.starts_with(path) || path.starts_with(&call.path));
+    let backoff = Backoff::doubling(STALL_LIMIT, Duration::MAX);
     let mut pauses = here.zip(0..);
-    pauses.any(|(call, n)| call.at.elapsed() < STALL_LIMIT.saturating_mul(2u32.saturating_pow(n)))
+    pauses.any(|(call, n)| call.at.elapsed() < backoff.pause(n))
 }
 
 fn hung(path: &Path) -> io::Error {

@@ -4,6 +4,7 @@ use crate::job::{Entry, Failure, Job, Round, catch_panic};
 use crate::status::{History, Status};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use lakeport_env::Backoff;
 use parking_lot::Mutex;
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -11,9 +12,8 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-/// The pause before a restart doubles from the first to the second.
-const BACKOFF_MIN: Duration = Duration::from_millis(500);
-const BACKOFF_MAX: Duration = Duration::from_mins(1);
+/// The pause before a restart.
+const RESTARTS: Backoff = Backoff::doubling(Duration::from_millis(500), Duration::from_mins(1));
 /// After a run of this length the pause starts over. Most jobs have had several rounds by then.
 const STABLE_AFTER: Duration = Duration::from_mins(10);
 
@@ -167,7 +167,7 @@ impl Drop for JobSet {
 }
 
 async fn restart_on_end(entry: Arc<Entry>, may_finish: bool, mut start: Start) {
-    let mut backoff = BACKOFF_MIN;
+    let mut n_crashes = 0u32;
     loop {
         let started = Instant::now();
         let cause = match catch_panic(async { start(Job(Arc::clone(&entry))).await }).await {
@@ -176,13 +176,13 @@ async fn restart_on_end(entry: Arc<Entry>, may_finish: bool, mut start: Start) {
             Err(panic) => panic,
         };
         if started.elapsed() >= STABLE_AFTER {
-            backoff = BACKOFF_MIN;
+            n_crashes = 0;
         }
         entry.history.lock().record_crash();
-        let job = entry.name.as_str();
-        tracing::error!(job, cause, pause = ?backoff, "a background job crashed; restarting it");
-        sleep(backoff).await;
-        backoff = (backoff * 2).min(BACKOFF_MAX);
+        let (job, pause) = (entry.name.as_str(), RESTARTS.pause(n_crashes));
+        tracing::error!(job, cause, ?pause, "a background job crashed; restarting it");
+        sleep(pause).await;
+        n_crashes += 1;
         entry.history.lock().restarts += 1;
     }
 }

@@ -5,6 +5,7 @@
 //!
 //! **Invariant:** names no component, opens nothing, keeps no state.
 
+mod causes;
 mod class;
 mod duration;
 mod geometry;
@@ -16,6 +17,7 @@ mod time;
 mod write_id;
 mod zone;
 
+pub use causes::{causes, error_chain, root_cause};
 pub use class::{ErrorClass, HasClass};
 pub use duration::{ParseDurationError, parse_duration};
 pub use geometry::{BLOCK_BYTES, Geometry};

@@ -6,6 +6,7 @@ use crate::rows::short;
 use crate::wire::{Action, Bucket, BucketRef, Item, Probe, Response, Scan};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
+use lakeport_env::Backoff;
 use lakeport_metadata::control::{self, ControlView};
 use lakeport_metadata::index::limits::MAX_FOUND_VERSIONS;
 use lakeport_metadata::ranges::RangeMap;
@@ -20,8 +21,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// For a moment of a move, no group answers for a range.
-const MOVE_PAUSE: Duration = Duration::from_millis(200);
-const MOVE_ATTEMPTS: usize = 50;
+const MOVE_RETRIES: Backoff = Backoff::constant(Duration::from_millis(200)).attempts(50);
 /// Versions that one request reads or writes at once. Their commits share flushes.
 pub(crate) const ITEMS_AT_ONCE: usize = 32;
 /// The progress of a site's own lifecycle job.
@@ -140,7 +140,8 @@ impl Replication {
     pub(crate) async fn scan(&self, scan: &Scan) -> Result<Response> {
         let from = VersionName::decode(scan.cursor.clone())
             .map_err(|_| Error::invalid("the cursor is not valid"))?;
-        for _ in 0..MOVE_ATTEMPTS {
+        let mut retries = MOVE_RETRIES.start();
+        loop {
             let Some(map) = self.ranges(&scan.bucket).await? else {
                 return Ok(Response::default());
             };
@@ -169,9 +170,10 @@ impl Replication {
                     ..Response::default()
                 });
             }
-            tokio::time::sleep(MOVE_PAUSE).await;
+            if !retries.wait().await {
+                return Err(moving(&scan.bucket));
+            }
         }
-        Err(moving(&scan.bucket))
     }
 
     /// The records of versions, also of those that only the change log retains.
@@ -196,7 +198,8 @@ impl Replication {
         found: &mut [FoundVersion],
     ) -> Result<()> {
         let bucket = &items[wanted[0]].bucket;
-        for _ in 0..MOVE_ATTEMPTS {
+        let mut retries = MOVE_RETRIES.start();
+        loop {
             let Some(map) = self.ranges(bucket).await? else {
                 return Ok(());
             };
@@ -232,9 +235,10 @@ impl Replication {
             if wanted.is_empty() {
                 return Ok(());
             }
-            tokio::time::sleep(MOVE_PAUSE).await;
+            if !retries.wait().await {
+                return Err(moving(bucket));
+            }
         }
-        Err(moving(bucket))
     }
 
     /// Completes an item that has its stored record. No byte is read until a body is polled.

@@ -3,6 +3,7 @@
 use crate::healer::Shared;
 use crate::job::{JobKind, Trigger, state_of};
 use crate::pass::{Pass, Scope};
+use lakeport_env::Backoff;
 use lakeport_jobs::{Failure, Job as Task};
 use lakeport_object::{Finding, HealNote};
 use std::sync::Arc;
@@ -69,20 +70,21 @@ impl Shared {
         task.allow_long_rounds();
         self.settle_buckets().await;
         self.tell_epochs().await;
-        let mut pause = self.settings.backlog_every;
+        let backoff = Backoff::doubling(self.settings.backlog_every, self.settings.backlog_again);
+        let mut n_incomplete = 0;
         loop {
             let due = self.backlog_due.notified();
-            if tokio::time::timeout(pause, due).await.is_ok() {
+            if tokio::time::timeout(backoff.pause(n_incomplete), due).await.is_ok() {
                 // Give all nodes time to see that the drive is back.
                 tokio::time::sleep(SETTLE).await;
                 self.tell_epochs().await;
             }
-            task.round(self.backlog_round(&mut pause)).await;
+            task.round(self.backlog_round(&mut n_incomplete)).await;
         }
     }
 
-    /// Sets the pause before the next round, which grows while shards are left.
-    async fn backlog_round(&self, pause: &mut Duration) -> Result<(), Failure> {
+    /// Counts the consecutive rounds that have left shards, which lengthen the pause.
+    async fn backlog_round(&self, n_incomplete: &mut u32) -> Result<(), Failure> {
         // This runs every round, because an operation is left to its initiator until it is stale.
         self.settle_buckets().await;
         let map = self.map().await?;
@@ -97,10 +99,7 @@ impl Shared {
         let found = job.view();
         job.end(state_of(&passed), self.clock.wall());
         let is_left = found.as_ref().is_some_and(|view| view.shards_left > 0);
-        *pause = match passed.is_ok() && !is_left {
-            true => self.settings.backlog_every,
-            false => (*pause * 2).min(self.settings.backlog_again),
-        };
+        *n_incomplete = if passed.is_ok() && !is_left { 0 } else { *n_incomplete + 1 };
         if let Some(view) = found {
             tracing::info!(
                 writes = view.writes,

@@ -1,7 +1,7 @@
+use lakeport_env::{Backoff, retry};
 use lakeport_object::Error;
 use lakeport_types::HasClass;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// How long part of the metadata may be unavailable before a job that takes hours is aborted. It is
 /// longer than a restart of one node or of the whole cluster.
@@ -14,22 +14,21 @@ pub(crate) async fn with_retries<T, F>(ask: impl Fn() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let until = Instant::now() + RETRY_TIME_MAX;
-    loop {
-        match ask().await {
-            Err(error) if error.class().is_retryable() && Instant::now() < until => {
-                tracing::info!(%error, "request failed; retrying");
-                tokio::time::sleep(RETRY_DELAY).await;
-            }
-            answer => return answer,
+    let is_retryable = |error: &Error| {
+        let is_retryable = error.class().is_retryable();
+        if is_retryable {
+            tracing::info!(%error, "request failed; retrying");
         }
-    }
+        is_retryable
+    };
+    retry(Backoff::constant(RETRY_DELAY).within(RETRY_TIME_MAX), ask, is_retryable).await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::cell::Cell;
+    use tokio::time::Instant;
 
     #[tokio::test(start_paused = true)]
     async fn retries_outlast_an_election() {

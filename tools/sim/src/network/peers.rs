@@ -6,6 +6,7 @@ use crate::world::World;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use lakeport_cluster::{Calls, PeerService};
+use lakeport_env::Backoff;
 use lakeport_rpc::{Caller, Error, Frame, Frames, Lane, Refusal, Service};
 use lakeport_types::NodeId;
 use parking_lot::Mutex;
@@ -22,8 +23,8 @@ use turmoil::net::UdpSocket;
 /// The largest datagram: a snapshot of all that a run writes is far smaller.
 const DATAGRAM_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// A connection sends again what was lost: the first time after this, then after twice as long.
-const RESENT_AFTER: Duration = Duration::from_millis(200);
+/// A connection sends again what was lost: each time after twice as long.
+const RESENDS: Backoff = Backoff::doubling(Duration::from_millis(200), Duration::MAX);
 
 /// A connection that carries a snapshot and brings nothing for so long is given up.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(5);
@@ -100,10 +101,9 @@ impl SimulatedPeers {
     async fn send_to(&self, to: NodeId, call: u64, message: Message) {
         let bytes = Datagram { call, message }.encode();
         assert!(bytes.len() <= DATAGRAM_BYTES_MAX, "a datagram is too large");
-        let mut resent_after = RESENT_AFTER;
+        let mut resends = RESENDS.start();
         while self.is_lost() {
-            tokio::time::sleep(resent_after).await;
-            resent_after *= 2;
+            resends.wait().await;
         }
         let hash = blake3::hash(&bytes).to_hex();
         let me = self.machine.node;

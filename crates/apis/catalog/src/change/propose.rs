@@ -3,6 +3,7 @@
 use super::refusal::refused;
 use crate::api::{CatalogApi, Warehouse};
 use crate::error::{Error, Kind, UNKNOWN};
+use lakeport_env::Backoff;
 use lakeport_metadata::control::{ControlView, ReadError};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::control::entry_change::Change;
@@ -12,7 +13,6 @@ use lakeport_proto::control::{
 };
 use lakeport_types::{ErrorClass, HasClass};
 use std::time::Duration;
-use tokio::time::Instant;
 use uuid::Uuid;
 
 /// How long an unknown outcome is retried. This outlasts an election and stays well below the
@@ -40,7 +40,7 @@ impl CatalogApi {
     pub(super) async fn propose(&self, warehouse: &Warehouse, command: ChangeEntries) -> Proposed {
         let metadata = self.gateway.metadata();
         let propose = || metadata.propose_control(command::Kind::ChangeEntries(command.clone()));
-        let started = Instant::now();
+        let mut retries = Backoff::constant(SETTLE_EVERY).within(SETTLE_TIME_MAX).start();
         let mut is_unknown = false;
         loop {
             match (propose().await, is_unknown) {
@@ -64,11 +64,10 @@ impl CatalogApi {
                 }
                 (Err(error), _) => {
                     is_unknown = true;
-                    if !is_retryable(&error) || started.elapsed() > SETTLE_TIME_MAX {
+                    if !is_retryable(&error) || !retries.wait().await {
                         tracing::warn!(%error, "the outcome of a change is unknown");
                         return unknown();
                     }
-                    tokio::time::sleep(SETTLE_EVERY).await;
                 }
             }
         }

@@ -8,7 +8,7 @@ use crate::alias_file::Alias;
 use crate::api::json_body;
 use crate::store::{Ask, Service, Store, Trust, encode, harmless};
 use bytes::Bytes;
-use lakeport_env::{Randomness, SystemRandom};
+use lakeport_env::{Backoff, Randomness, Retries, SystemRandom};
 use percent_encoding::percent_decode_str;
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
@@ -28,8 +28,7 @@ const UNDROP_UNTIL: &str = "lakeport-undrop-until";
 const UNIT_SEPARATOR: &str = "\u{1f}";
 /// How often a change is sent until it is known what came of it: an election takes a few seconds.
 const SENT_MAX: u32 = 8;
-/// Between two tries.
-const PAUSE: Duration = Duration::from_secs(1);
+const RESENDS: Backoff = Backoff::constant(Duration::from_secs(1)).attempts(SENT_MAX);
 
 /// The Iceberg catalog of one store.
 pub(crate) struct Catalog {
@@ -85,7 +84,7 @@ impl Catalog {
         body: &impl Serialize,
     ) -> Result<Value, ClientError> {
         let change = (method, Bytes::from(json_body(body)?));
-        self.repeat(change, path, query, self.new_uuid(), Tries::default()).await
+        self.repeat(change, path, query, self.new_uuid(), Tries::new(false)).await
     }
 
     /// As [`Self::change`], for what may take longer than the store lets a client wait. Then it goes on, and this is the
@@ -97,9 +96,8 @@ impl Catalog {
         path: &[&str],
         query: &[(&str, &str)],
     ) -> Result<Value, ClientError> {
-        let tries = Tries { are_short: true, ..Tries::default() };
         let change = (method, Bytes::from(json_body(&())?));
-        self.repeat(change, path, query, key, tries).await
+        self.repeat(change, path, query, key, Tries::new(true)).await
     }
 
     async fn repeat(
@@ -113,11 +111,11 @@ impl Catalog {
         let key = key.to_string();
         loop {
             let sent = self.send(method.clone(), path, query, Some(&key), body.clone());
-            match sent.await {
+            let pause = match sent.await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => tries.failed(error)?,
-            }
-            tokio::time::sleep(PAUSE).await;
+            };
+            tokio::time::sleep(pause).await;
         }
     }
 
@@ -201,9 +199,8 @@ impl Catalog {
 }
 
 /// What is known of a change after some tries that failed.
-#[derive(Default)]
 struct Tries {
-    n_failed: u32,
+    retries: Retries,
     /// An earlier try that may have been executed.
     unknown: Option<ClientError>,
     /// Whether a try that takes too long is the last one.
@@ -211,12 +208,16 @@ struct Tries {
 }
 
 impl Tries {
-    /// Takes in one more failure.
+    fn new(are_short: bool) -> Self {
+        Self { retries: RESENDS.start(), unknown: None, are_short }
+    }
+
+    /// Counts one more failure, and returns the pause before the next try.
     ///
     /// # Errors
     /// The error to report, if another try would not help.
-    fn failed(&mut self, error: ClientError) -> Result<(), ClientError> {
-        self.n_failed += 1;
+    fn failed(&mut self, error: ClientError) -> Result<Duration, ClientError> {
+        let pause = self.retries.next_pause();
         if self.are_short && matches!(error, ClientError::Refused { status: 504, .. }) {
             return Err(error);
         }
@@ -233,11 +234,11 @@ impl Tries {
             Some(earlier) if !is_unknown(&error) => earlier,
             _ => error,
         };
-        if self.n_failed == SENT_MAX {
+        let Some(pause) = pause else {
             return Err(error);
-        }
+        };
         self.unknown = Some(error).filter(is_unknown);
-        Ok(())
+        Ok(pause)
     }
 }
 
@@ -306,14 +307,14 @@ mod tests {
         };
         // The exit code, and how many tries it took.
         let check_with = |are_short, failures: Vec<ClientError>, expected| {
-            let mut tries = Tries { are_short, ..Tries::default() };
+            let mut tries = Tries::new(are_short);
             let mut failures = failures.into_iter();
             let last = loop {
                 if let Err(error) = tries.failed(failures.next().unwrap_or_else(gone)) {
                     break error.exit_code();
                 }
             };
-            assert_eq!((last, tries.n_failed), expected);
+            assert_eq!((last, tries.retries.n_failed()), expected);
         };
         let check = |failures, expected| check_with(false, failures, expected);
         check(vec![gone()], (3, 1));

@@ -9,7 +9,8 @@ use crate::store::{Ask, Service, Store, chain, encode_path, harmless};
 use async_trait::async_trait;
 use bytes::Bytes;
 use http_body_util::BodyExt;
-use lakeport_env::{Randomness, SystemRandom};
+use lakeport_env::{Backoff, Randomness, SystemRandom};
+use lakeport_types::error_chain;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
@@ -26,10 +27,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// How often a request is sent.
-const SENT_MAX: u32 = 10;
-/// Between two tries: ten of them outlast the restart of a node.
-const PAUSE: Duration = Duration::from_secs(3);
+/// These attempts outlast the restart of a node.
+const RESENDS: Backoff = Backoff::constant(Duration::from_secs(3)).attempts(10);
 
 /// A store, and the encryption headers of new objects.
 #[derive(Clone)]
@@ -76,7 +75,7 @@ impl Transport {
     pub(super) async fn send(&self, request: &Request) -> Result<Response, ClientError> {
         let id = Uuid::from_bytes(SystemRandom.uuid_bytes()).to_string();
         let (path, headers) = (encode_path(&request.path), [("amz-sdk-invocation-id", id)]);
-        let mut n_sent = 0;
+        let mut retries = RESENDS.start();
         loop {
             let ask = Ask {
                 method: &request.method,
@@ -87,7 +86,6 @@ impl Transport {
                 is_repeatable: true,
                 body: request.body.clone(),
             };
-            n_sent += 1;
             let error = match self.0.send_with(ask, request.headers.clone()).await {
                 Ok(response) if response.status().is_success() => return Ok(response),
                 Ok(response) => {
@@ -97,10 +95,9 @@ impl Transport {
                 }
                 Err(error) => error,
             };
-            if error.exit_code() != 3 || n_sent == SENT_MAX {
+            if error.exit_code() != 3 || !retries.wait().await {
                 return Err(error);
             }
-            tokio::time::sleep(PAUSE).await;
         }
     }
 
@@ -148,8 +145,7 @@ fn carry(error: ClientError) -> HttpError {
 
 /// Takes the transport's error out of one of `object_store`.
 pub(super) fn failure_in(error: &object_store::Error) -> Option<ClientError> {
-    let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
-    let failure = causes.find_map(|cause| cause.downcast_ref::<Failure>())?;
+    let failure = error_chain(error).find_map(|cause| cause.downcast_ref::<Failure>())?;
     failure.0.lock().take()
 }
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use lakeport_backup::{Changes, Probe, Recipient, Repository, Summary, Writer};
 use lakeport_cluster::{ExportReader, GroupExport};
+use lakeport_env::{Backoff, retry};
 use lakeport_metadata::Plane;
 use lakeport_metadata::control::{ClusterMap, ControlView, IndexGroup};
 use lakeport_metadata::index::IndexMachine;
@@ -27,7 +28,7 @@ const QUIET_ATTEMPTS: u32 = 5;
 const ATTEMPTS: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(50);
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-const CALL_ATTEMPTS: u32 = 3;
+const CALL_RETRIES: Backoff = Backoff::constant(Duration::from_secs(1)).attempts(3);
 
 /// A backup in progress.
 pub(super) struct Job<'a> {
@@ -232,13 +233,7 @@ impl<'a> Job<'a> {
     }
 
     async fn insist(&self, node: NodeId, request: Request, body: Bytes) -> Result<Bytes> {
-        for _ in 1..CALL_ATTEMPTS {
-            if let Ok(answer) = self.ask(node, request, body.clone()).await {
-                return Ok(answer);
-            }
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
-        self.ask(node, request, body).await
+        retry(CALL_RETRIES, || self.ask(node, request, body.clone()), |_| true).await
     }
 
     async fn ask(&self, node: NodeId, request: Request, body: Bytes) -> Result<Bytes> {

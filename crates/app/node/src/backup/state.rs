@@ -4,6 +4,7 @@ use super::Backups;
 use lakeport_admin::AdminError;
 use lakeport_backup::restore::latest_restore;
 use lakeport_backup::{BackupId, Location};
+use lakeport_env::Backoff;
 use lakeport_metadata::control::{ControlView, basis_absent, basis_revision};
 use lakeport_proto::control::{NodeState, PutSealedSecret, Reason, command, outcome};
 use lakeport_types::{ErrorClass, NodeId};
@@ -12,8 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Attempts to replace a row that others change too, or that is being resealed.
-const ATTEMPTS: u32 = 20;
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRIES: Backoff = Backoff::constant(Duration::from_millis(100)).attempts(20);
 
 /// A value in control state.
 pub(super) trait Stored: Default + Serialize + DeserializeOwned + Send {
@@ -110,8 +110,8 @@ impl Backups {
         &self,
         change: impl Fn(&ControlView) -> Result<T, AdminError>,
     ) -> Result<(), AdminError> {
-        let mut detail = String::new();
-        for _ in 0..ATTEMPTS {
+        let mut retries = RETRIES.start();
+        loop {
             let view = self.view().await?;
             let plain = serde_json::to_vec(&change(&view)?);
             let plain = plain.map_err(|error| internal(error.to_string()))?;
@@ -126,13 +126,11 @@ impl Backups {
                 return Ok(());
             };
             let is_race = matches!(refused.reason(), Reason::StaleRevision | Reason::AlreadyExists);
-            detail = refused.detail;
-            if !is_race {
-                break;
+            if !is_race || !retries.wait().await {
+                let class = ErrorClass::PreconditionFailed;
+                return Err(AdminError::new(class, "Conflict", refused.detail));
             }
-            tokio::time::sleep(PAUSE).await;
         }
-        Err(AdminError::new(ErrorClass::PreconditionFailed, "Conflict", detail))
     }
 }
 

@@ -20,6 +20,7 @@ use super::neighbours::{ASK_TIMEOUT, ProbeResult, is_other};
 use super::node_list::Others;
 use anyhow::{Context, Result, bail};
 use futures::future::join_all;
+use lakeport_env::Backoff;
 use lakeport_metadata::control::{FEATURE_LEVEL, PROTECTION};
 use lakeport_types::{ClusterId, DriveId};
 use std::collections::BTreeSet;
@@ -34,9 +35,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(300);
 /// A command to the control plane, and an election.
 pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
-/// Pause before a bootstrap that was broken off is begun again, at first and at most: each formats the drives of all nodes.
-const BOOTSTRAP_RETRY_AFTER: Duration = Duration::from_secs(2);
-const BOOTSTRAP_RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
+/// The pause before an interrupted bootstrap is repeated. Each formats the drives of all nodes.
+const BOOTSTRAP_RETRIES: Backoff =
+    Backoff::doubling(Duration::from_secs(2), Duration::from_secs(60));
 /// Orders that may wait: there is one bootstrap node.
 const ORDERS: usize = 4;
 
@@ -117,7 +118,7 @@ impl Forming<'_> {
         };
         let mut offer = self.offer(status, layouts)?;
         formed.announce(offer.clone());
-        let (mut logged, mut pause) = (None, BOOTSTRAP_RETRY_AFTER);
+        let (mut logged, mut retries) = (None, BOOTSTRAP_RETRIES.start());
         let mut look = tokio::time::interval(LOOK_EVERY);
         look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -144,8 +145,7 @@ impl Forming<'_> {
                         if self.initialize(layouts, &others).await? {
                             return Ok(formed);
                         }
-                        tokio::time::sleep(pause).await;
-                        pause = (pause * 2).min(BOOTSTRAP_RETRY_AFTER_MAX);
+                        retries.wait().await;
                     }
                     if waiting != logged {
                         match &waiting {

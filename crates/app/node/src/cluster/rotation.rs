@@ -6,6 +6,7 @@ use super::{AUTHORITY, authority_name};
 use async_trait::async_trait;
 use bytes::Bytes;
 use lakeport_admin::{AdminError, AuthorityRotation};
+use lakeport_env::Backoff;
 use lakeport_metadata::control::{ControlView, basis_absent, basis_revision};
 use lakeport_metadata::{Freshness, MetadataClient};
 use lakeport_proto::control::{
@@ -15,7 +16,6 @@ use lakeport_rpc::{Authority, Frame, Lane};
 use lakeport_types::{ErrorClass, NodeId};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// How long all nodes together may take for one step: each looks every second.
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -126,7 +126,7 @@ impl Rotation {
         &self,
         is_ready: &(dyn Fn(&[String]) -> bool + Send + Sync),
     ) -> Result<(), AdminError> {
-        let deadline = Instant::now() + STEP_TIMEOUT;
+        let mut retries = Backoff::constant(PAUSE).within(STEP_TIMEOUT).start();
         loop {
             let mut waits_for = None;
             for node in self.nodes().await? {
@@ -137,7 +137,7 @@ impl Rotation {
             }
             match waits_for {
                 None => return Ok(()),
-                Some(node) if Instant::now() > deadline => {
+                Some(node) if !retries.wait().await => {
                     let what = format!(
                         "node {node} has not picked up the new certificate authority: it is down or behind"
                     );
@@ -145,7 +145,7 @@ impl Rotation {
                         "start or remove the node, then run the command again to resume the rotation",
                     ));
                 }
-                Some(_) => tokio::time::sleep(PAUSE).await,
+                Some(_) => {}
             }
         }
     }

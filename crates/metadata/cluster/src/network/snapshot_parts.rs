@@ -10,11 +10,11 @@ use crate::state::{Received, SnapshotData};
 use crate::types::{SnapshotMeta, TypeConfig, Vote};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
+use lakeport_env::Backoff;
 use lakeport_rpc::{Frame, Frames, Lane, Refusal};
 use lakeport_types::NodeId;
 use openraft::type_config::alias::SnapshotOf;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// The method that takes a part. Called without a stream it does nothing, which tells that it exists.
 pub(super) const METHOD: &str = "snapshot_part";
@@ -27,7 +27,7 @@ const ACK: [u8; 4] = *b"LKMK";
 const PART_BYTES: usize = 2 * 1024 * 1024;
 /// Enough for a link of 0.3 Mbit/s.
 const PART_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
+const RESENDS: Backoff = Backoff::doubling(Duration::from_millis(250), Duration::from_secs(2));
 
 const STORED: u8 = 0;
 const INSTALLED: u8 = 1;
@@ -101,7 +101,7 @@ async fn send_part(
     part: &[Bytes],
     stall_timeout: Duration,
 ) -> Result<Frame, String> {
-    let (began, mut pause) = (Instant::now(), RETRY_PAUSE);
+    let mut retries = RESENDS.within(stall_timeout).start();
     loop {
         let mut frames =
             vec![Frame { head: head.clone(), body: encode_part(first, part.len() as u64).into() }];
@@ -117,15 +117,14 @@ async fn send_part(
             Err(error @ lakeport_rpc::Error::Refused { .. }) => return Err(error.to_string()),
             Err(error) => error.to_string(),
         };
-        if began.elapsed() >= stall_timeout {
+        let Some(pause) = retries.next_pause() else {
             return Err(error);
-        }
-        if pause == RETRY_PAUSE {
+        };
+        if retries.n_failed() == 1 {
             metrics::counter!("lakeport_raft_snapshot_interruptions_total").increment(1);
             tracing::info!(%to, frame = first, %error, "snapshot transfer interrupted; will resume");
         }
         tokio::time::sleep(pause).await;
-        pause = (2 * pause).min(8 * RETRY_PAUSE);
     }
 }
 

@@ -9,6 +9,7 @@ use crate::log::GroupLog;
 use crate::settings::Settings;
 use crate::state::GroupState;
 use crate::types::{Entry, LeaderId, LogId, Membership, Payload, PeerNode};
+use lakeport_env::{Backoff, retry};
 use lakeport_kv::{Durability, Kv};
 use lakeport_metadata::{Freshness, MetadataClient, MetadataError, Plane};
 use lakeport_proto::control::{
@@ -19,11 +20,17 @@ use lakeport_settings::FEATURE_LEVEL_HOLD;
 use lakeport_types::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The pause between attempts at a step that must eventually succeed.
-pub(super) const RETRY: Duration = Duration::from_millis(100);
+pub(super) const RETRY: Backoff = Backoff::constant(Duration::from_millis(100));
 /// How often a start logs that it is waiting for other nodes.
 const LOG_EVERY: Duration = Duration::from_secs(15);
+
+fn start_timeout(started: Instant, source: MetadataError) -> Error {
+    let waited_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+    Error::StartTimeout { waited_ms, source }
+}
 
 /// Writes the initial membership of a group that has a vote but an empty log. Blocks.
 ///
@@ -141,21 +148,14 @@ impl Groups {
 
     /// Waits until this node's control replica has applied everything that was committed.
     pub(super) async fn get_control_state(&self, settings: &Settings) -> Result<(), Error> {
-        let started = tokio::time::Instant::now();
-        loop {
-            match self.control(Freshness::Linearizable).await {
-                Ok(_) => return Ok(()),
-                Err(source) if started.elapsed() >= settings.start_timeout => {
-                    let waited_ms = u64::try_from(started.elapsed().as_millis());
-                    return Err(Error::StartTimeout {
-                        waited_ms: waited_ms.unwrap_or(u64::MAX),
-                        source,
-                    });
-                }
-                Err(error) => tracing::info!(%error, "waiting for a replica of the control state"),
-            }
-            tokio::time::sleep(RETRY).await;
-        }
+        let started = Instant::now();
+        let read = || self.control(Freshness::Linearizable);
+        let log = |error: &MetadataError| {
+            tracing::info!(%error, "waiting for a replica of the control state");
+            true
+        };
+        let view = retry(RETRY.within(settings.start_timeout), read, log).await;
+        view.map(drop).map_err(|source| start_timeout(started, source))
     }
 
     /// Retries a proposal until it has an outcome or the start times out. The command must be safe
@@ -165,28 +165,25 @@ impl Groups {
         settings: &Settings,
         command: impl Fn() -> Command,
     ) -> Result<Outcome, Error> {
-        let started = tokio::time::Instant::now();
-        let mut logged_at = started;
+        let started = Instant::now();
+        let (mut logged_at, mut retries) = (started, RETRY.within(settings.start_timeout).start());
         loop {
             if logged_at.elapsed() > LOG_EVERY {
-                logged_at = tokio::time::Instant::now();
+                logged_at = Instant::now();
                 tracing::info!("waiting for a majority of the control plane's voters");
             }
             match self.propose_control(command()).await {
                 Ok(outcome) => return Ok(outcome),
-                Err(source) if started.elapsed() >= settings.start_timeout => {
-                    let waited_ms = u64::try_from(started.elapsed().as_millis());
-                    return Err(Error::StartTimeout {
-                        waited_ms: waited_ms.unwrap_or(u64::MAX),
-                        source,
-                    });
-                }
                 Err(MetadataError::Fatal { plane, reason }) => {
                     return Err(Error::Raft { plane, reason });
                 }
-                Err(e) => tracing::debug!(error = %e, "not yet"),
+                Err(error) => {
+                    tracing::debug!(%error, "not yet");
+                    if !retries.wait().await {
+                        return Err(start_timeout(started, error));
+                    }
+                }
             }
-            tokio::time::sleep(RETRY).await;
         }
     }
 }

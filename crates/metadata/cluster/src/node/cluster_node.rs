@@ -410,12 +410,13 @@ async fn maintain_write_ids(
     job: Job,
 ) {
     // This includes groups without a local replica, because this node writes to all of them.
+    let mut retries = RETRY.start();
     let mut pending = loop {
         match groups.all_index_groups().await {
             Ok(all) => break all,
             Err(e) => tracing::debug!(error = %e, "the index groups are not known yet"),
         }
-        tokio::time::sleep(RETRY).await;
+        retries.wait().await;
     };
     loop {
         let mut left = Vec::new();

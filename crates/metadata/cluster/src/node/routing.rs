@@ -4,6 +4,7 @@ use super::groups::Groups;
 use crate::group::RaftGroup;
 use crate::network::{Peer, Question, Reply};
 use bytes::Bytes;
+use lakeport_env::{Backoff, Retries};
 use lakeport_metadata::{Freshness, MetadataClient, MetadataError, Plane};
 use lakeport_types::NodeId;
 use parking_lot::Mutex;
@@ -37,6 +38,11 @@ impl Hints {
     }
 }
 
+/// The rounds over the candidates. No pause ends after the timeout.
+fn rounds(timeout: Duration) -> Retries {
+    Backoff::constant(PAUSE).within(timeout.saturating_sub(PAUSE)).start()
+}
+
 impl Groups {
     /// Proposes an encoded command locally, or forwards it to the leader. It is retried only if it
     /// certainly was not proposed.
@@ -46,7 +52,7 @@ impl Groups {
         command: Bytes,
     ) -> Result<Bytes, MetadataError> {
         let deadline = Instant::now() + self.propose_timeout;
-        let mut reason = "no_leader";
+        let (mut reason, mut retries) = ("no_leader", rounds(self.propose_timeout));
         loop {
             let here = self.local(plane);
             if let Some(group) = here.as_ref().filter(|g| g.leads() || g.is_alone()) {
@@ -82,7 +88,7 @@ impl Groups {
                     }
                 }
             }
-            if !self.pause(deadline).await {
+            if !retries.wait().await {
                 return Err(MetadataError::Unavailable { plane, reason });
             }
         }
@@ -117,7 +123,7 @@ impl Groups {
         query: Bytes,
     ) -> Result<Bytes, MetadataError> {
         let deadline = Instant::now() + self.read_timeout;
-        let mut reason = "no_copy";
+        let (mut reason, mut retries) = ("no_copy", rounds(self.read_timeout));
         loop {
             for node in self.candidates(plane, None).await? {
                 let left = deadline.saturating_duration_since(Instant::now());
@@ -135,18 +141,10 @@ impl Groups {
                     Ok(_) | Err(()) => {}
                 }
             }
-            if !self.pause(deadline).await {
+            if !retries.wait().await {
                 return Err(MetadataError::Unavailable { plane, reason });
             }
         }
-    }
-
-    async fn pause(&self, deadline: Instant) -> bool {
-        if Instant::now() + PAUSE >= deadline {
-            return false;
-        }
-        tokio::time::sleep(PAUSE).await;
-        true
     }
 
     /// Returns the nodes to try for a group: its last known leader, and then its other voters.

@@ -4,25 +4,25 @@
 //! shards can still carry heartbeats. If it were marked as up at once, writes would stall on it
 //! until it was marked as down again.
 
+use lakeport_env::Backoff;
 use lakeport_types::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The initial and the maximum time for which a slow node must respond continuously before it is
-/// marked as up. The time doubles if the node was also slow recently.
-const FIRST_WAIT: Duration = Duration::from_secs(2);
-const LONGEST_WAIT: Duration = Duration::from_secs(30);
+/// How long a slow node must respond continuously before it is marked as up. The time doubles if
+/// the node was also slow recently.
+const WAIT: Backoff = Backoff::doubling(Duration::from_secs(2), Duration::from_secs(30));
 /// A node's backoff is reset after it has been up for this long.
 const RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// The control leader's backoff state. A new leader starts without any.
 #[derive(Debug, Default)]
-pub(super) struct SlowNodes(BTreeMap<NodeId, Backoff>);
+pub(super) struct SlowNodes(BTreeMap<NodeId, SlowNode>);
 
 #[derive(Debug)]
-struct Backoff {
-    wait: Duration,
+struct SlowNode {
+    n_relapses: u32,
     /// When the node began to respond continuously.
     answers_since: Option<Instant>,
     up_since: Option<Instant>,
@@ -32,33 +32,28 @@ impl SlowNodes {
     /// Records that a reachable node didn't respond in time. This may be called repeatedly before
     /// the map shows the node as down.
     pub(super) fn was_slow(&mut self, node: NodeId) {
-        let wait = match self.0.get(&node) {
-            None => FIRST_WAIT,
-            Some(backoff) => match backoff.up_since {
-                None => backoff.wait,
-                Some(up) if up.elapsed() < RESET_AFTER => (backoff.wait * 2).min(LONGEST_WAIT),
-                Some(_) => FIRST_WAIT,
-            },
-        };
-        let backoff = Backoff { wait, answers_since: None, up_since: None };
-        self.0.insert(node, backoff);
+        let n_relapses = self.0.get(&node).map_or(0, |slow| match slow.up_since {
+            None => slow.n_relapses,
+            Some(up) if up.elapsed() < RESET_AFTER => slow.n_relapses + 1,
+            Some(_) => 0,
+        });
+        self.0.insert(node, SlowNode { n_relapses, answers_since: None, up_since: None });
     }
 
     /// Whether a node that is down may be marked as up. Call this in every round, so that gaps in
     /// its responses are noticed.
     pub(super) fn may_return(&mut self, node: NodeId, answers: bool) -> bool {
-        let Some(backoff) = self.0.get_mut(&node).filter(|backoff| backoff.up_since.is_none())
-        else {
+        let Some(slow) = self.0.get_mut(&node).filter(|slow| slow.up_since.is_none()) else {
             return answers;
         };
         if !answers {
-            backoff.answers_since = None;
+            slow.answers_since = None;
             return false;
         }
-        let since = backoff.answers_since.get_or_insert_with(Instant::now);
-        let is_steady = since.elapsed() >= backoff.wait;
+        let since = slow.answers_since.get_or_insert_with(Instant::now);
+        let is_steady = since.elapsed() >= WAIT.pause(slow.n_relapses);
         if is_steady {
-            backoff.up_since = Some(Instant::now());
+            slow.up_since = Some(Instant::now());
         }
         is_steady
     }
@@ -100,7 +95,7 @@ mod tests {
         nodes.was_slow(NODE);
         for _ in 0..10 {
             assert!(!nodes.may_return(NODE, true));
-            tokio::time::advance(FIRST_WAIT / 2).await;
+            tokio::time::advance(WAIT.pause(0) / 2).await;
             assert!(!nodes.may_return(NODE, false));
         }
         assert_eq!(returns_after(&mut nodes).await, 2);

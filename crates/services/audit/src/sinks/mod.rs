@@ -10,13 +10,14 @@ use crate::audit::Audit;
 use crate::config::Config;
 use crate::journal::Sink;
 use async_trait::async_trait;
+use lakeport_env::Backoff;
 use lakeport_jobs::{Job, JobSet};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The pause after a failure doubles from the first to the second.
-const BACKOFF_MIN: Duration = Duration::from_millis(500);
-const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// The shortest pause between two deliveries that wait for records, and the first after a failure.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::doubling(PAUSE_MIN, Duration::from_secs(30));
 
 /// When a sink is called again.
 enum Next {
@@ -49,7 +50,7 @@ pub(crate) fn start(jobs: &mut JobSet, audit: &Audit, tables: TableAccess) {
 
 async fn follow<D: Deliver>(audit: Audit, mut sink: D, job: Job) {
     let (mut configs, mut appended) = (audit.0.config.subscribe(), audit.0.appended.subscribe());
-    let mut backoff = BACKOFF_MIN;
+    let mut n_failures = 0u32;
     loop {
         let config = configs.borrow_and_update().clone();
         appended.mark_unchanged();
@@ -66,10 +67,8 @@ async fn follow<D: Deliver>(audit: Audit, mut sink: D, job: Job) {
             Ok(())
         })
         .await;
-        let pause = std::mem::replace(&mut backoff, BACKOFF_MIN);
-        if next.is_none() {
-            backoff = (pause * 2).min(BACKOFF_MAX);
-        }
+        let pause = BACKOFF.pause(n_failures);
+        n_failures = if next.is_none() { n_failures + 1 } else { 0 };
         let wait = async {
             match next {
                 None => sleep(pause).await,
@@ -77,14 +76,14 @@ async fn follow<D: Deliver>(audit: Audit, mut sink: D, job: Job) {
                 Some(Next::OnRecords) => {
                     let _ = job.idle(appended.changed()).await;
                     // Each batch reads the end of a segment again.
-                    sleep(BACKOFF_MIN).await;
+                    sleep(PAUSE_MIN).await;
                 }
                 Some(Next::After(pause)) => job.idle(sleep(pause)).await,
             }
         };
         tokio::select! {
             () = wait => {}
-            _ = configs.changed() => backoff = BACKOFF_MIN,
+            _ = configs.changed() => n_failures = 0,
         }
     }
 }

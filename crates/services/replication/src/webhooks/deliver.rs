@@ -7,6 +7,7 @@ use crate::status::control_position;
 use http::header::AUTHORIZATION;
 use lakeport_admin_api::WebhookSpec;
 use lakeport_change_log::{Reader, s3_event};
+use lakeport_env::Backoff;
 use lakeport_gateway::outbound;
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::index::commit_of_file;
@@ -180,12 +181,11 @@ impl Delivery<'_> {
             metrics::counter!("lakeport_webhook_requests_total", "webhook" => self.webhook.name().to_owned(), "result" => result).increment(1)
         };
         for event in events {
-            let mut pause = POLL_EVERY;
+            let mut retries = Backoff::doubling(POLL_EVERY, PAUSE_MAX).start();
             while let Err(why) = self.post(&event.body).await {
                 count("failed");
                 self.node.note_result(&self.webhook.id, lane, Some(&Error::failed(why)));
-                sleep(pause).await;
-                pause = PAUSE_MAX.min(pause * 2);
+                retries.wait().await;
             }
             count("delivered");
             self.node.note_result(&self.webhook.id, lane, None);

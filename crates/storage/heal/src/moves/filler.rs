@@ -6,7 +6,7 @@ use crate::healer::Shared;
 use crate::job::{Job, JobKind, JobState};
 use crate::pass::{PAGE, WRITES_AT_ONCE};
 use futures::StreamExt;
-use lakeport_env::Mutant;
+use lakeport_env::{Backoff, Mutant};
 use lakeport_jobs::{Job as Task, Round};
 use lakeport_metadata::control::{ClusterMap, PlacementGroup};
 use lakeport_object::maintenance::{BegunWrites, Depth, Placed, WriteRef};
@@ -25,9 +25,8 @@ const SETTLE: Duration = Duration::from_secs(2);
 /// How often the filler checks whether the writes from before a move have finished. Nodes renew
 /// their epochs every half minute.
 const FENCE_EVERY: Duration = Duration::from_secs(5);
-/// The bounds of the exponential backoff between attempts at a group.
-const RETRY_MIN: Duration = Duration::from_secs(10);
-const RETRY_MAX: Duration = Duration::from_secs(300);
+/// The pause between attempts at a group.
+const BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(10), Duration::from_secs(300));
 
 /// The state of the groups that this process is filling.
 #[derive(Default)]
@@ -41,7 +40,7 @@ struct Attempts {
 struct Attempt {
     /// When the next attempt may start; `None` while one is running.
     due: Option<Instant>,
-    pause: Duration,
+    n_ended: u32,
 }
 
 impl Shared {
@@ -110,10 +109,8 @@ impl Attempts {
     /// Starts an attempt at a group if one is due, and returns the job that it reports to.
     fn begin(&mut self, group: PlacementGroupId, shared: &Shared) -> Option<Arc<Job>> {
         let is_new = !self.groups.contains_key(&group);
-        let attempt = self
-            .groups
-            .entry(group)
-            .or_insert(Attempt { due: Some(Instant::now()), pause: RETRY_MIN });
+        let attempt =
+            self.groups.entry(group).or_insert(Attempt { due: Some(Instant::now()), n_ended: 0 });
         if attempt.due.is_none_or(|due| due > Instant::now()) {
             return None;
         }
@@ -135,8 +132,8 @@ impl Attempts {
         }
         // Back off after a release too, because the next map may not show it yet.
         if let Some(attempt) = self.groups.get_mut(&group) {
-            attempt.due = Some(Instant::now() + attempt.pause);
-            attempt.pause = (attempt.pause * 2).min(RETRY_MAX);
+            attempt.due = Some(Instant::now() + BACKOFF.pause(attempt.n_ended));
+            attempt.n_ended += 1;
         }
     }
 }

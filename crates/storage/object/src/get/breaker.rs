@@ -1,5 +1,6 @@
 //! When one drive is so slow beside the others that nobody should wait for it.
 
+use lakeport_env::Backoff;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -14,9 +15,8 @@ const MARGIN: f32 = 0.1;
 /// However common late reads are, a drive whose reads are all late stands out in the end.
 const EXPECTED_MAX: f32 = 0.9;
 
-/// How long a drive is left alone at first, and at most. It doubles when the drive was slow shortly before.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// How long a drive is left alone. The time doubles if the drive was also slow recently.
+const BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(60));
 
 /// A drive that was in time for so long has its past forgiven.
 const FORGIVEN_AFTER: Duration = Duration::from_secs(300);
@@ -44,7 +44,7 @@ pub(super) struct Outcome {
 #[derive(Debug)]
 pub(super) struct Breaker {
     state: State,
-    pause: Duration,
+    n_relapses: u32,
     /// When it was trusted again.
     trusted_since: Option<Instant>,
 }
@@ -67,7 +67,7 @@ impl Default for Breaker {
     fn default() -> Self {
         Self {
             state: State::Trusted { evidence: 0.0, counted: None },
-            pause: FIRST_PAUSE,
+            n_relapses: 0,
             trusted_since: None,
         }
     }
@@ -124,8 +124,8 @@ impl Breaker {
                 if *late >= TRIAL_LATE {
                     self.condemn(now);
                 } else if *in_time >= TRIAL_READS {
-                    let pause = self.pause;
-                    *self = Self { pause, trusted_since: Some(now), ..Self::default() };
+                    let n_relapses = self.n_relapses;
+                    *self = Self { n_relapses, trusted_since: Some(now), ..Self::default() };
                 }
             }
         }
@@ -138,11 +138,8 @@ impl Breaker {
                 .is_some_and(|since| now.saturating_duration_since(since) < FORGIVEN_AFTER),
             _ => true,
         };
-        self.pause = match is_relapse {
-            true => (self.pause * 2).min(LONGEST_PAUSE),
-            false => FIRST_PAUSE,
-        };
-        self.state = State::Shunned { until: now + self.pause };
+        self.n_relapses = if is_relapse { self.n_relapses + 1 } else { 0 };
+        self.state = State::Shunned { until: now + BACKOFF.pause(self.n_relapses) };
     }
 }
 

@@ -17,7 +17,7 @@ use crate::stripes::{Stripes, all_bits};
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use lakeport_checksum::s3::Algorithm;
-use lakeport_env::Mutant;
+use lakeport_env::{Backoff, Mutant};
 use lakeport_kms::Key;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::index::limits::stored_size;
@@ -30,9 +30,8 @@ use tokio::time::{Instant, timeout};
 
 /// How long a write waits for drives of other nodes to be well, or known to be down: a node that is lost is
 /// recorded as down within 3 seconds, one that is only slow after 5.
-const DRIVES_WAIT: Duration = Duration::from_secs(8);
-/// Pause between two questions.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+const DRIVES_WAIT: Backoff =
+    Backoff::constant(Duration::from_millis(100)).within(Duration::from_secs(8));
 
 /// A body to be stored.
 pub(crate) struct BodySpec<'a> {
@@ -110,16 +109,13 @@ impl Engine {
     /// A placement group for a write. What is known of the drives of other nodes is a moment old: when too
     /// few of them seem well they are asked, for as long as an election may take.
     async fn choose_group(&self, class: &str) -> Result<Chosen, Error> {
-        let (shards, until) = (self.shards(), Instant::now() + DRIVES_WAIT);
+        let (shards, mut retries) = (self.shards(), DRIVES_WAIT.start());
         loop {
             let map = self.map(Freshness::Confirmed).await?;
             let known = Known { map: &map, drives: &*shards, slow: self.slow_writes() };
             match choose::choose(known, class, self.random()) {
                 Err(Error::Unavailable { .. })
-                    if Instant::now() < until && shards.refresh().await =>
-                {
-                    tokio::time::sleep(ASK_AGAIN).await;
-                }
+                    if shards.refresh().await && retries.wait().await => {}
                 chosen => return chosen,
             }
         }
@@ -130,14 +126,13 @@ impl Engine {
     async fn await_quorum(&self, group: &Group, written: &Flushed) -> Result<(), Error> {
         let flushed = written.bits.count_ones();
         let mut quorum = group.write_quorum;
-        let until = Instant::now() + DRIVES_WAIT;
+        let mut retries = DRIVES_WAIT.start();
         while flushed < u32::from(quorum) {
-            if Instant::now() >= until {
+            if !retries.wait().await {
                 let flushed = u8::try_from(flushed).unwrap_or(u8::MAX);
                 let why = written.last_failure.as_ref();
                 return Err(flush::no_quorum(flushed, quorum, why));
             }
-            tokio::time::sleep(ASK_AGAIN).await;
             let map = self.map(Freshness::Confirmed).await?;
             let full = choose::full_positions(&*self.shards(), group) & !written.bits;
             if let Some(known) = map.placement_groups.get(&group.id) {

@@ -4,6 +4,7 @@ use super::RangeState;
 use crate::bucket::BucketHandle;
 use crate::engine::Engine;
 use crate::error::Error;
+use lakeport_env::{Backoff, Retries};
 use lakeport_metadata::control::Bucket;
 use lakeport_metadata::ranges::{self, Origin, RangeMap};
 use lakeport_metadata::{Freshness, MetadataClient, MetadataError, Plane};
@@ -12,11 +13,9 @@ use lakeport_types::{BucketId, IndexGroupId, WriteId};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A request waits for a frozen range until its pauses add up to this.
-const WAIT_MAX: Duration = Duration::from_secs(30);
-/// The pause doubles from the first to the second.
-const PAUSE_MIN: Duration = Duration::from_millis(5);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// How a request waits for a frozen range. The pauses add up to 30 seconds.
+const WAIT: Backoff =
+    Backoff::doubling(Duration::from_millis(5), Duration::from_millis(500)).attempts(67);
 
 /// How a command finds its group.
 #[derive(Clone, Copy)]
@@ -39,7 +38,7 @@ struct Route<'a> {
     id: BucketId,
     home: IndexGroupId,
     map: Option<Arc<RangeMap>>,
-    waited: Duration,
+    retries: Retries,
 }
 
 impl Route<'_> {
@@ -66,14 +65,12 @@ impl Route<'_> {
 
     /// Prepares the next attempt after a group has refused one.
     async fn follow(&mut self) -> Result<(), MetadataError> {
-        if self.waited >= WAIT_MAX {
+        let Some(pause) = self.retries.next_pause() else {
             return Err(MetadataError::Unavailable {
                 plane: Plane::Index(self.home),
                 reason: "a key range of the bucket is moving; see `lakeport admin range list`",
             });
-        }
-        let pause = self.waited.clamp(PAUSE_MIN, PAUSE_MAX);
-        self.waited += pause;
+        };
         if !self.refresh().await? {
             tokio::time::sleep(pause).await;
         }
@@ -145,7 +142,7 @@ pub async fn query_by_key(
         id: bucket.id,
         home: bucket.index_group,
         map: None,
-        waited: Duration::ZERO,
+        retries: WAIT.start(),
     };
     if bucket.range_epoch > 0 {
         route.refresh().await?;
@@ -162,7 +159,7 @@ impl Engine {
             id: bucket.id,
             home: bucket.group,
             map: self.ranges().map(bucket.id),
-            waited: Duration::ZERO,
+            retries: WAIT.start(),
         }
     }
 
@@ -267,7 +264,7 @@ impl Engine {
             self.ranges().load.record(&bucket.name, key);
             if route.map.is_some() {
                 let now = self.clock().monotonic();
-                if route.waited.is_zero()
+                if route.retries.n_failed() == 0
                     && let Some(delay) = self.ranges().throttles.delay(bucket.id, key, now)
                 {
                     Box::pin(tokio::time::sleep(delay)).await;

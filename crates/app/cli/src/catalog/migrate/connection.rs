@@ -4,6 +4,7 @@ use crate::alias_file::Alias;
 use crate::store::{REGION, Store, chain, encode};
 use crate::{ClientError, Context};
 use clap::Args;
+use lakeport_env::Backoff;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use parking_lot::Mutex;
 use reqwest::RequestBuilder;
@@ -14,9 +15,7 @@ use std::time::Duration;
 use url::Url;
 
 /// Tries of a request that is throttled or fails in a way that may pass.
-const ATTEMPTS: u32 = 5;
-/// Before the second try. It doubles with each further one.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRIES: Backoff = Backoff::doubling(Duration::from_millis(200), Duration::MAX).attempts(5);
 /// Characters of the source's error message that are shown.
 const MESSAGE_MAX: usize = 300;
 /// Besides `header.NAME`, with the names that Iceberg's clients use.
@@ -145,7 +144,7 @@ impl Connection {
         if !query.is_empty() {
             url.set_query(Some(&form(query.iter().copied())));
         }
-        let mut attempt = 1;
+        let mut retries = RETRIES.start();
         loop {
             let request = self.http.client().get(url.clone());
             let request = self.authenticated(request, &url).await?;
@@ -160,11 +159,9 @@ impl Connection {
                 Err(error) => error.exit_code() == 3 && path != "config",
                 Ok(_) => false,
             };
-            if !may_pass || attempt == ATTEMPTS {
+            if !may_pass || !retries.wait().await {
                 return response;
             }
-            tokio::time::sleep(PAUSE * (1 << (attempt - 1))).await;
-            attempt += 1;
         }
     }
 

@@ -29,6 +29,7 @@ use super::steps::{MoveError, attempt};
 use crate::healer::Shared;
 use crate::job::{Job, JobKind, JobState};
 use group::{Reached, Refill};
+use lakeport_env::Backoff;
 use lakeport_jobs::{Failure, Job as Task, Round};
 use lakeport_metadata::control::ClusterMap;
 use lakeport_object::maintenance::Placed;
@@ -47,10 +48,9 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 const GROUPS_AT_ONCE: usize = 8;
 /// The time from seeing a new drive until no writer uses a map without it, as in [`super::filler`].
 const SETTLE: Duration = Duration::from_secs(2);
-/// The bounds of the exponential backoff between attempts at a group. It starts short, because a
+/// The backoff between attempts at a group. It starts short, because a
 /// failure right after a replacement usually means only that a node has not yet seen the new drive.
-const RETRY_MIN: Duration = POLL_EVERY;
-const RETRY_MAX: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::doubling(POLL_EVERY, Duration::from_secs(60));
 
 /// The state of the groups that this process is refilling.
 #[derive(Default)]
@@ -73,7 +73,7 @@ struct Attempt {
     began: Instant,
     /// When the next attempt may start; `None` while one is running.
     due: Option<Instant>,
-    pause: Duration,
+    n_failures: u32,
     /// Shards that the last attempt could not rebuild.
     left: u64,
 }
@@ -169,12 +169,12 @@ impl Refills {
                 margin: gap.margin,
                 began: now,
                 due: Some(now),
-                pause: RETRY_MIN,
+                n_failures: 0,
                 left: 0,
             });
             // A drive that has returned may have the shards that the last attempt lacked.
             if attempt.margin < gap.margin && attempt.due.is_some() {
-                (attempt.due, attempt.pause) = (Some(now), RETRY_MIN);
+                (attempt.due, attempt.n_failures) = (Some(now), 0);
             }
             attempt.margin = gap.margin;
         }
@@ -193,9 +193,9 @@ impl Refills {
     fn retry_failed(&mut self) {
         let now = Instant::now();
         self.notified_at = Some(now);
-        let failed = self.groups.values_mut().filter(|a| a.pause > RETRY_MIN);
+        let failed = self.groups.values_mut().filter(|a| a.n_failures > 0);
         for attempt in failed.filter(|attempt| attempt.due.is_some()) {
-            (attempt.due, attempt.pause) = (Some(now), RETRY_MIN);
+            (attempt.due, attempt.n_failures) = (Some(now), 0);
         }
     }
 
@@ -233,9 +233,9 @@ impl Refills {
                     self.notified_at.is_some_and(|notified_at| notified_at > attempt.began);
                 let pause = match was_notified {
                     true => Duration::ZERO,
-                    false => attempt.pause,
+                    false => BACKOFF.pause(attempt.n_failures),
                 };
-                attempt.pause = (attempt.pause * 2).min(RETRY_MAX);
+                attempt.n_failures += 1;
                 Some(Instant::now() + pause)
             }
         };
