@@ -8,10 +8,11 @@
 //! file or the new one. A lock keeps two commands from losing each other's change.
 
 use crate::error::ClientError;
+use lakeport_env::replace_file;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
 
@@ -108,19 +109,9 @@ impl AliasFile {
 
     /// Only under the lock, so the new file's name is ours.
     fn write(&self, aliases: BTreeMap<String, Alias>) -> io::Result<()> {
-        let new = self.folder.join(format!("{FILE}.new"));
-        // One that a crash left behind may be open to others.
-        match fs::remove_file(&new) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-            _ => {}
-        }
         let mut bytes = serde_json::to_vec_pretty(&Content { version: VERSION, aliases })?;
         bytes.push(b'\n');
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
-        file.write_all(&bytes)?;
-        file.sync_all()?;
-        fs::rename(&new, self.folder.join(FILE))?;
-        File::open(&self.folder)?.sync_all()
+        replace_file(&self.folder.join(FILE), &bytes, 0o600)
     }
 }
 

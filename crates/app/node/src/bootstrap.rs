@@ -7,8 +7,9 @@
 //! nothing is formatted. Both hold for a process that is killed at any point. See
 //! `docs/internals/formats/bootstrap-marker.md`.
 
-use crate::layout::{DEFAULT_MODE, Layout, make_dir, replace_file};
+use crate::layout::{Layout, make_dir};
 use anyhow::{Context, Result, bail};
+use lakeport_env::{DEFAULT_MODE, replace_file};
 use lakeport_types::ClusterId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

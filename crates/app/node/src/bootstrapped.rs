@@ -6,7 +6,7 @@
 //! (`$LAKEPORT_STATE_DIR`, `$XDG_STATE_HOME/lakeport`, `~/.local/state/lakeport`, or
 //! `/var/lib/lakeport` for root): one line for each path, with the cluster that was bootstrapped there.
 
-use crate::layout::{DEFAULT_MODE, replace_file};
+use lakeport_env::{DEFAULT_MODE, replace_file};
 use lakeport_types::ClusterId;
 use std::collections::BTreeMap;
 use std::io;

@@ -13,8 +13,7 @@
 
 use crate::bootstrap;
 use lakeport_env::{DriveCall, wait_for_drives};
-use std::io::{Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 /// Marks a drive that is being made. Nothing on it counts.
@@ -174,21 +173,6 @@ pub(crate) fn on_drives<T: Send + 'static>(
         }
     }
     done
-}
-
-/// Permissions of a file before the umask.
-pub(crate) const DEFAULT_MODE: u32 = 0o666;
-
-/// Replaces a file atomically, by way of `NAME.new`. Durable when it returns.
-pub(crate) fn replace_file(path: &Path, content: &[u8], mode: u32) -> std::io::Result<()> {
-    let fresh = path.with_added_extension("new");
-    let mut options = std::fs::File::options();
-    options.create(true).truncate(true).write(true).mode(mode);
-    let mut file = options.open(&fresh)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    std::fs::rename(&fresh, path)?;
-    std::fs::File::open(path.with_file_name("."))?.sync_all()
 }
 
 /// Makes a directory and all above it, and flushes its name. The error names the directory.

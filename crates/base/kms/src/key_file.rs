@@ -8,13 +8,14 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use lakeport_env::replace_file;
 use lakeport_types::Secret;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{DirBuilder, File};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -290,13 +291,7 @@ fn extend_file(path: &Path, new: Keys) -> io::Result<Keys> {
     locked.lock()?;
     let (text, mut keys) = read(&path)?;
     let added = lines(new.iter().filter(|(id, _)| !keys.contains_key(*id)));
-    let fresh = path.with_added_extension("new");
-    let mut file =
-        File::options().create(true).truncate(true).write(true).mode(0o600).open(&fresh)?;
-    file.write_all(format!("{}\n{added}", text.trim_end()).as_bytes())?;
-    file.sync_all()?;
-    std::fs::rename(&fresh, &path)?;
-    locked.sync_all()?;
+    replace_file(&path, format!("{}\n{added}", text.trim_end()).as_bytes(), 0o600)?;
     // The directories may be new too.
     for above in dir.ancestors().skip(1) {
         let _ = File::open(above).and_then(|above| above.sync_all());

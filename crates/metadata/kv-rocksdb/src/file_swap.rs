@@ -1,22 +1,15 @@
+use lakeport_env::{DEFAULT_MODE, replace_file};
 use lakeport_kv::Error;
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 
 /// The small files of a store's directory are some hundred bytes; anything larger is not ours.
 const MAX_SMALL_FILE_BYTES: u64 = 4096;
 
-/// Replaces a small file as a whole.
-///
-/// # Durability
-/// After `Ok` the new content is found; after a crash in between, the old or the new, never a mix.
+/// Replaces a small file atomically and durably.
 pub(crate) fn swap_file(dir: &Path, name: &str, content: &[u8]) -> io::Result<()> {
-    let fresh = dir.join(format!("{name}.new"));
-    let mut file = File::create(&fresh)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(&fresh, dir.join(name))?;
-    sync_dir(dir)
+    replace_file(&dir.join(name), content, DEFAULT_MODE)
 }
 
 /// Reads a small file; `None` when there is none.

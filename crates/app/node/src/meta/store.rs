@@ -1,9 +1,9 @@
 //! Opens and creates the metadata store of a node.
 
-use crate::layout::{DEFAULT_MODE, Layout, make_dir, on_drives, replace_file};
+use crate::layout::{Layout, make_dir, on_drives};
 use crate::store::Opener;
 use anyhow::{Context, Result, anyhow, bail};
-use lakeport_env::{DriveCall, wait_for_drives};
+use lakeport_env::{DEFAULT_MODE, DriveCall, replace_file, wait_for_drives};
 use lakeport_kv::{Error, MirroredKv};
 use lakeport_kv_rocksdb::RocksKv;
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,9 @@
 //! `restore.json` on every drive that a restore has used. See `docs/internals/formats/backup.md`.
 
-use crate::layout::{DEFAULT_MODE, Layout, replace_file};
+use crate::layout::Layout;
 use anyhow::Result;
 use lakeport_backup::restore::Plan;
+use lakeport_env::{DEFAULT_MODE, replace_file};
 use lakeport_types::{PlacementGroupId, WriteId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

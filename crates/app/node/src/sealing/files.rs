@@ -2,9 +2,9 @@
 
 use super::keys::{Key, SealingKeys, check_of};
 use crate::drive_set::DriveSet;
-use crate::layout::{make_dir, replace_file};
+use crate::layout::make_dir;
 use anyhow::{Context, Result, bail};
-use lakeport_env::{DriveCall, wait_for_drives};
+use lakeport_env::{DriveCall, replace_file, wait_for_drives};
 use lakeport_metadata::control::FIRST_SEALING_KEY;
 use lakeport_types::{DriveId, Secret};
 use serde::{Deserialize, Serialize};

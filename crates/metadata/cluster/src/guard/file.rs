@@ -1,5 +1,6 @@
 use super::record::{GuardRecord, SLOT_BYTES};
 use crate::format::FormatError;
+use lakeport_env::{DEFAULT_MODE, replace_file};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -7,8 +8,6 @@ use std::path::{Path, PathBuf};
 
 /// Name of the guard in its directory.
 const FILE_NAME: &str = "raft-vote-guard";
-/// Name under which a new guard is prepared; a crash in between leaves no half-made guard.
-const NEW_NAME: &str = "raft-vote-guard.new";
 
 /// Writes begin and end here, so that no sector is written that holds something else.
 const PAGE: usize = 4096;
@@ -92,12 +91,7 @@ fn offset(slot: usize) -> u64 {
 /// costs one write.
 fn create(dir: &Path, path: &Path) -> io::Result<()> {
     std::fs::create_dir_all(dir)?;
-    let new = dir.join(NEW_NAME);
-    let file = File::create(&new)?;
-    file.write_all_at(&vec![0; 2 * SLOT_BYTES], 0)?;
-    file.sync_all()?;
-    std::fs::rename(&new, path)?;
-    File::open(dir)?.sync_all()
+    replace_file(path, &vec![0; 2 * SLOT_BYTES], DEFAULT_MODE)
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Runs file operations so that a hung drive holds up nothing for long, and takes a bounded number of threads.
 
+use lakeport_env::{DEFAULT_MODE, replace_file_via};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
@@ -97,14 +98,8 @@ pub(crate) fn sync(path: &Path) -> io::Result<()> {
 
 /// Replaces a file atomically and durably.
 pub(crate) fn replace(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let temporary = dir.join(format!("{name}.tmp"));
-    let written = std::fs::write(&temporary, bytes)
-        .and_then(|()| sync(&temporary))
-        .and_then(|()| std::fs::rename(&temporary, dir.join(name)));
-    if written.is_err() {
-        let _ = std::fs::remove_file(&temporary);
-    }
-    written.and_then(|()| sync(dir))
+    // Recovery removes files with this suffix, also after a rollback.
+    replace_file_via(&dir.join(format!("{name}.tmp")), &dir.join(name), bytes, DEFAULT_MODE)
 }
 
 /// Deletes a file, if it exists.
