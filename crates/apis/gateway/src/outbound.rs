@@ -2,6 +2,7 @@
 
 use crate::may_connect_to;
 use http::HeaderValue;
+use lakeport_types::causes;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Certificate, Client};
 use std::error::Error;
@@ -72,20 +73,12 @@ pub fn client(ca_file: Option<&Path>) -> Result<Client, String> {
         .connect_timeout(CONNECT_TIME_MAX)
         .dns_resolver(AllowedAddresses);
     if let Some(path) = ca_file {
-        let failed = |why: &dyn Error| format!("{}: {}", path.display(), causes(why));
+        let failed = |why: &(dyn Error + 'static)| format!("{}: {}", path.display(), causes(why));
         let pem = std::fs::read(path).map_err(|error| failed(&error))?;
         builder = builder
             .tls_certs_merge(Certificate::from_pem_bundle(&pem).map_err(|error| failed(&error))?);
     }
     builder.build().map_err(|error| causes(&error))
-}
-
-/// An error with all its causes.
-pub fn causes(error: &dyn Error) -> String {
-    match error.source() {
-        Some(source) => format!("{error}: {}", causes(source)),
-        None => error.to_string(),
-    }
 }
 
 struct AllowedAddresses;

@@ -8,7 +8,7 @@ use crate::alias_file::Alias;
 use crate::error::ClientError;
 use bytes::Bytes;
 use lakeport_env::{Clock, SystemClock};
-use lakeport_types::TimestampMs;
+use lakeport_types::{TimestampMs, causes, error_chain};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::header::{HeaderMap, HeaderValue};
@@ -314,18 +314,7 @@ pub(crate) fn authority(url: &Url) -> String {
 
 /// The causes of an error. The outermost says only that sending failed, which is known.
 pub(crate) fn chain(error: &reqwest::Error) -> String {
-    let outermost: &dyn std::error::Error = error;
-    let first = outermost.source().unwrap_or(outermost);
-    let mut text = first.to_string();
-    let mut next = first.source();
-    while let Some(cause) = next {
-        let cause_text = cause.to_string();
-        if !text.contains(&cause_text) {
-            text = format!("{text}: {cause_text}");
-        }
-        next = cause.source();
-    }
-    text
+    causes(error_chain(error).nth(1).unwrap_or(error))
 }
 
 #[cfg(test)]

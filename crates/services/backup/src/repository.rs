@@ -7,7 +7,7 @@ use crate::manifest::{BackupId, Manifest, Summary, damaged, print_time};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
-use lakeport_types::{ClusterId, TimestampMs};
+use lakeport_types::{ClusterId, TimestampMs, root_cause};
 use object_store::aws::AmazonS3Builder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
@@ -252,11 +252,7 @@ impl Files for Repository {
 }
 
 fn failure(location: &Location, error: &object_store::Error) -> Error {
-    let mut root: &dyn std::error::Error = error;
-    while let Some(source) = root.source() {
-        root = source;
-    }
-    let (mut cause, root) = (error.to_string(), root.to_string());
+    let (mut cause, root) = (error.to_string(), root_cause(error).to_string());
     if !cause.contains(&root) {
         cause = format!("{cause}: {root}");
     }

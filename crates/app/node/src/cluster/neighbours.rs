@@ -9,7 +9,7 @@ use futures::future::join_all;
 use lakeport_cluster::ClusterNode;
 use lakeport_jobs::{Job, JobSet};
 use lakeport_rpc::{Error, Frame};
-use lakeport_types::ClusterId;
+use lakeport_types::{ClusterId, root_cause};
 use serde::Deserialize;
 use std::io;
 use std::sync::Arc;
@@ -236,10 +236,7 @@ fn not_there(error: &reqwest::Error) -> String {
     if error.is_timeout() {
         return "timed out".to_owned();
     }
-    let mut cause: &(dyn std::error::Error + 'static) = error;
-    while let Some(deeper) = cause.source() {
-        cause = deeper;
-    }
+    let cause = root_cause(error);
     let io = cause.downcast_ref::<io::Error>();
     match io.map(io::Error::kind) {
         Some(io::ErrorKind::ConnectionRefused) => "not up".to_owned(),

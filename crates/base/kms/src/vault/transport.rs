@@ -2,7 +2,7 @@
 
 use crate::Error;
 use http::{HeaderValue, Method, StatusCode};
-use lakeport_types::Secret;
+use lakeport_types::{Secret, root_cause};
 use reqwest::{Certificate, Client, redirect};
 use serde_json::Value;
 use std::path::Path;
@@ -116,6 +116,6 @@ impl Transport {
 }
 
 /// The innermost cause. The outer ones only repeat the URL.
-fn cause(error: &dyn std::error::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), cause)
+fn cause(error: &reqwest::Error) -> String {
+    root_cause(error).to_string()
 }

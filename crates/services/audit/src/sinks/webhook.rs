@@ -7,7 +7,8 @@ use crate::journal::Sink;
 use async_trait::async_trait;
 use http::StatusCode;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
-use lakeport_gateway::outbound::{causes, client};
+use lakeport_gateway::outbound::client;
+use lakeport_types::causes;
 use reqwest::Client;
 use std::time::Duration;
 

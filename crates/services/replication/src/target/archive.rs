@@ -19,6 +19,7 @@ use lakeport_gateway::{Gateway, Sealer};
 use lakeport_object::BodyStream;
 use lakeport_proto::control::Lane;
 use lakeport_proto::index::ObjectVersion;
+use lakeport_types::root_cause;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use parking_lot::Mutex;
@@ -87,12 +88,7 @@ impl Archive {
             |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
         let cause = match element("Code").zip(element("Message")) {
             Some((code, message)) => format!("{code}: {message}"),
-            None => {
-                std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source())
-                    .last()
-                    .map(ToString::to_string)
-                    .unwrap_or_default()
-            }
+            None => root_cause(error).to_string(),
         };
         Error::failed(format!(
             "{} at {}: {cause}",

@@ -17,7 +17,7 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use lakeport_admin_api as api;
 use lakeport_gateway::{Sealer, outbound, sigv4};
 use lakeport_object::{BodyStream, body_of};
-use lakeport_types::TimestampMs;
+use lakeport_types::{TimestampMs, causes};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,7 +91,7 @@ impl Remote {
     }
 
     fn unreachable(&self, error: reqwest::Error) -> Error {
-        let cause = outbound::causes(&error.without_url());
+        let cause = causes(&error.without_url());
         let remedy = match cause.contains("certificate") {
             true => "start this store's nodes with --ca-file",
             false => "",

@@ -13,6 +13,7 @@ use lakeport_metadata::control::ControlView;
 use lakeport_metadata::index::commit_of_file;
 use lakeport_proto::control::{ControlCursor, site_command};
 use lakeport_proto::index::Change;
+use lakeport_types::causes;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -198,8 +199,7 @@ impl Delivery<'_> {
         if let Some(token) = &self.webhook.value.token {
             request = request.header(AUTHORIZATION, outbound::authorization(token)?);
         }
-        let mut response =
-            request.send().await.map_err(|error| outbound::causes(&error.without_url()))?;
+        let mut response = request.send().await.map_err(|error| causes(&error.without_url()))?;
         // So that the connection is used again.
         while let Ok(Some(_)) = response.chunk().await {}
         match response.status() {

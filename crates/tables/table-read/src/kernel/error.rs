@@ -2,6 +2,7 @@ use crate::error::Error;
 use crate::store::StoreError;
 use delta_kernel::KernelError;
 use delta_kernel::history_manager::error::LogHistoryError;
+use lakeport_types::error_chain;
 
 /// How the kernel's message for a column type that it does not know begins; the type follows in quotes.
 const UNSUPPORTED_TYPE: &str = "Unsupported Delta table type";
@@ -71,14 +72,7 @@ fn of_store(error: StoreError) -> Error {
 
 /// The store's own error, however deep others wrapped it.
 fn find_store_error(error: &(dyn std::error::Error + 'static)) -> Option<StoreError> {
-    let mut at = Some(error);
-    while let Some(error) = at {
-        if let Some(found) = error.downcast_ref::<StoreError>() {
-            return Some(found.clone());
-        }
-        at = error.source();
-    }
-    None
+    error_chain(error).find_map(|cause| cause.downcast_ref::<StoreError>()).cloned()
 }
 
 /// Errors of parsers quote what they parsed.

@@ -4,7 +4,7 @@ use super::address::{AllowedAddresses, check_url};
 use super::keys::KeySet;
 use http::StatusCode;
 use http::header::{ACCEPT, CONTENT_TYPE};
-use lakeport_types::Secret;
+use lakeport_types::{Secret, root_cause};
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client, NoProxy, Proxy, RequestBuilder};
 use serde::Deserialize;
@@ -211,7 +211,7 @@ fn client(fetcher: &Fetcher) -> Result<Client, String> {
         builder = builder.proxy(proxy.no_proxy(NoProxy::from_env()));
     }
     if let Some(path) = &fetcher.ca_file {
-        let failed = |why: &dyn Error| format!("{}: {}", path.display(), cause(why));
+        let failed = |why: &(dyn Error + 'static)| format!("{}: {}", path.display(), cause(why));
         let pem = std::fs::read(path).map_err(|error| failed(&error))?;
         let authorities = Certificate::from_pem_bundle(&pem).map_err(|error| failed(&error))?;
         builder = builder.tls_certs_merge(authorities);
@@ -248,12 +248,8 @@ async fn send(request: RequestBuilder, url: &Url) -> Result<Vec<u8>, FetchError>
 }
 
 /// The innermost cause: those around it say only that something failed.
-fn cause(error: &dyn Error) -> String {
-    let mut cause = error;
-    while let Some(inner) = cause.source() {
-        cause = inner;
-    }
-    cause.to_string()
+fn cause(error: &(dyn Error + 'static)) -> String {
+    root_cause(error).to_string()
 }
 
 #[cfg(test)]
