@@ -77,7 +77,8 @@ def admin_page(store: Store) -> str:
 
 The API is JSON over HTTP under `/_lakeport/admin/v1`, on the same port as S3. Requests are signed with Signature Version 4
 (service `s3` or `lakeport`) and authorised by [policies](../guides/users-and-policies.md). Errors have the form
-`{{"error": {{"code", "message", "remedy"}}}}`. The server's OpenAPI document defines every request and response type:
+`{{"error": {{"code", "message", "remedy", "diagnostics"}}}}`. The server's OpenAPI document defines every request and response
+type. Its schema `Diagnostic` lists the stable codes of errors, warnings and findings, with their parameters:
 
 ```sh
 curl --aws-sigv4 aws:amz:us-east-1:s3 --user minioadmin:minioadmin \\

@@ -1,5 +1,6 @@
 //! Checks of a recipient's path to a share.
 
+use lakeport_diagnostics::{Code, Diagnostic};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -40,6 +41,18 @@ pub struct Finding {
     /// What to do about a warning or a failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
+    /// Its cause, for programs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub diagnostics: Vec<Diagnostic>,
+}
+
+impl Finding {
+    /// Adds its cause.
+    #[must_use]
+    pub fn with_code(mut self, code: Code<'_>) -> Self {
+        self.diagnostics.push(code.into());
+        self
+    }
 }
 
 open_enum! {

@@ -1,5 +1,6 @@
 //! Errors: a stable code, the cause and a remedy.
 
+use lakeport_diagnostics::Diagnostic;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -23,4 +24,7 @@ pub struct ErrorBody {
     /// What to do about it, if known.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub remedy: String,
+    /// The cause, where `code` is too general to choose a remedy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub diagnostics: Vec<Diagnostic>,
 }

@@ -131,7 +131,7 @@ mod tests {
         let schemas = document["components"]["schemas"].as_object().unwrap();
         assert_eq!(
             schemas.keys().map(String::as_str).collect::<Vec<_>>().join(" "),
-            "Alteration ClientCheck Error ErrorBody NamespaceRef SchemaSource Share ShareChange ShareSchema SkippedTable \
+            "Alteration ClientCheck Diagnostic Error ErrorBody NamespaceRef SchemaSource Share ShareChange ShareSchema SkippedTable \
              SourceChange Table TableChange TableCheck TableOptions Volume VolumeChange"
         );
         let required = json!(["name", "sourceType", "schema"]);

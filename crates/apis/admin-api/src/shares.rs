@@ -1,6 +1,7 @@
 //! Shares, which make tables available over Delta Sharing.
 
 use crate::{TableChange, TableOptionsView, TablePreview, TableView};
+use lakeport_diagnostics::Diagnostic;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -105,6 +106,9 @@ pub struct ShareView {
     /// an owner who can no longer read the share.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The causes of its warnings, and of closed and skipped tables; only in responses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub diagnostics: Vec<Diagnostic>,
     /// How the change widens access; only in responses to changes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub widens: Vec<String>,

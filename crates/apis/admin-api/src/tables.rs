@@ -1,6 +1,7 @@
 //! Tables, whether or not they are shared: finding Delta tables, and reading a table's schema and first rows.
 
 use crate::TableView;
+use lakeport_diagnostics::Diagnostic;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -74,6 +75,9 @@ pub struct TableDescription {
     pub clients: Vec<crate::ClientCheck>,
     /// What recipients may run into.
     pub warnings: Vec<String>,
+    /// The causes of the warnings.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub diagnostics: Vec<Diagnostic>,
 }
 
 /// The first rows of a table.

@@ -4,6 +4,7 @@ use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use lakeport_admin_api::{ErrorBody, ErrorResponse};
+use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_gateway::{AuthError, Denied, RequestInfo};
 use lakeport_metadata::MetadataError;
 use lakeport_metadata::control::ReadError;
@@ -22,7 +23,7 @@ impl AdminError {
     /// An error of `class`.
     pub fn new(class: ErrorClass, code: &str, message: impl Into<String>) -> Self {
         let body =
-            ErrorBody { code: code.to_owned(), message: message.into(), remedy: String::new() };
+            ErrorBody { code: code.to_owned(), message: message.into(), ..ErrorBody::default() };
         Self { class, body }
     }
 
@@ -31,6 +32,19 @@ impl AdminError {
     pub fn with_remedy(mut self, remedy: impl Into<String>) -> Self {
         self.body.remedy = remedy.into();
         self
+    }
+
+    /// Adds the cause, for programs that word the remedy themselves.
+    #[must_use]
+    pub(crate) fn with_code(mut self, code: Code<'_>) -> Self {
+        self.body.diagnostics.push(code.into());
+        self
+    }
+
+    /// Names the item of an applied configuration that the message is about.
+    #[must_use]
+    pub(crate) fn at(self, path: &str) -> Self {
+        self.about(path).with_code(Code::InConfiguration { path })
     }
 
     /// Names what the message is about.
@@ -68,7 +82,9 @@ impl AdminError {
     /// A change that the cluster's feature level does not allow yet.
     pub(crate) fn needs_upgrade(message: String) -> Self {
         let remedy = "upgrade every node, and if the level is held, run `lakeport admin config reset ALIAS feature_level.hold`";
-        Self::new(ErrorClass::PreconditionFailed, "WrongState", message).with_remedy(remedy)
+        Self::new(ErrorClass::PreconditionFailed, "WrongState", message)
+            .with_remedy(remedy)
+            .with_code(Code::FeatureLevelTooLow)
     }
 
     pub(crate) fn limit_reached(detail: &str) -> Self {
@@ -165,7 +181,8 @@ impl HasClass for AdminError {
 }
 
 impl IntoResponse for AdminError {
-    fn into_response(self) -> Response {
+    fn into_response(mut self) -> Response {
+        self.body.diagnostics.extend(Diagnostic::find_in(&[&self.body.message]));
         if self.status().is_server_error() {
             tracing::warn!(error = %self, "admin request failed");
         }
@@ -180,6 +197,7 @@ impl From<Denied> for AdminError {
         }
         Self::new(ErrorClass::Forbidden, "AccessDenied", denied.to_string())
             .with_remedy("ask an administrator for a policy that allows the action")
+            .with_code(Code::DeniedByPolicy)
     }
 }
 

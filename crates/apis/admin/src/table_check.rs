@@ -5,6 +5,7 @@ use crate::recipients::bytes_of;
 use crate::shares::terms::Terms;
 use crate::table_clients::clients;
 use lakeport_admin_api::{TableCheckView, TableRef, name_warning};
+use lakeport_diagnostics::Code;
 use lakeport_metadata::control::{
     ControlView, IcebergSource, SHARED_BY_UUID, TableOptions, TableSource,
 };
@@ -126,7 +127,7 @@ impl Source {
         let (TableSource::Uniform(source), Some(state), true) = (
             &self.table,
             &self.state,
-            is_limit_of_delta(error) && !lakeport_table_read::needs_view(options),
+            matches!(error, Error::Unsupported { .. }) && !lakeport_table_read::needs_view(options),
         ) else {
             return Err(self.unreadable(error));
         };
@@ -149,7 +150,7 @@ impl Source {
             readable_as_delta: false,
             power_bi: Readability::Unknown,
             tableau: Readability::Unknown,
-            client_faults: Vec::new(),
+            failing_clients: Vec::new(),
             warnings: vec![format!(
                 "only Iceberg clients can read it, at the share's Iceberg endpoint. Delta Sharing clients are refused: {error}"
             )],
@@ -245,12 +246,6 @@ pub(crate) fn new_row(
     }
 }
 
-/// Whether an Iceberg table is refused for a cause that doesn't stop its recipients' Iceberg clients too.
-fn is_limit_of_delta(error: &Error) -> bool {
-    let stops_all = ["encrypted", "outside the table's locations"];
-    matches!(error, Error::Unsupported { what } if !stops_all.iter().any(|cause| what.contains(cause)))
-}
-
 fn unreadable(
     (schema, name): (&str, &str),
     iceberg: Option<&IcebergSource>,
@@ -273,7 +268,8 @@ fn unreadable(
             .with_remedy(match iceberg {
                 None => "the spec is NAME:delta:BUCKET:PATH, where PATH contains the _delta_log folder",
                 Some(_) => "the spec is NAME:iceberg:WAREHOUSE:NAMESPACE:TABLE, with the names used in the catalog",
-            }),
+            })
+            .with_code(Code::TableNotFound),
         class => {
             let refusal = AdminError::new(class, "TableUnreadable", message);
             match (error, iceberg) {

@@ -47,7 +47,7 @@ fn verdict(
         _ if !lacking.is_empty() => (Some(false), format!("it uses {}", lacking.join(", "))),
         Readability::Unreadable(cause) => (Some(false), cause.to_owned()),
         Readability::Unknown => (None, "not all of its files were checked".to_owned()),
-        Readability::Readable if report.client_faults.iter().any(|f| f.contains(client)) => {
+        Readability::Readable if report.failing_clients.contains(&client) => {
             (None, "see the warning about its files".to_owned())
         }
         Readability::Readable => return (Some(true), None),

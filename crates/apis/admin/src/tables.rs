@@ -15,6 +15,7 @@ use axum::extract::{Path, State};
 use lakeport_admin_api::{
     self as api, FoundTables, TableDescription, TablePreview, TableSearch, TableView,
 };
+use lakeport_diagnostics::Diagnostic;
 use lakeport_gateway::{Attributes, Caller, Resource};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
@@ -131,6 +132,7 @@ async fn describe(
         features: report.features.iter().map(ToString::to_string).collect(),
         parquet_clients: report.readable_as_parquet,
         delta_clients: report.readable_as_delta,
+        diagnostics: Diagnostic::find_in(&report.warnings).collect(),
         warnings: report.warnings,
     }))
 }

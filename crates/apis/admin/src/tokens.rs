@@ -13,6 +13,7 @@ use axum::extract::{Path, State};
 use bytes::Bytes;
 use http::StatusCode;
 use lakeport_admin_api::{self as api, TokenChange, TokenIssued, TokenList, TokenView};
+use lakeport_diagnostics::Code;
 use lakeport_gateway::{Caller, Resource, audit, issue_token};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, Token};
@@ -44,9 +45,11 @@ pub(crate) fn within_maximum(
     if let Some(max) = max.filter(|max| requested > Some(*max)) {
         let max = interval_text(max.as_secs());
         let error = AdminError::invalid(format!("a token can be valid for at most {max}"));
-        return Err(error.with_remedy(format!(
-            "pass `--expires {max}`, or raise delta_sharing.max_token_lifetime"
-        )));
+        return Err(error
+            .with_remedy(format!(
+                "pass `--expires {max}`, or raise delta_sharing.max_token_lifetime"
+            ))
+            .with_code(Code::LifetimeTooLong { max: &max }));
     }
     Ok(requested.or(inherited).into_iter().chain(max).min())
 }

@@ -13,6 +13,7 @@ use crate::error::{Error, Kind};
 use crate::location::Location;
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
+use lakeport_diagnostics::Code;
 use lakeport_gateway::Sealer;
 use lakeport_iam::Action as A;
 use lakeport_object::{ListObjects, ListVersions};
@@ -142,7 +143,7 @@ impl CatalogRequest {
                 Kind::Forbidden => {
                     let (action, url) = (action.as_str(), location.url());
                     let why = format!("a table at {url} would give access to the files already there, and you are not allowed to perform {action} on all of them");
-                    Error::new(Kind::Forbidden, why)
+                    Error::new(Kind::Forbidden, why).with_code(Code::DeniedByPolicy)
                 }
                 _ => error,
             })?;

@@ -8,6 +8,7 @@
 use axum::body::Body;
 use axum::response::Response;
 use http::{HeaderValue, StatusCode, header};
+use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_gateway::{AuthError, Denied, RequestInfo, VendError};
 use lakeport_metadata::MetadataError;
 use lakeport_metadata::control::ReadError;
@@ -26,6 +27,8 @@ pub struct Error {
     pub kind: Kind,
     /// The message is shown to users and must never contain a secret.
     pub message: String,
+    /// Sent in a header.
+    pub(crate) diagnostics: Vec<Diagnostic>,
 }
 
 /// The kind of an error, which determines its HTTP status and exception type.
@@ -110,7 +113,13 @@ impl Kind {
 impl Error {
     pub fn new(kind: Kind, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self { kind, message }
+        Self { kind, message, diagnostics: Vec::new() }
+    }
+
+    /// Adds the cause, for programs that word the remedy themselves.
+    pub(crate) fn with_code(mut self, code: Code<'_>) -> Self {
+        self.diagnostics.push(code.into());
+        self
     }
 
     pub fn malformed(message: impl Into<String>) -> Self {
@@ -152,6 +161,9 @@ impl Error {
         let headers = response.headers_mut();
         let json = HeaderValue::from_static("application/json");
         headers.insert(header::CONTENT_TYPE, json);
+        if !self.diagnostics.is_empty() {
+            lakeport_diagnostics::header::insert(headers, &self.diagnostics);
+        }
         if matches!(self.kind, Kind::NotNow | Kind::Full) {
             headers.insert(header::RETRY_AFTER, RETRY_AFTER);
         }
@@ -233,7 +245,7 @@ impl From<Denied> for Error {
     fn from(denied: Denied) -> Self {
         match denied.is_unavailable {
             true => Self::new(Kind::NotNow, "permissions can't be checked now, try again"),
-            false => Self::new(Kind::Forbidden, denied.to_string()),
+            false => Self::new(Kind::Forbidden, denied.to_string()).with_code(Code::DeniedByPolicy),
         }
     }
 }

@@ -1,6 +1,6 @@
 // Requests to the admin API, the catalog and S3, through the console's port.
 
-import { inClicks, remedyFor } from "./remedies.js";
+import { inClicks, remedyOf } from "./remedies.js";
 import { ApiError, path, query } from "./requests.js";
 
 export { ApiError, inParallel, path, query } from "./requests.js";
@@ -13,7 +13,10 @@ const unescapeXml = (text) => text.replace(/&(#x?)?(\w+);/g, (whole, numeric, na
 export const xmlAll = (xml, name) => [...xml.matchAll(new RegExp(`<${name}>(.*?)</${name}>`, "gs"))].map((match) => match[1]);
 export const xmlText = (xml, name) => xmlAll(xml, name).map(unescapeXml)[0];
 
-export function errorOf(status, text) {
+/** The header in which S3 and the catalog send diagnostics. */
+export const DIAGNOSTICS = "lakeport-diagnostics";
+
+export function errorOf(status, text, header) {
   let error;
   try {
     ({ error } = JSON.parse(text));
@@ -22,10 +25,9 @@ export function errorOf(status, text) {
   }
   const code = error?.type ?? error?.code;
   if (code === "CrossOrigin" || (code === "NotSignedIn" && session.user)) dispatchEvent(new Event("session-ended"));
-  // Locks, delete protection and standbys refuse with the same status.
-  const isByPolicy = status === 403 && /^$|^access denied\.?$|not (allowed|authorized)/i.test(error?.message ?? "");
-  const remedy = remedyFor(code, error?.remedy) || (isByPolicy ? "ask an administrator for a policy that allows it" : "");
-  return new ApiError(inClicks(error?.message) || code || `the server responded with status ${status}`, { code, remedy, status });
+  const diagnostics = error?.diagnostics ?? JSON.parse(header ?? "[]");
+  const remedy = remedyOf({ code, remedy: error?.remedy, diagnostics }) ?? "";
+  return new ApiError(inClicks(error?.message, diagnostics) || code || `the server responded with status ${status}`, { code, remedy, status });
 }
 
 export function unreachable(method) {
@@ -36,7 +38,7 @@ export function unreachable(method) {
 export async function send(method, url, { body, headers } = {}) {
   const options = { method, body, headers: { "x-csrf-token": session.csrfToken ?? "", ...headers } };
   const response = await fetch(`/api${url}`, options).catch(() => Promise.reject(unreachable(method)));
-  if (!response.ok) throw errorOf(response.status, await response.text());
+  if (!response.ok) throw errorOf(response.status, await response.text(), response.headers.get(DIAGNOSTICS));
   return response;
 }
 

@@ -1,6 +1,6 @@
 // Uploads files, large ones in parts.
 
-import { errorOf, inParallel, path, query, s3, session, unreachable, xmlText } from "./api.js";
+import { DIAGNOSTICS, errorOf, inParallel, path, query, s3, session, unreachable, xmlText } from "./api.js";
 
 const PART_BYTES = 32 << 20;
 const PARTS_MAX = 10_000;
@@ -22,7 +22,7 @@ export function sendFile(method, url, blob, { progress, signal, condition = {} }
     request.onloadend = () => {
       signal.removeEventListener("abort", abort);
       if (request.status === 200) resolve(request);
-      else reject(request.status ? errorOf(request.status, request.responseText) : unreachable(method));
+      else reject(request.status ? errorOf(request.status, request.responseText, request.getResponseHeader(DIAGNOSTICS)) : unreachable(method));
     };
     signal.addEventListener("abort", abort);
     request.send(blob);

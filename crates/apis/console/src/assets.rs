@@ -78,3 +78,26 @@ fn file(name: &str, text: &'static str) -> Response {
     )
         .into_response()
 }
+
+#[cfg(test)]
+mod tests {
+    use lakeport_diagnostics::Code;
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn there_is_a_remedy_for_each_declared_code_and_no_other() {
+        let (_, rest) =
+            include_str!("../assets/remedies.js").split_once("const REMEDIES = {\n").unwrap();
+        let lines = rest.lines().take_while(|line| *line != "};");
+        let remedies: BTreeMap<_, _> =
+            lines.map(|line| line.trim().split_once(": ").unwrap()).collect();
+        let declared: BTreeMap<_, _> = Code::ALL.iter().copied().collect();
+        assert_eq!(Vec::from_iter(remedies.keys()), Vec::from_iter(declared.keys()));
+        for (code, remedy) in remedies {
+            let used = remedy.strip_prefix("({ ").and_then(|rest| rest.split_once(" }"));
+            for name in used.into_iter().flat_map(|(names, _)| names.split(", ")) {
+                assert!(declared[code].contains(&name), "{code} has no parameter {name}");
+            }
+        }
+    }
+}

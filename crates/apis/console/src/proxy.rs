@@ -25,7 +25,8 @@ const MOUNTS: [(&str, &str); 4] = [
 const REQUEST_HEADERS: [HeaderName; 6] =
     [CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, RANGE, USER_AGENT];
 /// An object's other headers are chosen by whoever uploaded it.
-static RESPONSE_HEADERS: [HeaderName; 11] = [
+static RESPONSE_HEADERS: [HeaderName; 12] = [
+    lakeport_diagnostics::header::NAME,
     HeaderName::from_static("x-amz-server-side-encryption"),
     HeaderName::from_static("x-amz-server-side-encryption-aws-kms-key-id"),
     HeaderName::from_static("x-amz-object-lock-mode"),

@@ -3,6 +3,7 @@
 use crate::convert::timestamp;
 use crate::headers::format_date;
 use crate::protection::Protected;
+use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_env::Mutant;
 use lakeport_gateway::{AuthError, Denied};
 use lakeport_object::{BodyError, DeleteMarker, Error, KmsError, PartsProblem};
@@ -55,17 +56,27 @@ pub(crate) fn from_denied(denied: Denied) -> S3Error {
     let hint = if denied.is_of_table { OF_TABLE } else { "" };
     // A key may have characters that no XML document can have.
     let message = format!("Access Denied: {denied}.{hint}").replace(char::is_control, "\u{fffd}");
-    S3Error::with_message(S3ErrorCode::AccessDenied, message)
+    access_denied(message, &[Code::DeniedByPolicy.into()])
+}
+
+fn access_denied(message: String, diagnostics: &[Diagnostic]) -> S3Error {
+    let mut error = S3Error::with_message(S3ErrorCode::AccessDenied, message);
+    let mut headers = http::HeaderMap::new();
+    lakeport_diagnostics::header::insert(&mut headers, diagnostics);
+    error.set_headers(headers);
+    error
 }
 
 /// An object that delete protection keeps.
 pub(crate) fn from_protected(protected: Protected) -> S3Error {
-    if protected == Protected::Unavailable {
+    let (Protected::Needed(table) | Protected::Published(table) | Protected::Unreadable(table, _)) =
+        &protected
+    else {
         return slow_down("delete protection can't be checked now, try again");
-    }
+    };
     metrics::counter!("lakeport_s3_protected_objects_total").increment(1);
     let message = protected.to_string().replace(char::is_control, "\u{fffd}");
-    S3Error::with_message(S3ErrorCode::AccessDenied, message)
+    access_denied(message, &[Diagnostic::inline(table.code())])
 }
 
 pub(crate) fn slow_down(message: &'static str) -> S3Error {

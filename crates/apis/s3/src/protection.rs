@@ -4,6 +4,7 @@
 //! read the object stays.
 
 use futures::future::BoxFuture;
+use lakeport_diagnostics::Code;
 use lakeport_metadata::control::{ControlView, Publishing, ReadError, TableSource};
 use lakeport_metadata::{Freshness, MetadataClient};
 use lakeport_object::{BucketHandle, Engine, GetRequest};
@@ -26,20 +27,20 @@ pub enum Protected {
     #[error(
         "The latest version of table '{0}' needs this object, and its share has delete protection. Remove data through the \
          table (DELETE, then VACUUM), or turn the protection off: {remedy}",
-        remedy = .0.remedy()
+        remedy = .0.code().advice()
     )]
     Needed(SharedAs),
     /// A version that is or will be published needs it.
     #[error(
         "{KEPT_FOR_PUBLISHING} '{0}'. It can be deleted once a later version is published, or after: {remedy}",
-        remedy = .0.remedy()
+        remedy = .0.code().advice()
     )]
     Published(SharedAs),
     /// A protected table may need it.
     #[error(
         "Table '{0}' may need this object: its share has delete protection, and its log can't be read ({1}). To repair or \
          remove the table, turn the protection off: {remedy}",
-        remedy = .0.remedy()
+        remedy = .0.code().advice()
     )]
     Unreadable(SharedAs, String),
     /// It can't be determined now.
@@ -67,14 +68,12 @@ enum Kept {
 }
 
 impl SharedAs {
-    fn remedy(&self) -> String {
+    pub(crate) fn code(&self) -> Code<'_> {
         let Self { share, schema, table, kept } = self;
-        if *kept != Kept::Latest {
-            return format!("lakeport table share update ALIAS/{share} --remove {schema}/{table}");
+        match kept {
+            Kept::Latest => Code::DeleteProtected { share, schema, table },
+            _ => Code::KeptForPublishing { share, schema, table },
         }
-        format!(
-            "lakeport table share update ALIAS/{share} --table {schema}/{table} --delete-protection off"
-        )
     }
 }
 

@@ -124,7 +124,7 @@ fn check_overlap(view: &ControlView, share: Uuid, directory: &Directory) -> Resu
 }
 
 pub(crate) fn forbidden(message: impl Into<String>) -> Error {
-    Error { status: StatusCode::FORBIDDEN, code: "PERMISSION_DENIED", message: message.into() }
+    Error::new(StatusCode::FORBIDDEN, "PERMISSION_DENIED", message)
 }
 
 fn secret(body: &Value) -> Response {
@@ -148,11 +148,10 @@ impl SharingApi {
             ErrorClass::Forbidden => forbidden(error.to_string()),
             _ => {
                 tracing::warn!(%error, "failed to issue directory credentials");
-                Error {
-                    status: StatusCode::SERVICE_UNAVAILABLE,
-                    code: "INTERNAL_ERROR",
-                    message: "credentials can't be issued now, try again".to_owned(),
-                }
+                Error::internal(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    "credentials can't be issued now, try again",
+                )
             }
         })?;
         Ok(serde_json::json!({

@@ -3,6 +3,7 @@
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
+use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_gateway::{AuthError, RequestInfo};
 use lakeport_metadata::MetadataError;
 use lakeport_metadata::control::{ReadError, SharedTable, TableSource};
@@ -22,6 +23,8 @@ pub struct Error {
     pub code: &'static str,
     /// `message`
     pub message: String,
+    /// Sent in a header. They must say nothing that the message withholds.
+    diagnostics: Vec<Diagnostic>,
 }
 
 #[derive(Serialize)]
@@ -32,8 +35,13 @@ struct Body_<'a> {
 }
 
 impl Error {
-    fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
-        Self { status, code, message: message.into() }
+    pub(crate) fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
+        Self { status, code, message: message.into(), diagnostics: Vec::new() }
+    }
+
+    fn with_code(mut self, code: Code<'_>) -> Self {
+        self.diagnostics.push(code.into());
+        self
     }
 
     /// A parameter that can't be.
@@ -74,7 +82,9 @@ impl Error {
                     "the source table of '{schema}.{name}' was removed: ask its provider to share it again"
                 ))
             }
-            Table::Unsupported { .. } | Table::UnreadableColumns { .. }
+            Table::Unsupported { .. }
+            | Table::Inaccessible { .. }
+            | Table::UnreadableColumns { .. }
                 if table.is_restricted() =>
             {
                 tracing::warn!(table = %name, %error, "a restricted table can't be read");
@@ -118,7 +128,7 @@ impl Error {
         Self::of_class(ErrorClass::Internal)
     }
 
-    fn internal(status: StatusCode, message: impl Into<String>) -> Self {
+    pub(crate) fn internal(status: StatusCode, message: impl Into<String>) -> Self {
         Self::new(status, "INTERNAL_ERROR", message)
     }
 
@@ -154,6 +164,8 @@ impl IntoResponse for Error {
     fn into_response(self) -> Response {
         let body = Body_ { error_code: self.code, message: &self.message };
         let mut response = json(self.status, &body);
+        // Also when empty: by its absence the doctor knows an older server.
+        lakeport_diagnostics::header::insert(response.headers_mut(), &self.diagnostics);
         if self.status == StatusCode::TOO_MANY_REQUESTS {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
         }
@@ -180,9 +192,12 @@ pub(crate) fn unauthenticated(error: &AuthError, info: &RequestInfo) -> Response
         _ if matches!(error, AuthError::Rejected(_)) => {
             Error::new(StatusCode::UNAUTHORIZED, "UNAUTHENTICATED", error.to_string())
         }
+        _ if matches!(error, AuthError::Missing) => {
+            Error::new(StatusCode::UNAUTHORIZED, "UNAUTHENTICATED", "a bearer token is required")
+                .with_code(Code::MissingToken)
+        }
         ErrorClass::Unauthenticated | ErrorClass::InvalidInput | ErrorClass::Forbidden => {
             let message = match error {
-                AuthError::Missing => "a bearer token is required",
                 AuthError::Expired => "the bearer token has expired",
                 _ => "the bearer token is not valid",
             };
@@ -241,15 +256,18 @@ impl From<lakeport_table_read::Error> for Error {
             | Table::Expired { .. }
             | Table::ChangesUnavailable { .. }
             | Table::NoSuchTimestamp { .. } => Self::parameter(error.to_string()),
-            Table::Parameter { .. } => crate::directories::forbidden(error.to_string()),
-            Table::NotPublished { .. } => Self::absent(error.to_string()),
+            Table::Parameter { .. } => crate::directories::forbidden(error.to_string())
+                .with_code(Code::RecipientAttributeNeeded),
+            Table::NotPublished { .. } => {
+                Self::absent(error.to_string()).with_code(Code::TableNotPublished)
+            }
             Table::NotATable { .. } | Table::Store(StoreError::NotFound { .. }) => {
                 tracing::warn!(%error, "a shared table was not found in storage");
                 Self::absent("the shared table has no data")
             }
-            Table::Unsupported { .. } | Table::UnreadableColumns { .. } => {
-                Self::unsupported(error.to_string())
-            }
+            Table::Unsupported { .. }
+            | Table::Inaccessible { .. }
+            | Table::UnreadableColumns { .. } => Self::unsupported(error.to_string()),
             Table::Store(StoreError::Refused { .. }) => {
                 tracing::warn!(%error, "a shared table can't be read");
                 Self::unsupported(
@@ -262,6 +280,7 @@ impl From<lakeport_table_read::Error> for Error {
                     "the shared table is closed at this version: its schema no longer matches the columns or \
                      filters that it is shared with; ask its provider to set them again",
                 )
+                .with_code(Code::TableClosed)
             }
             Table::InvalidLog { .. } => {
                 tracing::warn!(%error, "a shared table has invalid metadata");

@@ -67,11 +67,9 @@ impl SignIn {
                  which its provider creates with `lakeport recipient token create --type oidc`",
             )
         })?;
-        let document = self.document(&issuer).await.ok_or_else(|| Error {
-            status: StatusCode::SERVICE_UNAVAILABLE,
-            code: "INTERNAL_ERROR",
-            message: "the identity provider can't be reached or has no browser sign-in; the server log has the cause"
-                .to_owned(),
+        let document = self.document(&issuer).await.ok_or_else(|| {
+            let message = "the identity provider can't be reached or has no browser sign-in; the server log has the cause";
+            Error::internal(StatusCode::SERVICE_UNAVAILABLE, message)
         })?;
         Ok(json(StatusCode::OK, &document))
     }

@@ -174,7 +174,7 @@ impl Api {
         }
         let ErrorResponse { error } = self.store.json(answer).await?;
         let refused = ClientError::refused(status.as_u16(), &error.code, &error.message);
-        Err(refused.with_remedy(&error.remedy))
+        Err(refused.with_remedy(&error.remedy).with_diagnostics(error.diagnostics))
     }
 }
 

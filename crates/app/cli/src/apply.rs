@@ -6,6 +6,7 @@ use crate::target::parse_alias;
 use crate::{ClientError, Context};
 use clap::Args;
 use lakeport_admin_api::{self as api, ApplyRequest, ApplyResult, NoBlankKeys, SharingConfig};
+use lakeport_diagnostics::Code;
 use serde::de::{self, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use std::fmt;
 use std::io::Read;
@@ -230,10 +231,12 @@ impl File {
         Ok(())
     }
 
-    /// Adds the file and line to a server's error that begins with a path.
+    /// Adds the file and line to a server's error about an item of the file.
     fn locate(&self, mut error: ClientError) -> ClientError {
-        if let ClientError::Refused { message, .. } = &mut error
-            && let Some(line) = message.split_once(": ").and_then(|(path, _)| self.line_of(path))
+        if let ClientError::Refused { message, diagnostics, .. } = &mut error
+            && let Some(item) =
+                diagnostics.iter().rfind(|one| one.is(Code::InConfiguration { path: "" }))
+            && let Some(line) = item.parameters.get("path").and_then(|path| self.line_of(path))
         {
             *message = format!("{}:{line}: {message}", self.name);
         }

@@ -201,7 +201,7 @@ impl Printer {
 }
 
 fn text(finding: &Finding, is_colored: bool) -> String {
-    let Finding { check, subject, result, message, remedy } = finding;
+    let Finding { check, subject, result, message, remedy, .. } = finding;
     let color = match result {
         CheckResult::Ok => "32",
         CheckResult::Warning => "33",

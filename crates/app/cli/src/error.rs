@@ -5,6 +5,7 @@
 //! precondition, 7 unsupported, 9 a check failed, 130 interrupted. An outcome that is not known is 1 and never 3,
 //! since trying again could do it twice.
 
+use lakeport_diagnostics::Diagnostic;
 use serde_json::{Value, json};
 use std::fmt::Display;
 use std::io::ErrorKind;
@@ -67,6 +68,17 @@ pub enum ClientError {
         message: String,
         /// What to do; may be empty.
         remedy: String,
+        /// The causes that the server named.
+        diagnostics: Vec<Diagnostic>,
+    },
+    /// A failed import, with what programs get besides the error.
+    #[error("{error}")]
+    Import {
+        error: Box<Self>,
+        /// Those that it had printed by then.
+        warnings: Vec<String>,
+        /// Of the error and the warnings.
+        diagnostics: Vec<Diagnostic>,
     },
     /// An answer that no Lakeport server gives.
     #[error("{url} sent a response (status {status}) that is not Lakeport's: {cause}")]
@@ -127,6 +139,23 @@ impl ClientError {
             code: code.to_owned(),
             message: message.to_owned(),
             remedy: String::new(),
+            diagnostics: Vec::new(),
+        }
+    }
+
+    /// A refusal with the causes that the server named.
+    pub(crate) fn with_diagnostics(mut self, named: Vec<Diagnostic>) -> Self {
+        if let Self::Refused { diagnostics, .. } = &mut self {
+            *diagnostics = named;
+        }
+        self
+    }
+
+    /// Empty if the server is an older one.
+    pub(crate) fn diagnostics(&self) -> &[Diagnostic] {
+        match self {
+            Self::Refused { diagnostics, .. } | Self::Import { diagnostics, .. } => diagnostics,
+            _ => &[],
         }
     }
 
@@ -149,6 +178,7 @@ impl ClientError {
             Self::Network { .. } => 3,
             Self::Foreign { status, .. } => exit_code_of_status(*status, ""),
             Self::Refused { status, code, .. } => exit_code_of_status(*status, code),
+            Self::Import { error, .. } => error.exit_code(),
             Self::ChecksFailed(_) => 9,
             Self::Interrupted => 130,
         }
@@ -166,6 +196,7 @@ impl ClientError {
             Self::Network { .. } => "Unreachable",
             Self::OutcomeUnknown { .. } => "OutcomeUnknown",
             Self::Refused { code, .. } => code,
+            Self::Import { error, .. } => error.code(),
             Self::Foreign { .. } => "NotLakeport",
             Self::JobFailed { .. } => "JobFailed",
             Self::ChecksFailed(_) => "ChecksFailed",
@@ -197,6 +228,7 @@ impl ClientError {
             }
             Self::Refused { code, remedy, .. } if remedy.is_empty() => remedy_of_code(code).to_owned(),
             Self::Refused { remedy, .. } => remedy.clone(),
+            Self::Import { error, .. } => error.remedy(),
             Self::Malformed { .. } => "correct the file and run the command again".to_owned(),
             Self::NotFound { what: "object or folder", .. } => "`lakeport ls` shows the existing names".to_owned(),
             Self::NotFound { .. } => "`list` shows the existing names".to_owned(),
@@ -205,24 +237,34 @@ impl ClientError {
         }
     }
 
-    /// The object programs get.
-    pub fn to_json(&self) -> Value {
-        let cause = match self {
+    fn cause(&self) -> String {
+        match self {
             Self::Local { source, .. } => source.to_string(),
             Self::Network { cause, .. }
             | Self::OutcomeUnknown { cause, .. }
             | Self::Foreign { cause, .. } => cause.clone(),
+            Self::Import { error, .. } => error.cause(),
             other => other.to_string(),
-        };
+        }
+    }
+
+    /// The object programs get.
+    pub fn to_json(&self) -> Value {
         let mut error = json!({
             "code": self.code(),
             "message": self.to_string(),
-            "cause": { "message": cause },
+            "cause": { "message": self.cause() },
             "exitCode": self.exit_code(),
         });
         let remedy = self.remedy();
         if !remedy.is_empty() {
             error["remedy"] = Value::String(remedy);
+        }
+        if !self.diagnostics().is_empty() {
+            error["diagnostics"] = json!(self.diagnostics());
+        }
+        if let Self::Import { warnings, .. } = self {
+            error["warnings"] = json!(warnings);
         }
         json!({ "status": "error", "error": error })
     }
@@ -326,8 +368,7 @@ mod tests {
     use super::*;
 
     fn refused(status: u16, code: &str) -> ClientError {
-        let (code, message) = (code.to_owned(), "m".to_owned());
-        ClientError::Refused { status, code, message, remedy: String::new() }
+        ClientError::refused(status, code, "m")
     }
 
     #[test]

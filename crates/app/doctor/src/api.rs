@@ -4,6 +4,7 @@ use crate::http::{self, Failure, below, json, send};
 use crate::profile::{Credential, NEW_PROFILE, Profile};
 use crate::{Check, Run, network, now_s, shell_word};
 use lakeport_admin_api::Finding;
+use lakeport_diagnostics::Code;
 use lakeport_gateway::{STREAM_PROBE_PATH, STREAM_PROBE_PAUSE};
 use reqwest::header::{CONTENT_TYPE, DATE, HeaderMap};
 use reqwest::{Client, RequestBuilder};
@@ -86,7 +87,7 @@ pub(crate) async fn connect<'a>(profile: &'a Profile, run: &mut Run<'_>) -> Opti
     let (mut session, headers) = match signed_in.await {
         Ok(signed_in) => signed_in,
         Err(failure) => {
-            run.add(not_signed_in(check, &failure));
+            run.add(not_signed_in(check, &profile.credential, &failure));
             return None;
         }
     };
@@ -125,19 +126,29 @@ async fn access_token(client: &Client, credential: &Credential) -> Result<String
         .ok_or_else(|| Failure::Transport("the token endpoint returned no access_token".to_owned()))
 }
 
-fn not_signed_in(check: Check<'_>, failure: &Failure) -> Finding {
+fn not_signed_in(check: Check<'_>, credential: &Credential, failure: &Failure) -> Finding {
+    const FORWARD: &str = "have the proxy forward the Authorization header";
     let message = failure.to_string();
     let path = check.1.trim_end_matches('/').trim_end_matches("/v1");
     let has_api_path = path.ends_with("delta-sharing");
+    let is_ambiguous = matches!(credential, Credential::Bearer(_)) && !failure.has_diagnostics();
     let remedy = match (failure.status(), failure.is_from_server()) {
         (Some(400 | 403 | 404), true) if !has_api_path => {
             "the profile's endpoint must end in /_delta-sharing/v1"
         }
-        (Some(401), true) if message.contains("is required") => {
-            "have the proxy forward the Authorization header"
+        _ if failure.is(Code::MissingToken) => {
+            return check.failed(message, FORWARD).with_code(Code::MissingToken);
+        }
+        _ if failure.is(Code::TooManyInvalidTokens) => {
+            return check.failed(message, NEW_PROFILE).with_code(Code::TooManyInvalidTokens);
+        }
+        (Some(401), true) if is_ambiguous => {
+            &format!("if the token did not arrive, {FORWARD}; otherwise {NEW_PROFILE}")
+        }
+        (Some(429), true) if is_ambiguous => {
+            &format!("if the token is valid, {}; otherwise {NEW_PROFILE}", failure.remedy())
         }
         (Some(400 | 401), true) => NEW_PROFILE,
-        (Some(429), true) if message.contains("invalid") => NEW_PROFILE,
         (Some(403), true) => {
             "the provider runs `lakeport recipient resume ALIAS/RECIPIENT`, or adds this address to the list of `lakeport \
              recipient update ALIAS/RECIPIENT --allow-address CIDR,...`. Behind a \
@@ -145,7 +156,7 @@ fn not_signed_in(check: Check<'_>, failure: &Failure) -> Finding {
         }
         _ => failure.remedy(),
     };
-    check.failed(message, remedy)
+    failure.classify(check.failed(message, remedy))
 }
 
 fn check_clock(headers: &HeaderMap) -> Finding {
@@ -185,7 +196,8 @@ pub(crate) async fn check_streaming(session: &Session<'_>, run: &mut Run<'_>) {
                 check.skipped("this server has no probe for it")
             }
             Err(failure) => {
-                check.failed(format!("a streamed response failed: {failure}"), failure.remedy())
+                let message = format!("a streamed response failed: {failure}");
+                failure.classify(check.failed(message, failure.remedy()))
             }
         };
         break;
@@ -206,4 +218,29 @@ async fn probe(session: &Session<'_>) -> Result<Duration, Failure> {
     let first = Instant::now();
     http::body(response).await?;
     Ok(first.elapsed())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lakeport_diagnostics::Diagnostic;
+
+    fn remedy(status: u16, diagnostics: Option<Vec<Diagnostic>>) -> String {
+        let (status, message) = (status.try_into().unwrap(), Some("reworded".to_owned()));
+        let failure = Failure::Status { status, message, diagnostics };
+        let check = Check("token", "https://host/_delta-sharing/v1");
+        not_signed_in(check, &Credential::Bearer(String::new()), &failure).remedy.unwrap()
+    }
+
+    #[test]
+    fn the_code_chooses_the_remedy_and_an_older_server_gets_all_that_may_apply() {
+        let forward = remedy(401, Some(vec![Code::MissingToken.into()]));
+        assert!(forward.contains("Authorization") && !forward.contains(NEW_PROFILE));
+        assert_eq!(remedy(401, Some(Vec::new())), NEW_PROFILE);
+        assert_eq!(remedy(429, Some(vec![Code::TooManyInvalidTokens.into()])), NEW_PROFILE);
+        for (status, other) in [(401, forward), (429, remedy(429, Some(Vec::new())))] {
+            let general = remedy(status, None);
+            assert!(general.contains(&other) && general.contains(NEW_PROFILE), "{general}");
+        }
+    }
 }

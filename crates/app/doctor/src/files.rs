@@ -4,6 +4,7 @@ use crate::api::Session;
 use crate::http::{self, Failure, send};
 use crate::{Check, Run, network};
 use lakeport_admin_api::Finding;
+use lakeport_diagnostics::Code;
 use reqwest::StatusCode;
 use reqwest::header::{CONTENT_LENGTH, RANGE};
 use std::collections::HashMap;
@@ -32,7 +33,8 @@ pub(crate) async fn check_read(
 ) {
     let url = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     let Some(url) = url else {
-        run.add(check.failed("a file's URL is not an HTTP URL", network::SET_ENDPOINT));
+        let finding = check.failed("a file's URL is not an HTTP URL", network::SET_ENDPOINT);
+        run.add(finding.with_code(Code::InvalidFileUrl));
         return;
     };
     if (session.profile.endpoint.scheme(), url.scheme()) == ("https", "http") {
@@ -40,12 +42,12 @@ pub(crate) async fn check_read(
             "file URLs use plain HTTP ({}), although the endpoint has TLS",
             url.origin().ascii_serialization()
         );
+        let endpoint = &session.profile.endpoint.origin().ascii_serialization();
         let remedy = format!(
-            "tell the store its address: lakeport admin config set ALIAS delta_sharing.endpoint {}. With delta_sharing.urls \
-             set to direct, the nodes need TLS too",
-            session.profile.endpoint.origin().ascii_serialization()
+            "tell the store its address: lakeport admin config set ALIAS delta_sharing.endpoint {endpoint}. With \
+             delta_sharing.urls set to direct, the nodes need TLS too"
         );
-        run.add(check.failed(message, remedy));
+        run.add(check.failed(message, remedy).with_code(Code::PlainHttpFileUrls { endpoint }));
         return;
     }
     let is_reachable = match hosts.0.get(&url.origin()) {
@@ -55,11 +57,12 @@ pub(crate) async fn check_read(
     hosts.0.insert(url.origin(), is_reachable);
     let origin = url.origin().ascii_serialization();
     if !is_reachable {
-        run.add(check.failed(
+        let finding = check.failed(
             format!("file URLs name {origin}, which can't be used"),
             "make that host reachable, set delta_sharing.endpoint to the profile's address, or set delta_sharing.urls to \
              balanced, with `lakeport admin config set ALIAS NAME VALUE`",
-        ));
+        );
+        run.add(finding.with_code(Code::FileHostUnreachable));
         return;
     }
     let finding = read(session, check, &url, size).await;
@@ -76,7 +79,8 @@ pub(crate) async fn check_read(
             (Some(416), true) => "the file is shorter than the table says: restore it",
             _ => failure.remedy(),
         };
-        check.failed(format!("a data file at {origin} can't be read: {failure}"), remedy)
+        let message = format!("a data file at {origin} can't be read: {failure}");
+        failure.classify(check.failed(message, remedy))
     }));
 }
 

@@ -2,6 +2,8 @@
 
 use crate::Options;
 use crate::network::STEP_TIME;
+use lakeport_admin_api::Finding;
+use lakeport_diagnostics::{Code, Diagnostic};
 use reqwest::header::RETRY_AFTER;
 use reqwest::{Certificate, Client, RequestBuilder, Response, StatusCode, redirect};
 use serde_json::Value;
@@ -28,6 +30,8 @@ pub(crate) enum Failure {
         status: StatusCode,
         /// `None` unless the body has one of Lakeport's error formats.
         message: Option<String>,
+        /// `None` if the response does not say, as that of an older server.
+        diagnostics: Option<Vec<Diagnostic>>,
     },
 }
 
@@ -42,6 +46,25 @@ impl Failure {
     /// Whether Lakeport responded, and not something on the way to it.
     pub(crate) fn is_from_server(&self) -> bool {
         matches!(self, Self::Status { message: Some(_), .. })
+    }
+
+    /// Whether the server named this cause.
+    pub(crate) fn is(&self, code: Code<'_>) -> bool {
+        matches!(self, Self::Status { diagnostics: Some(all), .. } if all.iter().any(|one| one.is(code)))
+    }
+
+    /// Whether the server would have named the cause. Otherwise a remedy must fit all causes of
+    /// the status.
+    pub(crate) fn has_diagnostics(&self) -> bool {
+        matches!(self, Self::Status { diagnostics: Some(_), .. })
+    }
+
+    /// Marks a finding about this failure if the cause is a fault of the server.
+    pub(crate) fn classify(&self, finding: Finding) -> Finding {
+        match (self.status(), self.is_from_server()) {
+            (Some(500 | 502..), true) => finding.with_code(Code::ServerFailure),
+            _ => finding,
+        }
     }
 
     /// The remedy for the causes that all requests have in common.
@@ -76,8 +99,8 @@ impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Transport(why) => f.write_str(why),
-            Self::Status { status, message: None } => write!(f, "{status}, not from Lakeport"),
-            Self::Status { status, message: Some(message) } => {
+            Self::Status { status, message: None, .. } => write!(f, "{status}, not from Lakeport"),
+            Self::Status { status, message: Some(message), .. } => {
                 write!(f, "{message} ({})", status.as_u16())
             }
         }
@@ -138,10 +161,11 @@ pub(crate) async fn successful(response: Response) -> Result<Response, Failure> 
     if status.is_success() {
         return Ok(response);
     }
+    let diagnostics = lakeport_diagnostics::header::get(response.headers());
     let body = body(response).await.unwrap_or_default();
     let message = message_of(&String::from_utf8_lossy(&body));
     let message = message.map(|text| text.chars().take(QUOTE_MAX).collect());
-    Err(Failure::Status { status, message })
+    Err(Failure::Status { status, message, diagnostics })
 }
 
 /// The message of an error of Delta Sharing, Iceberg, OAuth2 or S3.
@@ -174,5 +198,9 @@ pub(crate) async fn body(mut response: Response) -> Result<Vec<u8>, Failure> {
 pub(crate) async fn json(response: Response) -> Result<Value, Failure> {
     let status = response.status();
     let json = serde_json::from_slice(&body(response).await?).ok();
-    json.filter(Value::is_object).ok_or(Failure::Status { status, message: None })
+    json.filter(Value::is_object).ok_or(Failure::Status {
+        status,
+        message: None,
+        diagnostics: None,
+    })
 }

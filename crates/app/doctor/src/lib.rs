@@ -80,7 +80,10 @@ struct Run<'a> {
 
 impl Run<'_> {
     /// Reports a finding, and returns whether the check did not fail.
-    fn add(&mut self, finding: Finding) -> bool {
+    fn add(&mut self, mut finding: Finding) -> bool {
+        for value in finding.diagnostics.iter_mut().flat_map(|one| one.parameters.values_mut()) {
+            *value = plain(value);
+        }
         let is_passed = finding.result != CheckResult::Failed;
         (self.report)(finding);
         is_passed
@@ -93,14 +96,13 @@ struct Check<'a>(&'static str, &'a str);
 
 impl Check<'_> {
     fn finding(self, result: CheckResult, message: &str, remedy: Option<&str>) -> Finding {
-        // Parts of each come from the server, and end up in a terminal.
-        let plain = |text: &str| text.replace(char::is_control, " ");
         Finding {
             check: self.0.to_owned(),
             subject: plain(self.1),
             result,
             message: plain(message),
             remedy: remedy.map(plain),
+            diagnostics: Vec::new(),
         }
     }
 
@@ -119,6 +121,11 @@ impl Check<'_> {
     fn failed(self, message: impl AsRef<str>, remedy: impl AsRef<str>) -> Finding {
         self.finding(CheckResult::Failed, message.as_ref(), Some(remedy.as_ref()))
     }
+}
+
+/// Parts of a finding come from the server, and end up in a terminal.
+fn plain(text: &str) -> String {
+    text.replace(char::is_control, " ")
 }
 
 /// A name as a word of a suggested command. Names may come from others, and the command is pasted into a shell.

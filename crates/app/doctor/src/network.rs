@@ -2,6 +2,7 @@
 
 use crate::{Check, Run, tls};
 use hyper_util::client::proxy::matcher::Matcher;
+use lakeport_diagnostics::Code;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::net::{TcpStream, lookup_host};
@@ -40,10 +41,11 @@ pub(crate) async fn check_host(url: &Url, run: &mut Run<'_>) -> bool {
         let finding = tls::check(check, &name, stream, run.options).await;
         return run.add(finding) || run.options.insecure;
     }
-    run.add(check.warning(
+    let finding = check.warning(
         "plain HTTP: tokens and data are not encrypted",
         format!("start the servers with --certs-dir, or end TLS at the load balancer; then run {SET_ENDPOINT}"),
-    ))
+    );
+    run.add(finding.with_code(Code::PlainHttp))
 }
 
 async fn resolve(name: &str, port: u16, run: &mut Run<'_>) -> Option<Vec<SocketAddr>> {
@@ -57,7 +59,8 @@ async fn resolve(name: &str, port: u16, run: &mut Run<'_>) -> Option<Vec<SocketA
         Err(why) => {
             let remedy =
                 format!("add a DNS record for {name}; or choose another name with {SET_ENDPOINT}");
-            run.add(check.failed(format!("the name does not resolve: {why}"), remedy));
+            let finding = check.failed(format!("the name does not resolve: {why}"), remedy);
+            run.add(finding.with_code(Code::HostNotResolved { host: name }));
             return None;
         }
     };
@@ -65,15 +68,11 @@ async fn resolve(name: &str, port: u16, run: &mut Run<'_>) -> Option<Vec<SocketA
     let listed = listed.join(", ");
     let remedy = format!("for recipients elsewhere, give the store a public name: {SET_ENDPOINT}");
     run.add(if addresses.iter().all(|address| address.ip().is_loopback()) {
-        check.warning(
-            format!("loopback address ({listed}), which only this machine can reach"),
-            remedy,
-        )
+        let message = format!("loopback address ({listed}), which only this machine can reach");
+        check.warning(message, remedy).with_code(Code::EndpointNotPublic)
     } else if addresses.iter().all(|address| is_private(address.ip())) {
-        check.warning(
-            format!("private address ({listed}), which only this network can reach"),
-            remedy,
-        )
+        let message = format!("private address ({listed}), which only this network can reach");
+        check.warning(message, remedy).with_code(Code::EndpointNotPublic)
     } else {
         check.ok(listed)
     });

@@ -4,6 +4,7 @@ use crate::api::Session;
 use crate::http::{BODY_MAX, Failure, below, json, send};
 use crate::{Check, Run, files, shell_word};
 use lakeport_admin_api::{Finding, name_warning, unsendable_name};
+use lakeport_diagnostics::Code;
 use reqwest::header::USER_AGENT;
 use serde_json::{Value, json};
 use std::collections::HashSet;
@@ -113,7 +114,9 @@ async fn list(session: &Session<'_>, run: &mut Run<'_>) -> Vec<Table> {
                     "add one: lakeport table share update ALIAS/{} --add SCHEMA:TABLE-SPEC",
                     shell_word(share)
                 );
-                run.add(check.warning("the share has no tables", remedy));
+                run.add(
+                    check.warning("the share has no tables", remedy).with_code(Code::EmptyShare),
+                );
             }
             Ok((items, _)) => tables.extend(items.iter().map(|item| Table {
                 share: share.clone(),
@@ -121,10 +124,8 @@ async fn list(session: &Session<'_>, run: &mut Run<'_>) -> Vec<Table> {
                 name: item["name"].as_str().unwrap_or_default().to_owned(),
             })),
             Err(failure) => {
-                run.add(
-                    check
-                        .failed(format!("its tables can't be listed: {failure}"), failure.remedy()),
-                );
+                let message = format!("its tables can't be listed: {failure}");
+                run.add(failure.classify(check.failed(message, failure.remedy())));
             }
         }
     }
@@ -134,7 +135,8 @@ async fn list(session: &Session<'_>, run: &mut Run<'_>) -> Vec<Table> {
     };
     for name in wanted.iter().filter(|name| !tables.iter().any(|table| is_named(table, name))) {
         let remedy = "write SCHEMA/TABLE as `lakeport table share info ALIAS/SHARE` lists it";
-        run.add(Check("table", name).failed("no such table is shared", remedy));
+        let finding = Check("table", name).failed("no such table is shared", remedy);
+        run.add(finding.with_code(Code::TableNotInShare));
     }
     tables.retain(|table| wanted.is_empty() || wanted.iter().any(|name| is_named(table, name)));
     tables
@@ -163,10 +165,7 @@ async fn check_table(
     }
     let Some(listed) = listed else {
         if let Some((_, failure)) = refusals.first() {
-            run.add(check.failed(
-                format!("no client can read it: {failure}"),
-                unreadable_remedy(table, failure),
-            ));
+            run.add(unreadable(check, table, failure));
         }
         return;
     };
@@ -187,7 +186,7 @@ async fn check_table(
                 message,
                 format!("have the server rewrite its files: {}", table.update("--rewrite on")),
             ),
-            _ => check.failed(message, failure.remedy()),
+            _ => failure.classify(check.failed(message, failure.remedy())),
         });
     }
     if let Some(Err(failure)) = iceberg {
@@ -197,7 +196,8 @@ async fn check_table(
             }
             _ => failure.remedy(),
         };
-        run.add(check.warning(format!("not readable by Iceberg clients: {failure}"), remedy));
+        let message = format!("not readable by Iceberg clients: {failure}");
+        run.add(failure.classify(check.warning(message, remedy)));
     }
     run.add(check_sizes(Check("file-sizes", &name), table, &listed));
     if let Some((url, size)) = &listed.first {
@@ -205,27 +205,42 @@ async fn check_table(
     }
 }
 
-fn unreadable_remedy(table: &Table, failure: &Failure) -> String {
-    match (failure.status(), failure.is_from_server()) {
-        (Some(400), true) if failure.to_string().contains("is closed") => format!(
-            "the provider finds the cause with `lakeport table share info ALIAS/{}`, checks the table's column list and \
-             filters, and sets all of them again: {}",
-            shell_word(&table.share),
-            table.update("--columns A,B --row-filter SQL")
+/// The finding about a table that no client can read.
+fn unreadable(check: Check<'_>, table: &Table, failure: &Failure) -> Finding {
+    let failed = |remedy: &str| check.failed(format!("no client can read it: {failure}"), remedy);
+    let info = format!("`lakeport table share info ALIAS/{}`", shell_word(&table.share));
+    let known: [(Code<'_>, &str); 3] = [
+        (
+            Code::TableClosed,
+            &format!(
+                "the provider finds the cause with {info}, checks the table's column list and filters, and sets all of \
+                 them again: {}",
+                table.update("--columns A,B --row-filter SQL")
+            ),
         ),
-        (Some(403), true) if failure.to_string().contains("filter needs") => {
+        (
+            Code::RecipientAttributeNeeded,
             "the provider checks the share with --recipient, and sets properties with `lakeport recipient update \
-             ALIAS/RECIPIENT --property NAME=VALUE`; a claim must be in the recipient's JWT".to_owned()
-        }
-        (Some(404), true) if failure.to_string().contains("not published") => {
-            "the provider publishes the share, creates its branch or tag, or waits for its delay".to_owned()
-        }
-        (Some(400..429), true) => format!(
+             ALIAS/RECIPIENT --property NAME=VALUE`; a claim must be in the recipient's JWT",
+        ),
+        (
+            Code::TableNotPublished,
+            "the provider publishes the share, creates its branch or tag, or waits for its delay",
+        ),
+    ];
+    if let Some((code, remedy)) = known.into_iter().find(|(code, _)| failure.is(*code)) {
+        return failed(remedy).with_code(code);
+    }
+    match (failure.status(), failure.is_from_server()) {
+        (Some(400 | 403 | 404), true) if !failure.has_diagnostics() => failed(&format!(
+            "the provider removes the cause that the message names; {info} and the server's log have the details"
+        )),
+        (Some(400..429), true) => failed(&format!(
             "the provider repairs the table or its options (the server's log has the details), or stops sharing it: \
              {}",
             table.command("--remove")
-        ),
-        _ => failure.remedy().to_owned(),
+        )),
+        _ => failure.classify(failed(failure.remedy())),
     }
 }
 
@@ -322,4 +337,33 @@ async fn load_as_iceberg(session: &Session<'_>, table: &Table) -> Option<Result<
         send(session.get(below(base, &path))).await.map(drop)
     };
     Some(load.await)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_code_chooses_the_remedy_and_an_older_server_gets_a_general_one() {
+        let table = Table { share: "a".into(), schema: "s".into(), name: "t".into() };
+        for (status, code, expected) in [
+            (400_u16, Code::TableClosed, "--columns A,B"),
+            (403, Code::RecipientAttributeNeeded, "--property"),
+            (404, Code::TableNotPublished, "publishes the share"),
+        ] {
+            let finding = |diagnostics| {
+                let (status, message) = (status.try_into().unwrap(), Some("reworded".to_owned()));
+                unreadable(
+                    Check("table", ""),
+                    &table,
+                    &Failure::Status { status, message, diagnostics },
+                )
+            };
+            let (new, old) = (finding(Some(vec![code.into()])), finding(None));
+            assert!(new.diagnostics[0].is(code) && new.remedy.unwrap().contains(expected));
+            assert!(
+                old.diagnostics.is_empty() && old.remedy.unwrap().contains("the message names")
+            );
+        }
+    }
 }

@@ -3,6 +3,7 @@
 use crate::network::{SET_ENDPOINT, STEP_TIME};
 use crate::{Check, EXPIRY_WARNING_S, Options, date, now_s};
 use lakeport_admin_api::Finding;
+use lakeport_diagnostics::Code;
 use lakeport_gateway::certificate_ends_at;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
@@ -33,7 +34,9 @@ pub(crate) async fn check(
             let remedy = format!(
                 "serve TLS 1.2 or 1.3 at this port; or correct the scheme and port with {SET_ENDPOINT}"
             );
-            return check.failed(format!("the TLS handshake failed: {why}"), remedy);
+            return check
+                .failed(format!("the TLS handshake failed: {why}"), remedy)
+                .with_code(Code::TlsHandshakeFailed);
         }
     };
     let verify = |authorities: &[CertificateDer<'static>], at_s: i64| {
@@ -86,7 +89,8 @@ fn refused(
         E::NotValidForName | E::NotValidForNameContext { .. } => check.failed(
             format!("the certificate is not for {name}"),
             format!("get one with {name} as a subject alternative name; or use a name that it has with {SET_ENDPOINT}"),
-        ),
+        )
+        .with_code(Code::CertificateNameMismatch { host: name }),
         E::Other(other) if other.to_string().contains("CaUsedAsEndEntity") => check.failed(
             "the server uses a CA certificate as its own, which clients built on rustls refuse",
             "issue a server certificate with basicConstraints=CA:FALSE",

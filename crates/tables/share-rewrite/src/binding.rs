@@ -10,6 +10,7 @@ use crate::plan::Plan;
 use crate::rewriter::Rewriter;
 use crate::rules::Rules;
 use futures::future::BoxFuture;
+use lakeport_diagnostics::Code;
 use lakeport_metadata::control::{TableOptions, TableSource};
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::{At, ChangesOf, Error, TableReader, TableSnapshot};
@@ -113,9 +114,8 @@ fn digest(plan: &Plan, path: &[usize], is_partition: bool) -> String {
 fn closed(version: u64, why: &str) -> Error {
     Error::InvalidView {
         what: format!(
-            "the table is closed to recipients at version {version}: {why}. To open it, check its columns and filters \
-             and set them again with `lakeport table share update ALIAS/SHARE --table SCHEMA/TABLE` and --columns, \
-             --mask, --row-filter or --partition-filter"
+            "the table is closed to recipients at version {version}: {why}. To open it, {}",
+            Code::TableClosed.advice()
         ),
     }
 }

@@ -10,6 +10,7 @@ use crate::source::SourceFile;
 use arrow::array::{Array, RecordBatch};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use futures::future::BoxFuture;
+use lakeport_diagnostics::Code;
 use lakeport_gateway::Attributes;
 use lakeport_metadata::control::{TableOptions, TableSource};
 use lakeport_table_read::delta_schema::LocalTimes;
@@ -102,8 +103,9 @@ impl Rewriter {
             let (context, snapshot) = self.open_source((source, &rules), At::Latest).await?;
             let mut plan = Plan::unbound(&snapshot, &rules)?;
             if rules.arguments.lacks_recipient {
-                let what = "its rows depend on the recipient: see them with `lakeport share preview ALIAS/SHARE --as RECIPIENT`";
-                return Err(Error::InvalidView { what: what.to_owned() });
+                let advice = Code::RowsDependOnRecipient.advice();
+                let what = format!("its rows depend on the recipient: see them {advice}");
+                return Err(Error::InvalidView { what });
             }
             plan.times = LocalTimes::Kept;
             self.first_rows(&context, &snapshot, plan, limit).await

@@ -7,6 +7,7 @@ use crate::reader::{At, TableReader};
 use crate::snapshot::TableSnapshot;
 use crate::table_ref::TableRef;
 use futures::future::BoxFuture;
+use lakeport_diagnostics::Code;
 use lakeport_object::SourceEncryption;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,8 +43,8 @@ pub struct TableReport {
     pub power_bi: Readability,
     /// Whether Tableau can use its files, if there are no features.
     pub tableau: Readability,
-    /// Those of the warnings that are about clients which fail on the files of an Iceberg table. They name the client.
-    pub client_faults: Vec<String>,
+    /// The clients that can fail on the files of an Iceberg table. A warning says why.
+    pub failing_clients: Vec<&'static str>,
     pub warnings: Vec<String>,
 }
 
@@ -107,7 +108,7 @@ impl TableReader {
                     report.warnings.remove(0);
                 }
                 report.readable_as_parquet = true;
-                report.client_faults.clear();
+                report.failing_clients.clear();
             } else if report.features.is_empty() {
                 report.tableau = self.for_tableau(snapshot).await;
             } else {
@@ -146,7 +147,7 @@ impl TableReader {
             && let Ok(found) = self.table_store().encryption(&table.bucket, key).await
             && found == SourceEncryption::of_customer_key()
         {
-            return Err(Error::Unsupported {
+            return Err(Error::Inaccessible {
                 what: format!(
                     "'{key}' is encrypted with a customer-provided key (SSE-C), which recipients and the server don't \
                      have; write the table with SSE-S3 or SSE-KMS"
@@ -174,7 +175,7 @@ impl TableReader {
             readable_as_delta: true,
             power_bi: Readability::Readable,
             tableau: Readability::Readable,
-            client_faults: snapshot.client_warnings().to_vec(),
+            failing_clients: snapshot.failing_clients().to_vec(),
             warnings,
             features,
         })
@@ -216,8 +217,9 @@ impl Seen {
             let names: Vec<String> = features.iter().map(ToString::to_string).collect();
             warnings.push(format!(
                 "it uses {}: only clients that ask for the delta format can read it (Spark with \
-                 responseFormat=delta, pandas, Databricks); with --rewrite on, all clients can",
-                names.join(", ")
+                 responseFormat=delta, pandas, Databricks); {}, all clients can",
+                names.join(", "),
+                Code::RewriteNeeded.advice()
             ));
         }
         if self.small >= SMALL_FILES_WARNED {

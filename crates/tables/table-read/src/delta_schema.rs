@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::matching::{ELEMENT, KEY, Key, VALUE, position};
 use crate::schema::ColumnMapping;
 use arrow::datatypes::{DataType, Field as ArrowField, Fields, TimeUnit};
+use lakeport_diagnostics::Code;
 use serde_json::{Map, Value};
 use std::sync::Arc;
 
@@ -233,8 +234,9 @@ impl Field {
         let kind = match &self.kind {
             Kind::Primitive(name) => arrow_type(name, times).ok_or_else(|| Error::Unsupported {
                 what: format!(
-                    "column '{}' has type {name}, which can't be rewritten; leave it out with --columns",
-                    self.name
+                    "column '{}' has type {name}, which can't be rewritten; {}",
+                    self.name,
+                    Code::UnreadableColumn.advice()
                 ),
             })?,
             Kind::Struct(fields) | Kind::Variant(fields) => {

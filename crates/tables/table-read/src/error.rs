@@ -68,6 +68,10 @@ pub enum Error {
     /// The table needs what is not known here.
     #[error("the table can't be read: {what}")]
     Unsupported { what: String },
+    /// The same, for a cause that stops Iceberg clients too: files that are encrypted, or outside
+    /// the table's locations.
+    #[error("the table can't be read: {what}")]
+    Inaccessible { what: String },
     /// An Iceberg table has columns that recipients can't read. It can be shared without them.
     #[error("recipients can't read {columns}")]
     UnreadableColumns {
@@ -150,6 +154,7 @@ impl HasClass for Error {
             | Self::ChangesUnavailable { .. }
             | Self::NoSuchTimestamp { .. }
             | Self::Unsupported { .. }
+            | Self::Inaccessible { .. }
             | Self::UnreadableColumns { .. }
             | Self::InvalidView { .. }
             | Self::Parameter { .. }

@@ -7,6 +7,7 @@ use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, ListArray, StructArray
 use arrow::buffer::OffsetBuffer;
 use arrow::datatypes::{self as types, DataType, Field, Fields, TimeUnit};
 use arrow::error::ArrowError;
+use lakeport_diagnostics::Code;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -44,7 +45,8 @@ pub(crate) fn data_type() -> DataType {
 pub fn unshred(name: &str, stored: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     let invalid = |why: Invalid| {
         ArrowError::CastError(format!(
-            "column '{name}' is not a valid variant: {why}; write its rows again, or leave it out with --columns"
+            "column '{name}' is not a valid variant: {why}; write its rows again, or {}",
+            Code::UnreadableColumn.advice()
         ))
     };
     let rows = stored.as_struct_opt().ok_or(MISSHAPEN).map_err(invalid)?;

@@ -151,7 +151,7 @@ impl Plan<'_> {
     }
 
     async fn share(&mut self, wanted: &api::ShareConfig, path: &str) -> Result<(), AdminError> {
-        let at = |error: AdminError| error.about(path);
+        let at = |error: AdminError| error.at(path);
         let resource = Resource::NamedShare(wanted.name.clone());
         self.authorize(Action::DeltaSharingListShares, resource.clone()).await.map_err(at)?;
         let existing = self.view.share(&wanted.name)?;
@@ -253,7 +253,7 @@ impl Names {
             false => Err(AdminError::invalid(format!(
                 "{what} '{name}' is listed twice (names ignore case)"
             ))
-            .about(path)),
+            .at(path)),
         }
     }
 

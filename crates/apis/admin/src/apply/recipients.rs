@@ -103,7 +103,7 @@ impl Plan<'_> {
             let path = format!("recipients[{i}]");
             names.add("recipient", &spec.name, &path)?;
             self.check_grants(spec, shares, &path).await?;
-            self.recipient(spec).await.map_err(|error| error.about(&path))?;
+            self.recipient(spec).await.map_err(|error| error.at(&path))?;
         }
         let mut unlisted = visible(self.caller, self.view).await?;
         unlisted.retain(|one| !names.has(one.name.as_deref().unwrap_or_default()));
@@ -133,7 +133,7 @@ impl Plan<'_> {
             let message = format!(
                 "a recipient can have at most {GRANTS_PER_RECIPIENT_MAX} shares, and a description of {DESCRIPTION_BYTES_MAX} bytes"
             );
-            return Err(AdminError::invalid(message).about(path));
+            return Err(AdminError::invalid(message).at(path));
         }
         let mut granted = Names::default();
         for (i, name) in spec.shares.iter().enumerate() {
@@ -145,7 +145,7 @@ impl Plan<'_> {
             let is_usable =
                 stays && self.caller.allows(&Resource::NamedShare(name.clone())).await?;
             if !shares.has(name) && !is_usable {
-                let error = AdminError::no_such("NoSuchShare", "share", name).about(&path);
+                let error = AdminError::no_such("NoSuchShare", "share", name).at(&path);
                 return Err(error.with_remedy("list it under `shares`, or correct its name"));
             }
         }

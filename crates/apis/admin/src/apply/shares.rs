@@ -80,9 +80,9 @@ pub(super) async fn plan(
     (existing, wanted): (Option<&Share>, &ShareConfig),
     path: &str,
 ) -> Result<(), AdminError> {
-    check_sizes(wanted).map_err(|error| error.about(path))?;
+    check_sizes(wanted).map_err(|error| error.at(path))?;
     let publishing =
-        edit.set_publishing(wanted.publish.as_deref()).await.map_err(|error| error.about(path))?;
+        edit.set_publishing(wanted.publish.as_deref()).await.map_err(|error| error.at(path))?;
     let new = json!({ "description": wanted.description, "publish": publishing.text() });
     match existing
         .map(|old| json!({ "description": old.description, "publish": old.publishing.text() }))
@@ -91,7 +91,7 @@ pub(super) async fn plan(
         Some(old) if old != new => diff.update("share", &wanted.name, &old, &new),
         Some(_) => {}
     }
-    edit.describe(&wanted.description).map_err(|error| error.about(path))?;
+    edit.describe(&wanted.description).map_err(|error| error.at(path))?;
     let mut names = Names::default();
     for (i, schema) in wanted.schemas.iter().enumerate() {
         let path = format!("{path}.schemas[{i}]");
@@ -156,9 +156,7 @@ impl SchemaPlan<'_, '_> {
         let existing = view.schema(share, &wanted.name)?;
         let old = existing.as_ref().map(|schema| schema.description.as_str());
         self.diff.describe("schema", &self.name, old, &wanted.description);
-        self.edit
-            .put_schema(&wanted.name, &wanted.description)
-            .map_err(|error| error.about(path))?;
+        self.edit.put_schema(&wanted.name, &wanted.description).map_err(|error| error.at(path))?;
         let tables = view.tables_of_schema(share, &wanted.name, None, usize::MAX)?.into_iter();
         let mut tables: BTreeMap<_, _> =
             tables.filter(|t| !t.discovered).map(|t| (fold_name(&t.name), t)).collect();
@@ -176,13 +174,13 @@ impl SchemaPlan<'_, '_> {
             let path = format!("{path}.tables[{i}]");
             names.add("table", &table.name, &path)?;
             let old = tables.remove(&fold_name(&table.name));
-            self.table(old.as_ref(), table).await.map_err(|error| error.about(&path))?;
+            self.table(old.as_ref(), table).await.map_err(|error| error.at(&path))?;
         }
         for (i, volume) in wanted.volumes.iter().enumerate() {
             let path = format!("{path}.volumes[{i}]");
             names.add("table or volume", &volume.name, &path)?;
             let old = volumes.remove(&fold_name(&volume.name));
-            self.volume(old.as_ref(), volume).await.map_err(|error| error.about(&path))?;
+            self.volume(old.as_ref(), volume).await.map_err(|error| error.at(&path))?;
         }
         for table in tables.values() {
             self.edit.remove_table(&wanted.name, &table.name);
@@ -196,7 +194,7 @@ impl SchemaPlan<'_, '_> {
         let old = existing.and_then(|schema| schema.source);
         self.source(old.as_ref(), wanted.source.as_ref())
             .await
-            .map_err(|error| error.about(&format!("{path}.source")))
+            .map_err(|error| error.at(&format!("{path}.source")))
     }
 
     /// A table that is no longer listed stays shared if the schema's source has it.

@@ -17,6 +17,7 @@ use http::StatusCode;
 use lakeport_admin_api::{
     self as api, RecipientToken, RecipientTokenRequest, TokenList, TokenRotation, TokenType,
 };
+use lakeport_diagnostics::Code;
 use lakeport_gateway::{AuthError, Caller, RecipientInfo, Resource, SecretKind, audit};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
@@ -372,5 +373,6 @@ fn token_to_rotate(
         let message = "the recipient has no token to rotate";
         AdminError::new(ErrorClass::NotFound, "NoSuchToken", message)
             .with_remedy("create one with `lakeport recipient token create ALIAS/RECIPIENT`")
+            .with_code(Code::NoTokenToRotate)
     })
 }

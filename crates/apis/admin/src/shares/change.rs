@@ -5,6 +5,7 @@ use super::lineage::withheld_names;
 use super::source::{self, name_in};
 use crate::error::AdminError;
 use lakeport_admin_api::{Alteration, ShareChange, TableOptionsView};
+use lakeport_diagnostics::Code;
 use lakeport_metadata::control::{SchemaSource, fold_name};
 use lakeport_settings::SHARING_DEFAULT_HISTORY;
 use lakeport_types::ErrorClass;
@@ -226,9 +227,9 @@ impl<'a> Alterations<'a> {
             let info = "`lakeport table share info ALIAS/SHARE` shows what the share has";
             if !one.met_table && !one.met_source {
                 let message = format!("the share has no table '{target}'");
-                return Err(
-                    AdminError::new(ErrorClass::NotFound, "NoSuchTable", message).with_remedy(info)
-                );
+                return Err(AdminError::new(ErrorClass::NotFound, "NoSuchTable", message)
+                    .with_remedy(info)
+                    .with_code(Code::TableNotInShare));
             }
             if !one.met_source && !exclude.is_empty() {
                 let message = format!(

@@ -606,7 +606,7 @@ impl<'a> Edit<'a> {
     pub(crate) fn warnings(&self) -> Result<Vec<String>, AdminError> {
         let mut warnings = self.report().warnings;
         if let Some(after) = self.preview()? {
-            warnings.extend(exposure::warnings(&after, self.id)?);
+            warnings.extend(exposure::warnings(&after, self.id, &mut Vec::new())?);
         }
         Ok(warnings)
     }

@@ -6,6 +6,7 @@ use super::source::{name_in, source_location};
 use super::terms::{Terms, folder_url};
 use super::view::{lost_bucket_message, some_of};
 use crate::error::AdminError;
+use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_metadata::control::{
     ControlView, SchemaSource, SharedTable, folder_contains, folders_overlap,
 };
@@ -180,11 +181,16 @@ pub(super) fn new_overlaps(
     Ok(new.difference(&overlaps(before)?).cloned().collect())
 }
 
-/// What the owner of a share should know of it, with remedies.
-pub(super) fn warnings(view: &ControlView, share: Uuid) -> Result<Vec<String>, AdminError> {
+/// What the owner of a share should know of it, with remedies. Their causes are added to
+/// `diagnostics`.
+pub(super) fn warnings(
+    view: &ControlView,
+    share: Uuid,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Result<Vec<String>, AdminError> {
     let (tables, mut all) = (view.tables(share, None, usize::MAX)?, Vec::new());
     for (schema, source) in sources(view, share)? {
-        all.extend(source_warnings(view, (&schema, &source), &tables)?);
+        all.extend(source_warnings(view, (&schema, &source), &tables, diagnostics)?);
     }
     let folders = Folders::of(view, share, &tables)?;
     for overlap in folders.overlaps(&folders.filtered) {
@@ -200,6 +206,7 @@ pub(super) fn warnings(view: &ControlView, share: Uuid) -> Result<Vec<String>, A
         let (schema, name) = (&table.schema, &table.name);
         if let Some(bucket) = view.lost_bucket(table)? {
             let message = lost_bucket_message(&bucket, (schema, name));
+            diagnostics.push(Diagnostic::inline(Code::BucketDeleted { schema, table: name }));
             all.extend((!table.discovered).then(|| format!("{schema}.{name}: {message}")));
         } else if table.history && table.options.lineage.as_ref().is_some_and(|l| l.is_successor) {
             all.push(format!(
@@ -212,6 +219,7 @@ pub(super) fn warnings(view: &ControlView, share: Uuid) -> Result<Vec<String>, A
         if view.has_lost_bucket(&volume)? {
             let (schema, name) = (&volume.schema, &volume.name);
             let message = lost_bucket_message(&volume.bucket, (schema, name));
+            diagnostics.push(Diagnostic::inline(Code::BucketDeleted { schema, table: name }));
             all.push(format!("{schema}.{name}: {message}"));
         }
     }
@@ -227,6 +235,7 @@ fn source_warnings(
     view: &ControlView,
     (schema, source): (&str, &SchemaSource),
     tables: &[SharedTable],
+    diagnostics: &mut Vec<Diagnostic>,
 ) -> Result<Vec<String>, AdminError> {
     let (mut restricted, mut warnings) = (Vec::new(), Vec::new());
     for table in tables.iter().filter(|table| withholds_more(table, source)) {
@@ -236,10 +245,12 @@ fn source_warnings(
             && let Some(twin) =
                 tables.iter().find(|t| t.discovered && t.schema == schema && t.name == name)
         {
+            let code = Code::UnrestrictedCopy { schema, table: &twin.name };
             warnings.push(format!(
-                "{owner} is also shared without its restriction, as {schema}.{name}: pass `--remove \"{schema}/{}\"`",
-                twin.name
+                "{owner} is also shared without its restriction, as {schema}.{name}: {}",
+                code.advice()
             ));
+            diagnostics.push(Diagnostic::inline(code));
         }
         if !own_names(view, source, table)?.is_empty() {
             restricted.push(owner);

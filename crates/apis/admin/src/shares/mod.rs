@@ -27,6 +27,7 @@ use axum::extract::{Path, State};
 use edit::{Edit, Report};
 use http::StatusCode;
 use lakeport_admin_api::{self as api, ShareChange, ShareList, ShareView};
+use lakeport_diagnostics::Code;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, Share, SharedTable, fold_name};
@@ -114,13 +115,14 @@ async fn get(
     let view = admin.control(Freshness::Linearizable).await?;
     let share = find(&view, &name)?;
     let mut response = share_view(&view, &share)?;
-    response.warnings = exposure::warnings(&view, share.id)?;
+    response.warnings = exposure::warnings(&view, share.id, &mut response.diagnostics)?;
     let of_history = history::warnings(&admin.rewriter, &view, share.id).await?;
     response.warnings.extend(of_history);
     response.warnings.extend(owner::warning(&caller, &view, &share).await?);
-    response.warnings.extend(preview::missing_properties(&caller, &view, &share).await?);
+    preview::warn_of_missing_properties(&caller, &view, &share, &mut response).await?;
     admin.describe_published(&view, &share, &mut response).await?;
     mark_closed(&admin.rewriter, &view, &share, &mut response).await?;
+    view::add_diagnostics(&mut response);
     Ok(Json(response))
 }
 
@@ -192,6 +194,7 @@ fn find_table(
     view.table(share.id, schema, name)?.ok_or_else(|| {
         AdminError::no_such("NoSuchTable", "table", &format!("{schema}.{name}"))
             .with_remedy("`lakeport table share info ALIAS/SHARE` lists the share's tables")
+            .with_code(Code::TableNotInShare)
     })
 }
 
@@ -247,10 +250,12 @@ impl Admin {
             widens: Difference::between(before, &view, &scope)?.widens(),
             checks: report.checks,
             notes: report.notes,
-            warnings: [report.warnings, exposure::warnings(&view, share.id)?].concat(),
+            warnings: report.warnings,
             ..share_view(&view, &share)?
         };
+        response.warnings.extend(exposure::warnings(&view, share.id, &mut response.diagnostics)?);
         self.describe_published(&view, &share, &mut response).await?;
+        view::add_diagnostics(&mut response);
         Ok(Json(response))
     }
 

@@ -10,7 +10,8 @@ use crate::share_access::{authorize_on_share, may_read_allowed, may_read_table};
 use crate::tables::{PREVIEW_ROWS, preview_view};
 use axum::Json;
 use axum::extract::{Path, State};
-use lakeport_admin_api::{PreviewRequest, TablePreview};
+use lakeport_admin_api::{PreviewRequest, ShareView, TablePreview};
+use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_gateway::{Attributes, Caller, Resource, audit};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
@@ -60,6 +61,7 @@ pub(super) async fn preview(
                 "name it with --as, and set properties with `lakeport recipient update ALIAS/RECIPIENT --property \
                  NAME=VALUE`; give a preview its claims with --claim",
             )
+            .with_code(Code::RecipientAttributeNeeded)
         }
         error => of_storage(error),
     });
@@ -87,10 +89,11 @@ async fn attributes_of(
                 "recipient '{name}' can't read share '{}'",
                 share.name
             ));
-            return Err(error.with_remedy(format!(
-                "`lakeport recipient grant ALIAS/{name} {}` allows it",
-                share.name
-            )));
+            let (recipient, share) = (&name, &share.name);
+            let remedy = format!("`lakeport recipient grant ALIAS/{recipient} {share}` allows it");
+            return Err(error
+                .with_remedy(remedy)
+                .with_code(Code::ShareNotGranted { recipient, share }));
         }
         attributes.properties = recipient.properties;
     }
@@ -98,18 +101,19 @@ async fn attributes_of(
 }
 
 /// Names the recipients that lack a property which a filter of the share needs, as far as the caller may see them.
-pub(super) async fn missing_properties(
+pub(super) async fn warn_of_missing_properties(
     caller: &Caller,
     view: &ControlView,
     share: &Share,
-) -> Result<Vec<String>, AdminError> {
+    response: &mut ShareView,
+) -> Result<(), AdminError> {
     let tables = view.tables(share.id, None, usize::MAX)?;
     let needed = tables.iter().flat_map(|table| parameters(&table.options));
     let needed = needed.filter(|parameter| parameter.written_as == LiteralType::Property);
     let mut lacking: BTreeMap<String, Vec<String>> =
         needed.map(|parameter| (parameter.text, Vec::new())).collect();
     if lacking.is_empty() {
-        return Ok(Vec::new());
+        return Ok(());
     }
     for id in view.recipients_of_share(share.id, None, usize::MAX)? {
         let Some(recipient) = view.recipient(id)? else {
@@ -136,12 +140,14 @@ pub(super) async fn missing_properties(
         }
     }
     lacking.retain(|_, names| !names.is_empty());
-    let warnings = lacking.iter().map(|(property, names)| {
-        format!(
-            "{}: refused by filters that need the property '{property}'. Set it with `lakeport recipient update \
-             ALIAS/RECIPIENT --property {property}=VALUE`",
-            some_of(names)
-        )
-    });
-    Ok(warnings.collect())
+    for (property, names) in &lacking {
+        let code = Code::MissingProperty { property };
+        response.warnings.push(format!(
+            "{}: refused by filters that need the property '{property}'. {}",
+            some_of(names),
+            code.advice()
+        ));
+        response.diagnostics.push(Diagnostic::inline(code));
+    }
+    Ok(())
 }

@@ -10,6 +10,7 @@ use crate::share_access::{authorize_on_share, may_read_share};
 use axum::Json;
 use axum::extract::{Path, State};
 use lakeport_admin_api::ShareView;
+use lakeport_diagnostics::Code;
 use lakeport_gateway::Caller;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, Publishing, Share, TableSource, basis_revision};
@@ -111,13 +112,14 @@ impl Admin {
         let mut publish = Publish::default();
         for table in view.tables(share, None, usize::MAX)? {
             let (schema, name) = (&table.schema, &table.name);
-            let refuse = |error| {
-                let error = of_storage(error)
-                    .about(&format!("nothing was published: table '{schema}.{name}'"));
-                error.with_remedy(format!(
+            let refuse =
+                |error| {
+                    let error = of_storage(error)
+                        .about(&format!("nothing was published: table '{schema}.{name}'"));
+                    error.with_remedy(format!(
                     "repair it, or pass `--remove {schema}/{name}` to `lakeport share update`"
-                ))
-            };
+                )).with_code(Code::TableBlocksPublishing { schema, table: name })
+                };
             if view.lost_bucket(&table)?.is_some() {
                 continue;
             }

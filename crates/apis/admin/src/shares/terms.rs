@@ -2,6 +2,7 @@
 
 use crate::error::AdminError;
 use lakeport_admin_api::{StartVersion, TableOptionsView};
+use lakeport_diagnostics::Code;
 use lakeport_metadata::control::{SchemaSource, SharedTable, TableOptions, limits};
 use lakeport_settings::parse::{duration_or_off, interval_text};
 use lakeport_share_rewrite::Mask;
@@ -69,7 +70,9 @@ impl Terms {
             }
             if !new.history && change.history.is_none() && start != StartVersion::Number(0) {
                 let message = "a start version has no effect while history is off";
-                return Err(AdminError::invalid(message).with_remedy("also pass `--history on`"));
+                return Err(AdminError::invalid(message)
+                    .with_remedy("also pass `--history on`")
+                    .with_code(Code::HistoryOff));
             }
         }
         // Its version numbers are shared afresh, whichever table is there now.
@@ -124,32 +127,36 @@ impl Terms {
                 !options.allowed_locations.is_empty(),
                 "allowed locations apply",
                 "add locations to an Iceberg table with `lakeport table location add`",
+                None,
             ),
             (
                 options.directory_access,
                 "directory access applies",
                 "recipients get credentials for an Iceberg table from the profile's icebergEndpoint",
+                None,
             ),
             (
                 options.delete_protection,
                 "delete protection applies",
                 "the catalog always protects an Iceberg table's files",
+                None,
             ),
             (
                 options.maintenance_interval_secs > 0,
                 "this maintenance applies",
                 "configure that of an Iceberg table with `lakeport table maintenance`",
+                Some(Code::MaintenanceOfDeltaOnly),
             ),
         ];
-        if let Some((_, what, instead)) =
+        if let Some((_, what, instead, code)) =
             delta_only.iter().find(|(is_set, ..)| *is_set && !is_delta)
         {
             let remedy = format!(
                 "{instead}; in a share with both formats, name the Delta tables with --table"
             );
-            return Err(
-                AdminError::invalid(format!("{what} only to Delta tables")).with_remedy(remedy)
-            );
+            let error =
+                AdminError::invalid(format!("{what} only to Delta tables")).with_remedy(remedy);
+            return Err(code.iter().copied().fold(error, AdminError::with_code));
         }
         if options.directory_access && !self.shares_everything() {
             let message = "directory access opens every file of the table, so it needs history on, and no start \

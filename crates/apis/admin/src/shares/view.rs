@@ -7,6 +7,7 @@ use crate::json::print_time;
 use lakeport_admin_api::{
     SchemaView, ShareView, SkippedTableView, TableRef, TableView, VolumeView,
 };
+use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_metadata::control::{ControlView, Schema, Share, SharedTable, TableSource};
 use lakeport_share_rewrite::Rewriter;
 use lakeport_types::{ErrorClass, HasClass};
@@ -93,12 +94,21 @@ pub(crate) fn table_view(view: &ControlView, table: &SharedTable) -> Result<Tabl
 }
 
 /// Why a table or volume whose bucket was deleted is not served, and the remedy.
-pub(super) fn lost_bucket_message(bucket: &str, (schema, name): (&str, &str)) -> String {
+pub(super) fn lost_bucket_message(bucket: &str, (schema, table): (&str, &str)) -> String {
     format!(
-        "bucket '{bucket}' was deleted since it was shared, and a later bucket of that name is not shared. Pass \
-         `--remove \"{schema}/{name}\"` to `lakeport table share update`; to share what is there now, also `--add` with \
-         all its options"
+        "bucket '{bucket}' was deleted since it was shared, and a later bucket of that name is not shared. {}",
+        Code::BucketDeleted { schema, table }.advice()
     )
+}
+
+/// Adds the causes of the messages that came as plain text.
+pub(super) fn add_diagnostics(share: &mut ShareView) {
+    let mut texts = Vec::from_iter(&share.warnings);
+    for schema in &share.schemas {
+        texts.extend(schema.tables.iter().flat_map(|table| &table.closed));
+        texts.extend(schema.skipped.iter().map(|table| &table.reason));
+    }
+    share.diagnostics.extend(Diagnostic::find_in(&texts));
 }
 
 /// The first names of a list, and how many more it has.

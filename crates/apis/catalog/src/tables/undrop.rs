@@ -22,6 +22,7 @@ use crate::table_files::{FileStatus, Target, owned_locations};
 use async_trait::async_trait;
 use axum::response::Response;
 use http::StatusCode;
+use lakeport_diagnostics::Code;
 use lakeport_gateway::Resource;
 use lakeport_iam::Action as A;
 use lakeport_metadata::control::{ControlView, PROTECTION};
@@ -311,7 +312,7 @@ impl Undrop<'_> {
             None => return Ok(()),
         };
         let message = format!("{error}. {remedy}, or undrop the table under another name");
-        Err(Error::new(error.kind, message))
+        Err(Error::new(error.kind, message).with_code(Code::UndropNameUnavailable))
     }
 
     /// Checks that the table's locations are free. Returns arrival markers for those that another

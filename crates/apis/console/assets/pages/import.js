@@ -5,6 +5,7 @@ import { deltaTable, forgetInventory, icebergTable, listWarehouses, routeOf } fr
 import { checkbox, fields, filePicker, input, select, suggesting, whileBusy } from "../dialog.js";
 import { actions, card, errorNotice, fill, go, h, heading, live, meter, muted, notice, toast } from "../dom.js";
 import { bytes, plural } from "../format.js";
+import { inClicks } from "../remedies.js";
 import { rowGrid } from "../rows.js";
 import { sendFile } from "../upload.js";
 
@@ -19,11 +20,6 @@ const TEXTS = [["delimiter", "Delimiter"], ["quote", "Quote"], ["escape", "Quote
 const SWITCHES = [["keep-all-rows", "Keep total and empty rows"], ["pad-rows", "Pad short rows"], ["add-columns", "Add new columns"]];
 const LABELS = new Map([...MODES, ...HEADERS, ...TEXTS, ...SWITCHES, ["type", "Column types"]]);
 
-/** The command's messages name its options, and this page its fields. */
-const inPageTerms = (text, name) => text.replaceAll("standard input", () => name)
-  .replace(/\b([Pp])ass (?=--)/g, (_, first) => (first === "P" ? "Use " : "use "))
-  .replace(/(?<=^|[\s(])--([a-z][a-z-]+)/g, (flag, option) => (LABELS.has(option) ? `“${LABELS.get(option)}”` : flag));
-
 /** `source` is a file, or `{ name, object }`. The result or the error has `notes` to show. */
 async function run(source, parameters, status, signal) {
   let sent = 0;
@@ -32,11 +28,12 @@ async function run(source, parameters, status, signal) {
   if (source.object) parameters.append("object", source.object);
   progress(0);
   const request = await sendFile("POST", `/import?${parameters}`, source.object ? null : source, { progress, signal }).finally(() => fill(status));
-  const { error, messages = [], ...result } = JSON.parse(request.responseText);
-  const lines = messages.filter((line) => !/^(error|  fix):/.test(line)).map((line) => inPageTerms(line, source.name));
-  const warnings = lines.filter((line) => line.startsWith("warning: ")).map((line) => notice("warn", line.slice(9)));
-  if (error) throw Object.assign(new ApiError(inPageTerms(error.message, source.name), { remedy: inPageTerms(error.remedy ?? "", source.name) }), { notes: warnings });
-  return { ...result, notes: [warnings, lines.filter((line) => !line.startsWith("warning: ")).map((line) => h("p.muted", null, line))] };
+  const { error, ...result } = JSON.parse(request.responseText);
+  const [{ warnings = [], notes = [], diagnostics }, page] = [error ?? result, { labels: LABELS, fileName: source.name }];
+  const worded = (text) => inClicks(text, diagnostics, page);
+  const shown = [warnings.map((text) => notice("warn", worded(text))), notes.map((text) => h("p.muted", null, worded(text)))];
+  if (error) throw Object.assign(new ApiError(worded(error.message), { remedy: worded(error.remedy) }), { notes: shown });
+  return { ...result, notes: shown };
 }
 
 const explain = (error) => [errorNotice(error), error.notes];

@@ -3,7 +3,6 @@ import { button, checkboxes, confirm, fields, form, input, select, textarea } fr
 import { badge, card, empty, facts, go, h, heading, joined, link, muted, notice, route, tabs, toast } from "../dom.js";
 import { bytes, count, time, words } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
-import { inClicks } from "../remedies.js";
 import { activity } from "./activity.js";
 import { expirySelect, issueRecipientToken, showIssued, tokenGrid } from "./tokens.js";
 
@@ -139,7 +138,7 @@ async function recipientPage(asked, query) {
   ];
   return [
     heading(name, { crumbs: link("Recipients", ["recipients"]), subtitle: recipient.description, buttons }),
-    (recipient.warnings ?? []).map((warning) => notice("warn", inClicks(warning))),
+    (recipient.warnings ?? []).map((warning) => notice("warn", warning)),
     tabs({ Access: () => access(recipient), Activity: () => activity({ period: "7d", by: "share", recipient: name }) }, ["recipients", name], query),
   ];
 }

@@ -97,13 +97,13 @@ export async function shareTable(table) {
     (data) => save(data.get("share") || data.get("name"), !data.get("share"), data, [table], rules), { isWide: true });
 }
 
-export function editOptions(share, schema, table) {
+export function editOptions(share, schema, table, diagnostics) {
   const old = table.options ?? {};
   const rules = rulesEditor(() => [table], old);
   const ofDelta = isDelta(table) && fields(
     input("Compact and checkpoint every", "maintenance", { value: old.maintenance, placeholder: "Off", hint: "Such as 6h or 1d." }),
     checkbox("Delete protection", "deleteProtection", { checked: old.deleteProtection, hint: "Refuses S3 deletes of the table's live files." }));
-  const reopen = table.closed && [notice("warn", inClicks(table.closed)), checkbox("Open the table again", "reopen", { hint: "Check the columns and filters in the preview first." })];
+  const reopen = table.closed && [notice("warn", inClicks(table.closed, diagnostics)), checkbox("Open the table again", "reopen", { hint: "Check the columns and filters in the preview first." })];
   form(`Options of ${schema}.${table.name}`, [reopen, optionFields(rules, old), ofDelta], "Save", async (data) => {
     const wanted = { ...optionsOf(data, rules), ...(ofDelta && { maintenance: data.get("maintenance").trim() || undefined, deleteProtection: data.has("deleteProtection") }) };
     const unset = { history: false, rewrite: false, selfContained: false, columns: [], masks: {}, rowFilter: "", partitionFilter: "", maintenance: "off", deleteProtection: false };

@@ -4,7 +4,7 @@ import { button, confirm, form, input, select, show } from "../dialog.js";
 import { badge, card, empty, go, h, heading, later, link, muted, notice, route, row, tabs } from "../dom.js";
 import { plural, sum, time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
-import { inClicks } from "../remedies.js";
+import { inClicks, remedyOf } from "../remedies.js";
 import { activity } from "./activity.js";
 import { invite, recipientStatus, revokeGrant } from "./recipients.js";
 import { addTables, createShare, editOptions } from "./share-tables.js";
@@ -56,14 +56,14 @@ function contents(share) {
   });
   const sources = schemas.filter(({ source }) => source).map(({ name, source, skipped = [] }) => notice("",
     `New tables of ${source.delta ?? `${source.iceberg.warehouse}.${source.iceberg.namespace}`} join the schema ${name} by themselves.`,
-    skipped.map((table) => h("p", null, `Skipped ${table.name}: ${inClicks(table.reason)}`))));
+    skipped.map((table) => h("p", null, `Skipped ${table.name}: ${inClicks(table.reason, share.diagnostics)}`))));
   return card("Tables", [sources, grid("shared tables", [
     { title: "Name", value: nameOf, cell: (one) => (one.isVolume ? nameOf(one) : h("a", { href: routeOf(one.table) }, nameOf(one))) },
     { title: "Format", value: (one) => (one.isVolume ? "Volume" : formatOf(one.table)) },
     { title: "Source", value: sourceOf },
     { title: "Recipients get", cell: (one) => (one.isVolume ? badge("every file", "warn") : terms(one.table)) },
     actionColumn((one) => [
-      !one.isVolume && button("Options", () => editOptions(share.name, one.schema, one.table), { subject: nameOf(one) }),
+      !one.isVolume && button("Options", () => editOptions(share.name, one.schema, one.table, share.diagnostics), { subject: nameOf(one) }),
       button("Remove", remove(one), { style: "danger", subject: nameOf(one) }),
     ]),
   ], rows, { ifEmpty: empty("No tables", "Recipients see an empty share.", button("Add tables", () => addTables(share))) })], button("Add tables", () => addTables(share)));
@@ -99,7 +99,7 @@ function runDoctor(name) {
       grid("findings", [
         { title: "Result", value: (finding) => finding.result, cell: (finding) => badge(finding.result, FINDINGS[finding.result]) },
         { title: "Check", value: (finding) => `${finding.check} ${finding.subject}`, cell: (finding) => [finding.check, h("br"), muted(finding.subject)] },
-        { title: "Finding", value: (finding) => finding.message, cell: (finding) => [finding.message, finding.remedy && h("p.muted", null, `Fix: ${inClicks(finding.remedy)}`)] },
+        { title: "Finding", value: (finding) => finding.message, cell: (finding) => [finding.message, finding.remedy && h("p.muted", null, `Fix: ${remedyOf(finding)}`)] },
       ], findings.toSorted((a, b) => rank(a) - rank(b)), { pageSize: 20 }),
     ];
   };
@@ -124,7 +124,7 @@ async function sharePage(asked, query) {
     button("Issue profile", () => issueShareToken(name)),
     button("Invite recipient", () => invite(name), { style: "primary" }),
   ];
-  const warnings = (share.warnings ?? []).map((text) => notice("warn", inClicks(text)));
+  const warnings = (share.warnings ?? []).map((text) => notice("warn", inClicks(text, share.diagnostics)));
   const parts = { Tables: () => contents(share), Access: () => access(name), Activity: () => activity({ period: "7d", by: "recipient", share: name }) };
   return [heading(name, { crumbs: link("Shares", ["shares"]), subtitle: share.description, buttons }), ...warnings, tabs(parts, ["shares", name], query)];
 }

@@ -63,7 +63,7 @@ function clients(description) {
       { title: "As stored", cell: verdict },
       { title: "Reason", cell: ({ reason }) => reason },
     ], description.clients ?? []),
-    description.warnings.map((warning) => notice("warn", inClicks(warning))),
+    description.warnings.map((warning) => notice("warn", inClicks(warning, description.diagnostics))),
   ]);
 }
 

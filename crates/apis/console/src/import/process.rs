@@ -4,7 +4,7 @@ use super::arguments::ALIAS;
 use axum::body::Body;
 use futures::StreamExt;
 use rustix::process::{Pid, Resource, Rlimit, prlimit, setpriority_process};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
@@ -96,7 +96,7 @@ impl Process {
             Ok(ended) => ended,
             Err(error) => return failure(&error),
         };
-        let Ok(Value::Object(mut result)) = serde_json::from_slice(&stdout) else {
+        let Some(mut result) = result_in(&stdout) else {
             return failure(&format!(
                 "the file may need more than 2 GiB of memory or 4 GiB of temporary space ({status})"
             ));
@@ -125,8 +125,28 @@ impl Process {
     }
 }
 
+/// The last line of the command's output, unless it was stopped after a line about its progress.
+fn result_in(stdout: &[u8]) -> Option<Map<String, Value>> {
+    let last = stdout.trim_ascii_end().rsplit(|byte| *byte == b'\n').next()?;
+    let result: Map<String, Value> = serde_json::from_slice(last).ok()?;
+    result.get("kind").is_none_or(|kind| kind != "Progress").then_some(result)
+}
+
 async fn read(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     pipe.ok_or(io::ErrorKind::NotFound)?.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes).await?;
     Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_result_follows_the_progress_of_a_long_import() {
+        let progress = "{\"kind\":\"Progress\"}\n";
+        let output = format!("{progress}{progress}{{\"kind\":\"TableImported\",\"rows\":3}}\n");
+        assert_eq!(result_in(output.as_bytes()).unwrap()["rows"], 3);
+        assert_eq!((result_in(progress.as_bytes()), result_in(b"")), (None, None));
+    }
 }

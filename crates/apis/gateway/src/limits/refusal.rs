@@ -6,6 +6,7 @@ use axum::body::Body;
 use axum::response::IntoResponse;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, Response, StatusCode};
+use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_types::{ErrorClass, HasClass};
 use serde_json::json;
 use std::time::Duration;
@@ -109,6 +110,9 @@ impl Refusal {
         let seconds = (wait.as_secs() + u64::from(wait.subsec_nanos() > 0)).max(1);
         let headers = response.headers_mut();
         headers.insert(RETRY_AFTER, HeaderValue::from(seconds));
+        let guessing =
+            matches!(self, Self::Guessing(_)).then(|| Diagnostic::from(Code::TooManyInvalidTokens));
+        lakeport_diagnostics::header::insert(headers, guessing.as_slice());
         response
     }
 }

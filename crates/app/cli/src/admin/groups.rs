@@ -191,12 +191,8 @@ fn verdict(health: &HealthResponse, is_about_maintenance: bool) -> Result<(), Cl
         (_, true) => (412, "MustStay", "the node can't be stopped safely now"),
         (_, false) => (503, "NotWell", "the store is unhealthy"),
     };
-    Err(ClientError::Refused {
-        status,
-        code: code.to_owned(),
-        message: message.to_owned(),
-        remedy: "resolve the problems marked with !".to_owned(),
-    })
+    Err(ClientError::refused(status, code, message)
+        .with_remedy("resolve the problems marked with !"))
 }
 
 #[cfg(test)]

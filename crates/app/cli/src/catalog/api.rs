@@ -156,9 +156,10 @@ impl Catalog {
         let answer = self.store.send(ask).await?;
         let status = answer.status();
         if !status.is_success() {
+            let diagnostics = lakeport_diagnostics::header::get(answer.headers());
             let Failure { error } = self.store.json(answer).await?;
-            let status = status.as_u16();
-            return Err(ClientError::refused(status, &error.kind, &error.message));
+            let refused = ClientError::refused(status.as_u16(), &error.kind, &error.message);
+            return Err(refused.with_diagnostics(diagnostics.unwrap_or_default()));
         }
         let notes = [
             (FILES_KEPT, "filesKept"),
@@ -299,12 +300,7 @@ mod tests {
         let (url, cause) = (String::new(), String::new());
         let gone = || ClientError::Network { url: url.clone(), cause: cause.clone() };
         let lost = || ClientError::OutcomeUnknown { url: url.clone(), cause: cause.clone() };
-        let refused = |status| ClientError::Refused {
-            status,
-            code: String::new(),
-            message: String::new(),
-            remedy: String::new(),
-        };
+        let refused = |status| ClientError::refused(status, "", "");
         // The exit code, and how many tries it took.
         let check_with = |are_short, failures: Vec<ClientError>, expected| {
             let mut tries = Tries::new(are_short);
@@ -326,12 +322,7 @@ mod tests {
         check(vec![lost(), refused(429), gone()], (1, SENT_MAX));
         check(vec![lost(), gone(), refused(404)], (5, 3));
         // Whoever asks for something long looks himself how far it is.
-        let late = || ClientError::Refused {
-            status: 504,
-            code: "CommitStateUnknownException".to_owned(),
-            message: String::new(),
-            remedy: String::new(),
-        };
+        let late = || ClientError::refused(504, "CommitStateUnknownException", "");
         check(vec![late(), refused(409)], (6, 2));
         check_with(true, vec![lost(), late()], (1, 2));
     }

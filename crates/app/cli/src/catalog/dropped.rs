@@ -9,6 +9,7 @@ use crate::confirm::confirm;
 use crate::target::check_word;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
+use lakeport_diagnostics::Code;
 use reqwest::Method;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -202,9 +203,11 @@ pub(crate) async fn undrop(args: &UndropArgs, context: &Context) -> Result<(), C
     let path = [to.namespace.warehouse.as_str(), DROPPED, &uuid, "undrop"];
     let body = json!({ "destination": to.identifier() });
     let done = catalog.change(Method::POST, &path, &[], &body).await;
-    done.map_err(|error| match error.to_string().contains("under another name") {
-        true => error.with_remedy("pass --to-name or --to-namespace for another name"),
-        false => error,
+    done.map_err(|error| {
+        match error.diagnostics().iter().any(|one| one.is(Code::UndropNameUnavailable)) {
+            true => error.with_remedy("pass --to-name or --to-namespace for another name"),
+            false => error,
+        }
     })?;
     let mut object = to.identifier();
     object["uuid"] = uuid.into();

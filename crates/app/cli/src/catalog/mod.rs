@@ -92,12 +92,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_there_already() {
-        let refused = |status, code: &str| ClientError::Refused {
-            status,
-            code: code.to_owned(),
-            message: String::new(),
-            remedy: String::new(),
-        };
+        let refused = |status, code: &str| ClientError::refused(status, code, "");
         let taken = || Err(refused(409, "AlreadyExistsException"));
         let there = || ready(Ok(json!(1)));
         let new = or_existing(Ok(json!(2)), false, there()).await.unwrap();

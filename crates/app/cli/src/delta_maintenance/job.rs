@@ -296,12 +296,7 @@ impl Job {
         error: &MaintenanceError,
         remedy: &str,
     ) -> ClientError {
-        ClientError::Refused {
-            status,
-            code: code.to_owned(),
-            message: format!("{}: {error}", self.name),
-            remedy: remedy.to_owned(),
-        }
+        ClientError::refused(status, code, &format!("{}: {error}", self.name)).with_remedy(remedy)
     }
 }
 

@@ -121,7 +121,7 @@ impl From<ImportError> for ClientError {
             ImportError::Conflict { .. } => (409, "Changed", "run the command again".into()),
             ImportError::OutcomeUnknown { remedy, .. } => (500, "OutcomeUnknown", remedy),
         };
-        Self::Refused { status, code: code.to_owned(), message, remedy }
+        Self::refused(status, code, &message).with_remedy(&remedy)
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod args;
 mod clients;
+mod diagnostics;
 mod objects;
 mod progress;
 mod report;
@@ -20,9 +21,20 @@ use clients::{CatalogTable, explain};
 use lakeport_table_read::TableRef;
 use lakeport_table_write::import::{self, Import, ImportOptions, Mode, Summary};
 use objects::Objects;
+use report::Terminal;
 use std::sync::Arc;
 
 pub(crate) async fn run(args: ImportArgs, context: &Context) -> Result<(), ClientError> {
+    let terminal = Arc::new(Terminal::new(context.out));
+    let done = Box::pin(import_files(args, &terminal, context)).await;
+    done.map_err(|error| terminal.failure(error))
+}
+
+async fn import_files(
+    args: ImportArgs,
+    terminal: &Arc<Terminal>,
+    context: &Context,
+) -> Result<(), ClientError> {
     let mut words = args.words();
     let chosen = Box::pin(choose_format(&args, &mut words, context)).await?;
     // With the least number of parts in a table's name.
@@ -56,7 +68,7 @@ pub(crate) async fn run(args: ImportArgs, context: &Context) -> Result<(), Clien
         is_dry_run: args.dry_run,
         scratch: scratch.path().to_owned(),
     };
-    let import = Import::new(options, Arc::new(report::Terminal(context.out)))?;
+    let import = Import::new(options, terminal.clone())?;
     let done = match (chosen, mode) {
         (_, Mode::Create) if args.dry_run => {
             import.preview(format).await.map_err(ClientError::from)
@@ -72,7 +84,7 @@ pub(crate) async fn run(args: ImportArgs, context: &Context) -> Result<(), Clien
         (Format::Delta, _) => into_delta(import, &name, args.kms_key.clone(), context).await,
     };
     let summary = done.map_err(|error| objects.explain(error))?;
-    report::result(&summary, &name, args.append, context.out)
+    report::result(&summary, &name, args.append, terminal)
 }
 
 /// Without `--format`, a table that exists keeps its own. An `s3://` among the words is replaced.

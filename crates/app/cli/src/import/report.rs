@@ -1,32 +1,62 @@
 //! Prints what an import finds and does.
 
-use super::Progress;
+use super::{Progress, diagnostics};
 use crate::admin::human_bytes;
 use crate::output::table;
 use crate::{ClientError, Output};
 use lakeport_table_write::import::{
     self, Phase, Reporter, SchemaColumn, Summary, counted, printable,
 };
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-/// Reports on stderr.
-pub(super) struct Terminal(pub(super) Output);
+/// Reports on stderr, and keeps the messages for the JSON result. The import bounds their number.
+pub(super) struct Terminal {
+    out: Output,
+    notes: Mutex<Vec<String>>,
+    warnings: Mutex<Vec<String>>,
+}
+
+impl Terminal {
+    pub(super) fn new(out: Output) -> Self {
+        Self { out, notes: Mutex::default(), warnings: Mutex::default() }
+    }
+
+    /// Adds the warnings so far, and the diagnostics.
+    pub(super) fn failure(&self, error: ClientError) -> ClientError {
+        let (warnings, own) = (self.warnings.lock().clone(), [error.to_string(), error.remedy()]);
+        let mut diagnostics = error.diagnostics().to_vec();
+        diagnostics.extend(diagnostics::of(own.iter().chain(&warnings)));
+        ClientError::Import { error: Box::new(error), warnings, diagnostics }
+    }
+
+    /// Adds the messages to a result.
+    fn complete(&self, mut result: Value, summary: &Summary) -> Value {
+        let notes = self.notes.lock();
+        result["warnings"] = json!(summary.warnings);
+        result["notes"] = json!(*notes);
+        result["diagnostics"] = json!(diagnostics::of(notes.iter().chain(&summary.warnings)));
+        result
+    }
+}
 
 impl Reporter for Terminal {
     fn note(&self, text: &str) {
-        self.0.note(text);
+        self.out.note(text);
+        self.notes.lock().push(text.to_owned());
     }
 
     fn warning(&self, text: &str) {
-        self.0.warning(text);
+        self.out.warning(text);
+        self.warnings.lock().push(text.to_owned());
     }
 
     fn schema(&self, columns: &[SchemaColumn]) {
-        self.0.note(&schema(columns));
+        self.out.note(&schema(columns));
     }
 
     fn start(&self, phase: Phase, total_bytes: u64) -> Box<dyn import::Progress> {
-        let progress = Progress::new(total_bytes, self.0);
+        let progress = Progress::new(total_bytes, self.out);
         Box::new(match phase {
             Phase::Downloading => progress.doing("downloading"),
             Phase::Reading => progress.doing("reading"),
@@ -51,10 +81,10 @@ pub(super) fn result(
     summary: &Summary,
     name: &str,
     is_append: bool,
-    out: Output,
+    terminal: &Terminal,
 ) -> Result<(), ClientError> {
     let Some(imported) = &summary.imported else {
-        return dry_run(summary, out);
+        return dry_run(summary, terminal);
     };
     let object = json!({
         "location": imported.location,
@@ -64,7 +94,6 @@ pub(super) fn result(
         "appended": is_append,
         "overwritten": imported.is_overwrite,
         "schema": schema_json(&summary.columns),
-        "warnings": summary.warnings,
     });
     let rows = counted(summary.n_rows, "row");
     let files = counted(imported.n_files as u64, "file");
@@ -76,18 +105,17 @@ pub(super) fn result(
         }
         false => format!("Table '{name}' created: {rows} in {files}, {size}."),
     };
-    out.done("TableImported", &object, &text)
+    terminal.out.done("TableImported", &terminal.complete(object, summary), &text)
 }
 
-fn dry_run(summary: &Summary, out: Output) -> Result<(), ClientError> {
+fn dry_run(summary: &Summary, terminal: &Terminal) -> Result<(), ClientError> {
     let object = json!({
         "rows": summary.n_rows,
         "inputFiles": summary.n_inputs,
         "schema": schema_json(&summary.columns),
         "preview": summary.preview,
-        "warnings": summary.warnings,
     });
-    out.result("TableImportPlan", &object, || {
+    terminal.out.result("TableImportPlan", &terminal.complete(object, summary), || {
         let names: Vec<String> = summary.columns.iter().map(|c| printable(&c.name)).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let rendered = |value: &Option<String>| {

@@ -3,6 +3,7 @@ use crate::blocking::blocking;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::{Either, select};
+use lakeport_diagnostics::Code;
 use lakeport_metadata::control::{ControlMachine, ControlView, level_of};
 use lakeport_metadata::index::IndexMachine;
 use lakeport_metadata::{ApplyError, Freshness, MetadataClient, MetadataError, Plane};
@@ -152,8 +153,8 @@ impl Groups {
         Ok(Some(control::outcome::Kind::Refused(control::Refused {
             reason: control::Reason::WrongState.into(),
             detail: format!(
-                "this needs feature level {needed}, which the cluster has not reached: upgrade all nodes, and \
-                 release the hold if `lakeport admin cluster info` shows one"
+                "this needs feature level {needed}, which the cluster has not reached: {}",
+                Code::FeatureLevelTooLow.advice()
             ),
         })))
     }

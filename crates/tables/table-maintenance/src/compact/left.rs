@@ -35,7 +35,7 @@ impl LeftFiles {
     /// fails the run.
     pub(super) fn add(&mut self, file: &SurveyedFile, why: &TableError) {
         let reason = match why {
-            TableError::Unsupported { what } => what.clone(),
+            TableError::Unsupported { what } | TableError::Inaccessible { what } => what.clone(),
             other => {
                 let message = format!("'{}': {other}", file.uri);
                 self.failure.get_or_insert_with(|| Error::invalid(message));

@@ -211,7 +211,7 @@ fn manifests(
     let all = all.transpose()?.unwrap_or_default();
     if all.iter().any(|manifest| manifest.is_encrypted) {
         let what = "it is encrypted".to_owned();
-        return Err(Error::Unsupported { what });
+        return Err(Error::Inaccessible { what });
     }
     let live = all.into_iter().filter(|manifest| !manifest.is_empty());
     Ok(live.partition(|manifest| !manifest.has_deletes))

@@ -137,7 +137,7 @@ impl DeleteIndex {
         }
         let file = &entry.file;
         if file.is_encrypted {
-            return Err(Error::Unsupported { what: "an encrypted delete file".to_owned() });
+            return Err(Error::Inaccessible { what: "an encrypted delete file".to_owned() });
         }
         let format = file.format.to_ascii_lowercase();
         let expected = if file.vector.is_some() { "puffin" } else { "parquet" };

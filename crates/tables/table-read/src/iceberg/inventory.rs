@@ -373,7 +373,7 @@ pub(super) fn check(file: &DataFile<'_>) -> Result<(), Error> {
              write.format.default to parquet and rewrite its files with an engine such as Spark"
         )
     } else if file.is_encrypted {
-        format!("data file '{path}' is encrypted")
+        return Err(Error::Inaccessible { what: format!("data file '{path}' is encrypted") });
     } else {
         return Ok(());
     };

@@ -253,6 +253,14 @@ impl TableSnapshot {
         }
     }
 
+    /// The clients that [`Self::client_warnings`] are about.
+    pub(crate) fn failing_clients(&self) -> &[&'static str] {
+        match &self.source {
+            Source::Iceberg(iceberg, _) => &iceberg.layout.failing_clients,
+            Source::Log(_) => &[],
+        }
+    }
+
     /// Whether it is an Iceberg table that needs the delta format, in which the Python client fails on its files.
     pub(crate) fn fails_in_both_formats(&self) -> bool {
         matches!(&self.source, Source::Iceberg(iceberg, _) if iceberg.layout.fails_in_kernel)

@@ -1,9 +1,8 @@
 //! Refusals and warnings, with the command that the table's owner can run against them.
 
 use crate::error::Error;
+use lakeport_diagnostics::Code;
 use lakeport_metadata::control::location_remedy_for;
-
-const BY_OPTION: &str = "or share the table with --rewrite on, which serves rewritten copies";
 
 /// Words the remedies for one version of a table.
 #[derive(Default)]
@@ -19,13 +18,15 @@ impl Remedies {
     pub(super) fn with_rewrite(&self, problem: &str) -> String {
         let table = shell_word(&format!("ALIAS/{}", self.table));
         let command = format!("`lakeport table maintenance run {table} --rewrite-all`");
+        let advice = Code::RewriteNeeded.advice();
+        let by_option = format!("or share the table {advice}, which serves rewritten copies");
         match self.is_past {
             false => {
-                format!("{problem}; rewrite the table's data files with {command}, {BY_OPTION}")
+                format!("{problem}; rewrite the table's data files with {command}, {by_option}")
             }
             true => format!(
                 "{problem}; the files of a past version can't be changed, so read the latest one, \
-                 which {command} makes readable, {BY_OPTION}"
+                 which {command} makes readable, {by_option}"
             ),
         }
     }
@@ -41,7 +42,7 @@ impl Remedies {
             return error;
         };
         let remedy = location_remedy_for(&self.table, &path);
-        Error::Unsupported {
+        Error::Inaccessible {
             what: format!("file '{path}' is outside the table's locations; {remedy}"),
         }
     }

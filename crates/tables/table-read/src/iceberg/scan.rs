@@ -78,7 +78,7 @@ pub(crate) fn scan(
     };
     let scanned = scan_part(files, snapshot, &whole, caches, give);
     let scanned = scanned.map_err(|error| snapshot.remedies.explain(error));
-    if let Err(error @ Error::Unsupported { .. }) = &scanned {
+    if let Err(error @ (Error::Unsupported { .. } | Error::Inaccessible { .. })) = &scanned {
         snapshot.refusal.get_or_init(|| error.clone());
     }
     scanned

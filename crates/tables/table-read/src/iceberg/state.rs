@@ -150,7 +150,7 @@ pub(super) fn load_with(
     };
     if is_encrypted(&table, snapshot) || manifests.iter().any(|manifest| manifest.is_encrypted) {
         let what = "it is encrypted".to_owned();
-        return Err(Error::Unsupported { what });
+        return Err(Error::Inaccessible { what });
     }
     let deletes = DeleteIndex::load(files, &manifests, &without_partitions(&table))?;
     let manifests: Vec<_> = manifests.into_iter().filter(|m| !m.has_deletes).collect();

@@ -5,6 +5,7 @@ use super::names::NameHistory;
 use super::stats::StatsColumn;
 use crate::error::Error;
 use crate::snapshot::{TableMetadata, TableProtocol};
+use lakeport_diagnostics::Code;
 use lakeport_iceberg_format::{
     Column, ColumnType, Schema, SimpleType, TableMetadata as IcebergMetadata, full_name,
 };
@@ -48,7 +49,8 @@ impl Translation<'_> {
         if !unreadable.is_empty() {
             let mut columns = unreadable.join(", ");
             if self.is_readable_if_converted() {
-                columns += "; share the table with --rewrite on, which converts them";
+                let advice = Code::RewriteNeeded.advice();
+                columns += &format!("; share the table {advice}, which converts them");
             }
             if fields.is_empty() {
                 let what = format!("recipients can read none of its columns: {columns}");

@@ -26,6 +26,7 @@ pub(super) fn is_about_files(error: &Error) -> bool {
     matches!(
         error,
         Error::Unsupported { .. }
+            | Error::Inaccessible { .. }
             | Error::InvalidMetadata { .. }
             | Error::Store(StoreError::Damaged { .. })
     )

@@ -6,6 +6,7 @@ use super::objects::Downloaded;
 use super::problem::Problem;
 use super::text::decode::{evident_encoding, head};
 use crate::import::ImportError;
+use lakeport_diagnostics::Code;
 use lakeport_table_read::LocalFile;
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -99,7 +100,7 @@ impl Finder<'_> {
         let mut inputs = Vec::new();
         for word in words {
             if word == "-" {
-                self.add_stream(io::stdin().lock(), "standard input", &mut inputs)?;
+                self.add_stream(io::stdin().lock(), &Code::StandardInput.advice(), &mut inputs)?;
             } else if let Some(objects) = self.downloaded.iter().find(|d| d.word == *word) {
                 self.add_objects(objects, &mut inputs)?;
             } else if word.contains("://") && !Path::new(word).exists() {

@@ -14,6 +14,8 @@ use lakeport_iceberg_format::{ColumnType, SimpleType};
 pub(super) struct Failures {
     /// At most one of each kind: the same rewrite resolves all of them.
     pub(super) warnings: Vec<String>,
+    /// The client that each is about.
+    pub(super) clients: Vec<&'static str>,
     /// Whether one is of the Python client in the delta format.
     pub(super) in_kernel: bool,
 }
@@ -28,11 +30,13 @@ pub(super) fn failures(
     let python = readers.clone().find_map(|reader| reader.python());
     let spark = readers.clone().find_map(|reader| reader.spark());
     let int96 = readers.clone().find_map(|reader| reader.int96());
-    let problems = [&python, &spark, &int96].into_iter().flatten();
-    Failures {
-        warnings: problems.map(|p| context.remedies.with_rewrite(p)).collect(),
-        in_kernel: python.is_some(),
-    }
+    let (clients, warnings) = [("Python", &python), ("Spark", &spark), ("Python", &int96)]
+        .into_iter()
+        .filter_map(|(client, problem)| {
+            Some((client, context.remedies.with_rewrite(problem.as_ref()?)))
+        })
+        .unzip();
+    Failures { warnings, clients, in_kernel: python.is_some() }
 }
 
 struct Reader<'a> {

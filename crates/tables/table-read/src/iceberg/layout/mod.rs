@@ -47,6 +47,8 @@ pub(super) struct Layout {
     pub(super) stale_metrics: HashSet<i32>,
     /// Clients that are known to fail on these files, and what helps.
     pub(super) warnings: Vec<String>,
+    /// Their names.
+    pub(super) failing_clients: Vec<&'static str>,
     /// Whether the Python client is one of them in the delta format.
     pub(super) fails_in_kernel: bool,
 }
@@ -92,6 +94,7 @@ impl Layout {
             nullable,
             stale_metrics,
             warnings,
+            failing_clients: failures.clients,
             fails_in_kernel: failures.in_kernel,
         })
     }

@@ -1,0 +1,57 @@
+//! The passages of an import's messages that are worded for the command line.
+
+use lakeport_diagnostics::{Code, Diagnostic};
+use std::collections::BTreeMap;
+
+/// One diagnostic for each way in which the messages name an option or standard input.
+pub(super) fn of<'a>(messages: impl Iterator<Item = &'a String>) -> Vec<Diagnostic> {
+    let mut found = BTreeMap::new();
+    for message in messages {
+        if message.contains(&Code::StandardInput.advice()) {
+            found.insert(Code::StandardInput.advice(), Code::StandardInput);
+        }
+        for (at, dashes) in message.match_indices("--") {
+            let (before, rest) = (&message[..at], &message[at + dashes.len()..]);
+            let end = rest.find(|c: char| !c.is_ascii_lowercase() && c != '-');
+            let option = &rest[..end.unwrap_or(rest.len())];
+            let starts_word = before.is_empty() || before.ends_with([' ', '(']);
+            if !starts_word || !option.starts_with(|c: char| c.is_ascii_lowercase()) {
+                continue;
+            }
+            // A suggestion may begin a sentence.
+            let (up_to, suggested) = (
+                &message[..at + dashes.len() + option.len()],
+                Code::ImportOptionSuggested { option },
+            );
+            let passage = up_to.get(up_to.len().saturating_sub(suggested.advice().len())..);
+            match passage.filter(|passage| passage.eq_ignore_ascii_case(&suggested.advice())) {
+                Some(passage) => found.insert(passage.to_owned(), suggested),
+                None => found.insert(format!("--{option}"), Code::ImportOption { option }),
+            };
+        }
+    }
+    found.into_iter().map(|(advice, code)| Diagnostic { advice, ..code.into() }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_are_found_once_and_quoted_values_are_none() {
+        let messages = [
+            "standard input: 'ä--x' and '--y' are text. Pass --null=- or (--type a=int), -- ---",
+            "--type: pass --date-format ää --q",
+        ];
+        let found = of(messages.map(str::to_owned).iter());
+        let found = found.iter().map(|one| (one.code.as_str(), one.advice.as_str()));
+        let expected = [
+            ("ImportOption", "--q"),
+            ("ImportOption", "--type"),
+            ("ImportOptionSuggested", "Pass --null"),
+            ("ImportOptionSuggested", "pass --date-format"),
+            ("StandardInput", "standard input"),
+        ];
+        assert_eq!(Vec::from_iter(found), expected);
+    }
+}

@@ -1,0 +1,146 @@
+//! The codes. Each needs an entry in the console's `remedies.js`.
+
+use std::collections::BTreeMap;
+
+/// Declares `Name { parameters } => "advice",`. The parameters and the advice are optional.
+macro_rules! codes {
+    ($($(#[doc = $doc:literal])+ $name:ident $({ $($parameter:ident),+ })? $(=> $advice:literal)?,)+) => {
+        /// The cause of an error, warning or finding, with its parameters.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Code<'a> {
+            $($(#[doc = $doc])+ $name $({ $($parameter: &'a str),+ })?,)+
+        }
+
+        /// For the OpenAPI document.
+        pub(crate) const DESCRIPTION: &str = concat!(
+            "The cause, and in brackets its parameters. Newer servers may add codes.\n",
+            $("\n- `", stringify!($name), "`", $(" (`", stringify!($($parameter),+), "`)",)? ":", $($doc,)+)+
+        );
+
+        impl Code<'_> {
+            /// The name of each code, and those of its parameters.
+            pub const ALL: &'static [(&'static str, &'static [&'static str])] =
+                &[$((stringify!($name), &[$($(stringify!($parameter)),+)?]),)+];
+
+            /// Its name in JSON.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$name { .. } => stringify!($name),)+
+                }
+            }
+
+            /// The words for the command line that a message includes; empty if its remedy is a
+            /// field of its own.
+            #[allow(unused_variables, reason = "advice need not name every parameter")]
+            pub fn advice(self) -> String {
+                match self {
+                    $(Self::$name $({ $($parameter),+ })? => codes!(@advice $($advice)?),)+
+                }
+            }
+
+            pub(crate) fn parameters(self) -> BTreeMap<String, String> {
+                let pairs: &[(&str, &str)] = match self {
+                    $(Self::$name $({ $($parameter),+ })? => &[$($((stringify!($parameter), $parameter)),+)?],)+
+                };
+                pairs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect()
+            }
+        }
+    };
+    (@advice) => { String::new() };
+    (@advice $advice:literal) => { std::fmt::format(format_args!($advice)) };
+}
+
+codes! {
+    /// No policy allows the request, or one denies it.
+    DeniedByPolicy,
+    /// The change needs a feature level that the cluster has not reached.
+    FeatureLevelTooLow
+        => "upgrade all nodes, and release the hold if `lakeport admin cluster info` shows one",
+    /// The error is about the item of an applied configuration at `path`, such as `shares[0]`.
+    InConfiguration { path },
+    /// The name of a dropped table is taken, or its namespace is gone.
+    UndropNameUnavailable,
+
+    /// The request has no bearer token.
+    MissingToken,
+    /// The token is invalid, and too many others from the same address were.
+    TooManyInvalidTokens,
+    /// The requested lifetime of a token exceeds `max`.
+    LifetimeTooLong { max },
+    /// The recipient has no token to rotate.
+    NoTokenToRotate,
+    /// The recipient may not read the share.
+    ShareNotGranted { recipient, share },
+
+    /// There is no table where the request says.
+    TableNotFound,
+    /// The share has no such table.
+    TableNotInShare,
+    /// The share has no tables.
+    EmptyShare,
+    /// A start version was set while history is off.
+    HistoryOff,
+    /// The maintenance option of a shared Delta table was set for an Iceberg table.
+    MaintenanceOfDeltaOnly,
+    /// The share was not published, because this table can't be read.
+    TableBlocksPublishing { schema, table },
+    /// The share publishes no version of the table yet.
+    TableNotPublished,
+    /// The table's schema no longer fits the columns or filters that it is shared with.
+    TableClosed
+        => "check its columns and filters and set them again with `lakeport table share update \
+            ALIAS/SHARE --table SCHEMA/TABLE` and --columns, --mask, --row-filter or \
+            --partition-filter",
+    /// The bucket of a shared table or volume was deleted.
+    BucketDeleted { schema, table }
+        => "Pass `--remove \"{schema}/{table}\"` to `lakeport table share update`; to share what \
+            is there now, also `--add` with all its options",
+    /// A restricted table is also shared without its restriction, under this name.
+    UnrestrictedCopy { schema, table } => "pass `--remove \"{schema}/{table}\"`",
+    /// Some clients or all can read the table only from rewritten files.
+    RewriteNeeded => "with --rewrite on",
+    /// A column can't be rewritten.
+    UnreadableColumn => "leave it out with --columns",
+
+    /// Some recipients of the share lack a property that a filter needs.
+    MissingProperty { property }
+        => "Set it with `lakeport recipient update ALIAS/RECIPIENT --property {property}=VALUE`",
+    /// A filter needs a property or claim that this recipient lacks, or whose value does not fit.
+    RecipientAttributeNeeded,
+    /// A table whose filter depends on the recipient was previewed without one.
+    RowsDependOnRecipient => "with `lakeport share preview ALIAS/SHARE --as RECIPIENT`",
+
+    /// Delete protection keeps the object for this shared table.
+    DeleteProtected { share, schema, table }
+        => "lakeport table share update ALIAS/{share} --table {schema}/{table} \
+            --delete-protection off",
+    /// A published version of this shared table needs the object.
+    KeptForPublishing { share, schema, table }
+        => "lakeport table share update ALIAS/{share} --remove {schema}/{table}",
+
+    /// The endpoint's host name does not resolve.
+    HostNotResolved { host },
+    /// The endpoint has a loopback or private address.
+    EndpointNotPublic,
+    /// The endpoint has no TLS.
+    PlainHttp,
+    /// The TLS handshake with the endpoint failed.
+    TlsHandshakeFailed,
+    /// The endpoint's certificate is for another host.
+    CertificateNameMismatch { host },
+    /// A file's URL is not an HTTP URL.
+    InvalidFileUrl,
+    /// File URLs lack the TLS of `endpoint`.
+    PlainHttpFileUrls { endpoint },
+    /// The host of the file URLs can't be reached.
+    FileHostUnreachable,
+    /// The server answered a check with a status of 500 or above.
+    ServerFailure,
+
+    /// A message of an import names one of its options.
+    ImportOption { option } => "--{option}",
+    /// A message of an import suggests passing one of its options.
+    ImportOptionSuggested { option } => "pass --{option}",
+    /// A message of an import is about the file on standard input.
+    StandardInput => "standard input",
+}
