@@ -4,10 +4,10 @@ use crate::Options;
 use crate::network::STEP_TIME;
 use lakeport_admin_api::Finding;
 use lakeport_diagnostics::{Code, Diagnostic};
+use lakeport_types::causes;
 use reqwest::header::RETRY_AFTER;
 use reqwest::{Certificate, Client, RequestBuilder, Response, StatusCode, redirect};
 use serde_json::Value;
-use std::error::Error;
 use std::time::Duration;
 use url::Url;
 
@@ -109,9 +109,7 @@ impl std::fmt::Display for Failure {
 
 impl From<reqwest::Error> for Failure {
     fn from(error: reqwest::Error) -> Self {
-        let error = error.without_url();
-        let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
-        Self::Transport(causes.map(ToString::to_string).collect::<Vec<_>>().join(": "))
+        Self::Transport(causes(&error.without_url()))
     }
 }
 

@@ -12,6 +12,7 @@ use arrow::array::RecordBatch;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
+use lakeport_env::Backoff;
 use lakeport_iceberg_format::DeletedRows;
 use lakeport_object::{BodyError, EncryptionTarget, Precondition, Sse};
 use lakeport_table_read::low_level::{Cancel, REWRITE_DEADLINE};
@@ -28,8 +29,8 @@ const KEY_PURPOSE: &str = "names of rewritten files";
 const LEASE_RENEWAL: Duration = Duration::from_secs(3);
 /// A lease that has not changed for this long is taken over.
 const LEASE_TTL: Duration = Duration::from_secs(15);
-/// The shortest and longest pause between two looks at another node's lease.
-const POLL: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// The pause between two looks at another node's lease.
+const POLL: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(1));
 /// Time limit for reading one footer.
 const FOOTER_DEADLINE: Duration = Duration::from_secs(60);
 /// Pieces between the thread that writes a file and the store.
@@ -298,7 +299,7 @@ impl Job {
     /// Its entry, after rewriting the file if there is none. With `needs_file`, also if only the file was evicted.
     pub(crate) async fn ensure(self: &Arc<Self>, needs_file: bool) -> Result<Entry, Error> {
         let rewriter = &self.context.rewriter;
-        let mut pause = POLL.0;
+        let mut polls = POLL.start();
         let mut seen: Option<(String, Instant)> = None;
         loop {
             if let Some(entry) = self.cached(needs_file).await? {
@@ -317,8 +318,7 @@ impl Job {
                 (Some(lease), _) => {
                     let known = seen.take().filter(|(etag, _)| *etag == lease.etag);
                     seen = known.or(Some((lease.etag, Instant::now())));
-                    sleep(pause).await;
-                    pause = (pause * 2).min(POLL.1);
+                    polls.wait().await;
                     continue;
                 }
             }
