@@ -147,8 +147,9 @@ impl TryFrom<ReceivedFields> for TableView {
     type Error = String;
 
     fn try_from(fields: ReceivedFields) -> Result<Self, String> {
-        let restrictions = ["history", "startVersion", "columns", "rowFilter", "partitionFilter"];
-        match restrictions.iter().find(|name| fields.unknown.contains_key(**name)) {
+        let mut keys =
+            TableOptionsView::default().restricting().into_iter().map(|option| option.key);
+        match keys.find(|key| fields.unknown.contains_key(*key)) {
             Some(name) => Err(format!("field `{name}` belongs in the table's `options`")),
             None => fields.known.try_into(),
         }

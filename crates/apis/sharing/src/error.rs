@@ -85,7 +85,7 @@ impl Error {
             Table::Unsupported { .. }
             | Table::Inaccessible { .. }
             | Table::UnreadableColumns { .. }
-                if table.is_restricted() =>
+                if table.restrictions().withholds_columns_or_rows() =>
             {
                 tracing::warn!(table = %name, %error, "a restricted table can't be read");
                 let what = "ask its provider, whose server log has the cause".to_owned();

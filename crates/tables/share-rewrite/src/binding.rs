@@ -11,7 +11,7 @@ use crate::rewriter::Rewriter;
 use crate::rules::Rules;
 use futures::future::BoxFuture;
 use lakeport_diagnostics::Code;
-use lakeport_metadata::control::{TableOptions, TableSource};
+use lakeport_metadata::control::{Restrictions, TableOptions, TableSource};
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::{At, ChangesOf, Error, TableReader, TableSnapshot};
 use quick_cache::sync::Cache;
@@ -40,10 +40,7 @@ struct Binding {
 
 /// Whether the options name any column.
 pub(crate) fn is_needed(options: &TableOptions) -> bool {
-    !(options.columns.is_empty()
-        && options.masks.is_empty()
-        && options.row_filter.is_empty()
-        && options.partition_filter.is_empty())
+    Restrictions::of(options).withholds_columns_or_rows()
 }
 
 /// The binding for a plan's schema; empty if none is needed.

@@ -54,7 +54,7 @@ impl VirtualFiles for Downloads {
             VirtualVector::Gathered { version, .. } => At::Version(*version),
         };
         let object = match &table.source {
-            TableSource::Delta { .. } if !table.is_restricted() => {
+            TableSource::Delta { .. } if !table.restrictions().withholds_columns_or_rows() => {
                 return Err(ErrorClass::NotFound);
             }
             TableSource::Delta { .. } => reader.open_delta_vector(&vector).await,

@@ -9,6 +9,7 @@ use crate::source::SourceFile;
 use crate::{binding, internal};
 use arrow::array::ArrayRef;
 use arrow::datatypes::DataType;
+use lakeport_metadata::control::{Filters, Restrictions};
 use lakeport_table_read::delta_schema::{self, Field, LocalTimes, find};
 use lakeport_table_read::low_level::IcebergFacts;
 use lakeport_table_read::matching::position;
@@ -227,7 +228,11 @@ impl Plan {
         }
         self.rewrites_all |= is_projected || rules.is_for_iceberg;
         if is_projected || is_reference || rules.is_for_iceberg {
-            let more = json!([rules.columns, rules.masks, is_reference, rules.is_for_iceberg]);
+            // Every filter must be in the fingerprint, or tables would get each other's copies.
+            // Those of rows are in it already.
+            let Filters { columns, masks, row_filter: _, partition_filter: _ } =
+                Restrictions::of(rules).filters;
+            let more = json!([columns, masks, is_reference, rules.is_for_iceberg]);
             let mut hasher = blake3::Hasher::new();
             hasher.update(self.fingerprint.as_bytes()).update(more.to_string().as_bytes());
             hasher.update(self.mask_key.as_ref().map_or(&[], |key| &key.expose()[..]));

@@ -11,6 +11,7 @@ use crate::unchanged::Unchanged;
 use crate::{binding, internal};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use lakeport_metadata::control::Restrictions;
 use lakeport_table_read::delta_schema::LocalTimes;
 use lakeport_table_read::low_level::{VectorContent, ViewFile, ViewVector};
 use lakeport_table_read::{
@@ -368,9 +369,10 @@ impl TableMapping {
     fn source_pruning(&self, sql_hints: &[String], json_hints: Option<&str>) -> Pruning {
         let (plan, mut schema) = (&self.head, self.source.schema.clone());
         let options = &self.context.options;
+        let filters = Restrictions::of(options).filters;
         // The statistics of a file also describe its withheld and deleted rows.
-        let hides_rows = !options.row_filter.is_empty()
-            || (plan.iceberg.is_some() && !options.partition_filter.is_empty())
+        let hides_rows = filters.withholds_rows_within_files()
+            || (plan.iceberg.is_some() && filters.withholds_rows())
             || plan.check_partition_filter().is_err()
             || self.source.may_have_deletion_vectors();
         let uses_stats = !(hides_rows && rewrites_files(options));

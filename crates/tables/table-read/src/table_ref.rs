@@ -3,7 +3,7 @@ use crate::iceberg::VirtualVector;
 use crate::kernel::DeletionVector;
 use crate::limits::VECTOR_BYTES_MAX;
 use delta_kernel::actions::deletion_vector::{DeletionVectorDescriptor, DeletionVectorStorageType};
-use lakeport_metadata::control::TableOptions;
+use lakeport_metadata::control::{Restrictions, TableOptions};
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 use std::fmt;
@@ -16,16 +16,12 @@ const AROUND_VECTOR: u64 = 8;
 
 /// Whether recipients get anything else than the table's own metadata and files.
 pub fn needs_view(options: &TableOptions) -> bool {
-    rewrites_files(options) || !options.partition_filter.is_empty()
+    Restrictions::of(options).withholds_stored_files()
 }
 
 /// Whether recipients get plain Parquet files, rewritten where necessary.
 pub fn rewrites_files(options: &TableOptions) -> bool {
-    options.rewrite
-        || options.self_contained
-        || !options.columns.is_empty()
-        || !options.masks.is_empty()
-        || !options.row_filter.is_empty()
+    Restrictions::of(options).rewrites_files
 }
 
 /// Where a table is.

@@ -56,17 +56,7 @@ fn widenings(share: &str, old: Option<&Access>, item: &Item) -> Vec<String> {
             (format!("{share}.{name}"), lines)
         }
         (Object::Recipient, Some(old)) => (format!("recipient {name}"), wider_recipient(old, new)),
-        (Object::Share, Some(Access { publish: Some(old), .. }))
-            if new.publish.as_ref() != Some(old) =>
-        {
-            let new = new.publish.as_deref().unwrap_or("immediate");
-            (
-                holder,
-                vec![format!(
-                    "publishing changes from {old} to {new}, so versions that were held back may be shared"
-                )],
-            )
-        }
+        (Object::Share, Some(old)) => (holder, wider_terms(old, new)),
         (Object::Grant, None) => (holder, vec![format!("can now read share {name}")]),
         (Object::Token, _) => {
             let end = new.expires_at.as_ref();
@@ -114,7 +104,7 @@ fn newly_shared(object: &Object, new: &Access) -> String {
             true => "all columns".to_owned(),
             false => format!("columns {}", new.columns.join(", ")),
         },
-        match new.row_filter.is_some() || new.partition_filter.is_some() {
+        match new.restrictions().filters.withholds_rows() {
             true => "filtered rows".to_owned(),
             false => "all rows".to_owned(),
         },
@@ -129,91 +119,10 @@ fn newly_shared(object: &Object, new: &Access) -> String {
     format!("now shares {what} ({})", terms.join("; "))
 }
 
-/// Those of `new` that `old` lacks, as a list; `None` if there are none.
-fn added(old: &[String], new: &[String]) -> Option<String> {
-    let added = new.iter().filter(|one| !old.contains(one));
-    let added: Vec<&str> = added.map(String::as_str).collect();
-    (!added.is_empty()).then(|| added.join(", "))
-}
-
-/// How the options of a table or a source give more of the same data.
+/// How the options of a share, a table or a source give more of the same data.
 pub(super) fn wider_terms(old: &Access, new: &Access) -> Vec<String> {
-    let mut lines = Vec::new();
-    match (old.columns.is_empty(), new.columns.is_empty()) {
-        (false, true) => {
-            lines.push(format!("now shares all columns, not only {}", old.columns.join(", ")))
-        }
-        (false, false) => lines.extend(
-            added(&old.columns, &new.columns)
-                .map(|names| format!("now also shares the columns {names}")),
-        ),
-        (true, _) => {}
-    }
-    for (what, old, new) in [
-        ("row filter", &old.row_filter, &new.row_filter),
-        ("partition filter", &old.partition_filter, &new.partition_filter),
-    ] {
-        match (old, new) {
-            (Some(_), None) => lines
-                .push(format!("the {what} is removed, so the rows that it withheld are shared")),
-            (Some(old), Some(new)) if old != new => {
-                lines.push(format!("the {what} is changed, so rows that it withheld may be shared"))
-            }
-            _ => {}
-        }
-    }
-    lines.extend(wider_masks(old, new));
-    if let Some((was, now)) =
-        old.published_version.zip(new.published_version).filter(|(was, now)| was != now)
-    {
-        lines.push(format!("now publishes version {now}, after {was}"));
-    }
-    let filters = |of: &Access| {
-        (of.masks.clone(), of.columns.clone(), of.row_filter.clone(), of.partition_filter.clone())
-    };
-    if old.binding.is_some() && old.binding != new.binding && filters(old) == filters(new) {
-        lines.push("its columns and filters now refer to the table's current schema".to_owned());
-    }
-    let start = |of: &Access| (of.history == Some(true)).then(|| of.start_version.unwrap_or(0));
-    match (start(old), start(new)) {
-        (None, Some(start)) => lines.push(format!("now shares history, from version {start}")),
-        (Some(was), Some(start)) if start < was => {
-            lines.push(format!("history now starts at version {start}, not {was}"))
-        }
-        _ => {}
-    }
-    for (is_wider, line) in [
-        (
-            old.rewrite && !new.rewrite,
-            "files are now served as stored, with any deleted rows and dropped columns in them",
-        ),
-        (
-            !old.directory_access && new.directory_access,
-            "directory access now opens every object in its folder",
-        ),
-        (!old.by_name && new.by_name, "now also shares later tables of the same name"),
-    ] {
-        lines.extend(is_wider.then(|| line.to_owned()));
-    }
-    let folders = added(&old.allowed_locations, &new.allowed_locations);
-    lines.extend(folders.map(|folders| format!("may now also serve files in {folders}")));
-    let patterns = added(&new.exclude, &old.exclude);
-    lines.extend(patterns.map(|patterns| format!("no longer excludes {patterns}")));
-    lines
-}
-
-fn wider_masks(old: &Access, new: &Access) -> Vec<String> {
-    let mut lines = Vec::new();
-    for (column, mask) in &old.masks {
-        match new.masks.get(column) {
-            None => lines.push(format!("column {column} is no longer masked")),
-            Some(other) if other != mask && other != "null" => {
-                lines.push(format!("column {column} is now masked with {other}, not {mask}"))
-            }
-            Some(_) => {}
-        }
-    }
-    lines
+    let widenings = new.restrictions().widenings(&old.restrictions());
+    widenings.into_iter().map(|widening| widening.description).collect()
 }
 
 fn wider_recipient(old: &Access, new: &Access) -> Vec<String> {

@@ -6,11 +6,10 @@ use crate::error::AdminError;
 use crate::json::print_time;
 use crate::recipients::access::granted_shares;
 use crate::shares::source::source_location;
-use aws_lc_rs::digest::{self, SHA256};
-use lakeport_admin_api::{Access, AccessObject as Object, RecipientSpec};
+use lakeport_admin_api::{Access, AccessObject as Object, RecipientSpec, digest_of};
 use lakeport_audit::Source;
 use lakeport_metadata::control::{
-    AccessKey, ControlView, Properties, SchemaSource, SharedTable, TableOptions, Token, Volume,
+    AccessKey, ControlView, Properties, Restrictions, SchemaSource, SharedTable, Token, Volume,
     fold_name,
 };
 use lakeport_proto::control::{IssueToken, command::Kind};
@@ -112,30 +111,6 @@ pub(super) fn describe(view: &ControlView, scope: &Scope) -> Result<Description,
     Ok(all)
 }
 
-fn digest_of(text: impl AsRef<[u8]>) -> Option<String> {
-    let text = Some(text.as_ref()).filter(|text| !text.is_empty())?;
-    let hash = digest::digest(&SHA256, text);
-    let hex: String = hash.as_ref().iter().map(|b| format!("{b:02x}")).collect();
-    Some(format!("sha256:{hex}"))
-}
-
-fn terms(history: bool, start_version: u64, options: &TableOptions) -> Access {
-    Access {
-        columns: options.columns.clone(),
-        masks: options.masks.clone(),
-        row_filter: digest_of(&options.row_filter),
-        partition_filter: digest_of(&options.partition_filter),
-        binding: digest_of(&options.schema_binding),
-        history: Some(history),
-        start_version: Some(start_version).filter(|start| history && *start > 0),
-        rewrite: lakeport_table_read::rewrites_files(options),
-        directory_access: options.directory_access,
-        allowed_locations: options.allowed_locations.clone(),
-        by_name: options.by_name,
-        ..Access::default()
-    }
-}
-
 pub(super) fn table_access(view: &ControlView, table: &SharedTable) -> Result<Access, AdminError> {
     let source = Source::of_table(view, &table.source)?;
     let bucket = table.buckets.iter().find(|b| b.name == table.source.bucket());
@@ -144,18 +119,17 @@ pub(super) fn table_access(view: &ControlView, table: &SharedTable) -> Result<Ac
         source_id: source.id,
         bucket_id: bucket.map(|bucket| bucket.bucket_id),
         closed: source.location.is_none() || view.lost_bucket(table)?.is_some(),
-        published_version: table.published.as_ref().map(|published| published.version),
-        ..terms(table.history, table.start_version, &table.options)
+        // The description of its share has the publishing mode.
+        publish: None,
+        ..Access::from(table.restrictions())
     })
 }
 
 pub(super) fn source_access(source: &SchemaSource) -> Access {
-    let options = source.options.clone().unwrap_or_default();
     Access {
         source: Some(source_location(source)),
         bucket_id: Some(source.bucket_id),
-        exclude: source.exclude.clone(),
-        ..terms(source.history, 0, &options)
+        ..Access::from(Restrictions::of_source(source))
     }
 }
 
@@ -200,9 +174,10 @@ impl Description {
             return Ok(());
         };
         let access = Access {
-            publish: share.publishing.text(),
-            user: Some(share.owner).filter(|owner| !owner.is_empty()),
-            ..Access::default()
+            user: Some(share.owner.clone()).filter(|owner| !owner.is_empty()),
+            // Each of its tables has its own history.
+            history: None,
+            ..Access::from(share.restrictions())
         };
         self.add(Object::Share, (Some(id), &share.name), access);
         self.share = Some((id, share.name));

@@ -23,8 +23,8 @@ use lakeport_metadata::control::limits::{
     VOLUMES_PER_SHARE_MAX,
 };
 use lakeport_metadata::control::{
-    ControlView, SHARING_RULES, SchemaSource, Share, SharedTable, TableOptions, TableSource,
-    basis_revision, check_share_name, check_shared_name, fold_name, level_of,
+    ControlView, Restrictions, SHARING_RULES, SchemaSource, Share, SharedTable, TableOptions,
+    TableSource, basis_revision, check_share_name, check_shared_name, fold_name, level_of,
 };
 use lakeport_proto::control::{
     AlterTable, CreateShare, NewSchema, SetSchemaSource, TableName, UpdateShare, VolumeRow, command,
@@ -276,9 +276,7 @@ impl<'a> Edit<'a> {
     /// Warns of filters that no row passes, as far as that is seen quickly.
     async fn sample(&mut self, table: &TableSource, terms: &Terms, check: &mut TableCheckView) {
         let (options, began) = (&terms.options, Instant::now());
-        if self.sampling_left.is_zero()
-            || (options.row_filter.is_empty() && options.partition_filter.is_empty())
-        {
+        if self.sampling_left.is_zero() || !Restrictions::of(options).filters.withholds_rows() {
             return;
         }
         let first = self.admin.rewriter.preview(table, options.clone(), None, 1);

@@ -130,7 +130,9 @@ impl Folders {
         for (schema, source) in sources(view, share)? {
             let options = Terms::of_source(&source).options;
             if needs_view(&options)
-                || view.share_by_id(share)?.is_some_and(|share| share.publishing.text().is_some())
+                || view
+                    .share_by_id(share)?
+                    .is_some_and(|share| share.restrictions().is_restricted())
             {
                 let own = folder_url(&source.bucket, &source.prefix);
                 let urls = [&own].into_iter().chain(&options.allowed_locations);

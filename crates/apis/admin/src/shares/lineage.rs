@@ -4,10 +4,9 @@
 
 use super::discovery::CANDIDATES_MAX;
 use super::source::{is_delta, name_in, source_location};
-use super::terms::Terms;
 use crate::error::AdminError;
 use lakeport_metadata::control::{
-    ControlView, IcebergSource, Lineage, PROTECTION, SchemaSource, SharedTable, TableOptions,
+    ControlView, IcebergSource, Lineage, PROTECTION, Restrictions, SchemaSource, SharedTable,
     TableSource, fold_name, limits::SCHEMA_SOURCE_BYTES_MAX,
 };
 use lakeport_proto::control::{EntryKind, EntryRow};
@@ -170,20 +169,7 @@ pub(super) fn withholds_more(table: &SharedTable, source: &SchemaSource) -> bool
     if table.discovered || !is_same_format || table.source.bucket() != source.bucket {
         return false;
     }
-    filters_more(&table.options, &Terms::of_source(source).options)
-        || (source.history && (!table.history || table.start_version > 0))
-}
-
-/// Whether options withhold columns or rows that those of a source don't.
-fn filters_more(own: &TableOptions, whole: &TableOptions) -> bool {
-    let has_other = |own: &String, whole: &String| !own.is_empty() && own != whole;
-    let has_more_columns =
-        whole.columns.is_empty() || whole.columns.iter().any(|c| !own.columns.contains(c));
-    (!own.columns.is_empty() && has_more_columns)
-        || own.masks.iter().any(|(column, mask)| whole.masks.get(column) != Some(mask))
-        || has_other(&own.row_filter, &whole.row_filter)
-        || has_other(&own.partition_filter, &whole.partition_filter)
-        || ((own.rewrite || own.self_contained) && !lakeport_table_read::rewrites_files(whole))
+    Restrictions::of_source(source).bypasses(&table.restrictions())
 }
 
 /// The names in a source that a table has or had.
@@ -283,10 +269,11 @@ impl Withheld {
         source: &SchemaSource,
         (schema, other): (&str, &SchemaSource),
     ) {
-        let (own, whole) = (Terms::of_source(other), Terms::of_source(source));
+        // History is not compared: a source remembers only those former tables that had filters.
+        let filtered = Restrictions::of_source(other).with_history(true, 0);
         let is_elsewhere =
             other.bucket == source.bucket && source_location(other) != source_location(source);
-        if is_elsewhere && filters_more(&own.options, &whole.options) {
+        if is_elsewhere && Restrictions::of_source(source).bypasses(&filtered) {
             let present = tables.iter().filter(|t| t.discovered && t.schema == schema);
             let former = other.former.iter().filter_map(|one| bound_table(one));
             for id in present.filter_map(own_id).chain(former) {

@@ -123,7 +123,7 @@ impl Admin {
             if view.lost_bucket(&table)?.is_some() {
                 continue;
             }
-            if table.is_restricted() {
+            if table.restrictions().withholds_columns_or_rows() {
                 self.rewriter.check(&table.source, &table.options).await.map_err(refuse)?;
             }
             if let TableSource::Delta { .. } = table.source {

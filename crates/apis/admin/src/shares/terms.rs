@@ -3,7 +3,7 @@
 use crate::error::AdminError;
 use lakeport_admin_api::{StartVersion, TableOptionsView};
 use lakeport_diagnostics::Code;
-use lakeport_metadata::control::{SchemaSource, SharedTable, TableOptions, limits};
+use lakeport_metadata::control::{Restrictions, SchemaSource, SharedTable, TableOptions, limits};
 use lakeport_settings::parse::{duration_or_off, interval_text};
 use lakeport_share_rewrite::Mask;
 use lakeport_types::BucketName;
@@ -171,7 +171,9 @@ impl Terms {
 
     /// Whether recipients may read every version, row and column as stored.
     pub(crate) fn shares_everything(&self) -> bool {
-        self.history && self.start_version == 0 && !lakeport_table_read::needs_view(&self.options)
+        !Restrictions::of(&self.options)
+            .with_history(self.history, self.start_version)
+            .is_restricted()
     }
 
     /// Every option, including those that are off.
@@ -244,38 +246,33 @@ impl Terms {
 
 /// Whether a change names columns or filters, which are then bound to the table's current schema.
 pub(crate) fn sets_filters(change: &TableOptionsView) -> bool {
-    change.columns.is_some()
-        || change.masks.is_some()
-        || change.row_filter.is_some()
-        || change.partition_filter.is_some()
+    !given_filters(change).is_empty()
+}
+
+/// The flags of the column list, masks and filters among these options.
+fn given_filters(options: &TableOptionsView) -> Vec<&'static str> {
+    let given = options.restricting().into_iter().filter(|option| option.is_given);
+    given.filter_map(|option| option.filter_flag).collect()
 }
 
 /// An empty restriction would share everything, and is more likely a mistake, such as an unset template variable.
 pub(crate) fn refuse_empty(options: &TableOptionsView) -> Result<(), AdminError> {
-    for (name, is_empty) in [
-        ("columns", options.columns.as_ref().is_some_and(Vec::is_empty)),
-        ("rowFilter", options.row_filter.as_deref() == Some("")),
-        ("partitionFilter", options.partition_filter.as_deref() == Some("")),
-    ] {
-        if is_empty {
-            let error = AdminError::invalid(format!("`{name}` is empty"));
-            return Err(error.with_remedy("give it a value, or omit it to share everything"));
-        }
+    if let Some(option) = options.restricting().iter().find(|option| option.is_cleared) {
+        let error = AdminError::invalid(format!("`{}` is empty", option.key));
+        return Err(error.with_remedy("give it a value, or omit it to share everything"));
     }
     Ok(())
 }
 
 /// The flags of the column list and filters that `old` has and `change` leaves as they are.
 pub(crate) fn kept_filters(old: &TableOptions, change: &TableOptionsView) -> Vec<&'static str> {
-    let sets_mask = |column| change.masks.as_ref().is_some_and(|masks| masks.contains_key(column));
-    let flags = [
-        ("--mask", old.masks.is_empty(), old.masks.keys().all(sets_mask)),
-        ("--columns", old.columns.is_empty(), change.columns.is_some()),
-        ("--row-filter", old.row_filter.is_empty(), change.row_filter.is_some()),
-        ("--partition-filter", old.partition_filter.is_empty(), change.partition_filter.is_some()),
-    ];
-    let kept = flags.into_iter().filter(|(_, is_unused, is_set)| !is_unused && !is_set);
-    kept.map(|(flag, ..)| flag).collect()
+    let mut change = change.clone();
+    // Masks are replaced column by column.
+    change.masks.take_if(|masks| !old.masks.keys().all(|column| masks.contains_key(column)));
+    let replaced = given_filters(&change);
+    let mut kept = given_filters(&Terms { options: old.clone(), ..Terms::default() }.view());
+    kept.retain(|flag| !replaced.contains(flag));
+    kept
 }
 
 fn column_list(columns: &[String]) -> Result<Vec<String>, AdminError> {
@@ -403,6 +400,20 @@ mod tests {
         ] {
             assert!(new(options.clone(), is_delta).is_err(), "{options}");
         }
+    }
+
+    #[test]
+    fn a_filter_is_kept_unless_all_of_it_is_set_again() {
+        let old = json!({ "columns": ["a", "b"], "masks": { "a": "null", "b": "hash" },
+            "rowFilter": "a = 1", "rewrite": true });
+        let old = new(old, true).unwrap().options;
+        let kept = |change: Value| kept_filters(&old, &serde_json::from_value(change).unwrap());
+        assert_eq!(
+            kept(json!({ "masks": { "a": "off" } })),
+            ["--mask", "--columns", "--row-filter"]
+        );
+        let change = json!({ "masks": { "a": "off", "b": "hash" }, "rowFilter": "" });
+        assert_eq!(kept(change), ["--columns"]);
     }
 
     #[test]

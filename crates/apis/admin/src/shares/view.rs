@@ -133,7 +133,9 @@ pub(super) async fn mark_closed(
             schema.tables.iter_mut().filter(|table| !table.removed && table.closed.is_none())
         {
             let table = view.table(share.id, &schema.name, &table_view.name)?;
-            let Some(table) = table.filter(SharedTable::is_restricted) else {
+            let Some(table) =
+                table.filter(|table| table.restrictions().withholds_columns_or_rows())
+            else {
                 continue;
             };
             match tokio::time::timeout_at(deadline, rewriter.check(&table.source, &table.options))

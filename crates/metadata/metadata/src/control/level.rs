@@ -60,6 +60,45 @@ pub const SHARING_RULES: u32 = 13;
 /// Below that level, a node of an older version could stop at the command, or ignore fields that it
 /// does not know.
 pub fn level_of(command: &Kind) -> u32 {
+    let of_options = match command {
+        Kind::CreateShare(c) => options_in(&c.tables, &[], &c.sources).map(level_of_options).max(),
+        Kind::UpdateShare(u) => {
+            options_in(&u.add_tables, &u.alter_tables, &u.set_sources).map(level_of_options).max()
+        }
+        _ => None,
+    };
+    level_without_options(command).max(of_options.unwrap_or(1))
+}
+
+/// An older node would ignore an option that it does not know, and serve what the option withholds.
+fn level_of_options(options: &TableOptions) -> u32 {
+    let TableOptions {
+        masks,
+        by_name,
+        self_contained,
+        lineage,
+        numbering,
+        rewrite: _,
+        columns: _,
+        row_filter: _,
+        partition_filter: _,
+        schema_binding: _,
+        allowed_locations: _,
+        directory_access: _,
+        delete_protection: _,
+        maintenance_interval_secs: _,
+        start_was_current: _,
+    } = options;
+    if !masks.is_empty() {
+        SHARING_RULES
+    } else if *by_name || *self_contained || lineage.is_some() || numbering.is_some() {
+        PROTECTION
+    } else {
+        SHARING_OPTIONS
+    }
+}
+
+fn level_without_options(command: &Kind) -> u32 {
     match command {
         Kind::AddNode(_)
         | Kind::SetNodeLeaving(_)
@@ -119,12 +158,8 @@ pub fn level_of(command: &Kind) -> u32 {
         | Kind::RemoveNamespace(_)
         | Kind::PutIdentityProvider(_)
         | Kind::DeleteIdentityProvider(_) => 3,
-        Kind::CreateShare(create) if has_lineage(&create.tables, &[], &create.sources) => {
-            PROTECTION
-        }
-        Kind::UpdateShare(u) if has_lineage(&u.add_tables, &u.alter_tables, &u.set_sources) => {
-            PROTECTION
-        }
+        Kind::CreateShare(create) if has_former_tables(&create.sources) => PROTECTION,
+        Kind::UpdateShare(update) if has_former_tables(&update.set_sources) => PROTECTION,
         Kind::CreateShare(create) if !create.volumes.is_empty() || !create.sources.is_empty() => {
             SHARING_OPTIONS
         }
@@ -138,14 +173,9 @@ pub fn level_of(command: &Kind) -> u32 {
 fn has_sharing_rules(command: &Kind) -> bool {
     match command {
         Kind::PutRecipient(put) => put.settings.iter().any(|s| !s.properties.is_empty()),
-        Kind::CreateShare(c) => {
-            c.publishing.is_some() || !c.owner.is_empty() || has_masks(&c.tables, &[], &c.sources)
-        }
+        Kind::CreateShare(c) => c.publishing.is_some() || !c.owner.is_empty(),
         Kind::UpdateShare(u) => {
-            u.publishing.is_some()
-                || u.publish.is_some()
-                || !u.owner.is_empty()
-                || has_masks(&u.add_tables, &u.alter_tables, &u.set_sources)
+            u.publishing.is_some() || u.publish.is_some() || !u.owner.is_empty()
         }
         _ => false,
     }
@@ -174,15 +204,8 @@ fn options_in<'a>(
     options.chain(sources.map(|s| &s.options)).flatten()
 }
 
-fn has_masks(added: &[NewTable], altered: &[AlterTable], sources: &[SetSchemaSource]) -> bool {
-    options_in(added, altered, sources).any(|options| !options.masks.is_empty())
-}
-
-fn has_lineage(added: &[NewTable], altered: &[AlterTable], sources: &[SetSchemaSource]) -> bool {
-    let mut options = options_in(added, altered, sources);
-    let mut sources = sources.iter().flat_map(|set| &set.source);
-    options.any(|o| o.by_name || o.self_contained || o.lineage.is_some() || o.numbering.is_some())
-        || sources.any(|source| !source.former.is_empty())
+fn has_former_tables(sources: &[SetSchemaSource]) -> bool {
+    sources.iter().flat_map(|set| &set.source).any(|source| !source.former.is_empty())
 }
 
 fn needs_sharing_options(update: &UpdateShare) -> bool {

@@ -29,6 +29,7 @@ mod zones;
 
 pub use basis::{basis_absent, basis_revision};
 pub use lakeport_proto::control::{Lineage, SchemaSource, TableOptions, VersionNumbering};
+pub use lakeport_restrictions::{Aspect, Filters, Restrictions};
 pub use level::{
     BUCKET_GOVERNANCE, CLOSED_GROUPS_COLOCATED, FEATURE_LEVEL, INDEX_GROUPS_ADDED, NODES_REJOIN,
     OBJECTS_RESTRIPED, PLACEMENT_FENCES, PROTECTION, REBUILD_BY_LOCALITY, RECIPIENT_SETTINGS,

@@ -196,7 +196,7 @@ impl ShareDiscovery {
         };
         let (mut terms, mut lineage) = (Terms::of_table(table), lineage::inherited(view, table)?);
         let options = &mut terms.options;
-        if table.is_restricted() {
+        if table.restrictions().withholds_columns_or_rows() {
             // A table that returns is bound as it was before.
             let earlier = lineage::bindings(&lineage.relatives).remove(&id);
             let bound = earlier.as_deref().unwrap_or_default();

@@ -6,7 +6,7 @@ use crate::shares::lineage;
 use crate::shares::terms::{Terms, kept_filters, sets_filters};
 use crate::table_check::Source;
 use lakeport_admin_api::TableOptionsView;
-use lakeport_metadata::control::{SchemaSource, fold_name};
+use lakeport_metadata::control::{Restrictions, SchemaSource, fold_name};
 use lakeport_types::{ErrorClass, HasClass};
 use std::collections::BTreeMap;
 
@@ -28,9 +28,8 @@ impl Addressed {
         new: &SchemaSource,
         change: &TableOptionsView,
     ) -> Self {
-        let (old, new) = (Terms::of_source(old).options, Terms::of_source(new).options);
-        let is_same = (&old.columns, &old.masks, &old.row_filter, &old.partition_filter)
-            == (&new.columns, &new.masks, &new.row_filter, &new.partition_filter);
+        let is_same = Restrictions::of_source(old).filters == Restrictions::of_source(new).filters;
+        let old = Terms::of_source(old).options;
         match is_same && sets_filters(change) && kept_filters(&old, change).is_empty() {
             true => Self::Confirmed,
             false => Self::Implicitly,

@@ -139,7 +139,7 @@ fn reader_cells(reader: &SourceReader) -> Vec<String> {
             true => "all".to_owned(),
             false => access.columns.join(","),
         } + if access.masks.is_empty() { "" } else { " (with masks)" },
-        match access.row_filter.is_some() || access.partition_filter.is_some() {
+        match access.restrictions().filters.withholds_rows() {
             true => "filtered".to_owned(),
             false => "all".to_owned(),
         },

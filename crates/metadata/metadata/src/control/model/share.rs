@@ -5,7 +5,9 @@ use lakeport_proto::control::{
     BoundBucket, PublishedVersion, SchemaRow, SchemaSource, ShareRow, TableIdRow, TableOptions,
     TableRow, UniformSource, VolumeRow, table_row,
 };
+use lakeport_restrictions::Restrictions;
 use lakeport_types::TimestampMs;
+use std::borrow::Cow;
 use std::fmt;
 use uuid::Uuid;
 
@@ -33,6 +35,26 @@ pub struct Share {
     pub publishing: Publishing,
     /// The user who created or adopted it; empty if that is not recorded.
     pub owner: String,
+}
+
+impl Share {
+    /// What it withholds of all its tables.
+    pub fn restrictions(&self) -> Restrictions<'_> {
+        let Self {
+            publishing,
+            id: _,
+            name: _,
+            description: _,
+            created: _,
+            updated: _,
+            revision: _,
+            n_schemas: _,
+            n_tables: _,
+            n_grants: _,
+            owner: _,
+        } = self;
+        Restrictions { publishing: publishing.text().map(Cow::Owned), ..Restrictions::default() }
+    }
 }
 
 /// A schema of a share.
@@ -125,28 +147,44 @@ pub struct SharedTable {
 }
 
 impl SharedTable {
-    /// Whether some of its columns or rows are withheld.
-    pub fn is_restricted(&self) -> bool {
-        let options = &self.options;
-        !options.columns.is_empty()
-            || !options.masks.is_empty()
-            || !options.row_filter.is_empty()
-            || !options.partition_filter.is_empty()
+    /// What is withheld of it, by its own options and by its share.
+    pub fn restrictions(&self) -> Restrictions<'_> {
+        let Self {
+            options,
+            history,
+            start_version,
+            publishing,
+            published,
+            id: _,
+            schema: _,
+            name: _,
+            source: _,
+            generation: _,
+            added: _,
+            description: _,
+            discovered: _,
+            buckets: _,
+        } = self;
+        Restrictions {
+            publishing: publishing.text().map(Cow::Owned),
+            published_version: published.as_ref().map(|published| published.version),
+            ..Restrictions::of(options).with_history(*history, *start_version)
+        }
     }
 
     /// Whether its own files may have anything that recipients must not get.
     pub fn is_filtered(&self) -> bool {
-        self.is_restricted() || self.options.rewrite || self.options.self_contained
+        self.restrictions().withholds_stored_files()
     }
 
     /// Whether recipients may read every version, row and column as stored, and so every file in its location.
     pub fn shares_everything(&self) -> bool {
-        self.has_all_versions() && !self.is_filtered()
+        !self.restrictions().is_restricted()
     }
 
     /// Whether recipients may read every retained version.
     pub fn has_all_versions(&self) -> bool {
-        self.history && self.start_version == 0 && !self.is_held_back()
+        !self.restrictions().withholds_versions()
     }
 
     /// Whether it may have commits that recipients must not see yet.
@@ -221,18 +259,33 @@ impl TryFrom<ShareRow> for Share {
     type Error = RowShapeError;
 
     fn try_from(row: ShareRow) -> Result<Self, RowShapeError> {
+        // Without `..`, so that a new field can't be left out of the restrictions unnoticed.
+        let ShareRow {
+            share_id,
+            name,
+            description,
+            created_ms,
+            updated_ms,
+            revision,
+            n_schemas,
+            n_tables,
+            n_grants,
+            n_volumes: _,
+            publishing,
+            owner,
+        } = row;
         Ok(Self {
-            id: uuid("share", &row.share_id)?,
-            name: row.name,
-            description: row.description,
-            created: TimestampMs(row.created_ms),
-            updated: TimestampMs(row.updated_ms),
-            revision: row.revision,
-            n_schemas: row.n_schemas,
-            n_tables: row.n_tables,
-            n_grants: row.n_grants,
-            publishing: row.publishing.into(),
-            owner: row.owner,
+            id: uuid("share", &share_id)?,
+            name,
+            description,
+            created: TimestampMs(created_ms),
+            updated: TimestampMs(updated_ms),
+            revision,
+            n_schemas,
+            n_tables,
+            n_grants,
+            publishing: publishing.into(),
+            owner,
         })
     }
 }
@@ -252,8 +305,25 @@ impl TryFrom<TableRow> for SharedTable {
     type Error = RowShapeError;
 
     fn try_from(row: TableRow) -> Result<Self, RowShapeError> {
+        // Without `..`, so that a new field can't be left out of the restrictions unnoticed.
+        let TableRow {
+            table_id,
+            schema,
+            name,
+            source,
+            history,
+            start_version,
+            generation,
+            added_ms,
+            description,
+            options,
+            discovered,
+            buckets,
+            publishing,
+            published,
+        } = row;
         let what = "shared table";
-        let source = match row.source {
+        let source = match source {
             Some(table_row::Source::Delta(d)) => {
                 TableSource::Delta { bucket: d.bucket, location: d.location }
             }
@@ -268,20 +338,20 @@ impl TryFrom<TableRow> for SharedTable {
             None => return Err(RowShapeError { what }),
         };
         Ok(Self {
-            id: uuid(what, &row.table_id)?,
-            schema: row.schema,
-            name: row.name,
+            id: uuid(what, &table_id)?,
+            schema,
+            name,
             source,
-            history: row.history,
-            start_version: row.start_version,
-            generation: row.generation,
-            added: TimestampMs(row.added_ms),
-            description: row.description,
-            options: row.options.unwrap_or_default(),
-            discovered: row.discovered,
-            buckets: row.buckets,
-            publishing: row.publishing.into(),
-            published: row.published,
+            history,
+            start_version,
+            generation,
+            added: TimestampMs(added_ms),
+            description,
+            options: options.unwrap_or_default(),
+            discovered,
+            buckets,
+            publishing: publishing.into(),
+            published,
         })
     }
 }

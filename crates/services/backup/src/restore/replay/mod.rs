@@ -18,8 +18,7 @@ use super::journal::{Entry, parse_time};
 use super::survey::Survey;
 use crate::error::Error;
 use crate::manifest::Summary;
-use aws_lc_rs::digest::{SHA256, digest};
-use lakeport_admin_api::{Access, AccessObject as Object};
+use lakeport_admin_api::{Access, AccessObject as Object, digest_of};
 use lakeport_metadata::ApplyError;
 use lakeport_metadata::control::{ControlView, OfflineControl, PROTECTION, fold_name};
 use lakeport_proto::control::command::Kind;
@@ -261,11 +260,6 @@ impl Work<'_> {
             repeatable,
         });
     }
-}
-
-/// As the audit log has it.
-fn digest_of(text: &[u8]) -> Option<String> {
-    (!text.is_empty()).then(|| format!("sha256:{}", hex::encode(digest(&SHA256, text))))
 }
 
 /// The expiry of a state, if it is before `current`. Records have it to the second.

@@ -5,8 +5,8 @@ use crate::manifest::print_time;
 use bytes::Bytes;
 use lakeport_admin_api::{Access, AccessObject as Object};
 use lakeport_metadata::control::{
-    ControlView, Publishing, ReadError, Recipient, SchemaSource, Share, SharedTable, TableOptions,
-    fold_name, properties_row,
+    Aspect, ControlView, Publishing, ReadError, Recipient, Restrictions, SchemaSource, Share,
+    SharedTable, TableOptions, fold_name, properties_row,
 };
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
@@ -78,43 +78,52 @@ fn has_other_source(subject: &Subject, last: &Access) -> bool {
 
 /// Whether the last state may withhold a column or row that these options give.
 fn withholds_more(options: &TableOptions, last: &Access) -> bool {
-    let differs =
-        |last: &Option<String>, text: &str| last.is_some() && *last != digest_of(text.as_bytes());
-    let has_fewer_columns =
-        options.columns.is_empty() || !except(&options.columns, &last.columns).is_empty();
-    (!last.columns.is_empty() && has_fewer_columns)
-        || last.masks.iter().any(|(column, mask)| options.masks.get(column) != Some(mask))
-        || differs(&last.row_filter, &options.row_filter)
-        || differs(&last.partition_filter, &options.partition_filter)
+    Restrictions::of(options).filters.bypasses(&last.restrictions().filters)
 }
 
 /// Turns off what the last state has off, and says what that was.
-fn narrow(history: &mut bool, options: &mut TableOptions, last: &Access) -> Vec<String> {
+fn narrow(
+    (history, start_version): (&mut bool, &mut u64),
+    options: &mut TableOptions,
+    last: &Access,
+) -> Vec<String> {
+    let last = last.restrictions();
+    let widenings =
+        Restrictions::of(options).with_history(*history, *start_version).widenings(&last);
     let mut done = Vec::new();
-    for (switch, is_on, name) in [
-        (history, last.history != Some(false), "history"),
-        (&mut options.directory_access, last.directory_access, "directory access"),
-        (&mut options.by_name, last.by_name, "sharing by name"),
-    ] {
-        if *switch && !is_on {
-            *switch = false;
-            done.push(format!("{name} turned off"));
+    for widening in widenings {
+        match (widening.aspect, last.history_from) {
+            (Aspect::History, None) => {
+                *history = false;
+                done.push("history turned off".to_owned());
+            }
+            (Aspect::History, Some(start)) => {
+                *start_version = start;
+                done.push(format!("history starts at version {start}"));
+            }
+            (Aspect::StoredFiles, _) => {
+                options.rewrite = true;
+                done.push("rewriting turned on".to_owned());
+            }
+            (Aspect::DirectoryAccess, _) => {
+                options.directory_access = false;
+                done.push("directory access turned off".to_owned());
+            }
+            (Aspect::ByName, _) => {
+                options.by_name = false;
+                done.push("sharing by name turned off".to_owned());
+            }
+            (Aspect::Locations, _) => {
+                for location in except(&options.allowed_locations, last.allowed_locations) {
+                    options.allowed_locations.retain(|other| *other != location);
+                    done.push(format!("{location} no longer allowed"));
+                }
+            }
+            // These are repeated by removing the table, or for its share or source.
+            (Aspect::ColumnsOrRows | Aspect::Publishing | Aspect::Tables, _) => {}
+            // The backup's binding fits the backup's tables.
+            (Aspect::Binding, _) => {}
         }
-    }
-    // Self-contained files, columns and row filters imply it.
-    if last.rewrite
-        && !options.rewrite
-        && !options.self_contained
-        && options.columns.is_empty()
-        && options.masks.is_empty()
-        && options.row_filter.is_empty()
-    {
-        options.rewrite = true;
-        done.push("rewriting turned on".to_owned());
-    }
-    for location in except(&options.allowed_locations, &last.allowed_locations) {
-        options.allowed_locations.retain(|other| *other != location);
-        done.push(format!("{location} no longer allowed"));
     }
     done
 }
@@ -262,7 +271,7 @@ impl Work<'_> {
             let change = if is_filtered { FILTERED } else { "removed" };
             return self.apply(&subject.object, &name, change, Kind::UpdateShare(command));
         };
-        let mut done = narrow(&mut source.history, &mut options, last);
+        let mut done = narrow((&mut source.history, &mut 0), &mut options, last);
         let excluded = except(&last.exclude, &source.exclude);
         done.extend(excluded.iter().map(|pattern| format!("{pattern} excluded")));
         if done.is_empty() {
@@ -301,8 +310,9 @@ impl Work<'_> {
         let Some(table) = view.table(share.id, schema, name)? else {
             // It was created after the backup. When it is written again, discovery would share it whole.
             let is_withheld = |source: &SchemaSource| {
-                let options = source.options.clone().unwrap_or_default();
-                last.is_none_or(|last| withholds_more(&options, last))
+                last.is_none_or(|last| {
+                    Restrictions::of_source(source).bypasses(&last.restrictions())
+                })
             };
             command.set_sources = excluding(schema, source.filter(is_withheld), name);
             if command.set_sources.is_empty() {
@@ -347,13 +357,7 @@ impl Work<'_> {
 
 /// The change that leaves a table no more than the last state gives, in words too; `None` if it has no more.
 fn altered(mut table: SharedTable, last: &Access) -> Option<(AlterTable, String)> {
-    let mut done = narrow(&mut table.history, &mut table.options, last);
-    if let Some(start) =
-        last.start_version.filter(|start| table.history && *start > table.start_version)
-    {
-        table.start_version = start;
-        done.push(format!("history starts at version {start}"));
-    }
+    let done = narrow((&mut table.history, &mut table.start_version), &mut table.options, last);
     let alter = AlterTable {
         schema: table.schema,
         table: table.name,

@@ -189,6 +189,19 @@ fn a_later_table_is_excluded_only_if_it_was_restricted() {
 }
 
 #[test]
+fn a_later_table_is_excluded_if_it_withheld_history_or_deleted_rows() {
+    for last in [
+        json!({ "history": false }),
+        json!({ "history": true, "startVersion": 2 }),
+        json!({ "history": true, "rewrite": true }),
+    ] {
+        let (view, _) = restore(PROTECTION, vec![record(LATER, "table", "s.new", last.clone())]);
+        let source = view.schema(SHARE, "s").unwrap().unwrap().source.unwrap();
+        assert_eq!(source.exclude, ["new"], "{last}");
+    }
+}
+
+#[test]
 fn discovery_is_repeated_only_with_the_change_of_its_source() {
     let left = AuditRecord {
         principal: Some("lakeport:discovery".to_owned()),

@@ -1,0 +1,98 @@
+//! The options that withhold columns or rows.
+
+use crate::text::Text;
+use crate::widening::added;
+use std::collections::BTreeMap;
+
+/// The mask that reveals nothing of a value.
+const NULL_MASK: &str = "null";
+
+/// The options that withhold columns or rows. They name columns, so they are bound to a schema.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Filters<'a> {
+    /// The only columns that are shared; empty for all.
+    pub columns: &'a [String],
+    /// By column.
+    pub masks: &'a BTreeMap<String, String>,
+    pub row_filter: Option<Text<'a>>,
+    pub partition_filter: Option<Text<'a>>,
+}
+
+/// What filters withhold.
+struct Withheld {
+    columns: bool,
+    rows_within_files: bool,
+    whole_files: bool,
+}
+
+impl Filters<'_> {
+    fn withheld(&self) -> Withheld {
+        let Self { columns, masks, row_filter, partition_filter } = self;
+        Withheld {
+            columns: !columns.is_empty() || !masks.is_empty(),
+            rows_within_files: row_filter.is_some(),
+            whole_files: partition_filter.is_some(),
+        }
+    }
+
+    /// Whether a column is left out or masked.
+    pub fn withholds_columns(&self) -> bool {
+        self.withheld().columns
+    }
+
+    /// Whether rows are withheld, by partition or one by one.
+    pub fn withholds_rows(&self) -> bool {
+        self.withholds_rows_within_files() || self.withheld().whole_files
+    }
+
+    /// Whether a file of any table may have both shared and withheld rows.
+    pub fn withholds_rows_within_files(&self) -> bool {
+        self.withheld().rows_within_files
+    }
+
+    /// Describes the columns, values and rows that these filters may give and `old` withholds.
+    pub(crate) fn widenings(&self, old: &Filters<'_>) -> Vec<String> {
+        let Self { columns, masks, row_filter, partition_filter } = self;
+        let mut lines = Vec::new();
+        match (old.columns.is_empty(), columns.is_empty()) {
+            (false, true) => {
+                lines.push(format!("now shares all columns, not only {}", old.columns.join(", ")));
+            }
+            (false, false) => lines.extend(
+                added(old.columns, columns)
+                    .map(|names| format!("now also shares the columns {names}")),
+            ),
+            (true, _) => {}
+        }
+        lines.extend(wider_filter("row filter", old.row_filter, *row_filter));
+        lines.extend(wider_filter("partition filter", old.partition_filter, *partition_filter));
+        for (column, was) in old.masks {
+            match masks.get(column) {
+                None => lines.push(format!("column {column} is no longer masked")),
+                Some(mask) if mask != was && mask != NULL_MASK => {
+                    lines.push(format!("column {column} is now masked with {mask}, not {was}"));
+                }
+                Some(_) => {}
+            }
+        }
+        lines
+    }
+
+    /// Whether these filters may give more than `other`, or differ in one of its masks. This is
+    /// the test for what is shared without the owner's review, where even `null` does not replace
+    /// the mask that the owner chose.
+    pub fn bypasses(&self, other: &Filters<'_>) -> bool {
+        other.masks.iter().any(|(column, mask)| self.masks.get(column) != Some(mask))
+            || !self.widenings(other).is_empty()
+    }
+}
+
+fn wider_filter(name: &str, old: Option<Text<'_>>, new: Option<Text<'_>>) -> Option<String> {
+    match (old?, new) {
+        (_, None) => {
+            Some(format!("the {name} is removed, so the rows that it withheld are shared"))
+        }
+        (old, Some(new)) => (old != new)
+            .then(|| format!("the {name} is changed, so rows that it withheld may be shared")),
+    }
+}

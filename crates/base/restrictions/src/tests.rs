@@ -1,0 +1,177 @@
+use crate::{Aspect, Restrictions, Text, digest_of};
+use lakeport_proto::control::{SchemaSource, TableOptions};
+use proptest::prelude::*;
+use proptest::sample::{select, subsequence};
+use proptest::test_runner::RngSeed;
+use std::borrow::Cow;
+
+fn options(set: impl FnOnce(&mut TableOptions)) -> TableOptions {
+    let mut options = TableOptions::default();
+    set(&mut options);
+    options
+}
+
+fn masked(mask: &str) -> TableOptions {
+    options(|o| o.masks = [("a".to_owned(), mask.to_owned())].into())
+}
+
+fn aspects(new: &Restrictions<'_>, old: &Restrictions<'_>) -> Vec<Aspect> {
+    new.widenings(old).iter().map(|widening| widening.aspect).collect()
+}
+
+#[test]
+fn each_option_is_classified() {
+    use Aspect::{ByName, ColumnsOrRows, DirectoryAccess, Locations, StoredFiles};
+    // The option, what removing it widens, and what setting it widens.
+    let cases: [(TableOptions, &[Aspect], &[Aspect]); 14] = [
+        (options(|o| o.columns = vec!["a".into()]), &[ColumnsOrRows, StoredFiles], &[]),
+        (masked("null"), &[ColumnsOrRows, StoredFiles], &[]),
+        (options(|o| o.row_filter = "a".into()), &[ColumnsOrRows, StoredFiles], &[]),
+        (options(|o| o.partition_filter = "a".into()), &[ColumnsOrRows], &[]),
+        (options(|o| o.rewrite = true), &[StoredFiles], &[]),
+        (options(|o| o.self_contained = true), &[StoredFiles], &[]),
+        (options(|o| o.directory_access = true), &[], &[DirectoryAccess]),
+        (options(|o| o.by_name = true), &[], &[ByName]),
+        (options(|o| o.allowed_locations = vec!["s3://b/x".into()]), &[], &[Locations]),
+        (options(|o| o.delete_protection = true), &[], &[]),
+        (options(|o| o.maintenance_interval_secs = 60), &[], &[]),
+        (options(|o| o.start_was_current = true), &[], &[]),
+        (options(|o| o.numbering = Some(Default::default())), &[], &[]),
+        (options(|o| o.lineage = Some(Default::default())), &[], &[]),
+    ];
+    for (options, removed, set) in cases {
+        let (own, none) = (Restrictions::of(&options), Restrictions::default());
+        assert_eq!(aspects(&none, &own), removed, "{options:?}");
+        assert_eq!(aspects(&own, &none), set, "{options:?}");
+        assert_eq!(own.is_restricted(), !removed.is_empty(), "{options:?}");
+        assert_eq!(own.withholds_stored_files(), !removed.is_empty(), "{options:?}");
+        assert_eq!(
+            own.withholds_columns_or_rows(),
+            removed.contains(&ColumnsOrRows),
+            "{options:?}"
+        );
+        assert_eq!(own.rewrites_files, removed.contains(&StoredFiles), "{options:?}");
+        assert!(!own.withholds_versions() && !own.bypasses(&none), "{options:?}");
+    }
+}
+
+#[test]
+fn versions_are_withheld_by_history_and_by_publishing() {
+    let none = Restrictions::default;
+    for (own, aspect) in [
+        (none().with_history(false, 0), Aspect::History),
+        (none().with_history(true, 3), Aspect::History),
+        (Restrictions { publishing: Some("manual".into()), ..none() }, Aspect::Publishing),
+    ] {
+        assert!(own.is_restricted() && own.withholds_versions() && !own.withholds_stored_files());
+        assert_eq!(aspects(&none(), &own), [aspect]);
+        assert_eq!(none().bypasses(&own), aspect == Aspect::History);
+        assert!(!own.is_wider_than(&none()));
+    }
+}
+
+#[test]
+fn a_null_mask_is_not_wider_than_another_but_does_not_replace_it() {
+    let (null, hash) = (masked("null"), masked("hash"));
+    let (null, hash) = (Restrictions::of(&null), Restrictions::of(&hash));
+    assert!(hash.is_wider_than(&null) && !null.is_wider_than(&hash));
+    assert!(hash.bypasses(&null) && null.bypasses(&hash));
+}
+
+#[test]
+fn a_text_equals_only_its_own_digest() {
+    let digest = "sha256:ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb";
+    assert_eq!(digest_of("a").as_deref(), Some(digest));
+    assert_eq!(Text::Plain("a"), Text::Digest(digest));
+    assert_ne!(Text::Plain("b"), Text::Digest(digest));
+    assert_ne!(Text::Plain(digest), Text::Digest(digest));
+}
+
+/// A source, the start version of one of its tables, and the publishing mode of its share.
+type Sample = (SchemaSource, u64, Option<&'static str>);
+
+/// Most options are unset, so that samples are often comparable.
+fn sample() -> impl Strategy<Value = Sample> {
+    let rare = || proptest::bool::weighted(0.2);
+    let text = || select(vec!["", "", "", "", "", "", "a", "b"]).prop_map(str::to_owned);
+    let names = || {
+        let some = subsequence(vec!["a".to_owned(), "b".to_owned()], 1..=2);
+        proptest::option::weighted(0.2, some).prop_map(Option::unwrap_or_default)
+    };
+    let filters = (names(), names(), select(vec!["null", "hash", "redact"]), text(), text());
+    let options = (filters, rare(), rare(), rare(), rare(), names()).prop_map(
+        |(filters, rewrite, self_contained, directory_access, by_name, allowed_locations)| {
+            let (columns, masked, mask, row_filter, partition_filter) = filters;
+            TableOptions {
+                columns,
+                masks: masked.into_iter().map(|column| (column, mask.to_owned())).collect(),
+                row_filter,
+                partition_filter,
+                rewrite,
+                self_contained,
+                directory_access,
+                by_name,
+                allowed_locations,
+                ..TableOptions::default()
+            }
+        },
+    );
+    let source = (options, rare(), names()).prop_map(|(options, is_current_only, exclude)| {
+        let (options, history) = (Some(options), !is_current_only);
+        SchemaSource { options, history, exclude, ..SchemaSource::default() }
+    });
+    let publishing = proptest::option::weighted(0.2, select(vec!["manual", "delay:1h"]));
+    (source, select(vec![0_u64, 0, 0, 1, 2]), publishing)
+}
+
+fn restrictions((source, start_version, publishing): &Sample) -> Restrictions<'_> {
+    let own = Restrictions::of_source(source).with_history(source.history, *start_version);
+    Restrictions { publishing: publishing.map(Cow::Borrowed), ..own }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: 2_000,
+        rng_seed: RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn nothing_is_wider_than_itself(own in sample()) {
+        let own = restrictions(&own);
+        prop_assert!(!own.is_wider_than(&own) && !own.bypasses(&own));
+    }
+
+    #[test]
+    fn restricted_means_that_sharing_everything_is_wider(own in sample()) {
+        let own = restrictions(&own);
+        prop_assert_eq!(own.is_restricted(), Restrictions::default().is_wider_than(&own));
+    }
+
+    #[test]
+    fn whatever_lifts_a_restriction_is_wider(old in sample(), new in sample()) {
+        let (old, new) = (restrictions(&old), restrictions(&new));
+        let lifts_data = (old.withholds_stored_files() && !new.withholds_stored_files())
+            || (old.filters.withholds_columns() && !new.filters.withholds_columns())
+            || (old.filters.withholds_rows() && !new.filters.withholds_rows());
+        let lifts_any = lifts_data
+            || (old.is_restricted() && !new.is_restricted())
+            || (old.withholds_versions() && !new.withholds_versions());
+        prop_assert!(!lifts_data || new.bypasses(&old));
+        prop_assert!(!lifts_any || new.is_wider_than(&old));
+    }
+
+    #[test]
+    fn two_changes_widen_only_if_one_of_them_does(
+        samples in proptest::collection::vec(sample(), 8)
+    ) {
+        let all: Vec<_> = samples.iter().map(restrictions).collect();
+        for first in &all {
+            for second in all.iter().filter(|second| !second.is_wider_than(first)) {
+                for third in all.iter().filter(|third| !third.is_wider_than(second)) {
+                    prop_assert!(!third.is_wider_than(first));
+                }
+            }
+        }
+    }
+}
