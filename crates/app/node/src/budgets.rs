@@ -15,34 +15,34 @@ const BUDGET_MAX: usize = 64 << 40;
 pub(crate) struct BudgetArgs {
     /// Memory from which the budgets below are derived, such as 16GiB (default: the physical memory or the cgroup's
     /// limit, whichever is lower)
-    #[arg(long, env = "LAKEPORT_MEMORY", value_name = "SIZE", value_parser = parse_size)]
+    #[arg(long, env = "LAKEPORT_MEMORY", value_name = "SIZE", value_parser = parse_budget)]
     memory: Option<usize>,
     /// Buffers of all uploads (default: 1/8 of --memory)
-    #[arg(long, env = "LAKEPORT_UPLOAD_MEMORY", value_name = "SIZE", value_parser = parse_size)]
+    #[arg(long, env = "LAKEPORT_UPLOAD_MEMORY", value_name = "SIZE", value_parser = parse_budget)]
     upload_memory: Option<usize>,
     /// Buffers of all downloads, including read-ahead and reconstruction (default: 3/16 of --memory)
-    #[arg(long, env = "LAKEPORT_DOWNLOAD_MEMORY", value_name = "SIZE", value_parser = parse_size)]
+    #[arg(long, env = "LAKEPORT_DOWNLOAD_MEMORY", value_name = "SIZE", value_parser = parse_budget)]
     download_memory: Option<usize>,
     /// Buffers of heal and rebalance (default: 1/128 of --memory, at most 64MiB)
-    #[arg(long, env = "LAKEPORT_HEAL_MEMORY", value_name = "SIZE", value_parser = parse_size)]
+    #[arg(long, env = "LAKEPORT_HEAL_MEMORY", value_name = "SIZE", value_parser = parse_budget)]
     heal_memory: Option<usize>,
     /// Cache of object data that is read repeatedly, or `off` (default: 1/8 of --memory)
-    #[arg(long, env = "LAKEPORT_BLOCK_CACHE", value_name = "SIZE", value_parser = parse_size_or_off)]
+    #[arg(long, env = "LAKEPORT_BLOCK_CACHE", value_name = "SIZE", value_parser = parse_budget_or_off)]
     block_cache: Option<usize>,
     /// Cache of object locations and block hashes (default: 1/64 of --memory)
-    #[arg(long, env = "LAKEPORT_OBJECT_CACHE", value_name = "SIZE", value_parser = parse_size)]
+    #[arg(long, env = "LAKEPORT_OBJECT_CACHE", value_name = "SIZE", value_parser = parse_budget)]
     object_cache: Option<usize>,
     /// Cache of the file lists, manifests and deletes of shared tables (default: 1/16 of --memory)
-    #[arg(long, env = "LAKEPORT_TABLE_CACHE", value_name = "SIZE", value_parser = parse_size)]
+    #[arg(long, env = "LAKEPORT_TABLE_CACHE", value_name = "SIZE", value_parser = parse_budget)]
     table_cache: Option<usize>,
     /// Cache of the Iceberg catalog's table metadata (default: 1/32 of --memory)
-    #[arg(long, env = "LAKEPORT_CATALOG_CACHE", value_name = "SIZE", value_parser = parse_size)]
+    #[arg(long, env = "LAKEPORT_CATALOG_CACHE", value_name = "SIZE", value_parser = parse_budget)]
     catalog_cache: Option<usize>,
     /// RocksDB block cache of all metadata stores (default: 1/8 of --memory)
-    #[arg(long, env = "LAKEPORT_METADATA_CACHE", value_name = "SIZE", value_parser = parse_size)]
+    #[arg(long, env = "LAKEPORT_METADATA_CACHE", value_name = "SIZE", value_parser = parse_budget)]
     metadata_cache: Option<usize>,
     /// RocksDB write buffers of all metadata stores (default: 1/16 of --memory, at most 4GiB)
-    #[arg(long, env = "LAKEPORT_METADATA_WRITE_BUFFER", value_name = "SIZE", value_parser = parse_size)]
+    #[arg(long, env = "LAKEPORT_METADATA_WRITE_BUFFER", value_name = "SIZE", value_parser = parse_budget)]
     metadata_write_buffer: Option<usize>,
     /// CPUs from which thread pools are sized (default: those that the affinity and the cgroup's quota allow)
     #[arg(long, env = "LAKEPORT_CPUS", value_name = "N", value_parser = value_parser!(u16).range(1..=1024))]
@@ -57,17 +57,18 @@ pub(crate) struct BudgetArgs {
     max_connections: Option<u32>,
 }
 
-fn parse_size(text: &str) -> Result<usize, &'static str> {
-    let bytes = lakeport_settings::parse::bytes(text).and_then(|n| usize::try_from(n).ok());
-    bytes
-        .filter(|bytes| (BUDGET_MIN..=BUDGET_MAX).contains(bytes))
-        .ok_or("expected a whole number with a unit, at least 16MiB, such as 512MiB or 4GiB")
+fn parse_budget(text: &str) -> Result<usize, String> {
+    let bytes = lakeport_types::parse_size(text).map_err(|error| error.to_string())?;
+    let bytes = usize::try_from(bytes).ok().filter(|n| (BUDGET_MIN..=BUDGET_MAX).contains(n));
+    bytes.ok_or_else(|| {
+        "expected a whole number with a unit, at least 16MiB and at most 64TiB, such as 4GiB".into()
+    })
 }
 
-fn parse_size_or_off(text: &str) -> Result<usize, String> {
+fn parse_budget_or_off(text: &str) -> Result<usize, String> {
     match text {
         "off" | "0" => Ok(0),
-        size => parse_size(size).map_err(|expected| format!("{expected}, or off")),
+        size => parse_budget(size).map_err(|expected| format!("{expected}, or off")),
     }
 }
 
@@ -237,9 +238,10 @@ mod tests {
 
     #[test]
     fn a_size_needs_a_unit() {
-        assert_eq!(parse_size("4GiB"), Ok(4 << 30));
+        assert_eq!(parse_budget("4GiB"), Ok(4 << 30));
+        assert_eq!(parse_budget("2TiB"), Ok(2 << 40));
         for bad in ["", "512", "15MiB", "1.5GiB", "-1GiB", "99999999GiB"] {
-            assert!(parse_size(bad).is_err(), "{bad}");
+            assert!(parse_budget(bad).is_err(), "{bad}");
         }
     }
 }

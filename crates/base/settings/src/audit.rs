@@ -25,7 +25,7 @@ impl fmt::Display for AuditTable {
 }
 
 pub(crate) fn max_size(text: &str) -> Result<u64, String> {
-    let size = parse::bytes(text).filter(|size| SIZES.contains(size));
+    let size = Some(parse::size(text)?).filter(|size| SIZES.contains(size));
     size.ok_or_else(|| "expected a size from 64KiB to 256GiB, such as 500MB".to_owned())
 }
 

@@ -19,7 +19,7 @@ settings! {
         help: "scheme://host[:port][/path] that recipients use, in profiles and file URLs",
         parse: |text| parse::public_url(text).map(Some),
         unset: None,
-        stored: |endpoint| endpoint,
+        stored: |endpoint, _| endpoint,
     }
 
     // Clients such as Spark assume an hour, and renew URLs with less than 15 minutes left. With less than a minute a URL
@@ -102,9 +102,10 @@ settings! {
         default: "100GiB",
         help: "Size of the cluster's cache of rewritten files of shared tables, before erasure coding; at least 64KiB",
         parse: |text| {
-            let size = parse::bytes(text).filter(|size| *size >= 64 << 10);
+            let size = Some(parse::size(text)?).filter(|size| *size >= 64 << 10);
             size.ok_or_else(|| "expected a size of at least 64KiB, such as 100GiB".to_owned())
         },
+        stored: parse::portable_size,
     }
 
     TOKEN_REQUESTS: u64 {
@@ -125,7 +126,8 @@ settings! {
         name: "delta_sharing.limit.token.bytes",
         default: "0",
         help: "Response bytes per second of each token that has no limit of its own, per node, such as 100MB; 0 is unlimited",
-        parse: parse::bandwidth,
+        parse: parse::size,
+        stored: parse::portable_size,
     }
 
     RECIPIENT_REQUESTS: u64 {
@@ -146,7 +148,8 @@ settings! {
         name: "delta_sharing.limit.recipient.bytes",
         default: "0",
         help: "Response bytes per second of each recipient that has no limit of its own, per node, such as 100MB; 0 is unlimited",
-        parse: parse::bandwidth,
+        parse: parse::size,
+        stored: parse::portable_size,
     }
 
     GLOBAL_REQUESTS: u64 {
@@ -167,7 +170,8 @@ settings! {
         name: "delta_sharing.limit.global.bytes",
         default: "0",
         help: "Response bytes per second of all recipients together, per node, such as 100MB; 0 is unlimited",
-        parse: parse::bandwidth,
+        parse: parse::size,
+        stored: parse::portable_size,
     }
 
     SHARING_FAIR_SCHEDULING: bool {
@@ -204,7 +208,7 @@ settings! {
         help: "Compaction of Iceberg tables, such as: enabled targetFileSizeMB=512 interval=60",
         parse: |text| JobConfig::parse_setting(Job::Compaction, text),
         unset: JobConfig::default(),
-        stored: |config| Some(config.line(Job::Compaction)),
+        stored: |config, _| Some(config.line(Job::Compaction)),
     }
 
     ICEBERG_SNAPSHOT_MANAGEMENT: JobConfig {
@@ -213,7 +217,7 @@ settings! {
         help: "Snapshot expiry of Iceberg tables, such as: enabled maxSnapshotAgeHours=120 minSnapshotsToKeep=1",
         parse: |text| JobConfig::parse_setting(Job::Snapshots, text),
         unset: JobConfig::default(),
-        stored: |config| Some(config.line(Job::Snapshots)),
+        stored: |config, _| Some(config.line(Job::Snapshots)),
     }
 
     ICEBERG_UNREFERENCED_FILE_REMOVAL: JobConfig {
@@ -222,7 +226,7 @@ settings! {
         help: "Orphan file removal for Iceberg tables, such as: enabled unreferencedDays=3 noncurrentDays=10",
         parse: |text| JobConfig::parse_setting(Job::Files, text),
         unset: JobConfig::default(),
-        stored: |config| Some(config.line(Job::Files)),
+        stored: |config, _| Some(config.line(Job::Files)),
     }
 
     // The default outlasts the longest read and a file URL. The minimum is what a full store grants, and the maximum is
@@ -270,6 +274,7 @@ settings! {
         help: "Bytes per second that each node may write for heal and rebalance, and read for scrub, verify and manual \
                heal, such as 100MB; 0 is unlimited",
         parse: parse::speed,
+        stored: parse::portable_size,
     }
 
     // Shards leave a drive that is being drained in any case.
@@ -346,7 +351,7 @@ settings! {
         help: "Data and parity shards of new objects, such as 12+4; `admin cluster expand` applies it",
         parse: |text| parse::geometry(text).map(Some),
         unset: None,
-        stored: |geometry| geometry.map(|geometry| geometry.to_string()),
+        stored: |geometry, _| geometry.map(|geometry| geometry.to_string()),
     }
 
     STORAGE_REDUCED_REDUNDANCY: Option<Geometry> {
@@ -355,7 +360,7 @@ settings! {
         help: "Data and parity shards of REDUCED_REDUNDANCY objects, such as 14+2",
         parse: |text| parse::geometry(text).map(Some),
         unset: None,
-        stored: |geometry| geometry.map(|geometry| geometry.to_string()),
+        stored: |geometry, _| geometry.map(|geometry| geometry.to_string()),
     }
 
     // Off by default: S3 keeps incomplete uploads, and some writers complete theirs days later.
@@ -422,6 +427,7 @@ settings! {
         default: "1GiB",
         help: "Disk space for each node's audit records, which are also the queue of the sinks, 64KiB to 256GiB",
         parse: audit::max_size,
+        stored: parse::portable_size,
     }
 
     AUDIT_FILE: Option<String> {

@@ -1,6 +1,6 @@
 //! Parsers for the values of settings. Each error is a message for the operator.
 
-use lakeport_types::{Geometry, parse_duration};
+use lakeport_types::{Geometry, parse_duration, parse_size};
 use percent_encoding::percent_decode_str;
 use std::time::Duration;
 use url::Url;
@@ -115,22 +115,22 @@ fn within(text: &str, min: &str, max: &str) -> Result<Option<Duration>, String> 
     Ok((parse(min)?..=parse(max)?).contains(&value).then_some(value))
 }
 
-/// Bytes: a whole number with an optional unit, such as `100MB` or `4GiB`.
-pub fn bytes(text: &str) -> Option<u64> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit());
-    let (number, unit) = text.split_at(digits.unwrap_or(text.len()));
-    let unit: u64 = match unit.trim() {
-        "" | "B" => 1,
-        "kB" | "KB" => 1_000,
-        "MB" => 1_000_000,
-        "GB" => 1_000_000_000,
-        "KiB" => 1 << 10,
-        "MiB" => 1 << 20,
-        "GiB" => 1 << 30,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(unit)
+/// Bytes, such as `100MB` or `4GiB`.
+pub fn size(text: &str) -> Result<u64, String> {
+    parse_size(text).map_err(|error| error.to_string())
+}
+
+/// Another spelling of a size that releases up to 566f0a91 can't parse, such as `1024GiB` for
+/// `1TiB`. During a rolling upgrade or after a rollback they would use the default instead.
+pub(crate) fn portable_size(bytes: u64, text: &str) -> Option<String> {
+    let unit = text.trim().trim_start_matches(|c: char| c.is_ascii_digit()).trim();
+    if ["", "B", "kB", "KB", "MB", "GB", "KiB", "MiB", "GiB"].contains(&unit) {
+        return None;
+    }
+    let units = [(1_000_000_000, "GB"), (1 << 30, "GiB")];
+    let exact = units.into_iter().find(|(unit, _)| bytes.is_multiple_of(*unit));
+    let (unit, name) = exact.unwrap_or((1, ""));
+    Some(format!("{}{name}", bytes / unit))
 }
 
 /// Bytes per second; `0` is unlimited.
@@ -138,7 +138,7 @@ pub fn speed(text: &str) -> Result<u64, String> {
     if text.trim() == "0" {
         return Ok(0);
     }
-    bytes(text)
+    Some(size(text)?)
         .filter(|speed| *speed >= SPEED_MIN)
         .ok_or_else(|| "expected 0 (no limit) or at least 1MB, such as 100MB".to_owned())
 }
@@ -147,12 +147,6 @@ pub fn speed(text: &str) -> Result<u64, String> {
 pub fn count(text: &str) -> Result<u64, String> {
     let count = text.trim().parse::<u32>().map(u64::from);
     count.map_err(|_| "expected a whole number, or 0 for no limit".to_owned())
-}
-
-/// A limit on bytes per second; `0` is unlimited.
-pub fn bandwidth(text: &str) -> Result<u64, String> {
-    bytes(text)
-        .ok_or_else(|| "expected bytes per second such as 100MB, or 0 for no limit".to_owned())
 }
 
 /// `http(s)://HOST[:PORT]`, normalised as clients write it in the signed `Host` header: in lower case, and without the

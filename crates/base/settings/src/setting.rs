@@ -11,6 +11,9 @@ pub trait Source {
     fn setting_text(&self, name: &str) -> Result<Option<String>, Self::Error>;
 }
 
+/// From a value and the text that was typed, the text to store instead.
+type Normalise<T> = fn(T, &str) -> Option<String>;
+
 /// A setting whose value is a `T`.
 pub struct Setting<T> {
     pub(crate) name: &'static str,
@@ -18,7 +21,7 @@ pub struct Setting<T> {
     pub(crate) help: &'static str,
     pub(crate) parse: fn(&str) -> Result<T, String>,
     pub(crate) unset: Option<fn() -> T>,
-    pub(crate) stored: Option<fn(T) -> Option<String>>,
+    pub(crate) stored: Option<Normalise<T>>,
 }
 
 impl<T> Setting<T> {
@@ -87,7 +90,7 @@ impl<T> AnySetting for Setting<T> {
 
     fn validate(&self, text: &str) -> Result<String, String> {
         let value = self.parse(text)?;
-        let normalised = self.stored.and_then(|stored| stored(value));
+        let normalised = self.stored.and_then(|stored| stored(value, text));
         Ok(normalised.unwrap_or_else(|| text.to_owned()))
     }
 }
@@ -200,6 +203,24 @@ mod tests {
         check("scrub.every", &["30d", "off"], &["", "1h", "2000d", "on"]);
         check("orphans.every", &["6h"], &["", "off", "59s", "31d"]);
         check("storage.standard", &["8+4", "1+2"], &["1+3", "13+4", "8"]);
+    }
+
+    #[test]
+    fn every_size_is_stored_in_units_that_earlier_releases_parse() {
+        let is_size = |setting: &&&dyn AnySetting| {
+            setting.validate("1GiB").is_ok() && setting.validate("1XiB").is_err()
+        };
+        let sizes: Vec<_> = ALL.iter().filter(is_size).collect();
+        assert!(sizes.len() >= 6);
+        for setting in sizes {
+            let stored = |text| setting.validate(text).unwrap();
+            assert_eq!(stored("1024 MiB"), "1024 MiB", "{}", setting.name());
+            assert_eq!(stored("+5MB"), "5000000", "{}", setting.name());
+            if setting.name() != "audit.max_size" {
+                let large = ["1TiB", "2 TB", "1PiB", "1PB"].map(stored);
+                assert_eq!(large, ["1024GiB", "2000GB", "1048576GiB", "1000000GB"]);
+            }
+        }
     }
 
     #[test]

@@ -13,6 +13,7 @@ mod ids;
 mod names;
 mod range;
 mod secret;
+mod size;
 mod time;
 mod write_id;
 mod zone;
@@ -27,6 +28,7 @@ pub use ids::{
 pub use names::{BucketName, MAX_KEY_BYTES, NameError, ObjectKey};
 pub use range::ByteRange;
 pub use secret::Secret;
+pub use size::{ParseSizeError, parse_size};
 pub use time::TimestampMs;
 pub use write_id::{ShardId, WriteId};
 pub use zone::{InvalidZone, Zone};

@@ -7,7 +7,7 @@ use lakeport_backup::{Location, S3Options};
 use lakeport_gateway::outbound;
 use lakeport_metadata::control::{ControlView, SealedSecret};
 use lakeport_proto::control::{Basis, PutSealedSecret, command};
-use lakeport_types::BucketName;
+use lakeport_types::{BucketName, parse_size};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use url::{Host, Url};
@@ -96,9 +96,9 @@ pub(crate) fn endpoint(text: &str, allow_http: bool) -> Result<String> {
 }
 
 pub(crate) fn bandwidth(text: &str) -> Result<u64> {
-    let rate = lakeport_settings::parse::bandwidth(text)
-        .ok()
-        .filter(|rate| *rate == 0 || *rate >= BANDWIDTH_MIN);
+    let rate = parse_size(text)
+        .map_err(|error| Error::invalid(format!("the bandwidth is bytes per second: {error}")))?;
+    let rate = Some(rate).filter(|rate| *rate == 0 || *rate >= BANDWIDTH_MIN);
     rate.ok_or_else(|| {
         Error::invalid(
             "the bandwidth is bytes per second, from 100KB on, such as 100MB; or 0 for no limit",

@@ -33,7 +33,7 @@ enum Verb {
         /// ALIAS/BUCKET
         bucket: String,
         /// Such as 500GB or 10TiB, before erasure coding
-        #[arg(value_parser = parse_size)]
+        #[arg(value_parser = parse_quota)]
         size: u64,
     },
     #[command(before_help = "Examples:\n  lakeport admin quota clear here/sales")]
@@ -44,17 +44,11 @@ enum Verb {
     },
 }
 
-fn parse_size(text: &str) -> Result<u64, &'static str> {
-    let large =
-        [("TB", 10_u64.pow(12)), ("TiB", 1 << 40), ("PB", 10_u64.pow(15)), ("PiB", 1 << 50)];
-    large
-        .iter()
-        .find_map(|(unit, bytes)| {
-            text.strip_suffix(unit)?.trim().parse::<u64>().ok()?.checked_mul(*bytes)
-        })
-        .or_else(|| lakeport_settings::parse::bytes(text))
-        .filter(|size| *size > 0)
-        .ok_or("expected a size above 0, such as 500GB or 10TiB")
+fn parse_quota(text: &str) -> Result<u64, String> {
+    match lakeport_types::parse_size(text).map_err(|error| error.to_string())? {
+        0 => Err("expected a size above 0, such as 500GB or 10TiB".to_owned()),
+        bytes => Ok(bytes),
+    }
 }
 
 pub(super) async fn run(args: QuotaArgs, context: &Context) -> Result<(), ClientError> {

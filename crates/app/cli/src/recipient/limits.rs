@@ -2,7 +2,7 @@
 
 use clap::Args;
 use lakeport_admin_api::Limits;
-use lakeport_settings::parse;
+use lakeport_types::parse_size;
 
 /// The value of a flag; `None` for the store's default.
 #[derive(Clone, Copy)]
@@ -40,17 +40,17 @@ impl LimitArgs {
 }
 
 fn count(text: &str) -> Result<Limit, &'static str> {
-    limit(text, text.parse().ok()).ok_or("expected a whole number, or default")
+    limit(text, text.parse()).map_err(|_| "expected a whole number, or default")
 }
 
-fn size(text: &str) -> Result<Limit, &'static str> {
-    limit(text, parse::bytes(text)).ok_or("expected a size such as 100MB, or default")
+fn size(text: &str) -> Result<Limit, String> {
+    limit(text, parse_size(text)).map_err(|error| format!("{error}; or default"))
 }
 
-fn limit(text: &str, number: Option<u64>) -> Option<Limit> {
+fn limit<E>(text: &str, number: Result<u64, E>) -> Result<Limit, E> {
     match text {
-        "default" => Some(Limit(None)),
-        "unlimited" => Some(Limit(Some(0))),
+        "default" => Ok(Limit(None)),
+        "unlimited" => Ok(Limit(Some(0))),
         _ => number.map(|number| Limit(Some(number))),
     }
 }

@@ -22,6 +22,7 @@ pub(crate) use chunks::Chunks;
 pub(crate) use metrics::ColumnSpec;
 pub use partition::Partition;
 pub(crate) use partition::partition_folder;
+pub(crate) use properties::spark_size;
 pub(crate) use spec::ROW_GROUP_BYTES;
 pub use spec::WriteSpec;
 pub use stats::FileStats;

@@ -15,6 +15,16 @@ pub(super) const MIB: usize = 1024 * 1024;
 /// Memory for the bloom filters of one row group.
 const BLOOM_BYTES_MAX: usize = 64 * MIB;
 
+/// A size in Spark's syntax, which Delta properties use. Unlike in [`lakeport_types::parse_size`],
+/// every unit is binary and of either case: `100mb`, `100M` and `100MB` are all 100 MiB.
+pub(crate) fn spark_size(text: &str) -> Option<u64> {
+    let text = text.trim().to_ascii_lowercase();
+    let number = text.trim_end_matches(char::is_alphabetic);
+    let unit = text[number.len()..].trim_end_matches('b');
+    let power = ["", "k", "m", "g", "t"].iter().position(|known| *known == unit)?;
+    number.trim().parse::<u64>().ok()?.checked_mul(1 << (10 * power))
+}
+
 /// The properties of a table. A value that can't be followed is an error, never the default.
 #[derive(Clone, Copy)]
 pub(super) struct Properties<'a>(pub(super) &'a BTreeMap<String, String>);
@@ -38,17 +48,12 @@ impl<'a> Properties<'a> {
         parse(self.get(name), "a positive number", |size| *size > 0)
     }
 
-    /// A size as Spark spells it, such as `100mb`.
+    /// A positive [`spark_size`].
     pub(super) fn size_with_unit(self, name: &str) -> Result<Option<usize>, WriteError> {
         let Some((name, value)) = self.get(name) else {
             return Ok(None);
         };
-        let text = value.trim().to_ascii_lowercase();
-        let number = text.trim_end_matches(char::is_alphabetic);
-        let unit = text[number.len()..].trim_end_matches('b');
-        let power = ["", "k", "m", "g", "t"].iter().position(|u| *u == unit);
-        let size = number.trim().parse::<usize>().ok().zip(power);
-        let size = size.and_then(|(number, power)| number.checked_mul(1 << (10 * power)));
+        let size = spark_size(value).and_then(|size| usize::try_from(size).ok());
         let size = size.filter(|size| *size > 0).map(Some);
         size.ok_or_else(|| invalid(name, value, "a size such as 104857600 or 100mb"))
     }

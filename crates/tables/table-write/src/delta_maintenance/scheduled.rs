@@ -1,6 +1,7 @@
 //! A scheduled run: compaction, then a checkpoint. Its record is stored in the table's folder, where every node finds it.
 
 use super::{DeltaMaintenance, MaintenanceError, now_ms};
+use crate::data_file::spark_size;
 use crate::delta_encryption::of_last_commit;
 use lakeport_table_read::{
     At, Payload, ReadOnlyStore, SourceEncryption, StoreError, TableRef, TableStore, WriteMode,
@@ -116,7 +117,7 @@ impl DeltaMaintenance {
         run: &mut ScheduledRun,
     ) -> Result<Option<u64>, MaintenanceError> {
         let snapshot = self.reader.open(&self.table, At::Latest).await?;
-        let target = snapshot.property(TARGET_PROPERTY).and_then(parse_size);
+        let target = snapshot.property(TARGET_PROPERTY).and_then(target_size);
         let mut plan = match self.plan_compaction(target.unwrap_or(TARGET_BYTES)).await {
             Err(MaintenanceError::Refused { what }) => {
                 run.warning = Some(shortened(&format!("not compacted: {what}")));
@@ -139,15 +140,9 @@ impl DeltaMaintenance {
     }
 }
 
-/// Bytes, or a number with a binary unit as Spark writes it, such as `128mb`. Limited to the range of `table optimize`.
-fn parse_size(text: &str) -> Option<u64> {
-    let text = text.trim().to_ascii_lowercase();
-    let text = text.strip_suffix('b').unwrap_or(&text);
-    let mut units = [('k', 10), ('m', 20), ('g', 30)].into_iter();
-    let with_unit = units.find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, shift)));
-    let (number, shift) = with_unit.unwrap_or((text, 0));
-    let bytes = number.parse::<u64>().ok()?.saturating_mul(1 << shift);
-    Some(bytes.clamp(1 << 20, 4 << 30))
+/// Limited to the range of `table optimize`.
+fn target_size(text: &str) -> Option<u64> {
+    Some(spark_size(text)?.clamp(1 << 20, 4 << 30))
 }
 
 fn shortened(message: &str) -> String {
@@ -168,7 +163,7 @@ mod tests {
 
     #[test]
     fn sizes() {
-        let sizes = ["104857600", "100mb", "100M", "1", "9999g", "large"].map(parse_size);
+        let sizes = ["104857600", "100mb", "100M", "1", "9999g", "large"].map(target_size);
         let hundred = Some(100 << 20);
         assert_eq!(sizes, [hundred, hundred, hundred, Some(1 << 20), Some(4 << 30), None]);
     }
