@@ -5,8 +5,9 @@
 //! `ops`. Operations that touch further objects (copies, DeleteObjects) call
 //! [`lakeport_gateway::Gateway::authorize`] again. This crate decides nothing about storage.
 //!
-//! **Invariant:** `s3s` is named in this crate alone. An operation, parameter or header that would
-//! change the result and is not implemented is refused with `NotImplemented`, and nothing changes.
+//! **Invariant:** `s3s` is named only here and in `lakeport-s3-format`. An operation, parameter or
+//! header that would change the result and is not implemented is refused with `NotImplemented`, and
+//! nothing changes.
 
 mod access;
 mod answers;
@@ -27,10 +28,9 @@ mod request_keys;
 mod sts;
 mod supported;
 mod wire;
-mod xml;
+
+use lakeport_s3_format::xml;
 
 pub use api::{S3Api, S3Settings};
-pub use convert::encoded_words::decode as decode_metadata;
-pub use convert::meta::is_stored as is_stored_header;
-pub use ops::{import, lifecycle_rules, parse_lifecycle_rules};
+pub use ops::lifecycle_rules;
 pub use protection::{DeleteProtection, Protected, SharedAs};

@@ -238,7 +238,7 @@ impl Operation {
             "x-amz-copy-source-range" if self.name != "UploadPartCopy" => {
                 Some("copy a range with UploadPartCopy")
             }
-            _ if name.starts_with(crate::ops::import::PREFIX) => {
+            _ if name.starts_with(lakeport_s3_format::import::PREFIX) => {
                 let imports =
                     "PutObject CreateMultipartUpload CompleteMultipartUpload DeleteObject";
                 (!contains(imports, self.name))

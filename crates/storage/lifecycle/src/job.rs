@@ -1,7 +1,6 @@
 //! The background job. The leader of a bucket's index group runs it, and saves its progress with the bucket, so that a
 //! restarted node or another leader continues there.
 
-use crate::rules::Rule;
 use crate::scan::{Action, Cursor, Finding, Scan};
 use crate::{DOCUMENT, Error, Lifecycle};
 use lakeport_jobs::{Failure, Job, JobSet};
@@ -10,6 +9,7 @@ use lakeport_object::{
     BucketHandle, BucketSettings, DeleteItem, Expiration, Precondition, SettingsChange,
     UploadEntry, UploadExpiry,
 };
+use lakeport_s3_format::lifecycle::Rule;
 use lakeport_settings::{LIFECYCLE_INTERVAL, LIFECYCLE_RATE};
 use lakeport_types::{BucketName, IndexGroupId, ObjectKey, TimestampMs};
 use serde::{Deserialize, Serialize};

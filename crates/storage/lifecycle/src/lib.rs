@@ -7,12 +7,11 @@
 //! exact version that was evaluated, while the facts that made it due still hold.
 
 mod job;
-mod rules;
 mod scan;
 mod tables;
 
 pub use job::{Report, Status};
-pub use rules::{DAY, Expiry, Filter, Rule};
+pub use lakeport_s3_format::lifecycle::{DAY, Expiry, Filter, Rule};
 pub use scan::{Action, Cursor, Finding, Page, Scan};
 pub use tables::{ImportedFiles, Imports, catalog_table_at, folders_of, has_delta_log};
 

@@ -1,10 +1,10 @@
 //! Evaluates rules on the versions of a bucket, a page at a time. It changes nothing.
 
-use crate::rules::{Expiry, Rule};
 use crate::tables::Tables;
 use crate::{Error, Lifecycle};
 use lakeport_metadata::Freshness;
 use lakeport_object::{BucketHandle, Expiration, ListVersions, ObjectInfo, Tag};
+use lakeport_s3_format::lifecycle::{Expiry, Rule};
 use lakeport_types::{ObjectKey, TimestampMs};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

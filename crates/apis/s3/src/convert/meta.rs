@@ -1,32 +1,16 @@
 //! Headers, user metadata and tags of an object.
 
-use super::{encoded_words, lock, sse};
+pub(crate) use lakeport_s3_format::headers::*;
+pub(crate) use lakeport_s3_format::tags::{TAGS_MAX, tags_of};
+
+use super::{lock, sse};
 use http::HeaderName;
 use lakeport_object::ObjectMeta;
+use lakeport_s3_format::encoded_words;
+use lakeport_s3_format::tags::check_tags;
 use s3s::dto::{StorageClass, Tag, Timestamp, TimestampFormat};
 use s3s::{S3Request, S3Result, s3_error};
 
-/// Headers that are stored with an object and given back, by their wire names.
-pub(crate) const CACHE_CONTROL: &str = "cache-control";
-pub(crate) const CONTENT_DISPOSITION: &str = "content-disposition";
-pub(crate) const CONTENT_ENCODING: &str = "content-encoding";
-pub(crate) const CONTENT_LANGUAGE: &str = "content-language";
-pub(crate) const CONTENT_TYPE: &str = "content-type";
-pub(crate) const EXPIRES: &str = "expires";
-pub(crate) const REDIRECT: &str = "x-amz-website-redirect-location";
-const STORED: [&str; 7] = [
-    CACHE_CONTROL,
-    CONTENT_DISPOSITION,
-    CONTENT_ENCODING,
-    CONTENT_LANGUAGE,
-    CONTENT_TYPE,
-    EXPIRES,
-    REDIRECT,
-];
-const USER_PREFIX: &str = "x-amz-meta-";
-
-/// Most tags of an object (S3).
-pub(crate) const TAGS_MAX: usize = 10;
 /// Longest user metadata of a request, names and values (S3).
 const USER_METADATA_MAX: usize = 2 * 1024;
 
@@ -34,11 +18,6 @@ const USER_METADATA_MAX: usize = 2 * 1024;
 /// parses ASCII only.
 #[derive(Clone)]
 pub(crate) struct ObjectHeaders(pub(crate) Vec<(HeaderName, String)>);
-
-/// Whether a header is stored with an object.
-pub fn is_stored(name: &str) -> bool {
-    STORED.contains(&name) || name.starts_with(USER_PREFIX)
-}
 
 /// Validates what a request says about an object, and puts it into the engine's form.
 pub(crate) fn build<T>(
@@ -122,42 +101,11 @@ pub(crate) fn parse_tagging(text: &str) -> S3Result<Vec<(String, String)>> {
     check_tags(pairs, TAGS_MAX)
 }
 
-/// Tags of a document.
-pub(crate) fn tags_of(set: Vec<Tag>, max: usize) -> S3Result<Vec<(String, String)>> {
-    let pairs = set
-        .into_iter()
-        .map(|tag| (tag.key.unwrap_or_default(), tag.value.unwrap_or_default()))
-        .collect();
-    check_tags(pairs, max)
-}
-
 /// Tags as a document writes them.
 pub(crate) fn to_tags(tags: &[(String, String)]) -> Vec<Tag> {
     tags.iter()
         .map(|(key, value)| Tag { key: Some(key.clone()), value: Some(value.clone()) })
         .collect()
-}
-
-/// The rules of S3: at most `max`, keys of 1 to 128 and values of up to 256 characters, no key twice.
-/// They are kept in the order of their keys, so that they read the same whichever way they came.
-fn check_tags(mut tags: Vec<(String, String)>, max: usize) -> S3Result<Vec<(String, String)>> {
-    if tags.len() > max {
-        return Err(s3_error!(InvalidTag, "too many tags"));
-    }
-    for (at, (key, value)) in tags.iter().enumerate() {
-        let lengths_fit = (1..=128).contains(&key.chars().count()) && value.chars().count() <= 256;
-        if !lengths_fit || key.starts_with("aws:") {
-            return Err(s3_error!(
-                InvalidTag,
-                "The TagKey or TagValue you have provided is invalid"
-            ));
-        }
-        if tags[..at].iter().any(|(other, _)| other == key) {
-            return Err(s3_error!(InvalidTag, "Cannot provide multiple Tags with the same key"));
-        }
-    }
-    tags.sort();
-    Ok(tags)
 }
 
 #[cfg(test)]

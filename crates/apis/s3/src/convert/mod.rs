@@ -3,11 +3,12 @@
 pub(crate) mod body;
 pub(crate) mod checksums;
 pub(crate) mod conditions;
-pub(crate) mod encoded_words;
 pub(crate) mod lock;
 pub(crate) mod meta;
 pub(crate) mod names;
 pub(crate) mod sse;
+
+pub(crate) use lakeport_s3_format::from_timestamp;
 
 use lakeport_types::TimestampMs;
 use s3s::dto::{ETag, Owner, Timestamp};
@@ -17,12 +18,6 @@ use time::OffsetDateTime;
 pub(crate) fn timestamp(ms: TimestampMs) -> Timestamp {
     let nanos = i128::from(ms.0) * 1_000_000;
     OffsetDateTime::from_unix_timestamp_nanos(nanos).unwrap_or(OffsetDateTime::UNIX_EPOCH).into()
-}
-
-/// A time a client gave.
-pub(crate) fn from_timestamp(at: &Timestamp) -> TimestampMs {
-    let moment: OffsetDateTime = at.clone().into();
-    TimestampMs(u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).unwrap_or(0))
 }
 
 /// An ETag of the engine's, which has no quotes.

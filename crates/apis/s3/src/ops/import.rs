@@ -12,18 +12,8 @@ use lakeport_gateway::Resource;
 use lakeport_iam::Action;
 use lakeport_metadata::control::REPLICATION;
 use lakeport_proto::index::Origin;
+use lakeport_s3_format::import::{ETAG, MODIFIED, OWNER, PREFIX, VERSION_ID};
 use s3s::{S3Result, s3_error};
-
-/// The common prefix of the headers. Like all of `x-amz-`, they are signed.
-pub(crate) const PREFIX: &str = "x-amz-lakeport-source-";
-/// Milliseconds since the epoch.
-pub const MODIFIED: &str = "x-amz-lakeport-source-modified";
-/// A UUID, or `null`.
-pub const VERSION_ID: &str = "x-amz-lakeport-source-version-id";
-/// Without quotes; optional.
-pub const ETAG: &str = "x-amz-lakeport-source-etag";
-/// The owner of imported versions, which tells them from those that clients wrote. No user can have this name.
-pub const OWNER: &str = "lakeport:import";
 
 /// As much as the clock of a signer may be ahead.
 const SKEW_MS: u64 = 15 * 60 * 1_000;

@@ -3,40 +3,29 @@
 
 use super::buckets::{has_protection_level, put_document, settings};
 use crate::api::Operations;
-use crate::convert::{from_timestamp, meta, timestamp};
+use crate::convert::timestamp;
 use crate::error::from_engine;
 use crate::headers::format_date;
 use crate::xml::Document;
 use bytes::Bytes;
 use lakeport_gateway::sigv4::canonical::encode;
-use lakeport_lifecycle::{
-    DAY, DOCUMENT, Expiry, Filter, Rule, catalog_table_at, folders_of, has_delta_log,
-};
+use lakeport_lifecycle::{DAY, DOCUMENT, Rule, catalog_table_at, folders_of, has_delta_log};
 use lakeport_metadata::Freshness;
 use lakeport_object::{BucketHandle, BucketSettings, Engine};
+use lakeport_s3_format::lifecycle::{check_elements, rule, validated};
 use lakeport_types::{BucketId, TimestampMs};
 use quick_cache::sync::Cache;
 use s3s::dto::*;
 use s3s::xml::SerializeContent;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-/// S3's limits.
-const RULES_MAX: usize = 1_000;
-const ID_CHARS_MAX: usize = 255;
-const KEPT_VERSIONS_MAX: u32 = 100;
 
 /// What a bucket's settings take.
 const DOCUMENT_BYTES_MAX: usize = 512 * 1024;
 
 /// For this long, the header `x-amz-expiration` may miss that a folder has got or lost its Delta log.
 const LOGS_CACHED_FOR: Duration = Duration::from_secs(2);
-
-const ELEMENTS: &str = "LifecycleConfiguration Rule ID Status Filter And Prefix Tag Key Value ObjectSizeGreaterThan \
-    ObjectSizeLessThan Expiration Days Date ExpiredObjectDeleteMarker NoncurrentVersionExpiration NoncurrentDays \
-    NewerNoncurrentVersions AbortIncompleteMultipartUpload DaysAfterInitiation";
 
 /// Ends a stored configuration whose header `x-amz-transition-default-minimum-object-size` was not the default. It has no
 /// effect without transitions, but the Terraform provider waits until it reads back.
@@ -122,20 +111,6 @@ fn stored(settings: &BucketSettings) -> S3Result<Option<Vec<LifecycleRule>>> {
 /// The lifecycle rules of a bucket. A configuration that can't be read has none.
 pub fn rules(settings: &BucketSettings) -> Vec<Rule> {
     stored(settings).ok().flatten().unwrap_or_default().iter().flat_map(rule).collect()
-}
-
-/// The rules of a configuration.
-///
-/// # Errors
-/// Why PutBucketLifecycleConfiguration would refuse it.
-pub fn parse_rules(xml: Bytes) -> Result<Vec<Rule>, String> {
-    let parse = || -> S3Result<Vec<Rule>> {
-        let document = Document(crate::xml::simplify(xml)?);
-        check_elements(&document)?;
-        let rules = validated(document.parse::<BucketLifecycleConfiguration>()?.rules)?;
-        rules.iter().map(rule).collect()
-    };
-    parse().map_err(|error| error.message().unwrap_or_default().to_owned())
 }
 
 /// What the header `x-amz-expiration` is computed from.
@@ -241,159 +216,10 @@ impl RuleCache {
     }
 }
 
-fn check_elements(document: &Document) -> S3Result<()> {
-    match document.element_outside(ELEMENTS)? {
-        None => Ok(()),
-        Some(name) if name.ends_with("Transition") => Err(s3_error!(
-            NotImplemented,
-            "{name} is not supported: there are no storage tiers. The configuration was not changed; remove its transitions."
-        )),
-        Some(name) => Err(s3_error!(
-            NotImplemented,
-            "{name} is not supported in lifecycle rules, and the configuration was not changed."
-        )),
-    }
-}
-
-/// Validates rules, and gives an ID to each that has none.
-fn validated(mut rules: Vec<LifecycleRule>) -> S3Result<Vec<LifecycleRule>> {
-    if rules.is_empty() || rules.len() > RULES_MAX {
-        return Err(s3_error!(
-            MalformedXML,
-            "A lifecycle configuration must have 1 to {RULES_MAX} rules."
-        ));
-    }
-    let mut ids = HashSet::new();
-    for written in &rules {
-        let id = rule(written)?.id;
-        if !id.is_empty() && (id.chars().count() > ID_CHARS_MAX || !ids.insert(id)) {
-            return Err(s3_error!(
-                InvalidArgument,
-                "Rule IDs must be unique and have at most {ID_CHARS_MAX} characters."
-            ));
-        }
-    }
-    let mut unused =
-        (1..=2 * RULES_MAX).map(|n| format!("rule-{n}")).filter(|id| !ids.contains(id));
-    for rule in &mut rules {
-        rule.id = rule.id.take().filter(|id| !id.is_empty()).or_else(|| unused.next());
-    }
-    Ok(rules)
-}
-
-fn positive(name: &str, value: i32) -> S3Result<u32> {
-    let value = u32::try_from(value).ok().filter(|value| *value > 0);
-    value.ok_or_else(|| s3_error!(InvalidArgument, "{name} must be a positive integer."))
-}
-
-fn rule(written: &LifecycleRule) -> S3Result<Rule> {
-    let mut rule = Rule {
-        id: written.id.clone().unwrap_or_default(),
-        is_enabled: match written.status.as_str() {
-            ExpirationStatus::ENABLED => true,
-            ExpirationStatus::DISABLED => false,
-            _ => {
-                return Err(s3_error!(MalformedXML, "Status must be Enabled or Disabled."));
-            }
-        },
-        filter: filter(written)?,
-        ..Rule::default()
-    };
-    if let Some(expiration) = &written.expiration {
-        rule.removes_markers = expiration.expired_object_delete_marker == Some(true);
-        rule.expiry = match (expiration.days, expiration.date.as_ref().map(from_timestamp)) {
-            (Some(days), None) => Some(Expiry::Days(positive("Days", days)?)),
-            (None, Some(at)) if at.0.is_multiple_of(DAY.as_secs() * 1_000) => {
-                Some(Expiry::Date(at))
-            }
-            (None, Some(_)) => {
-                return Err(s3_error!(InvalidArgument, "Date must be at midnight UTC."));
-            }
-            (None, None) if expiration.expired_object_delete_marker.is_some() => None,
-            _ => {
-                return Err(s3_error!(
-                    MalformedXML,
-                    "Expiration needs one of Days, Date and ExpiredObjectDeleteMarker."
-                ));
-            }
-        };
-    }
-    if let Some(noncurrent) = &written.noncurrent_version_expiration {
-        let (days, kept) = noncurrent_limits(noncurrent)?;
-        (rule.noncurrent_days, rule.kept_noncurrent) = (Some(days), kept);
-    }
-    if let Some(abort) = &written.abort_incomplete_multipart_upload {
-        rule.upload_days =
-            Some(positive("DaysAfterInitiation", abort.days_after_initiation.unwrap_or(0))?);
-    }
-    let is_by_prefix =
-        rule.filter == Filter { prefix: rule.filter.prefix.clone(), ..Filter::default() };
-    if !is_by_prefix && (rule.upload_days.is_some() || rule.removes_markers) {
-        return Err(s3_error!(
-            InvalidRequest,
-            "AbortIncompleteMultipartUpload and ExpiredObjectDeleteMarker can't be combined with a tag or size filter."
-        ));
-    }
-    match written.expiration.is_some()
-        || rule.noncurrent_days.is_some()
-        || rule.upload_days.is_some()
-    {
-        true => Ok(rule),
-        false => {
-            Err(s3_error!(InvalidRequest, "At least one action needs to be specified in a rule."))
-        }
-    }
-}
-
-/// Days, and versions to keep. As in MinIO, a number of versions alone limits them whatever their age.
-fn noncurrent_limits(written: &NoncurrentVersionExpiration) -> S3Result<(u32, u32)> {
-    let kept = written.newer_noncurrent_versions.map(|n| positive("NewerNoncurrentVersions", n));
-    match (written.noncurrent_days, kept.transpose()?) {
-        (_, Some(kept)) if kept > KEPT_VERSIONS_MAX => Err(s3_error!(
-            InvalidArgument,
-            "NewerNoncurrentVersions can be at most {KEPT_VERSIONS_MAX}."
-        )),
-        (None, Some(kept)) => Ok((0, kept)),
-        (days, kept) => Ok((positive("NoncurrentDays", days.unwrap_or(0))?, kept.unwrap_or(0))),
-    }
-}
-
-/// Everything that a rule filters by must match, whether or not it is inside `And`.
-fn filter(rule: &LifecycleRule) -> S3Result<Filter> {
-    let outer = rule.filter.clone().unwrap_or_default();
-    let and = outer.and.unwrap_or_default();
-    let mut prefixes = [rule.prefix.clone(), outer.prefix, and.prefix]
-        .into_iter()
-        .flatten()
-        .filter(|prefix| !prefix.is_empty());
-    let prefix = prefixes.next().unwrap_or_default();
-    if prefixes.next().is_some() {
-        return Err(s3_error!(MalformedXML, "A rule may have only one prefix."));
-    }
-    let size = |size: Option<i64>| {
-        size.map(u64::try_from)
-            .transpose()
-            .map_err(|_| s3_error!(InvalidArgument, "An object size can't be negative."))
-    };
-    let larger_than =
-        size(outer.object_size_greater_than)?.max(size(and.object_size_greater_than)?);
-    let smaller_than = [size(outer.object_size_less_than)?, size(and.object_size_less_than)?]
-        .into_iter()
-        .flatten()
-        .min();
-    if smaller_than.is_some_and(|most| most <= larger_than.unwrap_or(0)) {
-        return Err(s3_error!(
-            InvalidRequest,
-            "ObjectSizeLessThan must be greater than ObjectSizeGreaterThan."
-        ));
-    }
-    let tags = outer.tag.into_iter().chain(and.tags.into_iter().flatten()).collect();
-    Ok(Filter { prefix, tags: meta::tags_of(tags, meta::TAGS_MAX)?, larger_than, smaller_than })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use lakeport_lifecycle::Expiry;
 
     #[test]
     fn every_way_to_write_a_prefix_is_read() {

@@ -17,7 +17,7 @@ mod disabled;
 mod encryption;
 mod generated;
 mod get_object;
-pub mod import;
+mod import;
 mod lifecycle;
 mod list_object_versions;
 mod list_objects;
@@ -33,7 +33,7 @@ mod upload_part_copy;
 
 pub(crate) use encryption::PLACEHOLDER as ENCRYPTION_PLACEHOLDER;
 pub(crate) use lifecycle::RuleCache;
-pub use lifecycle::{parse_rules as parse_lifecycle_rules, rules as lifecycle_rules};
+pub use lifecycle::rules as lifecycle_rules;
 pub(crate) use listing::wants_metadata;
 pub(crate) use multipart::find_upload;
 pub(crate) use notification::require_change_log;

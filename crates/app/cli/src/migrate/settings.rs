@@ -9,7 +9,7 @@ use crate::ClientError;
 use crate::s3::{Element, Request, S3};
 use lakeport_admin_api as api;
 use lakeport_iam::BucketPolicy;
-use lakeport_s3::parse_lifecycle_rules;
+use lakeport_s3_format::lifecycle;
 use reqwest::Method;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -160,7 +160,7 @@ impl Settings {
         let found = get(s3, &self.bucket, name).await?;
         let [wanted, found] = [self.documents.get(name), found.as_ref()];
         if name == LIFECYCLE {
-            let rules = |document: &Element| parse_lifecycle_rules(document.to_xml().into());
+            let rules = |document: &Element| lifecycle::parse_rules(document.to_xml().into());
             return Ok(wanted.map(rules) == found.map(rules));
         }
         Ok(wanted.and_then(canonical) == found.and_then(canonical))
@@ -180,7 +180,7 @@ impl Settings {
 fn check_rule(run: &Migration, bucket: &str, rule: &Element) -> bool {
     let item = format!("lifecycle-rule:{bucket}/{}", rule.text_at("ID"));
     let alone = Element::parent("LifecycleConfiguration", [rule.clone()]);
-    let parsed = parse_lifecycle_rules(alone.to_xml().into());
+    let parsed = lifecycle::parse_rules(alone.to_xml().into());
     parsed.inspect_err(|why| run.report.block(&item, why)).is_ok() && !run.report.skips(&item)
 }
 

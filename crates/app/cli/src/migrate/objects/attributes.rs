@@ -4,7 +4,7 @@ use super::Object;
 use crate::ClientError;
 use crate::s3::{Element, Request, S3, parse_time_ms};
 use crate::store::encode;
-use lakeport_s3::{decode_metadata, is_stored_header};
+use lakeport_s3_format::{encoded_words, headers::is_stored};
 use reqwest::Method;
 use reqwest::header::{HeaderMap, HeaderValue};
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ impl Attributes {
         let is_kept = |name: &str, value: &HeaderValue| match name {
             // Other classes are MinIO's remote tiers.
             STORAGE_CLASS => value == "REDUCED_REDUNDANCY",
-            _ => is_stored_header(name) && (!value.is_empty() || name.starts_with("x-amz-meta-")),
+            _ => is_stored(name) && (!value.is_empty() || name.starts_with("x-amz-meta-")),
         };
         let kept = headers.iter().filter(|(name, value)| is_kept(name.as_str(), value));
         let key = get(KMS_KEY).map(|id| lakeport_kms::key_name(&id).unwrap_or(&id).to_owned());
@@ -99,7 +99,8 @@ impl Attributes {
         if self.encryption.is_some() && self.encryption != copy.encryption {
             return Some("encryption".to_owned());
         }
-        let decoded = |value: &String| decode_metadata(value).unwrap_or_else(|| value.clone());
+        let decoded =
+            |value: &String| encoded_words::decode(value).unwrap_or_else(|| value.clone());
         let mut names = self.headers.keys().chain(copy.headers.keys());
         let differs =
             |name: &&String| match [self, copy].map(|side| side.headers.get(*name).map(decoded)) {

@@ -12,7 +12,7 @@ use crate::s3::{Element, PART_BYTES, PARTS_MAX, Request, Version, decode_key};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use lakeport_checksum::s3::{Algorithm, Md5Digest};
-use lakeport_s3::import;
+use lakeport_s3_format::import;
 use reqwest::Method;
 use reqwest::header::HeaderMap;
 use tokio::sync::{Semaphore, SemaphorePermit};

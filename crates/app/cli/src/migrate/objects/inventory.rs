@@ -5,7 +5,7 @@ use crate::ClientError;
 use crate::migrate::Migration;
 use crate::s3::Version;
 use futures::TryStreamExt;
-use lakeport_s3::import;
+use lakeport_s3_format::import;
 use serde::Serialize;
 use std::collections::BTreeSet;
 

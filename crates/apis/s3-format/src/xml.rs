@@ -12,20 +12,17 @@ const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 /// The XML body of a request, kept in its extensions. In the extensions of a response: the body that
 /// replaces the one that `s3s` wrote.
 #[derive(Clone)]
-pub(crate) struct Document(pub(crate) Bytes);
+pub struct Document(pub Bytes);
 
 /// What a [`Document`] is written with.
-pub(crate) type Writer<'a> = Serializer<&'a mut Vec<u8>>;
+pub type Writer<'a> = Serializer<&'a mut Vec<u8>>;
 
 impl Document {
     /// For a setting that is stored only by being present.
-    pub(crate) const EMPTY: Self = Self(Bytes::new());
+    pub const EMPTY: Self = Self(Bytes::new());
 
     /// A response document with this root element.
-    pub(crate) fn write(
-        root: &str,
-        content: impl FnOnce(&mut Writer<'_>) -> SerResult,
-    ) -> S3Result<Self> {
+    pub fn write(root: &str, content: impl FnOnce(&mut Writer<'_>) -> SerResult) -> S3Result<Self> {
         let mut out = Vec::new();
         let mut writer = Serializer::new(&mut out);
         let written = writer.decl().and_then(|()| writer.element_with_ns(root, NAMESPACE, content));
@@ -34,12 +31,12 @@ impl Document {
     }
 
     /// The document as a type of `s3s`.
-    pub(crate) fn parse<'a, T: Deserialize<'a>>(&'a self) -> S3Result<T> {
+    pub fn parse<'a, T: Deserialize<'a>>(&'a self) -> S3Result<T> {
         T::deserialize(&mut Deserializer::new(&self.0)).map_err(malformed)
     }
 
     /// The name of the first element that is not among these, which `s3s` might skip.
-    pub(crate) fn element_outside(&self, known: &str) -> S3Result<Option<String>> {
+    pub fn element_outside(&self, known: &str) -> S3Result<Option<String>> {
         let mut reader = Reader::from_reader(&self.0[..]);
         loop {
             match reader.read_event().map_err(malformed)? {
@@ -56,7 +53,7 @@ impl Document {
     }
 
     /// Refuses a request whose document has other elements than these.
-    pub(crate) fn check_elements(document: Option<&Self>, known: &str) -> S3Result<()> {
+    pub fn check_elements(document: Option<&Self>, known: &str) -> S3Result<()> {
         match document.map(|document| document.element_outside(known)).transpose()?.flatten() {
             Some(name) => Err(malformed(format_args!("the element {name} is not supported here"))),
             None => Ok(()),
@@ -64,7 +61,7 @@ impl Document {
     }
 
     /// Name and raw content of each child of the root element. `s3s` skips children it doesn't know.
-    pub(crate) fn children(&self) -> S3Result<Vec<(String, &[u8])>> {
+    pub fn children(&self) -> S3Result<Vec<(String, &[u8])>> {
         let mut reader = Reader::from_reader(&self.0[..]);
         let (mut children, mut is_in_root) = (Vec::new(), false);
         loop {
@@ -90,7 +87,7 @@ fn malformed(error: impl std::fmt::Display) -> S3Error {
 
 /// Rewrites CDATA sections, which `s3s` drops, and character references, of which it rejects control
 /// characters and emoji, as plain text.
-pub(crate) fn simplify(document: Bytes) -> S3Result<Bytes> {
+pub fn simplify(document: Bytes) -> S3Result<Bytes> {
     let document = match document.starts_with("\u{feff}".as_bytes()) {
         true => document.slice(3..),
         false => document,
@@ -119,7 +116,7 @@ pub(crate) fn simplify(document: Bytes) -> S3Result<Bytes> {
 
 /// Writes control characters as character references, as S3 does. A parser turns a raw carriage
 /// return into a line feed, which names another key.
-pub(crate) fn escape_controls(document: Bytes) -> Bytes {
+pub fn escape_controls(document: Bytes) -> Bytes {
     let is_control = |b: u8| b < b' ' && b != b'\n' && b != b'\t';
     if !document.iter().any(|b| is_control(*b)) {
         return document;
