@@ -32,7 +32,7 @@ impl Backoff {
         Self { attempts_max: Some(max), ..self }
     }
 
-    /// Makes an attempt the last one if it ends `time` or more after the start. It is not cut short.
+    /// Allows no retry after an attempt that ends `time` or more after the start.
     pub const fn within(self, time: Duration) -> Self {
         Self { time_max: Some(time), ..self }
     }
@@ -78,7 +78,7 @@ impl Retries {
         (!is_over).then_some(pause)
     }
 
-    /// Counts a failed attempt and sleeps until the next one. At a limit it returns `false` at once.
+    /// Counts a failed attempt and sleeps until the next one. Returns `false` at a limit.
     pub async fn wait(&mut self) -> bool {
         let Some(pause) = self.next_pause() else {
             return false;

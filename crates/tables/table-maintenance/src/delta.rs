@@ -3,15 +3,18 @@
 
 use crate::observe;
 use lakeport_catalog::extension::CatalogApi;
+use lakeport_env::Clock;
 use lakeport_jobs::{Failure, Round, catch_panic};
-use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, ReadError, TableSource};
+use lakeport_metadata::{ClockGuard, Freshness};
 use lakeport_table_read::{
     At, EngineTableStore, Error, LocalFile, SourceEncryption, StoreError, TableRef,
 };
-use lakeport_table_write::{DeltaMaintenance, ScheduledRun};
+use lakeport_table_write::{DeltaMaintenance, GuardedClock, ScheduledRun};
+use lakeport_types::TimestampMs;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -21,6 +24,28 @@ const JOB: &str = "deltaMaintenance";
 const RETRY_MS: u64 = 3_600_000;
 /// The retry delay for a table whose record can't be read or written.
 const UNAVAILABLE_RETRY_MS: u64 = 60_000;
+
+/// The cluster time. A run may take hours, so it asks again before each step that depends on it.
+struct ClusterClock {
+    guard: Arc<ClockGuard>,
+    node: Arc<dyn Clock>,
+}
+
+impl Clock for ClusterClock {
+    fn wall(&self) -> TimestampMs {
+        self.guard.running_time()
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.node.monotonic()
+    }
+}
+
+impl GuardedClock for ClusterClock {
+    fn guarded_time(&self) -> Result<TimestampMs, String> {
+        self.guard.now().map_err(|paused| paused.to_string())
+    }
+}
 
 /// The scheduled tables, and when each is checked next.
 #[derive(Default)]
@@ -50,13 +75,15 @@ impl DeltaSchedule {
     ) -> Result<Round, Failure> {
         let (began_ms, mut round) = (api.now().0, Round::Pending);
         // The schedule is read again for each table, because a run may take long.
-        while is_on_duty() && self.refresh(api).await? {
+        while is_on_duty()
+            && let Some(clock) = self.refresh(api).await?
+        {
             let due = self.tables.iter_mut().filter(|(_, entry)| entry.next_ms <= began_ms);
             let Some((table, entry)) = due.min_by_key(|(_, entry)| entry.next_ms) else {
                 let has_failed = self.tables.values().any(|entry| entry.has_failed);
                 return Ok(if has_failed { round } else { Round::Done });
             };
-            let maintained = maintain(api, table, entry.interval_ms).await;
+            let maintained = maintain(api, clock, table, entry.interval_ms).await;
             entry.has_failed = maintained.is_err();
             let next_ms = maintained.unwrap_or_else(|error| {
                 round = Round::Failed(format!("{table}: {error}").into());
@@ -68,13 +95,15 @@ impl DeltaSchedule {
         Ok(Round::Done)
     }
 
-    /// Updates the schedule, and returns whether it may be run.
-    async fn refresh(&mut self, api: &CatalogApi) -> Result<bool, Failure> {
+    /// Updates the schedule, and returns the clock of a run if one may begin.
+    async fn refresh(&mut self, api: &CatalogApi) -> Result<Option<ClusterClock>, Failure> {
         let view = api.gateway().metadata().control(Freshness::Confirmed).await?;
         self.read(&view)?;
         // The time must be trusted, because commits timestamp the files that they remove and
         // checkpoints drop old tombstones.
-        Ok(!view.is_maintenance_suspended() && view.cluster_time().is_ok())
+        let may_run = !view.is_maintenance_suspended() && view.cluster_time().is_ok();
+        let node = Arc::clone(api.gateway().clock());
+        Ok(may_run.then(|| ClusterClock { guard: view.clock(), node }))
     }
 
     fn read(&mut self, view: &ControlView) -> Result<(), ReadError> {
@@ -107,7 +136,12 @@ impl DeltaSchedule {
 }
 
 /// Runs maintenance if the table's record shows that it is due, and returns when to check again.
-async fn maintain(api: &CatalogApi, table: &TableRef, interval_ms: u64) -> Result<u64, StoreError> {
+async fn maintain(
+    api: &CatalogApi,
+    clock: ClusterClock,
+    table: &TableRef,
+    interval_ms: u64,
+) -> Result<u64, StoreError> {
     let due_ms = |run: &ScheduledRun| {
         let wait_ms = match run.ended_ms.is_some() && run.error.is_none() {
             true => interval_ms,
@@ -137,7 +171,7 @@ async fn maintain(api: &CatalogApi, table: &TableRef, interval_ms: u64) -> Resul
     if is_idle {
         return Ok(now_ms.saturating_add(interval_ms));
     }
-    let run = run_on_thread(store, table.clone()).await?;
+    let run = run_on_thread(store, Arc::new(clock), table.clone()).await?;
     observe::maintained(JOB, run.error.is_none());
     observe::delta_run(table, &run);
     Ok(due_ms(&run))
@@ -146,6 +180,7 @@ async fn maintain(api: &CatalogApi, table: &TableRef, interval_ms: u64) -> Resul
 /// The work blocks on local files, so it gets a thread. Dropping the call cancels it.
 async fn run_on_thread(
     store: Arc<EngineTableStore>,
+    clock: Arc<ClusterClock>,
     table: TableRef,
 ) -> Result<ScheduledRun, StoreError> {
     let (_waiting, dropped) = oneshot::channel::<()>();
@@ -153,7 +188,7 @@ async fn run_on_thread(
         observe::running(JOB, 1.0);
         let outcome = Handle::current().block_on(async {
             tokio::select! {
-                outcome = catch_panic(Box::pin(run(store, table))) => outcome.ok(),
+                outcome = catch_panic(Box::pin(run(store, clock, table))) => outcome.ok(),
                 _ = dropped => None,
             }
         });
@@ -167,17 +202,28 @@ async fn run_on_thread(
     })
 }
 
-async fn run(store: Arc<EngineTableStore>, table: TableRef) -> Result<ScheduledRun, StoreError> {
+async fn run(
+    store: Arc<EngineTableStore>,
+    clock: Arc<ClusterClock>,
+    table: TableRef,
+) -> Result<ScheduledRun, StoreError> {
     let folder = std::env::temp_dir();
     let prepared = LocalFile::anonymous(&folder).and_then(|_| {
-        DeltaMaintenance::new(store.clone(), table.clone(), folder, Handle::current())
+        DeltaMaintenance::new(
+            store.clone(),
+            table.clone(),
+            clock.clone(),
+            folder,
+            Handle::current(),
+        )
     });
     match prepared {
         Ok(maintenance) => maintenance.run_scheduled().await,
         Err(error) => {
-            let run = ScheduledRun::failed(&format!(
+            let error = format!(
                 "can't start: {error}; the servers need a writable temporary folder, which TMPDIR names"
-            ));
+            );
+            let run = ScheduledRun::failed(&error, clock.wall());
             let source = SourceEncryption::default();
             run.write(&*store, &table, &source).await.map(|()| run)
         }

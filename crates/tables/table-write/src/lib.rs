@@ -7,7 +7,8 @@
 //! - [`SnapshotBuilder`] builds every Iceberg snapshot that Lakeport commits.
 //! - [`write_iceberg_metadata`] lets Iceberg engines read a Delta table.
 //!
-//! The crate has no HTTP client and prints nothing: callers provide the store, the catalog and the output through traits.
+//! The crate has no HTTP client and prints nothing: callers provide the store, the catalog, the
+//! clock and the output through traits.
 //!
 //! **Invariant:** data files are complete before one commit makes them visible, and a commit whose outcome is unknown is
 //! never reported as failed.
@@ -35,7 +36,7 @@ pub use delta_as_iceberg::{
 };
 pub use delta_maintenance::{
     COMMIT_TIME, Checkpointed, Compacted, CompactionPlan, DeltaMaintenance, Garbage, GarbageFile,
-    MaintenanceError, ScheduledRun, SkippedFile, remove_leftovers,
+    GuardedClock, MaintenanceError, ScheduledRun, SkippedFile, remove_leftovers,
 };
 pub use file_io::FileIo;
 pub use iceberg_commit::{

@@ -1,3 +1,4 @@
+use super::store_clock::StoreClock;
 use crate::admin::human_bytes;
 use crate::confirm::confirm;
 use crate::import::Progress;
@@ -42,6 +43,7 @@ pub(super) struct Sweep {
 pub(super) struct Job {
     pub(super) store: Arc<RemoteTables>,
     pub(super) table: TableRef,
+    pub(super) clock: Arc<StoreClock>,
     /// As the user wrote it.
     pub(super) name: String,
     /// For files on their way.
@@ -60,6 +62,7 @@ impl Job {
         let maintenance = DeltaMaintenance::new(
             Arc::clone(&self.store) as _,
             self.table.clone(),
+            Arc::clone(&self.clock) as _,
             self.scratch.clone(),
             runtime.handle().clone(),
         );
@@ -187,6 +190,7 @@ impl Job {
             true => Duration::ZERO,
             false => COMMIT_TIME,
         };
+        self.clock.wait_out_rounding(retention).await;
         let garbage = maintenance.find_garbage(retention, commit_time).await;
         let garbage = garbage.map_err(|error| self.explain(&error))?;
         self.tell_of_uncommitted(&garbage, retention.max(commit_time));
@@ -265,6 +269,7 @@ impl Job {
             MaintenanceError::Overtaken { .. } => {
                 (409, "Changed", "run the command again when the table has fewer writers")
             }
+            MaintenanceError::ClockInDoubt { .. } => (412, "WrongState", ""),
             MaintenanceError::File { .. } => (500, "DamagedTable", ""),
             MaintenanceError::Local { .. } => (500, "LocalFile", ""),
             MaintenanceError::Table(Error::NotATable { .. }) => (

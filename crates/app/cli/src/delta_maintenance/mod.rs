@@ -5,10 +5,10 @@
 
 mod job;
 mod reading_time;
+mod store_clock;
 
 pub(crate) use job::format_duration;
 
-use super::api::HealthResponse;
 use super::s3::RemoteTables;
 use super::store::Store;
 use super::target::check_word;
@@ -19,6 +19,7 @@ use lakeport_table_read::TableRef;
 use reading_time::reading_time;
 use std::sync::Arc;
 use std::time::Duration;
+use store_clock::{StoreClock, check_not_paused};
 
 const TARGET_MB: u64 = 256;
 
@@ -163,22 +164,6 @@ async fn as_iceberg(
         .with_remedy(&remedy))
 }
 
-/// Checkpoints and vacuum expire removed files by this machine's clock. Signatures tie that to the node's clock, so it is
-/// right if the node's is.
-async fn check_clock(alias: &str, context: &Context) -> Result<(), ClientError> {
-    match context.api(alias)?.health(false).await {
-        Ok(HealthResponse::Cluster(health)) if health.clock_paused => {
-            let message =
-                "the store's clock is in doubt, so maintenance is paused: nothing was changed";
-            let remedy = format!("see `lakeport admin clock status {alias}`");
-            Err(ClientError::refused(412, "WrongState", message).with_remedy(&remedy))
-        }
-        // Another S3 server, or a proxy that does not forward the route.
-        Ok(_) | Err(ClientError::Foreign { .. } | ClientError::Refused { .. }) => Ok(()),
-        Err(error) => Err(error),
-    }
-}
-
 async fn look_after_one(
     named: Named,
     mut work: Work,
@@ -186,7 +171,7 @@ async fn look_after_one(
     context: &Context,
 ) -> Result<(), ClientError> {
     if matches!(work, Work::Checkpoint | Work::Vacuum(Sweep { is_dry: false, .. })) {
-        check_clock(&named.alias, context).await?;
+        check_not_paused(&named.alias, context).await?;
     }
     if let Work::Vacuum(sweep) = &mut work
         && !sweep.is_forced
@@ -194,10 +179,15 @@ async fn look_after_one(
         sweep.at_least = Some(reading_time(&named.alias, context).await?);
     }
     let store = Store::new(alias_of(&named.alias)?, &context.trust)?;
+    let clock = match work {
+        Work::Vacuum(_) => StoreClock::read(&named.alias, &store, context).await?,
+        Work::Optimize { .. } | Work::Checkpoint => StoreClock::local(),
+    };
     let word = named.full_path.clone();
     let job = Job {
         store: Arc::new(RemoteTables::new(store, kms_key.map(str::to_owned))),
         table: named.table,
+        clock: Arc::new(clock),
         name: named.full_path,
         scratch: std::env::temp_dir(),
         out: context.out,

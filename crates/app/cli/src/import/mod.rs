@@ -18,6 +18,7 @@ use super::target::check_word;
 use super::{ClientError, Context, alias_of, table_path};
 use args::Format;
 use clients::{CatalogTable, explain};
+use lakeport_env::SystemClock;
 use lakeport_table_read::TableRef;
 use lakeport_table_write::import::{self, Import, ImportOptions, Mode, Summary};
 use objects::Objects;
@@ -68,7 +69,7 @@ async fn import_files(
         is_dry_run: args.dry_run,
         scratch: scratch.path().to_owned(),
     };
-    let import = Import::new(options, terminal.clone())?;
+    let import = Import::new(options, Arc::new(SystemClock::new()), terminal.clone())?;
     let done = match (chosen, mode) {
         (_, Mode::Create) if args.dry_run => {
             import.preview(format).await.map_err(ClientError::from)

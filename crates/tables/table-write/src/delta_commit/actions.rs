@@ -1,8 +1,9 @@
 //! The actions of a Delta log entry.
 
 use bytes::Bytes;
-use lakeport_env::{Clock, Randomness, SystemClock, SystemRandom};
+use lakeport_env::{Randomness, SystemRandom};
 use lakeport_table_read::{DeletionVector, FileRow, TableSnapshot};
+use lakeport_types::TimestampMs;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -80,9 +81,10 @@ pub(super) fn entry(
     base: Option<&TableSnapshot>,
     operation: &Operation,
     changes: &[Change],
+    now: TimestampMs,
     earliest_commit_ms: Option<i64>,
 ) -> Bytes {
-    let now_ms = i64::try_from(SystemClock::new().wall().0).unwrap_or(i64::MAX);
+    let now_ms = i64::try_from(now.0).unwrap_or(i64::MAX);
     let mut info = commit_info(base, operation, changes);
     info["timestamp"] = now_ms.into();
     info["engineInfo"] = concat!("Lakeport/", env!("CARGO_PKG_VERSION")).into();

@@ -17,6 +17,7 @@ use crate::delta_encryption::of_last_commit;
 use crate::retry::{COMMIT_TRIES, back_off};
 use actions::{entry, identity};
 use bytes::Bytes;
+use lakeport_env::Clock;
 use lakeport_table_read::{
     At, DELETE_KEYS_MAX, Error, Payload, SourceEncryption, StoreError, TableReader, TableRef,
     TableSnapshot, TableStore, WriteMode,
@@ -60,6 +61,7 @@ pub(crate) struct Committed {
 /// Commits changes that were all prepared from one snapshot.
 pub(crate) struct Committer<'a> {
     store: &'a dyn TableStore,
+    clock: &'a dyn Clock,
     reader: &'a Arc<TableReader>,
     base: &'a TableSnapshot,
     /// From `base` up to this version, only this committer wrote to the table.
@@ -71,21 +73,30 @@ pub(crate) struct Committer<'a> {
 impl<'a> Committer<'a> {
     pub(crate) fn new(
         store: &'a dyn TableStore,
+        clock: &'a dyn Clock,
         reader: &'a Arc<TableReader>,
         base: &'a TableSnapshot,
     ) -> Self {
-        Self { store, reader, base, own_until: base.version, source: SourceEncryption::default() }
+        Self {
+            store,
+            clock,
+            reader,
+            base,
+            own_until: base.version,
+            source: SourceEncryption::default(),
+        }
     }
 
     /// Writes version 0 of a table.
     pub(crate) async fn create(
         store: &dyn TableStore,
+        clock: &dyn Clock,
         table: &TableRef,
         operation: &Operation,
         changes: &[Change],
         source: &SourceEncryption,
     ) -> Result<(), CommitError> {
-        let entry = entry(None, operation, changes, None);
+        let entry = entry(None, operation, changes, clock.wall(), None);
         if write_version(store, table, 0, entry, source).await? {
             return Ok(());
         }
@@ -139,7 +150,8 @@ impl<'a> Committer<'a> {
                 return Ok(());
             }
             let earliest_ms = earliest_commit_ms(&latest)?;
-            let entry = entry(Some(&latest), operation, &done.applied, earliest_ms);
+            let entry =
+                entry(Some(&latest), operation, &done.applied, self.clock.wall(), earliest_ms);
             let version = latest.version + 1;
             let source = of_last_commit(self.store, &latest).await;
             let mut source = source.map_err(Error::from)?;

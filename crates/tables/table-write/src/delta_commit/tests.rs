@@ -1,6 +1,7 @@
 //! Log entries, and commits in a row while others write.
 
 use super::*;
+use lakeport_env::SystemClock;
 use lakeport_table_read::{DeletionVector, MemoryTableStore, Settings};
 use lakeport_types::TimestampMs;
 use serde_json::{Value, json};
@@ -58,7 +59,9 @@ impl Lake {
         };
         let changes = [Change::adding(vec![added("a"), added("b")])];
         let source = SourceEncryption::default();
-        let created = Committer::create(&*self.store, &self.table, &operation, &changes, &source);
+        let clock = SystemClock::new();
+        let created =
+            Committer::create(&*self.store, &clock, &self.table, &operation, &changes, &source);
         created.await.unwrap();
         self.reader.open(&self.table, At::Latest).await.unwrap()
     }
@@ -82,9 +85,10 @@ fn the_lines_of_an_entry() {
         size_in_bytes: 34,
         cardinality: 2,
     });
-    let lines = lines(&entry(None, &OPTIMIZE, &[change], Some(i64::MAX)));
+    let lines = lines(&entry(None, &OPTIMIZE, &[change], TimestampMs(7), Some(i64::MAX)));
     assert_eq!(lines.len(), 3);
     let info = &lines[0]["commitInfo"];
+    assert_eq!(info["timestamp"], 7);
     assert_eq!(info["inCommitTimestamp"], i64::MAX);
     assert_eq!(info["operationMetrics"]["numRemovedBytes"], "7");
     let remove = json!({
@@ -104,7 +108,8 @@ fn the_lines_of_an_entry() {
 async fn an_append_names_its_partitions() {
     let lake = Lake::new();
     let base = lake.create("first").await;
-    let mut committer = Committer::new(&*lake.store, &lake.reader, &base);
+    let clock = SystemClock::new();
+    let mut committer = Committer::new(&*lake.store, &clock, &lake.reader, &base);
     let changes = vec![Change::adding(vec![added("c")])];
     let append = Operation::Write { is_overwrite: false, metadata: None };
     committer.commit(&append, changes).await.unwrap();
@@ -123,7 +128,8 @@ async fn a_later_commit_does_not_bring_back_deleted_rows() {
     let base = lake.create("first").await;
     lake.put(&entry_path(1), r#"{"remove":{"path":"b","dataChange":true}}"#);
     lake.put("new-b", "rows");
-    let mut committer = Committer::new(&*lake.store, &lake.reader, &base);
+    let clock = SystemClock::new();
+    let mut committer = Committer::new(&*lake.store, &clock, &lake.reader, &base);
     let first = committer.commit(&OPTIMIZE, vec![replacing("a", "new-a")]);
     assert_eq!(first.await.unwrap().version, Some(2));
     let second = committer.commit(&OPTIMIZE, vec![replacing("b", "new-b")]);
@@ -138,7 +144,8 @@ async fn nothing_is_committed_to_another_table_at_the_same_location() {
     let base = lake.create("first").await;
     lake.store.delete("lake", &lake.table.key(&entry_path(0)));
     lake.create("second").await;
-    let mut committer = Committer::new(&*lake.store, &lake.reader, &base);
+    let clock = SystemClock::new();
+    let mut committer = Committer::new(&*lake.store, &clock, &lake.reader, &base);
     let result = committer.commit(&OPTIMIZE, vec![replacing("a", "new-a")]);
     assert!(matches!(result.await, Err(CommitError::Conflict(_))));
     assert_eq!(lake.get(&entry_path(1)), None);

@@ -36,6 +36,8 @@ impl DeltaMaintenance {
             let written = None;
             return Ok(Checkpointed { version, written });
         }
+        // The kernel drops expired tombstones by the system clock, which can't be replaced.
+        self.guarded_time()?;
         let source = of_log(&*self.store, &snapshot).await?;
         self.store.check_write(bucket, &key, &source).await?;
         let local = temporary_file(&self.scratch)?;

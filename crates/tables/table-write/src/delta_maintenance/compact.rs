@@ -79,7 +79,8 @@ impl DeltaMaintenance {
         plan: CompactionPlan,
         seen: impl Fn(u64),
     ) -> Result<Compacted, MaintenanceError> {
-        let mut committer = Committer::new(&*self.store, &self.reader, &plan.snapshot);
+        let mut committer =
+            Committer::new(&*self.store, &*self.clock, &self.reader, &plan.snapshot);
         let target_bytes = plan.target_bytes;
         let operation = Operation::Optimize { target_bytes };
         let shape = FileShape::of(&plan.snapshot)?;
@@ -101,6 +102,8 @@ impl DeltaMaintenance {
             let (mut changes, skipped): (Vec<Change>, Vec<_>) = files.into_iter().unzip();
             all.skipped.extend(skipped.into_iter().flatten());
             changes.retain(|change| !change.removed.is_empty());
+            // The retention of the removed files counts from the date of the commit.
+            self.guarded_time()?;
             all.add(&committer.commit(&operation, changes).await?);
         }
         Ok(all)

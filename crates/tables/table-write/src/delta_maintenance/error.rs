@@ -37,6 +37,9 @@ pub enum MaintenanceError {
         version: u64,
         what: String,
     },
+    /// The time is not trusted, so nothing may expire.
+    #[error("{why}")]
+    ClockInDoubt { why: String },
     /// A file of this machine.
     #[error("{path}: {source}")]
     Local {

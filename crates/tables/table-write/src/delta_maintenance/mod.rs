@@ -14,24 +14,25 @@ mod blockers;
 mod checkpoint;
 mod compact;
 mod error;
-mod garbage;
 mod leftovers;
 mod needed;
 mod plan;
 mod refusals;
 mod rewrite;
 mod scheduled;
+mod vacuum;
 
 pub use checkpoint::Checkpointed;
 pub use compact::{Compacted, SkippedFile};
 pub use error::MaintenanceError;
-pub use garbage::{COMMIT_TIME, Garbage, GarbageFile};
 pub use leftovers::remove_leftovers;
 pub use plan::CompactionPlan;
 pub use scheduled::ScheduledRun;
+pub use vacuum::{COMMIT_TIME, Garbage, GarbageFile};
 
-use lakeport_env::{Clock, Randomness, SystemClock, SystemRandom};
+use lakeport_env::{Clock, Randomness, SystemRandom};
 use lakeport_table_read::{LocalFile, Settings, TableReader, TableRef, TableStore};
+use lakeport_types::TimestampMs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -47,11 +48,22 @@ const THREADS: usize = FILES_AT_ONCE + 2;
 /// Time limit of one step: a scan of the log, a checkpoint, or one new data file.
 const STEP_DEADLINE: Duration = Duration::from_secs(3600);
 
+/// The time of maintenance (docs/internals/adr/0020-guarded-time.md). Its wall clock dates commits
+/// and records, and never decides that something has expired.
+pub trait GuardedClock: Clock {
+    /// The time by which files and tombstones expire. It may be early, but must not be late.
+    ///
+    /// # Errors
+    /// Why the clock is in doubt, with a remedy.
+    fn guarded_time(&self) -> Result<TimestampMs, String>;
+}
+
 /// Maintenance of one Delta table.
 pub struct DeltaMaintenance {
     reader: Arc<TableReader>,
     store: Arc<dyn TableStore>,
     table: TableRef,
+    clock: Arc<dyn GuardedClock>,
     scratch: PathBuf,
     files_at_once: usize,
 }
@@ -62,6 +74,7 @@ impl DeltaMaintenance {
     pub fn new(
         store: Arc<dyn TableStore>,
         table: TableRef,
+        clock: Arc<dyn GuardedClock>,
         scratch: PathBuf,
         handle: Handle,
     ) -> io::Result<Self> {
@@ -70,19 +83,19 @@ impl DeltaMaintenance {
             reader: TableReader::new(Arc::clone(&store), settings, handle)?,
             store,
             table,
+            clock,
             scratch,
             files_at_once: FILES_AT_ONCE,
         })
+    }
+
+    fn guarded_time(&self) -> Result<TimestampMs, MaintenanceError> {
+        self.clock.guarded_time().map_err(|why| MaintenanceError::ClockInDoubt { why })
     }
 }
 
 fn temporary_file(scratch: &Path) -> Result<LocalFile, MaintenanceError> {
     LocalFile::anonymous(scratch).map_err(|error| MaintenanceError::local(scratch, error))
-}
-
-/// The time, as logs have it.
-fn now_ms() -> i64 {
-    i64::try_from(SystemClock::new().wall().0).unwrap_or(i64::MAX)
 }
 
 fn new_id() -> Uuid {

@@ -1,11 +1,12 @@
 //! A scheduled run: compaction, then a checkpoint. Its record is stored in the table's folder, where every node finds it.
 
-use super::{DeltaMaintenance, MaintenanceError, now_ms};
+use super::{DeltaMaintenance, MaintenanceError};
 use crate::data_file::spark_size;
 use crate::delta_encryption::of_last_commit;
 use lakeport_table_read::{
     At, Payload, ReadOnlyStore, SourceEncryption, StoreError, TableRef, TableStore, WriteMode,
 };
+use lakeport_types::TimestampMs;
 use serde::{Deserialize, Serialize};
 
 /// The leading dot hides it from engines and from their VACUUM.
@@ -52,11 +53,10 @@ impl ScheduledRun {
     }
 
     /// A run that failed before it could begin.
-    pub fn failed(error: &str) -> Self {
-        let now = now_ms().unsigned_abs();
+    pub fn failed(error: &str, now: TimestampMs) -> Self {
         Self {
-            started_ms: now,
-            ended_ms: Some(now),
+            started_ms: now.0,
+            ended_ms: Some(now.0),
             error: Some(shortened(error)),
             ..Self::default()
         }
@@ -91,8 +91,7 @@ impl DeltaMaintenance {
     /// Only that the record can't be written. Other failures are in the result.
     pub async fn run_scheduled(mut self) -> Result<ScheduledRun, StoreError> {
         self.files_at_once = 1;
-        let mut run =
-            ScheduledRun { started_ms: now_ms().unsigned_abs(), ..ScheduledRun::default() };
+        let mut run = ScheduledRun { started_ms: self.clock.wall().0, ..ScheduledRun::default() };
         let source = match self.reader.open(&self.table, At::Latest).await {
             Ok(snapshot) => of_last_commit(&*self.store, &snapshot).await?,
             // The steps below report it.
@@ -106,7 +105,7 @@ impl DeltaMaintenance {
         run.complete = matches!((&compacted, &checkpoint), (Ok(Some(a)), Ok(b)) if a == b);
         let error = compacted.err().or(checkpoint.err());
         run.error = error.map(|error| shortened(&error.to_string()));
-        run.ended_ms = Some(now_ms().unsigned_abs());
+        run.ended_ms = Some(self.clock.wall().0);
         run.write(&*self.store, &self.table, &source).await?;
         Ok(run)
     }

@@ -43,7 +43,7 @@ pub use text::{Choices, DecimalMark, Escape, TextOptions};
 
 use crate::WriteSpec;
 use futures::future::LocalBoxFuture;
-use lakeport_env::{Clock, Randomness, SystemClock, SystemRandom};
+use lakeport_env::{Clock, Randomness, SystemRandom};
 use lakeport_table_read::{TableRef, TableStore};
 use partition_by::PartitionBy;
 use prepare::{Preparation, Prepared};
@@ -102,6 +102,7 @@ pub struct ImportOptions {
 /// An import whose options are valid.
 pub struct Import {
     preparation: Preparation,
+    clock: Arc<dyn Clock>,
 }
 
 /// Table properties.
@@ -113,7 +114,11 @@ impl Import {
     ///
     /// # Errors
     /// [`ImportError::Usage`] for an invalid column type or partition field.
-    pub fn new(options: ImportOptions, reporter: Arc<dyn Reporter>) -> Result<Self, ImportError> {
+    pub fn new(
+        options: ImportOptions,
+        clock: Arc<dyn Clock>,
+        reporter: Arc<dyn Reporter>,
+    ) -> Result<Self, ImportError> {
         let preparation = Preparation {
             inputs: options.inputs,
             objects: options.objects,
@@ -133,7 +138,7 @@ impl Import {
             scratch: options.scratch,
             reporter,
         };
-        Ok(Self { preparation })
+        Ok(Self { preparation, clock })
     }
 
     /// Checks the files for a new table of this format, and writes nothing.
@@ -151,7 +156,7 @@ impl Import {
         store: Arc<dyn TableStore>,
     ) -> LocalBoxFuture<'a, Outcome> {
         self.preparation.format = Format::Delta;
-        let table = delta::Table { name, folder: table, store };
+        let table = delta::Table { name, folder: table, store, clock: self.clock };
         match self.preparation.mode {
             Mode::Create => Box::pin(table.create(self.preparation)),
             Mode::Append | Mode::Overwrite => Box::pin(table.update(self.preparation)),
@@ -165,7 +170,7 @@ impl Import {
         catalog: &'a dyn CatalogClient,
         store: Arc<dyn TableStore>,
     ) -> LocalBoxFuture<'a, Outcome> {
-        let table = iceberg::Table { name, catalog, store };
+        let table = iceberg::Table { name, catalog, store, clock: self.clock };
         match self.preparation.mode {
             Mode::Create => Box::pin(table.create(self.preparation)),
             Mode::Append | Mode::Overwrite => Box::pin(table.update(self.preparation)),
@@ -183,10 +188,6 @@ async fn prepare(mut preparation: Preparation) -> Result<Prepared, ImportError> 
 
 fn new_id() -> Uuid {
     Uuid::from_bytes(SystemRandom.uuid_bytes())
-}
-
-fn now_ms() -> u64 {
-    SystemClock::new().wall().0
 }
 
 /// Runs long work on its own thread, so that the caller can stop waiting for it.

@@ -51,7 +51,7 @@ fn import_with(mode: Mode) -> (Import, TempDir) {
         scratch,
         ..ImportOptions::default()
     };
-    (Import::new(options, Arc::new(Quiet)).unwrap(), folder)
+    (Import::new(options, Arc::new(SystemClock::new()), Arc::new(Quiet)).unwrap(), folder)
 }
 
 fn outcome<T>(result: Result<T, ImportError>) -> &'static str {

@@ -7,25 +7,65 @@ use arrow::datatypes::Int64Type;
 use lakeport_env::{Clock, SystemClock};
 use lakeport_iceberg_format::DeletedRows;
 use lakeport_table_read::{At, Sse, TableStore};
-use lakeport_table_write::{COMMIT_TIME, Compacted, DeltaMaintenance, Garbage, MaintenanceError};
+use lakeport_table_write::{
+    COMMIT_TIME, Compacted, DeltaMaintenance, Garbage, GuardedClock, MaintenanceError,
+};
 use lakeport_types::TimestampMs;
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use serde_json::{Value, json};
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tempfile::TempDir;
 
 const TARGET_BYTES: u64 = 1 << 20;
 const WEEK: Duration = Duration::from_hours(7 * 24);
 
-/// Maintenance of the table, with a folder for its files.
+/// The machine's clock, with a guarded time that a test sets. `None` is a clock in doubt.
+struct TestClock(Mutex<Option<TimestampMs>>);
+
+impl TestClock {
+    fn new() -> Arc<Self> {
+        Arc::new(Self(Mutex::new(Some(SystemClock::new().wall()))))
+    }
+
+    fn set_guarded(&self, time: Option<TimestampMs>) {
+        *self.0.lock().unwrap() = time;
+    }
+}
+
+impl Clock for TestClock {
+    fn wall(&self) -> TimestampMs {
+        SystemClock::new().wall()
+    }
+
+    fn monotonic(&self) -> Duration {
+        Duration::ZERO
+    }
+}
+
+impl GuardedClock for TestClock {
+    fn guarded_time(&self) -> Result<TimestampMs, String> {
+        self.0.lock().unwrap().ok_or_else(|| "the clock is in doubt".to_owned())
+    }
+}
+
 fn open_by(lake: &Lake, store: Arc<dyn TableStore>) -> (DeltaMaintenance, TempDir) {
+    open_with(lake, store, TestClock::new())
+}
+
+/// Maintenance of the table, with a folder for its files.
+fn open_with(
+    lake: &Lake,
+    store: Arc<dyn TableStore>,
+    clock: Arc<TestClock>,
+) -> (DeltaMaintenance, TempDir) {
     let scratch = tempfile::tempdir().unwrap();
     let handle = tokio::runtime::Handle::current();
     let path = scratch.path().to_owned();
-    let maintenance = DeltaMaintenance::new(store, lake.table.clone(), path, handle).unwrap();
+    let maintenance =
+        DeltaMaintenance::new(store, lake.table.clone(), clock, path, handle).unwrap();
     (maintenance, scratch)
 }
 
@@ -339,6 +379,51 @@ async fn removed_files_stay_for_their_time() {
     // The log can't say more than it remembers.
     let longer = maintenance.find_garbage(2 * WEEK, COMMIT_TIME).await;
     assert!(matches!(longer, Err(MaintenanceError::Refused { .. })));
+}
+
+/// By the machine's clock, the file was removed long ago.
+#[tokio::test(flavor = "multi_thread")]
+async fn files_expire_by_the_guarded_time() {
+    let lake = Lake::new();
+    let file = data(&lake, "removed.parquet", 0..1, &[]);
+    lake.commit(0, &[protocol(), metadata_with(&[], json!({})), file]);
+    let removed_at = TimestampMs(EPOCH).plus(WEEK);
+    let mut removal = remove("removed.parquet");
+    removal["remove"]["deletionTimestamp"] = json!(removed_at.0);
+    lake.commit(1, &[removal]);
+    let clock = TestClock::new();
+    let (maintenance, _scratch) = open_with(&lake, lake.store.clone(), Arc::clone(&clock));
+    let second = Duration::from_secs(1);
+    for (age, n_files) in [(WEEK - second, 0), (WEEK + second, 1)] {
+        clock.set_guarded(Some(removed_at.plus(age)));
+        let garbage = maintenance.find_garbage(WEEK, COMMIT_TIME).await.unwrap();
+        assert_eq!(garbage.n_files, n_files, "{age:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_expires_while_the_clock_is_in_doubt() {
+    fn is_paused<T>(result: Result<T, MaintenanceError>) -> bool {
+        matches!(result, Err(MaintenanceError::ClockInDoubt { .. }))
+    }
+    let lake = Lake::new();
+    let files = [data(&lake, "p=a/1", 0..1, &[]), data(&lake, "p=a/2", 1..2, &[])];
+    lake.commit(0, &table(&[protocol(), metadata()], &files));
+    lake.put("p=a/stray.parquet", "x");
+    let clock = TestClock::new();
+    let (maintenance, _scratch) = open_with(&lake, lake.store.clone(), Arc::clone(&clock));
+    let garbage = maintenance.find_garbage(WEEK, COMMIT_TIME).await.unwrap();
+
+    clock.set_guarded(None);
+    assert!(is_paused(maintenance.find_garbage(WEEK, COMMIT_TIME).await));
+    assert!(is_paused(maintenance.delete(&garbage, |_| ()).await));
+    assert!(is_paused(maintenance.checkpoint().await));
+    assert!(is_paused(compact(&maintenance).await));
+    assert_eq!(lake.store.keys("lake", "some/table/_delta_log/").len(), 1);
+    assert_eq!(lake.store.keys("lake", "some/table/p=a/stray").len(), 1);
+
+    clock.set_guarded(Some(clock.wall()));
+    assert_eq!(maintenance.delete(&garbage, |_| ()).await.unwrap(), (1, 1));
 }
 
 /// What a job writes before it commits looks like a file that nobody needs.

@@ -8,11 +8,12 @@ pub(super) use log::{check_columns, new_spec};
 use super::ids::{self, FILES_AT_ONCE};
 use super::partition_by::{PartitionBy, Term};
 use super::prepare::{DataFile, Preparation};
-use super::{ImportError, Imported, Mode, Outcome, Phase, Progress, new_id, now_ms, prepare};
+use super::{ImportError, Imported, Mode, Outcome, Phase, Progress, new_id, prepare};
 use crate::WriteSpec;
 use crate::data_file::Transform;
 use crate::delta_commit::{AddFile, Change, CommitError, Committer, Operation, entry_path};
 use crate::delta_encryption::{of_log, of_newest_files};
+use lakeport_env::Clock;
 use lakeport_table_read::{
     At, Error, ListFrom, Settings, SourceEncryption, TableMetadata, TableReader, TableRef,
     TableSnapshot, TableStore,
@@ -29,6 +30,7 @@ pub(super) struct Table<'a> {
     pub(super) name: &'a str,
     pub(super) folder: &'a TableRef,
     pub(super) store: Arc<dyn TableStore>,
+    pub(super) clock: Arc<dyn Clock>,
 }
 
 /// A log reader needs a multi-threaded runtime, which the caller's need not be. This one is never shut down, so an
@@ -81,7 +83,7 @@ impl Table<'_> {
         let prepared = prepare(preparation).await?;
         let metadata = TableMetadata {
             id: new_id().to_string(),
-            created_time: i64::try_from(now_ms()).ok(),
+            created_time: i64::try_from(self.clock.wall().0).ok(),
             configuration: prepared.properties.clone(),
             ..log::new_metadata(&prepared.columns, &by)?
         };
@@ -91,7 +93,8 @@ impl Table<'_> {
         let imported = self.imported(&added, false);
         let operation = log::create(&metadata, &prepared.columns);
         let changes = [Change::adding(added)];
-        match Committer::create(&*self.store, self.folder, &operation, &changes, source).await {
+        let (store, clock) = (&*self.store, &*self.clock);
+        match Committer::create(store, clock, self.folder, &operation, &changes, source).await {
             Ok(()) => Ok(prepared.summary(Some(imported))),
             Err(CommitError::Conflict(_)) => Err(ImportError::exists(self.name)),
             Err(error) => Err(self.explain(error)),
@@ -135,7 +138,7 @@ impl Table<'_> {
             is_overwrite,
             metadata: (metadata != base.metadata).then(|| log::action(&metadata)),
         };
-        let mut committer = Committer::new(&*self.store, &reader, &base);
+        let mut committer = Committer::new(&*self.store, &*self.clock, &reader, &base);
         committer.source = source;
         let committed = committer.commit(&operation, vec![Change::adding(added)]);
         committed.await.map_err(|error| self.explain(error))?;

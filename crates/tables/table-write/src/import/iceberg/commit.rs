@@ -5,13 +5,13 @@
 use super::super::ids::{FILES_AT_ONCE, content};
 use super::super::prepare::{Preparation, Prepared};
 use super::super::{CatalogClient, ImportError, Imported, Phase, Reporter, RequestError};
-use super::super::{Properties, new_id, now_ms};
+use super::super::{Properties, new_id};
 use super::layout::{Evolution, partitioning};
 use super::{Metadata, Table};
 use crate::retry::{COMMIT_TRIES, back_off};
 use crate::{FileIo, Folder, SnapshotBuilder, SnapshotError, SnapshotOperation};
 use crate::{OVERWRITE_FILES_MAX, StagedSnapshot, WriteError, WriteSpec, current_manifests};
-use lakeport_env::SystemRandom;
+use lakeport_env::{Clock, SystemRandom};
 use lakeport_iceberg_format::{
     FileError, ListedManifest, ManifestFile, ManifestReader, NewDataFile, TableMetadata,
 };
@@ -25,6 +25,7 @@ use std::time::Instant;
 pub(super) struct Append<'a> {
     catalog: &'a dyn CatalogClient,
     store: Arc<dyn TableStore>,
+    clock: Arc<dyn Clock>,
     io: FileIo,
     name: &'a str,
     /// The table when the files were checked against it.
@@ -94,6 +95,7 @@ impl<'a> Append<'a> {
         Ok(Self {
             catalog: table.catalog,
             store: Arc::clone(&table.store),
+            clock: Arc::clone(&table.clock),
             io: FileIo::new(Arc::clone(&table.store)),
             name: table.name,
             base,
@@ -295,7 +297,7 @@ impl<'a> Append<'a> {
     /// The server validates a snapshot's time. A table that was just created tells the server's clock.
     fn now(&self) -> TimestampMs {
         let Some(created_at) = self.created_at else {
-            return TimestampMs(now_ms());
+            return self.clock.wall();
         };
         let since_ms = u64::try_from(created_at.elapsed().as_millis()).unwrap_or_default();
         TimestampMs(self.table.last_updated_ms().unsigned_abs() + since_ms)

@@ -2,7 +2,7 @@
 
 use super::super::columns::{Column, find};
 use super::super::partition_by::{PartitionBy, Term, invalid};
-use super::super::{ImportError, Properties, now_ms};
+use super::super::{ImportError, Properties};
 use super::{Metadata, schema};
 use crate::WriteSpec;
 use crate::data_file::Transform;
@@ -49,8 +49,7 @@ pub(crate) fn new_spec(columns: &[Column], by: &PartitionBy) -> Result<WriteSpec
     };
     let mut request = create_request(columns, by)?;
     request["name"] = "table".into();
-    let new =
-        NewTable { uuid: Uuid::nil(), location: "s3://bucket/table", now: TimestampMs(now_ms()) };
+    let new = NewTable { uuid: Uuid::nil(), location: "s3://bucket/table", now: TimestampMs(0) };
     let table = CreateTable::parse(request.to_string().as_bytes()).and_then(|r| r.metadata(&new));
     let table = table.map_err(|error| refused(error.to_string()))?;
     let spec = WriteSpec::iceberg(&table).and_then(|spec| spec.is_partitioned().map(|_| spec));

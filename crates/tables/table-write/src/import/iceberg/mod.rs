@@ -9,6 +9,7 @@ pub(super) use layout::new_spec;
 use super::prepare::Preparation;
 use super::{CatalogClient, ImportError, Mode, Outcome, prepare};
 use commit::Append;
+use lakeport_env::Clock;
 use lakeport_table_read::TableStore;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -18,6 +19,7 @@ pub(super) struct Table<'a> {
     pub(super) name: &'a str,
     pub(super) catalog: &'a dyn CatalogClient,
     pub(super) store: Arc<dyn TableStore>,
+    pub(super) clock: Arc<dyn Clock>,
 }
 
 /// A table's metadata, as the catalog returns it.

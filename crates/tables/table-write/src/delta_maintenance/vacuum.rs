@@ -1,8 +1,24 @@
-//! Files that nothing needs any more.
+//! Vacuum: finds and deletes the files of a Delta table that no retained version needs.
+//!
+//! A deletion can't be undone, so each way of mistaking a needed file for garbage has a guard:
+//!
+//! - **A clock that is ahead** makes every file look old. Ages are measured by the guarded time of a
+//!   [`GuardedClock`](super::GuardedClock), and nothing is deleted while that is in doubt. The
+//!   dates of removals are those that the writers have put in the log.
+//! - **A job that has not committed yet** has files that no version names. They are kept for
+//!   [`COMMIT_TIME`].
+//! - **A commit during the run** may add a listed file again, so the log is read again before the
+//!   deletion.
+//! - **Checkpoints forget removals** after the table's own retention, so a longer one is refused.
+//! - **Misread paths, unknown features and other tables in the folder** would make live files look
+//!   unreferenced. Such a table is refused, and tables in subfolders are skipped.
+//!
+//! Nothing here knows of readers of old versions, or of shallow clones: the retention must cover
+//! them.
 
 use super::needed::Needed;
 use super::refusals::check_sweepable;
-use super::{DeltaMaintenance, MaintenanceError, now_ms, temporary_file};
+use super::{DeltaMaintenance, MaintenanceError, temporary_file};
 use lakeport_table_read::{
     At, DELETE_KEYS_MAX, KEPT_FOR_PUBLISHING, ListFrom, LocalFile, ObjectFacts, StoreError,
     TableKind, TableSnapshot, table_of_marker,
@@ -124,7 +140,7 @@ impl DeltaMaintenance {
                 "the retention is longer than the table's log records removed files: raise the property {RETENTION_PROPERTY} first"
             )));
         }
-        let now_ms = now_ms();
+        let now_ms = i64::try_from(self.guarded_time()?.0).unwrap_or(i64::MAX);
         let before = |age: Duration| {
             let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
             now_ms.saturating_sub(age_ms)
@@ -208,6 +224,7 @@ impl DeltaMaintenance {
         let (mut n_files, mut bytes) = (0, 0);
         let mut files = garbage.files().peekable();
         while files.peek().is_some() {
+            self.guarded_time()?;
             let part = files.by_ref().take(DELETE_KEYS_MAX);
             let part: io::Result<Vec<GarbageFile>> = part.collect();
             let mut part =
