@@ -13,7 +13,7 @@ use axum::extract::{Path, State};
 use bytes::Bytes;
 use lakeport_admin_api::{self as api, DoctorReport, DoctorRequest};
 use lakeport_catalog::SHARES_BASE;
-use lakeport_doctor::{Options, Profile, TOKEN_DESCRIPTION, TOKEN_TTL, examine, read_authorities};
+use lakeport_doctor::{Options, Profile, TOKEN_DESCRIPTION, TOKEN_TTL, examine};
 use lakeport_gateway::{Caller, issue_token};
 use lakeport_metadata::Freshness;
 use lakeport_proto::control::{CreateToken, RemoveToken, command};
@@ -39,9 +39,9 @@ async fn run(
     let view = admin.control(Freshness::Linearizable).await?;
     may_read_share(&caller, &view, &share).await?;
     let (endpoint, ca_file) = admin.gateway.own_endpoint(&view);
-    let authorities = ca_file.map(read_authorities).transpose().map_err(AdminError::internal)?;
+    let authorities = lakeport_http::read_authorities(ca_file).map_err(AdminError::internal)?;
     let options = Options {
-        authorities: authorities.unwrap_or_default(),
+        authorities,
         insecure: false,
         share: None,
         tables: request.tables,

@@ -14,7 +14,6 @@ mod files;
 mod gateway;
 mod http;
 mod limits;
-pub mod outbound;
 
 pub use self::http::bucket_hosts::BucketHosts;
 pub use self::http::certificate_end::ends_at as certificate_ends_at;
@@ -35,7 +34,6 @@ pub use authn::credentials::{Credential, RootCredentials, access_key_purpose};
 pub use authn::error::{AuthError, Restriction};
 pub use authn::issue_rate::IssueRate;
 pub use authn::oauth::{OauthError, OauthToken};
-pub use authn::openid::may_connect_to;
 pub use authn::openid::{
     ProviderFound, SignIn, WebIdentity, WebIdentityError, check_jwks, role_arn,
 };

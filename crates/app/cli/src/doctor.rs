@@ -4,9 +4,7 @@ use crate::target::{ShareName, parse_share};
 use crate::{ClientError, Context, Output, Trust};
 use clap::Args;
 use lakeport_admin_api::{self as api, CheckResult, DoctorRequest, Finding};
-use lakeport_doctor::{
-    Options, Profile, TIME_MAX, TOKEN_DESCRIPTION, TOKEN_TTL, examine, read_authorities,
-};
+use lakeport_doctor::{Options, Profile, TIME_MAX, TOKEN_DESCRIPTION, TOKEN_TTL, examine};
 use lakeport_table_write::import::counted;
 use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
@@ -113,11 +111,8 @@ async fn check_share(
 }
 
 fn options(args: &DoctorArgs, share: Option<&str>, trust: &Trust) -> Result<Options, ClientError> {
-    let read = |path: &PathBuf| {
-        read_authorities(path).map_err(|why| ClientError::malformed(path.display(), why))
-    };
     Ok(Options {
-        authorities: trust.ca_file.as_ref().map(read).transpose()?.unwrap_or_default(),
+        authorities: lakeport_http::read_authorities(trust.ca_file.as_deref())?,
         insecure: trust.insecure,
         share: share.map(str::to_owned),
         tables: args.table.clone(),

@@ -270,6 +270,20 @@ impl ClientError {
     }
 }
 
+impl From<lakeport_http::Error> for ClientError {
+    fn from(error: lakeport_http::Error) -> Self {
+        match error {
+            lakeport_http::Error::CaUnreadable { path, cause } => {
+                Self::local(path.display().to_string(), cause)
+            }
+            lakeport_http::Error::CaInvalid { path, cause } => {
+                Self::malformed(path.display(), cause)
+            }
+            other => Self::local("setting up HTTP", std::io::Error::other(other)),
+        }
+    }
+}
+
 fn exit_code_of_status(status: u16, code: &str) -> u8 {
     match (status, code) {
         // Retrying could do it twice.

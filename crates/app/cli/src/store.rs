@@ -8,11 +8,12 @@ use crate::alias_file::Alias;
 use crate::error::ClientError;
 use bytes::Bytes;
 use lakeport_env::{Clock, SystemClock};
+use lakeport_http::{ClientBuilder, Destination};
 use lakeport_types::{TimestampMs, causes, error_chain};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::header::{HeaderMap, HeaderValue};
-use reqwest::{Method, Response, redirect};
+use reqwest::{Method, Response};
 use serde::de::DeserializeOwned;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,8 +21,6 @@ use url::Url;
 
 /// Any region is right for a Lakeport store; this is the one every S3 client knows.
 pub(crate) const REGION: &str = "us-east-1";
-/// To be connected: more than a few lost packets take.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two pieces of an answer. A share of many tables is answered after each was read.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// Largest answer: ten thousand shares with some tables each, or the names of a million tables.
@@ -79,29 +78,14 @@ pub(crate) struct Ask<'a> {
 impl Store {
     /// Nothing is sent yet.
     pub(crate) fn new(alias: Alias, trust: &Trust) -> Result<Self, ClientError> {
-        // A second installation, by a test for instance, changes nothing.
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let url = parse_url(&alias.url)?;
-        let mut builder = reqwest::Client::builder()
-            .user_agent(concat!("lakeport/", env!("CARGO_PKG_VERSION")))
-            .http1_only()
-            .redirect(redirect::Policy::none())
-            .connect_timeout(CONNECT_TIMEOUT)
+        let http = ClientBuilder::new(Destination::Api)
             .read_timeout(READ_TIMEOUT)
-            .tls_danger_accept_invalid_certs(trust.insecure);
-        if let Some(path) = &trust.unix_socket {
-            builder = builder.unix_socket(path.clone());
-        }
-        if let Some(path) = trust.ca_file.as_ref().or(alias.ca_file.as_ref()) {
-            let rendered = path.display().to_string();
-            let pem = std::fs::read(path).map_err(|e| ClientError::local(rendered.clone(), e))?;
-            let certs = reqwest::Certificate::from_pem_bundle(&pem);
-            let certs = certs.map_err(|e| ClientError::malformed(rendered, chain(&e)))?;
-            builder = builder.tls_certs_merge(certs);
-        }
-        let http = builder
+            .insecure(trust.insecure)
+            .unix_socket(trust.unix_socket.as_deref())
+            .ca_file(trust.ca_file.as_deref().or(alias.ca_file.as_deref()))?
             .build()
-            .map_err(|e| ClientError::Network { url: alias.url.clone(), cause: chain(&e) })?;
+            .map_err(|e| ClientError::Network { url: alias.url.clone(), cause: e.to_string() })?;
         Ok(Self { http, url, alias, region: REGION.to_owned(), clock: SystemClock::new() })
     }
 

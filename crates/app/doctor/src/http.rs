@@ -1,12 +1,12 @@
 //! Requests as a recipient's client sends them, with bounded responses and with errors that hold no URL.
 
 use crate::Options;
-use crate::network::STEP_TIME;
 use lakeport_admin_api::Finding;
 use lakeport_diagnostics::{Code, Diagnostic};
+use lakeport_http::{ClientBuilder, Destination};
 use lakeport_types::causes;
 use reqwest::header::RETRY_AFTER;
-use reqwest::{Certificate, Client, RequestBuilder, Response, StatusCode, redirect};
+use reqwest::{Client, RequestBuilder, Response, StatusCode};
 use serde_json::Value;
 use std::time::Duration;
 use url::Url;
@@ -114,16 +114,13 @@ impl From<reqwest::Error> for Failure {
 }
 
 pub(crate) fn client(options: &Options) -> Result<Client, Failure> {
-    let authorities = options.authorities.iter().map(|der| Certificate::from_der(der));
-    let builder = Client::builder()
+    ClientBuilder::new(Destination::Api)
         .user_agent(concat!("lakeport-doctor/", env!("CARGO_PKG_VERSION")))
-        .http1_only()
-        .redirect(redirect::Policy::none())
-        .connect_timeout(STEP_TIME)
         .read_timeout(READ_TIME)
-        .tls_danger_accept_invalid_certs(options.insecure)
-        .tls_certs_merge(authorities.collect::<Result<Vec<_>, _>>()?);
-    Ok(builder.build()?)
+        .insecure(options.insecure)
+        .authorities(&options.authorities)
+        .build()
+        .map_err(|error| Failure::Transport(error.to_string()))
 }
 
 /// A URL with further path segments, which are escaped.

@@ -17,8 +17,6 @@ use futures::future::BoxFuture;
 use lakeport_admin_api::{CheckResult, Finding};
 use lakeport_env::{Clock, SystemClock};
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -45,12 +43,6 @@ pub struct Options {
     pub tables: Vec<String>,
     /// Tables that are not checked within this time are reported as skipped.
     pub time_limit: Duration,
-}
-
-/// Reads the certificates of a PEM file.
-pub fn read_authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let certificates = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-    certificates.map_err(|error| format!("can't read the CA certificates: {error}"))
 }
 
 /// Runs the checks, and passes each finding to `report` as soon as it is known. A check that others depend on ends the run

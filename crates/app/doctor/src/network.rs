@@ -1,8 +1,8 @@
 //! Whether a host can be reached: DNS, TCP and TLS.
 
 use crate::{Check, Run, tls};
-use hyper_util::client::proxy::matcher::Matcher;
 use lakeport_diagnostics::Code;
+use lakeport_http::{Destination, proxy_origin};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::net::{TcpStream, lookup_host};
@@ -20,8 +20,7 @@ pub(crate) const SET_ENDPOINT: &str =
 /// Checks the host of a URL, and returns whether requests may be sent to it.
 pub(crate) async fn check_host(url: &Url, run: &mut Run<'_>) -> bool {
     let origin = url.origin().ascii_serialization();
-    let is_proxied = origin.parse().is_ok_and(|uri| Matcher::from_env().intercept(&uri).is_some());
-    if is_proxied {
+    if proxy_origin(Destination::Api, url).is_some() {
         let message = "DNS, TCP and TLS are left to the HTTP proxy of the environment; set NO_PROXY to check them";
         return run.add(Check("connect", &origin).skipped(message));
     }

@@ -2,7 +2,7 @@
 
 use http::HeaderValue;
 use lakeport_admin_api::AuditWebhook;
-use lakeport_gateway::{Sealer, outbound};
+use lakeport_gateway::Sealer;
 use lakeport_metadata::control::{ControlView, ReadError};
 use lakeport_settings::audit::AuditTable;
 use lakeport_settings::{
@@ -56,12 +56,12 @@ impl Config {
 /// # Errors
 /// A message for the operator, which repeats neither the URL nor the token.
 pub fn validate_webhook(webhook: &AuditWebhook) -> Result<String, String> {
-    outbound::validate("webhook", &webhook.url, webhook.token.as_deref())
+    lakeport_http::validate_endpoint("webhook", &webhook.url, webhook.token.as_deref())
 }
 
 /// The `Authorization` header of a webhook's requests.
 pub(crate) fn authorization(webhook: &AuditWebhook) -> Result<Option<HeaderValue>, String> {
-    webhook.token.as_deref().map(outbound::authorization).transpose()
+    webhook.token.as_deref().map(lakeport_http::authorization).transpose()
 }
 
 #[cfg(test)]

@@ -238,7 +238,7 @@ pub(crate) mod tests {
 
     pub(crate) fn folder(path: &Path) -> Repository {
         let path = path.to_owned();
-        Repository::open(&Location::Folder { path }, None).unwrap()
+        Repository::open(&Location::Folder { path }, &[]).unwrap()
     }
 
     /// A backup with one frame in each part.

@@ -7,11 +7,11 @@ use crate::manifest::{BackupId, Manifest, Summary, damaged, print_time};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
+use lakeport_http::{CertificateDer, ClientBuilder, Destination, S3Connector, s3_builder};
 use lakeport_types::{ClusterId, TimestampMs, root_cause};
-use object_store::aws::AmazonS3Builder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{Certificate, ClientOptions, ObjectStore, ObjectStoreExt, RetryConfig};
+use object_store::{ObjectStore, ObjectStoreExt, RetryConfig};
 use std::time::Duration;
 
 /// For one request: a part of 8 MiB at 30 kB/s.
@@ -54,11 +54,14 @@ impl From<&Listed> for lakeport_admin_api::Backup {
 }
 
 impl Repository {
-    /// Sends no request yet. `authorities` are additional CA certificates in PEM form.
+    /// Sends no request yet. `authorities` are additional CA certificates.
     ///
     /// # Errors
     /// The folder does not exist, or the certificates are invalid.
-    pub fn open(location: &Location, authorities: Option<&[u8]>) -> Result<Self, Error> {
+    pub fn open(
+        location: &Location,
+        authorities: &[CertificateDer<'static>],
+    ) -> Result<Self, Error> {
         let opened = Self::connect(location, authorities);
         let (store, prefix) = opened.map_err(|error| failure(location, &error))?;
         Ok(Self { store, prefix, location: location.clone() })
@@ -67,7 +70,7 @@ impl Repository {
     /// The store and the prefix of a location.
     pub fn connect(
         location: &Location,
-        authorities: Option<&[u8]>,
+        authorities: &[CertificateDer<'static>],
     ) -> object_store::Result<(Box<dyn ObjectStore>, Path)> {
         match location {
             Location::Folder { path } => {
@@ -75,16 +78,15 @@ impl Repository {
                 Ok((Box::new(folder), Path::default()))
             }
             Location::S3 { endpoint, region, bucket, prefix, access_key, secret_key } => {
-                let mut client = ClientOptions::new()
-                    .with_allow_http(endpoint.starts_with("http://"))
-                    .with_timeout(REQUEST_TIMEOUT);
-                let authorities = authorities.map(Certificate::from_pem_bundle).transpose()?;
-                for certificate in authorities.into_iter().flatten() {
-                    client = client.with_root_certificate(certificate);
-                }
+                let failed = |source: Box<dyn std::error::Error + Send + Sync>| {
+                    object_store::Error::Generic { store: "S3", source }
+                };
+                let url = url::Url::parse(endpoint).map_err(|error| failed(error.into()))?;
+                let client = ClientBuilder::new(Destination::S3 { endpoint: &url });
+                let client = client.authorities(authorities).timeout(REQUEST_TIMEOUT).build();
+                let client = client.map_err(|error| failed(error.into()))?;
                 // With an endpoint and both keys the builder never turns to AWS or to instance metadata.
-                let s3 = AmazonS3Builder::new()
-                    .with_client_options(client)
+                let s3 = s3_builder(S3Connector(client))
                     .with_endpoint(endpoint)
                     .with_region(region)
                     .with_bucket_name(bucket)

@@ -4,13 +4,13 @@ use crate::error::{Error, Result};
 use crate::node::Replication;
 use lakeport_admin_api::ReplicaAddress;
 use lakeport_backup::{Location, S3Options};
-use lakeport_gateway::outbound;
+use lakeport_http::{is_loopback, validate_endpoint};
 use lakeport_metadata::control::{ControlView, SealedSecret};
 use lakeport_proto::control::{Basis, PutSealedSecret, command};
 use lakeport_types::{BucketName, parse_size};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use url::{Host, Url};
+use url::Url;
 
 /// Followed by a replica's name, it names its secret and its cursors.
 pub(crate) const REPLICA: &str = "replica.";
@@ -75,17 +75,12 @@ impl ReplicaConfig {
 
 /// Validates the address of another site.
 pub(crate) fn endpoint(text: &str, allow_http: bool) -> Result<String> {
-    let origin = outbound::validate("replica", text, None).map_err(Error::invalid)?;
+    let origin = validate_endpoint("replica", text, None).map_err(Error::invalid)?;
     let url = Url::parse(text).map_err(Error::invalid)?;
     if url.as_str() != format!("{origin}/") {
         return Err(Error::invalid("the endpoint must be http(s)://HOST[:PORT]"));
     }
-    let is_local = match url.host() {
-        Some(Host::Ipv4(address)) => address.is_loopback(),
-        Some(Host::Ipv6(address)) => address.is_loopback(),
-        host => host == Some(Host::Domain("localhost")),
-    };
-    if url.scheme() == "http" && !is_local && !allow_http {
+    if url.scheme() == "http" && !is_loopback(&url) && !allow_http {
         return Err(Error::new(
             "InvalidArgument",
             format!("{origin} has no TLS, so objects would cross the network in plaintext"),

@@ -122,6 +122,7 @@ impl Replication {
         is_partial: bool,
         writer: String,
     ) -> Result<()> {
+        lakeport_http::check_new_s3_endpoint(&config.endpoint).await.map_err(Error::invalid)?;
         let archive = Archive::new(self, config, site.epoch)?;
         let is_empty = archive.list("", "", 1).await?.is_empty();
         let remedy = "choose an empty bucket or prefix";

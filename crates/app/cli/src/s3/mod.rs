@@ -25,7 +25,7 @@ use crate::ClientError;
 use crate::store::{REGION, Store, encode};
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::AmazonS3;
 use object_store::path::Path;
 use object_store::{ClientOptions, GetOptions, GetResult, ObjectStore, PutMode, RetryConfig};
 use std::time::Duration;
@@ -107,8 +107,7 @@ impl S3 {
             retry_timeout: Duration::MAX,
             ..RetryConfig::default()
         };
-        let built = AmazonS3Builder::new()
-            .with_http_connector(self.transport.clone())
+        let built = lakeport_http::s3_builder(self.transport.clone())
             .with_endpoint(store.url().as_str())
             .with_region(REGION)
             // Encoded like a key, and once more because it becomes part of URLs as it is.

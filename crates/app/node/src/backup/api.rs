@@ -48,6 +48,10 @@ impl BackupService for Backups {
         let config = spec.map(|spec| validate(spec, self.clock.wall()));
         let config = config.transpose().map_err(refusal)?;
         if let Some(config) = &config {
+            if let Some(endpoint) = config.location.endpoint() {
+                let checked = lakeport_http::check_new_s3_endpoint(endpoint).await;
+                checked.map_err(|why| refusal(Error::Invalid(why)))?;
+            }
             let map = self.view().await?.map()?;
             let map =
                 map.ok_or_else(|| internal("the cluster is not initialised yet".to_owned()))?;

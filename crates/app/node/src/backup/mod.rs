@@ -84,10 +84,8 @@ impl Backups {
     async fn open(&self, location: &Location) -> Result<Repository, Error> {
         let (location, ca_file) = (location.clone(), self.ca_file.clone());
         let opening = tokio::task::spawn_blocking(move || {
-            let authorities = ca_file.map(std::fs::read).transpose();
-            let authorities =
-                authorities.map_err(|error| Error::failed(format!("--ca-file: {error}")))?;
-            Repository::open(&location, authorities.as_deref())
+            let authorities = lakeport_http::read_authorities(ca_file.as_deref());
+            Repository::open(&location, &authorities.map_err(Error::failed)?)
         });
         opening.await.map_err(Error::failed)?
     }

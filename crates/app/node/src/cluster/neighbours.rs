@@ -7,6 +7,7 @@ use super::node_list::Others;
 use anyhow::{Result, bail};
 use futures::future::join_all;
 use lakeport_cluster::ClusterNode;
+use lakeport_http::{ClientBuilder, Destination};
 use lakeport_jobs::{Job, JobSet};
 use lakeport_rpc::{Error, Frame};
 use lakeport_types::{ClusterId, root_cause};
@@ -55,12 +56,10 @@ pub(crate) struct PeerProblems {
 impl Links {
     /// How far the others are; the reason where one does not say.
     pub(super) async fn probe_peers(&self, nodes: &Others) -> Vec<ProbeResult> {
-        let apis = reqwest::Client::builder()
+        let apis = ClientBuilder::new(Destination::Node)
             .timeout(ASK_TIMEOUT)
             // Who answers must still prove the join secret, so the API's certificate does not matter.
-            .tls_danger_accept_invalid_certs(true)
-            // What the environment names is for the way out, and knows no nodes.
-            .no_proxy()
+            .insecure(true)
             .build();
         let requested = nodes.others().map(|(index, node)| {
             let apis = apis.as_ref();
@@ -264,8 +263,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_reason_for_an_unresponsive_api_is_explained() {
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        let apis = reqwest::Client::builder().no_proxy().build().unwrap();
+        let apis = ClientBuilder::new(Destination::Node).build().unwrap();
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = taken.local_addr().unwrap();
         drop(taken);

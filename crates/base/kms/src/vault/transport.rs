@@ -2,8 +2,9 @@
 
 use crate::Error;
 use http::{HeaderValue, Method, StatusCode};
+use lakeport_http::{ClientBuilder, Destination};
 use lakeport_types::{Secret, root_cause};
-use reqwest::{Certificate, Client, redirect};
+use reqwest::Client;
 use serde_json::Value;
 use std::path::Path;
 use std::time::Duration;
@@ -54,18 +55,9 @@ impl Transport {
                 && url.password().is_none()
         });
         let url = url.ok_or("the URL of Vault must be https://HOST:PORT, without credentials")?;
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        let mut builder =
-            Client::builder().redirect(redirect::Policy::none()).no_proxy().timeout(TIMEOUT);
-        if let Some(path) = ca_file {
-            let failed = |why: &dyn std::error::Error| format!("{}: {why}", path.display());
-            let pem = std::fs::read(path).map_err(|error| failed(&error))?;
-            builder = builder.tls_certs_merge(
-                Certificate::from_pem_bundle(&pem).map_err(|error| failed(&error))?,
-            );
-        }
+        let builder = ClientBuilder::new(Destination::Vault).timeout(TIMEOUT).ca_file(ca_file);
         Ok(Self {
-            client: builder.build().map_err(|error| cause(&error))?,
+            client: builder.and_then(ClientBuilder::build).map_err(|error| error.to_string())?,
             base: format!("{}/v1", url.as_str().trim_end_matches('/')),
         })
     }

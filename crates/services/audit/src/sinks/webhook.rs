@@ -7,7 +7,7 @@ use crate::journal::Sink;
 use async_trait::async_trait;
 use http::StatusCode;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
-use lakeport_gateway::outbound::client;
+use lakeport_http::{ClientBuilder, Destination};
 use lakeport_types::causes;
 use reqwest::Client;
 use std::time::Duration;
@@ -42,7 +42,12 @@ impl Deliver for WebhookSink {
         if !batch.lines.is_empty() {
             let client = match &self.client {
                 Some(client) => client.clone(),
-                None => self.client.insert(client(audit.0.ca_file.as_deref())?).clone(),
+                None => {
+                    let builder = ClientBuilder::new(Destination::Webhook);
+                    let made =
+                        builder.ca_file(audit.0.ca_file.as_deref()).and_then(ClientBuilder::build);
+                    self.client.insert(made.map_err(|error| error.to_string())?).clone()
+                }
             };
             let mut request = client
                 .post(&webhook.url)

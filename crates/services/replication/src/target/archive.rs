@@ -63,9 +63,9 @@ impl Archive {
             .clone()
             .ok_or_else(|| Error::invalid("name the copy's bucket and its key"))?;
         let authorities =
-            node.deps.ca_file.as_ref().map(std::fs::read).transpose().map_err(Error::failed)?;
+            lakeport_http::read_authorities(node.deps.ca_file.as_deref()).map_err(Error::failed)?;
         let (store, prefix) =
-            Repository::connect(&location, authorities.as_deref()).map_err(Error::invalid)?;
+            Repository::connect(&location, &authorities).map_err(Error::invalid)?;
         Ok(Self {
             store: store.into(),
             prefix,

@@ -15,7 +15,8 @@ use futures::future::{self, BoxFuture};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use lakeport_admin_api as api;
-use lakeport_gateway::{Sealer, outbound, sigv4};
+use lakeport_gateway::{Sealer, sigv4};
+use lakeport_http::{ClientBuilder, Destination, authorization};
 use lakeport_object::{BodyStream, body_of};
 use lakeport_types::{TimestampMs, causes};
 use parking_lot::Mutex;
@@ -82,8 +83,10 @@ async fn encode(
 
 impl Remote {
     pub(crate) fn new(node: &Replication, config: &ReplicaConfig, epoch: u64) -> Result<Self> {
+        let builder =
+            ClientBuilder::new(Destination::Standby).ca_file(node.deps.ca_file.as_deref());
         Ok(Self {
-            client: outbound::client(node.deps.ca_file.as_deref()).map_err(Error::failed)?,
+            client: builder.and_then(ClientBuilder::build).map_err(Error::failed)?,
             endpoint: config.endpoint.clone(),
             sealer: Arc::new(node.sealer_of(&config.key)?),
             epoch,
@@ -123,7 +126,7 @@ impl Remote {
             *taken.lock() = Instant::now();
             bytes
         });
-        let token = outbound::authorization(&token_of(&self.sealer)).map_err(Error::invalid)?;
+        let token = authorization(&token_of(&self.sealer)).map_err(Error::invalid)?;
         let request =
             self.client.post(format!("{}{PATH}", self.endpoint)).header(AUTHORIZATION, token);
         let mut sent = Box::pin(self.send(request.body(reqwest::Body::wrap_stream(body))));

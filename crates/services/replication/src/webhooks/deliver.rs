@@ -8,7 +8,7 @@ use http::header::AUTHORIZATION;
 use lakeport_admin_api::WebhookSpec;
 use lakeport_change_log::{Reader, s3_event};
 use lakeport_env::Backoff;
-use lakeport_gateway::outbound;
+use lakeport_http::{ClientBuilder, Destination, authorization};
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::index::commit_of_file;
 use lakeport_proto::control::{ControlCursor, site_command};
@@ -68,7 +68,8 @@ impl Replication {
     /// Runs until it is dropped.
     pub(crate) async fn deliver(self: Arc<Self>, webhook: Stored<WebhookSpec>) {
         let client = loop {
-            match outbound::client(self.deps.ca_file.as_deref()) {
+            let builder = ClientBuilder::new(Destination::Webhook);
+            match builder.ca_file(self.deps.ca_file.as_deref()).and_then(ClientBuilder::build) {
                 Ok(client) => break client,
                 Err(why) => self.note_result(&webhook.id, LANES, Some(&Error::failed(why))),
             }
@@ -197,7 +198,7 @@ impl Delivery<'_> {
         let mut request =
             self.client.post(&self.webhook.value.url).timeout(REQUEST_TIME_MAX).json(body);
         if let Some(token) = &self.webhook.value.token {
-            request = request.header(AUTHORIZATION, outbound::authorization(token)?);
+            request = request.header(AUTHORIZATION, authorization(token)?);
         }
         let mut response = request.send().await.map_err(|error| causes(&error.without_url()))?;
         // So that the connection is used again.

@@ -9,7 +9,7 @@ use crate::versions::buckets_of;
 use futures::future::BoxFuture;
 use lakeport_admin_api::{Webhook, WebhookList, WebhookSpec};
 use lakeport_change_log::Heads;
-use lakeport_gateway::outbound;
+use lakeport_http::validate_endpoint;
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::replicated::EVENT_TARGET_PREFIX;
 use lakeport_proto::control::{ControlCursor, site_command};
@@ -31,7 +31,7 @@ pub(crate) fn describe(
     Ok(Webhook {
         name: webhook.name().to_owned(),
         arn: format!("arn:lakeport:sqs::{}:webhook", webhook.name()),
-        origin: outbound::validate("webhook", &webhook.value.url, None).unwrap_or_default(),
+        origin: validate_endpoint("webhook", &webhook.value.url, None).unwrap_or_default(),
         tables: webhook.value.tables,
         shares: webhook.value.shares,
         backlog: backlog + heads.backlog_of(&webhook.id),
@@ -74,7 +74,7 @@ impl Replication {
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             config::check_name(name)?;
-            outbound::validate("webhook", &spec.url, spec.token.as_deref())
+            validate_endpoint("webhook", &spec.url, spec.token.as_deref())
                 .map_err(Error::invalid)?;
             let view = self.upgraded_view().await?;
             if self.stored_webhooks(&view)?.iter().filter(|other| other.name() != name).count()

@@ -1,15 +1,14 @@
 //! Asks identity providers: where their keys are (OpenID Connect Discovery), and for the keys.
 
-use super::address::{AllowedAddresses, check_url};
+use super::address::check_url;
 use super::keys::KeySet;
 use http::StatusCode;
 use http::header::{ACCEPT, CONTENT_TYPE};
+use lakeport_http::{ClientBuilder, Destination};
 use lakeport_types::{Secret, root_cause};
-use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client, NoProxy, Proxy, RequestBuilder};
+use reqwest::{Client, RequestBuilder};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use std::error::Error;
 use std::path::PathBuf;
 use std::time::Duration;
 use url::{Url, form_urlencoded};
@@ -90,8 +89,8 @@ impl Fetcher {
         let fetcher = self.clone();
         // Reads the authorities of the system: those that were exchanged count at once.
         let made = tokio::task::spawn_blocking(move || client(&fetcher)).await;
-        let client = made.unwrap_or_else(|error| Err(error.to_string()));
-        let client = client.map_err(FetchError::Client)?;
+        let client = made.map_err(|error| FetchError::Client(error.to_string()))?;
+        let client = client.map_err(|error| FetchError::Client(error.to_string()))?;
         let discovered: Discovered = json(&client, config_url.clone()).await?;
         Ok((client, config_url, discovered))
     }
@@ -195,28 +194,10 @@ fn sanitize(text: &str) -> String {
     plain.take(DISPLAY_MAX).collect()
 }
 
-/// Follows no redirect and uses only the configured proxy: what was checked is what is connected to.
-fn client(fetcher: &Fetcher) -> Result<Client, String> {
-    let mut builder = Client::builder()
-        .user_agent(concat!("lakeport/", env!("CARGO_PKG_VERSION")))
-        .http1_only()
-        .redirect(Policy::none())
-        .no_proxy()
-        .timeout(TIME_MAX)
-        .dns_resolver(AllowedAddresses);
-    if let Some(url) = &fetcher.proxy {
-        // The error could show the password.
-        let proxy =
-            Proxy::https(url.expose()).map_err(|_| "--identity-proxy is not a valid URL")?;
-        builder = builder.proxy(proxy.no_proxy(NoProxy::from_env()));
-    }
-    if let Some(path) = &fetcher.ca_file {
-        let failed = |why: &(dyn Error + 'static)| format!("{}: {}", path.display(), cause(why));
-        let pem = std::fs::read(path).map_err(|error| failed(&error))?;
-        let authorities = Certificate::from_pem_bundle(&pem).map_err(|error| failed(&error))?;
-        builder = builder.tls_certs_merge(authorities);
-    }
-    builder.build().map_err(|error| cause(&error))
+fn client(fetcher: &Fetcher) -> Result<Client, lakeport_http::Error> {
+    let proxy = fetcher.proxy.as_ref().map(|url| url.expose().as_str());
+    let builder = ClientBuilder::new(Destination::IdentityProvider { proxy });
+    builder.ca_file(fetcher.ca_file.as_deref())?.timeout(TIME_MAX).build()
 }
 
 async fn json<T: DeserializeOwned>(client: &Client, url: Url) -> Result<T, FetchError> {
@@ -230,8 +211,10 @@ async fn get(client: &Client, url: &Url) -> Result<Vec<u8>, FetchError> {
 }
 
 async fn send(request: RequestBuilder, url: &Url) -> Result<Vec<u8>, FetchError> {
-    let unanswered =
-        |error: reqwest::Error| FetchError::Unanswered { url: url.clone(), why: cause(&error) };
+    let unanswered = |error: reqwest::Error| FetchError::Unanswered {
+        url: url.clone(),
+        why: root_cause(&error).to_string(),
+    };
     let request = request.header(ACCEPT, "application/json");
     let mut answer = request.send().await.map_err(unanswered)?;
     if answer.status() != StatusCode::OK {
@@ -245,11 +228,6 @@ async fn send(request: RequestBuilder, url: &Url) -> Result<Vec<u8>, FetchError>
         document.extend_from_slice(&piece);
     }
     Ok(document)
-}
-
-/// The innermost cause: those around it say only that something failed.
-fn cause(error: &(dyn Error + 'static)) -> String {
-    root_cause(error).to_string()
 }
 
 #[cfg(test)]

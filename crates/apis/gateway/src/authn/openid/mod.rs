@@ -22,7 +22,6 @@ mod proof;
 mod remembered;
 mod signature;
 
-pub use address::may_connect_to;
 pub use browser::SignIn;
 pub use error::WebIdentityError;
 pub use fuzz::fuzz_jwt;

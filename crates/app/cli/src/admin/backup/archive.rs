@@ -76,10 +76,9 @@ pub(super) fn open_location(
             path.display().to_string()
         }
     };
-    let authorities = context.trust.ca_file.as_ref().map(std::fs::read).transpose();
-    let authorities = authorities.map_err(|error| ClientError::local("--ca-file", error))?;
+    let authorities = lakeport_http::read_authorities(context.trust.ca_file.as_deref())?;
     let location = Location::parse(&text, s3.read()?)?;
-    Ok(Repository::open(&location, authorities.as_deref())?)
+    Ok(Repository::open(&location, &authorities)?)
 }
 
 impl Opened {

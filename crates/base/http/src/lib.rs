@@ -1,0 +1,43 @@
+//! The set-up of every outgoing HTTP client. A caller names its [`Destination`], which decides the
+//! proxy, the allowed addresses and redirects, as docs/operations/outgoing-http.md describes.
+//!
+//! **Invariant:** no client is built elsewhere (see `clippy.toml`). A token of the server reaches a
+//! proxy only inside TLS, and no error shows a proxy's URL.
+
+mod address;
+mod client;
+mod endpoint;
+mod proxy;
+mod s3;
+
+pub use address::{is_allowed_host, is_loopback};
+pub use client::{ClientBuilder, Error, read_authorities};
+pub use endpoint::{authorization, check_new_s3_endpoint, validate_endpoint};
+pub use proxy::proxy_origin;
+pub use rustls::pki_types::CertificateDer;
+pub use s3::{S3Connector, s3_builder};
+
+/// Whom a client talks to.
+#[derive(Clone, Copy)]
+pub enum Destination<'a> {
+    /// Another node of this cluster.
+    Node,
+    /// The Vault that has the master keys.
+    Vault,
+    /// An OpenID Connect provider, of users or of recipients.
+    IdentityProvider {
+        /// The value of `--identity-proxy`.
+        proxy: Option<&'a str>,
+    },
+    /// A receiver of events or audit records.
+    Webhook,
+    /// The other site of replication.
+    Standby,
+    /// The S3 service of a backup location or a copy.
+    S3 {
+        /// Its scheme, host and port.
+        endpoint: &'a url::Url,
+    },
+    /// A server that is used as any client would use it: by the CLI, or by `share doctor`.
+    Api,
+}
