@@ -62,6 +62,7 @@ impl Failure {
     /// Marks a finding about this failure if the cause is a fault of the server.
     pub(crate) fn classify(&self, finding: Finding) -> Finding {
         match (self.status(), self.is_from_server()) {
+            // 501 is about the table.
             (Some(500 | 502..), true) => finding.with_code(Code::ServerFailure),
             _ => finding,
         }

@@ -134,7 +134,7 @@ codes! {
     PlainHttpFileUrls { endpoint },
     /// The host of the file URLs can't be reached.
     FileHostUnreachable,
-    /// The server answered a check with a status of 500 or above.
+    /// A check failed through a fault of the server, or because it is unavailable.
     ServerFailure,
 
     /// A message of an import names one of its options.

@@ -72,7 +72,7 @@ impl From<Code<'_>> for Diagnostic {
     }
 }
 
-/// The codes are in the description, because clients generated from an `enum` would reject new ones.
+/// The description lists the codes: clients generated from an `enum` would reject new ones.
 fn code_schema() -> Object {
     ObjectBuilder::new().schema_type(Type::String).description(Some(code::DESCRIPTION)).build()
 }
