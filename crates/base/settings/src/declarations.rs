@@ -1,16 +1,17 @@
-//! Every setting. A declaration has:
-//!
-//! - `name`, `help` and `parse`.
-//! - `default`: the default as an operator would write it. If no such text exists, it describes the default, and
-//!   `unset` is the value.
-//! - `stored` (optional): normalises a value before it is stored.
+//! Every setting, in the order in which they are listed. [`settings!`] describes a declaration.
+//! Those that the storage core reads are declared in `lakeport_settings_core`, and only named here.
 
 use crate::audit::{self, AuditTable};
 use crate::maintenance::{Job, JobConfig};
-use crate::parse::{self, DefaultEncryption, RangeMode, UrlMode};
-use crate::setting::settings;
+use crate::parse::{self, UrlMode};
+use lakeport_settings_core::settings;
 use lakeport_types::Geometry;
 use std::time::Duration;
+
+pub use lakeport_settings_core::{
+    CLOCK_MAX_DOWNTIME, ENCRYPTION_DEFAULT, FEATURE_LEVEL_HOLD, MULTIPART_EXPIRY, RANGES_AUTO,
+    RANGES_SPLIT_OBJECTS, RANGES_SPLIT_WRITES, REBALANCE, STANDBY_TIMEOUT,
+};
 
 settings! {
     SHARING_ENDPOINT: Option<String> {
@@ -238,13 +239,7 @@ settings! {
         parse: |text| parse::duration(text, "1m", "7d"),
     }
 
-    // The primary reports every 2 seconds.
-    STANDBY_TIMEOUT: Duration {
-        name: "replication.standby_timeout",
-        default: "5m",
-        help: "How long a standby serves recipients without hearing from its primary, 5s to 30d; set it on the standby",
-        parse: |text| parse::duration(text, "5s", "30d"),
-    }
+    STANDBY_TIMEOUT,
 
     REPLICATION_UPLOAD_PRIORITY: Option<Duration> {
         name: "replication.upload_priority",
@@ -260,13 +255,7 @@ settings! {
         parse: |text| Some(parse::count(text)?).filter(|n| *n >= 100).ok_or_else(|| "must be at least 100".to_owned()),
     }
 
-    // A start with a clock that is ahead by less passes for downtime, and makes things expire that much early.
-    CLOCK_MAX_DOWNTIME: Duration {
-        name: "clock.max_downtime",
-        default: "24h",
-        help: "Longest downtime after which expiry and cleanup resume without `admin clock confirm`, 5m to 366d",
-        parse: |text| parse::duration(text, "5m", "366d"),
-    }
+    CLOCK_MAX_DOWNTIME,
 
     HEAL_SPEED: u64 {
         name: "heal.speed",
@@ -277,13 +266,7 @@ settings! {
         stored: parse::portable_size,
     }
 
-    // Shards leave a drive that is being drained in any case.
-    REBALANCE: bool {
-        name: "rebalance",
-        default: "on",
-        help: "Whether shards, voters and leaders are rebalanced across drives and nodes: on or off",
-        parse: parse::switch,
-    }
+    REBALANCE,
 
     // The default is what stores from before this setting have. The bootstrap of a new store sets it.
     REBUILD_AFTER: Option<Duration> {
@@ -308,26 +291,11 @@ settings! {
         parse: parse::count,
     }
 
-    RANGES_AUTO: RangeMode {
-        name: "ranges.auto",
-        default: "off",
-        help: "Spreads buckets over index groups: on-demand (by size and load; set in a new cluster), on (also for every new table) or off",
-        parse: parse::range_mode,
-    }
+    RANGES_AUTO,
 
-    RANGES_SPLIT_OBJECTS: u64 {
-        name: "ranges.split_objects",
-        default: "10000000",
-        help: "Object versions in an index group above which ranges.auto moves keys to a smaller group; 0 is unlimited",
-        parse: parse::count,
-    }
+    RANGES_SPLIT_OBJECTS,
 
-    RANGES_SPLIT_WRITES: u64 {
-        name: "ranges.split_writes",
-        default: "1000",
-        help: "Writes per second to an index group above which ranges.auto moves keys to a quieter group; 0 is unlimited",
-        parse: parse::count,
-    }
+    RANGES_SPLIT_WRITES,
 
     // More often wears drives out and finds nothing new; less often lets damage accumulate.
     SCRUB_EVERY: Option<Duration> {
@@ -363,20 +331,9 @@ settings! {
         stored: |geometry, _| geometry.map(|geometry| geometry.to_string()),
     }
 
-    // Off by default: S3 keeps incomplete uploads, and some writers complete theirs days later.
-    MULTIPART_EXPIRY: Option<Duration> {
-        name: "multipart.expiry",
-        default: "off",
-        help: "Age at which incomplete multipart uploads are aborted in all buckets, 1m to 366d, or off",
-        parse: |text| parse::duration_or_off(text, "1m", "366d"),
-    }
+    MULTIPART_EXPIRY,
 
-    ENCRYPTION_DEFAULT: DefaultEncryption {
-        name: "encryption.default",
-        default: "off",
-        help: "Encryption of new objects in buckets without a default of their own: off, sse-s3 or sse-kms:KEY",
-        parse: parse::default_encryption,
-    }
+    ENCRYPTION_DEFAULT,
 
     LIFECYCLE_INTERVAL: Option<Duration> {
         name: "lifecycle.interval",
@@ -459,16 +416,5 @@ settings! {
         parse: |text| parse::duration_or_off(text, "1s", "3660d"),
     }
 
-    FEATURE_LEVEL_HOLD: Option<u32> {
-        name: "feature_level.hold",
-        default: "off",
-        help: "Feature level above which the store does not rise, so that an upgrade can be rolled back, or off",
-        parse: |text| match text {
-            "off" => Ok(None),
-            _ => {
-                let level = text.parse().ok().filter(|level| *level > 0);
-                level.map(Some).ok_or_else(|| "write off, or a feature level such as 7".to_owned())
-            }
-        },
-    }
+    FEATURE_LEVEL_HOLD,
 }

@@ -10,8 +10,14 @@ pub mod audit;
 mod declarations;
 pub mod maintenance;
 pub mod parse;
-mod setting;
+#[cfg(test)]
+mod tests;
 
 pub use declarations::*;
+pub use lakeport_settings_core::{AnySetting, Setting, Source};
 pub use parse::{DefaultEncryption, RangeMode, UrlMode};
-pub use setting::{AnySetting, Setting, Source, find};
+
+/// The setting of this name.
+pub fn find(name: &str) -> Option<&'static dyn AnySetting> {
+    ALL.iter().copied().find(|setting| setting.name() == name)
+}

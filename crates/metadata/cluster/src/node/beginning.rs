@@ -16,7 +16,7 @@ use lakeport_proto::control::{
     Initialize, Reason, SetSetting, StartIncarnation, command::Kind as Command,
     outcome::Kind as Outcome,
 };
-use lakeport_settings::FEATURE_LEVEL_HOLD;
+use lakeport_settings_core::FEATURE_LEVEL_HOLD;
 use lakeport_types::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -13,7 +13,7 @@ use lakeport_metadata::{
 };
 use lakeport_proto::control::{self, ClockRow, SetClock};
 use lakeport_proto::index;
-use lakeport_settings::CLOCK_MAX_DOWNTIME;
+use lakeport_settings_core::CLOCK_MAX_DOWNTIME;
 use std::mem::discriminant;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -16,7 +16,7 @@ use lakeport_metadata::{Freshness, MetadataClient, Plane};
 use lakeport_proto::control::{
     NodeState, RaiseFeatureLevel, SetNodeState, command::Kind as Command,
 };
-use lakeport_settings::FEATURE_LEVEL_HOLD;
+use lakeport_settings_core::FEATURE_LEVEL_HOLD;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ use crate::multipart::{ListUploads, UploadEntry};
 use futures::{StreamExt, TryStreamExt};
 use lakeport_metadata::control::Bucket;
 use lakeport_metadata::{Freshness, MetadataError};
-use lakeport_settings::MULTIPART_EXPIRY;
+use lakeport_settings_core::MULTIPART_EXPIRY;
 use lakeport_types::{BucketName, IndexGroupId};
 use std::time::Duration;
 

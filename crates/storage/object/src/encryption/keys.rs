@@ -11,7 +11,7 @@ use lakeport_kms::{DEFAULT_KEY, Error as KmsError, Key, Kms, key_name};
 use lakeport_metadata::control::{BUCKET_GOVERNANCE, ControlView};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::index::{BucketKey, Encryption, EncryptionMode};
-use lakeport_settings::{DefaultEncryption, ENCRYPTION_DEFAULT};
+use lakeport_settings_core::{DefaultEncryption, ENCRYPTION_DEFAULT};
 use lakeport_types::BucketName;
 use parking_lot::Mutex;
 

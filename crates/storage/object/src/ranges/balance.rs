@@ -8,7 +8,7 @@ use lakeport_metadata::control::{ControlView, PROTECTION};
 use lakeport_metadata::ranges::{self, RANGES_MAX, Range, RangeMap};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::control::NodeState;
-use lakeport_settings::{RANGES_AUTO, RANGES_SPLIT_OBJECTS, RANGES_SPLIT_WRITES, RangeMode};
+use lakeport_settings_core::{RANGES_AUTO, RANGES_SPLIT_OBJECTS, RANGES_SPLIT_WRITES, RangeMode};
 use lakeport_types::{BucketName, IndexGroupId};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! When the recipients of a share see commits.
 
 use lakeport_proto::control::{self as row, publishing::Mode};
-use lakeport_settings::parse;
+use lakeport_settings_core::parse;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;

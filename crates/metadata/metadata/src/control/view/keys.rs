@@ -4,7 +4,7 @@ use crate::control::limits::SIGNING_KEYS_MAX;
 use crate::control::model::{SealedSecret, Setting, SigningKey};
 use crate::control::read_error::ReadError;
 use lakeport_proto::control::{SealedSecretRow, SettingRow, SigningKeyRow, SigningKeyState};
-use lakeport_settings::{REBALANCE, Source};
+use lakeport_settings_core::{REBALANCE, Source};
 
 impl Source for ControlView {
     type Error = ReadError;

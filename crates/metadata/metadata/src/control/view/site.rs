@@ -34,7 +34,7 @@ impl ControlView {
             let silence = Duration::from_millis(self.now(wall).0.saturating_sub(standby.heard_ms));
             !standby.is_draining
                 && (!standby.is_consistent
-                    || silence > lakeport_settings::STANDBY_TIMEOUT.get(self))
+                    || silence > lakeport_settings_core::STANDBY_TIMEOUT.get(self))
         })
     }
 

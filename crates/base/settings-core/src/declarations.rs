@@ -1,0 +1,80 @@
+//! The settings that the storage core reads. Each is also named in the list of `lakeport_settings`.
+
+use crate::parse::{self, DefaultEncryption, RangeMode};
+use crate::settings;
+use std::time::Duration;
+
+settings! {
+    // The primary reports every 2 seconds.
+    STANDBY_TIMEOUT: Duration {
+        name: "replication.standby_timeout",
+        default: "5m",
+        help: "How long a standby serves recipients without hearing from its primary, 5s to 30d; set it on the standby",
+        parse: |text| parse::duration(text, "5s", "30d"),
+    }
+
+    // A start with a clock that is ahead by less passes for downtime, and makes things expire that much early.
+    CLOCK_MAX_DOWNTIME: Duration {
+        name: "clock.max_downtime",
+        default: "24h",
+        help: "Longest downtime after which expiry and cleanup resume without `admin clock confirm`, 5m to 366d",
+        parse: |text| parse::duration(text, "5m", "366d"),
+    }
+
+    // Shards leave a drive that is being drained in any case.
+    REBALANCE: bool {
+        name: "rebalance",
+        default: "on",
+        help: "Whether shards, voters and leaders are rebalanced across drives and nodes: on or off",
+        parse: parse::switch,
+    }
+
+    RANGES_AUTO: RangeMode {
+        name: "ranges.auto",
+        default: "off",
+        help: "Spreads buckets over index groups: on-demand (by size and load; set in a new cluster), on (also for every new table) or off",
+        parse: parse::range_mode,
+    }
+
+    RANGES_SPLIT_OBJECTS: u64 {
+        name: "ranges.split_objects",
+        default: "10000000",
+        help: "Object versions in an index group above which ranges.auto moves keys to a smaller group; 0 is unlimited",
+        parse: parse::count,
+    }
+
+    RANGES_SPLIT_WRITES: u64 {
+        name: "ranges.split_writes",
+        default: "1000",
+        help: "Writes per second to an index group above which ranges.auto moves keys to a quieter group; 0 is unlimited",
+        parse: parse::count,
+    }
+
+    // Off by default: S3 keeps incomplete uploads, and some writers complete theirs days later.
+    MULTIPART_EXPIRY: Option<Duration> {
+        name: "multipart.expiry",
+        default: "off",
+        help: "Age at which incomplete multipart uploads are aborted in all buckets, 1m to 366d, or off",
+        parse: |text| parse::duration_or_off(text, "1m", "366d"),
+    }
+
+    ENCRYPTION_DEFAULT: DefaultEncryption {
+        name: "encryption.default",
+        default: "off",
+        help: "Encryption of new objects in buckets without a default of their own: off, sse-s3 or sse-kms:KEY",
+        parse: parse::default_encryption,
+    }
+
+    FEATURE_LEVEL_HOLD: Option<u32> {
+        name: "feature_level.hold",
+        default: "off",
+        help: "Feature level above which the store does not rise, so that an upgrade can be rolled back, or off",
+        parse: |text| match text {
+            "off" => Ok(None),
+            _ => {
+                let level = text.parse().ok().filter(|level| *level > 0);
+                level.map(Some).ok_or_else(|| "write off, or a feature level such as 7".to_owned())
+            }
+        },
+    }
+}

@@ -1,0 +1,13 @@
+//! How a setting is declared and read, and the settings that `metadata`, `cluster` and `object`
+//! read. A change here recompiles nearly everything, so all other settings are declared in
+//! `lakeport_settings`, which re-exports these.
+//!
+//! **Invariant:** no I/O; a default is written nowhere else.
+
+mod declarations;
+pub mod parse;
+mod setting;
+
+pub use declarations::*;
+pub use parse::{DefaultEncryption, RangeMode};
+pub use setting::{AnySetting, Setting, Source};
