@@ -16,7 +16,6 @@ mod http;
 mod limits;
 
 pub use self::http::bucket_hosts::BucketHosts;
-pub use self::http::certificate_end::ends_at as certificate_ends_at;
 pub use self::http::dispatch::{Apis, Fallback, Metrics, PathStyle};
 pub use self::http::endpoints::FileEndpoints;
 pub use self::http::health::{Health, HealthReport, ZoneReport};
@@ -24,7 +23,7 @@ pub use self::http::http_metrics::{fold_metrics, install_metrics, render_metrics
 pub use self::http::listener::{Dispatch, Listener, ListenerSettings, Shutdown};
 pub use self::http::request::{PathPrefix, RequestInfo, host as request_host};
 pub use self::http::routes::{BODY_TIME_MAX, Caller, Proof, Routes, SIGNED_BODY_MAX};
-pub use self::http::stream_probe::{STREAM_PROBE_PATH, STREAM_PROBE_PAUSE, stream_probe};
+pub use self::http::stream_probe::stream_probe;
 pub use self::http::timeouts::Timeouts;
 pub use self::http::tls::{TlsFiles, TlsReloader};
 pub use self::http::trusted_proxies::TrustedProxies;

@@ -5,7 +5,7 @@ use crate::profile::{Credential, NEW_PROFILE, Profile};
 use crate::{Check, Run, network, now_s, shell_word};
 use lakeport_admin_api::Finding;
 use lakeport_diagnostics::Code;
-use lakeport_gateway::{STREAM_PROBE_PATH, STREAM_PROBE_PAUSE};
+use lakeport_http::{STREAM_PROBE_PATH, STREAM_PROBE_PAUSE};
 use reqwest::header::{CONTENT_TYPE, DATE, HeaderMap};
 use reqwest::{Client, RequestBuilder};
 use std::time::{Duration, UNIX_EPOCH};

@@ -4,7 +4,7 @@ use crate::network::{SET_ENDPOINT, STEP_TIME};
 use crate::{Check, EXPIRY_WARNING_S, Options, date, now_s};
 use lakeport_admin_api::Finding;
 use lakeport_diagnostics::Code;
-use lakeport_gateway::certificate_ends_at;
+use lakeport_http::certificate_ends_at;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};

@@ -1,21 +1,26 @@
 //! The set-up of every outgoing HTTP client. A caller names its [`Destination`], which decides the
 //! proxy, the allowed addresses and redirects, as docs/operations/outgoing-http.md describes.
+//! It also has what both ends of a connection check: a certificate's expiry, and the stream probe.
 //!
 //! **Invariant:** no client is built elsewhere (see `clippy.toml`). A token of the server reaches a
 //! proxy only inside TLS, and no error shows a proxy's URL.
 
 mod address;
+mod certificate_end;
 mod client;
 mod endpoint;
 mod proxy;
 mod s3;
+mod stream_probe;
 
 pub use address::{is_allowed_host, is_loopback};
+pub use certificate_end::certificate_ends_at;
 pub use client::{ClientBuilder, Error, read_authorities};
 pub use endpoint::{authorization, check_new_s3_endpoint, validate_endpoint};
 pub use proxy::proxy_origin;
 pub use rustls::pki_types::CertificateDer;
 pub use s3::{S3Connector, s3_builder};
+pub use stream_probe::{STREAM_PROBE_PATH, STREAM_PROBE_PAUSE};
 
 /// Whom a client talks to.
 #[derive(Clone, Copy)]

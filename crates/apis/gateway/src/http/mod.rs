@@ -1,7 +1,6 @@
 //! The HTTP server: listener, TLS, proxies, dispatch to the APIs, health and metrics.
 
 pub(crate) mod bucket_hosts;
-pub(crate) mod certificate_end;
 pub(crate) mod compression;
 pub(crate) mod dispatch;
 pub(crate) mod drain;

@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::MethodFilter;
 use futures::{StreamExt, stream};
 use http::StatusCode;
+use lakeport_http::{STREAM_PROBE_PATH, STREAM_PROBE_PAUSE};
 use lakeport_iam::Action;
 use lakeport_metadata::control::ControlView;
 use lakeport_types::{ErrorClass, HasClass};
@@ -17,12 +18,6 @@ use serde_json::json;
 use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// Its path below the endpoint of a profile, so that a proxy treats it as it treats queries.
-pub const STREAM_PROBE_PATH: &str = "/_stream-probe";
-/// The pause between its parts.
-pub const STREAM_PROBE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The route, for any recipient.
 pub fn stream_probe(gateway: Arc<Gateway>) -> Router {

@@ -5,9 +5,9 @@
 //! read or does not fit together is refused and the old one stays, with an error in the log and in
 //! `lakeport_tls_reload_total{result="failed"}`. A warning is logged before a certificate expires.
 
-use crate::http::certificate_end::ends_at;
 use arc_swap::ArcSwap;
 use lakeport_env::Clock;
+use lakeport_http::certificate_ends_at;
 use lakeport_jobs::{Job, JobSet};
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
@@ -45,7 +45,7 @@ impl TlsFiles {
             .map_err(|e| bad(&self.certificate.display().to_string(), &e))?;
         let key = PrivateKeyDer::from_pem_file(&self.key)
             .map_err(|e| bad(&self.key.display().to_string(), &e))?;
-        let ends = chain.first().and_then(|certificate| ends_at(certificate));
+        let ends = chain.first().and_then(|certificate| certificate_ends_at(certificate));
         let mut config = ServerConfig::builder()
             .with_no_client_auth()
             .with_single_cert(chain, key)

@@ -1,4 +1,4 @@
-//! Until when a certificate holds: the one thing about it that an operator has to be told.
+//! Reads a certificate's expiry, which the server and the doctor warn about.
 
 use time::PrimitiveDateTime;
 use time::macros::format_description;
@@ -10,7 +10,7 @@ const GENERALIZED_TIME: u8 = 0x18;
 const VERSION: u8 = 0xa0;
 
 /// Seconds since 1970 at which a certificate in DER form ends; `None` when that can't be read.
-pub fn ends_at(der: &[u8]) -> Option<i64> {
+pub fn certificate_ends_at(der: &[u8]) -> Option<i64> {
     let (_, certificate, _) = element(der)?;
     let (_, mut fields, _) = element(certificate)?;
     if fields.first() == Some(&VERSION) {
@@ -65,9 +65,9 @@ mod tests {
             let mut params = rcgen::CertificateParams::new(vec!["lake".to_owned()]).unwrap();
             params.not_after = rcgen::date_time_ymd(year, 1, 1);
             let made = params.self_signed(&key).unwrap();
-            assert_eq!(ends_at(made.der()), Some(expected), "{year}");
+            assert_eq!(certificate_ends_at(made.der()), Some(expected), "{year}");
             for n in 0..made.der().len() {
-                assert_eq!(ends_at(&made.der()[..n]), None, "cut off after {n} bytes");
+                assert_eq!(certificate_ends_at(&made.der()[..n]), None, "cut off after {n} bytes");
             }
         }
     }
