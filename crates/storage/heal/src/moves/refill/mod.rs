@@ -48,8 +48,8 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 const GROUPS_AT_ONCE: usize = 8;
 /// The time from seeing a new drive until no writer uses a map without it, as in [`super::filler`].
 const SETTLE: Duration = Duration::from_secs(2);
-/// The backoff between attempts at a group. It starts short, because a
-/// failure right after a replacement usually means only that a node has not yet seen the new drive.
+/// The backoff between attempts at a group. It starts short, because a failure right after a
+/// replacement usually means only that a node has not yet seen the new drive.
 const BACKOFF: Backoff = Backoff::doubling(POLL_EVERY, Duration::from_secs(60));
 
 /// The state of the groups that this process is refilling.
