@@ -208,7 +208,6 @@ async fn list(client: &Arc<dyn MetadataClient>, keys: u64) {
 }
 
 #[tokio::main]
-#[expect(clippy::too_many_lines, reason = "a script, read from top to bottom")]
 async fn main() {
     let mut args = std::env::args_os().skip(1).map(PathBuf::from);
     let (folder, guard) = (args.next(), args.next());

@@ -89,7 +89,6 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::too_many_lines, reason = "a table")]
     fn precedence_of_the_rfc() {
         let earlier = Some(TimestampMs(9_000));
         let same_second = Some(TimestampMs(10_000));

@@ -48,7 +48,7 @@ impl Pool {
         let drives = drives.map(|drive| {
             let node_takes = map.nodes.get(&drive.node).is_some_and(Node::may_take);
             PoolDrive {
-                place: location_of(drive, map),
+                location: location_of(drive, map),
                 may_take: node_takes && drive.state == DriveState::DriveOk,
                 leaves: leaving.contains(&drive.id)
                     || (is_leaving(drive, map) && !is_waited_for(drive, map)),
@@ -91,8 +91,8 @@ impl Pool {
             return;
         };
         let node_of = |id| {
-            let drive = self.drives.iter().find(|drive| drive.place.drive == id);
-            drive.map(|drive| drive.place.node)
+            let drive = self.drives.iter().find(|drive| drive.location.drive == id);
+            drive.map(|drive| drive.location.node)
         };
         group.on_one_node =
             group.on_one_node && node_of(planned_move.from) == node_of(planned_move.to);

@@ -43,7 +43,6 @@ async fn namespaces() {
 }
 
 #[tokio::test]
-#[expect(clippy::too_many_lines, reason = "one list of requests and their errors")]
 async fn tables_and_views() {
     let world = World::new().await;
     let table = world.table("t").await;

@@ -21,7 +21,6 @@ use percent_encoding::percent_decode_str;
 use reqwest::header::HeaderMap;
 use reqwest::{Method, Response};
 use serde::Deserialize;
-use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
