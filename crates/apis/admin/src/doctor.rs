@@ -39,7 +39,8 @@ async fn run(
     let view = admin.control(Freshness::Linearizable).await?;
     may_read_share(&caller, &view, &share).await?;
     let (endpoint, ca_file) = admin.gateway.own_endpoint(&view);
-    let authorities = lakeport_http::read_authorities(ca_file).map_err(AdminError::internal)?;
+    let authorities = lakeport_http::read_authorities(ca_file);
+    let authorities = authorities.map_err(|error| AdminError::internal(error.to_string()))?;
     let options = Options {
         authorities,
         insecure: false,

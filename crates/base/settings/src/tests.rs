@@ -1,4 +1,4 @@
-use crate::{ALL, GARBAGE_GRACE, STORAGE_STANDARD, Source, find};
+use crate::{ALL, AnySetting, GARBAGE_GRACE, STORAGE_STANDARD, Source, find};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
