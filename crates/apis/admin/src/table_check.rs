@@ -4,7 +4,7 @@ use crate::error::AdminError;
 use crate::recipients::bytes_of;
 use crate::shares::terms::Terms;
 use crate::table_clients::clients;
-use lakeport_admin_api::{TableCheckView, TableRef, name_warning};
+use lakeport_admin_api::{TableCheckView, TableRef as RequestedTable, name_warning};
 use lakeport_diagnostics::Code;
 use lakeport_metadata::control::{
     ControlView, IcebergSource, SHARED_BY_UUID, TableOptions, TableSource,
@@ -32,13 +32,13 @@ pub(crate) struct Source {
 }
 
 /// The table that a request names.
-pub(crate) fn requested(table: &TableRef) -> Result<TableSource, AdminError> {
+pub(crate) fn requested(table: &RequestedTable) -> Result<TableSource, AdminError> {
     match table {
-        TableRef::Delta { bucket, location } => Ok(TableSource::Delta {
+        RequestedTable::Delta { bucket, location } => Ok(TableSource::Delta {
             bucket: bucket.clone(),
             location: location.trim_matches('/').to_owned(),
         }),
-        TableRef::Uniform { warehouse, namespace, table, leave_out_columns } => {
+        RequestedTable::Uniform { warehouse, namespace, table, leave_out_columns } => {
             Ok(TableSource::Uniform(IcebergSource {
                 warehouse: warehouse.clone(),
                 namespace: namespace.split('.').map(str::to_owned).collect(),
@@ -49,7 +49,7 @@ pub(crate) fn requested(table: &TableRef) -> Result<TableSource, AdminError> {
                 shared_revision: u64::MAX,
             }))
         }
-        TableRef::Other(source_type) => {
+        RequestedTable::Other(source_type) => {
             let message = format!(
                 "unknown sourceType '{source_type}': expected 'delta', 'iceberg' or 'uniform'"
             );
