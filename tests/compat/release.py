@@ -6,8 +6,10 @@ binary to:
     LAKEPORT_BIN=… python tests/compat/release.py COMMIT
 """
 
+import contextlib
 import functools
 import hashlib
+import itertools
 import json
 import re
 import subprocess
@@ -23,7 +25,7 @@ import requests
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from compat import governed
+from compat import distributed, governed
 from deltalake import DeltaTable, write_deltalake
 from harness.store import BINARY, Store
 from pyiceberg.catalog import load_catalog
@@ -39,6 +41,8 @@ table warehouse list it · table warehouse info it/lake · table namespace list 
 table list it/lake/n · table show it/lake/n/people · table view list it/lake/n · table view show it/lake/n/names
 table maintenance info it/lake/n/people · table maintenance status it/lake/n/people
 """
+# Fields that only some machines have, or that are there only while a commit is on its way to the standby.
+UNSTABLE_FIELDS = ".fileSystem", ".can_lose_disks", ".replicas[].tables[]"
 
 
 def pattern(size: int, seed: int) -> bytes:
@@ -128,16 +132,13 @@ def signed_get(store: Store, path: str, key: str, secret: str) -> requests.Respo
     return requests.get(request.url, headers=dict(request.headers), timeout=60)
 
 
-def governed_part(store: Store) -> dict[str, Any]:
-    """What `governed.write` returned. Empty for a release that had none of those features."""
-    file = store.home / "governed.json"
+def part(store: Store, module: str) -> dict[str, Any]:
+    """What that module's `write` returned. Empty for a release that had none of its features."""
+    file = store.home / f"{module}.json"
     return dict(json.loads(file.read_text())) if file.exists() else {}
 
 
-def contents(store: Store) -> Iterator[str]:
-    """Everything that the store holds, as clients read it."""
-    token = (store.home / "token").read_text()
-    yield from read_objects(store)
+def read_tables(store: Store, token: str) -> Iterator[str]:
     profile = store.home / "profile.share"
     endpoint = f"{store.endpoint}/_delta-sharing/v1"
     profile.write_text(json.dumps({"shareCredentialsVersion": 1, "endpoint": endpoint, "bearerToken": token}))
@@ -149,11 +150,28 @@ def contents(store: Store) -> Iterator[str]:
     yield f"table properties {sorted(catalog.load_table('n.people').properties.items())}"
     yield f"namespace owner {catalog.load_namespace_properties('n')['owner']}"
     yield f"views {catalog.list_views('n')}"
+
+
+def read_identities(store: Store) -> Iterator[str]:
     for path in "/files/parts", "/delta/orders/_delta_log/_last_checkpoint":
         yield f"reader gets {path} {signed_get(store, path, USER_KEY, USER_SECRET).status_code}"
     yield f"setting {store.cli_json('admin', 'config', 'get', 'it', 'delta_sharing.presigned_url_expiry')[0]['value']}"
-    if known := governed_part(store):
+
+
+def contents(store: Store, standby: Store | None) -> Iterator[str]:
+    """Everything that the sites hold, as clients read it. Events are not among it, since they can be read only once."""
+    token = (store.home / "token").read_text()
+    yield from read_objects(store)
+    yield from read_tables(store, token)
+    yield from read_identities(store)
+    if known := part(store, "governed"):
         yield from governed.contents(store, known)
+    if standby:
+        yield from distributed.contents(store, part(store, "distributed"))
+        lines = itertools.chain(read_objects(standby), read_tables(standby, token), read_identities(standby),
+                                governed.read_encrypted(standby), governed.read_shares(standby, known["profiles"]),
+                                distributed.contents(standby, part(store, "distributed")))
+        yield from (f"standby {line}" for line in lines)
 
 
 @functools.cache
@@ -189,7 +207,9 @@ def fields(value: Any, path: str = "") -> Iterator[str]:
 def interface(store: Store) -> Iterator[str]:
     """What programs may rely on, one fact a line."""
     yield from commands()
-    for report in re.split(r" · |\n", (REPORTS.rstrip() + (governed.REPORTS if governed_part(store) else "")).strip()):
+    later = {"governed": governed.REPORTS, "distributed": distributed.REPORTS}
+    reports = REPORTS + "".join(text for module, text in later.items() if part(store, module))
+    for report in re.split(r" · |\n+", reports.strip()):
         yield from (f"json {report} {field}" for field in fields(store.cli_json(*report.split())))
     for setting in store.cli_json("admin", "config", "list", "it"):
         yield f"setting {setting['key']} {setting.get('default', '')}".rstrip()
@@ -208,27 +228,56 @@ def metric_names(commit: str) -> set[str]:
     return set(re.findall(r"`(lakeport_[a-z0-9_]*[a-z0-9])`", page.stdout))
 
 
+@contextlib.contextmanager
+def opened(folder: Path, home: Path, env: dict[str, str]) -> Iterator[tuple[Store, Store | None]]:
+    """A recorded store and its standby, if it has one."""
+    subprocess.run(["tar", "--extract", "--no-same-owner", "--file", folder / "store.tar.xz", "--directory", home], check=True)
+    with contextlib.closing(Store(home, env=env)) as store:
+        if not part(store, "distributed"):
+            yield store.start(), None
+            return
+        with distributed.standby_of(store) as standby:
+            standby.env |= env
+            standby.start()
+            distributed.connect(store.start(), standby)
+            yield store, standby
+
+
+def write(folder: Path, home: Path) -> None:
+    store = Store(home)
+    with distributed.standby_of(store) as standby:
+        write_objects(store.start())
+        write_identities(store)
+        (home / "token").write_text(write_tables(store))
+        # Gives the token a last use.
+        list(read_tables(store, (home / "token").read_text()))
+        (home / "governed.json").write_text(json.dumps(governed.write(store)))
+        (home / "distributed.json").write_text(json.dumps(distributed.write(store, standby)))
+        (folder / "feature-level").write_text(f"{store.cli_json('admin', 'cluster', 'info', 'it')[0]['featureLevel']}\n")
+        assert store.terminate() == 0
+    # RocksDB's LOG files describe the machine. The master keys protect nothing but this store.
+    options = ["--create", "--sparse", "--numeric-owner", "--owner=0", "--group=0", "--exclude=LOG", "--exclude=LOG.old.*"]
+    # With the largest dictionary, what several drives have in common is stored once.
+    options += ["--use-compress-program", "xz -9"]
+    drives = [drive.relative_to(home) for drive in (*store.drives, *standby.drives)]
+    members = [*drives, "state/lakeport/keys", "standby/state/lakeport/keys", "token", "governed.json", "distributed.json"]
+    subprocess.run(["tar", *options, "--file", folder.resolve() / "store.tar.xz", *members], cwd=home, check=True)
+
+
 def record(commit: str) -> None:
     folder = RELEASES / commit
     folder.mkdir(parents=True)
     with tempfile.TemporaryDirectory(prefix="lakeport-release-") as home:
-        store = Store(Path(home)).start()
-        try:
-            write_objects(store)
-            write_identities(store)
-            (store.home / "token").write_text(write_tables(store))
-            (store.home / "governed.json").write_text(json.dumps(governed.write(store)))
-            (folder / "contents.txt").write_text("".join(f"{line}\n" for line in contents(store)))
-            facts = set(interface(store)) | {f"metric {name}" for name in metric_names(commit)}
-            (folder / "interface.txt").write_text("".join(f"{line}\n" for line in sorted(facts)))
-            (folder / "feature-level").write_text(f"{store.cli_json('admin', 'cluster', 'info', 'it')[0]['featureLevel']}\n")
-            assert store.terminate() == 0
-        finally:
-            store.close()
-        # RocksDB's LOG files describe the machine. The master keys protect nothing but this store.
-        options = ["--create", "--xz", "--sparse", "--numeric-owner", "--owner=0", "--group=0", "--exclude=LOG", "--exclude=LOG.old.*"]
-        members = [*(drive.name for drive in store.drives), "state/lakeport/keys", "token", "governed.json"]
-        subprocess.run(["tar", *options, "--file", folder.resolve() / "store.tar.xz", *members], cwd=home, check=True)
+        write(folder, Path(home))
+    # Reading delivers the events and the standby's backlog, so a copy is read.
+    with tempfile.TemporaryDirectory(prefix="lakeport-release-") as home, opened(folder, Path(home), {}) as (store, standby):
+        lines = list(contents(store, standby))
+        with distributed.receiving(store) as receiver:
+            lines += distributed.events(store, receiver)
+        facts = {fact for fact in interface(store) if not any(field in fact for field in UNSTABLE_FIELDS)}
+    facts |= {f"metric {name}" for name in metric_names(commit)}
+    (folder / "contents.txt").write_text("".join(f"{line}\n" for line in lines))
+    (folder / "interface.txt").write_text("".join(f"{line}\n" for line in sorted(facts)))
     (RELEASES.parent / "last-release").write_text(f"{commit}\n")
 
 

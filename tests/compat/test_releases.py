@@ -1,12 +1,14 @@
 """The binary opens the store that each release wrote, and still has each release's interface."""
 
-import subprocess
 from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from compat import governed, release
-from harness.store import BINARY, Store, wait_for
+from botocore.exceptions import ClientError
+from compat import distributed, governed, release
+from harness.rule_owner import counted
+from harness.sites import replication, wait_current
+from harness.store import BINARY, wait_for
 
 
 @pytest.fixture(scope="module", params=sorted(release.RELEASES.iterdir()), ids=lambda folder: folder.name)
@@ -15,33 +17,85 @@ def recorded(request):
 
 
 @pytest.fixture(scope="module")
-def store(recorded, tmp_path_factory):
-    home = tmp_path_factory.mktemp("store")
-    subprocess.run(["tar", "--extract", "--no-same-owner", "--file", recorded / "store.tar.xz", "--directory", home], check=True)
-    store = Store(home, env={"LAKEPORT_HOLD_FEATURE_LEVEL": (recorded / "feature-level").read_text().strip()})
-    try:
-        yield store.start()
-    finally:
-        store.close()
+def sites(recorded, tmp_path_factory):
+    hold = {"LAKEPORT_HOLD_FEATURE_LEVEL": (recorded / "feature-level").read_text().strip()}
+    with release.opened(recorded, tmp_path_factory.mktemp("store"), hold) as both:
+        yield both
 
 
-def test_everything_stored_reads_the_same(store, recorded):
-    """While the store is held at the release's feature level, and after it has risen to this binary's."""
-    expected = (recorded / "contents.txt").read_text().splitlines()
-    assert list(release.contents(store)) == expected
+@pytest.fixture
+def store(sites):
+    return sites[0]
 
+
+@pytest.fixture
+def standby(sites):
+    return sites[1] or pytest.skip("this release had no replication and no events")
+
+
+def expected(recorded, events=False):
+    return [line for line in (recorded / "contents.txt").read_text().splitlines() if line.startswith("event ") == events]
+
+
+def raise_feature_level(store):
     def cluster():
         return store.cli_json("admin", "cluster", "info", "it")[0]
 
     assert cluster()["featureLevel"] == int(store.env.pop("LAKEPORT_HOLD_FEATURE_LEVEL"))
     store.cli("admin", "config", "reset", "it", "feature_level.hold")
     wait_for(lambda: cluster()["featureLevel"] == cluster()["nodes"][0]["featureLevel"], "the store is at this binary's feature level")
+
+
+def test_everything_stored_reads_the_same(sites, recorded):
+    """While the store is held at the release's feature level, and after it has risen to this binary's."""
+    store, standby = sites
+    assert list(release.contents(store, standby)) == expected(recorded)
+    if standby:
+        assert counted(store, "lakeport_replication_comparisons_total") == 0, "the standby's backlog comes from the change logs"
+        raise_feature_level(standby)
+        standby.restart()
+    raise_feature_level(store)
     store.restart()
-    assert list(release.contents(store)) == expected
+    if standby:
+        distributed.connect(store, standby)
+    assert list(release.contents(store, standby)) == expected(recorded)
+
+
+@pytest.mark.usefixtures("standby")
+def test_pending_events_are_delivered_and_new_ones_follow(store, recorded):
+    s3, key = store.s3(), {"Bucket": "split", "Key": "z/deleted.csv"}
+    with distributed.receiving(store) as receiver:
+        assert distributed.events(store, receiver) == expected(recorded, events=True)
+        s3.delete_object(**key, VersionId=s3.put_object(**key)["VersionId"])
+        lines = [line for line in distributed.events(store, receiver) if "split/z/deleted.csv" in line]
+    assert [line.split()[2] for line in lines] == ["ObjectCreated:Put", "ObjectRemoved:Delete"] * 2
+    sequencers = [line.partition("sequencer=")[2] for line in lines]
+    assert sequencers == sorted(set(sequencers))
+
+
+def test_the_standby_follows_without_a_full_copy(store, standby):
+    def sent_bytes():
+        return counted(store, "lakeport_replication_sent_bytes_total")
+
+    s3, replica, body = store.s3(), standby.s3(), release.pattern(100_000, 20)
+    keys = [{"Bucket": "split", "Key": f"{folder}/later"} for folder in distributed.FOLDERS]
+    with pytest.raises(ClientError, match="read-only standby"):
+        replica.put_object(**keys[0], Body=body)
+    versions = [key | {"VersionId": s3.put_object(**key, Body=body)["VersionId"]} for key in keys]
+    wait_current(store)
+    assert [replica.get_object(**version)["Body"].read() for version in versions] == [body] * len(keys)
+    # The bucket `files` alone has 8 MB.
+    assert len(keys) * len(body) <= sent_bytes() < 2_000_000
+    for version in versions:
+        s3.delete_object(**version)
+    wait_current(store)
+    assert {governed.outcome(replica.get_object, **key) for key in keys} == {"NoSuchKey"}
+    assert counted(store, "lakeport_replication_comparisons_total") == 0
+    assert ", 0 different" in replication(store, "verify", "other", "--data").stdout
 
 
 def test_the_audit_log_goes_on(store):
-    if not (known := release.governed_part(store)):
+    if not (known := release.part(store, "governed")):
         pytest.skip("this release had no audit log")
     days = (datetime.now(UTC) - datetime.fromisoformat(known["time"])).days
     if days < 0:
