@@ -28,7 +28,7 @@ endif
 PACKAGES := ccache clang g++ iproute2 libclang-dev jq openssl python3 rclone
 say = @printf '\n\033[1m== %s\033[0m\n' "$(1)"
 
-.PHONY: help dist test-packages test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-venv go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos sim model
+.PHONY: help test-build release-check demo-check one-drive releases model-tests advisories dist test-packages test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-venv go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos sim model
 
 help: ## List the commands
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -45,7 +45,7 @@ venv: ## Make the Python environment with the foreign clients
 balancers: ## Fetch Debian's HAProxy and nginx without installing them
 	@deploy/balancers.sh "$(BALANCERS)"
 
-clients: ## Install mc, MinIO, Vault, an OpenID Connect provider, Prometheus and Chromium for the interop tests
+clients: ## Install mc, MinIO, Vault, an OpenID Connect provider, Prometheus and Chromium for the tests
 	@deploy/setup.sh chromium curl
 	@deploy/clients.sh "$(CLIENTS)"
 
@@ -77,12 +77,14 @@ check: setup ## Formatting, house rules, lints, stale generated code
 # Tests use the release build's dependencies, and our crates unoptimised (.cargo/fast.toml). What is built that way goes
 # to a folder of its own, so it never replaces the release binary.
 FAST_DIR := $(CARGO_TARGET_DIR)/fast
+FAST_BIN := $(FAST_DIR)/release/lakeport
 FAST = CARGO_BUILD_BUILD_DIR="$(CARGO_TARGET_DIR)" CARGO_TARGET_DIR="$(FAST_DIR)" cargo $(1) --release --locked --config .cargo/fast.toml
 # Cargo resolves the features of dependencies over the selected packages. Selecting both binaries too keeps them as
 # they are in `make build`, so nothing is compiled twice.
 BINARIES := --package lakeport --package lakeport-xtask
+ALL_TARGETS := --workspace --lib --bins --tests
 ifeq ($(CRATE),)
-UNIT_TARGETS := --workspace --lib --bins --tests
+UNIT_TARGETS := $(ALL_TARGETS)
 else ifeq ($(CRATE),lakeport)
 UNIT_TARGETS := $(BINARIES) --bin lakeport
 else
@@ -105,73 +107,75 @@ test-changed: setup ## Rust tests of the crates changed since BASE (HEAD), and o
 
 dev: setup ## Build an unoptimised binary quickly, and print its path
 	@$(call FAST,build) --bin lakeport
-	@echo "$(FAST_DIR)/release/lakeport"
+	@echo "$(FAST_BIN)"
 
-PYTHON := LAKEPORT_BIN="$(BIN)" LAKEPORT_CLIENTS="$(CLIENTS)" PYTHONDONTWRITEBYTECODE=1 AWS_EC2_METADATA_DISABLED=true "$(VENV)/bin/python"
-PYTEST := $(PYTHON) -m pytest -q -rsfE -p no:cacheprovider --timeout=600
+PYTHON = LAKEPORT_BIN="$(BIN)" LAKEPORT_CLIENTS="$(CLIENTS)" PYTHONDONTWRITEBYTECODE=1 AWS_EC2_METADATA_DISABLED=true "$(VENV)/bin/python"
+PYTEST = $(PYTHON) -m pytest -q -rsfE -p no:cacheprovider --timeout=600
 SUITES := tests/clients
 # With a single drive, only what passes through the drives: the rest is the same for any number of them.
 ONE_DRIVE := test_quickstart.py test_boto3.py test_deltalake.py test_cli.py::test_life_of_a_share test_pyiceberg.py::test_write_and_read \
   $(addprefix test_sharing.py::test_,pandas wire deletion_vectors_and_column_mapping revocation_ends_everything)
-FIRST_HALF := $(sort $(wildcard $(SUITES)/test_[a-i]*.py))
-FAULT_SUITES := $(patsubst tests/faults/test_%.py,suite-faults-%,$(wildcard tests/faults/test_*.py))
-# These mostly wait for the server's timers, such as the two minutes of a drain. They run in turn beside the others, and take no worker.
-WAITING_SUITES := suite-rotation $(addprefix suite-faults-,growth encryption_cluster full_drives)
+
+# CI compiles our crates once, as the Rust tests need them, and runs the client tests against that binary too.
+test: check test-build venv balancers clients ## Everything CI runs
+	$(call say,Rust tests and real clients)
+	@$(MAKE) --no-print-directory --output-sync=target --keep-going --jobs=$(CI_JOBS) BIN="$(FAST_BIN)" $(CI_SUITES)
+
+test-build: setup
+	$(call say,building the tests and their binary)
+	@$(call FAST,build) $(ALL_TARGETS)
+
 # Each starts its own servers, so several run at once. The longest come first, so that all workers end together.
-LONGEST_SUITES := suite-clients-1 suite-clients-2 $(addprefix suite-faults-,backup limits balancer drives cluster metadata) \
-  suite-chaos suite-model suite-releases suite-one-drive suite-pyiceberg suite-kill
+CI_SUITES := ci-rust ci-clients-1 ci-faults ci-clients-2 ci-model ci-releases ci-demo ci-tools
 # One per CPU, up to 6. With more than that, servers miss their deadlines for drives and peers.
-SUITE_JOBS ?= $(shell n=$$(nproc); echo $$((n > 6 ? 6 : n)))
-RUN_SUITES := $(MAKE) --no-print-directory --output-sync=target --keep-going
-INTEROP := $(MAKE) --no-print-directory suites
-
-interop: build venv balancers clients ## Unmodified clients, and short fault tests, against the release binary
-	$(call say,clients and faults against the release binary)
-	@$(INTEROP)
-
-docs: build venv ## Generate the reference pages for the command line, the settings and the admin API
-	@$(PYTHON) deploy/reference.py
-
-# The pipe holds the output of the waiting suites until the others have ended.
-suites:
-	@$(RUN_SUITES) --jobs=1 $(WAITING_SUITES) 2>&1 | { status=0; \
-	  $(RUN_SUITES) --jobs=$(SUITE_JOBS) $(LONGEST_SUITES) $(filter-out $(WAITING_SUITES) $(LONGEST_SUITES),$(FAULT_SUITES)) </dev/null || status=$$?; \
-	  cat; exit $$status; }
-suite-clients-1:
-	@$(PYTEST) $(FIRST_HALF)
-suite-clients-2:
-	@$(PYTEST) $(filter-out $(FIRST_HALF),$(sort $(wildcard $(SUITES)/test_*.py)))
-suite-releases:
+CI_JOBS ?= $(shell n=$$(nproc); echo $$((n > 6 ? 6 : n)))
+FIRST_HALF := $(sort $(wildcard $(SUITES)/test_[a-i]*.py))
+.PHONY: $(CI_SUITES)
+ci-rust:
+	@$(call FAST,test) $(ALL_TARGETS) --no-fail-fast -- --quiet $(UNIT_SKIP)
+ci-clients-1:
+	@$(PYTEST) --ci $(FIRST_HALF)
+ci-clients-2:
+	@$(PYTEST) --ci $(filter-out $(FIRST_HALF),$(sort $(wildcard $(SUITES)/test_*.py)))
+ci-faults:
+	@$(PYTEST) --ci tests/faults
+ci-model:
+	@$(PYTEST) --ci tests/model
+ci-releases:
 	@$(PYTEST) tests/compat
 	@$(PYTHON) deploy/reference.py --check
-suite-one-drive:
-	@LAKEPORT_DRIVES=1 $(PYTEST) $(ONE_DRIVE:%=$(SUITES)/%)
-suite-faults-%:
-	@echo "faults: $*"; $(PYTEST) tests/faults/test_$*.py
-suite-rotation:
-	@LAKEPORT_FAULTS=rotation $(PYTEST) --durations=5 tests/faults
-suite-pyiceberg:
-	@$(PYTHON) tests/conformance/pyiceberg/run.py --binary "$(BIN)"
-suite-chaos:
-	@$(PYTEST) tests/chaos deploy/test_source_times.py
-	@$(PYTHON) tests/chaos/run.py --loopback --scenario kill --topology 4x2 --seed 1 --seconds 10
-suite-model:
-	@$(PYTEST) tests/model
-suite-kill:
-	@$(PYTHON) $(SUITES)/kill_nine.py --binary "$(BIN)" --kills 5
+ci-demo:
+	@$(DEMOS)
+ci-tools:
+	@$(PYTEST) tests/chaos tests/test_release_check.py deploy/test_source_times.py
 
-test: check build venv balancers clients ## Everything CI runs
-	$(call say,clients and faults against the release binary; the Rust tests compile meanwhile)
-	@log=$$(mktemp); nice -n 19 env $(UNIT) --no-run >"$$log" 2>&1 & compiling=$$!; \
-	  trap 'kill $$compiling 2>/dev/null || true; rm -f "$$log"' EXIT; \
-	  $(INTEROP); \
-	  wait $$compiling || { cat "$$log"; exit 1; }
-	$(call say,Rust tests)
-	@$(UNIT) -- --quiet $(UNIT_SKIP)
-	$(call say,the demo as a new user sees it)
-	@"$(VENV)/bin/python" deploy/demo/demo.py --binary "$(BIN)" --exit
-	$(call say,a share read through HAProxy while one of four nodes is killed)
-	@"$(VENV)/bin/python" deploy/cluster/cluster.py --binary "$(BIN)" --exit --loopback
+release-check: ## Every suite, against the release binary; resumes, and writes docs/test-results.md. PARTS="faults spark" runs some
+	@env -u MAKEFLAGS python3 tests/release_check.py $(PARTS) $(if $(AGAIN),--again)
+
+# The demo as a new user sees it, and a share read through HAProxy while one of four nodes is killed.
+DEMOS = "$(VENV)/bin/python" deploy/demo/demo.py --binary "$(BIN)" --exit && \
+  "$(VENV)/bin/python" deploy/cluster/cluster.py --binary "$(BIN)" --exit --loopback
+demo-check: build venv balancers
+	@$(DEMOS)
+
+interop: build venv balancers clients ## All tests with unmodified clients, against the release binary
+	@$(PYTEST) $(SUITES)
+
+one-drive: build venv
+	@LAKEPORT_DRIVES=1 $(PYTEST) $(ONE_DRIVE:%=$(SUITES)/%)
+
+releases: build venv ## The release binary opens the store of each earlier release, and has its interface
+	@$(PYTEST) tests/compat
+
+model-tests: build venv
+	@$(PYTEST) tests/model
+
+advisories: ## Look up our dependencies in the RustSec database (needs the internet)
+	@deploy/deny.sh advisories
+
+docs: dev venv ## Generate the reference pages for the command line, the settings and the admin API
+	@$(PYTHON) deploy/reference.py
+docs: BIN = $(FAST_BIN)
 
 dist: ## A stripped tarball, a Debian package and an RPM, with checksums, in dist/ (compiles RocksDB)
 	@$(MAKE) --no-print-directory build ROCKSDB=source
@@ -198,10 +202,11 @@ test-aarch64: setup ## Run the erasure coding tests for aarch64 under QEMU (need
 check-aarch64: test-aarch64 ## The same, and type-check the whole binary for aarch64
 	@$(AARCH64) check $(AARCH64_FLAGS) --bin lakeport
 
-last-release: ## Build the last release from git history, for the upgrade tests (as long as a first build)
-	@deploy/build-release.sh "$$(cat tests/compat/last-release)" "$(HOME)/.cache/lakeport-releases"
+RELEASE ?= $(file < tests/compat/last-release)
+last-release: ## Build the last release, or RELEASE=COMMIT, from git history, for the upgrade tests (as long as a first build)
+	@deploy/build-release.sh "$(RELEASE)" "$(HOME)/.cache/lakeport-releases"
 
-UPGRADE_TESTS := test_upgrade.py test_framed_reads.py test_snapshots.py test_metadata.py::test_an_upgraded_cluster_gains_its_copies
+UPGRADE_TESTS := test_upgrade.py test_snapshots.py
 upgrade: build venv $(if $(OLD)$(LAKEPORT_OLD_BIN),,last-release) ## Upgrades under load and rollbacks, from the last release or from the binary OLD=…
 	@$(if $(OLD),LAKEPORT_OLD_BIN="$(abspath $(OLD))") LAKEPORT_FAULTS=long $(PYTEST) $(UPGRADE_TESTS:%=tests/faults/%)
 
@@ -215,7 +220,7 @@ spark-pyiceberg: build spark-venv ## PyIceberg's own tests in which Spark has a 
 	@"$(SPARK_VENV)/bin/python" tests/conformance/pyiceberg/run.py --binary "$(BIN)" --spark $(PYICEBERG)
 
 spark-sharing: build spark-venv ## Spark reads shares with the Delta Sharing connector
-	@"$(SPARK_VENV)/bin/python" tests/clients/spark_reads.py --binary "$(BIN)" $(SPARK)
+	@"$(SPARK_VENV)/bin/python" tests/clients/spark_reads.py --binary "$(BIN)" $(if $(SPARK_JARS),--jars "$(SPARK_JARS)") $(SPARK)
 
 spark-end-to-end: build spark-venv clients ## Spark reads migrated Hive tables during compaction and URL refresh; SPARK_JARS=… names local connector jars
 	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $(SUITES)/test_end_to_end.py $(SUITES)/test_spark_queries.py $(SUITES)/test_spark_recipients.py
@@ -290,7 +295,7 @@ model: build venv ## Random sequences of actions, checked against a model of wha
 TARGETS ?= avro extent footer hints jwt sigv4
 FUZZ_DIR ?= $(HOME)/.cache/lakeport-fuzz
 fuzz: setup ## Fuzz the parsers that we wrote, each of TARGETS for SECONDS (docs/testing.md)
-	@RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/crates/fuzz/instrument.sh" $(call FAST,build) $(BINARIES) --package lakeport-fuzz --features lakeport-fuzz/libfuzzer --bin lakeport-fuzz
+	@RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tools/fuzz/instrument.sh" $(call FAST,build) $(BINARIES) --package lakeport-fuzz --features lakeport-fuzz/libfuzzer --bin lakeport-fuzz
 	@for target in $(TARGETS); do \
 	  corpus="$(FUZZ_DIR)/$$target"; mkdir -p "$$corpus"; echo "== $$target"; \
 	  LAKEPORT_FUZZ_TARGET=$$target LAKEPORT_FUZZ_CORPUS="$$corpus" "$(FAST_DIR)/release/lakeport-fuzz" "$$corpus" \

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from harness.cluster import Cluster
-from harness.last_release import OLD, needs_old
+from harness.last_release import RELEASE_4FED1F5, needs_4fed1f5
 from harness.store import Store, wait_all_ready, wait_for
 
 MANUAL = Path(__file__).parents[2] / "docs/operations/monitoring.md"
@@ -116,11 +116,11 @@ def test_each_node_shows_the_jobs_of_all_and_followers_are_not_stale(cluster):
     assert list(jobs(first).values()).count(None) == 1
 
 
-@needs_old
+@needs_4fed1f5
 def test_health_in_a_cluster_with_an_older_node(cluster):
     new, _, old = cluster.nodes
     for node in cluster.nodes:
-        node.binary, current = OLD, node.binary
+        node.binary, current = RELEASE_4FED1F5, node.binary
     cluster.start()
     new.terminate()
     new.binary = current

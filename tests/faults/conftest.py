@@ -5,19 +5,16 @@ import os
 import pytest
 
 from harness import programs
-from harness import rotation
 from harness import scratch
 from harness.cluster import Cluster
 from harness.store import Store
 
-LONG = rotation.MODE == "long"
 # A read from the cache would hide what happened to the drives.
 os.environ.setdefault("LAKEPORT_BLOCK_CACHE", "off")
 
 
 def pytest_configure(config):
     config.pluginmanager.register(programs)
-    config.pluginmanager.register(rotation)
     config.pluginmanager.register(scratch)
 
 

@@ -15,8 +15,8 @@ import boto3
 import pyarrow as pa
 import pytest
 from botocore.exceptions import ClientError
-from conftest import LONG
 from harness.content import BUCKET, VERSIONED, Content
+from harness.selection import FAST_TIMERS, LONG, SPEEDUP
 from harness.store import wait_all_ready, wait_for, wipe
 from pyiceberg.catalog.rest import RestCatalog
 from test_growth import join
@@ -172,9 +172,8 @@ def test_objects_without_shards_are_reported(make_store, tmp_path):
     assert s3.get_object(Bucket=BUCKET, Key="inline")["Body"].read() == b"in the backup"
 
 
-@pytest.mark.long(125)
 def test_garbage_waits_for_the_confirmation(make_store, tmp_path):
-    store, folder, key = make_store(n_drives=1).start(), tmp_path / "backups", key_file(tmp_path / "key")
+    store, folder, key = make_store(n_drives=1, env=FAST_TIMERS).start(), tmp_path / "backups", key_file(tmp_path / "key")
     s3 = store.s3()
     s3.create_bucket(Bucket=BUCKET)
     for name in ("kept", "deleted"):
@@ -191,7 +190,7 @@ def test_garbage_waits_for_the_confirmation(make_store, tmp_path):
         found = re.search(r"^lakeport_garbage_writes_total (\d+)", store.get("/_lakeport/metrics")[1], re.M)
         return int(found[1]) if found else 0
 
-    time.sleep(100)
+    time.sleep(150 / SPEEDUP)
     assert n_freed() == 0 and metric(store, "lakeport_restore_pending") == 1
     backup(store, "confirm", "it", "--yes")
     wait_for(n_freed, "garbage is collected")

@@ -5,7 +5,7 @@ import json
 
 import pytest
 from botocore.exceptions import ClientError
-from harness.last_release import OLD, needs_old
+from harness.last_release import RELEASE_4FED1F5, needs_4fed1f5
 from harness.movable_clock import MovableClock
 from harness.store import BINARY, wait_for
 
@@ -157,10 +157,10 @@ def test_a_store_that_was_off_serves_and_a_confirmation_ends_no_compliance_reten
         wait_for(lambda: is_deleted(store, brief), "a retention from after the downtime ends on time")
 
 
-@needs_old
-def test_a_store_in_which_the_last_release_took_a_wrong_time_is_repaired(make_store):
+@needs_4fed1f5
+def test_a_store_in_which_an_earlier_release_took_a_wrong_time_is_repaired(make_store):
     store = make_store()
-    clock, store.binary = MovableClock(store), OLD
+    clock, store.binary = MovableClock(store), RELEASE_4FED1F5
     store.start().s3().create_bucket(Bucket="records", ObjectLockEnabledForBucket=True)
     default = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 30}}}
     store.s3().put_object_lock_configuration(Bucket="records", ObjectLockConfiguration=default)

@@ -6,7 +6,7 @@ import time
 
 import pytest
 from botocore.exceptions import ClientError
-from conftest import LONG
+from harness.selection import LONG
 from harness.content import BUCKET, Content
 from harness.store import mount, unmount, wait_for, wipe
 

@@ -4,7 +4,7 @@ import random
 import time
 
 import pytest
-from conftest import LONG
+from harness.selection import LONG
 from harness.store import wait_for
 
 

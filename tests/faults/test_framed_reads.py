@@ -4,7 +4,7 @@ import itertools
 import random
 
 import pytest
-from harness.last_release import OLD, needs_old
+from harness.last_release import RELEASE_4FED1F5, needs_4fed1f5
 from harness.store import BINARY, wait_for
 
 SEEDS = itertools.count()
@@ -51,12 +51,12 @@ def test_reads_continue_when_a_peer_is_killed_and_returns(make_cluster):
         read_until_framed(node)
 
 
-@needs_old
+@needs_4fed1f5
 @pytest.mark.long(30)
-def test_reads_among_nodes_of_the_last_release(make_cluster):
+def test_reads_among_nodes_without_framed_connections(make_cluster):
     cluster = make_cluster(n_nodes=4, n_drives=1)
     for node in cluster.nodes:
-        node.binary = OLD
+        node.binary = RELEASE_4FED1F5
     first, second, *_ = start(cluster)
     cluster.switch(first, BINARY)
     for node in 2 * cluster.nodes:

@@ -5,6 +5,7 @@ import signal
 import pytest
 from harness.cluster import Node
 from harness.content import BUCKET, Content
+from harness.selection import FAST_TIMERS
 from harness.writers import Load
 from harness.store import wait_for
 
@@ -69,7 +70,7 @@ AWAY = {
 
 @pytest.mark.parametrize("how", AWAY)
 def test_who_was_taken_out_while_it_was_away_learns_it(how, make_cluster, tmp_path):
-    cluster = make_cluster(n_nodes=3, n_drives=1).start()
+    cluster = make_cluster(n_nodes=3, n_drives=1, env=FAST_TIMERS).start()
     join(cluster, tmp_path / "new", n_drives=1)
     first, lost = cluster.nodes[0], cluster.nodes[3]
     leaves, returns = AWAY[how]
@@ -105,7 +106,7 @@ def census(node):
 
 @pytest.mark.parametrize("n_nodes", [3, pytest.param(4, marks=pytest.mark.long(205))], ids=["replicated", "erasure-coded"])
 def test_a_node_is_drained_and_leaves(make_cluster, tmp_path, n_nodes):
-    cluster = make_cluster(n_nodes=n_nodes, n_drives=1).start()
+    cluster = make_cluster(n_nodes=n_nodes, n_drives=1, env=FAST_TIMERS).start()
     content = Content(cluster.nodes[0], n_small=20).fill()
     join(cluster, tmp_path / "new", n_drives=1)
     first, leaving = cluster.nodes[0], cluster.nodes[n_nodes - 1]

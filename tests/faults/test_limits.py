@@ -19,7 +19,7 @@ import pyarrow.parquet as pq
 import pytest
 import requests
 from botocore.exceptions import ClientError
-from conftest import LONG
+from harness.selection import LONG
 from harness.store import ROOT, Store, wait_for, wipe
 from pyiceberg.catalog import load_catalog
 from pyiceberg.manifest import DataFile, DataFileContent, FileFormat

@@ -6,9 +6,9 @@ import random
 import pyarrow as pa
 import pytest
 import requests
-from harness.rotation import MODE
 from harness.rule_owner import TABLES, Owner, counted
 from harness.rule_readers import data_files, oracle, redacted, status_of, vended
+from harness.selection import LONG
 from harness.store import wait_for
 
 FILTER = "tenant = current_recipient('tenant') AND zone IN (current_recipient('zones')) AND day >= current_date - 90"
@@ -18,7 +18,7 @@ RULE = f"""SELECT id, note, {redacted("left(card, -4)")} || right(card, 4) card,
 
 
 # Two hundred take five minutes, which is too long for the rotation.
-@pytest.mark.parametrize("n_recipients", [200 if MODE == "long" else 4])
+@pytest.mark.parametrize("n_recipients", [200 if LONG else 4])
 def test_each_gets_its_own_rows(make_cluster, n_recipients):
     nodes, today = make_cluster(n_nodes=4, n_drives=1).start().nodes, dt.date.today()
     rows = pa.Table.from_pylist([{

@@ -12,9 +12,9 @@ import pyarrow as pa
 import pytest
 import requests
 import yaml
-from conftest import LONG
 from deltalake import write_deltalake
 from harness.programs import PROGRAMS
+from harness.selection import LONG
 from harness.store import free_port, wait_for
 
 ROOT = Path(__file__).parents[2]

@@ -1,7 +1,7 @@
 """Verify is shared out over all nodes, and counts every object once when a node dies or is of an older release."""
 
 import pytest
-from harness.last_release import OLD, needs_old
+from harness.last_release import RELEASE_4FED1F5, needs_4fed1f5
 from harness.store import BINARY, wait_for
 
 OBJECTS = 40
@@ -44,12 +44,12 @@ def test_verify_is_complete_although_a_node_dies(make_cluster):
     assert_complete(first.cli_json("admin", "job", "watch", "it", job["id"], check=False))
 
 
-@needs_old
+@needs_4fed1f5
 @pytest.mark.long(20)
-def test_verify_is_complete_among_nodes_of_the_last_release(make_cluster):
+def test_verify_is_complete_among_nodes_of_an_earlier_release(make_cluster):
     cluster = make_cluster(n_nodes=3, n_drives=1)
     for node in cluster.nodes:
-        node.binary = OLD
+        node.binary = RELEASE_4FED1F5
     first = cluster.start().nodes[0]
     fill(first)
     cluster.switch(first, BINARY)

@@ -19,11 +19,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import requests
-from conftest import LONG
 from deltalake import DeltaTable, write_deltalake
 from harness.balancer import Balancer
 from harness.bi_clients import PowerBi, RefusedError, Tableau
 from harness.cluster import Cluster
+from harness.selection import LONG
 from harness.store import wait_for
 from matrix_tables import BUCKET, WAREHOUSE, WRITERS
 from test_tls import Authority

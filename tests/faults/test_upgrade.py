@@ -14,7 +14,7 @@ import requests
 from harness.content import BUCKET, Content, body_of
 from deltalake import write_deltalake
 from harness.gauges import metric
-from harness.last_release import OLD, OLD_OR_PRESENT, needs_old
+from harness.last_release import OLD, OLD_OR_PRESENT, RELEASE_4FED1F5, needs_4fed1f5, needs_old
 from pyiceberg.catalog import load_catalog
 from harness.store import BINARY, wait_for
 from harness.writers import Load
@@ -65,12 +65,12 @@ def test_mixed_versions_serve_a_load_and_roll_back(make_cluster):
     assert len(last.s3().list_buckets()["Buckets"]) == 7
 
 
-@needs_old
+@needs_4fed1f5
 def test_a_new_node_rewrites_the_files_that_old_nodes_would_own(make_cluster):
     cluster, noise = make_cluster(n_nodes=3, n_drives=1), random.Random(1)
     new, *old = cluster.nodes
     for node in cluster.nodes:
-        node.binary = OLD
+        node.binary = RELEASE_4FED1F5
     cluster.start()
     cluster.switch(new, BINARY)
     new.s3().create_bucket(Bucket="delta")

@@ -9,7 +9,7 @@ class Node(Store):
     """One of them; to clients it is a store like any other."""
 
     def __init__(self, home, cluster, n_drives):
-        super().__init__(home, n_drives=n_drives, env={"LAKEPORT_JOIN_SECRET": cluster.secret})
+        super().__init__(home, n_drives=n_drives, env={"LAKEPORT_JOIN_SECRET": cluster.secret} | cluster.env)
         self.cluster, self.cluster_port = cluster, free_port()
 
     def words(self):
@@ -26,8 +26,8 @@ class Node(Store):
 
 
 class Cluster:
-    def __init__(self, home, n_nodes=4, n_drives=2):
-        self.secret = secrets.token_hex(32)
+    def __init__(self, home, n_nodes=4, n_drives=2, env=None):
+        self.secret, self.env = secrets.token_hex(32), env or {}
         self.nodes = []
         for n in range(1, n_nodes + 1):
             place = home / f"n{n}"

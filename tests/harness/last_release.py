@@ -1,4 +1,4 @@
-"""The binary that upgrade tests start from: LAKEPORT_OLD_BIN, or else what `make last-release` builds."""
+"""The binaries of earlier releases, which `make last-release` builds. LAKEPORT_OLD_BIN takes the place of the last one."""
 
 import os
 from pathlib import Path
@@ -7,10 +7,18 @@ import pytest
 
 from harness.store import BINARY
 
+
+def built(commit: str) -> str | None:
+    binary = Path.home() / ".cache/lakeport-releases" / commit / "lakeport"
+    return str(binary) if binary.exists() else None
+
+
 COMMIT = (Path(__file__).parents[1] / "compat/last-release").read_text().strip()
-BUILT = Path.home() / ".cache/lakeport-releases" / COMMIT / "lakeport"
-OLD = os.environ.get("LAKEPORT_OLD_BIN") or (str(BUILT) if BUILT.exists() else None)
+OLD = os.environ.get("LAKEPORT_OLD_BIN") or built(COMMIT)
 # For the tests that always run.
 OLD_OR_PRESENT = OLD or BINARY
+# For the tests of what that release lacked or did wrong.
+RELEASE_4FED1F5 = built("4fed1f5")
 
 needs_old = pytest.mark.skipif(not OLD, reason=f"needs the binary of {COMMIT}: run `make last-release`, or set LAKEPORT_OLD_BIN")
+needs_4fed1f5 = pytest.mark.skipif(not RELEASE_4FED1F5, reason="needs the binary of 4fed1f5: run `make last-release RELEASE=4fed1f5`")

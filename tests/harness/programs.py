@@ -18,10 +18,6 @@ def missing(what: str) -> NoReturn:
     raise pytest.skip.Exception(reason)
 
 
-def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "needs(*programs): the test runs these programs of `make clients`")
-
-
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     for mark in item.iter_markers("needs"):

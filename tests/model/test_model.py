@@ -11,11 +11,9 @@ from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.parquet as pq
-import pytest
+from harness.last_release import RELEASE_4FED1F5, needs_4fed1f5
 
 from .markers import decode, new_marker, search
-
-RELEASE = Path.home() / ".cache/lakeport-releases/4fed1f5/lakeport"
 
 
 def run(*args, binary=None):
@@ -46,9 +44,9 @@ def test_markers_are_found_in_compressed_files():
         assert (search(data), decode(data)) == (set(), {marker})
 
 
-@pytest.mark.skipif(not RELEASE.exists(), reason="needs the binary of 4fed1f5: run `make last-release`")
+@needs_4fed1f5
 def test_faults_of_an_earlier_release_are_found():
     faults = {7: "withheld-row", 10: "plaintext-object", 14: "table-damaged", 17: "stale-url", 29: "lock-broken"}
-    done = run("--seeds", ",".join(map(str, faults)), binary=RELEASE)
+    done = run("--seeds", ",".join(map(str, faults)), binary=RELEASE_4FED1F5)
     for seed, kind in faults.items():
         assert re.search(rf"^{kind} .*: seeds .*\b{seed}\b", done.stdout, re.MULTILINE), done.stdout + done.stderr

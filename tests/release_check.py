@@ -1,0 +1,182 @@
+"""Runs the suites that a release must pass, and records each result in docs/test-results.md.
+
+A suite that has passed on this commit is not run again, so an interrupted run resumes where it stopped.
+"""
+
+import argparse
+import os
+import re
+import shutil
+import subprocess
+import sys
+import time
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[1]
+TABLE = "docs/test-results.md"
+HEADER = """\
+# Test results
+
+<!-- Written by `make release-check`. Do not edit. -->
+
+The last result of each suite, and the commit on which it ran. The manual calls something tested only through this table.
+[Testing](testing.md#before-a-release) describes the suites. A commit with `+` had uncommitted changes.
+
+| Suite | Commit | Result | Duration |
+| --- | --- | --- | --: |
+"""
+# What pytest and cargo print at the end of a run, and what pytest and the Makefile print for a skipped test.
+TOTALS = re.compile(r"^(?:=* ?\d+ (?:passed|failed|skipped|error).* in \d.*|test result: .*)$", re.MULTILINE)
+SKIP_REASON = re.compile(r"^(?:SKIPPED \[\d+\] \S+|skipped:) (.*)$", re.MULTILINE)
+
+
+@dataclass(frozen=True)
+class Suite:
+    name: str
+    make: tuple[str, ...]
+    # Programs on the PATH, `root`, or `$VARIABLE`.
+    needs: tuple[str, ...] = ()
+
+    def is_in(self, part: str) -> bool:
+        return self.name == part or self.name.startswith(f"{part}/")
+
+    def unmet_needs(self) -> list[str]:
+        def is_met(need: str) -> bool:
+            if need == "root":
+                return os.geteuid() == 0
+            return bool(os.environ.get(need[1:]) if need.startswith("$") else shutil.which(need))
+
+        return [need for need in self.needs if not is_met(need)]
+
+
+@dataclass(frozen=True)
+class Row:
+    commit: str = ""
+    result: str = "not run"
+    duration: str = ""
+
+    def is_complete(self, commit: str) -> bool:
+        """Whether running the suite again could add nothing."""
+        return self.commit == commit and not commit.endswith("+") and self.result.startswith("passed") and "skipped" not in self.result
+
+
+def all_suites(root: Path) -> list[Suite]:
+    faults = sorted(path.name for path in (root / "tests/faults").glob("test_*.py"))
+    scenarios = sorted(path.stem for path in (root / "tests/chaos/scenarios").glob("*.toml"))
+    return [
+        Suite("ci", ("test",)),
+        Suite("rust-long", ("unit", "CRATE=kv-rocksdb", "LAKEPORT_LONG_TESTS=1")),
+        Suite("demo", ("demo-check",)),
+        Suite("releases/build-4fed1f5", ("last-release", "RELEASE=4fed1f5")),
+        Suite("releases/stores", ("releases",)),
+        Suite("clients/four-drives", ("last-release", "interop")),
+        Suite("clients/one-drive", ("one-drive",)),
+        Suite("clients/go", ("go-sharing",), ("go",)),
+        Suite("clients/opentofu", ("opentofu",), ("micromamba",)),
+        Suite("clients/trino", ("trino-iceberg",), ("java", "mvn")),
+        *(Suite(f"faults/{name[5:-3]}", ("last-release", "faults", f"FAULTS={name}")) for name in faults),
+        Suite("kill", ("kill",)),
+        Suite("model/checks", ("model-tests",)),
+        Suite("model/seeds", ("model", "SEEDS=1..100")),
+        Suite("sim", ("sim", "SEEDS=1..500")),
+        Suite("fuzz", ("fuzz",)),
+        *(Suite(f"chaos/{name}", ("chaos", f"SCENARIO={name}", "SECONDS=120"), ("root",)) for name in scenarios),
+        Suite("mutants", ("mutants",), ("root",)),
+        Suite("soak", ("soak",)),
+        Suite("spark/iceberg", ("spark-iceberg",), ("java",)),
+        Suite("spark/pyiceberg", ("spark-pyiceberg",), ("java",)),
+        Suite("spark/sharing", ("spark-sharing",), ("java",)),
+        Suite("spark/end-to-end", ("spark-end-to-end",), ("java",)),
+        Suite("spark/matrix", ("sharing-matrix",), ("java",)),
+        Suite("conformance/pyiceberg", ("pyiceberg-tests",)),
+        Suite("conformance/rest-kit", ("rest-kit",), ("java", "mvn")),
+        Suite("conformance/s3-tests", ("s3-tests",), ("$S3_TESTS_DIR",)),
+        Suite("advisories", ("advisories",)),
+        Suite("aarch64", ("check-aarch64",), ("rustup",)),
+        # Last, because it replaces the release binary with one that has RocksDB compiled in.
+        Suite("packages", ("test-packages",), ("root",)),
+    ]
+
+
+def tested_commit(root: Path) -> str:
+    """The last commit that changed anything but the table, so that committing the table invalidates no result."""
+
+    def git(*words: str) -> str:
+        command = ["git", *words, "--", ".", f":!{TABLE}"]
+        return subprocess.run(command, cwd=root, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+    return git("log", "-1", "--format=%H")[:8] + ("+" if git("status", "--porcelain") else "")
+
+
+def read_table(path: Path) -> dict[str, Row]:
+    lines = path.read_text().splitlines() if path.exists() else []
+    rows = ([cell.strip(" `") for cell in line.split("|")[1:-1]] for line in lines if line.startswith("| `"))
+    return {name: Row(*cells) for name, *cells in rows}
+
+
+def write_table(path: Path, suites: Iterable[Suite], rows: dict[str, Row]) -> None:
+    lines = []
+    for suite in suites:
+        row = rows.get(suite.name, Row())
+        lines.append(f"| `{suite.name}` | {row.commit} | {row.result} | {row.duration} |\n")
+    path.write_text(HEADER + "".join(lines))
+
+
+def result_of(status: int, output: str) -> str:
+    counts: Counter[str] = Counter()
+    for line in TOTALS.findall(output):
+        for number, outcome in re.findall(r"(\d+) (passed|failed|skipped|error)", line):
+            counts["failed" if outcome == "error" else outcome] += int(number)
+    reasons = sorted({reason.replace("|", "/").replace("`", "") for reason in SKIP_REASON.findall(output)})
+    details = ", ".join(f"{counts[outcome]} {outcome}" for outcome in ("passed", "failed", "skipped") if counts[outcome])
+    if reasons:
+        details += f" ({'' if counts['skipped'] else 'skipped: '}{'; '.join(reasons)})"
+    verdict = "FAILED" if status else "skipped" if counts["skipped"] and not counts["passed"] else "passed"
+    return f"{verdict}: {details.strip()}" if details else verdict
+
+
+def run(suite: Suite, root: Path, commit: str, logs: Path) -> Row:
+    if unmet := suite.unmet_needs():
+        return Row(commit, f"skipped: needs {', '.join(need.lstrip('$') for need in unmet)}")
+    log, started = logs / f"{suite.name.replace('/', '-')}.log", time.monotonic()
+    with log.open("wb") as output:
+        command = ["make", "--no-print-directory", *suite.make]
+        status = subprocess.run(command, cwd=root, stdin=subprocess.DEVNULL, stdout=output, stderr=output).returncode
+    minutes, seconds = divmod(round(time.monotonic() - started), 60)
+    return Row(commit, result_of(status, log.read_text(errors="replace")), f"{minutes}:{seconds:02}")
+
+
+def check(root: Path, suites: list[Suite], chosen: list[Suite], logs: Path, again: bool = False) -> bool:
+    """Returns whether none of the chosen suites failed."""
+    commit, rows = tested_commit(root), read_table(root / TABLE)
+    logs.mkdir(parents=True, exist_ok=True)
+    for suite in chosen:
+        print(f"{suite.name:32}", end="", flush=True)
+        if again or not rows.get(suite.name, Row()).is_complete(commit):
+            rows[suite.name] = run(suite, root, commit, logs)
+            write_table(root / TABLE, suites, rows)
+        print(f"{rows[suite.name].duration:>7}  {rows[suite.name].result}")
+    outcomes = Counter(rows[suite.name].result.partition(":")[0] for suite in chosen)
+    print(f"Suites on {commit}: {outcomes['passed']} passed, {outcomes['FAILED']} failed, {outcomes['skipped']} skipped. Logs: {logs}")
+    return not outcomes["FAILED"]
+
+
+def main() -> None:
+    suites = all_suites(ROOT)
+    parts = list(dict.fromkeys(suite.name.partition("/")[0] for suite in suites))
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("parts", nargs="*", metavar="PART", help=f"a suite, or one of: {' '.join(parts)} (default: all)")
+    parser.add_argument("--again", action="store_true", help="also run the suites that have passed on this commit")
+    parser.add_argument("--logs", type=Path, default=Path.home() / ".cache/lakeport-release-check", help="folder for each suite's output")
+    options = parser.parse_args()
+    if unknown := [part for part in options.parts if not any(suite.is_in(part) for suite in suites)]:
+        parser.error(f"there is no part {unknown[0]}; choose a suite of {TABLE}, or one of: {' '.join(parts)}")
+    chosen = [suite for suite in suites if not options.parts or any(map(suite.is_in, options.parts))]
+    sys.exit(0 if check(ROOT, suites, chosen, options.logs, options.again) else 1)
+
+
+if __name__ == "__main__":
+    main()

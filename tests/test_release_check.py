@@ -1,0 +1,74 @@
+"""`make release-check` records what happened, resumes, and never reports a skip as a pass."""
+
+import re
+import subprocess
+
+import pytest
+import release_check
+from release_check import TABLE, Suite, check, read_table
+
+MAKEFILE = """\
+good:
+\t@echo good >> ../runs; echo '3 passed in 0.10s'
+partly:
+\t@echo partly >> ../runs; echo 'SKIPPED [2] test_a.py:7: needs `mc` | vault'; echo '1 passed, 2 skipped in 0.10s'
+nothing:
+\t@echo '2 skipped, 4 deselected in 0.10s'
+bad:
+\t@echo bad >> ../runs; echo '1 failed, 1 passed, 1 error in 61.00s (0:01:01)'; exit 1
+"""
+SUITES = [*(Suite(name, (name,)) for name in ("bad", "good", "partly", "nothing")), Suite("absent", ("good",), ("no-such-program",))]
+
+
+def commit(root):
+    for words in ["add", "."], ["-c", "user.name=test", "-c", "user.email=test@localhost", "commit", "-qm", "test"]:
+        subprocess.run(["git", *words], cwd=root, check=True)
+
+
+@pytest.fixture
+def root(tmp_path):
+    root = tmp_path / "checkout"
+    (root / "docs").mkdir(parents=True)
+    (root / "Makefile").write_text(MAKEFILE)
+    subprocess.run(["git", "init", "-q"], cwd=root, check=True)
+    commit(root)
+    return root
+
+
+def runs_of(root, chosen, **options):
+    (root.parent / "runs").write_text("")
+    check(root, SUITES, chosen, root.parent / "logs", **options)
+    return (root.parent / "runs").read_text().split()
+
+
+def test_each_outcome_is_recorded_and_a_failure_stops_no_other_suite(root):
+    assert not check(root, [*SUITES, Suite("other", ("good",))], SUITES, root.parent / "logs")
+    assert {name: row.result for name, row in read_table(root / TABLE).items()} == {
+        "bad": "FAILED: 1 passed, 2 failed",
+        "good": "passed: 3 passed",
+        "partly": "passed: 1 passed, 2 skipped (needs mc / vault)",
+        "nothing": "skipped: 2 skipped",
+        "absent": "skipped: needs no-such-program",
+        "other": "not run",
+    }
+
+
+def test_only_a_complete_pass_on_this_commit_is_not_repeated(root):
+    good = SUITES[1:2]
+    assert runs_of(root, SUITES) == ["bad", "good", "partly"]
+    commit(root)
+    assert runs_of(root, SUITES) == ["bad", "partly"]
+    assert runs_of(root, good, again=True) == ["good"]
+    (root / "source").write_text("changed")
+    assert runs_of(root, good) == runs_of(root, good) == ["good"]
+    commit(root)
+    assert (runs_of(root, good), runs_of(root, good)) == (["good"], [])
+    rows = read_table(root / TABLE)
+    assert rows["good"].commit != rows["bad"].commit
+
+
+def test_every_suite_has_a_make_target():
+    makefile = (release_check.ROOT / "Makefile").read_text()
+    targets = set(re.findall(r"^([a-z0-9-]+):", makefile, re.MULTILINE))
+    words = {word for suite in release_check.all_suites(release_check.ROOT) for word in suite.make}
+    assert {word for word in words if "=" not in word} <= targets
