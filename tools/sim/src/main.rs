@@ -80,8 +80,5 @@ fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
     let parts = text.split_once("..").ok_or("seeds are given as FIRST..END")?;
     let number = |part: &str| part.parse::<u64>().map_err(|e| e.to_string());
     let seeds = number(parts.0)?..number(parts.1)?;
-    match seeds.is_empty() {
-        true => Err("there is no seed in this range".into()),
-        false => Ok(seeds),
-    }
+    if seeds.is_empty() { Err("there is no seed in this range".into()) } else { Ok(seeds) }
 }

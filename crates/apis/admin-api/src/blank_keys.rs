@@ -88,10 +88,7 @@ impl<'de> Visitor<'de> for Location<'_> {
     scalars! { visit_bool(bool), visit_i64(i64), visit_i128(i128), visit_u64(u64), visit_u128(u128), visit_f64(f64) }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<bool, E> {
-        match text.is_empty() {
-            true => self.blank(),
-            false => Ok(false),
-        }
+        if text.is_empty() { self.blank() } else { Ok(false) }
     }
 
     fn visit_unit<E: de::Error>(self) -> Result<bool, E> {
@@ -120,10 +117,7 @@ impl<'de> Visitor<'de> for Location<'_> {
             has_source |= key == "source" && !is_blank;
             has_blank_tables |= key == "tables" && is_blank;
         }
-        match has_source && has_blank_tables {
-            true => Err(no_value("tables")),
-            false => Ok(false),
-        }
+        if has_source && has_blank_tables { Err(no_value("tables")) } else { Ok(false) }
     }
 }
 

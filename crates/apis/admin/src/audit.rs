@@ -326,10 +326,7 @@ pub(crate) fn note_change(command: &command::Kind) -> bool {
 
 fn listed(what: &str, tables: impl Iterator<Item = String>) -> String {
     let tables: Vec<String> = tables.collect();
-    match tables.is_empty() {
-        true => String::new(),
-        false => format!("{what}={}", tables.join(",")),
-    }
+    if tables.is_empty() { String::new() } else { format!("{what}={}", tables.join(",")) }
 }
 
 fn joined(lists: &[String]) -> String {

@@ -26,10 +26,7 @@ impl<T: DeserializeOwned> Body<T> {
     where
         T: Default,
     {
-        match self.bytes.is_empty() {
-            true => Ok(T::default()),
-            false => self.parse(),
-        }
+        if self.bytes.is_empty() { Ok(T::default()) } else { self.parse() }
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {

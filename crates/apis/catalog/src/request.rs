@@ -145,10 +145,7 @@ fn params(route: &str, path: &str, is_form: bool) -> Result<Vec<(String, String)
     for (name, part) in route.split('/').zip(path.split('/')) {
         let name = name.strip_prefix('{').and_then(|n| n.strip_suffix('}'));
         let Some(name) = name else { continue };
-        let part = match is_form {
-            true => part.replace('+', " "),
-            false => part.to_owned(),
-        };
+        let part = if is_form { part.replace('+', " ") } else { part.to_owned() };
         let value = percent_decode_str(&part).decode_utf8();
         let value = value
             .map_err(|_| Error::new(Kind::Malformed, "the request path is not valid UTF-8"))?;

@@ -181,10 +181,7 @@ async fn limit_body_memory(
     let bytes = announced.and_then(|n| usize::try_from(n).ok());
     let bytes = bytes.map_or(body_max, |n| n.min(body_max));
     let pages = u32::try_from(bytes.div_ceil(BODY_PAGE)).unwrap_or(u32::MAX);
-    let bodies = match has_bearer_token(request.headers()) {
-        true => with_token,
-        false => signed,
-    };
+    let bodies = if has_bearer_token(request.headers()) { with_token } else { signed };
     let room = tokio::time::timeout(ROOM_TIME_MAX, bodies.acquire_many(pages)).await;
     match room {
         Ok(Ok(_room)) => next.run(request).await,

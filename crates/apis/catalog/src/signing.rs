@@ -72,10 +72,8 @@ pub(crate) async fn sign(req: CatalogRequest) -> Result<Response, Error> {
 
     let date = amz_date(req.api.now());
     let mut headers = signed_headers(request.headers.unwrap_or_default())?;
-    let unsigned = match headers.contains_key("x-amz-trailer") {
-        true => UNSIGNED_TRAILER,
-        false => UNSIGNED_PAYLOAD,
-    };
+    let unsigned =
+        if headers.contains_key("x-amz-trailer") { UNSIGNED_TRAILER } else { UNSIGNED_PAYLOAD };
     let payload =
         headers.entry(CONTENT_SHA256.to_owned()).or_insert_with(|| unsigned.to_owned()).clone();
     headers.entry("host".to_owned()).or_insert(host);

@@ -100,10 +100,7 @@ fn ascii(text: &str) -> String {
 
 /// Adds the quotes that some clients leave out.
 fn entity_tags(text: &str) -> String {
-    match text == "*" || text.contains('"') {
-        true => ascii(text),
-        false => format!("\"{}\"", ascii(text)),
-    }
+    if text == "*" || text.contains('"') { ascii(text) } else { format!("\"{}\"", ascii(text)) }
 }
 
 /// One byte range. Several ranges, other units and invalid syntax select the whole object.

@@ -158,10 +158,7 @@ impl Operation {
 
     /// The action to authorise on the resource of the path.
     pub(crate) fn action(&self, names_version: bool) -> Option<Action> {
-        match names_version {
-            true => self.version_action,
-            false => self.action,
-        }
+        if names_version { self.version_action } else { self.action }
     }
 
     /// Refuses query parameters that ask for something this operation does not do.

@@ -217,10 +217,7 @@ impl SharingApi {
         };
         let latest = self.open(&found.table, At::Latest).await?;
         let is_renumbered = latest.is_renumbered().await;
-        match is_renumbered.map_err(|error| found.explain(error))? {
-            true => Ok(()),
-            false => Err(refusal),
-        }
+        if is_renumbered.map_err(|error| found.explain(error))? { Ok(()) } else { Err(refusal) }
     }
 
     /// Refuses a version that was opened at `at`, unless it is shared.

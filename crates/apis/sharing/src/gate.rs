@@ -92,10 +92,8 @@ pub(crate) fn protocol_for(
 pub(crate) fn needs_delta_format(needed: &[Feature]) -> Error {
     let names: Vec<String> = needed.iter().map(ToString::to_string).collect();
     let python_lacks = |f: &Feature| matches!(f, Feature::TypeWidening | Feature::Variant);
-    let python = match needed.iter().any(python_lacks) {
-        true => "",
-        false => "; in Python pass use_delta_format=True",
-    };
+    let python =
+        if needed.iter().any(python_lacks) { "" } else { "; in Python pass use_delta_format=True" };
     Error::unsupported(format!(
         "the table uses {}, which needs a client that requests responseformat=delta: in Spark \
          load the table again with the option responseFormat=delta{python}; {REWRITE_REMEDY}",

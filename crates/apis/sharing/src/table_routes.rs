@@ -91,10 +91,7 @@ pub(crate) async fn metadata(
         api.check_opened(found, &source, at).await?;
         let view = source.view(None).await.map_err(|error| found.explain(error))?;
         let format = api.format_for(&capabilities, &view).await?;
-        let limit = match capabilities.is_power_bi {
-            true => POWER_BI_COUNTING_MAX,
-            false => COUNTING_MAX,
-        };
+        let limit = if capabilities.is_power_bi { POWER_BI_COUNTING_MAX } else { COUNTING_MAX };
         let counted = tokio::time::timeout(limit, view.count()).await;
         Ok::<_, Error>((Arc::clone(view.snapshot()), format, counted))
     };

@@ -72,10 +72,7 @@ impl Api {
         request: &Q,
         basis: Basis,
     ) -> Result<R, ClientError> {
-        let body = match route.has_request_body() {
-            true => json_body(request)?,
-            false => Vec::new(),
-        };
+        let body = if route.has_request_body() { json_body(request)? } else { Vec::new() };
         self.call_raw(route, params, body, basis).await
     }
 

@@ -169,10 +169,7 @@ pub(crate) fn removed_lines(alias: &str, share: &ShareView) -> Vec<String> {
 /// What the check of a table found, and its warnings.
 pub(crate) fn check_lines(share: &ShareView, check: &TableCheckView) -> (String, Vec<String>) {
     let readers = readers(check);
-    let format = match is_iceberg(share, &check.table) {
-        true => "Iceberg table, shared as",
-        false => "Delta",
-    };
+    let format = if is_iceberg(share, &check.table) { "Iceberg table, shared as" } else { "Delta" };
     let line = format!("checked {}: {format} version {}, {readers}", check.table, check.version);
     let warnings = check.warnings.iter().map(|w| format!("{}: {w}", check.table)).collect();
     (line, warnings)

@@ -146,10 +146,7 @@ impl ServerArgs {
     }
 
     pub(crate) fn drives(&self) -> Vec<String> {
-        match self.drives.is_empty() {
-            true => minio_volumes(),
-            false => self.drives.clone(),
-        }
+        if self.drives.is_empty() { minio_volumes() } else { self.drives.clone() }
     }
 }
 

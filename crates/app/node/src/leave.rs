@@ -23,10 +23,7 @@ pub(crate) struct TakenOut;
 
 /// How a process ends after an error.
 pub fn code_of(error: &anyhow::Error) -> i32 {
-    match error.is::<TakenOut>() {
-        true => TAKEN_OUT,
-        false => 1,
-    }
+    if error.is::<TakenOut>() { TAKEN_OUT } else { 1 }
 }
 
 /// Ends the process if the rest of its stop hangs. What is acknowledged is durable already.

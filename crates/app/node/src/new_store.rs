@@ -133,10 +133,7 @@ pub(crate) fn plan(
 }
 
 fn size(node: &NewNode) -> (Zone, u16) {
-    match node.is_witness {
-        true => (node.zone, 0),
-        false => (node.zone, count(node.drives.len())),
-    }
+    if node.is_witness { (node.zone, 0) } else { (node.zone, count(node.drives.len())) }
 }
 
 /// The pool for the drives of a node.

@@ -78,9 +78,10 @@ impl Setup<'_> {
     ) -> lakeport_cluster::Settings {
         let mut settings = lakeport_cluster::Settings::new(|report| {
             tracing::error!(?report, "fatal error; exiting");
-            super::leave::leave(match report.taken_out {
-                true => super::leave::TAKEN_OUT,
-                false => super::leave::BROKEN,
+            super::leave::leave(if report.taken_out {
+                super::leave::TAKEN_OUT
+            } else {
+                super::leave::BROKEN
             });
         });
         settings.kept_log.entries = self.args.raft_log_entries;

@@ -113,10 +113,8 @@ fn wait_within<T: Send + 'static>(
 ) -> Vec<io::Result<T>> {
     let mut results: Vec<Option<io::Result<T>>> = calls.iter().map(|_| None).collect();
     while results.iter().any(Option::is_none) {
-        let limit = match results.iter().flatten().any(Result::is_ok) {
-            true => limit,
-            false => limit * ALONE_FACTOR,
-        };
+        let limit =
+            if results.iter().flatten().any(Result::is_ok) { limit } else { limit * ALONE_FACTOR };
         let mut time = SAMPLE_EVERY;
         for (call, result) in calls.iter_mut().zip(&mut results) {
             if result.is_none() {

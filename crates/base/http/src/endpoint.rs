@@ -38,10 +38,7 @@ pub fn validate_endpoint(what: &str, url: &str, token: Option<&str>) -> Result<S
 /// # Errors
 /// It can't be a header.
 pub fn authorization(token: &str) -> Result<HeaderValue, String> {
-    let text = match token.contains(' ') {
-        true => token.to_owned(),
-        false => format!("Bearer {token}"),
-    };
+    let text = if token.contains(' ') { token.to_owned() } else { format!("Bearer {token}") };
     let value = HeaderValue::from_str(&text).ok().filter(|_| !token.is_empty());
     let mut value = value.ok_or("the token must be one line of text, and not empty")?;
     value.set_sensitive(true);

@@ -202,10 +202,7 @@ impl KeyFile {
         };
         let id = (name.to_owned(), version.parse().map_err(|_| damaged())?, print.to_owned());
         let is_known = self.keys.lock().contains_key(&id);
-        let synchronized = match is_known {
-            true => Ok(()),
-            false => self.synchronize().await,
-        };
+        let synchronized = if is_known { Ok(()) } else { self.synchronize().await };
         let master = self.keys.lock().get(&id).cloned().ok_or_else(|| {
             let file = self.path().map(|path| path.display().to_string());
             let file = file.unwrap_or_else(|| "the key file".to_owned());

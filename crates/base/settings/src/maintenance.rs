@@ -177,10 +177,7 @@ pub fn parse_status(word: &str) -> Result<bool, String> {
 
 /// `enabled` or `disabled`.
 pub fn status(is_enabled: bool) -> &'static str {
-    match is_enabled {
-        true => "enabled",
-        false => "disabled",
-    }
+    if is_enabled { "enabled" } else { "disabled" }
 }
 
 #[cfg(test)]

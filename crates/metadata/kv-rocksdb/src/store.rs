@@ -209,17 +209,11 @@ impl Store {
     /// Never waits for the drive.
     pub(crate) fn headroom(&self) -> Headroom {
         let headroom = self.condition.space.headroom();
-        match self.condition.suspension.is_on() {
-            true => headroom.min(Headroom::Reserve),
-            false => headroom,
-        }
+        if self.condition.suspension.is_on() { headroom.min(Headroom::Reserve) } else { headroom }
     }
 
     pub(crate) fn check_headroom(&self, needed: Headroom) -> Result<(), Error> {
-        match self.headroom() >= needed {
-            true => Ok(()),
-            false => Err(self.condition.space.shortage(needed)),
-        }
+        if self.headroom() >= needed { Ok(()) } else { Err(self.condition.space.shortage(needed)) }
     }
 
     pub(crate) fn spare_bytes(&self) -> u64 {

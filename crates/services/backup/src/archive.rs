@@ -70,10 +70,7 @@ impl<'a> Writer<'a> {
         self.part.put_u32(plane.number().unwrap_or(0));
         self.part.put_u32(len);
         self.part.put_slice(frame);
-        match self.part.len() >= self.part_bytes {
-            true => self.write_part().await,
-            false => Ok(()),
-        }
+        if self.part.len() >= self.part_bytes { self.write_part().await } else { Ok(()) }
     }
 
     /// Writes the last part and the manifest.

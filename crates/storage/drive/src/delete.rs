@@ -82,10 +82,8 @@ impl Drive {
         taker: Taker,
     ) -> Result<Reservation, Error> {
         let bytes = encode_tombstones(shards);
-        let (inline, payload) = match bytes.len() <= INLINE_BYTES {
-            true => (&bytes[..], &[][..]),
-            false => (&[][..], &bytes[..]),
-        };
+        let (inline, payload) =
+            if bytes.len() <= INLINE_BYTES { (&bytes[..], &[][..]) } else { (&[][..], &bytes[..]) };
         let len = |bytes: &[u8]| u32::try_from(bytes.len()).expect("at most 1 MiB");
         let record = ExtentRecord {
             kind: Kind::Tombstones,

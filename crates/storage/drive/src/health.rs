@@ -111,10 +111,7 @@ impl Health {
             DriveState::Starting => waiting >= Duration::from_secs(30),
             _ => false,
         };
-        let state = match is_slow {
-            true => DriveState::Slow { waiting },
-            false => state,
-        };
+        let state = if is_slow { DriveState::Slow { waiting } } else { state };
         if self.slow.swap(is_slow, Ordering::Relaxed) != is_slow {
             match is_slow {
                 true => tracing::warn!(drive = %self.label, ?waiting, "drive is responding slowly"),

@@ -185,10 +185,7 @@ impl Drive {
             }
         }
         let trailer = decode_trailer(&bytes).ok_or_else(bad)?;
-        match trailer.shard_len == lookup.shard_len {
-            true => Ok(trailer),
-            false => Err(bad()),
-        }
+        if trailer.shard_len == lookup.shard_len { Ok(trailer) } else { Err(bad()) }
     }
 
     /// Reads an extent with its header, and checks that it is the one that the map speaks of.
@@ -198,10 +195,7 @@ impl Drive {
         with_payload: bool,
     ) -> Result<ReadExtent, Miss> {
         let pin = self.pin(expected).await?;
-        let len = match with_payload {
-            true => expected.footprint_len(),
-            false => ALIGN,
-        };
+        let len = if with_payload { expected.footprint_len() } else { ALIGN };
         let whole = self.read_piece(pin, expected.location.offset, len).await?;
         let (key, drive) = (&self.keyring.mac_key, self.keyring.drive);
         let header = decode_header(&whole[..ALIGN], key, drive, expected.location);

@@ -111,10 +111,7 @@ impl Drive {
 
     /// Punches a range. Returns how much came back.
     async fn give_back(&self, segment: &Segment, offset: u64, len: u64) -> Result<u64, Error> {
-        match self.device.punch(segment.file(), offset, len).await? {
-            true => Ok(len),
-            false => Ok(0),
-        }
+        if self.device.punch(segment.file(), offset, len).await? { Ok(len) } else { Ok(0) }
     }
 }
 

@@ -283,9 +283,10 @@ impl ShardWriter {
         // The last extent is waited for at once, by a task that runs to its end.
         let is_last = !inline.is_empty();
         let writing = self.write(reserved, inline, payload, permit);
-        match is_last {
-            true => writing.await,
-            false => drop(tokio::spawn(writing)),
+        if is_last {
+            writing.await
+        } else {
+            drop(tokio::spawn(writing))
         }
         Ok(())
     }

@@ -110,10 +110,7 @@ pub fn promised(chosen: Chosen, nodes: &[u16], n_voters: usize, fixed: Option<us
     nodes.sort_unstable_by(|a, b| b.cmp(a));
     let is_cluster = nodes.len() > 1;
     let width = usize::from(chosen.geometry.width());
-    let most = match is_cluster {
-        true => usize::from(chosen.most_per_node.max(1)),
-        false => width,
-    };
+    let most = if is_cluster { usize::from(chosen.most_per_node.max(1)) } else { width };
     // A node without drives is a witness, with one directory.
     let mut voting = nodes.clone();
     voting.resize(n_nodes, 1);

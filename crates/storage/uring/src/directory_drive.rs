@@ -242,10 +242,7 @@ impl DirectoryDrive {
         let directory = Arc::clone(&self.directory);
         let common = Arc::clone(&self.common);
         let only_reads = matches!(op, Op::Open | Op::List);
-        let gate = match only_reads {
-            true => &self.opens,
-            false => &self.directory_operations,
-        };
+        let gate = if only_reads { &self.opens } else { &self.directory_operations };
         gate.start(
             move |permit, answer: oneshot::Sender<io::Result<T>>| {
                 let metrics_of = Arc::clone(&common);
@@ -259,10 +256,8 @@ impl DirectoryDrive {
                     let _ = answer.send(result);
                 });
                 // Dropped when the drive is closed, and its answer with it.
-                let _ = match only_reads {
-                    true => common.opener.submit(job),
-                    false => common.helper.submit(job),
-                };
+                let _ =
+                    if only_reads { common.opener.submit(job) } else { common.helper.submit(job) };
             },
             || Err(lost()),
         )

@@ -133,10 +133,7 @@ impl Cache {
         loop {
             let (mut bytes, oldest) = self.list(bucket, folder, age_max).await?;
             let is_all = oldest.len() < CANDIDATES_MAX;
-            let goal = match bytes > limit {
-                true => limit - limit / SLACK,
-                false => limit,
-            };
+            let goal = if bytes > limit { limit - limit / SLACK } else { limit };
             let (mut items, mut is_done) = (Vec::new(), is_all);
             for candidate in oldest.into_iter().filter(|c| c.key != spared) {
                 if candidate.is_current && bytes <= goal {

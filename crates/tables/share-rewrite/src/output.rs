@@ -180,10 +180,7 @@ fn encode(
 }
 
 fn failed(sink: &mpsc::Sender<Bytes>, error: impl std::fmt::Display) -> Error {
-    match sink.is_closed() {
-        true => Error::Cancelled,
-        false => internal(error),
-    }
+    if sink.is_closed() { Error::Cancelled } else { internal(error) }
 }
 
 fn check_size(source: &Located<'_>, writer: &Writer, limit: u64) -> Result<(), Error> {

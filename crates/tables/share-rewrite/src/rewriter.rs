@@ -256,10 +256,7 @@ impl Rewriter {
 /// A table without such options is only planned when its files are rewritten.
 fn state_for_plan(found: CatalogTable<'_>, options: &Rules, at: At) -> Result<IcebergState, Error> {
     let found = options.catalog(found);
-    match needs_view(options) {
-        true => found.state(at),
-        false => found.for_rewrite().state(at),
-    }
+    if needs_view(options) { found.state(at) } else { found.for_rewrite().state(at) }
 }
 
 impl Context {

@@ -315,10 +315,7 @@ impl SourceTable {
         let is_delta = matches!(self.table.source, TableSource::Delta { .. });
         let (head, changes) = match (&self.subject, changes) {
             (Subject::Commits(commits, latest), Some(request)) => {
-                let head = match is_delta && !request.with_metadata {
-                    true => latest,
-                    false => &commits.first,
-                };
+                let head = if is_delta && !request.with_metadata { latest } else { &commits.first };
                 (head, Some((commits, request)))
             }
             _ => (self.snapshot(), None),

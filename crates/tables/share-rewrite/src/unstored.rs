@@ -132,10 +132,7 @@ impl Job {
             while let Some(piece) = pieces.recv().await {
                 md5.update(&piece);
                 size += piece.len() as u64;
-                match size <= u64::from(FILE_BYTES_MAX) {
-                    true => all.push(piece),
-                    false => all.clear(),
-                }
+                if size <= u64::from(FILE_BYTES_MAX) { all.push(piece) } else { all.clear() }
             }
             (size, md5.finish().to_hex(), all)
         };

@@ -117,10 +117,7 @@ impl TableView {
 
     /// The protocol that recipients get instead of one of the source.
     pub(crate) fn protocol(&self, of_source: TableProtocol) -> TableProtocol {
-        match self.is_plain() {
-            true => self.snapshot().protocol.clone(),
-            false => of_source,
-        }
+        if self.is_plain() { self.snapshot().protocol.clone() } else { of_source }
     }
 
     /// The metadata that recipients get instead of that of a version of the source.

@@ -135,9 +135,8 @@ fn count_unrenamed(fields: &[Field]) -> Option<usize> {
             _ => field.children().iter().map(count_in).sum(),
         }
     }
-    let count = |field: &Field| match field.mapping_name() == Some(&field.name) {
-        true => Some(1 + count_in(field)?),
-        false => None,
+    let count = |field: &Field| {
+        if field.mapping_name() == Some(&field.name) { Some(1 + count_in(field)?) } else { None }
     };
     fields.iter().map(count).sum()
 }

@@ -237,10 +237,7 @@ fn relative_vector(vector: &DeletionVector<'_>) -> Option<String> {
 }
 
 fn decode(text: &str) -> Option<Cow<'_, str>> {
-    match text.contains('%') {
-        true => percent_decode_str(text).decode_utf8().ok(),
-        false => Some(text.into()),
-    }
+    if text.contains('%') { percent_decode_str(text).decode_utf8().ok() } else { Some(text.into()) }
 }
 
 /// `scheme:rest`, when it begins like a URI. A relative path with a colon in it has a slash before.

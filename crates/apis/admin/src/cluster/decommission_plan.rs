@@ -55,10 +55,7 @@ impl Decommission {
         let pools = Pool::all(&self.map, &drives).into_iter();
         let moves: Vec<MovePlan> = pools.map(Pool::plan_to_completion).collect();
         let redundancy = Redundancy::by_map(&self.map, &self.control_voters);
-        let redundancy = match self.lost {
-            true => redundancy.without(&drives),
-            false => redundancy,
-        };
+        let redundancy = if self.lost { redundancy.without(&drives) } else { redundancy };
         let tolerance = redundancy.tolerance();
         let bytes = self.bytes(&drives);
         let (index_groups, votes_in_control) = self.votes();

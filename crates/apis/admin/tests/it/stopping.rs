@@ -110,10 +110,7 @@ async fn the_backlog_is_healed_first() {
     let nodes = group.positions.iter().map(|p| map.drives[&p.drive].node.0);
     let nodes: Vec<u64> = nodes.collect();
     for node in 1..=5 {
-        let expected: &[&str] = match nodes[..2].contains(&node) {
-            true => &["not healed yet"],
-            false => &[],
-        };
+        let expected: &[&str] = if nodes[..2].contains(&node) { &["not healed yet"] } else { &[] };
         check(&world, node, expected).await;
     }
 }

@@ -234,10 +234,7 @@ impl MetadataFiles {
         let is_compressed = gzip::is_compressed(&bytes);
         let text_bytes = bytes.len() * if is_compressed { 10 } else { 1 };
         let read = move || -> Result<Loaded<T>, Error> {
-            let json = match is_compressed {
-                true => gzip::decompress(&bytes)?.into(),
-                false => bytes,
-            };
+            let json = if is_compressed { gzip::decompress(&bytes)?.into() } else { bytes };
             let metadata = parse(&json)?;
             Ok(Loaded { metadata, json })
         };

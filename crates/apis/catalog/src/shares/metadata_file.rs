@@ -148,10 +148,7 @@ pub(super) async fn for_recipients(
     let whole = Arc::clone(loaded);
     let render = move || {
         let filtered = whole.metadata.for_readers(has_history);
-        match only_refs {
-            true => filtered.with_referenced_snapshots().to_json(),
-            false => filtered.to_json(),
-        }
+        if only_refs { filtered.with_referenced_snapshots().to_json() } else { filtered.to_json() }
     };
     let json = api.files.workers().run(loaded.json.len(), render).await?;
     if has_history {

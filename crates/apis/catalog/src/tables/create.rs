@@ -59,10 +59,7 @@ pub(crate) async fn create_table(req: CatalogRequest) -> Result<Response, Error>
     }
     let creation =
         Creation { req: &req, warehouse: &warehouse, name, uuid, location, is_used, table };
-    match wanted.is_staged {
-        true => creation.stage(&view).await,
-        false => creation.commit().await,
-    }
+    if wanted.is_staged { creation.stage(&view).await } else { creation.commit().await }
 }
 
 struct Creation<'a> {

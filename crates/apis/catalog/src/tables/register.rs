@@ -256,10 +256,8 @@ impl Registration<'_> {
             }
         }
         let is_known = view.cluster()?.is_some_and(|c| c.feature_level >= SHARES_END_WITH_TABLE);
-        let change = match may_share && is_known {
-            true => Change::Restore(table),
-            false => Change::Create(table),
-        };
+        let change =
+            if may_share && is_known { Change::Restore(table) } else { Change::Create(table) };
         Ok(validated::change(&self.name, change))
     }
 

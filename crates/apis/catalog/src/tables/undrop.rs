@@ -139,10 +139,7 @@ pub(super) async fn release_if_soon(
     // The cluster time may be a little behind this node's.
     tokio::time::sleep(left + Duration::from_secs(1)).await;
     let is_due = is_over(&api.view().await?, &dropped);
-    match is_due {
-        true => release(api, warehouse, &[dropped]).await,
-        false => Ok(()),
-    }
+    if is_due { release(api, warehouse, &[dropped]).await } else { Ok(()) }
 }
 
 /// `GET /{prefix}/dropped-tables`, with `namespace` for those of one namespace.

@@ -62,10 +62,7 @@ pub(crate) async fn delete_warehouse(req: CatalogRequest) -> Result<Response, Er
     }
     Box::pin(release_dropped(&req.api, &warehouse, force)).await?;
     let engine = &req.api.engine;
-    let bucket = match keeps_bucket {
-        true => None,
-        false => Some(req.api.bucket(&warehouse).await?),
-    };
+    let bucket = if keeps_bucket { None } else { Some(req.api.bucket(&warehouse).await?) };
     if let Some(bucket) = &bucket {
         match force {
             true => empty_bucket(engine, bucket, &principal).await?,

@@ -94,10 +94,7 @@ impl IssueRate {
 
 /// How long an allowance is overdrawn, if it is.
 fn until_filled(left: f64) -> Result<(), Duration> {
-    match left < 0.0 {
-        true => Err(Duration::from_secs_f64((-left / PER_SECOND).ceil())),
-        false => Ok(()),
-    }
+    if left < 0.0 { Err(Duration::from_secs_f64((-left / PER_SECOND).ceil())) } else { Ok(()) }
 }
 
 /// Whoever has an IPv6 address has the 64 bits behind their network too.

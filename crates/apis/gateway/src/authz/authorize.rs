@@ -48,10 +48,7 @@ impl Denied {
 
 impl HasClass for Denied {
     fn class(&self) -> ErrorClass {
-        match self.is_unavailable {
-            true => ErrorClass::Unavailable,
-            false => ErrorClass::Forbidden,
-        }
+        if self.is_unavailable { ErrorClass::Unavailable } else { ErrorClass::Forbidden }
     }
 }
 

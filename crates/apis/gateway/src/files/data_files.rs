@@ -110,10 +110,7 @@ impl DataFiles {
     fn at(&self, parts: &Parts) -> &'static str {
         let mut pairs = parts.uri.query().unwrap_or_default().split('&');
         let named = pairs.find_map(|pair| pair.strip_prefix(HOLDER)?.strip_prefix('='));
-        match named.is_some_and(|named| named == self.node.to_string()) {
-            true => "holder",
-            false => "other",
-        }
+        if named.is_some_and(|named| named == self.node.to_string()) { "holder" } else { "other" }
     }
 }
 

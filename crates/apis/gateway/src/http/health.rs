@@ -108,10 +108,8 @@ pub(crate) async fn answer(health: &dyn Health, uri: &Uri) -> Option<Response> {
                 Some(zone) => health.against_stopping_zone(zone).await,
                 None => health.against_stopping().await,
             };
-            let status = match reasons.is_empty() {
-                true => StatusCode::OK,
-                false => StatusCode::PRECONDITION_FAILED,
-            };
+            let status =
+                if reasons.is_empty() { StatusCode::OK } else { StatusCode::PRECONDITION_FAILED };
             let report = json!({ "can_stop": reasons.is_empty(), "reasons": reasons });
             (status, Json(report)).into_response()
         }
@@ -148,10 +146,7 @@ mod tests {
         }
 
         async fn against_stopping(&self) -> Vec<String> {
-            match self.0 {
-                true => Vec::new(),
-                false => vec!["it is the last one".to_owned()],
-            }
+            if self.0 { Vec::new() } else { vec!["it is the last one".to_owned()] }
         }
     }
 

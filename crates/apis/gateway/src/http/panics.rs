@@ -56,10 +56,8 @@ impl ErrorFormat {
             }
             Self::DeltaSharing => json!({"errorCode": "INTERNAL_ERROR", "message": MESSAGE}),
             Self::Iceberg { is_change } => {
-                let kind = match is_change {
-                    true => "CommitStateUnknownException",
-                    false => "InternalServerError",
-                };
+                let kind =
+                    if is_change { "CommitStateUnknownException" } else { "InternalServerError" };
                 json!({"error": {"message": MESSAGE, "type": kind, "code": status.as_u16()}})
             }
             Self::Admin => json!({"error": {"code": "Internal", "message": MESSAGE}}),

@@ -56,10 +56,7 @@ pub(crate) async fn read(stream: &mut TcpStream) -> io::Result<Option<Origin>> {
 fn beginning(bytes: &[u8]) -> io::Result<Beginning> {
     if !SIGNATURES.iter().any(|s| bytes.starts_with(s)) {
         let may_be = SIGNATURES.iter().any(|s| s.starts_with(bytes));
-        return Ok(match may_be {
-            true => Beginning::Unfinished,
-            false => Beginning::Other,
-        });
+        return Ok(if may_be { Beginning::Unfinished } else { Beginning::Other });
     }
     match ProxyHeader::parse(bytes, ParseConfig::default()) {
         Ok((header, len)) => {
@@ -86,10 +83,7 @@ mod tests {
     }
 
     fn second_version(from: &str, tls: bool) -> Vec<u8> {
-        let to = match from.starts_with('[') {
-            true => "[::1]:9000",
-            false => "127.0.0.1:9000",
-        };
+        let to = if from.starts_with('[') { "[::1]:9000" } else { "127.0.0.1:9000" };
         let addresses = ProxiedAddress::stream(from.parse().unwrap(), to.parse().unwrap());
         let told = tls.then(|| Tlv::Ssl(SslInfo::new(true, false, false, 0)));
         let mut bytes = Vec::new();

@@ -21,10 +21,7 @@ impl Bucket {
         }
         let level = self.filled.map_or(f64::INFINITY, |filled| {
             // A deficit keeps its duration when the rate changes.
-            let level = match self.level < 0.0 {
-                true => self.level * rate / self.rate,
-                false => self.level,
-            };
+            let level = if self.level < 0.0 { self.level * rate / self.rate } else { self.level };
             level + now.saturating_duration_since(filled).as_secs_f64() * rate
         });
         *self = Self { level: level.min(rate.max(1.0)), rate, filled: Some(now) };

@@ -69,10 +69,8 @@ pub(super) async fn verify(
     is_url: bool,
 ) -> S3Result<Authenticated> {
     let now_s = auth.gateway.clock().wall().secs();
-    let claim = match is_url {
-        true => from_query(query, now_s)?,
-        false => from_header(&parts.headers, now_s)?,
-    };
+    let claim =
+        if is_url { from_query(query, now_s)? } else { from_header(&parts.headers, now_s)? };
     let credential = auth.credential(&claim.access_key, &parts.headers).await?;
     let key = Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, credential.secret.expose().as_bytes());
     let signature = STANDARD.decode(&claim.signature).unwrap_or_default();

@@ -74,10 +74,7 @@ pub(crate) async fn put(
     };
     let document = Document::write("LifecycleConfiguration", |writer| {
         configuration.serialize_content(writer)?;
-        match varies {
-            true => writer.content(SIZE_VARIES, &true),
-            false => Ok(()),
-        }
+        if varies { writer.content(SIZE_VARIES, &true) } else { Ok(()) }
     })?;
     if document.0.len() > DOCUMENT_BYTES_MAX {
         return Err(s3_error!(

@@ -59,10 +59,7 @@ pub(super) fn prefers_bucket_owner(bucket: &BucketHandle) -> bool {
 
 /// The owner that clients are shown for an object or upload with this stored owner.
 pub(super) fn shown<'a>(bucket: &'a BucketHandle, stored: &'a str) -> &'a str {
-    match is_enforced(bucket) {
-        true => &bucket.owner,
-        false => stored,
-    }
+    if is_enforced(bucket) { &bucket.owner } else { stored }
 }
 
 /// Changes the stored owners of objects to those that clients are shown.

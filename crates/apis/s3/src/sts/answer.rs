@@ -50,10 +50,7 @@ pub(super) fn credentials(issued: &Issued, id: &str) -> Response<Body> {
 /// The response to `GetCallerIdentity`. Temporary credentials report their holder.
 pub(super) fn caller_identity(caller: &Principal, id: &str) -> Response<Body> {
     let name = escape(&caller.name());
-    let resource = match caller.acts_for_root() {
-        true => "root".to_owned(),
-        false => format!("user/{name}"),
-    };
+    let resource = if caller.acts_for_root() { "root".to_owned() } else { format!("user/{name}") };
     let text = format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
          <GetCallerIdentityResponse xmlns=\"{NAMESPACE}\"><GetCallerIdentityResult>\
@@ -137,10 +134,7 @@ impl StsError {
     }
 
     pub(super) fn into_response(self, id: &str) -> Response<Body> {
-        let blame = match self.status.is_server_error() {
-            true => "Receiver",
-            false => "Sender",
-        };
+        let blame = if self.status.is_server_error() { "Receiver" } else { "Sender" };
         let (code, message) = (self.code, escape(&self.message));
         let text = format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\

@@ -112,10 +112,7 @@ pub(crate) fn table(found: &FoundTable) -> Response {
         true => found.view.has_level(lakeport_metadata::control::SHARING_RULES).unwrap_or(false),
         false => options.allowed_locations.is_empty(),
     };
-    let format = match is_for_iceberg {
-        false => "delta",
-        true => "delta,iceberg",
-    };
+    let format = if is_for_iceberg { "delta,iceberg" } else { "delta" };
     let table = TableItem::of(&found.share, SharedTable::clone(&found.table));
     json(StatusCode::OK, &One { table, format })
 }

@@ -45,10 +45,7 @@ pub(crate) enum Outcome {
 
 fn pending(id: &str, pin: &Pin, capabilities: &Capabilities) -> Response {
     let line = serde_json::json!({"queryStatus": {"queryId": id, "status": "pending"}});
-    let format = match capabilities.parquet {
-        true => Format::Parquet,
-        false => Format::Delta,
-    };
+    let format = if capabilities.parquet { Format::Parquet } else { Format::Delta };
     // The Spark connector requires the version header here too.
     let mut response = ndjson(pin.first_version(), capabilities, format, false);
     Capabilities::echo_async(response.headers_mut());

@@ -164,10 +164,7 @@ async fn look(api: &Api, context: &Context) -> Result<Status, ClientError> {
 
 /// Shows the page until Ctrl-C. A store that can't be reached is asked again.
 async fn keep_showing(api: &Api, context: &Context) -> Result<(), ClientError> {
-    let clear = match std::io::stdout().is_terminal() {
-        true => CLEAR,
-        false => "",
-    };
+    let clear = if std::io::stdout().is_terminal() { CLEAR } else { "" };
     loop {
         match look(api, context).await {
             Ok(info) => {

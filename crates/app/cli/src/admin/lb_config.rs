@@ -230,10 +230,8 @@ fn nginx(front: &Front<'_>, nodes: &[Node]) -> String {
     // The holder, and all others in case it is down.
     let upstream = |holder: &Node| {
         let name = format!("lakeport_node{}", holder.id);
-        let servers = lines(nodes, |node| match node.id == holder.id {
-            true => first(node),
-            false => backup(node),
-        });
+        let servers =
+            lines(nodes, |node| if node.id == holder.id { first(node) } else { backup(node) });
         format!(
             "upstream {name} {{
     zone {name} 256k;
@@ -269,10 +267,7 @@ fn nginx(front: &Front<'_>, nodes: &[Node]) -> String {
 
 /// nginx takes a port alone for what others write as `:80`, and `[::]` for IPv6 alone.
 fn nginx_listen(address: &str, how: &str) -> String {
-    let both = match address.starts_with("[::]:") {
-        true => " ipv6only=off",
-        false => "",
-    };
+    let both = if address.starts_with("[::]:") { " ipv6only=off" } else { "" };
     let address = address.strip_prefix(':').unwrap_or(address);
     format!("    listen {address}{both}{how} default_server;")
 }

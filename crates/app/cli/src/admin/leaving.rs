@@ -291,10 +291,8 @@ impl<'a> Progress<'a> {
 
     fn show(&mut self, now: &Remaining) -> Result<(), ClientError> {
         let (left, votes) = (now.positions as u64, &now.votes);
-        let waits_for = match votes.is_empty() {
-            true => String::new(),
-            false => format!(", voters to move: {votes}"),
-        };
+        let waits_for =
+            if votes.is_empty() { String::new() } else { format!(", voters to move: {votes}") };
         if let Some(bar) = &self.bar {
             // More than there were at first, when some were on their way to it.
             bar.set_length(self.total.max(left));

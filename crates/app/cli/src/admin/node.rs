@@ -157,10 +157,7 @@ fn leaving(node: &Node) -> String {
         return String::new();
     }
     let since = node.leaving_since.clone().unwrap_or_default();
-    match node.lost {
-        true => format!("lost, since {since}"),
-        false => since,
-    }
+    if node.lost { format!("lost, since {since}") } else { since }
 }
 
 fn node_text(node: &Node) -> String {

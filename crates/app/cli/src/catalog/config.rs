@@ -158,10 +158,8 @@ fn config(
 /// Leaves out the lines for the other way to the files of tables: `{{VENDED?}}` stands before those for credentials that
 /// come with each table, and `{{KEYS?}}` before those for keys of one's own.
 fn way_to_files(template: &str, vends: bool) -> String {
-    let (this, other) = match vends {
-        true => ("{{VENDED?}}", "{{KEYS?}}"),
-        false => ("{{KEYS?}}", "{{VENDED?}}"),
-    };
+    let (this, other) =
+        if vends { ("{{VENDED?}}", "{{KEYS?}}") } else { ("{{KEYS?}}", "{{VENDED?}}") };
     let lines = template.lines().filter(|line| !line.starts_with(other));
     let lines: Vec<_> = lines.map(|line| line.strip_prefix(this).unwrap_or(line)).collect();
     lines.join("\n")
@@ -170,10 +168,7 @@ fn way_to_files(template: &str, vends: bool) -> String {
 /// A warehouse's name as one that no engine wants in quotes.
 fn identifier(warehouse: &str) -> String {
     let name = warehouse.replace('-', "_");
-    match name.starts_with(|c: char| c.is_ascii_digit()) {
-        true => format!("_{name}"),
-        false => name,
-    }
+    if name.starts_with(|c: char| c.is_ascii_digit()) { format!("_{name}") } else { name }
 }
 
 /// Puts something in the place of each `{{NAME}}`.

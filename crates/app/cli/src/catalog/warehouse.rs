@@ -178,10 +178,8 @@ async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), ClientError>
     let (alias, name) = parse_warehouse(&args.words, form)?;
     let catalog = context.catalog(&alias)?;
     // Without force there is nothing in it that could be shared.
-    let shares = match args.force {
-        true => shares_in(&alias, &name, args.purge, context).await,
-        false => None,
-    };
+    let shares =
+        if args.force { shares_in(&alias, &name, args.purge, context).await } else { None };
     let flag = |is_set| if is_set { "true" } else { "false" };
     let query = [("preserve-bucket", flag(!args.purge)), ("force", flag(args.force))];
     remove_wholly(&catalog, &name, &query, context.out).await?;

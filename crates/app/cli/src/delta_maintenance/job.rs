@@ -186,10 +186,7 @@ impl Job {
             let remedy = format!("keep them for {least} (--retain {least}), or pass --force");
             return Err(ClientError::usage(what, remedy));
         }
-        let commit_time = match sweep.takes_uncommitted {
-            true => Duration::ZERO,
-            false => COMMIT_TIME,
-        };
+        let commit_time = if sweep.takes_uncommitted { Duration::ZERO } else { COMMIT_TIME };
         self.clock.wait_out_rounding(retention).await;
         let garbage = maintenance.find_garbage(retention, commit_time).await;
         let garbage = garbage.map_err(|error| self.explain(&error))?;

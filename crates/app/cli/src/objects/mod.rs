@@ -160,10 +160,7 @@ impl Remote {
 
     /// The size of the object; `None` if there is none with this key.
     async fn size(&self) -> Result<Option<u64>, ClientError> {
-        match self.key.is_empty() {
-            true => Ok(None),
-            false => self.s3.size(&self.bucket, &self.key).await,
-        }
+        if self.key.is_empty() { Ok(None) } else { self.s3.size(&self.bucket, &self.key).await }
     }
 }
 

@@ -66,8 +66,5 @@ pub(crate) fn limits_text(limits: Limits) -> String {
         0 => Some(format!("unlimited {unit}")),
         limit => Some(format!("{limit} {unit}")),
     });
-    match limits.is_empty() {
-        true => "default".to_owned(),
-        false => texts.collect::<Vec<_>>().join(", "),
-    }
+    if limits.is_empty() { "default".to_owned() } else { texts.collect::<Vec<_>>().join(", ") }
 }

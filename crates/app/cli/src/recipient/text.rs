@@ -116,10 +116,7 @@ pub(super) fn issued(token: &RecipientToken) -> String {
 }
 
 fn state(recipient: &RecipientView) -> &'static str {
-    match recipient.suspended {
-        true => "suspended",
-        false => "active",
-    }
+    if recipient.suspended { "suspended" } else { "active" }
 }
 
 fn shares(recipient: &RecipientView) -> String {
@@ -127,10 +124,7 @@ fn shares(recipient: &RecipientView) -> String {
     if recipient.hidden_shares > 0 {
         names.push(format!("({} hidden)", recipient.hidden_shares));
     }
-    match names.is_empty() {
-        true => "none".to_owned(),
-        false => names.join(", "),
-    }
+    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
 fn last_use(at: Option<&str>, from: Option<&str>) -> String {

@@ -117,10 +117,7 @@ impl Listing {
             })
         });
         let objects: Vec<ObjectFacts> = objects.collect::<Option<_>>()?;
-        let next_after = match self.is_truncated {
-            true => Some(objects.last()?.key.clone()),
-            false => None,
-        };
+        let next_after = if self.is_truncated { Some(objects.last()?.key.clone()) } else { None };
         Some(ListPage { objects, next_after, ..ListPage::default() })
     }
 }
@@ -131,10 +128,8 @@ impl Deletion {
             Self::DeleteResult { errors } => errors,
             Self::Error(error) => vec![error],
         };
-        let status = match errors.iter().any(|error| error.code == "AccessDenied") {
-            true => 403,
-            false => 500,
-        };
+        let status =
+            if errors.iter().any(|error| error.code == "AccessDenied") { 403 } else { 500 };
         // A vacuum passes over that refusal, so it must not hide another one.
         let first = errors.into_iter().min_by_key(|error| {
             error.message.starts_with(lakeport_table_read::KEPT_FOR_PUBLISHING)

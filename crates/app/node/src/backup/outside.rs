@@ -73,10 +73,7 @@ impl Backups {
         let checked = tokio::time::timeout(STAT_TIME_MAX, check).await;
         let checked = checked
             .map_err(|_| Error::failed(format!("{location} or a drive does not respond")))?;
-        match checked.map_err(Error::failed)? {
-            true => Err(inside(location)),
-            false => Ok(()),
-        }
+        if checked.map_err(Error::failed)? { Err(inside(location)) } else { Ok(()) }
     }
 
     /// Refuses an S3 location if the first part of backup `id`, which was written there, has arrived in this store.

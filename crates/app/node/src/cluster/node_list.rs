@@ -175,10 +175,7 @@ pub(crate) async fn find_me_in_time(
     let mut has_logged = false;
     loop {
         let here = who_is_here(&nodes, address);
-        let unknown = match here.is_empty() {
-            true => unknown_names(&nodes, address),
-            false => String::new(),
-        };
+        let unknown = if here.is_empty() { unknown_names(&nodes, address) } else { String::new() };
         if unknown.is_empty() {
             return the_one(nodes, &here);
         }

@@ -33,10 +33,7 @@ pub(super) fn needed(map: &ClusterMap, node: NodeId) -> usize {
         let drives = drives.filter_map(|p| map.drives.get(&p.drive));
         let here = drives.filter(|drive| drive.node == node).count();
         // Rebalancing may bring that many at any time.
-        match group.open {
-            true => here.max(usize::from(group.most_per_node)),
-            false => here,
-        }
+        if group.open { here.max(usize::from(group.most_per_node)) } else { here }
     };
     let shards = groups().map(shards_here).max().unwrap_or(0);
     let nodes: Vec<usize> = drives.into_values().map(|n| n.max(1)).collect();

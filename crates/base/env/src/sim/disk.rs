@@ -89,17 +89,11 @@ impl Disk {
         }
         let fails = self.faults.fail_ops.contains(&self.ops);
         self.ops += 1;
-        Ok(match fails {
-            true => Admission::Fail,
-            false => Admission::Run,
-        })
+        Ok(if fails { Admission::Fail } else { Admission::Run })
     }
 
     pub(super) fn check_power(&self) -> Result<()> {
-        match self.off {
-            true => Err(power_is_off()),
-            false => Ok(()),
-        }
+        if self.off { Err(power_is_off()) } else { Ok(()) }
     }
 
     fn used(&self) -> u64 {
@@ -251,10 +245,7 @@ impl Disk {
             file.forget_some(&covered, &mut rng);
             return Err(io_error());
         }
-        Ok(match lying {
-            true => (inode, BTreeSet::new()),
-            false => (inode, covered),
-        })
+        Ok(if lying { (inode, BTreeSet::new()) } else { (inode, covered) })
     }
 
     pub(super) fn finish_sync(&mut self, inode: u64, covered: &BTreeSet<u64>) -> Result<()> {

@@ -111,10 +111,7 @@ impl Condition {
         Ok(Self {
             quantifier: operator.quantifier,
             if_exists: operator.if_exists,
-            kms_keys: match key == KMS_KEY {
-                true => values.clone(),
-                false => Vec::new(),
-            },
+            kms_keys: if key == KMS_KEY { values.clone() } else { Vec::new() },
             key,
             test: Test::parse(operator.comparison, &values)?,
         })

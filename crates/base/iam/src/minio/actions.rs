@@ -92,10 +92,8 @@ impl Selection {
     fn governs(&self, action: Action, is_deny: bool, of_bucket: bool) -> bool {
         use Action as A;
         let own = self.matches(action.as_str());
-        let needs_also = |other| match is_deny {
-            true => own || self.matches(other),
-            false => own && self.matches(other),
-        };
+        let needs_also =
+            |other| if is_deny { own || self.matches(other) } else { own && self.matches(other) };
         match action {
             A::DeleteObjectVersion => {
                 self.matches("s3:DeleteObject") || (own && is_deny && !of_bucket)

@@ -52,10 +52,7 @@ fn equivalent(operator: &str, key: &str, values: &[String]) -> String {
     // False for a missing key, unlike a negated operator alone.
     let if_present = format!("ForAnyValue:{plain}");
     if !plain.starts_with("String") {
-        return match plain.ends_with("NotEquals") {
-            true => if_present,
-            false => plain.to_owned(),
-        };
+        return if plain.ends_with("NotEquals") { if_present } else { plain.to_owned() };
     }
     if ALWAYS_SET.contains(&key) {
         let matches_empty =

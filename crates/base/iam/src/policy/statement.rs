@@ -241,10 +241,7 @@ fn either(
 }
 
 fn matcher(patterns: Vec<Pattern>, negated: bool) -> Matcher {
-    match negated {
-        false => Matcher::AnyOf(patterns),
-        true => Matcher::NoneOf(patterns),
-    }
+    if negated { Matcher::NoneOf(patterns) } else { Matcher::AnyOf(patterns) }
 }
 
 fn service(action: &str) -> Option<&str> {

@@ -20,10 +20,8 @@ pub(super) async fn serve(
     (services, admit): (&Services, &Admit),
     mut running: watch::Receiver<()>,
 ) -> io::Result<()> {
-    let check_member = || match admit(node) {
-        true => Ok(()),
-        false => Err(io::Error::other("not a member of the cluster")),
-    };
+    let check_member =
+        || if admit(node) { Ok(()) } else { Err(io::Error::other("not a member of the cluster")) };
     check_member()?;
     stream.get_mut().1.set_buffer_limit(Some(WRITE_BYTES));
     timeout(IDLE_TIMEOUT, framed::write(&mut stream, Frame::default())).await??;

@@ -264,10 +264,7 @@ impl Connection {
                     Ok::<_, Infallible>(answer)
                 }
             });
-            let pings = match is_bulk {
-                true => BULK_PINGS,
-                false => QUICK_PINGS,
-            };
+            let pings = if is_bulk { BULK_PINGS } else { QUICK_PINGS };
             pings.keep_short(stream.get_ref().0.get_ref());
             let mut builder = Builder::new(TokioExecutor::new());
             builder

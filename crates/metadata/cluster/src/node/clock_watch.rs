@@ -96,10 +96,8 @@ impl Groups {
         // An idle cluster of an earlier release has old timestamps, so the other nodes' clocks
         // vouch for this one instead.
         let is_vouched_for = recorded.is_none() && !control.is_alone();
-        let max_downtime = match is_vouched_for {
-            true => Duration::MAX,
-            false => CLOCK_MAX_DOWNTIME.get(view),
-        };
+        let max_downtime =
+            if is_vouched_for { Duration::MAX } else { CLOCK_MAX_DOWNTIME.get(view) };
         let may_settle = was_paused || control.is_alone();
         let mut settlement = guard.settlement(max_downtime).filter(|_| may_settle);
         if let Some(row) = settlement.take_if(|_| recorded.is_none()) {

@@ -105,9 +105,6 @@ impl Groups {
         change(&mut row.groups);
         row.groups.sort_by_key(|plane| crate::keys::prefix(*plane));
         row.groups.dedup();
-        match row.groups == before {
-            true => Ok(()),
-            false => row.store(&*self.kv),
-        }
+        if row.groups == before { Ok(()) } else { row.store(&*self.kv) }
     }
 }

@@ -57,10 +57,7 @@ impl<'a> Import<'a> {
             Some(value) => self.batch.put(keys::ROWS, key, value),
             None => self.batch.delete(keys::ROWS, key),
         }
-        match self.batch.approximate_bytes() >= BATCH_BYTES {
-            true => self.write(),
-            false => Ok(()),
-        }
+        if self.batch.approximate_bytes() >= BATCH_BYTES { self.write() } else { Ok(()) }
     }
 
     /// Returns the rows that have been imported into a group so far.

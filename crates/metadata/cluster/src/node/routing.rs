@@ -206,10 +206,7 @@ impl Groups {
             Err(error) => {
                 tracing::debug!(%plane, %error, "request to a peer failed");
                 self.hints.set(plane, None);
-                match error.undone {
-                    true => Ok(None),
-                    false => Err(()),
-                }
+                if error.undone { Ok(None) } else { Err(()) }
             }
         }
     }

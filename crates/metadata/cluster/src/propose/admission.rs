@@ -14,10 +14,7 @@ use lakeport_proto::{control, index};
 /// # Errors
 /// [`MetadataError::OutOfSpace`]; nothing was proposed.
 pub(crate) fn check_space(state: &GroupState, grows: bool) -> Result<(), MetadataError> {
-    let checked = match grows {
-        true => state.kv().check_room_to_grow(),
-        false => state.kv().check_space(),
-    };
+    let checked = if grows { state.kv().check_room_to_grow() } else { state.kv().check_space() };
     checked.map_err(|error| {
         let plane = state.plane();
         tracing::debug!(%plane, %error, "command refused");

@@ -80,10 +80,7 @@ impl Calls for Wire {
         let loses_response = arrive(&self.net.script, method, &frames)?;
         let (service, frames) = (self.service(to), Frames::here(stream::iter(frames)));
         let response = service.take(CALLER, method, frames, allowed).await;
-        match loses_response {
-            true => Err(lost()),
-            false => response.map_err(refused),
-        }
+        if loses_response { Err(lost()) } else { response.map_err(refused) }
     }
 
     async fn is_away(&self, _: NodeId) -> bool {

@@ -219,10 +219,7 @@ impl ClockGuard {
         self.read(|state| {
             let proven_ms = state.trusted_ms().saturating_sub(state.delay_ms());
             let delay_ms = state.wall_ms.saturating_sub(proven_ms);
-            let before_ms = match state.offset_ms() > 0 {
-                true => state.jump.wall_ms,
-                false => state.wall_ms,
-            };
+            let before_ms = if state.offset_ms() > 0 { state.jump.wall_ms } else { state.wall_ms };
             (!state.agrees()).then(|| ClockRow {
                 confirmed: gap(before_ms, state.wall_ms, delay_ms),
                 downtime: None,

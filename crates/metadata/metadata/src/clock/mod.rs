@@ -65,10 +65,7 @@ pub fn is_future(stored_ms: u64, now: TimestampMs) -> bool {
 
 /// The time of a log after an entry. It goes back only from the future, when a leader whose clock is trusted says so.
 pub fn next_stamp(last: TimestampMs, stamp: TimestampMs) -> TimestampMs {
-    match is_future(last.0, stamp) {
-        true => stamp,
-        false => last.max(stamp),
-    }
+    if is_future(last.0, stamp) { stamp } else { last.max(stamp) }
 }
 
 /// The time by which the retention of a version ends.

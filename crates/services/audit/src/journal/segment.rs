@@ -201,10 +201,7 @@ impl Segment {
         let mut options = std::fs::OpenOptions::new();
         let file = options.write(true).create_new(is_new).open(&path)?;
         file.write_all_at(lines, self.bytes).inspect_err(|_| {
-            let _ = match is_new {
-                true => remove(&path),
-                false => file.set_len(self.bytes),
-            };
+            let _ = if is_new { remove(&path) } else { file.set_len(self.bytes) };
         })
     }
 

@@ -41,10 +41,7 @@ pub(crate) fn can_pack(shard_len: usize, trailer_len: usize) -> bool {
 
 /// The header's version, and where its inline bytes begin.
 fn shape(record: &ExtentRecord) -> (u32, usize) {
-    match record.packed {
-        true => (PACKED_VERSION, PACKED_INLINE_AT),
-        false => (VERSION, INLINE_AT),
-    }
+    if record.packed { (PACKED_VERSION, PACKED_INLINE_AT) } else { (VERSION, INLINE_AT) }
 }
 
 /// The payload of an extent, from all the bytes of its footprint. Not verified.

@@ -95,10 +95,7 @@ impl ExtentRecord {
     /// Bytes of the payload that follow the header page.
     pub(crate) fn body_len(&self) -> usize {
         let len = self.len as usize;
-        match self.packed {
-            true => len - len % ALIGN,
-            false => len,
-        }
+        if self.packed { len - len % ALIGN } else { len }
     }
 
     /// Where the extent ends in its segment.

@@ -167,10 +167,7 @@ impl ExtentMap {
         change.store(shard, &row);
         change.commit()?;
         self.state.lock().end(id);
-        Ok(match live {
-            true => Finished::Live,
-            false => Finished::Deleted,
-        })
+        Ok(if live { Finished::Live } else { Finished::Deleted })
     }
 
     /// Those of the shards that a delete has to write a tombstone for: that are here, or being

@@ -24,10 +24,7 @@ impl ExtentMap {
             Some(bytes) => ExtentRecord::decode(&mut &bytes[..])
                 .ok_or(Error::Corrupt { what: "an extent's row in the extent map" })?,
         };
-        Ok(match stored.location == record.location {
-            true => Liveness::Live,
-            false => Liveness::Dead,
-        })
+        Ok(if stored.location == record.location { Liveness::Live } else { Liveness::Dead })
     }
 
     /// Those of the shards for which a tombstone with this number must be kept: while extents of

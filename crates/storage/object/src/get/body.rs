@@ -175,10 +175,8 @@ impl ObjectBody {
             let mut part = piece.clone();
             part.range.end = rest.start;
             // The first one is decrypted into another buffer as soon as it is there.
-            let held = match is_first && self.decryptor.is_some() {
-                true => Held::Briefly,
-                false => Held::UntilSent,
-            };
+            let held =
+                if is_first && self.decryptor.is_some() { Held::Briefly } else { Held::UntilSent };
             let is_alone = is_first && rest.is_empty() && self.pieces.len() == 1;
             let needs_task = next.len > NARROW_BYTES as u64 && !is_alone;
             let mut fetch = fetch(self.engine.clone(), part, next, held).boxed();
@@ -202,10 +200,8 @@ impl ObjectBody {
         };
         let mut len = piece.range.len();
         if let PieceBytes::Striped(target) = &piece.bytes {
-            let slices = match self.is_narrow {
-                true => Vec::new(),
-                false => target.degraded_stripe(piece.range),
-            };
+            let slices =
+                if self.is_narrow { Vec::new() } else { target.degraded_stripe(piece.range) };
             if !slices.is_empty() {
                 let len: u64 = slices.iter().map(|slice| u64::from(slice.len)).sum();
                 match take(len) {
@@ -225,10 +221,7 @@ impl ObjectBody {
                 }
             });
         }
-        let share = match is_first {
-            true => None,
-            false => Some(take(len)?),
-        };
+        let share = if is_first { None } else { Some(take(len)?) };
         Some(Next { slices: Vec::new(), len, share })
     }
 

@@ -117,9 +117,10 @@ impl Breaker {
             // It was on its way before.
             State::Shunned { .. } => {}
             State::OnTrial { in_time, late } => {
-                match read.late {
-                    true => *late += 1,
-                    false => *in_time += 1,
+                if read.late {
+                    *late += 1
+                } else {
+                    *in_time += 1
                 }
                 if *late >= TRIAL_LATE {
                     self.condemn(now);

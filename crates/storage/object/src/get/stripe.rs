@@ -40,10 +40,7 @@ impl Target {
             false => u64::from(slice.len),
         });
         let together = u64::from(k) * u64::from(layout.parity_cell_len(stripe));
-        match slices.len() > 1 && alone.sum::<u64>() >= together {
-            true => slices,
-            false => Vec::new(),
-        }
+        if slices.len() > 1 && alone.sum::<u64>() >= together { slices } else { Vec::new() }
     }
 }
 
@@ -109,10 +106,7 @@ impl Engine {
         for ((shard, _), cell) in missing.into_iter().zip(made) {
             // Others are made too, where parity was nearer.
             if without & (1 << shard) != 0 {
-                degraded(match target.stripes.is_flushed(shard) {
-                    true => "unknown",
-                    false => "debt",
-                });
+                degraded(if target.stripes.is_flushed(shard) { "unknown" } else { "debt" });
             }
             rows.put(shard, cell);
         }

@@ -184,10 +184,7 @@ impl Engine {
         let expected = stripes.layout.shard_len(shard);
         if depth == Depth::Stat {
             let stat = store.stat(drive, id).await.map_err(|a| miss_of(&a))?;
-            return match stat.shard_len == expected {
-                true => Ok(()),
-                false => Err(Miss::Damaged),
-            };
+            return if stat.shard_len == expected { Ok(()) } else { Err(Miss::Damaged) };
         }
         // The drive proves the bytes up to the root in the trailer; the trailer's roots must be
         // those that the record vouches for.

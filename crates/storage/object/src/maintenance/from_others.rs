@@ -65,10 +65,7 @@ impl Engine {
                     false
                 }
             };
-            match is_good {
-                true => result.written |= 1 << shard,
-                false => result.left |= 1 << shard,
-            }
+            if is_good { result.written |= 1 << shard } else { result.left |= 1 << shard }
         }
         result.healed |= result.written;
         Ok(())

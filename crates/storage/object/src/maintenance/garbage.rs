@@ -231,10 +231,7 @@ impl Engine {
 fn end_of(page: &index::GarbagePage) -> Result<Option<(u64, WriteId)>, Error> {
     let last = page.items.last();
     let last = last.and_then(|item| Some((item.queued_ms, &item.write.as_ref()?.write_id)));
-    let end = match page.truncated {
-        true => Some((page.next_queued_ms, &page.next_write_id)),
-        false => last,
-    };
+    let end = if page.truncated { Some((page.next_queued_ms, &page.next_write_id)) } else { last };
     let Some((queued_ms, write)) = end else {
         return Ok(None);
     };

@@ -114,10 +114,7 @@ impl Engine {
         });
         let mut classified = futures::stream::iter(classified).buffered(REQUESTED_AT_ONCE);
         while let Some((shard, is_spent)) = classified.next().await {
-            match is_spent {
-                true => found.spent.push(shard),
-                false => found.kept += 1,
-            }
+            if is_spent { found.spent.push(shard) } else { found.kept += 1 }
         }
         Ok(())
     }

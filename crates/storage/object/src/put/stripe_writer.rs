@@ -160,10 +160,8 @@ impl StripeWriter {
         // The trailer of each parity shard has a copy of all block hashes.
         let geometry = self.group.geometry;
         let copies = all_block_bytes(geometry, self.size).saturating_mul(1 + geometry.m());
-        let _trailers = match copies > HASH_STEP_BYTES {
-            true => Some(self.take_memory(copies).await?),
-            false => None,
-        };
+        let _trailers =
+            if copies > HASH_STEP_BYTES { Some(self.take_memory(copies).await?) } else { None };
         let layout = Layout::new(self.group.geometry, self.cell_bytes, self.size)
             .map_err(|e| internal(&e))?;
         let roots = self.roots();
@@ -295,10 +293,7 @@ impl StripeWriter {
         let is_slow = self.slow & (1 << index) != 0;
         loop {
             let may_go = is_slow && self.may_spare_one();
-            let max_wait = match may_go {
-                true => self.stall.min(SLOW_DRIVE_TIMEOUT),
-                false => self.stall,
-            };
+            let max_wait = if may_go { self.stall.min(SLOW_DRIVE_TIMEOUT) } else { self.stall };
             match timeout(max_wait, queue.reserve()).await {
                 Ok(Ok(permit)) => {
                     permit.send(work);

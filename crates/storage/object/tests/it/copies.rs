@@ -47,10 +47,7 @@ async fn neighbours(world: &World) -> (BucketHandle, BucketHandle) {
     for n in 0..4 {
         let bucket =
             make_bucket(&world.engine, &format!("bucket{n}"), Versioning::Unversioned).await;
-        match bucket.group == world.bucket.group {
-            true => same = Some(bucket),
-            false => other = Some(bucket),
-        }
+        if bucket.group == world.bucket.group { same = Some(bucket) } else { other = Some(bucket) }
     }
     (same.unwrap(), other.unwrap())
 }

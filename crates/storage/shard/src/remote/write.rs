@@ -104,10 +104,7 @@ impl RemoteWrite {
         };
         let sending = async {
             pieces.send(piece).await.map_err(drop)?;
-            match is_cell {
-                true => pieces.reserve().await.map(drop).map_err(drop),
-                false => Ok(()),
-            }
+            if is_cell { pieces.reserve().await.map(drop).map_err(drop) } else { Ok(()) }
         };
         match timeout(after, sending).await {
             Ok(Ok(())) => Ok(()),

@@ -118,10 +118,8 @@ impl<'a> Draft<'a> {
             return refused(ACTION, format!("version {id} does not exist"));
         };
         if self.view.current_version_id != id {
-            let at_ms = match self.added_versions.contains(&id) {
-                true => version.timestamp_ms,
-                false => self.now_ms,
-            };
+            let at_ms =
+                if self.added_versions.contains(&id) { version.timestamp_ms } else { self.now_ms };
             self.view.current_version_id = id;
             self.view.version_log.push(VersionLogEntry::new(at_ms, id));
         }

@@ -165,10 +165,7 @@ impl<'a> Rows<'a> {
     ) -> Result<Truths, Error> {
         let column = self.column(path)?;
         let cells = column.cells()?;
-        let truth = |row| match column.is_null(row) {
-            true => None,
-            false => test(row, cells(row)),
-        };
+        let truth = |row| if column.is_null(row) { None } else { test(row, cells(row)) };
         Ok((0..self.len).map(truth).collect())
     }
 

@@ -79,10 +79,7 @@ pub(crate) fn parse(
         conditions.push(Condition {
             expr,
             // Pruning would compare their statistics as strings.
-            predicate: match has_source_type {
-                true => Predicate::Unknown,
-                false => predicate,
-            },
+            predicate: if has_source_type { Predicate::Unknown } else { predicate },
             columns,
             has_source_type,
             arguments,

@@ -195,10 +195,7 @@ impl Compaction<'_> {
         let (_, group) = self.api.new_uuid().as_u64_pair();
         let progress = Arc::clone(self.progress);
         RewriteOptions {
-            bytes_max: match group_bytes > generous {
-                true => setup.target_bytes,
-                false => generous,
-            },
+            bytes_max: if group_bytes > generous { setup.target_bytes } else { generous },
             folder: setup.data.clone(),
             name: format!("{}-{group:016x}", setup.run),
             sort_bytes_max: SORT_BYTES_MAX,
@@ -306,10 +303,7 @@ impl Compaction<'_> {
             files,
             state: Default::default(),
         };
-        let committed = match replace.groups.is_empty() {
-            true => Ok(()),
-            false => self.edit(&replace).await,
-        };
+        let committed = if replace.groups.is_empty() { Ok(()) } else { self.edit(&replace).await };
         if let Err(error) = &committed
             && !error.is_surely_not_made()
         {

@@ -241,10 +241,7 @@ impl Look {
     /// Which files of a commit tell what is wanted.
     fn files_of(&self, version: u64, facts: &CommitFacts) -> Result<&'static [FileAction], Error> {
         const CAME_AND_WENT: &[FileAction] = &[FileAction::Add, FileAction::Remove];
-        let changed: &[FileAction] = match facts.has_changes {
-            true => CAME_AND_WENT,
-            false => &[],
-        };
+        let changed: &[FileAction] = if facts.has_changes { CAME_AND_WENT } else { &[] };
         match self.wanted {
             ChangesOf::Files => Ok(changed),
             ChangesOf::Rows if !self.state.has_feed => Err(Error::NoChangeData { version }),

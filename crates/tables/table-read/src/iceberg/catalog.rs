@@ -176,10 +176,7 @@ impl<'a> CatalogTable<'a> {
         while from < to {
             let middle = from + (to - from) / 2;
             let made = i64::try_from(time_of(&self.row(middle)?)).unwrap_or(i64::MAX);
-            match made > timestamp {
-                true => to = middle,
-                false => from = middle + 1,
-            }
+            if made > timestamp { to = middle } else { from = middle + 1 }
         }
         Ok(from)
     }

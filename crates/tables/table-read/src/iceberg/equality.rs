@@ -120,10 +120,7 @@ impl DeletedKeys {
                 }
             }
         }
-        match part.ages.is_empty() {
-            true => Ok(()),
-            false => apply(&part),
-        }
+        if part.ages.is_empty() { Ok(()) } else { apply(&part) }
     }
 
     fn empty(of_all: Arc<KeyBytes>) -> Self {

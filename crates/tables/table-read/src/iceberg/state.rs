@@ -175,10 +175,8 @@ pub(super) fn load_with(
         lay_out_for(state.used, files, &all, caches, translation, described)?;
     let translated = Translation { layout: &layout, ..translation }.run()?;
     // Without footers it is not known which files have ids, and whose metrics follow an earlier name mapping.
-    let stats = match is_for_rewrite && fallbacks.mapping.is_some() {
-        true => Vec::new(),
-        false => translated.stats,
-    };
+    let stats =
+        if is_for_rewrite && fallbacks.mapping.is_some() { Vec::new() } else { translated.stats };
     let may_need_delta_format = state.used != IcebergUse::Rewritten
         && (!deletes.is_empty() || may_need_delta_format(&table));
     Ok(LoadedIceberg {

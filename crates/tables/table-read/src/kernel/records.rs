@@ -86,10 +86,7 @@ impl<'a> Fields<'a> {
     }
 
     fn long(&mut self) -> Result<Option<i64>, Error> {
-        match self.flag()? {
-            true => Ok(Some(i64::from_le_bytes(self.bytes()?))),
-            false => Ok(None),
-        }
+        if self.flag()? { Ok(Some(i64::from_le_bytes(self.bytes()?))) } else { Ok(None) }
     }
 
     fn int(&mut self) -> Result<Option<i32>, Error> {

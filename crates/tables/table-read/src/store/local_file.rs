@@ -67,10 +67,7 @@ impl Temporary {
         for (byte, mask) in head.iter_mut().zip(stream) {
             *byte ^= mask;
         }
-        match rest.is_empty() {
-            true => Ok(()),
-            false => run(start / BLOCK_BYTES + 1, rest),
-        }
+        if rest.is_empty() { Ok(()) } else { run(start / BLOCK_BYTES + 1, rest) }
     }
 }
 

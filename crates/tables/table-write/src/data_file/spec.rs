@@ -266,10 +266,7 @@ impl WriteSpec {
 
     /// Checks that each of these rows has a valid partition.
     pub(crate) fn check_partitions(&self, rows: &RecordBatch) -> Result<(), WriteError> {
-        match self.is_partitioned()? {
-            true => self.partitioning()?.split(rows).map(drop),
-            false => Ok(()),
-        }
+        if self.is_partitioned()? { self.partitioning()?.split(rows).map(drop) } else { Ok(()) }
     }
 
     /// The Avro type of [`super::Partition::tuple`].

@@ -215,10 +215,7 @@ impl<'a, W: Write + Send + Default> PartitionedWriter<'a, W> {
                 "the rows are in more than {PARTITIONS_MAX} partitions, too many for one write"
             )));
         }
-        match self.n_buffered > self.buffer_bytes {
-            true => self.spill(),
-            false => Ok(()),
-        }
+        if self.n_buffered > self.buffer_bytes { self.spill() } else { Ok(()) }
     }
 
     /// Writes the largest partitions, each as a row group, until half of the buffer is free.

@@ -288,10 +288,8 @@ impl Look<'_> {
             Wear { by_position: self.by_position(&target, &deletes)?, ..Wear::default() };
         for values in &deletes.equalities {
             if values.may_match(file, &self.survey.columns) {
-                let deleted = match values.is_global() {
-                    true => &mut wear.of_table,
-                    false => &mut wear.of_partition,
-                };
+                let deleted =
+                    if values.is_global() { &mut wear.of_table } else { &mut wear.of_partition };
                 *deleted = deleted.saturating_add(values.n_records);
             }
         }

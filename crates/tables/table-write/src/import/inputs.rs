@@ -243,10 +243,7 @@ impl Finder<'_> {
             file,
             name: name.into(),
             format: format.map_err(|problem| problem.in_file(name))?,
-            partitions: match self.uses_partitions {
-                true => partitions(Path::new(name)),
-                false => Vec::new(),
-            },
+            partitions: if self.uses_partitions { partitions(Path::new(name)) } else { Vec::new() },
             size: metadata.len(),
             modified: metadata.modified().ok(),
         });
@@ -315,10 +312,7 @@ fn expand(pattern: &str) -> Result<Vec<PathBuf>, ImportError> {
             paths.push(path);
         }
     }
-    match paths.is_empty() {
-        true => Err(missing()),
-        false => Ok(paths),
-    }
+    if paths.is_empty() { Err(missing()) } else { Ok(paths) }
 }
 
 /// The folder of a table also holds files whose rows were deleted or replaced.

@@ -73,10 +73,7 @@ async fn a_delta_import_commits_at_most_once() {
             (Fault::Closed, "unknown", 1),
             (Fault::Lost, "unknown", 0),
             (Fault::Denied, "rejected", 0),
-            match is_append {
-                true => (Fault::Raced, "committed", 1),
-                false => (Fault::Raced, "conflict", 0),
-            },
+            if is_append { (Fault::Raced, "committed", 1) } else { (Fault::Raced, "conflict", 0) },
         ] {
             let lake = Lake::new();
             if is_append {

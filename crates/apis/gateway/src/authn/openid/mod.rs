@@ -55,10 +55,7 @@ pub fn check_jwks(text: &str) -> Result<(), &'static str> {
     if written.any(|key| key.get("d").or_else(|| key.get("k")).is_some()) {
         return Err("its key set contains a private key");
     }
-    match keys.is_empty() {
-        true => Err("its key set has no supported signing key"),
-        false => Ok(()),
-    }
+    if keys.is_empty() { Err("its key set has no supported signing key") } else { Ok(()) }
 }
 
 impl Gateway {

@@ -73,10 +73,7 @@ impl Read<'_> {
         commits: &SourceTable,
         start: u64,
     ) -> Result<Head, Error> {
-        let version = match request.with_metadata {
-            true => start,
-            false => commits.version(),
-        };
+        let version = if request.with_metadata { start } else { commits.version() };
         let view = commits.view(Some(ChangesView {
             wanted: request.wanted,
             with_metadata: request.with_metadata,

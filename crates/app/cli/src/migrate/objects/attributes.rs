@@ -87,10 +87,7 @@ impl Attributes {
         if let Some((mode, until)) = &self.retention {
             request = request.header(MODE, mode)?.header(UNTIL, until)?;
         }
-        match self.has_legal_hold {
-            true => request.header(LEGAL_HOLD, "ON"),
-            false => Ok(request),
-        }
+        if self.has_legal_hold { request.header(LEGAL_HOLD, "ON") } else { Ok(request) }
     }
 
     /// What differs in a copy, of that which only a new upload can change. A default of the target may encrypt the copy

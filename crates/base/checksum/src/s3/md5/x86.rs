@@ -42,10 +42,7 @@ impl Kernel {
     pub(super) fn compress(self, states: &mut States, lanes: [&[Block]; LANES]) {
         // SAFETY: `available` has detected the features of this form.
         unsafe {
-            match self.has_avx512 {
-                true => with_avx512(states, lanes),
-                false => with_avx2(states, lanes),
-            }
+            if self.has_avx512 { with_avx512(states, lanes) } else { with_avx2(states, lanes) }
         }
     }
 }

@@ -211,10 +211,7 @@ impl WitnessLocation for DiskLocation {
 
     fn read_witness(&self) -> Result<Option<Vec<u8>>, Error> {
         let state = self.0.state.lock();
-        match state.dead || state.absent {
-            true => Err(self.0.broken()),
-            false => Ok(state.witness.clone()),
-        }
+        if state.dead || state.absent { Err(self.0.broken()) } else { Ok(state.witness.clone()) }
     }
 
     fn write_witness(&self, content: &[u8]) -> Result<(), Error> {

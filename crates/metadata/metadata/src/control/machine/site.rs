@@ -113,10 +113,7 @@ fn check_empty(change: &Change<'_>) -> Result<(), Stop> {
     ];
     let found: Vec<_> =
         found.iter().filter(|(_, n)| *n > 0).map(|(what, n)| format!("{what}: {n}")).collect();
-    match found.is_empty() {
-        true => Ok(()),
-        false => Err(refuse(Reason::NotEmpty, found.join(", "))),
-    }
+    if found.is_empty() { Ok(()) } else { Err(refuse(Reason::NotEmpty, found.join(", "))) }
 }
 
 /// Returns 0 while rows that an earlier session staged are left to discard.

@@ -56,10 +56,7 @@ fn put_all_holdings(change: &mut Change<'_>, name: &str, before: &UserRow, after
 
 fn check_name(name: &str) -> Result<(), Stop> {
     let verdict = check_identity_name(name);
-    let verdict = match RESERVED.contains(&name) {
-        true => Err(NameProblem::Reserved),
-        false => verdict,
-    };
+    let verdict = if RESERVED.contains(&name) { Err(NameProblem::Reserved) } else { verdict };
     check::named("user", name, verdict)
 }
 

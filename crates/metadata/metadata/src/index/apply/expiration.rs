@@ -15,9 +15,8 @@ pub(super) fn check(
     slot: VersionSlot,
     row: &VersionRow,
 ) -> Step<()> {
-    let require = |holds: bool, detail: &str| match holds {
-        true => Ok(()),
-        false => Err(Stop::refused(Reason::PreconditionFailed, detail)),
+    let require = |holds: bool, detail: &str| {
+        if holds { Ok(()) } else { Err(Stop::refused(Reason::PreconditionFailed, detail)) }
     };
     let revision = buckets::existing(tx, c.bucket_id)?.revision;
     require(revision == facts.bucket_revision, "the bucket's settings have changed")?;

@@ -81,10 +81,7 @@ fn add(usage: &mut BucketUsage, sign: i64, bytes: u64, counts: Counts) {
 }
 
 fn add_bytes(sum: u64, sign: i64, bytes: u64) -> u64 {
-    match sign > 0 {
-        true => sum.saturating_add(bytes),
-        false => sum.saturating_sub(bytes),
-    }
+    if sign > 0 { sum.saturating_add(bytes) } else { sum.saturating_sub(bytes) }
 }
 
 fn adjust(

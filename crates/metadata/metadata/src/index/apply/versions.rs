@@ -146,9 +146,10 @@ fn count_log_change(tx: &mut Tx<'_, '_>, bucket_id: u64, key: &str, is_delete: b
     };
     let row_key = delta_logs::row_key(bucket_id, folder);
     let mut revision = delta_logs::read(tx.rows(), &row_key)?;
-    match is_delete {
-        true => revision.deletes += 1,
-        false => revision.overwrites += 1,
+    if is_delete {
+        revision.deletes += 1
+    } else {
+        revision.overwrites += 1
     }
     tx.put(row_key, &revision);
     Ok(())

@@ -33,9 +33,8 @@ async fn stepped<T>(call: impl Future<Output = T>) -> T {
 
 async fn pause() {
     let mut has_paused = false;
-    std::future::poll_fn(move |_| match std::mem::replace(&mut has_paused, true) {
-        true => Poll::Ready(()),
-        false => Poll::Pending,
+    std::future::poll_fn(move |_| {
+        if std::mem::replace(&mut has_paused, true) { Poll::Ready(()) } else { Poll::Pending }
     })
     .await;
 }

@@ -107,10 +107,7 @@ impl Shared {
         let map = self.map().await?;
         let mut groups = map.placement_groups.values();
         let is_idle = refills.job.is_none() && groups.all(|group| unfilled(group, &map) == 0);
-        match is_idle {
-            true => Ok(None),
-            false => Ok(Some(self.newest_map().await?)),
-        }
+        if is_idle { Ok(None) } else { Ok(Some(self.newest_map().await?)) }
     }
 
     fn begin_refills(self: &Arc<Self>, map: &ClusterMap, refills: &mut Refills) {
@@ -231,10 +228,8 @@ impl Refills {
                 // A drive that became reachable during the attempt justifies an immediate retry.
                 let was_notified =
                     self.notified_at.is_some_and(|notified_at| notified_at > attempt.began);
-                let pause = match was_notified {
-                    true => Duration::ZERO,
-                    false => BACKOFF.pause(attempt.n_failures),
-                };
+                let pause =
+                    if was_notified { Duration::ZERO } else { BACKOFF.pause(attempt.n_failures) };
                 attempt.n_failures += 1;
                 Some(Instant::now() + pause)
             }

@@ -39,9 +39,8 @@ impl World {
 
     /// What each drive should have, if nothing but its capacity counted.
     fn fair(&self) -> Vec<f64> {
-        let capacity = |drive: &PoolDrive| match drive.may_take {
-            true => drive.location.capacity_bytes as f64,
-            false => 0.0,
+        let capacity = |drive: &PoolDrive| {
+            if drive.may_take { drive.location.capacity_bytes as f64 } else { 0.0 }
         };
         let total: f64 = self.drives.iter().map(capacity).sum();
         let positions: usize = self.loads().iter().sum();

@@ -45,10 +45,7 @@ pub(super) fn fit(column: SimpleType, stored: &DataType) -> Fit {
         (T::Decimal { precision, scale }, D::Decimal128(digits, stored_scale))
             if i16::from(scale) == i16::from(*stored_scale) && *digits <= precision =>
         {
-            match *digits == precision {
-                true => Fit::Same,
-                false => cast(true),
-            }
+            if *digits == precision { Fit::Same } else { cast(true) }
         }
         (T::Int | T::Long, D::UInt8 | D::UInt16)
         | (T::Long, D::UInt32)

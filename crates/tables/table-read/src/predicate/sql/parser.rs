@@ -102,10 +102,7 @@ impl Parser<'_> {
     }
 
     fn expect(&mut self, text: &str) -> Parsed<()> {
-        match self.take(text) {
-            true => Ok(()),
-            false => Err(self.unexpected()),
-        }
+        if self.take(text) { Ok(()) } else { Err(self.unexpected()) }
     }
 
     /// One item or more, with a separator between them.

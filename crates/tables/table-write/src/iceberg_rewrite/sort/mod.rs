@@ -66,10 +66,7 @@ impl<'a> Sorter<'a> {
         self.batch_rows = self.batch_rows.min(fitting.max(1));
         self.n_bytes += bytes + keys.size() + n_rows * size_of::<(usize, usize)>();
         self.buffer.push((batch, keys));
-        match self.n_bytes > self.bytes_max {
-            true => self.spill(),
-            false => Ok(()),
-        }
+        if self.n_bytes > self.bytes_max { self.spill() } else { Ok(()) }
     }
 
     /// Passes on all rows in their order.

@@ -230,10 +230,7 @@ impl Choices {
             let new = found.columns.iter().filter(|(path, _)| is_inside(path));
             all.columns.extend(new.map(|(path, choice)| (path.clone(), choice.clone())));
         }
-        match all == *self {
-            true => BTreeMap::new(),
-            false => all.into_properties(),
-        }
+        if all == *self { BTreeMap::new() } else { all.into_properties() }
     }
 
     /// Says what was reused. Layout options are a warning: in a file of another layout they drop or add rows.

@@ -309,9 +309,10 @@ impl Scan<'_> {
                 && lines[1..].iter().all(starts_alike)
         };
         if let Some(name) = (0..width).find(holds_rows).and_then(|at| self.names.get(at)) {
-            self.swallowed = Some(match is_typed(record.cell(0).text) {
-                true => Swallowed::Surely,
-                false => Swallowed::Perhaps,
+            self.swallowed = Some(if is_typed(record.cell(0).text) {
+                Swallowed::Surely
+            } else {
+                Swallowed::Perhaps
             });
             self.layout.warnings.push(format!(
                 "line {}, column '{name}': a quoted value spans {} that look like rows. If the quotes are ordinary \

@@ -127,10 +127,7 @@ impl<'a> Case<'a> {
     pub(super) fn mark(self) -> Result<DecimalMark, Problem> {
         let profile = self.profile;
         let [point, comma] = profile.numbers.each_ref().map(|n| n.tally.n_hits);
-        let by_values = match comma > point {
-            true => DecimalMark::Comma,
-            false => DecimalMark::Point,
-        };
+        let by_values = if comma > point { DecimalMark::Comma } else { DecimalMark::Point };
         let (None, Some(example)) = (self.options.decimal_mark, &profile.two_numbers) else {
             return Ok(self.options.decimal_mark.unwrap_or(by_values));
         };
