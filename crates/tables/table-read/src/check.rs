@@ -28,7 +28,6 @@ const SMALL_FILES_WARNED: u64 = 1_000;
 pub struct TableReport {
     /// `delta` or `iceberg`
     pub format: &'static str,
-    /// Its version now.
     pub version: u64,
     /// Live files; `None` when there are too many to be counted here.
     pub n_files: Option<u64>,
@@ -66,9 +65,6 @@ impl TableReader {
     }
 
     /// The same for a table of the Iceberg catalog.
-    ///
-    /// # Errors
-    /// Why nobody can read it.
     pub fn check_iceberg<'a>(
         self: &'a Arc<Self>,
         state: &'a IcebergState,
@@ -89,9 +85,6 @@ impl TableReader {
 
     /// The same for a snapshot of either format that is shared through a view. `is_plain` says whether that gives
     /// recipients plain Parquet. The totals are those of the source.
-    ///
-    /// # Errors
-    /// Why nobody can read it.
     pub fn check_view<'a>(
         self: &'a Arc<Self>,
         snapshot: &'a Arc<TableSnapshot>,

@@ -31,12 +31,9 @@ const FOOTERS_TIME: Duration = Duration::from_secs(5);
 /// Bytes read from the start of a footer, where the schema is.
 const SCHEMA_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
-/// Whether a client gets the right rows of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readability {
-    /// It does.
     Readable,
-    /// It does not, for this reason.
     Unreadable(&'static str),
     /// No fault was found, but not all files were checked.
     Unknown,

@@ -24,7 +24,6 @@ pub struct Field {
     /// Its field id, only where data files are read by field id.
     pub id: Option<i32>,
     pub kind: Kind,
-    /// Whether it may be null.
     pub is_nullable: bool,
     /// Whether its strings are compared by a collation.
     pub is_collated: bool,
@@ -32,18 +31,14 @@ pub struct Field {
     pub metadata: Map<String, Value>,
 }
 
-/// The type of a field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// By its name in the schema, such as `long` or `decimal(10,2)`. The name may be an unknown one.
     Primitive(String),
-    /// A struct of these fields.
     Struct(Vec<Field>),
     /// A variant, with the fields of its binary encoding.
     Variant(Vec<Field>),
-    /// An array of this element.
     Array(Box<Field>),
-    /// A map of this key and value.
     Map(Box<[Field; 2]>),
 }
 
@@ -57,9 +52,6 @@ pub enum LocalTimes {
 }
 
 /// The top-level columns of a schema. Column mapping annotations count only as far as `mapping` uses them.
-///
-/// # Errors
-/// [`Error::InvalidLog`] if the schema is malformed or nested too deeply.
 pub fn parse(schema: &str, mapping: ColumnMapping) -> Result<Vec<Field>, Error> {
     let json = serde_json::from_str(schema).map_err(|_| invalid("is not valid JSON"))?;
     parse_fields(&json, mapping, 0)
@@ -116,9 +108,6 @@ fn parse_kind(json: &Value, mapping: ColumnMapping, depth: usize) -> Result<Kind
 }
 
 /// A schema string with only the field metadata that `is_kept` accepts. All else stays, unknown properties too.
-///
-/// # Errors
-/// [`Error::InvalidLog`] if it is not JSON.
 pub fn retain_metadata(schema: &str, is_kept: fn(&str, &Value) -> bool) -> Result<String, Error> {
     fn retain(json: &mut Value, is_kept: fn(&str, &Value) -> bool) {
         match json {
@@ -170,7 +159,6 @@ impl Field {
         }
     }
 
-    /// See [`Self::children`].
     pub fn children_mut(&mut self) -> &mut [Self] {
         match &mut self.kind {
             Kind::Primitive(_) => &mut [],
@@ -199,12 +187,10 @@ impl Field {
         }
     }
 
-    /// Whether it has this type.
     pub fn is(&self, type_name: &str) -> bool {
         self.type_name() == type_name
     }
 
-    /// The comment in its metadata.
     pub fn comment(&self) -> Option<&str> {
         self.metadata.get("comment")?.as_str()
     }
@@ -254,7 +240,6 @@ impl Field {
     }
 }
 
-/// The Arrow type of a primitive Delta type.
 pub fn arrow_type(name: &str, times: LocalTimes) -> Option<DataType> {
     Some(match name {
         "boolean" => DataType::Boolean,

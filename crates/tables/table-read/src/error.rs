@@ -1,7 +1,6 @@
 use crate::store::StoreError;
 use lakeport_types::{ErrorClass, HasClass};
 
-/// Why a table was not read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// There is no log where a table should be, or no such table in the catalog.
@@ -13,9 +12,7 @@ pub enum Error {
     /// The version is not there: never was, or its log was cleaned up.
     #[error("version {version} is not available; the latest is {latest}")]
     NoSuchVersion {
-        /// The one asked for.
         version: u64,
-        /// The last one there is.
         latest: u64,
     },
     /// The commit was cleaned up, as writers do after some weeks.
@@ -23,9 +20,7 @@ pub enum Error {
         "version {version} is no longer in the table's log; the earliest available version is {earliest}"
     )]
     CleanedUp {
-        /// The one asked for.
         version: u64,
-        /// The first one that can still be asked for.
         earliest: u64,
     },
     /// Writers did not write down which rows they changed.
@@ -39,15 +34,12 @@ pub enum Error {
     /// More commits than one query goes through.
     #[error("versions {start} to {end} are too many for one query: request fewer at once")]
     TooManyVersions {
-        /// The first one asked for.
         start: u64,
-        /// The last one.
         end: u64,
     },
     /// What the version was made of is gone.
     #[error("version {version} is no longer available: its snapshot has expired")]
     Expired {
-        /// The one asked for.
         version: u64,
     },
     /// The changes of a version of an Iceberg table can't be served. The text names no path, column or value.
@@ -65,7 +57,6 @@ pub enum Error {
         timestamp: i64,
         reason: String,
     },
-    /// The table needs what is not known here.
     #[error("the table can't be read: {what}")]
     Unsupported { what: String },
     /// The same, for a cause that stops Iceberg clients too: files that are encrypted, or outside
@@ -75,7 +66,6 @@ pub enum Error {
     /// An Iceberg table has columns that recipients can't read. It can be shared without them.
     #[error("recipients can't read {columns}")]
     UnreadableColumns {
-        /// Which, and why.
         columns: String,
     },
     /// The columns or a filter of a shared table don't fit its schema. The text is for the owner only.
@@ -91,7 +81,6 @@ pub enum Error {
     Parameter {
         /// Such as `property 'tenant'`.
         name: String,
-        /// What is wrong with it.
         problem: &'static str,
     },
     /// Its share publishes no version of it.
@@ -103,13 +92,11 @@ pub enum Error {
     /// The log breaks the rules of its format.
     #[error("the table's log is invalid: {what}")]
     InvalidLog {
-        /// What is wrong.
         what: String,
     },
     /// The metadata of an Iceberg table, or what belongs to it, breaks the rules of its format.
     #[error("the table's metadata is invalid: {what}")]
     InvalidMetadata {
-        /// What is wrong.
         what: String,
     },
     /// A file that the log names lies outside of the table.
@@ -118,25 +105,19 @@ pub enum Error {
         /// As the log has it.
         path: String,
     },
-    /// Too many queries at once.
     #[error("too many table queries are running")]
     Busy,
-    /// The store did not answer.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// It took too long.
     #[error("reading the table took too long")]
     Deadline,
-    /// Nobody waits for the result any more.
     #[error("the query was cancelled")]
     Cancelled,
-    /// A broken expectation of our own.
     #[error("internal error: {what}")]
     Internal { what: String },
 }
 
 impl Error {
-    /// Invalid metadata of an Iceberg table.
     pub fn invalid_metadata(what: String) -> Self {
         Self::InvalidMetadata { what }
     }

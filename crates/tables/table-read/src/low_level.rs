@@ -80,7 +80,6 @@ impl TableSnapshot {
 }
 
 impl TableReader {
-    /// Reads Iceberg delete files through this reader's caches.
     pub fn delete_reader(&self) -> DeleteReader {
         DeleteReader(Arc::clone(&self.deletes))
     }
@@ -97,7 +96,6 @@ impl TableReader {
         self.pool.run(deadline, work).await
     }
 
-    /// The store that it reads from.
     pub fn table_store(&self) -> &crate::ReadOnlyStore {
         &self.store
     }
@@ -108,9 +106,6 @@ impl TableReader {
     }
 
     /// The version that `_last_checkpoint` of a Delta table names.
-    ///
-    /// # Errors
-    /// When the store is unavailable.
     pub async fn hinted_checkpoint(&self, table: &TableRef) -> Result<Option<u64>, StoreError> {
         LogFolder::new(&self.store, table).hinted_checkpoint().await
     }

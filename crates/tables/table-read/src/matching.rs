@@ -25,7 +25,6 @@ pub(crate) const VALUE: &str = "value";
 pub struct Key<'a> {
     /// For a column of a Delta table, its physical name.
     pub name: &'a str,
-    /// Its field id.
     pub id: Option<i32>,
 }
 
@@ -69,7 +68,6 @@ pub struct FieldMatch {
     pub shadowed_by: Option<usize>,
     /// Its own field id, or the one that [`Rule::Iceberg`] gives it. It may be that of a dropped column.
     pub id: Option<i32>,
-    /// How it was identified.
     pub basis: Basis,
 }
 
@@ -87,7 +85,6 @@ pub struct Matches {
 pub struct Ambiguous {
     /// The position of the column.
     pub column: usize,
-    /// The names of the fields.
     pub fields: [String; 2],
     /// The basis of both claims.
     pub basis: Basis,
@@ -213,7 +210,6 @@ impl fmt::Display for Ambiguous {
 }
 
 impl<'a> Key<'a> {
-    /// A name and a field id.
     pub fn new(name: &'a str, id: Option<i32>) -> Self {
         Self { name, id }
     }
@@ -295,7 +291,6 @@ pub fn children(kind: &DataType) -> &[FieldRef] {
     }
 }
 
-/// The Parquet field id of an Arrow field.
 pub fn field_id(field: &Field) -> Option<i32> {
     let id = field.metadata().get(PARQUET_FIELD_ID_META_KEY)?;
     id.parse().ok()

@@ -25,12 +25,10 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
-/// Which state of a table is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum At {
     /// The last one that was acknowledged before the question.
     Latest,
-    /// A version.
     Version(u64),
     /// The last one at or before a time, in milliseconds since the epoch.
     Timestamp(i64),

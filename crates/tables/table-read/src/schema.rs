@@ -18,7 +18,6 @@ pub enum ColumnMapping {
 }
 
 impl ColumnMapping {
-    /// The mode that a table's properties set.
     pub fn of(metadata: &TableMetadata) -> Self {
         match metadata.property("delta.columnMapping.mode") {
             Some("id") => Self::Id,
@@ -37,13 +36,11 @@ pub struct Column {
     pub physical: Vec<String>,
     /// `long`, `string`, `decimal(10,2)`, ….
     pub type_name: String,
-    /// Whether it is a partition column.
     pub is_partition: bool,
     /// Whether its strings are compared by a collation, which statistics don't follow.
     pub is_collated: bool,
 }
 
-/// The schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TableSchema {
     pub columns: Vec<Column>,
@@ -51,7 +48,6 @@ pub struct TableSchema {
     pub types: Vec<String>,
     /// Whether a column's type was widened: older files have narrower values.
     pub is_widened: bool,
-    /// Column mapping.
     pub mapping: ColumnMapping,
     /// Whether the mapping changes nothing, so that a reader that ignores it gets the same columns.
     pub(crate) is_mapping_identity: bool,
@@ -62,9 +58,6 @@ pub struct TableSchema {
 
 impl TableSchema {
     /// Reads the schema of a metadata action.
-    ///
-    /// # Errors
-    /// [`Error::InvalidLog`]
     pub fn parse(metadata: &TableMetadata) -> Result<Self, Error> {
         let mapping = ColumnMapping::of(metadata);
         let fields = delta_schema::parse(&metadata.schema_string, mapping)?;
@@ -113,7 +106,6 @@ impl TableSchema {
         })
     }
 
-    /// Whether a type appears anywhere.
     pub fn has_type(&self, name: &str) -> bool {
         self.types.iter().any(|t| t == name)
     }

@@ -11,12 +11,9 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{OnceCell, Semaphore};
 
-/// The protocol action of a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TableProtocol {
-    /// `minReaderVersion`
     pub min_reader_version: i32,
-    /// `minWriterVersion`
     pub min_writer_version: i32,
     /// Names; `None` below reader version 3.
     pub reader_features: Option<Vec<String>>,
@@ -38,7 +35,6 @@ pub struct TableMetadata {
     pub schema_string: String,
     /// Logical names.
     pub partition_columns: Vec<String>,
-    /// Table properties.
     pub configuration: BTreeMap<String, String>,
     /// Milliseconds since the epoch.
     pub created_time: Option<i64>,
@@ -82,7 +78,6 @@ pub struct TableSnapshot {
     pub timestamp: Option<i64>,
     pub protocol: TableProtocol,
     pub metadata: TableMetadata,
-    /// The schema, read.
     pub schema: TableSchema,
     pub(crate) source: Source,
     /// One permit, for the scan that fills its file index. It is never returned if the table is too large for that.
@@ -145,9 +140,6 @@ impl TableSnapshot {
     }
 
     /// The same version as the view of a shared table describes it to recipients. It lists no files.
-    ///
-    /// # Errors
-    /// [`Error::InvalidLog`] for a schema that can't be read.
     pub fn as_view(
         &self,
         protocol: TableProtocol,
@@ -214,12 +206,10 @@ impl TableSnapshot {
         (2 * own + 4_096) as u64
     }
 
-    /// A table property.
     pub fn property(&self, name: &str) -> Option<&str> {
         self.metadata.property(name)
     }
 
-    /// Whether a boolean table property is set.
     pub fn is_on(&self, name: &str) -> bool {
         self.metadata.is_on(name)
     }
@@ -289,12 +279,10 @@ impl TableProtocol {
 }
 
 impl TableMetadata {
-    /// A table property.
     pub fn property(&self, name: &str) -> Option<&str> {
         self.configuration.get(name).map(String::as_str)
     }
 
-    /// Whether a boolean table property is set.
     pub fn is_on(&self, name: &str) -> bool {
         self.property(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }

@@ -24,7 +24,6 @@ pub fn rewrites_files(options: &TableOptions) -> bool {
     Restrictions::of(options).rewrites_files
 }
 
-/// Where a table is.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct TableRef {
     pub bucket: String,
@@ -37,7 +36,6 @@ pub struct TableRef {
 }
 
 impl TableRef {
-    /// A table; slashes at the ends of the prefix are taken off.
     pub fn new(bucket: impl Into<String>, prefix: &str) -> Self {
         Self {
             bucket: bucket.into(),
@@ -211,7 +209,6 @@ fn below<'a>(prefix: &str, key: &'a str) -> Option<&'a str> {
     }
 }
 
-/// Where a deletion vector's bytes are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VectorLocation {
     /// In the log itself.

@@ -14,7 +14,6 @@ use std::sync::Arc;
 /// Rows that are decoded at a time.
 const BATCH_ROWS: usize = 8_192;
 
-/// Nanoseconds in a microsecond.
 pub const NANOS_PER_MICRO: i64 = 1_000;
 
 /// What the values of a timestamp column need.
@@ -26,7 +25,6 @@ pub struct Precision {
     pub exceeds_nanos: bool,
 }
 
-/// Whether the column holds INT96 timestamps.
 pub fn is_int96(column: &ColumnDescriptor) -> bool {
     column.physical_type() == Physical::INT96
 }

@@ -13,7 +13,6 @@ const BYTES_MAX: u64 = i64::MAX.unsigned_abs();
 /// The live data files of a snapshot, added up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// How many there are.
     pub n_files: u64,
     /// The sum of their sizes.
     pub bytes: u64,
@@ -23,7 +22,6 @@ impl Totals {
     /// For a table that was not counted. Spark needs a size, and takes this one for "unknown".
     pub const UNKNOWN: Self = Self { n_files: 0, bytes: BYTES_MAX };
 
-    /// Whether these are [`Self::UNKNOWN`].
     pub fn is_unknown(self) -> bool {
         self == Self::UNKNOWN
     }

@@ -47,9 +47,6 @@ pub fn with_children(
 }
 
 /// The one row of `value`, `n_rows` times.
-///
-/// # Errors
-/// The result is too large for one array.
 pub fn repeat(value: &ArrayRef, n_rows: usize) -> Result<ArrayRef, ArrowError> {
     take(value, &UInt32Array::from_value(0, n_rows), None)
 }

@@ -23,7 +23,6 @@ fn split(uri: &str) -> Result<(&str, &str), StoreError> {
 }
 
 impl FileIo {
-    /// The files in a store.
     pub fn new(store: Arc<dyn TableStore>) -> Self {
         Self { store, created: Arc::default(), source: Mutex::default() }
     }
@@ -54,9 +53,6 @@ impl FileIo {
     }
 
     /// Makes new files take the encryption of these too, which the caller reads in another way.
-    ///
-    /// # Errors
-    /// The store is unavailable.
     pub async fn inherit(&self, uris: &[&str]) -> Result<(), StoreError> {
         self.add_source(self.encryption_of(uris).await?);
         Ok(())
@@ -89,9 +85,6 @@ impl FileIo {
     }
 
     /// Reads a manifest or a manifest list.
-    ///
-    /// # Errors
-    /// It is missing, too large or unavailable.
     pub async fn read(&self, uri: &str) -> Result<Bytes, StoreError> {
         let (bucket, key) = split(uri)?;
         self.inherit(&[uri]).await?;

@@ -14,7 +14,6 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Which changes are wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangesOf {
     /// Files that came and went with rows in them: what a stream of a table follows.

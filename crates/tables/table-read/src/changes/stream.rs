@@ -10,7 +10,6 @@ use std::mem::discriminant;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Something that a commit did.
 #[derive(Clone, Debug)]
 pub struct Change {
     /// The version that it made.
@@ -20,7 +19,6 @@ pub struct Change {
     pub what: Changed,
 }
 
-/// What a commit did.
 #[derive(Clone, Debug)]
 pub enum Changed {
     /// It replaced the protocol.

@@ -91,15 +91,11 @@ impl<'a> CatalogTable<'a> {
         versions.map(|version| self.row(version)).collect()
     }
 
-    /// The last version.
     pub fn latest(&self) -> u64 {
         self.entry.delta_version
     }
 
     /// One of its states, for [`crate::TableReader::open_iceberg`].
-    ///
-    /// # Errors
-    /// [`Error::NoSuchVersion`], [`Error::Expired`] or [`Error::NoSuchTimestamp`].
     pub fn state(&self, at: At) -> Result<IcebergState, Error> {
         let version = match at {
             At::Latest => self.head.as_ref().map_or(self.latest(), |head| head.version),

@@ -13,12 +13,10 @@ use std::sync::Arc;
 /// The column that names data files in files of positions.
 const PATH_COLUMN: i32 = 2_147_483_546;
 
-/// A delete file, or a deletion vector in one.
 #[derive(Debug)]
 pub struct DeleteFile {
     pub uri: Box<str>,
     pub(crate) size: u64,
-    /// Its data sequence number.
     pub sequence_number: i64,
     /// What it deletes, at most.
     pub n_records: u64,
@@ -27,7 +25,6 @@ pub struct DeleteFile {
     pub columns: BTreeSet<i32>,
     ranges: Vec<Range>,
     scope: Scope,
-    /// Whether it is for the whole table.
     is_global: bool,
 }
 
@@ -54,9 +51,7 @@ pub struct DeleteTarget<'a> {
     pub size: u64,
     /// Its rows, including deleted ones.
     pub n_records: u64,
-    /// Its data sequence number.
     pub sequence_number: i64,
-    /// Its partition spec.
     pub spec_id: i32,
     pub partition: PartitionKey,
 }
@@ -74,26 +69,20 @@ pub struct DeleteIndex {
     n_files: usize,
 }
 
-/// A partition spec and a partition of it.
 pub type Scope = (i32, PartitionKey);
 
 /// The delete files of one partition.
 #[derive(Debug, Default)]
 pub struct Group {
-    /// Position delete files.
     pub positions: Vec<Arc<DeleteFile>>,
-    /// Equality delete files.
     pub equalities: Vec<Arc<DeleteFile>>,
 }
 
 /// The deletes that apply to a data file.
 #[derive(Debug, Default)]
 pub struct Applicable {
-    /// Its deletion vector.
     pub vector: Option<Arc<DeleteFile>>,
-    /// Position delete files.
     pub positions: Vec<Arc<DeleteFile>>,
-    /// Equality delete files.
     pub equalities: Vec<Arc<DeleteFile>>,
 }
 
@@ -182,7 +171,6 @@ impl DeleteIndex {
         Ok(())
     }
 
-    /// Whether the snapshot has no deletes.
     pub fn is_empty(&self) -> bool {
         self.n_files == 0
     }

@@ -26,15 +26,12 @@ const TAIL_BYTES: u64 = 16 * 1024;
 #[derive(Clone)]
 pub struct Files {
     pub store: ReadOnlyStore,
-    /// The runtime on which reads wait.
     pub handle: Handle,
     /// The locations that may be read.
     pub table: TableRef,
-    /// Stops the reads.
     pub cancel: Cancel,
 }
 
-/// Bucket and key of a URI.
 pub fn split_uri(uri: &str) -> Option<(&str, &str)> {
     let (scheme, rest) = uri.split_once("://")?;
     let (bucket, key) = rest.split_once('/')?;
@@ -214,7 +211,6 @@ pub struct ParquetFile(Arc<Windowed>);
 pub struct Windows {
     /// The size of one.
     pub bytes: u64,
-    /// How many are kept.
     pub number: usize,
 }
 
@@ -237,7 +233,6 @@ struct Windowed {
 }
 
 impl ParquetFile {
-    /// The same file, read in other windows.
     #[must_use]
     pub fn with_windows(&self, kept: Windows) -> Self {
         Self(Arc::new(Windowed {

@@ -20,7 +20,6 @@ struct Mapped {
 }
 
 impl NameMapping {
-    /// The mapping of a table, if it has one.
     pub fn of(table: &TableMetadata) -> Result<Option<Self>, Error> {
         let Some(text) = table.properties().get(NAME_MAPPING) else {
             return Ok(None);

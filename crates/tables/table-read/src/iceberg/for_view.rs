@@ -37,7 +37,6 @@ pub struct IcebergFacts {
 /// What a manifest says about a data file, beyond what Delta has a field for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IcebergOrigin {
-    /// Its partition spec.
     pub spec_id: i32,
     /// The bytes of its [`PartitionKey`], in hexadecimal.
     partition: String,
@@ -47,9 +46,6 @@ pub struct IcebergOrigin {
 
 impl IcebergFacts {
     /// The schema of the version.
-    ///
-    /// # Errors
-    /// The table does not have it.
     pub fn schema(&self) -> Result<&Schema, Error> {
         let missing = || Error::invalid_metadata("a schema is missing".to_owned());
         self.table.schema(self.schema_id).ok_or_else(missing)

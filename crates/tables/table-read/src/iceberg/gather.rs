@@ -24,7 +24,6 @@ const REMEMBERED: usize = 10_000;
 /// What a data file has lost, ready to be sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Gathered {
-    /// Nothing.
     Nothing,
     /// Few enough to stand in the line of the file.
     Inline { text: Arc<str>, len: usize, n_rows: u64 },

@@ -54,10 +54,6 @@ enum Record {
 impl TableReader {
     /// A version of an Iceberg table. Nothing is asked of the catalog here: what it says of the table
     /// now is in `state`. Dropping the call stops the work.
-    ///
-    /// # Errors
-    /// See [`Error`]. [`Error::Expired`] when the snapshot is gone, [`Error::Unsupported`] for what
-    /// recipients would read wrongly.
     pub fn open_iceberg<'a>(
         &'a self,
         state: &'a IcebergState,
@@ -221,7 +217,6 @@ impl TableReader {
         self.pool.run(SNAPSHOT_DEADLINE, gather).await
     }
 
-    /// The files of a table, for a thread of the pool.
     pub fn files_in(&self, table: TableRef) -> Files {
         Files {
             store: self.store.clone(),
@@ -234,9 +229,6 @@ impl TableReader {
 
 impl IcebergState {
     /// Where the table's files are.
-    ///
-    /// # Errors
-    /// [`Error::OutsidePath`] when that is not in this store.
     pub fn table_ref(&self) -> Result<TableRef, Error> {
         let outside = || Error::OutsidePath { path: self.location.clone() };
         let folder = TableRef::of_uri(&self.location).ok_or_else(outside)?;

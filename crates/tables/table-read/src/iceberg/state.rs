@@ -29,7 +29,6 @@ use uuid::Uuid;
 /// far as it agrees with this.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct IcebergState {
-    /// The table's identity.
     pub uuid: Uuid,
     /// `WAREHOUSE/NAMESPACE/TABLE`, for the commands that refusals and warnings name.
     pub name: String,
@@ -50,7 +49,6 @@ pub struct IcebergState {
     pub schema_id: i32,
     /// Whether columns that recipients can't read are left out, instead of refusing the table.
     pub leaves_out_columns: bool,
-    /// What it is opened for.
     pub used: IcebergUse,
     /// Whether only named columns are shared, so that unreadable ones don't matter.
     pub has_column_list: bool,
@@ -328,7 +326,6 @@ fn is_encrypted(table: &IcebergMetadata, snapshot: Option<&Snapshot>) -> bool {
         || snapshot.is_some_and(|snapshot| snapshot.key_id().is_some())
 }
 
-/// The manifests of a snapshot.
 pub fn manifests_of(files: &Files, snapshot: &Snapshot) -> Result<Vec<ManifestFile>, Error> {
     match snapshot.manifest_list() {
         Some(uri) => {

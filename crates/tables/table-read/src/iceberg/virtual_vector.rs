@@ -16,12 +16,10 @@ use std::fmt;
 /// The first byte of Delta's files of deletion vectors.
 pub(crate) const VERSION: u8 = 1;
 
-/// Which deletion vector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VirtualVector {
     /// A part of an object.
     Stored {
-        /// The object's key.
         key: String,
         /// Where the record begins in it.
         offset: u64,
@@ -49,7 +47,6 @@ pub struct GatheredFor {
     pub n_records: u64,
     /// Age of its rows.
     pub sequence_number: i64,
-    /// Its partition spec.
     pub spec_id: i32,
     pub partition: PartitionKey,
 }

@@ -19,12 +19,10 @@ impl Cancel {
         self.0.changed.notify_waiters();
     }
 
-    /// Whether the work should stop.
     pub fn is_cancelled(&self) -> bool {
         self.0.is_cancelled.load(Ordering::SeqCst)
     }
 
-    /// Waits until the work should stop.
     pub async fn cancelled(&self) {
         self.cancelled_future().await;
     }

@@ -25,16 +25,13 @@ pub struct CheckpointFile {
     pub size: u64,
 }
 
-/// Why a checkpoint was not written.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointError {
-    /// The log cannot be read.
     #[error(transparent)]
     Table(#[from] Error),
     /// The table has a feature for which the kernel writes no checkpoint.
     #[error("{0}")]
     Unsupported(String),
-    /// The local file cannot be written.
     #[error(transparent)]
     Local(io::Error),
 }

@@ -176,12 +176,10 @@ impl FileBatch {
         Ok(self)
     }
 
-    /// Files in it.
     pub fn len(&self) -> usize {
         self.path.len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -27,7 +27,6 @@ const SPARK_VERSION: &str = "org.apache.spark.version";
 /// What Spark notes of files whose early days are those of the Julian calendar.
 const JULIAN_MARKS: [&str; 2] = ["org.apache.spark.legacyDateTime", "org.apache.spark.legacyINT96"];
 
-/// What the data files of a table hold.
 #[derive(Clone)]
 pub struct FileShape {
     kernel: Arc<StructType>,
@@ -35,7 +34,6 @@ pub struct FileShape {
     pub arrow: SchemaRef,
     /// Physical names of the partition columns.
     pub partitions: Vec<String>,
-    /// Whether the table uses column mapping.
     pub has_column_mapping: bool,
     /// Whether there are days in them, which calendars count differently.
     has_days: bool,

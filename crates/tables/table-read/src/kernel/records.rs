@@ -218,9 +218,6 @@ impl FileBatch {
     }
 
     /// Some of its files, by their indexes in rising order.
-    ///
-    /// # Errors
-    /// [`Error::Internal`] only.
     pub fn take(&self, rows: &[usize]) -> Result<Self, Error> {
         if rows.len() == self.len() {
             return Ok(self.clone());

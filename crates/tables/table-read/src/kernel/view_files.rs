@@ -22,11 +22,9 @@ pub struct ViewFile {
     pub stats: String,
     /// By physical name.
     pub partition_values: Vec<(String, Option<String>)>,
-    /// Its deletion vector.
     pub vector: Option<ViewVector>,
 }
 
-/// The deletion vector of a [`ViewFile`].
 #[derive(Clone, Debug)]
 pub struct ViewVector {
     pub content: VectorContent,
@@ -36,7 +34,6 @@ pub struct ViewVector {
     pub cardinality: u64,
 }
 
-/// Where a [`ViewVector`] is.
 #[derive(Clone, Debug)]
 pub enum VectorContent {
     /// In the line of its file, as this text.
@@ -68,9 +65,6 @@ impl<'a> FileRow<'a> {
 
 impl FileBatch {
     /// A batch of these files.
-    ///
-    /// # Errors
-    /// A deletion vector is too large for Delta.
     pub fn of_view(files: Vec<ViewFile>) -> Result<Self, Error> {
         let mut values = MapBuilder::new(None, StringBuilder::new(), StringBuilder::new());
         let mut own = Vec::with_capacity(files.len());

@@ -13,7 +13,6 @@ use uuid::Uuid;
 /// Small blocks are decoded together until they have this many bytes.
 const BATCH_BYTES: usize = 128 * 1024;
 
-/// Something that a listing has.
 pub struct Listed {
     /// The live files of a snapshot are added ones.
     pub change: Change,
@@ -72,9 +71,6 @@ impl ListingCursor {
     }
 
     /// What comes next; `None` after the last file.
-    ///
-    /// # Errors
-    /// As [`TableReader::files`], when the next window has to be scanned.
     pub fn next_listed(&mut self) -> BoxFuture<'_, Result<Option<Listed>, Error>> {
         Box::pin(async move {
             if let Some(state) = self.listing.states.get(self.next_state) {

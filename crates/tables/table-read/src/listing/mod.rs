@@ -18,10 +18,8 @@ use crate::kernel::FileAction;
 use crate::snapshot::TableSnapshot;
 use std::sync::Arc;
 
-/// Identifies what a listing lists.
 pub type ListingId = [u8; 16];
 
-/// What a listing lists.
 #[derive(Clone)]
 pub enum Subject {
     /// The live files of a snapshot.

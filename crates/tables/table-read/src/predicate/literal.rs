@@ -3,7 +3,6 @@
 use super::value::{DAY_MICROS, Instant, MILLI_REMAINDER};
 use super::{Kind, Value, ValueType};
 
-/// A literal as the client wrote it. Its meaning depends on the column it is compared with.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Literal {
     /// Without quotes. A number keeps its type suffix.
@@ -11,7 +10,6 @@ pub struct Literal {
     pub written_as: LiteralType,
 }
 
-/// How a literal was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LiteralType {
     /// An SQL string, which takes the type of the column.
@@ -22,7 +20,6 @@ pub enum LiteralType {
     Double,
     /// `TRUE` or `FALSE`, in lower case.
     Bool,
-    /// `NULL`
     Null,
     /// SQL's `DATE '…'`.
     Date,

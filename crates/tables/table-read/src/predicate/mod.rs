@@ -22,20 +22,13 @@ pub use literal::{Literal, LiteralType};
 pub use sql::parse_filter;
 pub use value::{Kind, Value};
 
-/// A comparison operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comparison {
-    /// `=`
     Equal,
-    /// `<>`
     NotEqual,
-    /// `<`
     Less,
-    /// `<=`
     LessOrEqual,
-    /// `>`
     Greater,
-    /// `>=`
     GreaterOrEqual,
 }
 
@@ -77,29 +70,20 @@ pub enum ColumnRef {
 /// A parsed hint or filter.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Predicate {
-    /// A column and a literal.
     Compare {
-        /// The left side.
         column: ColumnRef,
         comparison: Comparison,
-        /// The right side.
         literal: Literal,
     },
-    /// Two columns.
     CompareColumns(ColumnRef, Comparison, ColumnRef),
     /// `IN`, with at least one value.
     In(ColumnRef, Vec<Literal>),
     /// `LIKE` and its pattern.
     Like(ColumnRef, String),
-    /// `IS NULL`
     IsNull(ColumnRef),
-    /// `TRUE` or `FALSE`
     Constant(bool),
-    /// `AND`
     And(Vec<Predicate>),
-    /// `OR`
     Or(Vec<Predicate>),
-    /// `NOT`
     Not(Box<Predicate>),
     /// Not understood: may be true, false or null for any row.
     Unknown,

@@ -5,7 +5,6 @@ use time::{Date, Month, OffsetDateTime, PrimitiveDateTime};
 /// How values of a column are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// `boolean`
     Bool,
     /// Any integer type.
     Int,
@@ -13,30 +12,21 @@ pub enum Kind {
     Single,
     /// Of 64 bits.
     Float,
-    /// `string`
     String,
-    /// `date`
     Date,
     /// A moment: only texts that name their zone are read.
     Timestamp,
     /// A time of day somewhere, without a zone.
     TimestampNtz,
-    /// `decimal`
     Decimal,
 }
 
-/// A value of a column.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// A boolean.
     Bool(bool),
-    /// An integer.
     Int(i64),
-    /// A `float`.
     Single(f32),
-    /// A `double`.
     Float(f64),
-    /// A string.
     String(String),
     /// Days since the epoch.
     Date(i32),
@@ -68,7 +58,6 @@ impl Kind {
         })
     }
 
-    /// Reads a value of this kind.
     pub fn parse(self, text: &str) -> Option<Value> {
         match self {
             Self::Bool if text.eq_ignore_ascii_case("true") => Some(Value::Bool(true)),

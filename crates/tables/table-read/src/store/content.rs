@@ -29,15 +29,11 @@ impl Content {
         Self { kept: file.size(), file, end: Bytes::new() }
     }
 
-    /// The size of the object.
     pub fn size(&self) -> u64 {
         self.kept + self.end.len() as u64
     }
 
     /// Reads `len` bytes from `start`.
-    ///
-    /// # Errors
-    /// The file cannot be read, or has become shorter.
     pub fn read(&self, start: u64, len: u64) -> std::io::Result<Bytes> {
         let stop = start + len;
         let of_file = self.kept.clamp(start, stop) - start;

@@ -28,7 +28,6 @@ impl EngineTableStore {
         self
     }
 
-    /// New objects belong to `owner`.
     #[must_use]
     pub fn owned_by(mut self, owner: &str) -> Self {
         self.owner = Some(owner.to_owned());

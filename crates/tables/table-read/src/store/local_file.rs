@@ -87,9 +87,6 @@ impl LocalFile {
     }
 
     /// A new temporary file without a name, in `folder`. Its space is freed with the last clone, or with the process.
-    ///
-    /// # Errors
-    /// The folder is not writable.
     pub fn anonymous(folder: &Path) -> io::Result<Self> {
         Ok(Self {
             path: folder.to_owned(),

@@ -28,12 +28,10 @@ pub struct MemoryTableStore {
 }
 
 impl MemoryTableStore {
-    /// An empty store.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Writes an object.
     pub fn put(&self, bucket: &str, key: &str, bytes: impl Into<Bytes>, modified: TimestampMs) {
         self.insert(&mut self.objects.lock(), (bucket, key), bytes.into(), modified);
     }
@@ -82,7 +80,6 @@ impl MemoryTableStore {
         self.encryption.lock().get(&facts.identity).cloned()
     }
 
-    /// Removes an object.
     pub fn delete(&self, bucket: &str, key: &str) {
         let mut objects = self.objects.lock();
         if objects.remove(&(bucket.to_owned(), key.to_owned())).is_some() {
@@ -90,7 +87,6 @@ impl MemoryTableStore {
         }
     }
 
-    /// An object's bytes.
     pub fn get(&self, bucket: &str, key: &str) -> Option<Bytes> {
         self.find(bucket, key).ok().map(|(_, bytes)| bytes)
     }

@@ -35,7 +35,6 @@ const HEADS_AT_ONCE: usize = 16;
 /// Bytes of an object. An error ends them.
 pub type Body = BoxStream<'static, Result<Bytes, StoreError>>;
 
-/// An object, without its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectFacts {
     pub key: String,
@@ -47,17 +46,14 @@ pub struct ObjectFacts {
     pub identity: u64,
 }
 
-/// Which objects to list.
 #[derive(Clone, Debug)]
 pub struct ListFrom<'a> {
     pub bucket: &'a str,
-    /// Only keys that begin so.
     pub prefix: &'a str,
     /// Whether keys with a further slash after the prefix are included.
     pub is_recursive: bool,
     /// Only keys behind this one.
     pub after: &'a str,
-    /// At most so many.
     pub max: u32,
 }
 
@@ -91,15 +87,9 @@ pub trait TableStore: Send + Sync + 'static {
     }
 
     /// What an object is.
-    ///
-    /// # Errors
-    /// [`StoreError::NotFound`], or why it can't be known.
     async fn head(&self, bucket: &str, key: &str) -> Result<ObjectFacts, StoreError>;
 
     /// An object and the bytes of `range` of it, which is cut at its end; all when there is none.
-    ///
-    /// # Errors
-    /// As [`TableStore::head`]. A range behind the end is [`StoreError::Range`].
     async fn read(
         &self,
         bucket: &str,
@@ -136,9 +126,6 @@ pub trait TableStore: Send + Sync + 'static {
     }
 
     /// Checks, before the work is done, that an object derived from `source` can be written at a key.
-    ///
-    /// # Errors
-    /// [`StoreError::Refused`].
     async fn check_write(
         &self,
         _bucket: &str,
@@ -201,22 +188,18 @@ pub trait TableStore: Send + Sync + 'static {
 pub struct ReadOnlyStore(Arc<dyn TableStore>);
 
 impl ReadOnlyStore {
-    /// Hides the store.
     pub fn new(store: Arc<dyn TableStore>) -> Self {
         Self(store)
     }
 
-    /// See [`TableStore::head`].
     pub async fn head(&self, bucket: &str, key: &str) -> Result<ObjectFacts, StoreError> {
         self.0.head(bucket, key).await
     }
 
-    /// See [`TableStore::has_write_order`].
     pub async fn has_write_order(&self, bucket: &str) -> Result<bool, StoreError> {
         self.0.has_write_order(bucket).await
     }
 
-    /// See [`TableStore::encryption`].
     pub async fn encryption(
         &self,
         bucket: &str,
@@ -225,7 +208,6 @@ impl ReadOnlyStore {
         self.0.encryption(bucket, key).await
     }
 
-    /// See [`TableStore::encryption_of`].
     pub async fn encryption_of(
         &self,
         bucket: &str,
@@ -234,7 +216,6 @@ impl ReadOnlyStore {
         self.0.encryption_of(bucket, keys).await
     }
 
-    /// See [`TableStore::read`].
     pub async fn read(
         &self,
         bucket: &str,
@@ -244,21 +225,17 @@ impl ReadOnlyStore {
         self.0.read(bucket, key, range).await
     }
 
-    /// See [`TableStore::read_all`].
     pub async fn read_all(&self, bucket: &str, key: &str, limit: u64) -> Result<Bytes, StoreError> {
         self.0.read_all(bucket, key, limit).await
     }
 
-    /// See [`TableStore::list`].
     pub async fn list(&self, request: &ListFrom<'_>) -> Result<ListPage, StoreError> {
         self.0.list(request).await
     }
 }
 
-/// Why a request to the store failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// No such bucket or key.
     #[error("there is no object '{key}'")]
     NotFound {
         /// Bucket and key.
@@ -270,7 +247,6 @@ pub enum StoreError {
         /// Bytes of the object.
         size: u64,
     },
-    /// Larger than anything sensible at this path.
     #[error("'{key}' has more than {limit} bytes")]
     TooLarge { key: String, limit: u64 },
     /// A conditional write found an object, or collided with another write.

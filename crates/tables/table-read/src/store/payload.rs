@@ -9,7 +9,6 @@ use lakeport_object::SourceEncryption;
 pub struct Payload {
     /// Their length, if it is known in advance.
     pub size: Option<u64>,
-    /// The bytes.
     pub body: Body,
     /// How the objects are encrypted from which they are derived.
     pub source: SourceEncryption,
@@ -29,9 +28,6 @@ impl Payload {
     }
 
     /// All bytes in one buffer.
-    ///
-    /// # Errors
-    /// The stream's own error, or [`StoreError::TooLarge`] for `key` after `limit` bytes.
     pub async fn collect(mut self, key: &str, limit: u64) -> Result<Bytes, StoreError> {
         let mut bytes = Vec::new();
         while let Some(piece) = self.body.try_next().await? {

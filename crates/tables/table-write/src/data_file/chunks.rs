@@ -43,7 +43,6 @@ impl Chunks {
         groups.collect::<Option<_>>().map(Self)
     }
 
-    /// Rows in all row groups.
     pub fn n_rows(&self) -> i64 {
         self.0
             .iter()

@@ -34,13 +34,11 @@ use lakeport_table_read::{Error, StoreError};
 use parquet::errors::ParquetError;
 use std::io;
 
-/// Why data files were not written.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
     /// A property can't be followed, or rows don't fit the table. The text has the cause and the remedy.
     #[error("{0}")]
     Unsupported(String),
-    /// The sink failed.
     #[error(transparent)]
     Io(#[from] io::Error),
 }

@@ -17,7 +17,6 @@ use std::collections::{BTreeMap, HashMap};
 /// What a footer says about the rows of a file.
 #[derive(Clone, Debug, Default)]
 pub struct FileStats {
-    /// Rows in all row groups.
     pub n_rows: i64,
     /// Where the row groups begin.
     split_offsets: Vec<i64>,

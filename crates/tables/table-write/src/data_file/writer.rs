@@ -33,9 +33,6 @@ pub struct FileWriter<W: Write + Send> {
 
 impl<W: Write + Send> FileWriter<W> {
     /// Begins a file. `descriptor` is its Parquet schema, where that says more than the Arrow schema can.
-    ///
-    /// # Errors
-    /// See [`WriteError`], here and below.
     pub fn new(
         spec: &WriteSpec,
         schema: &SchemaRef,
@@ -54,7 +51,6 @@ impl<W: Write + Send> FileWriter<W> {
         })
     }
 
-    /// Writes rows, however large the file gets.
     pub fn write(&mut self, rows: &RecordBatch) -> Result<(), WriteError> {
         self.fill(rows, usize::MAX).map(drop)
     }
@@ -83,7 +79,6 @@ impl<W: Write + Send> FileWriter<W> {
         Ok(None)
     }
 
-    /// Adds key-value metadata to the footer.
     pub fn add_metadata(&mut self, pair: KeyValue) {
         self.inner.append_key_value_metadata(pair);
     }
@@ -136,7 +131,6 @@ pub struct WrittenFile<W> {
     /// Bytes.
     pub size: u64,
     pub partition: Partition,
-    /// What its footer says.
     pub stats: FileStats,
 }
 
@@ -169,9 +163,6 @@ struct Pending<W: Write + Send> {
 
 impl<'a, W: Write + Send + Default> PartitionedWriter<'a, W> {
     /// For rows with all columns of the table. `create` makes the sink of each file.
-    ///
-    /// # Errors
-    /// See [`WriteError`], here and below.
     pub fn new(
         spec: &'a WriteSpec,
         schema: &SchemaRef,
@@ -195,7 +186,6 @@ impl<'a, W: Write + Send + Default> PartitionedWriter<'a, W> {
         })
     }
 
-    /// Takes rows.
     pub fn write(&mut self, rows: &RecordBatch) -> Result<(), WriteError> {
         let partitioning = self.files.spec.partitioning()?;
         if partitioning.fields.is_empty() {

@@ -10,9 +10,6 @@ use serde_json::{Value, json};
 use std::collections::HashSet;
 
 /// The top-level columns, in which every field has its Iceberg field id, and the highest id.
-///
-/// # Errors
-/// [`Error::Unsupported`] for a schema that Iceberg can't express.
 pub(super) fn columns_of(metadata: &TableMetadata) -> Result<(Vec<Field>, i32), Error> {
     let mapping = ColumnMapping::of(metadata);
     let mut columns = delta_schema::parse(&metadata.schema_string, mapping)?;

@@ -62,9 +62,6 @@ fn with_ids(column: &Field, field: &ArrowField) -> FieldRef {
 
 impl CopyLayout {
     /// For copies with the schema of `metadata`, which has neither partitions nor column mapping.
-    ///
-    /// # Errors
-    /// [`Error::Unsupported`] for a schema that Iceberg can't express.
     pub fn new(metadata: &TableMetadata, spec: &WriteSpec) -> Result<Self, Error> {
         let (columns, _) = columns_of(metadata)?;
         let fields = columns.iter().map(|c| Ok(with_ids(c, &c.to_arrow(LocalTimes::Kept)?)));

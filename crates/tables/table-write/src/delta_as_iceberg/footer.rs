@@ -19,9 +19,6 @@ pub(super) struct DataFile<'a> {
 }
 
 /// The footers of some files, in the same order.
-///
-/// # Errors
-/// One can't be read, or is no Parquet file of its size.
 pub(super) fn read_footers(
     files: &Files,
     wanted: &[DataFile<'_>],

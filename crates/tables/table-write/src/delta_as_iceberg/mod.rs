@@ -83,9 +83,6 @@ pub struct ConvertedFiles {
 
 impl ConvertedTable {
     /// The table as readers of Iceberg are to see it.
-    ///
-    /// # Errors
-    /// [`Error::Unsupported`] for what Iceberg can't say.
     pub fn of(snapshot: &TableSnapshot) -> Result<Self, Error> {
         // A table that was made again may have the same version again.
         Self::with_identity(snapshot, &snapshot.log()?.head().unwrap_or_default().to_string())

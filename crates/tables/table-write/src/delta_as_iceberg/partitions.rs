@@ -64,9 +64,6 @@ impl Partitions {
     }
 
     /// The partition of a file, as manifests have it.
-    ///
-    /// # Errors
-    /// [`Error::Unsupported`] for a value that can't be read.
     pub(super) fn of_file(&self, row: &FileRow<'_>) -> Result<Vec<u8>, Error> {
         if self.fields.is_empty() {
             return Ok(Vec::new());

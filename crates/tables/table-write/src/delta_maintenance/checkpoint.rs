@@ -7,7 +7,6 @@ use serde_json::json;
 /// Names the last checkpoint, so that readers needn't look for it.
 const HINT: &str = "_delta_log/_last_checkpoint";
 
-/// A checkpoint of the last version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpointed {
     pub version: u64,
@@ -18,9 +17,6 @@ pub struct Checkpointed {
 impl DeltaMaintenance {
     /// Writes a checkpoint of the last version, if there is none. What goes wrong on the way is seen by
     /// nobody: readers take a checkpoint when it is whole.
-    ///
-    /// # Errors
-    /// Why there is none.
     pub async fn checkpoint(&self) -> Result<Checkpointed, MaintenanceError> {
         let snapshot = self.reader.open(&self.table, At::Latest).await?;
         let version = snapshot.version;

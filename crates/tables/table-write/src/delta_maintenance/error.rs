@@ -7,13 +7,11 @@ use std::path::Path;
 /// finished step left it.
 #[derive(Debug, thiserror::Error)]
 pub enum MaintenanceError {
-    /// The table can't be read.
     #[error(transparent)]
     Table(#[from] Error),
     /// It has something that would not be kept right.
     #[error("{what}")]
     Refused {
-        /// What, by its name.
         what: String,
     },
     /// A file of it can't be used.
@@ -21,19 +19,15 @@ pub enum MaintenanceError {
     File {
         /// As the log has it.
         path: String,
-        /// What is wrong with it.
         what: String,
     },
-    /// Somebody else changed the table meanwhile.
     #[error("conflict with another writer: {what}")]
     Overtaken {
-        /// What was changed.
         what: String,
     },
     /// The entry that changes the table may have been written or not.
     #[error("it is not known whether version {version} was written: {what}")]
     Unknown {
-        /// The version that it would be.
         version: u64,
         what: String,
     },
@@ -44,7 +38,6 @@ pub enum MaintenanceError {
     #[error("{path}: {source}")]
     Local {
         path: String,
-        /// Why it failed.
         source: io::Error,
     },
 }

@@ -8,9 +8,6 @@ use uuid::Uuid;
 
 /// Removes such folders from `folder`, and returns how many. One is recognised by its name, its owner and the name of
 /// every file in it. If an earlier release is still using it, that run fails and leaves its table as it is.
-///
-/// # Errors
-/// The folder can't be listed or written to.
 pub fn remove_leftovers(folder: &Path) -> io::Result<usize> {
     let user = tempfile::tempfile_in(folder)?.metadata()?.uid();
     let mut n_removed = 0;

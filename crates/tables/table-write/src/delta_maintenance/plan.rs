@@ -42,7 +42,6 @@ pub(super) struct Planner {
 }
 
 impl CompactionPlan {
-    /// Whether there is nothing to do.
     pub fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }

@@ -38,7 +38,6 @@ pub struct ScheduledRun {
     pub complete: bool,
     /// What it left undone on purpose.
     pub warning: Option<String>,
-    /// Why it failed.
     pub error: Option<String>,
 }
 
@@ -63,9 +62,6 @@ impl ScheduledRun {
     }
 
     /// Stores it as the record of a table, encrypted like `source` if that is possible.
-    ///
-    /// # Errors
-    /// The store refused it.
     pub async fn write(
         &self,
         store: &dyn TableStore,

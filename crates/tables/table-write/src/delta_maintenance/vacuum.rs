@@ -45,7 +45,6 @@ const LOG: &str = "_delta_log/";
 
 /// Files of a table that can be deleted. They are listed in a file of this machine.
 pub struct Garbage {
-    /// How many.
     pub n_files: u64,
     pub bytes: u64,
     /// Files that stay since somebody may be about to commit them.
@@ -58,10 +57,8 @@ pub struct Garbage {
     cutoff_ms: i64,
 }
 
-/// One of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GarbageFile {
-    /// The object's key.
     pub key: String,
     /// Bytes.
     pub size: u64,
@@ -114,9 +111,6 @@ impl Garbage {
 
 impl DeltaMaintenance {
     /// How long the table keeps files that it no longer has.
-    ///
-    /// # Errors
-    /// When the table can't be read, or what it says of this.
     pub async fn retention(&self) -> Result<Duration, MaintenanceError> {
         let snapshot = self.reader.open(&self.table, At::Latest).await?;
         retention_of(&snapshot)

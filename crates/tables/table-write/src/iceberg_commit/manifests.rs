@@ -61,9 +61,6 @@ impl SnapshotBuilder {
     }
 
     /// Adds data files with new rows. Each comes with its partition, in Avro of the record type `partition_type`.
-    ///
-    /// # Errors
-    /// The table has no such spec, or the type is invalid.
     pub fn append(
         &mut self,
         spec_id: i32,
@@ -157,9 +154,6 @@ impl SnapshotBuilder {
     }
 
     /// Stores the new manifests.
-    ///
-    /// # Errors
-    /// The store failed.
     pub async fn finish(
         mut self,
         operation: SnapshotOperation,

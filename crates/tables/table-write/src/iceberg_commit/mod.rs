@@ -19,10 +19,8 @@ use lakeport_table_read::low_level::split_uri;
 /// Why a snapshot was not built. The table is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// A file can't be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The table's manifests can't be carried over.
     #[error(transparent)]
     Manifest(#[from] FileError),
 }
@@ -30,9 +28,7 @@ pub enum SnapshotError {
 /// A folder for new files of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Folder {
-    /// For data files.
     Data,
-    /// For manifests and manifest lists.
     Metadata,
 }
 

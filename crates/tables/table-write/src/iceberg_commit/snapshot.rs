@@ -62,7 +62,6 @@ pub async fn current_manifests(
 }
 
 impl StagedSnapshot {
-    /// The snapshot's id.
     pub fn id(&self) -> i64 {
         self.id
     }
@@ -79,9 +78,6 @@ impl StagedSnapshot {
     }
 
     /// Stores the manifest list that follows the current snapshot of `table`, whose manifests are `current`.
-    ///
-    /// # Errors
-    /// The store failed, or the manifests can't be carried over.
     pub async fn apply(
         &self,
         table: &TableMetadata,

@@ -18,7 +18,6 @@ use std::thread;
 /// nothing is written, so that others have their turn first.
 const DAMAGED_MAX: usize = 4;
 
-/// How new files are written.
 #[derive(Clone)]
 pub struct RewriteOptions {
     /// Bytes after which the next one is begun.

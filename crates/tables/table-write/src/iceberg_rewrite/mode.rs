@@ -22,7 +22,6 @@ impl RewriteMode {
 /// Which files a survey collects.
 #[derive(Clone, Debug)]
 pub struct Selection {
-    /// What is asked for.
     pub mode: RewriteMode,
     /// Files below this size are small.
     pub small_bytes: u64,

@@ -25,9 +25,6 @@ pub(super) struct Layout {
 
 impl Layout {
     /// For the partition of `file`.
-    ///
-    /// # Errors
-    /// [`Error::Unsupported`] names a property that can't be followed.
     pub(super) fn of(inputs: &Inputs<'_>, file: &SurveyedFile) -> Result<Self, Error> {
         let (table, names) = (&inputs.survey.table, &inputs.survey.names);
         let spec = WriteSpec::iceberg_with_names(table, &|column| {

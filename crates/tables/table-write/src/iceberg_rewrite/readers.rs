@@ -25,7 +25,6 @@ use parquet::schema::types::SchemaDescriptor;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
-/// An object in the bucket of some [`Files`].
 #[derive(Clone, Debug)]
 pub struct StoredFile {
     pub key: String,
@@ -48,9 +47,6 @@ pub struct ParquetReader<'a> {
 
 impl<'a> ParquetReader<'a> {
     /// Reads the footer.
-    ///
-    /// # Errors
-    /// The file can't be read, or is not Parquet.
     pub fn open(files: &'a Files, file: &'a StoredFile) -> Result<Self, Error> {
         let parquet = files.parquet_in(&file.uri(files), file.size, FOOTER)?;
         let metadata = read_footer(&parquet)?;
@@ -98,9 +94,6 @@ impl<'a> ParquetReader<'a> {
     }
 
     /// Completes a new file with them.
-    ///
-    /// # Errors
-    /// This file can't be read, or the new one can't be written.
     pub fn copy(
         self,
         chunks: Chunks,
@@ -139,7 +132,6 @@ pub struct IcebergReader {
 }
 
 impl IcebergReader {
-    /// A reader of the columns with these field ids.
     pub fn new(facts: &IcebergFacts, ids: HashSet<i32>) -> Self {
         Self {
             table: Arc::clone(&facts.table),
@@ -171,9 +163,6 @@ impl IcebergReader {
     }
 
     /// The identity partition values of a file among the columns, by field id, as arrays of one row.
-    ///
-    /// # Errors
-    /// The partition does not fit its spec.
     pub fn partition_values(&self, origin: &IcebergOrigin) -> Result<Vec<(i32, ArrayRef)>, Error> {
         let unfit = || Error::invalid_metadata("a partition does not fit its spec".to_owned());
         let columns = match self.columns.get() {

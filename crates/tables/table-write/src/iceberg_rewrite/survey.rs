@@ -52,9 +52,7 @@ pub struct Survey {
 pub enum SkipReason {
     /// It is outside the table's locations.
     Outside,
-    /// It is not a Parquet file.
     Format,
-    /// It is encrypted.
     Encrypted,
 }
 
@@ -63,14 +61,12 @@ pub enum SkipReason {
 pub struct Skipped {
     /// The URI of one of them.
     pub example: Box<str>,
-    /// How many there are.
     pub n_files: u64,
 }
 
 /// A data file that may be written again.
 #[derive(Clone, Debug)]
 pub struct SurveyedFile {
-    /// Where it lies.
     pub uri: Box<str>,
     /// Bytes.
     pub size: u64,
@@ -78,7 +74,6 @@ pub struct SurveyedFile {
     pub n_records: u64,
     /// Age of its rows.
     pub sequence_number: i64,
-    /// Its partition spec.
     pub spec_id: i32,
     pub partition: PartitionKey,
     /// The manifest that names it.

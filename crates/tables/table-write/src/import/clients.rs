@@ -16,7 +16,6 @@ pub trait CatalogClient {
     /// Creates the table empty, and returns its metadata. The request lacks the table's name.
     async fn create(&self, request: Value) -> Result<Value, RequestError>;
 
-    /// Sends a commit.
     async fn commit(&self, request: &Value) -> Result<(), RequestError>;
 }
 

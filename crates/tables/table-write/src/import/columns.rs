@@ -42,12 +42,10 @@ pub(crate) enum Kind {
     Timestamp,
     /// A date and time without a zone.
     LocalTimestamp,
-    /// A time of day.
     Time,
     Text,
     Uuid,
     Binary,
-    /// Binary of this length.
     Fixed(i32),
     List(Box<Kind>),
     Map(Box<Kind>, Box<Kind>),

@@ -9,7 +9,6 @@ pub enum ImportError {
     #[error("{message}")]
     Usage {
         message: String,
-        /// What to do.
         remedy: String,
     },
     /// An input file cannot be imported.
@@ -17,23 +16,18 @@ pub enum ImportError {
     InvalidFile {
         /// The file, the position and the cause.
         message: String,
-        /// What to do.
         remedy: String,
     },
-    /// A local file or stream failed.
     #[error("{what}: {source}")]
     Local {
         /// The file, or what was being done.
         what: String,
         source: io::Error,
     },
-    /// The table to create exists.
     #[error("table '{table}' already exists")]
     TableExists { table: String },
-    /// The Delta table to append to does not exist.
     #[error(transparent)]
     NoSuchTable(lakeport_table_read::Error),
-    /// The Delta table to append to cannot be read.
     #[error(transparent)]
     DamagedTable(lakeport_table_read::Error),
     /// The table has rules that an append would break.
@@ -43,14 +37,12 @@ pub enum ImportError {
         /// The feature in the way.
         reason: String,
     },
-    /// The table to overwrite forbids the removal of rows.
     #[error("cannot overwrite table '{table}': it is append-only (delta.appendOnly)")]
     AppendOnly { table: String },
     /// Other writers changed the table.
     #[error("nothing was appended to or replaced in table '{table}': {reason}")]
     Conflict {
         table: String,
-        /// What changed.
         reason: String,
     },
     /// The commit may or may not have taken effect.
@@ -66,10 +58,8 @@ pub enum ImportError {
         /// The location that it names.
         location: String,
     },
-    /// A request to the store failed.
     #[error(transparent)]
     Store(#[from] lakeport_table_read::StoreError),
-    /// A request to the catalog failed.
     #[error(transparent)]
     Request(#[from] RequestError),
 }

@@ -44,9 +44,6 @@ pub(super) struct RangeIndex {
 }
 
 /// Reads the footer of a file that is to go into a table.
-///
-/// # Errors
-/// The file is damaged, or has a column that tables cannot hold.
 pub(super) fn read(file: &impl ChunkReader, format: Format) -> Result<ParquetFile, Problem> {
     let metadata = ParquetMetaDataReader::new().parse_and_finish(file);
     let metadata = metadata.map_err(Problem::damaged)?;

@@ -67,9 +67,6 @@ pub(super) fn content(file: &DataFile, fields: Option<&Value>) -> Result<Content
 }
 
 /// The end of a file, with the ids of an Iceberg schema's `fields`.
-///
-/// # Errors
-/// Why it can't be made, for people.
 fn with_ids(file: &impl ChunkReader, size: u64, fields: &Value) -> Result<End, String> {
     // The whole has no id.
     let mut marks = vec![Mark::default()];
@@ -80,9 +77,6 @@ fn with_ids(file: &impl ChunkReader, size: u64, fields: &Value) -> Result<End, S
 }
 
 /// The end of a file without ids and embedded schemas: nothing new if it has none.
-///
-/// # Errors
-/// Why it can't be made, for people.
 fn without_ids(file: &impl ChunkReader, size: u64) -> Result<End, String> {
     let metadata = read(file)?;
     let metadata = metadata.file_metadata();

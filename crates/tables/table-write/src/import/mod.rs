@@ -53,16 +53,12 @@ use std::sync::Arc;
 use types::Types;
 use uuid::Uuid;
 
-/// The format of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Apache Iceberg.
     Iceberg,
-    /// Delta Lake.
     Delta,
 }
 
-/// What happens to the table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
     /// It is created, and must not exist.
@@ -74,7 +70,6 @@ pub enum Mode {
     Overwrite,
 }
 
-/// What to import, and how.
 #[derive(Debug, Default)]
 pub struct ImportOptions {
     /// Files, folders and patterns; `-` is standard input.
@@ -89,7 +84,6 @@ pub struct ImportOptions {
     pub uses_partitions: bool,
     /// The partition fields, each a column or `TRANSFORM(COLUMN)`. An existing table must have the same.
     pub partition_by: Vec<String>,
-    /// What happens to the table.
     pub mode: Mode,
     /// Whether an existing table gets the columns and nested fields that only the files have.
     pub adds_columns: bool,
@@ -111,9 +105,6 @@ type Outcome = Result<Summary, ImportError>;
 
 impl Import {
     /// Nothing is read yet.
-    ///
-    /// # Errors
-    /// [`ImportError::Usage`] for an invalid column type or partition field.
     pub fn new(
         options: ImportOptions,
         clock: Arc<dyn Clock>,

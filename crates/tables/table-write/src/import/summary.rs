@@ -10,21 +10,17 @@ use uuid::Uuid;
 /// The result of an import or a dry run.
 #[derive(Debug)]
 pub struct Summary {
-    /// The table's columns.
     pub columns: Vec<SchemaColumn>,
-    /// Input files.
     pub n_inputs: usize,
     /// Rows in them.
     pub n_rows: u64,
     /// After a dry run, the first rows as text; `None` is null.
     pub preview: Vec<Vec<Option<String>>>,
-    /// The warnings that were reported.
     pub warnings: Vec<String>,
     /// What was committed; `None` after a dry run.
     pub imported: Option<Imported>,
 }
 
-/// A column of the table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SchemaColumn {
     pub name: String,

@@ -41,15 +41,11 @@ const COLUMNS_MAX: usize = 100_000;
 /// How text files are read. Whatever is not set is detected.
 #[derive(Clone, Debug, Default)]
 pub struct TextOptions {
-    /// The character encoding.
     pub encoding: Option<&'static Encoding>,
-    /// The field delimiter.
     pub delimiter: Option<u8>,
     /// The inner `None` turns quoting off.
     pub quote: Option<Option<u8>>,
-    /// How quotes inside quoted fields are escaped.
     pub escape: Option<Escape>,
-    /// Whether the first row holds the column names.
     pub has_header: Option<bool>,
     /// Column names that replace the header's.
     pub columns: Vec<String>,
@@ -63,11 +59,9 @@ pub struct TextOptions {
     pub pads_rows: bool,
     /// Texts that mean null.
     pub nulls: Vec<String>,
-    /// The decimal separator.
     pub decimal_mark: Option<DecimalMark>,
     /// strftime patterns of dates.
     pub date_formats: Vec<String>,
-    /// The sheet of a workbook.
     pub sheet: Option<String>,
     /// How the table's first files were read. An import into an existing table fills it.
     pub stored: Choices,
