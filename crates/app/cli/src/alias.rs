@@ -69,7 +69,6 @@ struct SetArgs {
     no_check: bool,
 }
 
-/// Runs a `lakeport alias` command.
 pub fn run(args: AliasArgs, context: &Context) -> Task<'_> {
     Box::pin(async move {
         match args.verb {

@@ -70,7 +70,6 @@ pub struct ApplyArgs {
     export: bool,
 }
 
-/// Runs `lakeport apply`.
 pub fn run(args: ApplyArgs, context: &Context) -> Task<'_> {
     Box::pin(async move {
         let alias = match &args.alias {

@@ -10,18 +10,15 @@ use serde_json::{Value, json};
 use std::fmt::Display;
 use std::io::ErrorKind;
 
-/// A failed command.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The command can't mean anything as it stands.
     #[error("{message}")]
     Usage {
-        /// What is wrong.
         message: String,
         /// How it is written.
         remedy: String,
     },
-    /// No alias of this name.
     #[error("there is no alias '{0}'")]
     NoSuchAlias(String),
     /// Something asked for by name that an answer does not have.
@@ -31,7 +28,6 @@ pub enum ClientError {
         what: &'static str,
         name: String,
     },
-    /// A command that is known and not part of this version.
     #[error("{what}: not supported in this version")]
     NotImplemented {
         /// What is asked for.
@@ -42,14 +38,12 @@ pub enum ClientError {
     Local {
         /// What was being done.
         what: String,
-        /// Why it failed.
         source: std::io::Error,
     },
     /// A local file that can't be understood.
     #[error("{path}: {message}")]
     Malformed {
         path: String,
-        /// What is wrong with it.
         message: String,
     },
     /// The server was not reached, or a request that changes nothing got no answer.
@@ -58,10 +52,8 @@ pub enum ClientError {
     /// The request may or may not have been executed.
     #[error("{url} did not respond, so the outcome of the request is unknown: {cause}")]
     OutcomeUnknown { url: String, cause: String },
-    /// The server refused the request.
     #[error("{message}")]
     Refused {
-        /// HTTP status.
         status: u16,
         /// Stable code of the server.
         code: String,
@@ -84,7 +76,6 @@ pub enum ClientError {
     #[error("{url} sent a response (status {status}) that is not Lakeport's: {cause}")]
     Foreign {
         url: String,
-        /// HTTP status.
         status: u16,
         /// What was seen.
         cause: String,

@@ -6,16 +6,12 @@ const PATHS_MAX: usize = 32_768;
 /// Why a drive list can't be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ExpandError {
-    /// A brace that is not `{number...number}`.
     #[error("'{0}': invalid range; use the form {{1...4}}")]
     Malformed(String),
-    /// A range that counts down.
     #[error("'{0}': the range counts down")]
     Descending(String),
-    /// Too many.
     #[error("'{0}' expands to more than {PATHS_MAX} drives")]
     TooMany(String),
-    /// The same path twice.
     #[error("'{0}' is listed twice")]
     Twice(String),
 }

@@ -63,7 +63,6 @@ struct Store {
     meta_dir: Vec<PathBuf>,
 }
 
-/// Does what the command line says.
 pub fn recover(args: &RecoverArgs) -> Result<()> {
     match &args.command {
         Command::Show(store) => {

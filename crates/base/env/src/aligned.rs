@@ -25,7 +25,6 @@ pub struct AlignedBuf {
 }
 
 impl AlignedBuf {
-    /// A buffer of `len` zero bytes.
     pub fn zeroed(len: usize) -> Self {
         match Self::spare(len) {
             Some(mut buf) => {

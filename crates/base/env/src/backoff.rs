@@ -64,7 +64,6 @@ pub struct Retries {
 }
 
 impl Retries {
-    /// The attempts that have failed so far.
     pub fn n_failed(&self) -> u32 {
         self.n_failed
     }

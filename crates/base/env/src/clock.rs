@@ -52,14 +52,12 @@ impl Clock for SystemClock {
     }
 }
 
-/// A clock that a test moves.
 #[derive(Debug, Default)]
 pub struct ManualClock {
     state: Mutex<(TimestampMs, Duration)>,
 }
 
 impl ManualClock {
-    /// A clock that stands at `wall`.
     pub fn at(wall: TimestampMs) -> Self {
         Self { state: Mutex::new((wall, Duration::ZERO)) }
     }

@@ -16,7 +16,6 @@ pub struct FileId(pub u64);
 /// Space of the file system a drive lives on, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
-    /// All of it.
     pub total: u64,
     /// What an unprivileged writer may still take.
     pub free: u64,

@@ -64,7 +64,6 @@ pub enum Mutant {
 
 #[cfg(feature = "mutants")]
 impl Mutant {
-    /// Whether this process does it.
     pub fn is_on(self) -> bool {
         Self::name().is_some_and(|name| name == format!("{self:?}"))
     }

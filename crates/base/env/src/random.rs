@@ -7,7 +7,6 @@ pub trait Randomness: Send + Sync + 'static {
     /// Fills `out`. Fit for keys and tokens in the system's implementation.
     fn fill(&self, out: &mut [u8]);
 
-    /// A random number.
     fn next_u64(&self) -> u64 {
         let mut bytes = [0; 8];
         self.fill(&mut bytes);

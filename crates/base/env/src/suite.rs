@@ -45,7 +45,6 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// A drive that needs nothing beside it.
     pub fn new(io: Arc<dyn DriveIo>) -> Self {
         Self::keeping(io, ())
     }

@@ -14,7 +14,6 @@ pub struct EvalContext {
 }
 
 impl EvalContext {
-    /// Nothing known.
     pub fn new() -> Self {
         Self::default()
     }

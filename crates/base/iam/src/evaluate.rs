@@ -9,7 +9,6 @@ pub struct StatementRef {
     pub policy: usize,
     /// Its place in the policy, from 0.
     pub statement: usize,
-    /// Its `Sid`.
     pub sid: Option<String>,
 }
 
@@ -31,7 +30,6 @@ pub enum Decision {
 }
 
 impl Decision {
-    /// Whether it is allowed.
     pub fn is_allowed(&self) -> bool {
         matches!(self, Self::Allow { .. })
     }

@@ -55,7 +55,6 @@ pub(crate) struct Entry {
     pub(crate) history: Mutex<History>,
 }
 
-/// A running job.
 pub struct Job(pub(crate) Arc<Entry>);
 
 impl Job {

@@ -34,7 +34,6 @@ impl Runner {
         Self(Arc::new(Registry { jobs: Mutex::default(), exit: Box::new(exit), injected_panics }))
     }
 
-    /// An empty set of jobs.
     pub fn job_set(&self) -> JobSet {
         JobSet { runner: self.clone(), tasks: Vec::new() }
     }

@@ -11,7 +11,6 @@ const STALLED_AFTER: Duration = Duration::from_mins(30);
 /// The failures of a job are logged this often at most.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Whether a job does its work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// It does, or has none.
@@ -39,15 +38,12 @@ impl State {
 /// A job at one moment. It has no error text, because health is served without authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// The job's name.
     pub name: String,
-    /// Whether it does its work.
     pub state: State,
     /// Time since it completed a round or found nothing to do; `None` before that.
     pub since_success: Option<Duration>,
     /// Rounds that failed or panicked.
     pub failures: u64,
-    /// Times it was restarted.
     pub restarts: u64,
 }
 

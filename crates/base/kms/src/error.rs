@@ -1,15 +1,11 @@
 use lakeport_types::{ErrorClass, HasClass};
 
-/// Why the KMS did not do what it was asked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// No master key has this name.
     #[error("there is no master key '{0}': create it with `lakeport admin kms create ALIAS {0}`")]
     NoSuchKey(String),
-    /// The name is taken.
     #[error("master key '{0}' already exists")]
     Exists(String),
-    /// No master key can have this name.
     #[error(
         "the name of a master key has up to 128 letters, digits, '.', '_' and '-', and starts with a letter or digit"
     )]

@@ -20,10 +20,8 @@ pub trait Ledger: Sync {
     -> LedgerFuture<'a, Result<(), String>>;
 }
 
-/// A version of a master key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
-    /// The key's name.
     pub name: String,
     pub number: u64,
     /// The start of the key's SHA-256; `None` for a key in Vault.
@@ -89,11 +87,9 @@ pub struct Needed {
     pub version: Version,
     /// Buckets whose key it has wrapped.
     pub n_buckets: u64,
-    /// Whether the KMS has it.
     pub presence: Presence,
 }
 
-/// The result of [`Kms::inventory`].
 #[derive(Clone, Debug, Default)]
 pub struct Inventory {
     /// By name and number.
@@ -107,9 +103,6 @@ pub struct Inventory {
 
 impl Inventory {
     /// Checks that the KMS has every version that the store needs.
-    ///
-    /// # Errors
-    /// It does not, or that is unknown.
     pub fn require_complete(&self) -> Result<(), Error> {
         if let Some((version, why)) = self.missing().next() {
             return Err(missing(version, why));

@@ -40,7 +40,6 @@ pub trait Peers: Send + Sync {
     ) -> Result<Vec<Result<Secret<String>, String>>, String>;
 }
 
-/// The key file of a node.
 pub struct KeyFile {
     /// Or why there is none.
     path: Result<PathBuf, String>,
@@ -50,9 +49,6 @@ pub struct KeyFile {
 
 impl KeyFile {
     /// Reads the file. It is created with the first key.
-    ///
-    /// # Errors
-    /// It exists and can't be read or parsed.
     pub fn open(
         path: Result<PathBuf, String>,
         peers: Option<Arc<dyn Peers>>,

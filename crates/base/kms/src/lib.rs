@@ -84,7 +84,6 @@ impl Kms {
         self.vault.as_ref().map_or("key-file", |_| "vault")
     }
 
-    /// The key file of this node.
     pub fn key_file(&self) -> &KeyFile {
         &self.file
     }
@@ -142,9 +141,6 @@ impl Kms {
     }
 
     /// Decrypts what [`Self::wrap`] returned.
-    ///
-    /// # Errors
-    /// [`Error::Missing`] or [`Error::Unavailable`].
     pub async fn unwrap(&self, name: &str, wrapped: &str) -> Result<Key, Error> {
         let new = || Ok::<_, Error>(Cached::default());
         let entry = self.cache.get_or_insert_with(wrapped, new)?;
@@ -161,9 +157,6 @@ impl Kms {
     }
 
     /// As [`Self::unwrap`], without the cache.
-    ///
-    /// # Errors
-    /// [`Error::Missing`] or [`Error::Unavailable`].
     pub async fn unwrap_now(&self, name: &str, wrapped: &str) -> Result<Key, Error> {
         check_name(name)?;
         match &self.vault {
@@ -176,17 +169,11 @@ impl Kms {
     }
 
     /// Creates a master key.
-    ///
-    /// # Errors
-    /// It exists, its name is invalid, a master key that the store needs is missing, or the KMS is unavailable.
     pub async fn create(&self, ledger: &dyn Ledger, name: &str) -> Result<(), Error> {
         Box::pin(self.add_version(ledger, name, true)).await
     }
 
     /// Adds a version to a master key. Earlier versions still unwrap.
-    ///
-    /// # Errors
-    /// There is no such key, a master key that the store needs is missing, or the KMS is unavailable.
     pub async fn rotate(&self, ledger: &dyn Ledger, name: &str) -> Result<(), Error> {
         Box::pin(self.add_version(ledger, name, false)).await
     }
@@ -228,9 +215,6 @@ impl Kms {
     }
 
     /// The master keys, by name.
-    ///
-    /// # Errors
-    /// The KMS is unavailable.
     pub async fn list(&self) -> Result<Vec<KeyInfo>, Error> {
         match &self.vault {
             Some(vault) => vault.list().await,
@@ -250,9 +234,6 @@ fn counted<T>(operation: &'static str, result: Result<T, Error>) -> Result<T, Er
 }
 
 /// The name of the master key that a client's key ID means: the name itself, an alias, or an ARN of MinIO or AWS.
-///
-/// # Errors
-/// [`Error::InvalidName`].
 pub fn key_name(id: &str) -> Result<&str, Error> {
     let name = match id.strip_prefix("arn:aws:kms:") {
         Some(rest)

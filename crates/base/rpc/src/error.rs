@@ -1,30 +1,23 @@
 use tonic::{Code, Status};
 
-/// Why a call gave no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// There is no connection: the peer has not seen the call.
     #[error("{peer} can't be reached: {reason}")]
     Unreachable {
-        /// Who was called.
         peer: String,
-        /// The network's error message.
         reason: String,
     },
     /// The peer took the call and did nothing of it.
     #[error("{peer} refused: {reason}")]
     Refused {
-        /// Who was called.
         peer: String,
-        /// The peer's error message.
         reason: String,
     },
     /// The call was sent. Whether the peer has acted on it, or will, is not known.
     #[error("{peer} did not respond: {reason}")]
     Lost {
-        /// Who was called.
         peer: String,
-        /// What happened.
         reason: String,
     },
 }
@@ -51,10 +44,8 @@ impl Error {
     }
 }
 
-/// Why a service does nothing of a call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The caller may not ask for this.
     #[error("not allowed: {0}")]
     NotAllowed(&'static str),
     /// There is no such method here, or its message can't be read: a node of another version.

@@ -22,7 +22,6 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// A frame without a body.
     pub fn of(head: impl Into<Bytes>) -> Self {
         Self { head: head.into(), body: Bytes::new() }
     }
@@ -32,7 +31,6 @@ impl Frame {
         self.head.len() + self.body.len()
     }
 
-    /// Whether there is nothing in it.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -6,7 +6,6 @@ use std::fmt;
 pub enum ErrorClass {
     /// The named thing does not exist: an answer read at its source, never a guess.
     NotFound,
-    /// The name is taken.
     AlreadyExists,
     /// A condition the caller named does not hold; nothing was changed.
     PreconditionFailed,
@@ -69,6 +68,5 @@ impl fmt::Display for ErrorClass {
 
 /// Implemented by every crate's error type.
 pub trait HasClass: std::error::Error {
-    /// The class of this error.
     fn class(&self) -> ErrorClass;
 }

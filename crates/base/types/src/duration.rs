@@ -1,6 +1,5 @@
 use std::time::Duration;
 
-/// A duration text that is not `<number><unit>` with unit `s`, `m`, `h`, `d` or `w`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("'{0}' is not a duration: use a number and a unit, such as 90d, 24h, 30m or 45s")]
 pub struct ParseDurationError(pub String);

@@ -4,7 +4,6 @@ use std::fmt;
 /// Longest object key in bytes of UTF-8 (S3).
 pub const MAX_KEY_BYTES: usize = 1024;
 
-/// A name that no bucket or key may have.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// Not 3 to 63 characters of lower-case letters, digits, dots and hyphens, or shaped like an
@@ -17,10 +16,8 @@ pub enum NameError {
     /// Kept for the store's own routes.
     #[error("this name is reserved for the store itself")]
     ReservedBucket,
-    /// No byte at all.
     #[error("an object key must not be empty")]
     EmptyKey,
-    /// More than [`MAX_KEY_BYTES`].
     #[error("an object key is limited to {MAX_KEY_BYTES} bytes; this one has {0}")]
     KeyTooLong(usize),
     /// NUL can't be written in the XML of a listing.
@@ -28,7 +25,6 @@ pub enum NameError {
     NulInKey,
 }
 
-/// A checked bucket name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct BucketName(String);

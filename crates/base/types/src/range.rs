@@ -23,7 +23,6 @@ impl ByteRange {
         self.end - self.start
     }
 
-    /// Whether no byte is in it.
     pub fn is_empty(self) -> bool {
         self.end == self.start
     }

@@ -5,7 +5,6 @@ use std::fmt;
 pub struct Secret<T>(T);
 
 impl<T> Secret<T> {
-    /// Wraps a secret.
     pub fn new(value: T) -> Self {
         Self(value)
     }

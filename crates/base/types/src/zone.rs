@@ -8,7 +8,6 @@ const BYTES_MAX: usize = 63;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Zone([u8; BYTES_MAX]);
 
-/// The text is not a zone label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a zone label has at most {BYTES_MAX} characters: ASCII letters, digits, '-', '_' and '.'")]
 pub struct InvalidZone;

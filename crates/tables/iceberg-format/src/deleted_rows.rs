@@ -28,12 +28,10 @@ pub struct InlineVector {
 }
 
 impl DeletedRows {
-    /// Adds a row.
     pub fn insert(&mut self, position: u64) {
         self.0.insert(position);
     }
 
-    /// Whether a row is deleted.
     pub fn contains(&self, position: u64) -> bool {
         self.0.contains(position)
     }
@@ -42,7 +40,6 @@ impl DeletedRows {
         self.0.len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -13,7 +13,6 @@ pub enum Error {
     Json {
         /// The byte offset where parsing stopped.
         at: usize,
-        /// What is wrong there.
         reason: &'static str,
     },
     /// A field that is missing, has the wrong type, or violates the specification.
@@ -21,10 +20,8 @@ pub enum Error {
     Invalid {
         /// The path to it, as in `schemas[1].fields[0].id`.
         path: String,
-        /// What is wrong with it.
         reason: String,
     },
-    /// A list that exceeds its limit.
     #[error("{path}: {found} exceeds the limit of {max}")]
     TooMany {
         /// The path to it.
@@ -38,7 +35,6 @@ pub enum Error {
         /// The `action` that the client sent.
         action: String,
     },
-    /// An unknown requirement.
     #[error("unknown requirement type {kind:?}")]
     UnknownRequirement {
         /// The `type` that the client sent.
@@ -48,7 +44,6 @@ pub enum Error {
     #[error("{action}: {reason}")]
     Refused {
         action: &'static str,
-        /// Why not.
         reason: String,
     },
     /// A requirement does not hold. The message is that of the reference implementation, which some clients match.
@@ -61,13 +56,10 @@ pub enum Error {
     #[error("Cannot commit {action}, which was made for an older state of the table: {reason}")]
     Stale {
         action: &'static str,
-        /// What has changed.
         reason: String,
     },
-    /// A create commit for a table or view that exists.
     #[error("Requirement failed: table already exists")]
     AlreadyExists,
-    /// A commit to a table or view that does not exist.
     #[error("Table does not exist")]
     NotFound,
 }

@@ -12,7 +12,6 @@ use std::collections::{HashMap, HashSet};
 /// The snapshot retention policy of a table. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// The current time.
     pub now_ms: i64,
     /// `max-snapshot-age-ms`
     pub max_age_ms: i64,

@@ -1,7 +1,6 @@
 use lakeport_types::{ErrorClass, HasClass};
 use std::io;
 
-/// Why a manifest list, manifest or deletion vector can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     /// An I/O error. An unexpected end means that the file is truncated.
@@ -10,7 +9,6 @@ pub enum FileError {
     /// It violates its format.
     #[error("{what}")]
     Invalid {
-        /// What is wrong.
         what: String,
     },
     /// It may be valid, but uses a feature that is not supported.

@@ -17,7 +17,6 @@ pub struct PartitionSpec {
     json: Arc<Object>,
 }
 
-/// A partition field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionField {
     /// Its partition field id.
@@ -89,9 +88,6 @@ impl PartitionSpec {
     /// Checks what must hold even for a spec that no new file uses. Java, up to 1.10 at least, does not load a table
     /// where a partition field has the name of a column other than its source, or where a transform does not accept its
     /// source type.
-    ///
-    /// # Errors
-    /// One of these applies.
     pub(crate) fn check_historical(&self, columns: &ColumnIndex<'_>) -> Result<(), String> {
         let mut names = HashSet::new();
         for field in &self.fields {

@@ -10,7 +10,6 @@ pub const MAIN: &str = "main";
 pub struct SnapshotRef {
     /// The tagged snapshot, or the latest of the branch.
     pub snapshot_id: i64,
-    /// Whether it is a tag, not a branch.
     pub is_tag: bool,
     json: Arc<Object>,
 }

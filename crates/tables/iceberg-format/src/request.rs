@@ -10,7 +10,6 @@ use std::collections::HashSet;
 pub struct Identifier {
     /// The levels of the namespace, outermost first.
     pub namespace: Vec<String>,
-    /// The name of the table or view.
     pub name: String,
 }
 
@@ -29,7 +28,6 @@ impl Identifier {
 pub struct TableCommit {
     /// The table. Transactions must name it; other requests have it in their path.
     pub identifier: Option<Identifier>,
-    /// What must hold.
     pub requirements: Vec<TableRequirement>,
     /// The updates, in order.
     pub updates: Vec<TableUpdate>,
@@ -37,9 +35,6 @@ pub struct TableCommit {
 
 impl TableCommit {
     /// Parses the body of a commit to one table.
-    ///
-    /// # Errors
-    /// It is malformed, or has an unknown update or requirement.
     pub fn parse(body: &[u8]) -> Result<Self, Error> {
         Self::read(&Json::parse_request(body)?)
     }

@@ -13,7 +13,6 @@ pub struct SortOrder {
     json: Arc<Object>,
 }
 
-/// A sort field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SortField {
     /// The field ids of its source columns.
@@ -64,18 +63,12 @@ impl SortOrder {
     }
 
     /// Checks that new files can be written in this order.
-    ///
-    /// # Errors
-    /// A sort field's source column or transform is invalid.
     pub(crate) fn check(&self, columns: &ColumnIndex<'_>) -> Result<(), String> {
         let mut fields = self.fields.iter();
         fields.try_for_each(|f| transform::check(&f.transform, &f.source_ids, columns))
     }
 
     /// Checks what must hold even for an order that no new file uses, as for partition specs.
-    ///
-    /// # Errors
-    /// A transform does not accept its source type.
     pub(crate) fn check_historical(&self, columns: &ColumnIndex<'_>) -> Result<(), String> {
         let mut fields = self.fields.iter();
         fields.try_for_each(|f| transform::check_historical(&f.transform, &f.source_ids, columns))

@@ -48,9 +48,6 @@ pub(crate) fn check(
 
 /// Checks what must hold even for a field that no new file uses: Java does not load a table with a transform that does
 /// not accept the type of its source column, if that still exists.
-///
-/// # Errors
-/// The transform does not accept the type.
 pub(crate) fn check_historical(
     transform: &str,
     sources: &[i32],

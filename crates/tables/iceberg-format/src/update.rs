@@ -8,51 +8,33 @@ use uuid::Uuid;
 /// A table update, as clients send it. An id of -1 means the one that was added last in the same commit.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TableUpdate {
-    /// `assign-uuid`
     AssignUuid(Uuid),
-    /// `upgrade-format-version`
     UpgradeFormatVersion(i32),
     /// `add-schema`; the catalog may assign another `schema-id`.
     AddSchema(Schema),
-    /// `set-current-schema`
     SetCurrentSchema(i32),
     /// `add-spec`: a partition spec whose fields may lack ids.
     AddPartitionSpec(Object),
-    /// `set-default-spec`
     SetDefaultPartitionSpec(i32),
-    /// `add-sort-order`
     AddSortOrder(Object),
-    /// `set-default-sort-order`
     SetDefaultSortOrder(i32),
-    /// `add-snapshot`
     AddSnapshot(Snapshot),
     /// `set-snapshot-ref`: the name of a branch or tag, and its new value.
     SetSnapshotRef(String, SnapshotRef),
-    /// `remove-snapshots`
     RemoveSnapshots(Vec<i64>),
-    /// `remove-snapshot-ref`
     RemoveSnapshotRef(String),
-    /// `set-location`
     SetLocation(String),
-    /// `set-properties`
     SetProperties(Vec<(String, String)>),
-    /// `remove-properties`
     RemoveProperties(Vec<String>),
-    /// `set-statistics`
     SetStatistics(StatisticsFile),
     /// `remove-statistics`, of a snapshot
     RemoveStatistics(i64),
-    /// `set-partition-statistics`
     SetPartitionStatistics(StatisticsFile),
     /// `remove-partition-statistics`, of a snapshot
     RemovePartitionStatistics(i64),
-    /// `remove-partition-specs`
     RemovePartitionSpecs(Vec<i32>),
-    /// `remove-schemas`
     RemoveSchemas(Vec<i32>),
-    /// `add-encryption-key`
     AddEncryptionKey(EncryptionKey),
-    /// `remove-encryption-key`
     RemoveEncryptionKey(String),
 }
 

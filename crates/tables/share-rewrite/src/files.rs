@@ -36,7 +36,6 @@ pub struct SourceBatch {
 }
 
 impl SourceBatch {
-    /// How many files it has.
     pub fn n_files(&self) -> usize {
         self.files.len()
     }

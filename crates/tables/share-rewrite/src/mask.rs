@@ -22,7 +22,6 @@ const DAYS_OF_400_YEARS: i32 = 146_097;
 /// What recipients get instead of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mask {
-    /// Null.
     Null,
     /// This value.
     Constant(String),

@@ -28,12 +28,10 @@ const VALUE_BYTES_MAX: usize = 1_000;
 /// Text of all values. Rows of thousands of columns reach it early.
 const BYTES_MAX: usize = 4 << 20;
 
-/// Rows of a table.
 #[derive(Debug, Default)]
 pub struct Preview {
     /// The version that they are of.
     pub version: u64,
-    /// Column names.
     pub columns: Vec<String>,
     /// Their types, such as `long` or `struct<city: string>`.
     pub types: Vec<String>,

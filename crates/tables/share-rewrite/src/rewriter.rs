@@ -126,7 +126,6 @@ impl Rewriter {
             .max(FILES_AT_ONCE_MIN)
     }
 
-    /// The reader of its tables.
     pub fn reader(&self) -> &Arc<TableReader> {
         &self.reader
     }

@@ -32,7 +32,6 @@ const COUNTED_MAX: Totals = Totals { n_files: 64, bytes: 32 << 20 };
 /// A request for changes, as far as a view depends on it.
 #[derive(Clone, Copy, Debug)]
 pub struct ChangesView {
-    /// Which changes.
     pub wanted: ChangesOf,
     /// Whether the client gets the metadata of every version. Otherwise it reads all files with one schema.
     pub with_metadata: bool,
@@ -159,9 +158,6 @@ impl TableView {
 
     /// The files that recipients get for some files of a batch, in order: for each, itself, its rewritten copy, or
     /// nothing. They are the given rows of the result.
-    ///
-    /// # Errors
-    /// When a file can't be read or rewritten.
     pub fn files(
         &self,
         batch: SourceBatch,

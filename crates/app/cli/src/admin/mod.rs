@@ -112,7 +112,6 @@ enum Noun {
     Prometheus(prometheus::PrometheusArgs),
 }
 
-/// Runs a `lakeport admin` command.
 pub fn run<'a>(args: AdminArgs, context: &'a Context, restorer: &'a dyn Restorer) -> Task<'a> {
     Box::pin(async move {
         match args.noun {

@@ -80,7 +80,6 @@ struct Migration {
     report: Report,
 }
 
-/// Runs a `lakeport migrate` command.
 pub fn run(args: MigrateArgs, context: &Context) -> Task<'_> {
     let Source::Minio(args) = args.source;
     Box::pin(async move {

@@ -11,9 +11,7 @@ pub enum Algorithm {
     Crc32c,
     /// CRC-64/NVME.
     Crc64Nvme,
-    /// SHA-1.
     Sha1,
-    /// SHA-256.
     Sha256,
 }
 

@@ -21,7 +21,6 @@ enum State {
 }
 
 impl Hasher {
-    /// A hasher that has seen nothing.
     pub fn new(algorithm: Algorithm) -> Self {
         let state = match algorithm {
             Algorithm::Crc32 => State::Crc(crc_fast::Digest::new(CrcAlgorithm::Crc32IsoHdlc)),
@@ -37,7 +36,6 @@ impl Hasher {
         self.algorithm
     }
 
-    /// Takes the next piece.
     pub fn update(&mut self, bytes: &[u8]) {
         match &mut self.state {
             #[cfg(target_arch = "x86_64")]

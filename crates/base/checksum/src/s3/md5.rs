@@ -25,7 +25,6 @@ pub struct Md5 {
     n_partial: usize,
 }
 
-/// An MD5 digest.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Md5Digest(pub [u8; 16]);
 
@@ -41,12 +40,10 @@ impl Default for Md5 {
 }
 
 impl Md5 {
-    /// A hasher that has seen nothing.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes the next piece.
     pub fn update(&mut self, bytes: &[u8]) {
         let (blocks, rest) = self.align(bytes).as_chunks();
         compress(&mut self.state, blocks);
@@ -112,7 +109,6 @@ impl Md5 {
         }
     }
 
-    /// The digest of everything seen.
     pub fn finish(mut self) -> Md5Digest {
         let bits = (self.n_blocks * BLOCK as u64 + self.n_partial as u64).wrapping_mul(8);
         self.update(&[0x80]);

@@ -44,12 +44,10 @@ impl SimDrive {
         self.disk.lock().faults.cut_at = Some(op);
     }
 
-    /// Cuts the power now.
     pub fn cut_power(&self) {
         self.disk.lock().off = true;
     }
 
-    /// Whether the power is off.
     pub fn is_off(&self) -> bool {
         self.disk.lock().off
     }

@@ -17,7 +17,6 @@ use std::collections::BTreeSet;
 /// The `Id` of every translated policy.
 pub const TRANSLATED_ID: &str = "migrated-from-minio";
 
-/// A translated policy.
 #[derive(Clone, Debug, Default)]
 pub struct Translation {
     /// The policy to store.

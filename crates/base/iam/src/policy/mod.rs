@@ -32,10 +32,6 @@ pub struct Policy {
 
 impl Policy {
     /// Reads a policy for users and groups.
-    ///
-    /// # Errors
-    /// The document is no policy, or says something that is not understood here; [`Error`] names
-    /// the statement.
     pub fn parse(document: &str) -> Result<Self, Error> {
         let raw = read(document)?;
         let mut statements = Vec::with_capacity(raw.statements.len());
@@ -54,9 +50,6 @@ impl Policy {
     /// Reads a policy that somebody has just written: as [`Self::parse`], and there is every action that it
     /// names, or one that fits. What is stored is not held to that: names may go that it was allowed to
     /// have.
-    ///
-    /// # Errors
-    /// As [`Self::parse`]; or there is no such action.
     pub fn parse_new(document: &str) -> Result<Self, Error> {
         let policy = Self::parse(document)?;
         check_actions(document)?;

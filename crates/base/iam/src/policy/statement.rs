@@ -25,7 +25,6 @@ const SHARING_ARN: &str = "arn:lakeport:sharing:::";
 /// The ARN of the whole store. A pattern that matches it also matches every share and recipient.
 const STORE_ARN: &str = "arn:aws:s3:::*";
 
-/// Whether a statement allows or denies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
     /// What it is about is allowed, unless denied elsewhere.

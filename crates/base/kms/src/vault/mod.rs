@@ -23,7 +23,6 @@ const TEST_EVERY: Duration = Duration::from_secs(10);
 const MISSING_KEY_ERRORS: [&str; 5] =
     ["key not found", "too old", "too new", "invalid key version", "authentication failed"];
 
-/// Where Vault is.
 #[derive(Clone, Debug)]
 pub struct VaultSettings {
     /// Scheme, host and port.
@@ -38,7 +37,6 @@ pub struct VaultSettings {
     pub ca_file: Option<PathBuf>,
 }
 
-/// A client of the transit engine.
 pub struct Vault {
     transport: Transport,
     mount: String,
@@ -47,9 +45,6 @@ pub struct Vault {
 
 impl Vault {
     /// Makes no request.
-    ///
-    /// # Errors
-    /// The settings are invalid.
     pub fn new(settings: VaultSettings) -> Result<Self, String> {
         Ok(Self {
             transport: Transport::new(&settings.url, settings.ca_file.as_deref())?,

@@ -117,12 +117,10 @@ impl Peers {
         self.book.lock().is_outdated()
     }
 
-    /// The nodes whose addresses are known.
     pub fn nodes(&self) -> Vec<NodeId> {
         self.addresses.load().keys().copied().collect()
     }
 
-    /// Where a node is, if that is known.
     pub fn address(&self, node: NodeId) -> Option<String> {
         self.addresses.load().get(&node).cloned()
     }

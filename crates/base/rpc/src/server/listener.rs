@@ -36,7 +36,6 @@ pub type Admit = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
 pub(super) type Stream = TlsStream<BufReader<TcpStream>>;
 
-/// Limits of the cluster listener.
 #[derive(Clone, Debug)]
 pub struct ServerSettings {
     /// Connections at once: each node opens six to each other one, and there may be 1,000.
@@ -89,9 +88,6 @@ impl Server {
     }
 
     /// The address in use, with the port the system chose when 0 was asked for.
-    ///
-    /// # Errors
-    /// When the system does not say.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }

@@ -29,22 +29,15 @@ pub(crate) struct Certified {
 
 impl Authority {
     /// An authority with a new key, from the randomness of the system.
-    ///
-    /// # Errors
-    /// When the library can't make one.
     pub fn new(name: &str) -> Result<Self, TlsError> {
         Ok(Self { name: name.to_owned(), key: KeyPair::generate()? })
     }
 
     /// The authority of a name and a key in PKCS #8 form.
-    ///
-    /// # Errors
-    /// When that is no key.
     pub fn from_key(name: &str, pkcs8: &[u8]) -> Result<Self, TlsError> {
         Ok(Self { name: name.to_owned(), key: KeyPair::try_from(pkcs8)? })
     }
 
-    /// The key in PKCS #8 form.
     pub fn key(&self) -> Secret<Vec<u8>> {
         Secret::new(self.key.serialize_der())
     }

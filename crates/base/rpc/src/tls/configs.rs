@@ -98,9 +98,6 @@ impl Tls {
     }
 
     /// From now on, who knows this secret can reach the services of joining, and be reached.
-    ///
-    /// # Errors
-    /// When no certificate can be made.
     pub fn allow_joining(&self, secret: &JoinSecret, now: TimestampMs) -> Result<(), TlsError> {
         let authority = secret.authority()?;
         let ends = Ends::new(&[&authority], &authority.certify(JOINING, now)?)?;
@@ -111,9 +108,6 @@ impl Tls {
 
     /// From now on this is a node of a cluster, with a new certificate of the first authority. Peers
     /// may have one of any.
-    ///
-    /// # Errors
-    /// When no certificate can be made.
     pub fn be_node(
         &self,
         cluster: ClusterId,

@@ -19,7 +19,6 @@ const NAME: &str = "lakeport joining";
 #[derive(Clone)]
 pub struct JoinSecret(Secret<String>);
 
-/// A secret that could be guessed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the join secret is too weak: it needs at least 128 random bits\n  fix: generate one with `openssl rand -hex \

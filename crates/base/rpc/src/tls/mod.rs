@@ -17,19 +17,14 @@ pub(crate) use configs::{CallerKind, Protocol, node_of_certificate};
 pub(crate) use join::why_not_joined;
 pub use join::{JoinSecret, JoinSecretError};
 
-/// Why keys or certificates can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A key or certificate can't be made or read.
     #[error("certificate: {0}")]
     Certificate(#[from] rcgen::Error),
-    /// A configuration is refused.
     #[error("tls: {0}")]
     Tls(#[from] rustls::Error),
-    /// What peers are checked with can't be built.
     #[error("tls verifier: {0}")]
     Verifier(#[from] rustls::server::VerifierBuilderError),
-    /// The cryptographic library failed.
     #[error("a cryptographic operation failed")]
     Crypto,
 }

@@ -21,7 +21,6 @@ use uuid::Uuid;
 /// What the caller knows and this crate can't.
 #[derive(Clone, Copy, Debug)]
 pub struct CommitContext<'a> {
-    /// The current time.
     pub now: TimestampMs,
     /// The location of the current metadata file, for the metadata log.
     pub metadata_location: Option<&'a str>,
@@ -36,14 +35,12 @@ pub struct CommitContext<'a> {
 pub enum Committed {
     /// The updates change nothing. The response is the current metadata, and no file is written.
     Unchanged,
-    /// The table gets new metadata.
     Changed(Box<Change>),
 }
 
 /// New metadata, and what the catalog must do with it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
-    /// The new table metadata.
     pub metadata: TableMetadata,
     /// The same as JSON: the content of the new metadata file.
     pub json: String,

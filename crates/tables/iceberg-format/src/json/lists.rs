@@ -5,9 +5,6 @@ use crate::error::Error;
 
 impl Object {
     /// Reads each object of an array; an absent array is empty.
-    ///
-    /// # Errors
-    /// It is not an array of objects, it has more than `max`, or `read` refuses one.
     pub(crate) fn list<T>(
         &self,
         name: &str,

@@ -14,25 +14,19 @@ pub(crate) use object::FromJson;
 pub use object::Object;
 pub(crate) use write::{ObjectWriter, check_length};
 
-/// A JSON value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Json {
-    /// `null`
     Null,
-    /// `true` or `false`
     Bool(bool),
     /// A number, as it was written.
     Number(Box<str>),
     /// A string, without its quotes and escapes.
     String(Box<str>),
-    /// An array.
     Array(Vec<Json>),
-    /// An object.
     Object(Object),
 }
 
 impl Json {
-    /// The string, if it is one.
     pub fn as_str(&self) -> Option<&str> {
         match self {
             Self::String(text) => Some(text),

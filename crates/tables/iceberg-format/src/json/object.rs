@@ -12,15 +12,11 @@ impl Object {
         field.map(|(_, value)| value).filter(|v| **v != Json::Null)
     }
 
-    /// All fields.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &Json)> {
         self.0.iter().map(|(name, value)| (&**name, value))
     }
 
     /// An optional field.
-    ///
-    /// # Errors
-    /// It has another type.
     pub(crate) fn find<'a, T: FromJson<'a>>(&'a self, name: &str) -> Result<Option<T>, Error> {
         let Some(value) = self.get(name) else {
             return Ok(None);
@@ -30,9 +26,6 @@ impl Object {
     }
 
     /// A required field.
-    ///
-    /// # Errors
-    /// It is absent or has another type.
     pub(crate) fn need<'a, T: FromJson<'a>>(&'a self, name: &str) -> Result<T, Error> {
         self.find(name)?
             .ok_or_else(|| Error::invalid(name, format!("missing: expected {}", T::KIND)))

@@ -7,12 +7,10 @@ const LONG: &str = r#""long""#;
 const TEXT: &str = r#""string""#;
 const BYTES: &str = r#""bytes""#;
 
-/// A required field.
 fn required(name: &str, kind: &str, id: i32) -> String {
     format!(r#"{{"name":"{name}","type":{kind},"field-id":{id}}}"#)
 }
 
-/// An optional field.
 fn optional(name: &str, kind: &str, id: i32) -> String {
     format!(r#"{{"name":"{name}","type":["null",{kind}],"default":null,"field-id":{id}}}"#)
 }

@@ -18,11 +18,9 @@ pub enum EntryStatus {
 /// The `content` of a data file or delete file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileContent {
-    /// A data file.
     Data,
     /// A position delete file or a deletion vector.
     PositionDeletes,
-    /// An equality delete file.
     EqualityDeletes,
 }
 
@@ -40,7 +38,6 @@ impl FileContent {
 /// A manifest entry, with inherited values filled in.
 #[derive(Clone, Debug)]
 pub struct Entry<'a> {
-    /// Whether the file was added, deleted or already there.
     pub status: EntryStatus,
     /// The snapshot that added or deleted the file.
     pub snapshot_id: Option<i64>,
@@ -49,7 +46,6 @@ pub struct Entry<'a> {
     /// The file sequence number: that of the snapshot that added the file. The data sequence number if the writer
     /// recorded none.
     pub file_sequence_number: i64,
-    /// `data_file`
     pub file: DataFile<'a>,
 }
 
@@ -62,10 +58,8 @@ pub struct DeletedAs {
     pub len: u64,
 }
 
-/// A data file or a delete file.
 #[derive(Clone, Debug)]
 pub struct DataFile<'a> {
-    /// Whether it has data, position deletes or equality deletes.
     pub content: FileContent,
     /// `file_path`: a URI.
     pub path: &'a str,

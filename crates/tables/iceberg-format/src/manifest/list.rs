@@ -63,9 +63,7 @@ pub struct FieldSummary {
 /// The header metadata of a manifest list.
 #[derive(Clone, Copy, Debug)]
 pub struct ManifestList {
-    /// The table's format version.
     pub format_version: u8,
-    /// The snapshot that it belongs to.
     pub snapshot_id: i64,
     /// `parent-snapshot-id`
     pub parent_id: Option<i64>,
@@ -79,16 +77,12 @@ impl ManifestFile {
         Self { path: path.into(), ..Self::default() }
     }
 
-    /// Whether no file in it is live.
     pub fn is_empty(&self) -> bool {
         self.n_live_files == Some(0)
     }
 }
 
 /// Reads a manifest list.
-///
-/// # Errors
-/// It can't be read, is not a manifest list, or has more than `manifests_max` manifests.
 pub fn read_manifest_list(
     input: impl Read,
     manifests_max: usize,

@@ -5,7 +5,6 @@ use crate::file_error::FileError;
 use crate::json::{Json, Object};
 use std::io::Read;
 
-/// Reads a manifest, block by block.
 pub struct ManifestReader<R> {
     file: Container<R>,
     block: Block,
@@ -32,9 +31,6 @@ pub(super) struct Inherited {
 
 impl<R: Read> ManifestReader<R> {
     /// Reads the header of the manifest that `manifest` describes.
-    ///
-    /// # Errors
-    /// It can't be read or is not a manifest.
     pub fn open(input: R, manifest: &ManifestFile) -> Result<Self, FileError> {
         let file = Container::open(input)?;
         let spec_id = match manifest.spec_id {
@@ -83,9 +79,6 @@ impl<R: Read> ManifestReader<R> {
 
     /// The next entries; `None` at the end. All of them must be read before the next call, because inherited row ids
     /// depend on the entries before them.
-    ///
-    /// # Errors
-    /// It can't be read, or violates its format.
     pub fn next_block(&mut self) -> Result<Option<Entries<'_>>, FileError> {
         let Some(block) = self.file.next_block()? else {
             return Ok(None);

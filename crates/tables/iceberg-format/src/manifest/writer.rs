@@ -16,17 +16,13 @@ const V1_BLOCK_BYTES: i64 = 64 * 1024 * 1024;
 /// The metadata of a manifest, which holds for all of its entries.
 #[derive(Clone, Copy, Debug)]
 pub struct ManifestHead<'a> {
-    /// The table's format version.
     pub format_version: u8,
-    /// Whether it is a delete manifest, not a data manifest.
     pub has_deletes: bool,
     /// A schema of the table, as JSON.
     pub schema: &'a str,
-    /// The id of that schema.
     pub schema_id: i32,
     /// The fields of the partition spec, as JSON.
     pub spec_fields: &'a str,
-    /// The id of that spec.
     pub spec_id: i32,
     /// The Avro type of its partition tuples: see [`crate::ManifestReader::partition_type`].
     pub partition_type: &'a str,
@@ -34,7 +30,6 @@ pub struct ManifestHead<'a> {
     pub snapshot_id: i64,
 }
 
-/// A manifest that is being written.
 pub struct ManifestWriter {
     container: ContainerWriter,
     /// Entries with status `DELETED`. They are written last, where they don't affect row id inheritance.
@@ -88,7 +83,6 @@ impl ManifestWriter {
         self.container.len() + self.deleted.iter().map(Vec::len).sum::<usize>()
     }
 
-    /// Whether no file is in it.
     pub fn is_empty(&self) -> bool {
         self.counts.files == [0; 3]
     }

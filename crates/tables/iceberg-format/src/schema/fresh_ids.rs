@@ -22,9 +22,6 @@ impl FreshIds {
     }
 
     /// Replaces the source ids of a partition field or sort field.
-    ///
-    /// # Errors
-    /// The schema does not have a source column.
     pub(crate) fn replace_sources(&self, field: &mut Object) -> Result<(), Error> {
         if let Some(old) = field.find("source-id")? {
             field.set("source-id", Json::int(self.new_id(old, "source-id")?));

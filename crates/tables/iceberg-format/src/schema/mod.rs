@@ -27,7 +27,6 @@ use crate::limits::{COLUMN_ID_MAX, COLUMNS_MAX};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// A schema of a table or view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schema {
     id: i32,

@@ -1,18 +1,14 @@
 use super::types::numbers;
 use std::cmp::Ordering;
 
-/// A primitive type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SimpleType {
-    /// `boolean`
     Boolean,
     /// `int`, of 32 bits.
     Int,
     /// `long`, of 64 bits.
     Long,
-    /// `float`
     Float,
-    /// `double`
     Double,
     /// `decimal(P, S)`
     Decimal {
@@ -21,25 +17,18 @@ pub enum SimpleType {
         /// The number of digits after the decimal point.
         scale: u8,
     },
-    /// `date`
     Date,
-    /// `time`
     Time,
     /// `timestamp`: without time zone, in microseconds.
     Timestamp,
     /// `timestamptz`: an instant, in microseconds.
     TimestampTz,
-    /// `timestamp_ns`
     TimestampNs,
-    /// `timestamptz_ns`
     TimestampTzNs,
-    /// `string`
     String,
-    /// `uuid`
     Uuid,
     /// `fixed[L]`
     Fixed,
-    /// `binary`
     Binary,
     /// Everything else: `variant`, `geometry`, and types of later format versions.
     Other,
@@ -48,7 +37,6 @@ pub enum SimpleType {
 /// A value in the binary single-value serialization, such as a lower or upper bound.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum SingleValue<'a> {
-    /// A boolean.
     Boolean(bool),
     /// An integer; the days, microseconds or nanoseconds of a date, time or timestamp.
     Number(i64),
@@ -58,7 +46,6 @@ pub enum SingleValue<'a> {
     Decimal(i128),
     /// A string. A bound may be truncated.
     Text(&'a str),
-    /// Bytes.
     Bytes(&'a [u8]),
 }
 

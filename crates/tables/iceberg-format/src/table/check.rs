@@ -5,9 +5,6 @@ use std::hash::Hash;
 
 impl TableMetadata {
     /// Checks the invariants of all table metadata, whoever wrote it.
-    ///
-    /// # Errors
-    /// One does not hold.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let ids = unique("schemas", self.schemas.iter().map(|s| s.id()))?;
         resolves("current-schema-id", &ids, self.current_schema_id)?;

@@ -47,14 +47,11 @@ pub struct CreateTable {
 pub struct NewTable<'a> {
     /// Its UUID, never used before.
     pub uuid: Uuid,
-    /// Its table location.
     pub location: &'a str,
-    /// The current time.
     pub now: TimestampMs,
 }
 
 impl CreateTable {
-    /// Parses the body of a request.
     pub fn parse(body: &[u8]) -> Result<Self, Error> {
         let json = Json::parse_request(body)?;
         let schema = Schema::read(json.need::<&Object>("schema")?.clone());
@@ -148,9 +145,6 @@ impl TableMetadata {
 
     /// Checks that partition specs and sort orders fit the current schema: the default ones so that data can be
     /// written, earlier ones so that the table can be loaded.
-    ///
-    /// # Errors
-    /// One does not.
     pub(crate) fn check_versions(&self) -> Result<(), Error> {
         let columns = ColumnIndex::new(self.current_schema());
         for spec in &self.specs {

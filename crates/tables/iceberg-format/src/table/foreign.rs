@@ -10,9 +10,6 @@ impl TableMetadata {
     /// clients can't load it, or assign field ids that old files use. Only schema evolution is not checked: other
     /// catalogs leave that to clients and sometimes record a wrong `schema-id` for a snapshot, and such a table can be
     /// repaired here.
-    ///
-    /// # Errors
-    /// It is not valid, or as [`Self::parse`].
     pub fn parse_foreign(text: &[u8]) -> Result<Self, Error> {
         let json = Json::parse_object(text)?;
         let last_column_id = json.find("last-column-id")?;

@@ -121,12 +121,10 @@ impl TableMetadata {
         self.last_column_id
     }
 
-    /// All schemas.
     pub fn schemas(&self) -> &[Schema] {
         &self.schemas
     }
 
-    /// A schema by its id.
     pub fn schema(&self, id: i32) -> Option<&Schema> {
         self.schemas.iter().find(|s| s.id() == id)
     }
@@ -152,7 +150,6 @@ impl TableMetadata {
         self.other.set(SCHEMAS_LOST, Json::Bool(true));
     }
 
-    /// All partition specs.
     pub fn partition_specs(&self) -> &[PartitionSpec] {
         &self.specs
     }
@@ -168,7 +165,6 @@ impl TableMetadata {
         self.last_partition_id
     }
 
-    /// All sort orders.
     pub fn sort_orders(&self) -> &[SortOrder] {
         &self.sort_orders
     }
@@ -180,7 +176,6 @@ impl TableMetadata {
         default.expect("the default order is checked when metadata is made")
     }
 
-    /// Table properties.
     pub fn properties(&self) -> &BTreeMap<String, String> {
         &self.properties
     }
@@ -190,7 +185,6 @@ impl TableMetadata {
         &self.snapshots
     }
 
-    /// A snapshot by its id.
     pub fn snapshot(&self, id: i64) -> Option<&Snapshot> {
         self.snapshots.iter().find(|s| s.id == id)
     }
@@ -219,12 +213,10 @@ impl TableMetadata {
         &self.metadata_log
     }
 
-    /// Table statistics files.
     pub fn statistics(&self) -> &[StatisticsFile] {
         &self.statistics
     }
 
-    /// Partition statistics files.
     pub fn partition_statistics(&self) -> &[StatisticsFile] {
         &self.partition_statistics
     }

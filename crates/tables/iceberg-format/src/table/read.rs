@@ -12,9 +12,6 @@ use std::sync::Arc;
 
 impl TableMetadata {
     /// Reads an uncompressed metadata file. Fields that older format versions omit get the specification's defaults.
-    ///
-    /// # Errors
-    /// It is not table metadata, has an unknown format version, or is inconsistent.
     pub fn parse(text: &[u8]) -> Result<Self, Error> {
         Self::read(Json::parse_object(text)?)
     }

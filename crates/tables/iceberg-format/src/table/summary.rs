@@ -7,7 +7,6 @@ use uuid::Uuid;
 pub struct TableSummary {
     /// `table-uuid`
     pub uuid: Option<Uuid>,
-    /// The table location.
     pub location: String,
     /// 1, 2 or 3.
     pub format_version: u8,

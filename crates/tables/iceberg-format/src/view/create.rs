@@ -16,14 +16,12 @@ pub struct CreateView {
     pub name: String,
     /// The requested view location.
     pub location: Option<String>,
-    /// View properties.
     pub properties: BTreeMap<String, String>,
     schema: Schema,
     version: Object,
 }
 
 impl CreateView {
-    /// Parses the body of a request.
     pub fn parse(body: &[u8]) -> Result<Self, Error> {
         let json = Json::parse_request(body)?;
         Ok(Self {

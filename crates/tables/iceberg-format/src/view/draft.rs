@@ -184,7 +184,6 @@ fn check_room<T>(action: &'static str, list: &[T]) -> Result<(), Error> {
     }
 }
 
-/// Whether two view versions are equivalent.
 fn is_same(a: &Object, b: &Object) -> bool {
     let without_id = |version: &Object| {
         let mut version = version.clone();

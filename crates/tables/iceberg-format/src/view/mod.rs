@@ -31,7 +31,6 @@ pub struct ViewMetadata {
     pub(crate) other: Object,
 }
 
-/// A view version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewVersion {
     /// Its id, unique in the view.
@@ -48,7 +47,6 @@ pub struct ViewVersion {
 pub struct VersionLogEntry {
     /// Milliseconds since the Unix epoch.
     pub timestamp_ms: i64,
-    /// The view version.
     pub version_id: i32,
     pub(crate) json: Arc<Object>,
 }
@@ -64,7 +62,6 @@ impl ViewMetadata {
         &self.location
     }
 
-    /// All schemas.
     pub fn schemas(&self) -> &[Schema] {
         &self.schemas
     }
@@ -84,7 +81,6 @@ impl ViewMetadata {
         &self.version_log
     }
 
-    /// View properties.
     pub fn properties(&self) -> &BTreeMap<String, String> {
         &self.properties
     }

@@ -16,9 +16,6 @@ pub(super) const FORMAT_VERSION: i32 = 1;
 
 impl ViewMetadata {
     /// Reads an uncompressed metadata file.
-    ///
-    /// # Errors
-    /// It is not view metadata, has an unknown format version, or is inconsistent.
     pub fn parse(text: &[u8]) -> Result<Self, Error> {
         let mut json = Json::parse_object(text)?;
         check_format_version(json.need("format-version")?)?;
@@ -38,9 +35,6 @@ impl ViewMetadata {
 
     /// Reads the metadata file of a view that is being registered. It needs SQL representations, like a view that is
     /// created here.
-    ///
-    /// # Errors
-    /// It has none, or as [`Self::parse`].
     pub fn parse_foreign(text: &[u8]) -> Result<Self, Error> {
         let view = Self::parse(text)?;
         for (at, version) in view.versions.iter().enumerate() {

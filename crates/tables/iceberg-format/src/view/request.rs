@@ -10,17 +10,13 @@ use uuid::Uuid;
 /// A view update, as clients send it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ViewUpdate {
-    /// `assign-uuid`
     AssignUuid(Uuid),
     /// `upgrade-format-version`, to the only one there is.
     UpgradeFormatVersion,
     /// `add-schema`; the catalog may assign another `schema-id`.
     AddSchema(Schema),
-    /// `set-location`
     SetLocation(String),
-    /// `set-properties`
     SetProperties(Vec<(String, String)>),
-    /// `remove-properties`
     RemoveProperties(Vec<String>),
     /// `add-view-version`; its schema may be -1, the one that was added last.
     AddVersion(Object),
@@ -71,7 +67,6 @@ impl ViewRequirement {
 pub struct ViewCommit {
     /// The view, if the request names it; it is also in the path.
     pub identifier: Option<Identifier>,
-    /// What must hold.
     pub requirements: Vec<ViewRequirement>,
     /// The updates, in order.
     pub updates: Vec<ViewUpdate>,
