@@ -11,7 +11,6 @@ use lakeport_metadata::control::ReadError;
 use lakeport_proto::control::{Reason, Refused};
 use lakeport_types::{ErrorClass, HasClass};
 
-/// An error of the admin API.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {}", body.code, body.message)]
 pub struct AdminError {
@@ -20,14 +19,12 @@ pub struct AdminError {
 }
 
 impl AdminError {
-    /// An error of `class`.
     pub fn new(class: ErrorClass, code: &str, message: impl Into<String>) -> Self {
         let body =
             ErrorBody { code: code.to_owned(), message: message.into(), ..ErrorBody::default() };
         Self { class, body }
     }
 
-    /// Says what to do.
     #[must_use]
     pub fn with_remedy(mut self, remedy: impl Into<String>) -> Self {
         self.body.remedy = remedy.into();
@@ -59,7 +56,6 @@ impl AdminError {
         self.body.code == "Changed"
     }
 
-    /// What is sent.
     pub fn body(&self) -> &ErrorBody {
         &self.body
     }

@@ -28,15 +28,9 @@ const REQUESTED_AT_ONCE: usize = 64;
 #[async_trait]
 pub trait JobBoard: Send + Sync + 'static {
     /// The jobs of a node, each as [`lakeport_heal::JobView`] is written.
-    ///
-    /// # Errors
-    /// Why the node does not say, for people.
     async fn jobs_of(&self, node: NodeId) -> Result<Vec<Value>, String>;
 
     /// Stops a job of a node; says why when it goes on.
-    ///
-    /// # Errors
-    /// Why the node does not answer, for people.
     async fn stop(&self, node: NodeId, job: JobId) -> Result<Option<NotStopped>, String>;
 }
 

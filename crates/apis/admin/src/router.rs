@@ -61,10 +61,8 @@ pub type Suspicion = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 /// Says how full the drives are that answer.
 pub type DriveSpaces = Arc<dyn Fn() -> Vec<DriveSpace> + Send + Sync>;
 
-/// What the API stands on.
 #[derive(Clone)]
 pub struct AdminSettings {
-    /// Identity, control state.
     pub gateway: Arc<Gateway>,
     /// Reads tables before they are shared.
     pub tables: Arc<TableReader>,
@@ -76,15 +74,11 @@ pub struct AdminSettings {
     pub engine: Engine,
     /// `VARIABLE=VALUE` of the environment, by the name of the setting that it overrides.
     pub overrides: BTreeMap<&'static str, String>,
-    /// What health routes say.
     pub health: Arc<dyn Health>,
-    /// Looks after the drives.
     pub healer: Healer,
     /// Reaches the jobs of all nodes; of one that is alone its `healer` does.
     pub jobs: Arc<dyn JobBoard>,
-    /// Replaces and adds drives.
     pub drives: Arc<dyn DriveReplacer>,
-    /// Knows how full they are.
     pub drive_space: DriveSpaces,
     /// Knows who votes.
     pub control_voters: ControlVoters,
@@ -94,19 +88,14 @@ pub struct AdminSettings {
     pub is_suspect: Suspicion,
     /// Exchanges the authority that certifies nodes; none where there is one node.
     pub authority: Option<Arc<dyn AuthorityRotation>>,
-    /// The audit log.
     pub audit: Audit,
-    /// Makes backups.
     pub backups: Arc<dyn BackupService>,
-    /// Rotates the sealing key.
     pub sealing_key: Arc<dyn SealingKeyRotation>,
-    /// Evaluates lifecycle rules.
     pub lifecycle: Arc<Lifecycle>,
     /// Replicas and webhooks.
     pub replication: Arc<lakeport_replication::Replication>,
 }
 
-/// State of the handlers.
 #[derive(Clone)]
 pub struct Admin(Arc<AdminSettings>);
 
@@ -130,7 +119,6 @@ impl Admin {
     }
 }
 
-/// All routes of the API.
 pub fn router(settings: AdminSettings) -> Router {
     let routes = Routes::new(Arc::clone(&settings.gateway))
         .with(access_keys::routes)

@@ -26,7 +26,6 @@ use lakeport_types::Secret;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What does not change while the process runs.
 #[derive(Clone, Default)]
 pub struct ConsoleSettings {
     /// `scheme://host[:port]` at which browsers reach the console; `None` if they reach this node directly.
@@ -43,7 +42,6 @@ pub fn secret_name(provider: &str) -> String {
     provider.to_ascii_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_")
 }
 
-/// The console of one node.
 pub struct Console {
     gateway: Arc<Gateway>,
     settings: ConsoleSettings,

@@ -30,7 +30,6 @@ use std::sync::atomic::AtomicBool;
 /// Parsed policies remembered, by name and revision.
 const PARSED_POLICIES: usize = 1_024;
 
-/// What does not change while the process runs.
 #[derive(Clone, Debug, Default)]
 pub struct GatewaySettings {
     /// `LAKEPORT_DELTA_SHARING_ENDPOINT` or `MINIO_DELTA_SHARING_ENDPOINT`: beats the setting.
@@ -43,17 +42,11 @@ pub struct GatewaySettings {
     pub metrics_max_shares: usize,
 }
 
-/// What the gateway stands on.
 pub struct Deps {
-    /// Control state.
     pub metadata: Arc<dyn MetadataClient>,
-    /// Time.
     pub clock: Arc<dyn Clock>,
-    /// Chance.
     pub random: Arc<dyn Randomness>,
-    /// Opens sealed secrets.
     pub sealer: Arc<Sealer>,
-    /// Root credentials.
     pub root: RootCredentials,
 }
 
@@ -110,7 +103,6 @@ impl Claimed {
 }
 
 impl Gateway {
-    /// A gateway over `deps`.
     pub fn new(settings: GatewaySettings, deps: Deps) -> Arc<Self> {
         Arc::new(Self {
             metadata: deps.metadata,
@@ -138,22 +130,18 @@ impl Gateway {
         })
     }
 
-    /// Control state, for the APIs.
     pub fn metadata(&self) -> &Arc<dyn MetadataClient> {
         &self.metadata
     }
 
-    /// The server's clock.
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.clock
     }
 
-    /// The server's randomness.
     pub fn random(&self) -> &Arc<dyn Randomness> {
         &self.random
     }
 
-    /// Seals secrets for storage.
     pub fn sealer(&self) -> &Arc<Sealer> {
         &self.sealer
     }
@@ -168,7 +156,6 @@ impl Gateway {
         &self.issue_rate
     }
 
-    /// Name of the root access key.
     pub fn root_access_key(&self) -> &str {
         &self.root.access_key
     }

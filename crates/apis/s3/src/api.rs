@@ -22,7 +22,6 @@ use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{S3Error, S3ErrorCode, S3Result};
 use std::sync::Arc;
 
-/// What does not change while the process runs.
 #[derive(Clone, Debug, Default)]
 pub struct S3Settings {
     /// Hosts that name a bucket (virtual-host style). Path style always works.
@@ -30,11 +29,9 @@ pub struct S3Settings {
     /// The region told to clients, and the only one that buckets can be created in. Empty: clients are
     /// told `us-east-1`, and any location constraint is accepted.
     pub region: String,
-    /// Refuse requests with Signature Version 2.
     pub disable_sigv2: bool,
 }
 
-/// The S3 API.
 #[derive(Clone)]
 pub struct S3Api {
     service: S3Service,

@@ -20,7 +20,6 @@ use std::time::Duration;
 /// Tables whose needed files are cached, with eight bytes for each file.
 const CACHED_TABLES: usize = 32;
 
-/// Why an object must stay.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Protected {
     /// A protected table needs it.
@@ -43,12 +42,10 @@ pub enum Protected {
         remedy = .0.code().advice()
     )]
     Unreadable(SharedAs, String),
-    /// It can't be determined now.
     #[error("delete protection can't be checked now, try again")]
     Unavailable,
 }
 
-/// The name under which a table is shared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedAs {
     share: String,
@@ -149,7 +146,6 @@ pub struct DeleteProtection {
 }
 
 impl DeleteProtection {
-    /// The protection of the tables that `reader` reads from `engine`.
     pub fn new(
         metadata: Arc<dyn MetadataClient>,
         engine: Engine,

@@ -36,9 +36,6 @@ pub(crate) const XML_BODY_MAX: usize = 8 * 1024 * 1024;
 /// the parameters of a signature.
 const URI_MAX: usize = 16 * 1024;
 /// Checks a request and hands it on in the form `s3s` takes.
-///
-/// # Errors
-/// The error that the client is to see.
 pub(crate) async fn prepare(
     auth: &Authenticator,
     mut parts: Parts,

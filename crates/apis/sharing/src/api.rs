@@ -19,7 +19,6 @@ const SUBMISSIONS_MAX: usize = 1_024;
 const SUCCESSOR_CHECKS_MAX: usize = 50;
 const SUCCESSOR_CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// What does not change while the process runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     /// This node: what data-file URLs name when nobody is known to hold the file.
@@ -27,13 +26,11 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Of a node.
     pub fn new(node: NodeId) -> Self {
         Self { node }
     }
 }
 
-/// The API: what all its routes stand on.
 pub struct SharingApi {
     pub(crate) gateway: Arc<Gateway>,
     /// The only way to tables: it yields their metadata and files through their views.
@@ -59,7 +56,6 @@ pub(crate) struct FoundTable {
 }
 
 impl SharingApi {
-    /// An API.
     pub fn new(
         gateway: Arc<Gateway>,
         tables: Arc<Rewriter>,

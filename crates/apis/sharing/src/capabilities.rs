@@ -57,9 +57,6 @@ pub(crate) struct Capabilities {
 
 impl Capabilities {
     /// Reads the headers. Unknown keys and parts that can't be read are passed over.
-    ///
-    /// # Errors
-    /// A response format or a hash of file ids that does not exist.
     pub(crate) fn parse(headers: &HeaderMap) -> Result<Self, Error> {
         let mut this = Self {
             is_python: has_agent(headers, "Delta-Sharing-Python/"),

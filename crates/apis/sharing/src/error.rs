@@ -13,15 +13,11 @@ use serde::Serialize;
 /// Exactly what clients compare with.
 pub(crate) const JSON: &str = "application/json; charset=utf-8";
 
-/// What a request ends with instead of an answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {message}")]
 pub struct Error {
-    /// Status of the answer.
     pub status: StatusCode,
-    /// `errorCode`
     pub code: &'static str,
-    /// `message`
     pub message: String,
     /// Sent in a header. They must say nothing that the message withholds.
     diagnostics: Vec<Diagnostic>,

@@ -98,7 +98,6 @@ struct Names {
 
 type PathNames = Result<Path<Names>, PathRejection>;
 
-/// All routes of the API.
 pub fn routes(api: &Arc<SharingApi>) -> Router {
     let handler = |label: &'static str, endpoint: Endpoint| {
         move |State(api): State<Arc<SharingApi>>,

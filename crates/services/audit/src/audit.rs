@@ -33,7 +33,6 @@ const STOP_WAIT: Duration = Duration::from_secs(8);
 /// Returns the `lakeport` folders of the node's open drives.
 pub type Homes = Arc<dyn Fn() -> Vec<PathBuf> + Send + Sync>;
 
-/// What the audit log needs.
 pub struct Deps {
     /// Control state, the clock and the sealing key.
     pub gateway: Arc<Gateway>,
@@ -48,7 +47,6 @@ pub struct Deps {
     pub ca_file: Option<PathBuf>,
 }
 
-/// The audit log of this node, and its view of the others'.
 #[derive(Clone)]
 pub struct Audit(pub(crate) Arc<Shared>);
 
@@ -75,7 +73,6 @@ pub(crate) struct Shared {
     pub(crate) is_open: AtomicBool,
 }
 
-/// The jobs of an audit log.
 pub struct Running {
     audit: Audit,
     writer: JobSet,

@@ -41,9 +41,6 @@ pub struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     /// Begins a backup. The key ID, parts and bytes of `summary` are filled in.
-    ///
-    /// # Errors
-    /// The recipient is invalid.
     pub fn new(
         repository: &'a Repository,
         summary: Summary,
@@ -117,9 +114,6 @@ pub struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// Reads and authenticates the manifest.
-    ///
-    /// # Errors
-    /// There is no such backup, the key is wrong, or the manifest is damaged.
     pub async fn open(files: &'a dyn Files, id: &BackupId, key: &BackupKey) -> Result<Self, Error> {
         let manifest = files.read(id, None).await?;
         let manifest =
@@ -135,7 +129,6 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// The authenticated summary.
     pub fn summary(&self) -> &Summary {
         &self.contents.summary
     }
@@ -146,9 +139,6 @@ impl<'a> Reader<'a> {
     }
 
     /// The next frame and its group; `None` after the last one, if every group was there.
-    ///
-    /// # Errors
-    /// The backup is damaged, or can't be read.
     pub async fn frame(&mut self) -> Result<Option<(Plane, Bytes)>, Error> {
         while self.part.is_empty() {
             if self.next_part == self.summary().parts {
@@ -203,9 +193,6 @@ fn split_record(part: &mut Bytes) -> Option<(Plane, Bytes)> {
 }
 
 /// Reads, authenticates and decompresses a whole backup.
-///
-/// # Errors
-/// As [`Reader::open`] and [`Reader::frame`].
 pub async fn verify(files: &dyn Files, id: &BackupId, key: &BackupKey) -> Result<Summary, Error> {
     let mut reader = Reader::open(files, id, key).await?;
     while reader.frame().await?.is_some() {}

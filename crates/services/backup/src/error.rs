@@ -5,51 +5,39 @@ use lakeport_types::{ErrorClass, HasClass};
 /// A failed operation on backups. No message contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// An argument is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// The folder or bucket can't be read or written.
     #[error("backup location {location}: {cause}")]
     Location { location: String, cause: String },
-    /// There is no such backup.
     #[error("{0}")]
     NotFound(String),
-    /// The backup was encrypted for another key.
     #[error("backup {backup} needs the key with ID {needed}, but this key has ID {given}")]
     WrongKey {
         backup: String,
-        /// ID of its key.
         needed: String,
-        /// ID of the key that was tried.
         given: String,
     },
     /// A file is missing, truncated, modified or out of place.
     #[error("backup {backup} is damaged: {what}")]
     Damaged {
         backup: String,
-        /// What is wrong.
         what: String,
     },
     /// A precondition does not hold. Nothing was changed.
     #[error("{message}")]
     Refused {
-        /// What is wrong.
         message: String,
-        /// What to do.
         remedy: String,
     },
-    /// Any other failure.
     #[error("{0}")]
     Failed(String),
 }
 
 impl Error {
-    /// A precondition that does not hold.
     pub fn refused(message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self::Refused { message: message.into(), remedy: remedy.into() }
     }
 
-    /// Any other failure.
     pub fn failed(cause: impl std::fmt::Display) -> Self {
         Self::Failed(format!("{cause:#}"))
     }

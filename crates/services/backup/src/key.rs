@@ -36,9 +36,6 @@ pub(crate) enum Slot {
 
 impl BackupKey {
     /// Parses the content of a key file.
-    ///
-    /// # Errors
-    /// It is not 64 hexadecimal digits.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut key = [0; 32];
         hex::decode_to_slice(text.trim(), &mut key).map_err(|_| {
@@ -69,9 +66,6 @@ impl BackupKey {
 
 impl Recipient {
     /// Parses what [`Self::encode`] wrote.
-    ///
-    /// # Errors
-    /// It is not a recipient.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut halves = [[0; 32]; 2];
         hex::decode_to_slice(text, halves.as_flattened_mut())

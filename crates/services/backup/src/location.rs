@@ -37,9 +37,6 @@ pub struct S3Options {
 
 impl Location {
     /// Parses an absolute path or `s3://BUCKET[/PREFIX]`. The endpoint and the credentials have no defaults.
-    ///
-    /// # Errors
-    /// Something is missing or invalid.
     pub fn parse(text: &str, s3: S3Options) -> Result<Self, Error> {
         if text.len() > TEXT_BYTES_MAX {
             return Err(invalid("the backup location is longer than 1024 bytes"));
@@ -87,7 +84,6 @@ impl Location {
         })
     }
 
-    /// The endpoint of an S3 location.
     pub fn endpoint(&self) -> Option<&str> {
         match self {
             Self::Folder { .. } => None,

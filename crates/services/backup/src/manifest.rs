@@ -24,9 +24,6 @@ impl BackupId {
     }
 
     /// Validates a name. A valid one is safe as a path segment.
-    ///
-    /// # Errors
-    /// It does not have the form of a name.
     pub fn parse(text: &str) -> Result<Self, Error> {
         const SHAPE: &[u8] = b"00000000T000000.000Z-ffffffff-ffff";
         let fits = |(shape, byte): (&u8, u8)| match shape {

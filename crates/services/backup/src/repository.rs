@@ -21,14 +21,12 @@ const RETRIES: usize = 5;
 const INCOMPLETE_KEPT_MS: u64 = 24 * 3_600 * 1_000;
 const MANIFESTS_AT_ONCE: usize = 8;
 
-/// An opened location.
 pub struct Repository {
     store: Box<dyn ObjectStore>,
     prefix: Path,
     location: Location,
 }
 
-/// A backup in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     pub id: BackupId,
@@ -142,9 +140,6 @@ impl Repository {
     }
 
     /// The newest backup, of one store or of any.
-    ///
-    /// # Errors
-    /// There is none, or the location can't be read.
     pub async fn latest(&self, cluster: Option<ClusterId>) -> Result<BackupId, Error> {
         let (complete, _) = self.ids().await?;
         let mut newest_first = complete.into_iter().rev();
@@ -156,9 +151,6 @@ impl Repository {
     }
 
     /// After the backup `made`: deletes the oldest ones of its store beyond `keep`, and the parts of abandoned ones.
-    ///
-    /// # Errors
-    /// The location can't be read or written.
     pub async fn retain(&self, made: &Summary, keep: usize) -> Result<(), Error> {
         let (complete, with_parts) = self.ids().await?;
         let is_older = |id: &&BackupId| id.is_of(made.cluster) && **id < made.id;

@@ -42,7 +42,6 @@ struct Maintenance {
 }
 
 impl Replication {
-    /// Starts the jobs.
     pub fn start(self: &Arc<Self>, jobs: &mut JobSet) {
         jobs.spawn("replication", self, Self::supervise);
         jobs.spawn("change-log", self, |node, job| async move {

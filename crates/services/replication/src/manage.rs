@@ -191,9 +191,6 @@ impl Replication {
     }
 
     /// Changes a replica's configuration.
-    ///
-    /// # Errors
-    /// There is no such replica, or a value is invalid.
     pub fn update_replica<'a>(
         &'a self,
         name: &'a str,
@@ -213,9 +210,6 @@ impl Replication {
     }
 
     /// Stops replicating. The replica is not told.
-    ///
-    /// # Errors
-    /// There is no such replica.
     pub fn remove_replica<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let stored = self.replica(&self.view().await?, name)?;

@@ -18,11 +18,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// What replication stands on.
 pub struct Deps {
     /// Metadata, the clock and the sealing key.
     pub gateway: Arc<Gateway>,
-    /// Objects.
     pub engine: Engine,
     pub node: NodeId,
     /// The other nodes, if there are any.
@@ -35,7 +33,6 @@ pub struct Deps {
     pub region: String,
 }
 
-/// Replication and events on one node.
 pub struct Replication {
     pub(crate) deps: Deps,
     pub(crate) logs: Logs,

@@ -80,9 +80,6 @@ impl Replication {
     }
 
     /// Compares one page: first the metadata, then each bucket's versions as either side lists them.
-    ///
-    /// # Errors
-    /// The replica is unreachable or far behind, or an object can't be read.
     pub fn verify<'a>(
         &'a self,
         name: &'a str,

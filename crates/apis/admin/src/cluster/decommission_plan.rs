@@ -10,7 +10,6 @@ use lakeport_types::{DriveId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The usage of a drive, as last reported to this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DriveSpace {
     pub drive: DriveId,

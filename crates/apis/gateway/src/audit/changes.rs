@@ -21,10 +21,8 @@ pub struct Changes {
 /// A change of the lock of an object version.
 #[derive(Clone, Debug, Default)]
 pub struct LockChange {
-    /// Bucket name.
     pub bucket: String,
     pub bucket_id: u64,
-    /// Object key.
     pub key: String,
     /// `None` while the current version is meant and not yet known.
     pub version_id: Option<String>,

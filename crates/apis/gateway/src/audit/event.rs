@@ -13,19 +13,15 @@ use uuid::Uuid;
 /// Details stop growing at this many bytes: a change may name thousands of tables.
 const DETAIL_BYTES_MAX: usize = 2_048;
 
-/// The API that a request was for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Api {
     /// S3 and STS.
     #[default]
     S3,
-    /// A data-file URL.
     File,
-    /// Delta Sharing.
     Sharing,
     /// The Iceberg endpoint of shares.
     IcebergSharing,
-    /// The Iceberg catalog.
     Catalog,
     /// The admin API, and the server's other own paths.
     Admin,
@@ -67,7 +63,6 @@ pub enum Kind {
 /// A denial by the authorisation point.
 #[derive(Clone, Debug)]
 pub struct Denial {
-    /// The missing permission.
     pub action: Action,
     /// The resource, as policies name it.
     pub resource: String,
@@ -80,16 +75,13 @@ pub struct Denial {
 pub struct Event {
     /// The `x-request-id` of the response.
     pub request_id: u64,
-    /// The client's address.
     pub address: Option<IpAddr>,
     pub api: Api,
-    /// HTTP method.
     pub method: Method,
     /// The path as sent. Outside S3 it may hold a secret, so only the segments that `route` explains may be recorded.
     pub path: String,
     /// The bucket that the host names.
     pub host_bucket: Option<String>,
-    /// The `User-Agent` header.
     pub user_agent: String,
     /// The template of the route that matched.
     pub route: Option<Arc<str>>,
@@ -99,7 +91,6 @@ pub struct Event {
     pub is_about_bucket: bool,
     /// The kind of login, if it is one.
     pub login: Option<&'static str>,
-    /// The authenticated user.
     pub principal: Option<String>,
     /// The access key that the request named, if it exists.
     pub access_key: Option<String>,
@@ -112,17 +103,14 @@ pub struct Event {
     pub share: Option<String>,
     /// The share that a recipient's request was authorised for, or denied.
     pub share_id: Option<Uuid>,
-    /// The table version.
     pub version: Option<u64>,
     /// The last denial.
     pub denial: Option<Denial>,
     /// Why the request was refused.
     pub reason: Option<String>,
-    /// Further facts.
     pub detail: String,
     /// The changes of access, by command.
     pub changes: Vec<Arc<Changes>>,
-    /// The lock that it sets.
     pub lock: Option<Box<LockChange>>,
     /// From 1 for a part of a request that has a record of its own.
     pub part: u32,

@@ -32,7 +32,6 @@ const VERSION_MARK: [u8; 3] = *b"LPV";
 /// A query ID has 5 bytes for the version.
 const VERSION_MAX: u64 = (1 << 40) - 1;
 
-/// Where events go.
 pub trait AuditLog: Send + Sync + 'static {
     /// Whether requests other than admin changes are recorded.
     fn is_enabled(&self) -> bool;

@@ -22,7 +22,6 @@ pub struct IssuedToken {
     pub hash: [u8; 32],
 }
 
-/// Makes a token.
 pub fn issue_token(random: &dyn Randomness) -> IssuedToken {
     let mut bits = [0; 32];
     random.fill(&mut bits);

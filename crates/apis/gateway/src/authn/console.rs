@@ -22,7 +22,6 @@ const TTL: Duration = Duration::from_hours(12);
 /// In the extensions of a request that the console has authenticated and passes to an API. No client can set it.
 #[derive(Clone)]
 pub struct ConsoleCaller {
-    /// Who is signed in.
     pub principal: Principal,
     /// `HOST:PORT` of the APIs, as the browser would reach them.
     pub api_host: Option<String>,
@@ -42,9 +41,6 @@ impl Gateway {
     }
 
     /// Who holds a session, with the policies that they have now.
-    ///
-    /// # Errors
-    /// The token is not a console session's, or that has ended.
     pub fn console_session<'a>(
         &'a self,
         token: &'a str,

@@ -14,7 +14,6 @@ use lakeport_types::Secret;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The root credentials, as given at start.
 #[derive(Clone, Debug)]
 pub struct RootCredentials {
     /// `LAKEPORT_ROOT_USER`.
@@ -23,12 +22,10 @@ pub struct RootCredentials {
     pub secret_key: Secret<String>,
 }
 
-/// An access key that is good now.
 #[derive(Clone, Debug)]
 pub struct Credential {
     /// The secret to check signatures with.
     pub secret: Secret<String>,
-    /// Whom it proves.
     pub principal: Principal,
 }
 

@@ -6,25 +6,19 @@ use lakeport_metadata::control::ReadError;
 use lakeport_types::{ErrorClass, HasClass};
 use std::time::Duration;
 
-/// Why a request is not authenticated. The APIs turn it into their own wire form.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthError {
-    /// No credentials in the request.
     #[error("the request has no credentials")]
     Missing,
-    /// Credentials that can't be parsed.
     #[error("malformed credentials: {0}")]
     Malformed(&'static str),
     /// No such access key, or it is disabled.
     #[error("the access key does not exist or is disabled")]
     UnknownKey,
-    /// The signature is not the one of this request under this key.
     #[error("the signature does not match the request")]
     SignatureMismatch,
-    /// Signed too far from now.
     #[error("the request time is more than 15 minutes from the server time: check both clocks")]
     TimeSkewed,
-    /// A presigned URL or a token whose time is over.
     #[error("the credentials have expired")]
     Expired,
     /// Not a token of this store, or one that was removed.
@@ -37,13 +31,10 @@ pub enum AuthError {
     #[error("{}", why.message(recipient))]
     Restricted {
         recipient: Box<RecipientInfo>,
-        /// What keeps it out.
         why: Restriction,
     },
-    /// What they were allowed when their request came was taken back since.
     #[error("the permission for this request was revoked")]
     Withdrawn,
-    /// A token of an identity provider whose keys can't be had.
     #[error("the identity provider that issued the token can't be reached")]
     ProviderUnreachable,
     /// Too many tokens that were none came from the client's address, and this one is none by what is known here.
@@ -53,7 +44,6 @@ pub enum AuthError {
         /// How long to wait, in whole seconds.
         retry_after: Duration,
     },
-    /// The body has to be read for the proof, and is longer than is read.
     #[error("the request body exceeds the limit of {max} bytes")]
     TooLarge {
         /// Longest body, in bytes.
@@ -67,10 +57,8 @@ pub enum AuthError {
     /// Control state could not be confirmed.
     #[error("authentication is temporarily unavailable, try again")]
     Unavailable(#[from] MetadataError),
-    /// Control state can't be read here.
     #[error("authentication failed with an internal error: {0}")]
     Unreadable(#[from] ReadError),
-    /// A sealed secret that can't be opened.
     #[error(transparent)]
     Sealed(#[from] crate::SealError),
 }
@@ -78,7 +66,6 @@ pub enum AuthError {
 /// Why a recipient with a valid credential is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restriction {
-    /// It is suspended.
     Suspended,
     /// The client is outside its address ranges.
     Address,

@@ -28,7 +28,6 @@ struct Allowance {
     at: Duration,
 }
 
-/// The allowances of all addresses.
 pub struct IssueRate {
     clock: Arc<dyn Clock>,
     addresses: Cache<IpAddr, Arc<Mutex<Allowance>>>,

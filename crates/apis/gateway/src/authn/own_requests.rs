@@ -13,9 +13,6 @@ const LOCALHOST: &str = "localhost";
 
 impl Gateway {
     /// A JSON request with the root's signature. `path` must need no percent-encoding.
-    ///
-    /// # Errors
-    /// The path is not valid in a URI.
     pub fn own_request(
         &self,
         method: Method,

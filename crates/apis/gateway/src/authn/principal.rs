@@ -18,11 +18,9 @@ pub enum Principal {
     Root,
     /// A user, through one of their access keys, with the policies attached to the user.
     User {
-        /// Name of the user.
         user: String,
         /// The access key the request was signed with.
         access_key: String,
-        /// What they may do.
         policies: Policies,
     },
     /// An access key that has its own policy, or belongs to the root.
@@ -36,7 +34,6 @@ pub enum Principal {
     /// A recipient of a share, through temporary credentials for the files of one shared table. They end
     /// with what this grant stands for.
     TableReader(Grant),
-    /// No credentials at all.
     Anonymous,
 }
 
@@ -64,7 +61,6 @@ pub struct Session {
     pub(crate) staged: Option<StagedTable>,
 }
 
-/// An authenticated recipient.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecipientInfo {
     /// The token, by id; never its secret.
@@ -79,7 +75,6 @@ pub struct RecipientInfo {
     pub kind: TokenKind,
     /// The subject of its JWT, if it used its own identity provider.
     pub subject: Option<String>,
-    /// The client's address.
     pub address: IpAddr,
     /// Its own endpoint, if it has one.
     pub endpoint: Option<String>,

@@ -63,7 +63,6 @@ impl Sealer {
         self.keys.store(Arc::new(keys.collect()));
     }
 
-    /// The ID of the current key.
     pub fn key_id(&self) -> String {
         self.keys.load()[0].id.clone()
     }

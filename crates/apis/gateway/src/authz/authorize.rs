@@ -8,7 +8,6 @@ use crate::gateway::Gateway;
 use lakeport_iam::Action;
 use lakeport_types::{ErrorClass, HasClass};
 
-/// Not allowed. The reason is for the log, not for the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("you are not allowed to perform {requested}")]
 pub struct Denied {
@@ -54,9 +53,6 @@ impl HasClass for Denied {
 
 impl Gateway {
     /// The one authorisation. Every API asks here before it reads or changes anything.
-    ///
-    /// # Errors
-    /// [`Denied`] unless the principal is allowed to perform `action` on `resource`.
     pub async fn authorize(
         &self,
         principal: &Principal,
@@ -104,9 +100,6 @@ impl Gateway {
 
     /// Checks only that no policy explicitly denies `action` on `resource`: for what a request implies, and another
     /// permission allows.
-    ///
-    /// # Errors
-    /// [`Denied`] if one does.
     pub async fn refuse_if_denied(
         &self,
         principal: &Principal,

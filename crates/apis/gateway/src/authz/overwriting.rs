@@ -35,9 +35,6 @@ impl Gateway {
     }
 
     /// Asks whether `principal` may write another object over one that is there.
-    ///
-    /// # Errors
-    /// [`Denied`] when it is a file of a table that they may not delete.
     pub fn authorize_overwriting<'a>(
         &'a self,
         principal: &'a Principal,

@@ -10,12 +10,10 @@ use uuid::Uuid;
 pub(super) const SHARE_ARN: &str = "arn:lakeport:sharing:::share/";
 pub(super) const RECIPIENT_ARN: &str = "arn:lakeport:sharing:::recipient/";
 
-/// What an action is done to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Resource {
     /// The list of buckets, the server itself.
     Server,
-    /// A bucket.
     Bucket(String),
     /// An object, or all below a prefix when a listing names one.
     Object { bucket: String, key: String },
@@ -150,9 +148,7 @@ pub struct RequestKeys {
 /// What conditions may ask about, as the server knows it. Only `request` is built from headers.
 #[derive(Clone, Debug, Default)]
 pub struct Context {
-    /// The client's address.
     pub source_ip: Option<IpAddr>,
-    /// Whether the request came over TLS.
     pub secure: bool,
     /// Whether it asks for the object itself over S3, and not for what rights to objects let somebody do
     /// elsewhere.

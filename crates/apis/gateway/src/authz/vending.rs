@@ -33,10 +33,8 @@ pub struct TableFiles<'a> {
     pub write: bool,
 }
 
-/// Why no credentials were handed out. The metadata of the table may be answered without them.
 #[derive(Debug, thiserror::Error)]
 pub enum VendError {
-    /// The caller may not read the files themselves.
     #[error("you are not allowed to read the table's files")]
     Denied,
     /// Others on the way could read the credentials.
@@ -48,10 +46,8 @@ pub enum VendError {
     /// The caller's session has a policy, and a session has room for one.
     #[error("credentials are not vended to a session that has a session policy")]
     Narrowed,
-    /// They could not be made.
     #[error(transparent)]
     Failed(#[from] SessionError),
-    /// It can't be determined right now whether the files may be read.
     #[error("permissions can't be checked now, try again")]
     Unavailable,
 }
@@ -99,8 +95,7 @@ impl Gateway {
     /// for the API to know. The same holds once the table has been dropped: Spark deletes the files
     /// of one that goes for good itself, and does so then.
     ///
-    /// # Errors
-    /// See [`VendError`]; each is counted.
+    /// Each error is counted.
     pub fn vend<'a>(
         &'a self,
         principal: &'a Principal,

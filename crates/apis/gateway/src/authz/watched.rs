@@ -220,12 +220,9 @@ pub(crate) fn unconfirmed() -> AuthError {
 /// What a request was allowed when it came.
 #[derive(Clone, Debug)]
 pub struct Allowed {
-    /// Who asked.
     pub principal: Principal,
     pub action: Action,
-    /// On what.
     pub resource: Resource,
-    /// Of the request.
     pub context: RequestContext,
 }
 

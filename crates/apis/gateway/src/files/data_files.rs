@@ -28,7 +28,6 @@ use time::format_description::well_known::Rfc2822;
 const FILE_DELETED: &str = "This data file of the shared table was deleted. Query the table again. If it still lists the \
                             file, ask the provider to restore the file or an earlier version of the table.";
 
-/// The handler of data-file URLs.
 #[derive(Clone)]
 pub struct DataFiles {
     node: NodeId,
@@ -38,7 +37,6 @@ pub struct DataFiles {
 }
 
 impl DataFiles {
-    /// The handler of this node, over an engine and over who makes files that are no objects.
     pub fn new(
         node: NodeId,
         gateway: Arc<Gateway>,

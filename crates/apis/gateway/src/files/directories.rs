@@ -58,7 +58,6 @@ impl Directory {
         }
     }
 
-    /// The folder of a volume.
     pub fn of_volume(volume: &Volume) -> Self {
         Self::new(&volume.bucket, &volume.location, Vec::new())
     }
@@ -122,8 +121,7 @@ impl Gateway {
     /// Makes credentials for the [`Directory`] of a table or volume, good for an hour unless the recipient's credential
     /// ends before.
     ///
-    /// # Errors
-    /// See [`VendError`]; each is counted.
+    /// Each error is counted.
     pub fn vend_directory<'a>(
         &'a self,
         recipient: &'a RecipientInfo,

@@ -74,7 +74,6 @@ pub struct UrlSigner {
 }
 
 impl UrlSigner {
-    /// The URL.
     pub fn sign(&self, url: &FileUrl<'_>) -> String {
         let host = url.host();
         let extra = [(GRANT, url.grant.encode()), (HOLDER, url.holder.to_string())];

@@ -24,13 +24,11 @@ use uuid::Uuid;
 const VERSION: u8 = 1;
 const LEN: usize = 85;
 
-/// What one data-file URL stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
     /// The token the URL was made for; its removal ends the URL.
     pub token_id: Uuid,
     pub share_id: Uuid,
-    /// The shared table.
     pub table_id: Uuid,
     /// Its generation: a table taken out and put back is another.
     pub table_generation: u64,
@@ -47,7 +45,6 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// The parameter's text.
     pub fn encode(&self) -> String {
         let mut out = Vec::with_capacity(LEN);
         out.push(VERSION);

@@ -36,8 +36,7 @@ impl Gateway {
     ///
     /// `context` is that of the request ([`crate::Caller::context`]).
     ///
-    /// # Errors
-    /// See [`VendError`]; each is counted.
+    /// Each error is counted.
     pub fn vend_shared<'a>(
         &'a self,
         recipient: &'a RecipientInfo,
@@ -50,8 +49,7 @@ impl Gateway {
 
     /// As [`Self::vend_shared`], for a table whose history is withheld: see [`crate::CurrentFiles`] for `pin`.
     ///
-    /// # Errors
-    /// See [`VendError`]; each is counted.
+    /// Each error is counted.
     pub fn vend_pinned<'a>(
         &'a self,
         recipient: &'a RecipientInfo,

@@ -26,7 +26,6 @@ pub const REWRITTEN_FILES: &str = "/_lakeport/rewritten/";
 const EVICTED: &str = "This rewritten file of the shared table was evicted from the cache and cannot be recreated, or its \
                        source was deleted. Query the table again.";
 
-/// Makes virtual files.
 #[async_trait]
 pub trait VirtualFiles: Send + Sync {
     /// Finds a file of the granted table by its decoded path below [`VIRTUAL_VECTORS`].
@@ -43,7 +42,6 @@ pub trait VirtualFiles: Send + Sync {
     ) -> Result<Box<dyn VirtualFile>, ErrorClass>;
 }
 
-/// A virtual file.
 #[async_trait]
 pub trait VirtualFile: Send + Sync {
     /// Bytes.

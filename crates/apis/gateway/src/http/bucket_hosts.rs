@@ -9,9 +9,6 @@ pub struct BucketHosts {
 
 impl BucketHosts {
     /// Hosts below `domains`.
-    ///
-    /// # Errors
-    /// A domain that is none.
     pub fn new(domains: &[String]) -> Result<Self, String> {
         let mut known = Vec::with_capacity(domains.len());
         for domain in domains {

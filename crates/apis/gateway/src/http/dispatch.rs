@@ -37,23 +37,16 @@ pub struct PathStyle;
 /// Where metrics are read.
 const METRICS: &str = "/_lakeport/metrics";
 
-/// All APIs of a listener.
 pub struct Apis {
     /// Sharing, admin, and whatever else has paths of its own.
     pub routes: Router,
-    /// Data-file URLs.
     pub files: DataFiles,
-    /// Health probes.
     pub health: Arc<dyn Health>,
-    /// Asked about who may read metrics from afar.
     pub gateway: Arc<Gateway>,
-    /// What a scrape gets.
     pub metrics: Metrics,
-    /// The S3 API.
     pub fallback: Fallback,
     /// Hosts that name a bucket.
     pub hosts: BucketHosts,
-    /// Records requests.
     pub audit: Option<Arc<dyn AuditLog>>,
 }
 

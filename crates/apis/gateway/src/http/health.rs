@@ -42,7 +42,6 @@ pub struct HealthReport {
     pub zones: Option<ZoneReport>,
 }
 
-/// Whether any one zone may be lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ZoneReport {
     /// The labels in use.

@@ -50,12 +50,10 @@ const FIRST_REQUEST_GRACE: Duration = Duration::from_secs(1);
 pub type Dispatch =
     Arc<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
 
-/// Limits and manners of a listener.
 #[derive(Clone, Debug)]
 pub struct ListenerSettings {
     /// Connections at once: each idle one costs about 20 KiB, so ten thousand stay below 200 MiB.
     pub connections_max: usize,
-    /// When clients and requests are cut off.
     pub timeouts: Timeouts,
     /// Headers of one request in bytes: S3 allows 8 KiB, and presigned URLs with grants are long.
     pub header_bytes_max: usize,
@@ -100,7 +98,6 @@ impl Shutdown {
     }
 }
 
-/// One bound port.
 pub struct Listener {
     socket: TcpListener,
     settings: ListenerSettings,

@@ -59,7 +59,6 @@ pub enum Proof {
 pub struct Caller {
     pub principal: Principal,
     pub info: RequestInfo,
-    /// What the client calls the store.
     host: Option<String>,
     action: Action,
     gateway: Arc<Gateway>,
@@ -77,9 +76,6 @@ impl Caller {
     }
 
     /// Asks whether this caller may perform this route's action on `resource`.
-    ///
-    /// # Errors
-    /// [`Denied`]; the API decides what the client is told.
     pub async fn authorize(&self, resource: &Resource) -> Result<(), Denied> {
         self.authorize_also(self.action, resource).await
     }
@@ -137,7 +133,6 @@ impl Caller {
         Ok(allowed)
     }
 
-    /// The action of this route.
     pub fn action(&self) -> Action {
         self.action
     }
@@ -172,7 +167,6 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
 /// is the only one.
 type Answer<S> = Arc<dyn Fn(Request<Body>, S) -> BoxFuture<'static, Response> + Send + Sync>;
 
-/// An API's routes.
 pub struct Routes<S = ()> {
     router: Router<S>,
     gateway: Arc<Gateway>,
@@ -264,7 +258,6 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         self
     }
 
-    /// The finished router, with the state its handlers are given.
     pub fn with_state(self, state: S) -> Router {
         self.router.with_state(state)
     }

@@ -25,7 +25,6 @@ const POLL: Duration = Duration::from_secs(5);
 const EXPIRY_WARNING_DAYS: [i64; 3] = [1, 7, 30];
 const DAY: i64 = 24 * 3_600;
 
-/// Where certificate chain and key lie.
 #[derive(Clone, Debug)]
 pub struct TlsFiles {
     /// PEM chain, the server's own certificate first.

@@ -33,9 +33,6 @@ pub(crate) struct Origin {
 
 impl TrustedProxies {
     /// Addresses and networks, such as `10.0.0.7` and `10.1.0.0/16`.
-    ///
-    /// # Errors
-    /// One that is neither.
     pub fn new(networks: &[String]) -> Result<Self, String> {
         let read = |text: &String| {
             let network = Network::parse(text.trim());

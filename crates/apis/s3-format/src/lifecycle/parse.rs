@@ -21,9 +21,6 @@ const ELEMENTS: &str = "LifecycleConfiguration Rule ID Status Filter And Prefix 
     NewerNoncurrentVersions AbortIncompleteMultipartUpload DaysAfterInitiation";
 
 /// The rules of a configuration.
-///
-/// # Errors
-/// Why PutBucketLifecycleConfiguration would refuse it.
 pub fn parse_rules(xml: Bytes) -> Result<Vec<Rule>, String> {
     let parse = || -> S3Result<Vec<Rule>> {
         let document = Document(simplify(xml)?);

@@ -3,7 +3,6 @@
 use lakeport_types::TimestampMs;
 use std::time::Duration;
 
-/// A day.
 pub const DAY: Duration = Duration::from_hours(24);
 
 /// How the ID of a rule ends that also expires the files of Delta tables that are not shared.
@@ -31,14 +30,12 @@ pub enum Expiry {
     Date(TimestampMs),
 }
 
-/// A lifecycle rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rule {
     /// Unique in its bucket.
     pub id: String,
     /// A disabled rule counts only in a dry run that asks for it.
     pub is_enabled: bool,
-    /// What it applies to.
     pub filter: Filter,
     /// Of current versions.
     pub expiry: Option<Expiry>,
@@ -53,14 +50,12 @@ pub struct Rule {
 }
 
 impl Filter {
-    /// Whether key and size match.
     pub fn selects(&self, key: &str, size: u64) -> bool {
         key.starts_with(&self.prefix)
             && self.larger_than.is_none_or(|least| size > least)
             && self.smaller_than.is_none_or(|most| size < most)
     }
 
-    /// Whether these tags match.
     pub fn selects_tags(&self, tags: &[(String, String)]) -> bool {
         self.tags.iter().all(|tag| tags.contains(tag))
     }

@@ -33,9 +33,6 @@ pub(crate) struct QueryRequest {
 
 impl QueryRequest {
     /// Reads a body. Unknown fields are passed over, null is absence, numbers may be strings.
-    ///
-    /// # Errors
-    /// A body that is no JSON object, or a field of the wrong type or out of range.
     pub(crate) fn parse(body: &[u8]) -> Result<Self, Error> {
         let json: Value = serde_json::from_slice(body).map_err(|error| {
             Error::malformed(format!("the request body is not valid JSON: {error}"))

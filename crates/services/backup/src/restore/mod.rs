@@ -38,7 +38,6 @@ pub struct StoppedNode {
 /// A restore of one node.
 pub struct Request {
     pub node: StoppedNode,
-    /// Where the backup is.
     pub repository: Repository,
     /// The backup; by default the newest one of the drives' store.
     pub id: Option<BackupId>,

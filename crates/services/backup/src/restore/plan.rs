@@ -38,15 +38,11 @@ pub fn latest_restore(view: &ControlView) -> Option<PendingRestore> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Findings {
-    /// Buckets in the backup.
     pub buckets: u64,
     /// Iceberg tables and views in the backup.
     pub tables: u64,
-    /// Shares in the backup.
     pub shares: u64,
-    /// Share tokens in the backup.
     pub tokens: u64,
-    /// Access keys in the backup.
     pub access_keys: u64,
     /// Nodes that still have metadata.
     pub nodes_with_metadata: Vec<u64>,
@@ -77,7 +73,6 @@ pub struct Plan {
     pub nodes: BTreeMap<u64, Survey>,
     /// The voters of the control group.
     pub control_voters: BTreeSet<u64>,
-    /// What the operator has to know.
     pub findings: Findings,
 }
 

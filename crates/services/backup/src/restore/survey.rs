@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Survey {
-    /// The store that they belong to.
     pub cluster: ClusterId,
     /// When they were surveyed.
     pub taken_ms: u64,
@@ -22,7 +21,6 @@ pub struct Survey {
     pub journal: Option<Journal>,
 }
 
-/// One drive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SurveyedDrive {

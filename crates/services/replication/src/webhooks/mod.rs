@@ -46,7 +46,6 @@ impl Replication {
         self.all_stored(view, EVENT_TARGET_PREFIX)
     }
 
-    /// All webhooks.
     pub fn webhooks(&self) -> BoxFuture<'_, Result<WebhookList>> {
         Box::pin(async move {
             let (view, mut list) = (self.view().await?, WebhookList::default());
@@ -64,9 +63,6 @@ impl Replication {
     }
 
     /// Adds or changes a webhook. It gets every event that is committed after this has returned.
-    ///
-    /// # Errors
-    /// The name, URL or token is invalid, or there are too many.
     pub fn put_webhook<'a>(
         &'a self,
         name: &'a str,

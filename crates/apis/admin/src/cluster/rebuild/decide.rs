@@ -45,7 +45,6 @@ impl Rules {
         self.delay.is_some()
     }
 
-    /// The number of unexpired holds.
     pub fn n_holds(&self) -> usize {
         self.holds.0.len()
     }

@@ -32,16 +32,13 @@ impl IntoResponse for OauthToken {
     }
 }
 
-/// Why there is no token.
 #[derive(Debug, thiserror::Error)]
 #[error("{error}: {description}")]
 pub struct OauthError {
-    /// HTTP status.
     pub status: StatusCode,
     /// Code of the RFC.
     pub error: &'static str,
     pub description: String,
-    /// When to ask again.
     pub retry_after: Option<Duration>,
 }
 
@@ -71,7 +68,6 @@ pub(super) enum Problem {
     TooMany {
         retry_after: Duration,
     },
-    /// A request that can't be read, with the reason.
     Request(&'static str),
     GrantType,
     /// No credentials.
@@ -80,9 +76,7 @@ pub(super) enum Problem {
     BadClient,
     /// A token that can't be exchanged.
     BadToken,
-    /// Ask again later.
     Unavailable,
-    /// A fault of the store.
     Internal,
 }
 

@@ -5,16 +5,13 @@ use lakeport_metadata::MetadataError;
 use lakeport_metadata::control::ReadError;
 use lakeport_types::{ErrorClass, HasClass};
 
-/// Why a token of an identity provider is not taken.
 #[derive(Debug, thiserror::Error)]
 pub enum WebIdentityError {
     /// It is malformed, forged, or for somebody else.
     #[error("the web identity token is not valid: {0}")]
     Invalid(&'static str),
-    /// Its time is over.
     #[error("the web identity token has expired")]
     Expired,
-    /// The keys of its provider can't be had, so nothing is known of it.
     #[error("the identity provider that issued the token can't be reached")]
     ProviderUnreachable,
     /// It is good, and gives nothing here.

@@ -16,14 +16,12 @@ use uuid::Uuid;
 /// What the names of roles begin with that clients may name as `RoleArn`.
 const ROLE_ARN: &str = "arn:lakeport:iam:::role/";
 
-/// Somebody whom an identity provider knows.
 #[derive(Clone, Debug)]
 pub struct WebIdentity {
     /// What credentials carry of it.
     pub(crate) claimed: ClaimedIdentity,
     /// What their provider calls itself: the `iss` of its tokens.
     pub issuer: String,
-    /// What they may do.
     pub policies: Policies,
     /// When it ends: with the token that proved it, or with credentials that were made by it.
     pub expires: TimestampMs,
@@ -48,7 +46,6 @@ pub(crate) struct ClaimedIdentity {
 }
 
 impl WebIdentity {
-    /// Name of the provider.
     pub fn provider(&self) -> &str {
         &self.claimed.provider
     }
@@ -64,9 +61,6 @@ impl WebIdentity {
     }
 
     /// The same, if it may do anything: credentials without a policy would only puzzle whoever gets them.
-    ///
-    /// # Errors
-    /// [`WebIdentityError::NoRights`].
     pub fn with_rights(self) -> Result<Self, WebIdentityError> {
         match self.policies.is_empty() {
             false => Ok(self),

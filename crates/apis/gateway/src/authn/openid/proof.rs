@@ -18,8 +18,7 @@ impl Gateway {
     /// against what is known here, and one that is no good by that is told to wait. Good ones are
     /// let in: others may be behind the same address.
     ///
-    /// # Errors
-    /// See [`WebIdentityError`]; each is counted.
+    /// Each error is counted.
     pub fn web_identity<'a>(
         &'a self,
         token: &'a str,

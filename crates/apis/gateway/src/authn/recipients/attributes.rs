@@ -7,7 +7,6 @@ use serde_json::{Map, Value};
 /// Properties come from the provider, and claims from the recipient's own identity provider. One never stands in for the other.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attributes {
-    /// By name.
     pub properties: Properties,
     /// How often those have changed.
     pub epoch: u32,

@@ -8,16 +8,13 @@ use lakeport_types::Secret;
 /// What a secret is for. Each kind has its own hash domain, so none is accepted in the place of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SecretKind {
-    /// A bearer token.
     Bearer,
-    /// An OAuth2 client secret.
     Client,
     /// The code of an activation link.
     Activation,
 }
 
 impl SecretKind {
-    /// Creates a secret.
     pub fn issue(self, random: &dyn Randomness) -> IssuedToken {
         let prefix = match self {
             Self::Bearer => return issue_token(random),

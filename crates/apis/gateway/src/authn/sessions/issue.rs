@@ -22,20 +22,15 @@ pub const SESSION_TTL_MAX: Duration = Duration::from_secs(crate::authn::sigv4::M
 /// Feature level of the cluster from which on every node knows temporary credentials.
 const LEVEL: u32 = 3;
 
-/// Credentials that end by themselves.
 #[derive(Clone, Debug)]
 pub struct TemporaryCredentials {
-    /// Access key id.
     pub access_key: String,
-    /// Secret key, to sign with.
     pub secret_key: Secret<String>,
     /// To be sent with every signature, as `X-Amz-Security-Token`.
     pub session_token: Secret<String>,
-    /// When they end.
     pub expires: TimestampMs,
 }
 
-/// Why no temporary credentials were made.
 #[derive(Debug, thiserror::Error)]
 pub enum SessionError {
     /// Sessions don't make sessions, and recipients of a share have no access key.
@@ -43,10 +38,8 @@ pub enum SessionError {
         "temporary credentials can only be requested with an access key or a token of an identity provider"
     )]
     NotAllowed,
-    /// A life that is too short or too long.
     #[error("the duration of temporary credentials must be {min} to {max} seconds", min = SESSION_TTL_MIN.as_secs(), max = SESSION_TTL_MAX.as_secs())]
     Ttl,
-    /// A session policy that would not fit into requests.
     #[error("the session policy has {bytes} bytes; the limit is {SESSION_POLICY_MAX}")]
     PolicyTooLarge { bytes: usize },
     /// The name of a table that is being made would not fit either.
@@ -55,7 +48,6 @@ pub enum SessionError {
     /// The identity provider's claims about the caller would not fit either.
     #[error("the web identity token names too many policies, or its names are too long")]
     IdentityTooLong,
-    /// A session policy that can't be read.
     #[error("session policy: {0}")]
     Policy(#[from] lakeport_iam::Error),
     /// An older node would not know the credentials.

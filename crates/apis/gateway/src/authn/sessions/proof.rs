@@ -20,9 +20,6 @@ fn is_foreign(token: &str) -> bool {
 impl Gateway {
     /// What signatures under an access key id are checked with, whether or not a session token comes
     /// with them. The proof is complete with [`Self::credential`] only.
-    ///
-    /// # Errors
-    /// As [`Self::credential`] for lasting keys.
     pub fn signing_secret<'a>(
         &'a self,
         access_key_id: &'a str,

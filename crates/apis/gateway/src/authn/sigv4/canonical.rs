@@ -19,7 +19,6 @@ const IN_PATH: [bool; 256] = {
     table
 };
 
-/// Encodes a query name or value.
 pub fn encode(text: &str) -> String {
     utf8_percent_encode(text, STRICT).to_string()
 }

@@ -16,13 +16,11 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// The credential scope as it is signed.
     pub fn text(&self) -> String {
         format!("{}/{}/{}/aws4_request", self.date, self.region, self.service)
     }
 }
 
-/// Derives the signing key of a scope.
 pub fn derive(secret: &str, scope: &Scope) -> Key {
     let mut key = Key::new(HMAC_SHA256, format!("AWS4{secret}").as_bytes());
     for part in [&scope.date, &scope.region, &scope.service, "aws4_request"] {
@@ -41,12 +39,10 @@ impl KeyCache {
     /// Keys remembered: a thousand active access keys with a few regions and services each.
     const CAPACITY: usize = 4_096;
 
-    /// An empty cache.
     pub fn new() -> Self {
         Self { keys: Cache::new(Self::CAPACITY) }
     }
 
-    /// The signing key, derived or remembered.
     pub fn get(&self, access_key: &str, secret: &Secret<String>, scope: &Scope) -> Key {
         let fingerprint =
             aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, secret.expose().as_bytes());

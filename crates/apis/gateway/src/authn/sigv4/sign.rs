@@ -37,14 +37,10 @@ pub fn presign_query(
     format!("{query}&X-Amz-Signature={}", hex::encode(sign(key, text.as_bytes())))
 }
 
-/// Headers to add to a request to sign it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedHeaders {
-    /// `authorization`.
     pub authorization: String,
-    /// `x-amz-date`.
     pub amz_date: String,
-    /// `x-amz-content-sha256`.
     pub content_sha256: String,
 }
 

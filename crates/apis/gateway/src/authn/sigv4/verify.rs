@@ -25,9 +25,7 @@ const SCOPE_PART_MAX: usize = 64;
 /// What a request says about its signature, before anything of it is believed.
 #[derive(Debug, Clone)]
 pub struct SignatureClaim {
-    /// The access key named.
     pub access_key: String,
-    /// Date, region, service.
     pub scope: Scope,
     /// Time of signing, as text.
     pub amz_date: String,
@@ -42,7 +40,6 @@ pub struct SignatureClaim {
     pub presigned: Option<Presigned>,
 }
 
-/// The life of a presigned URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Presigned {
     /// Seconds after signing.
@@ -278,9 +275,6 @@ impl SignatureClaim {
     }
 
     /// Verifies the signature of a canonical request under `key`, in constant time.
-    ///
-    /// # Errors
-    /// `SignatureMismatch`.
     pub fn check_canonical(&self, canonical_request: &str, key: &Key) -> Result<(), AuthError> {
         let text = string_to_sign(&self.amz_date, &self.scope.text(), canonical_request);
         verify(key, text.as_bytes(), &self.signature).map_err(|_| AuthError::SignatureMismatch)

@@ -14,11 +14,9 @@ use std::sync::Arc;
 /// Who would make a request.
 #[derive(Clone, Debug)]
 pub enum Requester {
-    /// The holder of the root credentials.
     Root,
     /// A user, with the policies of their groups.
     User(User),
-    /// A request without credentials.
     Anonymous,
     /// An access key, and its owner.
     AccessKey(AccessKey, Box<Requester>),
@@ -57,11 +55,9 @@ pub struct MatchedStatement {
     pub policy: Option<String>,
     /// Its `Sid`, or `#` and its position.
     pub statement: String,
-    /// Whether it allows or denies.
     pub effect: Effect,
 }
 
-/// A decision with its reasons.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation {
     /// `None` if it is allowed.

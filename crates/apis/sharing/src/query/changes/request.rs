@@ -32,9 +32,6 @@ impl ChangesRequest {
     }
 
     /// Of the change data feed. Unknown parameters are passed over.
-    ///
-    /// # Errors
-    /// No beginning, two of them, or a parameter of the wrong type.
     pub(in crate::query) fn parse(query: Option<&str>) -> Result<Self, Error> {
         let start = bound(query, "startingVersion", "startingTimestamp")?;
         let start = start.ok_or_else(|| {

@@ -20,14 +20,12 @@ const MARK: (&str, &str) = ("lakeport.audit.format", "1");
 /// The ID and name of the partition field.
 const DAY_FIELD: (i32, &str) = (1_000, "event_day");
 
-/// The catalog and the store of this node.
 #[derive(Clone)]
 pub struct TableAccess {
     /// Signs requests to the catalog.
     pub gateway: Arc<Gateway>,
     /// The catalog's routes. Commits are validated like any client's.
     pub catalog: Router,
-    /// Stores the table's files.
     pub engine: Engine,
 }
 
