@@ -16,47 +16,38 @@ pub enum Answer {
     /// The shard is here, and what is asked for is damaged.
     #[error("the shard is damaged: {damage}")]
     Corrupt {
-        /// What is damaged.
         damage: Damage,
     },
     /// The answer is unknown: the drive is starting, or its map can't be read. Never to be taken
     /// for absent.
     #[error("the shard's state is unknown: {reason}")]
     Unknown {
-        /// Why not.
         reason: String,
     },
     /// The drive, or this operation on it, failed. Never to be taken for absent.
     #[error("the drive failed: {reason}")]
     Failed {
-        /// In the drive's words.
         reason: String,
     },
     /// The blocks asked for lie outside the shard, or are more than a read may have. The shard is
     /// here.
     #[error("{n_blocks} blocks from {first_block} are not in a shard of {shard_len} bytes")]
     OutOfBounds {
-        /// First block asked for.
         first_block: u64,
-        /// Number of blocks asked for.
         n_blocks: u32,
-        /// Length of the shard.
         shard_len: u64,
     },
 }
 
 impl Answer {
-    /// Damage of a kind.
     pub fn corrupt(damage: Damage) -> Self {
         Self::Corrupt { damage }
     }
 
-    /// Nothing known, for a reason.
     pub fn unknown(reason: impl fmt::Display) -> Self {
         Self::Unknown { reason: reason.to_string() }
     }
 
-    /// Failed, for a reason.
     pub fn failed(reason: impl fmt::Display) -> Self {
         Self::Failed { reason: reason.to_string() }
     }
@@ -78,7 +69,6 @@ impl HasClass for Answer {
     }
 }
 
-/// What of a shard is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Damage {
     /// The header page of an extent is not the one written there.

@@ -257,7 +257,6 @@ impl Drive {
         })
     }
 
-    /// Who the drive is.
     pub fn identity(&self) -> Identity {
         self.identity
     }

@@ -1,6 +1,5 @@
 use lakeport_types::{ClusterId, DriveId, ErrorClass, HasClass, PlacementGroupId};
 
-/// Why a drive can't be opened, or did not do what it was told.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// No superblock and no segments: a drive that may be formatted.
@@ -9,34 +8,26 @@ pub enum Error {
     /// A valid superblock is here.
     #[error("the drive is already formatted: drive {drive} of cluster {cluster}")]
     AlreadyFormatted {
-        /// The cluster it belongs to.
         cluster: ClusterId,
         drive: DriveId,
     },
     /// Segments without a superblock: nothing here may be overwritten, nothing can be read.
     #[error("both superblocks are corrupt or missing, but the drive has {n_segments} segments")]
     SuperblockLost {
-        /// Segment files found.
         n_segments: usize,
     },
-    /// Written by another version of this program.
     #[error("drive format version {found} is not supported by this release")]
     UnknownVersion {
-        /// The version found.
         found: u32,
     },
     /// The drive of another cluster, or another drive than expected.
     #[error("this is drive {drive} of cluster {cluster}, not the one expected")]
     Foreign {
-        /// The cluster found.
         cluster: ClusterId,
-        /// The drive found.
         drive: DriveId,
     },
-    /// Settings that can't work.
     #[error("drive settings: {rule}")]
     BadSettings {
-        /// The rule that is broken.
         rule: &'static str,
     },
     /// The drive is still starting. Nothing was changed.
@@ -54,16 +45,13 @@ pub enum Error {
     /// A failure on the way: the change may or may not be found after the next start.
     #[error("outcome unknown: {reason}")]
     OutcomeUnknown {
-        /// What happened.
         reason: String,
     },
     /// The drive knows a later epoch of the placement group. Nothing was changed.
     #[error("stale write: placement group {group} is at epoch {known}, not {given}")]
     StaleEpoch {
         group: PlacementGroupId,
-        /// The epoch known here.
         known: u64,
-        /// The epoch given.
         given: u64,
     },
     /// The space left is kept for others: healing, deletes, maintenance.
@@ -75,17 +63,14 @@ pub enum Error {
     /// More shards are being written than may be. Nothing was changed.
     #[error("too many concurrent shard writes (limit {limit})")]
     TooManyWriters { limit: usize },
-    /// The shard was deleted while it was being written.
     #[error("the shard was deleted while it was written")]
     Deleted,
     /// A device operation failed. For a write: the shard is not on the drive.
     #[error("{operation} failed: {reason}")]
     Io {
         operation: &'static str,
-        /// The error that the device reported.
         reason: String,
     },
-    /// The extent map refused.
     #[error("extent map: {0}")]
     Map(#[from] lakeport_kv::Error),
     /// A row of the extent map, or a table on the drive, contradicts itself.

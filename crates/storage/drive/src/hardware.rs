@@ -23,7 +23,6 @@ impl Drive {
         *self.hardware.write() = Some(Arc::new(hardware));
     }
 
-    /// Updates [`Hardware::metadata_disks`].
     pub fn set_metadata_disks(&self, disks: &[String]) {
         if let Some(hardware) = &mut *self.hardware.write() {
             disks.clone_into(&mut Arc::make_mut(hardware).metadata_disks);

@@ -4,18 +4,15 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How a drive is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DriveState {
     /// The map is being brought up to date; reads answer "unknown".
     Starting,
-    /// At work.
     Ok,
     /// At work, but without space for clients. Turns back by itself.
     Full,
     /// At work, but the device owes an answer for long. Turns back by itself.
     Slow {
-        /// For how long.
         waiting: Duration,
     },
     /// Closed by its owner.

@@ -14,7 +14,6 @@ use tokio::sync::Notify;
 const TIGHT_PUNCH_PERCENT: u64 = 0;
 const TIGHT_COMPACT_PERCENT: u64 = 75;
 
-/// What a round of maintenance did.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MaintenanceRound {
     /// Bytes punched or copied: what the throttle goes by.

@@ -16,7 +16,6 @@ use std::sync::atomic::Ordering;
 /// must have come in between, which does one step a second.
 const MAX_LOOKS: usize = 8;
 
-/// Why a read did not give what it looked for.
 enum Miss {
     /// The map has changed meanwhile: look again.
     Moved,

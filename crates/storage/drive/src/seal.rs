@@ -9,7 +9,6 @@ use std::sync::Arc;
 /// Unused space behind the extents is worth a punch from this size on.
 const TRIM_BYTES: u64 = 64 * 1024;
 
-/// What a segment is sealed with.
 struct Contents {
     records: Vec<ExtentRecord>,
     /// Where the last extent ends.

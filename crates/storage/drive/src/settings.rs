@@ -9,7 +9,6 @@ use std::time::Duration;
 /// Who a drive is, written once by [`crate::Drive::format`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster it belongs to.
     pub cluster: ClusterId,
     /// The drive itself, wherever it is plugged in.
     pub drive: DriveId,
@@ -68,7 +67,6 @@ impl Default for Settings {
     }
 }
 
-/// The sizes a drive is formatted with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sizes {
     pub(crate) segment_bytes: u64,

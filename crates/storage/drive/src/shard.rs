@@ -14,7 +14,6 @@ pub struct ShardPlacement {
 /// What is known of a finished shard without reading it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardStat {
-    /// Where it belongs.
     pub place: ShardPlacement,
     /// Bytes of its data.
     pub shard_len: u64,

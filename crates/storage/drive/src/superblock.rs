@@ -44,7 +44,6 @@ pub(crate) struct Superblock {
     pub(crate) epochs: BTreeMap<PlacementGroupId, u64>,
 }
 
-/// Why bytes are no superblock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NotASuperblock {
     Damaged,

@@ -11,9 +11,6 @@ type Files = [Arc<FileHandle>; 2];
 
 impl Identity {
     /// Reads it from the superblock, without starting the drive. Writes nothing.
-    ///
-    /// # Errors
-    /// When no copy of the superblock can be read.
     pub async fn read(io: Arc<dyn DriveIo>) -> Result<Self, Error> {
         let health = Arc::new(Health::starting("unknown".into()));
         let device = Device::new(io, health, "unknown");
@@ -57,9 +54,6 @@ impl SuperblockFile {
     }
 
     /// Whether the device still gives one of the copies.
-    ///
-    /// # Errors
-    /// The last one, when it gives neither.
     pub(crate) async fn probe(&self, device: &Device) -> Result<(), Error> {
         let [first, second] = &self.files;
         match device.read(first.id, 0, AlignedBuf::zeroed(ALIGN)).await {

@@ -1,28 +1,21 @@
 use lakeport_types::{ErrorClass, HasClass};
 
-/// Why cells could not be rebuilt, or why a layout makes no sense.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Fewer than k cells of the stripe are at hand.
     #[error("{present} cells of the stripe are present, {needed} are needed")]
     TooFewCells {
-        /// Cells given.
         present: usize,
         /// k.
         needed: usize,
     },
-    /// The list of cells is not k+m long.
     #[error("{given} cells were listed for a stripe of {width}")]
     WrongWidth {
-        /// Entries in the list.
         given: usize,
         /// k+m.
         width: usize,
     },
-    /// A shard number at or above k+m.
     #[error("there is no shard {shard} in a stripe of {width}")]
     NoSuchShard {
-        /// The number asked for.
         shard: usize,
         /// k+m.
         width: usize,

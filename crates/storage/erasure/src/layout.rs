@@ -35,7 +35,6 @@ const MAX_SIZE: u64 = 1 << 56;
 /// methods rely on it: they may panic on a layout with no data shard or with cells of no bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// k and m.
     pub geometry: Geometry,
     /// Bytes of a full cell: a multiple of a block, or less than a block if there is one stripe.
     pub cell_bytes: u32,
@@ -46,7 +45,6 @@ pub struct Layout {
 /// The part of a byte range that lies in one data cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CellSlice {
-    /// Number of the stripe.
     pub stripe: u64,
     /// Number of the data shard.
     pub shard: u8,

@@ -79,7 +79,6 @@ impl Report {
     }
 }
 
-/// The state of a bucket's job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Status {

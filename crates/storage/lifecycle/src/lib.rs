@@ -27,7 +27,6 @@ pub const DOCUMENT: &str = "lifecycle";
 /// Takes the bucket, the key, and what was done to it.
 pub type AuditExpiry = Box<dyn Fn(&str, &str, String) + Send + Sync>;
 
-/// Why rules were not applied.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The bucket or the metadata can't be read or changed.
@@ -61,11 +60,9 @@ impl HasClass for Error {
 
 /// Evaluates and applies the lifecycle rules of buckets.
 pub struct Lifecycle {
-    /// Lists and deletes.
     pub engine: Engine,
     /// Has the settings, the shares and the catalog.
     pub metadata: Arc<dyn MetadataClient>,
-    /// Records an expiry in the audit log.
     pub audit: AuditExpiry,
     /// Parses a bucket's configuration. One that can't be parsed has no rules.
     pub rules_of: fn(&BucketSettings) -> Vec<Rule>,

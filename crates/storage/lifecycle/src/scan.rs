@@ -12,7 +12,6 @@ use std::sync::Arc;
 /// Versions of one page.
 const PAGE: u32 = 1_000;
 
-/// What a rule does to a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Deletes the current version, which a versioned bucket keeps behind a delete marker.
@@ -41,7 +40,6 @@ pub struct Finding {
     pub version: ObjectInfo,
     /// The ID of the rule.
     pub rule: String,
-    /// What is due.
     pub action: Action,
     /// Why it stays all the same.
     pub spared_for: Option<String>,
@@ -64,7 +62,6 @@ pub struct Cursor {
     newest: u64,
 }
 
-/// The result of one page.
 #[derive(Clone, Debug, Default)]
 pub struct Page {
     /// Versions that were evaluated.
@@ -100,9 +97,6 @@ impl Lifecycle {
 
 impl Scan<'_> {
     /// Evaluates the next page as of `now`.
-    ///
-    /// # Errors
-    /// The versions can't be listed, or it is unknown what tables need.
     pub async fn page(&mut self, cursor: Cursor, now: TimestampMs) -> Result<Page, Error> {
         let mut page = self.due_in_page(cursor, now).await?;
         self.spare(&mut page.findings, now).await?;

@@ -10,7 +10,6 @@ use lakeport_metadata::ranges::set_home;
 use lakeport_proto::index::{self, answer, body, query};
 use lakeport_types::ObjectKey;
 
-/// Which attributes are asked for.
 #[derive(Clone, Debug)]
 pub struct AttributesRequest<'a> {
     pub bucket: &'a BucketHandle,
@@ -23,7 +22,6 @@ pub struct AttributesRequest<'a> {
     pub max_parts: u32,
 }
 
-/// What an object is, with its parts.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Attributes {
     pub info: ObjectInfo,

@@ -9,28 +9,21 @@ pub type BodyStream = Pin<Box<dyn Stream<Item = Result<Bytes, BodyError>> + Send
 /// Why a body did not come to its end. Whatever it is, nothing of the body becomes visible.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
-    /// The connection broke.
     #[error("the client disconnected")]
     ClientGone,
     /// The client sent nothing for too long, or next to nothing for longer.
     #[error("the client stopped sending")]
     Idle,
-    /// The framing of the body is wrong.
     #[error("the body is malformed: {what}")]
     Malformed {
-        /// What is wrong with it.
         what: String,
     },
-    /// It is longer than its form's policy allows.
     #[error("the file is larger than the policy's content-length-range allows")]
     TooLarge,
-    /// It is shorter than its form's policy allows.
     #[error("the file is smaller than the policy's content-length-range allows")]
     TooSmall,
-    /// A signature within the body does not fit.
     #[error("a chunk signature of the body is invalid")]
     BadSignature,
-    /// The digest of the body that the request was signed with does not fit.
     #[error("the body does not match its signed hash")]
     NotAsSigned,
     /// Whoever sends it may do so no longer.
@@ -43,7 +36,6 @@ pub enum BodyError {
     #[error("the source can't be read: {what}")]
     Source {
         what: String,
-        /// Class of the reason.
         class: ErrorClass,
     },
 }

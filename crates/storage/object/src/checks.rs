@@ -2,7 +2,6 @@ use crate::body::BodyError;
 use crate::error::Error;
 use lakeport_checksum::s3::Algorithm;
 
-/// What a body is checked against, and which checksums are computed of it beside MD5 and CRC64NVME.
 #[derive(Default)]
 pub struct BodyChecks {
     /// `Content-MD5`.
@@ -17,7 +16,6 @@ pub struct BodyChecks {
 
 /// Digests that follow the body in a trailer.
 pub struct LateChecks {
-    /// The algorithms announced.
     pub algorithms: Vec<Algorithm>,
     /// Called once, after the last byte of the body. An announced algorithm without a value makes
     /// the body malformed.

@@ -2,7 +2,6 @@ use crate::encryption::CustomerKey;
 use crate::error::Error;
 use lakeport_types::TimestampMs;
 
-/// ETags of a condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EtagSet {
     /// `*`: whatever there is.
@@ -23,13 +22,9 @@ impl EtagSet {
 /// Conditions of a read. Times are compared in whole seconds, as HTTP writes them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadConditions {
-    /// `If-Match`.
     pub if_match: Option<EtagSet>,
-    /// `If-None-Match`.
     pub if_none_match: Option<EtagSet>,
-    /// `If-Modified-Since`.
     pub if_modified_since: Option<TimestampMs>,
-    /// `If-Unmodified-Since`.
     pub if_unmodified_since: Option<TimestampMs>,
     /// Needed to read the bytes of an object with SSE-C, and refused for any other.
     pub customer_key: Option<CustomerKey>,
@@ -37,9 +32,6 @@ pub struct ReadConditions {
 
 impl ReadConditions {
     /// Evaluates the conditions in the order of RFC 9110 §13.2.2: a match of ETags outranks a date.
-    ///
-    /// # Errors
-    /// [`Error::PreconditionFailed`] or [`Error::NotModified`].
     pub fn evaluate(&self, etag: &str, modified: TimestampMs) -> Result<(), Error> {
         match (&self.if_match, self.if_unmodified_since) {
             (Some(set), _) if !set.matches(etag) => return Err(Error::PreconditionFailed),

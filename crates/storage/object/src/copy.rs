@@ -17,7 +17,6 @@ use lakeport_checksum::s3::Algorithm;
 use lakeport_proto::index::{self, command};
 use lakeport_types::{HasClass, ObjectKey, TimestampMs};
 
-/// The object that is copied.
 #[derive(Clone, Debug)]
 pub struct CopySource<'a> {
     pub bucket: &'a BucketHandle,
@@ -51,19 +50,15 @@ impl CopySource<'_> {
     }
 }
 
-/// A copy to be made.
 #[derive(Clone, Debug)]
 pub struct CopyRequest<'a> {
     pub source: CopySource<'a>,
-    /// Where to.
     pub bucket: &'a BucketHandle,
-    /// Under which key.
     pub key: ObjectKey,
     /// Headers and user metadata again, as pairs; those of the source when absent.
     pub replace_metadata: Option<CopyMetadata>,
     /// Tags again; those of the source when absent.
     pub replace_tags: Option<Vec<(String, String)>>,
-    /// The principal that copies.
     pub owner: String,
     /// Empty: STANDARD.
     pub storage_class: String,
@@ -79,7 +74,6 @@ pub struct CopyRequest<'a> {
     pub retry: Option<RetryToken>,
 }
 
-/// The metadata that a copy gets instead of its source's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CopyMetadata {
     /// Lower-case names.
@@ -88,12 +82,9 @@ pub struct CopyMetadata {
     pub user_metadata: Vec<(String, String)>,
 }
 
-/// A copy that was committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Copied {
-    /// The new version.
     pub committed: Committed,
-    /// The version that was copied.
     pub source_version_id: String,
 }
 

@@ -9,7 +9,6 @@ use futures::future::BoxFuture;
 use lakeport_proto::index::{self, command, outcome};
 use lakeport_types::ObjectKey;
 
-/// An object or version to be deleted.
 #[derive(Clone, Debug)]
 pub struct DeleteRequest<'a> {
     pub bucket: &'a BucketHandle,
@@ -20,7 +19,6 @@ pub struct DeleteRequest<'a> {
     pub retry: Option<RetryToken>,
 }
 
-/// One key of a deletion.
 #[derive(Clone, Debug)]
 pub struct DeleteItem {
     pub key: ObjectKey,
@@ -28,7 +26,6 @@ pub struct DeleteItem {
     pub version_id: Option<String>,
     /// Evaluated when the deletion is committed.
     pub precondition: index::Precondition,
-    /// Whether a governance retention is overridden.
     pub bypass_governance: bool,
 }
 
@@ -44,7 +41,6 @@ impl DeleteItem {
     }
 }
 
-/// What came of a deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletedObject {
     /// Of the marker that was made, or of the version that went.

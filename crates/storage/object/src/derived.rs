@@ -81,7 +81,6 @@ impl EncryptionTarget {
 }
 
 impl SourceEncryption {
-    /// One object with SSE-C.
     pub fn of_customer_key() -> Self {
         Self { has_customer_key: true, ..Self::default() }
     }
@@ -96,7 +95,6 @@ impl SourceEncryption {
         }
     }
 
-    /// One object with this encryption.
     pub fn of_sse(sse: Option<&Sse>) -> Self {
         let mut source = Self::default();
         match sse {
@@ -110,7 +108,6 @@ impl SourceEncryption {
         source
     }
 
-    /// Adds further inputs.
     pub fn merge(&mut self, other: Self) {
         self.has_sse_s3 |= other.has_sse_s3;
         self.has_customer_key |= other.has_customer_key;
@@ -119,7 +116,6 @@ impl SourceEncryption {
         }
     }
 
-    /// Whether no input is encrypted.
     pub fn is_plaintext(&self) -> bool {
         *self == Self::default()
     }

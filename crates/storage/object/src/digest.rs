@@ -9,7 +9,6 @@ use tokio::sync::oneshot;
 /// Pieces of one batch. However short a piece is, it keeps a read buffer of its connection alive.
 const BATCH_PIECES: usize = 128;
 
-/// Digests of a whole body.
 pub(crate) struct Digests {
     pub(crate) md5: [u8; 16],
     values: Vec<(Algorithm, Vec<u8>)>,
@@ -124,7 +123,6 @@ impl Digester {
         Ok(())
     }
 
-    /// The digests of all bytes pushed.
     pub(crate) async fn finish(mut self) -> Result<Digests, Error> {
         self.flush().await?;
         let (md5, shas) = self.take_states().await?;

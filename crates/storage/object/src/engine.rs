@@ -18,15 +18,12 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 
-/// What the engine stands on.
 pub struct Deps {
     /// Both metadata planes.
     pub metadata: Arc<dyn MetadataClient>,
     pub shards: Arc<dyn ShardStore>,
-    /// Names for writes.
     pub write_ids: Arc<WriteIds>,
     pub clock: Arc<dyn Clock>,
-    /// Chance.
     pub random: Arc<dyn Randomness>,
 }
 
@@ -76,7 +73,6 @@ impl Engine {
         Arc::clone(&self.inner.uploads)
     }
 
-    /// An engine. Starts nothing by itself.
     pub fn new(settings: Settings, deps: Deps) -> Self {
         let hedge = HedgeClock::new(settings.hedge_floor, settings.hedge_ceiling);
         Self {

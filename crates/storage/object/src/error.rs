@@ -12,26 +12,21 @@ pub enum Error {
         /// The name, or the id when only that was known.
         bucket: String,
     },
-    /// The bucket's name is taken.
     #[error("bucket '{bucket}' already exists")]
     BucketExists {
         bucket: String,
-        /// Who owns it.
         owner: String,
     },
     /// The bucket still holds versions or uploads.
     #[error("bucket '{bucket}' is not empty")]
     BucketNotEmpty { bucket: String },
-    /// The key has no current version.
     #[error("there is no such key")]
     NoSuchKey {
         /// The delete marker that hides it, if one does.
         marker: Option<DeleteMarker>,
     },
-    /// The key has no version of this id.
     #[error("there is no such version")]
     NoSuchVersion,
-    /// The version named is a delete marker.
     #[error("this version is a delete marker")]
     IsDeleteMarker { marker: DeleteMarker },
     /// No upload of this id, and no object that came of it.
@@ -45,25 +40,20 @@ pub enum Error {
     NotModified {
         /// ETag of the object, without quotes.
         etag: String,
-        /// Its last modification.
         modified: TimestampMs,
     },
     /// The range lies behind the end of the object.
     #[error("the range can't be satisfied: the object has {size} bytes")]
     RangeNotSatisfiable {
-        /// Size of the object.
         size: u64,
     },
-    /// The object has no part of this number.
     #[error("the object has no part {number}")]
     NoSuchPart {
-        /// The number asked for.
         number: u32,
     },
     /// Parts named by the caller that can't make an object.
     #[error("invalid part list: {0}")]
     Parts(PartsProblem),
-    /// More bytes than one request or object may have.
     #[error("more than {limit} bytes")]
     TooLarge {
         /// The limit, in bytes.
@@ -72,7 +62,6 @@ pub enum Error {
     /// The body ended early or late.
     #[error("the body has {got} bytes, but {expected} were declared")]
     WrongLength {
-        /// Bytes announced.
         expected: u64,
         /// Bytes that came, at least.
         got: u64,
@@ -80,7 +69,6 @@ pub enum Error {
     /// The bytes are not those the caller has a checksum of; nothing was stored.
     #[error("the {algorithm} of the body does not match the declared value")]
     DigestMismatch {
-        /// Name of the algorithm.
         algorithm: &'static str,
     },
     /// The body could not be read to its end; nothing was stored.
@@ -89,25 +77,21 @@ pub enum Error {
     /// The request can't succeed as it stands.
     #[error("{what}")]
     InvalidRequest {
-        /// In words for the caller.
         what: &'static str,
     },
     /// What was to be copied was replaced or deleted meanwhile; nothing was changed.
     #[error("the source was replaced or deleted during the copy")]
     SourceGone,
-    /// The settings changed since the caller read them.
     #[error("the bucket's settings were changed concurrently")]
     StaleRevision,
     /// The change may or may not have happened, or may still happen.
     #[error("the outcome is unknown: {what}")]
     OutcomeUnknown {
-        /// What was waited for.
         what: String,
     },
     /// Not now; nothing was changed.
     #[error("unavailable: {what}")]
     Unavailable {
-        /// What is missing.
         what: String,
     },
     /// A limit of this node is reached; nothing was changed.
@@ -116,7 +100,6 @@ pub enum Error {
     /// Object Lock protects the version; nothing was changed.
     #[error("the object version is protected by Object Lock: {why}")]
     Locked {
-        /// By what.
         why: String,
     },
     /// Object Lock would be combined with another versioning state; nothing was changed.
@@ -133,16 +116,13 @@ pub enum Error {
     /// A master key can't be used; nothing was changed.
     #[error(transparent)]
     Kms(#[from] lakeport_kms::Error),
-    /// No placement group has space left.
     #[error("no space is left")]
     OutOfSpace,
     /// More shards are lost or damaged than can be made up for, or a record makes no sense.
     #[error("data is damaged: {what}")]
     Corrupt {
-        /// What was found.
         what: String,
     },
-    /// A broken expectation of our own.
     #[error("internal error: {what}")]
     Internal { what: String },
 }
@@ -154,27 +134,20 @@ impl Error {
     };
 }
 
-/// A delete marker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteMarker {
     pub version_id: String,
-    /// When it was made.
     pub modified: TimestampMs,
 }
 
-/// What is wrong with a list of parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PartsProblem {
-    /// A part is not there, or has another ETag or checksum.
     #[error("a part is missing or has a different ETag")]
     Invalid,
-    /// Numbers that don't rise.
     #[error("part numbers are not in ascending order")]
     Order,
-    /// A part that is not the last is too small.
     #[error("a part that is not the last is too small")]
     TooSmall,
-    /// More than 10,000, or a number out of range.
     #[error("too many parts, or a part number out of range")]
     TooMany,
     /// The sizes don't add up to what was announced.

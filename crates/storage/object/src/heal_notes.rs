@@ -5,18 +5,14 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// A shard that a reader or a writer found to be missing or bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct HealNote {
     pub write: WriteId,
-    /// Where its shards lie.
     pub group: PlacementGroupId,
     pub shard: u8,
-    /// What was found.
     pub finding: Finding,
 }
 
-/// What was found of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Finding {
     /// The drive says that it has no such shard.
@@ -28,7 +24,6 @@ pub enum Finding {
 }
 
 impl Finding {
-    /// Stable name for metric labels.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Missing => "missing",
@@ -99,12 +94,10 @@ impl HealNotes {
         }
     }
 
-    /// Notes that wait.
     pub fn len(&self) -> usize {
         self.queue.state.lock().order.len()
     }
 
-    /// Whether none waits.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -11,11 +11,9 @@ use lakeport_proto::index::{self, answer, query};
 /// the page is given out short, and says that there is more.
 const ROUNDS_PER_PAGE: usize = 16;
 
-/// Which objects to list.
 #[derive(Clone, Debug)]
 pub struct ListObjects<'a> {
     pub bucket: &'a BucketHandle,
-    /// Only keys that begin so.
     pub prefix: String,
     /// Keys that have this behind the prefix are rolled up into common prefixes.
     pub delimiter: String,
@@ -37,7 +35,6 @@ impl<'a> ListObjects<'a> {
 pub struct ObjectsPage {
     /// Current versions, without headers, metadata and tags.
     pub objects: Vec<ObjectInfo>,
-    /// Rolled up prefixes.
     pub common_prefixes: Vec<String>,
     /// What the next page comes behind; `None` when there is no more. A page that is not full may
     /// still be followed by another.
@@ -52,11 +49,9 @@ impl ObjectsPage {
     }
 }
 
-/// Which versions to list.
 #[derive(Clone, Debug)]
 pub struct ListVersions<'a> {
     pub bucket: &'a BucketHandle,
-    /// Only keys that begin so.
     pub prefix: String,
     /// Keys that have this behind the prefix are rolled up.
     pub delimiter: String,
@@ -73,7 +68,6 @@ pub struct ListVersions<'a> {
 pub struct VersionsPage {
     /// The versions, without headers, metadata and tags.
     pub versions: Vec<ObjectInfo>,
-    /// Rolled up prefixes.
     pub common_prefixes: Vec<String>,
     /// Key and version behind which the next page begins; `None` when there is no more.
     pub next: Option<(String, String)>,
@@ -160,7 +154,6 @@ impl Engine {
         }
     }
 
-    /// Lists versions and delete markers.
     pub fn list_versions<'a>(
         &'a self,
         request: &'a ListVersions<'a>,

@@ -80,7 +80,6 @@ impl Budget {
         }
     }
 
-    /// Size of the whole budget.
     pub(crate) fn total_bytes(&self) -> usize {
         self.total_pages as usize * PAGE
     }

@@ -13,7 +13,6 @@ pub struct ObjectInfo {
     pub version_id: String,
     /// Whether it is the key's null version: one written while the bucket had no versions.
     pub is_null_version: bool,
-    /// Whether it is a delete marker.
     pub delete_marker: bool,
     /// Whether it is the current version, where that is known (in listings).
     pub is_latest: bool,
@@ -28,7 +27,6 @@ pub struct ObjectInfo {
     /// Names without `x-amz-meta-`.
     pub user_metadata: Vec<(String, String)>,
     pub tags: Vec<(String, String)>,
-    /// Checksums stored with it.
     pub checksums: Vec<ObjectChecksum>,
     /// CRC64NVME of the plain bytes, when known.
     pub crc64nvme: Option<u64>,
@@ -43,7 +41,6 @@ pub struct ObjectInfo {
     pub commit_order: u64,
     /// How it is encrypted. Not known in listings.
     pub encryption: Option<index::Encryption>,
-    /// Its retention and legal hold.
     pub lock: Option<index::ObjectLock>,
 }
 

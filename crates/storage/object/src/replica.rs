@@ -14,11 +14,8 @@ use lakeport_types::BucketName;
 
 /// The stored bytes of an object or part of another store.
 pub struct StoredBody<'a> {
-    /// The object's key.
     pub key: &'a str,
-    /// The object's storage class.
     pub storage_class: &'a str,
-    /// Length of `bytes`.
     pub size: u64,
     /// Their checksum, unless they are encrypted.
     pub crc64nvme: Option<u64>,

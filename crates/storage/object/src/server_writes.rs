@@ -20,7 +20,6 @@ pub trait WritePolicy: Send + Sync {
     ) -> BoxFuture<'a, Result<Option<Sse>, ServerWriteError>>;
 }
 
-/// Why the server does not write an object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ServerWriteError {
     /// It would be less protected than its inputs, or the bucket's policy denies it. The text has cause and remedy.

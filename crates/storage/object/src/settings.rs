@@ -3,7 +3,6 @@ use lakeport_kms::Kms;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What an operator may tune.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Bytes that all uploads of this node may hold together: half for stripes that are being received, half for

@@ -8,7 +8,6 @@ use futures::future::BoxFuture;
 use lakeport_proto::index::{self, command};
 use lakeport_types::ObjectKey;
 
-/// Tags of one version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectTags {
     pub version_id: String,

@@ -1,9 +1,7 @@
 use lakeport_types::{DriveId, ErrorClass, Geometry, HasClass};
 
-/// Why these drives can't carry what was asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Not a single drive.
     #[error("there are no drives")]
     NoDrives,
     /// k is zero or k+m is above the widest geometry.
@@ -14,7 +12,6 @@ pub enum Error {
         "{geometry} with at most {most_per_node} shards on a node needs more drives or nodes: only {placeable} shards can be placed"
     )]
     TooFewDrives {
-        /// What was asked for.
         geometry: Geometry,
         /// s.
         most_per_node: u8,
@@ -26,18 +23,14 @@ pub enum Error {
         "{geometry} puts up to {most_per_node} shards of an object on one node: losing it would lose data"
     )]
     NodeLossLosesData {
-        /// What was asked for.
         geometry: Geometry,
         /// s.
         most_per_node: u8,
     },
-    /// A drive is listed twice.
     #[error("drive {0} is listed twice")]
     DuplicateDrive(DriveId),
-    /// More groups than [`crate::MAX_GROUPS`].
     #[error("{requested} placement groups exceed the limit of {max}", max = crate::MAX_GROUPS)]
     TooManyGroups {
-        /// What was asked for.
         requested: u32,
     },
 }

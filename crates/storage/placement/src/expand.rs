@@ -12,7 +12,6 @@ use std::fmt;
 pub struct Layout {
     /// Their geometry and s.
     pub chosen: Chosen,
-    /// How many there are.
     pub n_groups: u32,
     /// They were laid out on a single node.
     pub on_one_node: bool,
@@ -27,14 +26,12 @@ pub enum Expansion {
     MoreGroups {
         /// The geometry and s of the new ones.
         chosen: Chosen,
-        /// How many to add.
         n_groups: u32,
     },
     /// A full set of groups, as a new generation. Those that there are should be closed to new writes.
     NewGroups {
         /// The geometry and s of the new ones.
         chosen: Chosen,
-        /// How many to make.
         n_groups: u32,
     },
 }
@@ -42,10 +39,6 @@ pub enum Expansion {
 /// Says what a pool should get whose nodes have these zones and numbers of drives now. `requested` is the geometry that an
 /// operator wants, if any; whether it survives a node is for [`crate::check_geometry`] to say. `now` is `None` for a storage
 /// class that has no placement groups yet.
-///
-/// # Errors
-///
-/// [`Error::NoDrives`]; [`Error::InvalidGeometry`] and [`Error::TooFewDrives`] for what was asked.
 pub fn plan_expansion(
     nodes: &[(Zone, u16)],
     now: Option<Layout>,
@@ -72,10 +65,6 @@ pub fn plan_expansion(
 
 impl Expansion {
     /// Makes the new groups over the drives of the pool that may take positions.
-    ///
-    /// # Errors
-    ///
-    /// As [`build_groups`], where these drives are not those that the expansion was planned for.
     pub fn build(self, drives: &[DriveLocation]) -> Result<Vec<Vec<DriveId>>, Error> {
         match self {
             Self::Nothing => Ok(Vec::new()),
@@ -86,7 +75,6 @@ impl Expansion {
     }
 }
 
-/// One line for operators.
 impl fmt::Display for Expansion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -4,7 +4,6 @@ use lakeport_types::Geometry;
 /// A geometry, and how its groups lie on the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chosen {
-    /// k and m.
     pub geometry: Geometry,
     /// s: the most shards of a group on one node; with a single node, on one drive, so 1.
     pub most_per_node: u8,
@@ -29,10 +28,6 @@ pub(crate) fn usual_parity(width: u8) -> u8 {
 /// parity is at least s + 1: one node and one more drive may be lost; with few nodes that is most of
 /// the width, and the rest, at least one shard, is data. Where nodes differ so much that groups of
 /// the full width can't be spread evenly, the width is the largest that can.
-///
-/// # Errors
-///
-/// [`Error::NoDrives`].
 pub fn default_geometry(nodes: &[u16]) -> Result<Chosen, Error> {
     let nodes: Vec<u32> = drives_per_node(nodes)?;
     let is_cluster = nodes.len() > 1;

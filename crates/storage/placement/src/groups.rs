@@ -18,13 +18,10 @@ const GROUPS_PER_DRIVE: u32 = 32;
 /// positions are some 30 MiB. 24,000 drives with 12+4 ask for 48,000.
 pub const MAX_GROUPS: u32 = 65_536;
 
-/// A drive and where it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DriveLocation {
     pub drive: DriveId,
-    /// The node it is plugged into.
     pub node: NodeId,
-    /// The zone of that node.
     pub zone: Zone,
     /// Bytes it can hold; drives get positions in proportion.
     pub capacity_bytes: u64,
@@ -45,11 +42,6 @@ pub fn group_count(n_drives: usize, width: u8) -> u32 {
 /// their capacity as far as these rules allow, drives meet in few common groups, and each drive gets
 /// each shard number about equally often, because small objects use only the first data shard and the
 /// parity. The answer depends on the set of drives, not on its order.
-///
-/// # Errors
-///
-/// [`Error::NoDrives`], [`Error::InvalidGeometry`], [`Error::DuplicateDrive`], [`Error::TooManyGroups`];
-/// [`Error::TooFewDrives`] when the rules leave no way to fill a group.
 pub fn build_groups(
     drives: &[DriveLocation],
     geometry: Geometry,

@@ -27,7 +27,6 @@ pub use stuck::{Stuck, WhyStuck};
 /// A drive as a planner sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PoolDrive {
-    /// The drive, its node and its capacity.
     pub location: DriveLocation,
     /// It may get positions: it is up, ok, and not leaving.
     pub may_take: bool,
@@ -61,15 +60,12 @@ pub struct PlacedPosition {
     pub is_moving: bool,
 }
 
-/// One position that should go to another drive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// The placement group.
     pub group: PlacementGroupId,
     /// The shard number.
     pub position: u8,
     pub from: DriveId,
-    /// Where it should be.
     pub to: DriveId,
 }
 

@@ -67,10 +67,6 @@ pub fn first_voters(candidates: &[(NodeId, Zone)], n_voters: usize) -> Vec<NodeI
 /// By default it is the most space-efficient one that can be read and written without any one zone. A `requested` one
 /// gets the smallest s that survives a zone best. Where a node has no label, or no such layout exists, the result is that
 /// of [`default_geometry`], or of a forced [`check_geometry`].
-///
-/// # Errors
-///
-/// As these two.
 pub fn choose_geometry(
     nodes: &[(Zone, u16)],
     requested: Option<Geometry>,

@@ -5,26 +5,21 @@ use std::time::Duration;
 /// was begun and not finished is collected as an orphan.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// No such drive can be reached from here.
     #[error("drive {drive} can't be reached from this node")]
     NoSuchDrive {
-        /// The drive named.
         drive: DriveId,
     },
     /// The drive has as much to do as it may have.
     #[error("drive {drive} is busy: {limit} requests are open")]
     Busy {
         drive: DriveId,
-        /// The limit reached.
         limit: usize,
     },
     /// No answer in time; the drive may still finish the work.
     #[error("drive {drive} did not finish {operation} within {after:?}")]
     Deadline {
         drive: DriveId,
-        /// What was asked of it.
         operation: &'static str,
-        /// How long it was waited for.
         after: Duration,
     },
     /// The drive knows a later epoch of the placement group.
@@ -41,7 +36,6 @@ pub enum Error {
     #[error("drive {drive} is unavailable: {reason}")]
     Failed {
         drive: DriveId,
-        /// In the drive's words.
         reason: String,
     },
     /// The writer broke the rules of [`crate::ShardWrite`].

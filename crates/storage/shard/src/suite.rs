@@ -15,7 +15,6 @@ use uuid::Uuid;
 
 const CELL: usize = 1024 * 1024;
 
-/// Runs every case.
 pub async fn run(store: &dyn ShardStore, drives: &[DriveId]) {
     run_far(store, drives).await;
     broken_rules_are_refused(store, drives[0]).await;

@@ -18,7 +18,6 @@ pub(crate) trait BulkIo: Send + Sync + 'static {
 
 /// What a drive's caller wants done.
 pub(crate) enum Request {
-    /// A read or write.
     Transfer(Transfer),
     /// `fdatasync` rounds of a file.
     Sync(SyncGuard),

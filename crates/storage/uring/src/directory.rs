@@ -16,7 +16,6 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Prefix of temporary files.
 const NEW_PREFIX: &str = ".new-";
 /// The file that is being created, and the one that direct I/O is tried with. The names are fixed so
 /// that an open can remove what a crash left without reading the directory.

@@ -3,17 +3,13 @@ use lakeport_types::{ErrorClass, HasClass};
 use std::io;
 use std::path::PathBuf;
 
-/// Why a drive's directory can't be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A system call on the directory failed.
     #[error("can't use the drive directory {}: {source}", path.display())]
     Directory {
         path: PathBuf,
-        /// The error that the operating system reported.
         source: io::Error,
     },
-    /// The path names something else.
     #[error("{} is not a directory", path.display())]
     NotADirectory { path: PathBuf },
     /// Another process, or another part of this one, holds the drive.
@@ -26,13 +22,10 @@ pub enum Error {
     /// io_uring was demanded and can't be had.
     #[error("E-DRIVE-001: io_uring can't be used: {reason}")]
     NoUring {
-        /// Why, in the operator's words.
         reason: NoUring,
     },
-    /// The system gives no more threads.
     #[error("can't start the drive's I/O threads: {source}")]
     Threads {
-        /// The error that the operating system reported.
         source: io::Error,
     },
 }

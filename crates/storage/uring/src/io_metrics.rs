@@ -6,7 +6,6 @@ const DURATION: &str = "lakeport_drive_io_duration_seconds";
 const ERRORS: &str = "lakeport_drive_errors_total";
 const BACKEND: &str = "lakeport_drive_io_backend";
 
-/// An operation as metrics name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Op {
     Read,

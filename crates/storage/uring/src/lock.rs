@@ -23,9 +23,6 @@ pub struct DriveLock {
 
 impl DriveLock {
     /// Takes the lock of a drive's directory, or fails at once.
-    ///
-    /// # Errors
-    /// [`Error::InUse`] when another open drive holds it, in this process or another.
     pub fn acquire(dir: &Path) -> Result<Self, Error> {
         let failed = |source: io::Error| Error::Directory { path: dir.to_owned(), source };
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC | OFlags::NOFOLLOW;

@@ -18,9 +18,6 @@ impl fmt::Display for DeviceId {
 }
 
 /// The device that holds a directory. Two drives on one device fail together.
-///
-/// # Errors
-/// What `statx` says.
 pub fn device_id(dir: &Path) -> io::Result<DeviceId> {
     let stat = stat(dir)?;
     Ok(device_of(&stat))
@@ -28,9 +25,6 @@ pub fn device_id(dir: &Path) -> io::Result<DeviceId> {
 
 /// Whether a directory is the root of a mounted file system. A drive that isn't mounted leaves an
 /// empty folder on the system disk in its place; formatting that one would fill the wrong disk.
-///
-/// # Errors
-/// What `statx` says.
 pub fn is_mount_point(dir: &Path) -> io::Result<bool> {
     let here = stat(dir)?;
     if here.stx_attributes_mask.contains(StatxAttributes::MOUNT_ROOT) {

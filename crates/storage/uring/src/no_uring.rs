@@ -25,13 +25,10 @@ pub enum NoUring {
     /// Another security policy.
     #[error("the kernel's security policy (SELinux, AppArmor or another) forbids it")]
     Policy,
-    /// Not compiled in, or too old to have it.
     #[error("this kernel has no io_uring")]
     NotInKernel,
-    /// Too old to have an operation we need.
     #[error("this kernel's io_uring is too old: it can't {operation}")]
     TooOld {
-        /// What is missing.
         operation: &'static str,
     },
     /// Old kernels count rings as locked memory.
@@ -47,10 +44,8 @@ pub enum NoUring {
     /// Works, but only through the page cache, and there threads are faster.
     #[error("the file system refuses direct I/O, and io_uring through the page cache is slow")]
     NotDirect,
-    /// Something else.
     #[error("{source}")]
     Other {
-        /// The error that the operating system reported.
         source: io::Error,
     },
 }
@@ -60,9 +55,6 @@ pub enum NoUring {
 const N_DRIVES_IN_8_MIB: u64 = 8 * 1024 / 40;
 
 /// Tries whether this process may use io_uring, as opening a drive would.
-///
-/// # Errors
-/// Why it may not.
 pub fn probe_uring() -> Result<(), NoUring> {
     KernelRing::new().map(drop)
 }

@@ -6,7 +6,6 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Which way of moving bulk data to use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Choice {
     /// io_uring where it works and pays, else threads.
@@ -14,11 +13,9 @@ pub enum Choice {
     Auto,
     /// io_uring, or an error.
     Uring,
-    /// Threads.
     Threads,
 }
 
-/// The way that was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Backend {
     /// One ring and one thread.
@@ -43,7 +40,6 @@ impl fmt::Display for Backend {
     }
 }
 
-/// How to open a drive's directory.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     /// The drive's name in metrics and logs.
@@ -55,10 +51,8 @@ pub struct Settings {
     pub lock: Option<DriveLock>,
 }
 
-/// An open drive.
 pub struct Opened {
     pub io: Arc<dyn DriveIo>,
-    /// The way that was taken.
     pub backend: Backend,
     /// Whether bulk data goes past the page cache.
     pub direct: bool,
@@ -77,10 +71,6 @@ pub fn open_drive_io(dir: &Path, choice: Choice) -> Result<Opened, Error> {
 ///
 /// Dropping the drive waits up to some seconds for operations under way; the lock is free when they
 /// have ended.
-///
-/// # Errors
-/// [`Error::InUse`] when another open drive holds the lock; [`Error::NoUring`] when io_uring was
-/// demanded and can't be had; else what the system says.
 pub fn open_drive_io_with(dir: &Path, choice: Choice, settings: Settings) -> Result<Opened, Error> {
     let prepared = Prepared::new(dir, settings)?;
     let (label, direct) = (prepared.label().to_owned(), prepared.is_direct());

@@ -20,9 +20,6 @@ pub struct ThreadIo(pub(crate) DirectoryDrive);
 
 impl ThreadIo {
     /// Opens the drive in a directory.
-    ///
-    /// # Errors
-    /// [`Error::InUse`] and what the system says about directory and threads.
     pub fn open(dir: &Path, settings: Settings) -> Result<Self, Error> {
         Self::start(Prepared::new(dir, settings)?)
     }

@@ -18,12 +18,9 @@ const MAX_PASSING_FAILURES: u32 = 100;
 /// What a read or write gives back.
 pub(crate) type Transferred = (io::Result<()>, AlignedBuf);
 
-/// A read or a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Direction {
-    /// From the file into the buffer.
     Read,
-    /// From the buffer into the file.
     Write,
 }
 
@@ -40,7 +37,6 @@ pub(crate) struct Transfer {
     _permit: Permit,
 }
 
-/// What to do after a piece.
 #[derive(Debug)]
 pub(crate) enum Step {
     /// Hand the rest to the kernel.
@@ -107,7 +103,6 @@ impl Transfer {
     }
 }
 
-/// How far a transfer has come.
 #[derive(Debug)]
 struct Progress {
     direction: Direction,

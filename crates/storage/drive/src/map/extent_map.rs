@@ -33,7 +33,6 @@ pub(crate) struct ExtentMap {
     health: Arc<Health>,
 }
 
-/// How an attempt ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Finished {
     /// The shard can be read: these bytes, or those of a later attempt.
@@ -42,7 +41,6 @@ pub(crate) enum Finished {
     Deleted,
 }
 
-/// Whether an extent is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Liveness {
     /// The map points to it.

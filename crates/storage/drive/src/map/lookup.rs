@@ -45,7 +45,6 @@ impl View {
         })
     }
 
-    /// The row of a shard.
     pub(super) fn shard(&self, shard: ShardId) -> Result<Option<ShardRow>, Error> {
         let Some(bytes) = self.shards.get(&keys::shard(shard))? else {
             return Ok(None);

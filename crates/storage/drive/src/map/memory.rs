@@ -5,7 +5,6 @@ use crate::extent::ExtentRecord;
 use lakeport_types::ShardId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a map keeps in memory.
 #[derive(Default)]
 pub(super) struct State {
     pub(super) segments: Segments,

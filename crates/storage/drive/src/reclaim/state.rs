@@ -2,7 +2,6 @@ use crate::map::SegmentUse;
 use crate::segment::Reservation;
 use std::collections::HashMap;
 
-/// What the steps of reclaiming remember.
 #[derive(Default)]
 pub(crate) struct ReclaimState {
     /// Segments that a step was done with, and their live and dead bytes then: not looked at again

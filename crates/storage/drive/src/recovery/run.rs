@@ -12,7 +12,6 @@ const SAMPLED: usize = 64;
 
 type Rows = BTreeMap<u32, SegmentRow>;
 
-/// The outcome of comparing rows with files.
 struct Checked {
     /// The files that were recognised.
     found: BTreeMap<u32, Candidate>,

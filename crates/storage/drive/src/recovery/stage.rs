@@ -7,7 +7,6 @@ use crate::segment::{FIRST_EXTENT, Phase, Segment, file_name, payload_is_whole, 
 use lakeport_env::{ALIGN, AlignedBuf, FileId, round_up};
 use lakeport_types::ShardId;
 
-/// What became of a segment at the start.
 pub(super) enum Staged {
     /// It is in use, and this is its row now.
     Kept(SegmentRow),

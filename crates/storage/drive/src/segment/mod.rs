@@ -22,7 +22,6 @@ use lakeport_env::ALIGN;
 /// Where the first extent begins.
 pub(crate) const FIRST_EXTENT: u64 = ALIGN as u64;
 
-/// The name of a segment's file.
 pub(crate) fn file_name(number: u32) -> String {
     format!("segment.{number:08x}")
 }

@@ -20,7 +20,6 @@ impl Square {
         Self { rows: rows.collect() }
     }
 
-    /// Row `i`.
     pub(super) fn row(&self, i: usize) -> Row {
         self.rows[i]
     }

@@ -9,15 +9,11 @@ use lakeport_proto::{control, index};
 use lakeport_types::{BucketId, BucketName, IndexGroupId};
 use prost::Message;
 
-/// A bucket to be made.
 #[derive(Clone, Debug)]
 pub struct CreateBucket {
     pub name: BucketName,
-    /// Who makes it.
     pub owner: String,
-    /// Versioning from the start.
     pub versioning: Versioning,
-    /// Tags from the start.
     pub tags: Vec<(String, String)>,
     /// Object Lock from the start. It implies versioning.
     pub object_lock: bool,
@@ -38,9 +34,6 @@ impl Engine {
     /// # Durability
     /// When `Ok`, the bucket is committed in its group and in control state, and every node finds
     /// it.
-    ///
-    /// # Errors
-    /// [`Error::BucketExists`] names the owner of the one that is there.
     pub fn create_bucket(
         &self,
         request: CreateBucket,
@@ -122,7 +115,6 @@ impl Engine {
         }
     }
 
-    /// Proposes a change of a bucket name.
     pub(super) async fn propose_bucket_change(
         &self,
         command: control::command::Kind,
@@ -172,11 +164,9 @@ impl Engine {
 pub(super) enum Begun {
     /// Done; the row as it is now, or an empty one when nothing had to change.
     Bucket(control::BucketRow),
-    /// The name is taken.
     Exists,
     /// Another is at it.
     Busy,
-    /// There is no such bucket.
     Gone,
 }
 

@@ -35,9 +35,6 @@ impl Engine {
     }
 
     /// As [`Self::delete_bucket`], also on a standby.
-    ///
-    /// # Errors
-    /// The same.
     pub fn delete_replica_bucket<'a>(
         &'a self,
         name: &'a BucketName,
@@ -201,9 +198,6 @@ impl Engine {
     }
 
     /// Aborts the uploads of a sealed bucket, or of a standby's: nobody can complete them any more.
-    ///
-    /// # Errors
-    /// A group of the bucket is unavailable.
     pub async fn give_up_uploads(
         &self,
         name: &BucketName,

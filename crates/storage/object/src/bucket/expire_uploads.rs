@@ -17,10 +17,8 @@ use std::time::Duration;
 /// Buckets read from control state at once.
 const BUCKETS_AT_ONCE: usize = 1_000;
 
-/// When the uploads of some keys expire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UploadExpiry {
-    /// The keys that start with this.
     pub prefix: String,
     /// Counted from the start of the upload.
     pub age: Duration,

@@ -50,9 +50,7 @@ pub struct BucketHandle {
     /// As last seen, at most a second ago: what is shown may rest on it, but what a write does is
     /// decided in the group.
     pub versioning: Versioning,
-    /// When it was made.
     pub created: TimestampMs,
-    /// Who made it.
     pub owner: String,
     /// As last seen, at most a second ago.
     pub settings: Arc<BucketSettings>,

@@ -9,13 +9,11 @@ use lakeport_types::{BucketId, TimestampMs};
 /// Names read from control state at once.
 const SCAN_CHUNK: usize = 1_000;
 
-/// A bucket in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketEntry {
     pub name: String,
     /// Identifies the bucket for its whole lifetime, and is never reused.
     pub id: BucketId,
-    /// Who made it.
     pub owner: String,
     pub created: TimestampMs,
 }

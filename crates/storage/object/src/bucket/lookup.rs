@@ -10,9 +10,6 @@ use lakeport_types::{BucketId, BucketName, IndexGroupId};
 impl Engine {
     /// Finds a bucket by name. A yes may rest on control state confirmed less than 800 ms ago; a no
     /// is read at its source.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchBucket`], or why that could not be found out.
     pub fn bucket<'a>(
         &'a self,
         name: &'a BucketName,

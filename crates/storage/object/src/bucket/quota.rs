@@ -9,7 +9,6 @@ use lakeport_metadata::ranges;
 use lakeport_proto::index::{BucketUsage, CountUsage, command, outcome};
 use lakeport_types::ObjectKey;
 
-/// What a bucket holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Of all versions.
@@ -26,9 +25,6 @@ pub struct Usage {
 
 impl Engine {
     /// The usage of all ranges together. A count that is not complete makes one step.
-    ///
-    /// # Errors
-    /// A group of the bucket can't be reached.
     pub fn bucket_usage<'a>(
         &'a self,
         bucket: &'a BucketHandle,
@@ -65,9 +61,6 @@ impl Engine {
     }
 
     /// The usage of all ranges together, if the bucket has a quota. Its settings have that of the home group alone.
-    ///
-    /// # Errors
-    /// A group of the bucket can't be reached.
     pub async fn usage(&self, bucket: &BucketHandle) -> Result<Option<BucketUsage>, Error> {
         let map = self.range_map(bucket).await?;
         let at_home = self.bucket_settings(bucket).await?.usage;

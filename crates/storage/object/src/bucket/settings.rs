@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 /// What governs a bucket, as its group has it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BucketSettings {
-    /// Whether it keeps former versions.
     pub versioning: Versioning,
     pub tags: Vec<(String, String)>,
     /// Further sub-resources by name, as the API wrote them.
@@ -35,7 +34,6 @@ pub struct BucketSettings {
 /// A change of one setting.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SettingsChange {
-    /// Keep former versions from now on, or no longer.
     Versioning(Versioning),
     /// All tags again; none removes them.
     Tags(Vec<(String, String)>),
@@ -57,9 +55,6 @@ pub enum SettingsChange {
 
 impl Engine {
     /// Reads a bucket's settings at their source.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchBucket`] when the bucket is gone.
     pub fn bucket_settings<'a>(
         &'a self,
         bucket: &'a BucketHandle,

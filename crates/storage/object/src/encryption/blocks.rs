@@ -27,7 +27,6 @@ fn nonce(block: u64, is_last: bool) -> Nonce {
     Nonce::assume_unique_for_key(nonce)
 }
 
-/// Encrypts one body.
 pub(crate) struct Encryptor {
     cipher: LessSafeKey,
     number: u64,

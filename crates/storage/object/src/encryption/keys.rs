@@ -18,7 +18,6 @@ use parking_lot::Mutex;
 /// Bytes of salts and key ids.
 const RANDOM_BYTES: usize = 16;
 
-/// The server-side encryption that a write asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sse {
     /// Under the default master key.
@@ -54,9 +53,6 @@ impl CustomerKey {
 }
 
 /// Checks that a customer key is given exactly if the object has SSE-C, and that it is the right one.
-///
-/// # Errors
-/// [`Error::InvalidRequest`].
 pub fn check_customer_key(
     encryption: Option<&Encryption>,
     key: Option<&CustomerKey>,
@@ -121,9 +117,6 @@ impl Engine {
     }
 
     /// Checks that all nodes know encryption, Object Lock, expiration rules, quotas and bucket policies.
-    ///
-    /// # Errors
-    /// [`Error::InvalidRequest`] during an upgrade.
     pub async fn require_governance(&self) -> Result<(), Error> {
         match has_level(&self.metadata().control(Freshness::Confirmed).await?)? {
             true => Ok(()),

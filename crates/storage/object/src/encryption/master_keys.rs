@@ -36,9 +36,6 @@ impl Ledger for Engine {
 
 impl Engine {
     /// The wrapped keys of a bucket; none if it is being created or deleted.
-    ///
-    /// # Errors
-    /// Its index group is unavailable.
     pub async fn bucket_keys(&self, bucket: &Bucket) -> Result<Vec<BucketKey>, Error> {
         let ask = query::Kind::GetBucket(GetBucket { bucket_id: bucket.id.0 });
         match self.metadata().query_index(bucket.index_group, ask).await? {

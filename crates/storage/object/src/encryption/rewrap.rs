@@ -11,7 +11,6 @@ use lakeport_types::BucketName;
 
 const BUCKETS_AT_ONCE: usize = 16;
 
-/// The result of [`Engine::rewrap_keys`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rewrapped {
     /// Buckets whose key was rewrapped.

@@ -103,9 +103,6 @@ impl ObjectBody {
     }
 
     /// Reads everything that is left into memory, unless it is more than `limit` bytes.
-    ///
-    /// # Errors
-    /// [`Error::TooLarge`], or why the object can't be read to its end.
     pub fn collect(mut self, limit: u64) -> BoxFuture<'static, Result<Bytes, Error>> {
         Box::pin(async move {
             if self.remaining() > limit {

@@ -12,7 +12,6 @@ use lakeport_metadata::ranges::set_home;
 use lakeport_proto::index::{self, answer, body, query};
 use lakeport_types::{ByteRange, ObjectKey};
 
-/// An object to be read.
 #[derive(Clone, Debug)]
 pub struct GetRequest<'a> {
     pub bucket: &'a BucketHandle,
@@ -40,24 +39,20 @@ impl<'a> GetRequest<'a> {
         }
     }
 
-    /// The same with a range.
     pub fn with_range(mut self, range: RangeSpec) -> Self {
         self.range = Some(range);
         self
     }
 }
 
-/// A part of a multipart object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartInfo {
     pub number: u32,
-    /// Parts of the object.
     pub n_parts: u32,
     /// Checksums of the part's bytes; an object of one piece has its own.
     pub checksums: Vec<ObjectChecksum>,
 }
 
-/// An object that was found.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HeadAnswer {
     pub info: ObjectInfo,
@@ -69,7 +64,6 @@ pub struct HeadAnswer {
     pub part: Option<PartInfo>,
 }
 
-/// An object and its bytes.
 pub struct GetAnswer {
     pub info: ObjectInfo,
     /// The bytes that follow.

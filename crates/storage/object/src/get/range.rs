@@ -1,7 +1,6 @@
 use crate::error::Error;
 use lakeport_types::ByteRange;
 
-/// The bytes a client asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RangeSpec {
     /// From an offset to the end.
@@ -14,9 +13,6 @@ pub enum RangeSpec {
 
 impl RangeSpec {
     /// The bytes of an object of `size` bytes that are meant.
-    ///
-    /// # Errors
-    /// [`Error::RangeNotSatisfiable`] when there are none.
     pub fn resolve(self, size: u64) -> Result<ByteRange, Error> {
         let range = match self {
             Self::From(first) => ByteRange::new(first, size),

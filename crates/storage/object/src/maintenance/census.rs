@@ -20,18 +20,15 @@ pub enum Depth {
     Verify,
 }
 
-/// A shard as found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardCheck {
     /// Its position in the placement group.
     pub shard: u8,
     /// The drive it belongs to.
     pub drive: DriveId,
-    /// What was found.
     pub finding: ShardFinding,
 }
 
-/// What was found of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ShardFinding {
     /// It is where it belongs.

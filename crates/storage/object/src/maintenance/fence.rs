@@ -25,9 +25,6 @@ impl BegunWrites {
 
 impl Engine {
     /// The writes that have an id now.
-    ///
-    /// # Errors
-    /// When the map or a group can't be had.
     pub fn begun_writes(&self) -> BoxFuture<'_, Result<BegunWrites, Error>> {
         Box::pin(async move {
             let map = self.map(Freshness::Linearizable).await?;

@@ -10,7 +10,6 @@ use lakeport_env::AlignedBuf;
 use lakeport_shard::{Purpose, ShardPlacement, ShardWrite, Trailer};
 use lakeport_types::DriveId;
 
-/// A shard being written again.
 struct ShardRepair {
     shard: u8,
     drive: DriveId,

@@ -21,10 +21,8 @@ pub(super) enum NotCopied {
     /// The previous drive does not have what was written, or does not say.
     #[error("on the previous drive it is {}", .0.as_str())]
     Previous(Miss),
-    /// The new drive did not take it.
     #[error(transparent)]
     Home(#[from] ShardError),
-    /// No memory for it now.
     #[error(transparent)]
     Memory(#[from] Error),
 }

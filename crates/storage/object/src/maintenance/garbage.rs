@@ -49,7 +49,6 @@ impl GarbageWalk {
     }
 }
 
-/// What waits in the garbage queue of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GarbageQueue {
     /// Writes, whatever they wait for.
@@ -58,7 +57,6 @@ pub struct GarbageQueue {
     pub oldest: Option<TimestampMs>,
 }
 
-/// What one step of garbage collection did.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GarbageStep {
     /// Writes whose shards are gone and whose rows were dropped.

@@ -34,9 +34,6 @@ impl Engine {
     /// before the move may be at it.
     ///
     /// The answer holds as long as the map names the drive for none of these positions.
-    ///
-    /// # Errors
-    /// When the drive, the map or a home group can't be asked.
     pub fn leftovers(
         &self,
         drive: DriveId,

@@ -14,7 +14,6 @@ const WRITES_PER_QUESTION: usize = 1_000;
 /// What one step over the shards of a drive found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OrphanStep {
-    /// Shards looked at.
     pub looked_at: usize,
     /// Writes reported to their home groups as orphans.
     pub reported: usize,

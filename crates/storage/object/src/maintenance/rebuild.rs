@@ -12,7 +12,6 @@ use lakeport_env::Mutant;
 use lakeport_metadata::Freshness;
 use lakeport_proto::index::{self, command, outcome};
 
-/// What came of healing a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rebuilt {
     /// Bit i: shard i is now where it belongs.

@@ -33,12 +33,10 @@ impl WriteRef {
         self.stripes.write
     }
 
-    /// Where its shards lie.
     pub fn placement_group(&self) -> PlacementGroupId {
         self.stripes.group
     }
 
-    /// k and m.
     pub fn geometry(&self) -> Geometry {
         self.stripes.layout.geometry
     }
@@ -87,9 +85,6 @@ pub struct ReferencesPage {
 impl Engine {
     /// Lists writes of one home group that lie in one placement group, behind `after`; with
     /// `only_degraded` only those that miss shards. Linearizable.
-    ///
-    /// # Errors
-    /// When the group can't be asked, or a row makes no sense.
     pub fn references(
         &self,
         home: IndexGroupId,

@@ -19,11 +19,9 @@ pub struct NamedPart {
     pub checksums: Vec<ObjectChecksum>,
 }
 
-/// An upload to be completed.
 #[derive(Clone, Debug)]
 pub struct CompleteUpload<'a> {
     pub bucket: &'a BucketHandle,
-    /// The key of the upload.
     pub key: ObjectKey,
     pub upload: UploadId,
     /// Its parts, in order.

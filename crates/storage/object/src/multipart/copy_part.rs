@@ -16,15 +16,12 @@ use lakeport_checksum::s3::Algorithm;
 use lakeport_proto::index::{self, body, command};
 use lakeport_types::{ByteRange, ObjectKey};
 
-/// A part to be made of an existing object.
 #[derive(Clone, Debug)]
 pub struct CopyPart<'a> {
-    /// The object that is copied.
     pub source: CopySource<'a>,
     /// The bytes of it; all when none are named.
     pub range: Option<RangeSpec>,
     pub bucket: &'a BucketHandle,
-    /// The key of the upload.
     pub key: ObjectKey,
     pub upload: UploadId,
     /// 1 to 10,000.

@@ -10,13 +10,10 @@ use lakeport_checksum::s3::Algorithm;
 use lakeport_proto::index::{self, answer, command, outcome, query};
 use lakeport_types::ObjectKey;
 
-/// An upload to be begun.
 #[derive(Clone, Debug)]
 pub struct CreateUpload<'a> {
     pub bucket: &'a BucketHandle,
-    /// The key of the object to be.
     pub key: ObjectKey,
-    /// The object's metadata.
     pub meta: ObjectMeta,
     /// The checksum that parts are to have, and whether the object's is over its whole bytes
     /// instead of over the parts' checksums.

@@ -10,11 +10,9 @@ use lakeport_checksum::s3::Algorithm;
 use lakeport_proto::index::{self, answer, query};
 use lakeport_types::{ObjectKey, TimestampMs};
 
-/// Which parts to list.
 #[derive(Clone, Debug)]
 pub struct ListParts<'a> {
     pub bucket: &'a BucketHandle,
-    /// The key of the upload.
     pub key: ObjectKey,
     pub upload: UploadId,
     /// Only parts with higher numbers.
@@ -23,7 +21,6 @@ pub struct ListParts<'a> {
     pub max_parts: u32,
 }
 
-/// A part of an upload or of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartEntry {
     pub number: u32,
@@ -33,7 +30,6 @@ pub struct PartEntry {
     pub modified: TimestampMs,
     /// Without quotes.
     pub etag: String,
-    /// Checksums stored with it.
     pub checksums: Vec<ObjectChecksum>,
 }
 
@@ -43,15 +39,12 @@ pub struct PartsPage {
     pub parts: Vec<PartEntry>,
     /// The number behind which the next page begins; `None` when there are no more.
     pub next_after: Option<u32>,
-    /// The upload they belong to.
     pub upload: UploadEntry,
 }
 
-/// Which uploads to list.
 #[derive(Clone, Debug)]
 pub struct ListUploads<'a> {
     pub bucket: &'a BucketHandle,
-    /// Only keys that begin so.
     pub prefix: String,
     /// Keys that have this behind the prefix are rolled up.
     pub delimiter: String,
@@ -63,25 +56,18 @@ pub struct ListUploads<'a> {
     pub max_uploads: u32,
 }
 
-/// An upload under way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UploadEntry {
-    /// The key of the object to be.
     pub key: String,
     pub upload: UploadId,
-    /// When it began.
     pub created: TimestampMs,
-    /// Who began it.
     pub owner: String,
     /// Empty: STANDARD.
     pub storage_class: String,
     /// The checksum of its parts, and whether the object's is over its whole bytes.
     pub checksum: Option<(Algorithm, bool)>,
-    /// How its parts are encrypted.
     pub encryption: Option<index::Encryption>,
-    /// The lock of the object to be.
     pub lock: Option<index::ObjectLock>,
-    /// The tags of the object to be.
     pub tags: Vec<(String, String)>,
 }
 
@@ -89,7 +75,6 @@ pub struct UploadEntry {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UploadsPage {
     pub uploads: Vec<UploadEntry>,
-    /// Rolled up prefixes.
     pub common_prefixes: Vec<String>,
     /// Key and upload behind which the next page begins; `None` when there are no more.
     pub next: Option<(String, Option<UploadId>)>,

@@ -13,28 +13,23 @@ use lakeport_checksum::s3::Algorithm;
 use lakeport_proto::index::{self, command, part};
 use lakeport_types::{ObjectKey, TimestampMs};
 
-/// A part to be written.
 pub struct PutPart<'a> {
     pub bucket: &'a BucketHandle,
-    /// The key of the upload.
     pub key: ObjectKey,
     pub upload: UploadId,
     /// 1 to 10,000.
     pub number: u32,
     /// Size of the body, when announced.
     pub size: Option<u64>,
-    /// What the body is checked against.
     pub checks: BodyChecks,
     /// The key of an upload with SSE-C.
     pub customer_key: Option<CustomerKey>,
 }
 
-/// A part that was committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartDone {
     /// Without quotes.
     pub etag: String,
-    /// Checksums stored with it.
     pub checksums: Vec<ObjectChecksum>,
     /// Bytes.
     pub size: u64,

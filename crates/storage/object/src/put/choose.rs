@@ -29,7 +29,6 @@ pub(crate) const STANDARD: &str = "STANDARD";
 /// all others do: safer than they were asked to be.
 const REDUCED_REDUNDANCY: &str = "REDUCED_REDUNDANCY";
 
-/// Where a write goes.
 pub(super) struct Chosen {
     pub(super) group: Arc<Group>,
     /// Bit i: the drive of shard i is known to be down, or takes nothing. The write does without it.

@@ -18,7 +18,6 @@ pub(super) struct Cell {
     pub(super) memory: Option<Share>,
 }
 
-/// What a feed is asked to do.
 pub(super) enum Work {
     Cell(Cell, Vec<Hash>),
     Finish(Trailer),

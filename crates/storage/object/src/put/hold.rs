@@ -30,7 +30,6 @@ impl Hold {
         Self { write: lease.id(), lease: Some(lease), unsettled: Some(Cleanup { store, targets }) }
     }
 
-    /// The write that is held.
     pub(crate) fn write(&self) -> WriteId {
         self.write
     }

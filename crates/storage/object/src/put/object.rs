@@ -15,12 +15,9 @@ use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::index::{self, Exemption, body, command, outcome};
 use lakeport_types::{ObjectKey, TimestampMs};
 
-/// An object to be written.
 pub struct PutRequest<'a> {
     pub bucket: &'a BucketHandle,
-    /// Under which key.
     pub key: ObjectKey,
-    /// The object's metadata.
     pub meta: ObjectMeta,
     /// Size of the body, when announced.
     pub size: Option<u64>,
@@ -28,7 +25,6 @@ pub struct PutRequest<'a> {
     pub precondition: index::Precondition,
     /// Recognises this request when it is sent again.
     pub retry: Option<RetryToken>,
-    /// What the body is checked against.
     pub checks: BodyChecks,
 }
 
@@ -50,13 +46,11 @@ impl<'a> PutRequest<'a> {
 /// Names one attempt of a client to do something, through all its retries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetryToken {
-    /// Who asks.
     pub principal: String,
     /// `amz-sdk-invocation-id`.
     pub invocation_id: String,
 }
 
-/// A version that was committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
     /// Empty in a bucket that never had versions.
@@ -67,13 +61,11 @@ pub struct Committed {
     pub modified: TimestampMs,
     /// Bytes.
     pub size: u64,
-    /// Checksums stored with it.
     pub checksums: Vec<ObjectChecksum>,
     /// Whether an earlier try of the same request did it.
     pub replayed: bool,
     /// Names this version among all of the bucket's group.
     pub commit_order: u64,
-    /// How it is encrypted.
     pub encryption: Option<index::Encryption>,
 }
 
@@ -188,12 +180,10 @@ impl Engine {
         })
     }
 
-    /// Whether the cluster has the feature level [`PROTECTION`].
     pub async fn has_protection_level(&self) -> Result<bool, Error> {
         self.has_level(PROTECTION).await
     }
 
-    /// Whether the cluster has reached a feature level.
     pub async fn has_level(&self, level: u32) -> Result<bool, Error> {
         let view = self.metadata().control(Freshness::Confirmed).await?;
         let map = view.map().map_err(MetadataError::from)?;

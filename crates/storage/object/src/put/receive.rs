@@ -33,13 +33,11 @@ use tokio::time::{Instant, timeout};
 const DRIVES_WAIT: Backoff =
     Backoff::constant(Duration::from_millis(100)).within(Duration::from_secs(8));
 
-/// A body to be stored.
 pub(crate) struct BodySpec<'a> {
     /// The index group that will reference it.
     pub(crate) home: IndexGroupId,
     /// Size announced by the client.
     pub(crate) size: Option<u64>,
-    /// Largest size.
     pub(crate) limit: u64,
     pub(crate) storage_class: &'a str,
     pub(crate) checks: BodyChecks,
@@ -59,7 +57,6 @@ pub(crate) struct Received {
     pub(crate) salt: Bytes,
 }
 
-/// Where a received body is.
 pub(crate) enum StoredBytes {
     /// In hand, small enough for its record.
     Inline(Bytes),

@@ -76,7 +76,6 @@ impl Shard {
     }
 }
 
-/// What came of a striped write.
 pub(super) struct Written {
     pub(super) layout: Layout,
     pub(super) roots_hash: Hash,

@@ -135,9 +135,6 @@ impl Engine {
 
     /// One round of the balancer, `elapsed` after the last. Begins at most one move, and none while another is in progress.
     /// Returns whether it did.
-    ///
-    /// # Errors
-    /// The metadata is unavailable.
     pub async fn balance_ranges(&self, is_leader: bool, elapsed: Duration) -> Result<bool, Error> {
         let sample = self.ranges().load.take(false);
         if !is_leader {

@@ -17,7 +17,6 @@ const STEPS_PER_ROUND: usize = 200;
 /// Begins a cursor of [`Engine::list_bodies`] that names a group. No row key begins with it.
 const HOST_CURSOR: u8 = 0xff;
 
-/// Which keys of a bucket to move.
 #[derive(Clone, Copy, Debug)]
 pub enum RangeSelector<'a> {
     /// From this key to the end of its range.
@@ -44,9 +43,6 @@ impl RangeSelector<'_> {
 
 impl Engine {
     /// Records that a span inside one range is to move. [`Self::advance_move`] carries it out.
-    ///
-    /// # Errors
-    /// The control plane refuses it, or is unavailable.
     pub async fn begin_move(
         &self,
         bucket: &str,
@@ -98,9 +94,6 @@ impl Engine {
     }
 
     /// Completes a change of settings that did not reach all groups of a bucket, and continues the count of its usage.
-    ///
-    /// # Errors
-    /// A group is unavailable.
     pub async fn reconcile_ranges(&self, map: &RangeMap) -> Result<(), RangeError> {
         let _running = self.ranges().pause.read().await;
         Box::pin(ranges::sync_settings(self.metadata(), map)).await?;

@@ -95,9 +95,6 @@ impl Engine {
     }
 
     /// A commit order that no version of the bucket exceeds yet. Later versions do, unless their group can't commit just now.
-    ///
-    /// # Errors
-    /// A group of the bucket is unavailable.
     pub async fn last_order(&self, map: &RangeMap) -> Result<u64, MetadataError> {
         let (orders, highest) = self.last_orders(map).await?;
         let raised = tokio::time::timeout(READER_WAIT, self.raise_orders(orders, highest)).await;

@@ -174,9 +174,6 @@ impl Engine {
     }
 
     /// The current ranges of a bucket. Linearizable.
-    ///
-    /// # Errors
-    /// The bucket is gone, or control state can't be read.
     pub async fn range_map(&self, bucket: &BucketHandle) -> Result<Arc<RangeMap>, Error> {
         let mut route = self.route(bucket);
         route.refresh().await?;

@@ -3,9 +3,7 @@ use std::fmt;
 /// Positions that must leave their drives and have nowhere to go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stuck {
-    /// How many.
     pub positions: usize,
-    /// What keeps them.
     pub why: WhyStuck,
 }
 

@@ -27,7 +27,6 @@ pub struct LocalShards {
 }
 
 impl LocalShards {
-    /// A store without drives.
     pub fn new(limits: Limits) -> Self {
         Self { drives: Arc::default(), limits, may_pack: Arc::default() }
     }
@@ -46,7 +45,6 @@ impl LocalShards {
         Some(Arc::clone(&slot.drive))
     }
 
-    /// A drive that is served.
     pub fn drive(&self, drive: DriveId) -> Option<Arc<Drive>> {
         let drives = self.drives.read();
         drives.get(&drive).map(|slot| Arc::clone(&slot.drive))

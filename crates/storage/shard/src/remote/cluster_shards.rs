@@ -34,7 +34,6 @@ pub struct ClusterShards {
     reports: RwLock<BTreeMap<NodeId, (Instant, Vec<DriveStatus>)>>,
 }
 
-/// Where a drive is.
 enum Side<'a> {
     Here(&'a LocalShards),
     There(RemoteNode<'a>),

@@ -7,7 +7,6 @@ use lakeport_proto::shard as wire;
 use lakeport_types::{DriveId, PlacementGroupId, ShardId, WriteId};
 use uuid::Uuid;
 
-/// A message that makes no sense.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed shard message: missing {0}")]
 pub(super) struct Malformed(pub(super) &'static str);

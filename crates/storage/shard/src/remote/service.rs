@@ -64,7 +64,6 @@ impl ShardService {
     /// Name that it is to be registered by.
     pub const NAME: &'static str = SERVICE;
 
-    /// Serves these drives.
     pub fn new(drives: Arc<dyn ShardStore>) -> Arc<Self> {
         Arc::new(Self { drives })
     }

@@ -1,15 +1,11 @@
 use std::time::Duration;
 
-/// What goes wrong when a drive is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadFault {
-    /// Answers that the shard is absent.
     Absent,
-    /// Answers that the shard was deleted.
     Deleted,
     /// Answers that it can't tell.
     Unknown,
-    /// Answers that it failed.
     Failed,
     /// Answers that it found the shard damaged.
     Corrupt,
@@ -25,10 +21,8 @@ pub enum ReadFault {
     Hang,
 }
 
-/// What goes wrong when a drive is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteFault {
-    /// Refuses to begin.
     RefuseBegin,
     /// Fails the append with this number, counted from 0 in each shard.
     FailAppend(usize),
@@ -51,17 +45,12 @@ pub enum WriteFault {
 /// What a drive was asked to do since it was made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Calls of read.
     pub reads: u64,
     /// Blocks read by them.
     pub blocks: u64,
-    /// Calls for a trailer.
     pub trailers: u64,
-    /// Shards begun.
     pub begins: u64,
-    /// Appends taken.
     pub appends: u64,
-    /// Shards finished.
     pub finishes: u64,
     /// Shards deleted that were there.
     pub deletes: u64,

@@ -5,7 +5,6 @@ use lakeport_env::AlignedBuf;
 use lakeport_types::{PlacementGroupId, ShardId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// A finished shard.
 pub(super) struct MemShard {
     pub(super) data: Vec<u8>,
     pub(super) hashes: Vec<Hash>,
@@ -16,7 +15,6 @@ pub(super) struct MemShard {
 /// Blocks that one read may have, as on a drive.
 const MAX_READ_BLOCKS: u32 = 64;
 
-/// One drive in memory.
 #[derive(Default)]
 pub(super) struct MemDrive {
     pub(super) shards: BTreeMap<ShardId, MemShard>,

@@ -38,7 +38,6 @@ impl MemShards {
         self.drives.lock().insert(drive, fresh);
     }
 
-    /// Changes the size that a drive reports.
     pub fn set_capacity(&self, drive: DriveId, bytes: u64) {
         if let Some(drive) = self.drives.lock().get_mut(&drive) {
             drive.capacity = bytes;
@@ -98,7 +97,6 @@ impl MemShards {
         self.with(drive, |d| d.counters).unwrap_or_default()
     }
 
-    /// Sets all counters to zero.
     pub fn reset_counters(&self) {
         for drive in self.drives.lock().values_mut() {
             drive.counters = Counters::default();

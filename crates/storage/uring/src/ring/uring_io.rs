@@ -13,10 +13,6 @@ pub struct UringIo(pub(crate) DirectoryDrive);
 
 impl UringIo {
     /// Opens the drive in a directory.
-    ///
-    /// # Errors
-    /// [`Error::NoUring`] where kernel or container forbids it, [`Error::InUse`], and what the
-    /// system says about the directory.
     pub fn open(dir: &Path, settings: Settings) -> Result<Self, Error> {
         let prepared = Prepared::new(dir, settings)?;
         Self::start(prepared).map_err(|(_, reason)| Error::NoUring { reason })
