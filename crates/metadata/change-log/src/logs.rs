@@ -19,7 +19,6 @@ pub type Positions = BTreeMap<u32, u64>;
 pub struct Heads(pub BTreeMap<u32, ChangePage>);
 
 impl Heads {
-    /// The last rows.
     pub fn positions(&self) -> Positions {
         self.0.iter().map(|(group, page)| (*group, page.log.unwrap_or_default().last)).collect()
     }
@@ -68,7 +67,6 @@ impl Logs {
         }
     }
 
-    /// Changes a group's log or its cursors.
     pub async fn change(&self, group: u32, kind: Kind) -> Result<(), MetadataError> {
         let command = command::Kind::ChangeLog(ChangeLogCommand { kind: Some(kind) });
         match self.0.propose_index(IndexGroupId(group), command).await? {
@@ -83,7 +81,6 @@ impl Logs {
         self.heads_of(groups.unwrap_or_default()).await
     }
 
-    /// The heads of some groups.
     pub async fn heads_of(&self, groups: Vec<u32>) -> Result<Heads, MetadataError> {
         let pages =
             try_join_all(groups.clone().into_iter().map(|group| self.read(group, 0, 0))).await?;

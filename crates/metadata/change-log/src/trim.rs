@@ -11,9 +11,6 @@ const PAGES_MAX: u64 = 200;
 
 impl Logs {
     /// Trims a log up to the row `through` at most, and sets its limit.
-    ///
-    /// # Errors
-    /// The group does not respond.
     pub async fn trim(
         &self,
         group: u32,

@@ -12,7 +12,6 @@ use tokio::time::Instant;
 const LEASE_MS: u64 = 60_000;
 const RENEW_AFTER: Duration = Duration::from_secs(10);
 
-/// One listener's place in the logs.
 pub struct Watch {
     logs: Logs,
     bucket: (String, BucketId),

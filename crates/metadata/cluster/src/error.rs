@@ -3,32 +3,25 @@ use lakeport_metadata::{MetadataError, Plane};
 use lakeport_types::{ClusterId, ErrorClass, HasClass, NodeId};
 use std::path::PathBuf;
 
-/// Why a node can't be bootstrapped, started or stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Nothing was ever bootstrapped in this metadata store.
     #[error("the metadata store is not initialised: bootstrap a cluster or join one")]
     NotBootstrapped,
-    /// Bootstrap was asked for where there is a cluster already.
     #[error("the metadata store already belongs to node {node} of cluster {cluster}")]
     AlreadyBootstrapped { cluster: ClusterId, node: NodeId },
-    /// What was to be bootstrapped makes no sense.
     #[error("bootstrap refused: {reason}")]
     BootstrapRefused { reason: String },
     /// The cluster does not let this node begin an incarnation: it was removed, or is too old.
     #[error("the cluster rejected this node: {reason}")]
     NotWanted { reason: String },
-    /// The metadata store failed.
     #[error("metadata store: {0}")]
     Kv(#[from] lakeport_kv::Error),
     /// A row of the Raft log or its marks is damaged.
     #[error("{plane}: {source}. Restore an intact copy of the metadata, or remove this node")]
     Damaged {
         plane: Plane,
-        /// What is wrong with the row.
         source: FormatError,
     },
-    /// A row of the node itself is damaged.
     #[error("the node's identity record is corrupt: {0}")]
     IdentityDamaged(FormatError),
     /// Entries are missing inside the log: this node must not vote.
@@ -64,13 +57,10 @@ pub enum Error {
     /// Guard directories were given, and none can be used.
     #[error("no Raft vote file is usable: {reason}")]
     GuardUnusable {
-        /// The last error met.
         reason: String,
     },
-    /// More groups on one node than it is built for.
     #[error("{n} Raft groups on one node exceed the limit of {max}")]
     TooManyGroups {
-        /// Groups there would be.
         n: usize,
         max: usize,
     },
@@ -78,13 +68,11 @@ pub enum Error {
     #[error("{plane}: raft: {reason}")]
     Raft {
         plane: Plane,
-        /// The underlying error message.
         reason: String,
     },
     /// The groups did not become ready in time.
     #[error("not ready after {waited_ms} ms: {source}")]
     StartTimeout {
-        /// How long was waited.
         waited_ms: u64,
         /// The last answer.
         source: MetadataError,

@@ -7,7 +7,6 @@ use std::sync::{Arc, OnceLock};
 pub struct FatalReport {
     /// The group it happened in; none when it concerns all.
     pub plane: Option<Plane>,
-    /// What happened.
     pub reason: String,
     /// Whether another start is in vain: the node was taken out of its cluster.
     pub taken_out: bool,
@@ -61,7 +60,6 @@ impl FatalHook {
         (self.callback)(first);
     }
 
-    /// The first report, if there was one.
     pub(crate) fn get(&self) -> Option<&FatalReport> {
         self.first.get()
     }

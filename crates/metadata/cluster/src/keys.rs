@@ -73,7 +73,6 @@ pub(crate) fn split(key: &[u8]) -> Option<(Plane, &[u8])> {
     Some((plane, rest))
 }
 
-/// Key of a log entry in [`LOG`].
 pub(crate) fn log(plane: Plane, index: u64) -> [u8; PREFIX_LEN + 8] {
     let mut out = [0; PREFIX_LEN + 8];
     out[..PREFIX_LEN].copy_from_slice(&prefix(plane));
@@ -87,7 +86,6 @@ pub(crate) fn log_index(key: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(bytes))
 }
 
-/// Key of a group's row in [`META`].
 pub(crate) fn meta(plane: Plane, tag: MetaTag) -> [u8; PREFIX_LEN + 1] {
     let mut out = [0; PREFIX_LEN + 1];
     out[..PREFIX_LEN].copy_from_slice(&prefix(plane));

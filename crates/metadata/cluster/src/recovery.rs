@@ -74,25 +74,18 @@ pub struct RecoveryStep {
     pub survivors: BTreeSet<u64>,
 }
 
-/// Why nothing can be planned.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
-    /// Files of two clusters.
     #[error("the nodes belong to different clusters: {0} and {1}")]
     OtherCluster(Uuid, Uuid),
-    /// Two files of one node.
     #[error("node {0} is listed twice")]
     Twice(u64),
-    /// Nothing to plan with.
     #[error("no node has a replica of the control plane")]
     NoControl,
 }
 
 impl NodeCopies {
     /// Reads it; `None` when the store belongs to nobody. Blocks.
-    ///
-    /// # Errors
-    /// When the store can't be read, or a log is damaged.
     pub fn read(kv: &Arc<dyn Kv>) -> Result<Option<Self>, Error> {
         let Some(row) = IdentityRow::load(&**kv)? else {
             return Ok(None);
@@ -147,9 +140,6 @@ pub(crate) fn membership(
 
 /// Chooses the copy with which each group goes on that has lost its majority. `left` are all nodes that
 /// are left, whether they vote or not.
-///
-/// # Errors
-/// [`PlanError`].
 pub fn plan(left: &[NodeCopies]) -> Result<RecoveryPlan, PlanError> {
     let survivors: BTreeSet<u64> = left.iter().map(|node| node.node).collect();
     for (n, node) in left.iter().enumerate() {
@@ -194,9 +184,6 @@ pub fn plan(left: &[NodeCopies]) -> Result<RecoveryPlan, PlanError> {
 ///
 /// # Durability
 /// On `Ok` the next start goes on from there.
-///
-/// # Errors
-/// When the store can't be read or written.
 pub fn execute_recovery(plan: &RecoveryPlan, kv: &Arc<dyn Kv>) -> Result<usize, Error> {
     let row = IdentityRow::load(&**kv)?.ok_or(Error::NotBootstrapped)?;
     let me = row.identity.node;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// How a node runs its groups.
 #[derive(Clone)]
 pub struct Settings {
     /// Directories for the vote guard: on other drives than the metadata store where there are
@@ -31,7 +30,6 @@ pub struct Settings {
     pub start_timeout: Duration,
     /// Pause between two renewals of the write epochs.
     pub renew_interval: Duration,
-    /// Raft's timers.
     pub timing: Timing,
     /// How much of a log stays when it is cut.
     pub kept_log: KeptLog,
@@ -46,10 +44,8 @@ pub struct Settings {
     pub on_fatal: OnFatal,
 }
 
-/// Raft's timers, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// Pause between heartbeats.
     pub heartbeat_ms: u64,
     /// Shortest time without a leader before an election.
     pub election_min_ms: u64,

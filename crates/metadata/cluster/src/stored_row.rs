@@ -10,14 +10,11 @@ use lakeport_metadata::Plane;
 use lakeport_types::TimestampMs;
 use std::collections::BTreeSet;
 
-/// A row, read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoredRow {
     /// Who this node is. Belongs to no group.
     Identity,
-    /// The last vote given in a group.
     Vote(Plane, Vote),
-    /// An entry of a log.
     Entry(Plane, LoggedEntry),
     /// The last entry taken away at the beginning of a log.
     Purged(Plane, LogId),
@@ -29,10 +26,8 @@ pub enum StoredRow {
     State(Plane, u32, Bytes),
 }
 
-/// An entry of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoggedEntry {
-    /// Its leader and index.
     pub id: LogId,
     /// All of it, in the same bytes on every node.
     pub content: Vec<u8>,
@@ -40,7 +35,6 @@ pub struct LoggedEntry {
     pub voters: Option<Vec<BTreeSet<u64>>>,
 }
 
-/// How far a state machine has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AppliedMark {
     /// The last entry applied whole.
@@ -55,9 +49,6 @@ pub struct AppliedMark {
 
 impl StoredRow {
     /// Reads a row of one of [`crate::FAMILIES`].
-    ///
-    /// # Errors
-    /// When it is not what a node writes there.
     pub fn read(family: Family, key: &Bytes, value: &Bytes) -> Result<Self, FormatError> {
         if family == keys::META && key == keys::IDENTITY {
             return Ok(Self::Identity);

@@ -28,7 +28,6 @@ const BATCH_HEADER_LEN: usize = 12;
 
 const _: () = assert!(ENTRY_BYTES <= COMMAND_BYTES_MAX);
 
-/// openraft with our types.
 #[derive(Debug, Clone, Copy, Default, Eq, PartialEq, Ord, PartialOrd)]
 pub struct TypeConfig;
 
@@ -60,9 +59,7 @@ pub type LeaderId = leader_id_adv::LeaderId<u64, u64>;
 pub type LogId = alias::LogIdOf<TypeConfig>;
 /// A vote, and whether a quorum gave it.
 pub type Vote = alias::VoteOf<TypeConfig>;
-/// An entry of the log.
 pub type Entry = alias::EntryOf<TypeConfig>;
-/// What an entry holds.
 pub type Payload = alias::PayloadOf<TypeConfig>;
 /// Voters and learners.
 pub type Membership = openraft::Membership<u64, PeerNode>;
@@ -123,7 +120,6 @@ impl CommandBatch {
         rest.is_empty().then_some(Self { encoded })
     }
 
-    /// The encoded form.
     pub(crate) fn encoded(&self) -> &Bytes {
         &self.encoded
     }
@@ -146,7 +142,6 @@ impl CommandBatch {
         })
     }
 
-    /// How many commands.
     pub(crate) fn len(&self) -> usize {
         let mut head = &self.encoded[8..BATCH_HEADER_LEN];
         head.get_u32() as usize

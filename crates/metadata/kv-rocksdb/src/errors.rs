@@ -1,7 +1,6 @@
 use lakeport_kv::Error;
 use rocksdb::ErrorKind;
 
-/// An error of an open.
 pub(crate) fn open_error(store: &str, error: &rocksdb::Error) -> Error {
     let (store, reason) = (store.to_owned(), error.to_string());
     match error.kind() {
@@ -11,7 +10,6 @@ pub(crate) fn open_error(store: &str, error: &rocksdb::Error) -> Error {
     }
 }
 
-/// An error of a read.
 pub(crate) fn read_error(store: &str, error: &rocksdb::Error) -> Error {
     let (store, reason) = (store.to_owned(), error.to_string());
     match error.kind() {

@@ -95,7 +95,6 @@ impl Home {
         }
     }
 
-    /// Returns the store in use.
     pub(crate) fn active(&self) -> Option<Site> {
         let pointer = self.pointer.lock();
         let pointer = pointer.as_ref().filter(|p| p.active != 0)?;

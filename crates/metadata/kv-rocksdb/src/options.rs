@@ -47,7 +47,6 @@ impl Default for RocksMemory {
     }
 }
 
-/// How a RocksDB store is opened.
 #[derive(Clone)]
 pub struct RocksOptions {
     /// Cache and memtables; clone one into all stores of a process.
@@ -110,7 +109,6 @@ impl RocksOptions {
         }
     }
 
-    /// Options of the database as a whole.
     pub(crate) fn database(&self, create: bool, sizes: Sizes) -> Result<Options, rocksdb::Error> {
         let mut base = Options::default();
         // These two have no setter. Auto-resume would clear an I/O error and go on writing (it stays
@@ -149,7 +147,6 @@ impl RocksOptions {
         Ok(options)
     }
 
-    /// Options of one family.
     pub(crate) fn family(&self, sizes: Sizes) -> Options {
         let mut tables = BlockBasedOptions::default();
         tables.set_block_cache(&self.memory.cache);

@@ -183,7 +183,6 @@ impl Reclaimer {
     }
 }
 
-/// The size of a family's table files.
 pub(crate) fn table_bytes(db: &DB, family: Family) -> Option<u64> {
     property(db, family, "rocksdb.live-sst-files-size")
 }

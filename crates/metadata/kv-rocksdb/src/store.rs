@@ -40,7 +40,6 @@ pub(crate) struct Store {
     _open: OpenDatabase,
 }
 
-/// Whether a store can be written.
 struct Condition {
     name: String,
     space: SpaceWatch,
@@ -73,7 +72,6 @@ impl Condition {
     }
 }
 
-/// What was last seen of flushes and compactions.
 struct Background {
     looked: Instant,
     /// Number and length of the MANIFEST that is sealed.
@@ -179,7 +177,6 @@ impl Store {
         Ok(())
     }
 
-    /// Flushes the log.
     pub(crate) fn flush(&self) -> Result<(), Error> {
         self.check_writable()?;
         self.look_at_background();
@@ -323,7 +320,6 @@ fn io_error(home: &Home, error: &io::Error) -> Error {
     }
 }
 
-/// Names of the families that a store holds.
 pub(crate) fn family_names(
     name: &str,
     site: &Site,

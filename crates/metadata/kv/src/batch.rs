@@ -17,14 +17,11 @@ pub struct WriteBatch {
     bytes: usize,
 }
 
-/// One change of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// Sets a key's value.
     Put {
         family: Family,
         key: Bytes,
-        /// Its new value.
         value: Bytes,
     },
     /// Removes a key, if there.
@@ -40,7 +37,6 @@ pub enum Op {
 }
 
 impl Op {
-    /// The family it changes.
     pub fn family(&self) -> Family {
         match self {
             Self::Put { family, .. }
@@ -51,12 +47,10 @@ impl Op {
 }
 
 impl WriteBatch {
-    /// Returns an empty batch.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Sets `key` to `value`.
     pub fn put(&mut self, family: Family, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         let key = Bytes::copy_from_slice(key.as_ref());
         let value = Bytes::copy_from_slice(value.as_ref());
@@ -83,7 +77,6 @@ impl WriteBatch {
         self.ops.push(Op::DeleteRange { family, from, to });
     }
 
-    /// Adds one change.
     pub fn push(&mut self, op: Op) {
         self.count(match &op {
             Op::Put { key, value, .. } => key.len() + value.len(),
@@ -99,17 +92,14 @@ impl WriteBatch {
         self.ops.extend(other.ops);
     }
 
-    /// Returns the changes in order.
     pub fn ops(&self) -> &[Op] {
         &self.ops
     }
 
-    /// Returns the number of changes.
     pub fn len(&self) -> usize {
         self.ops.len()
     }
 
-    /// Returns whether there is no change in it.
     pub fn is_empty(&self) -> bool {
         self.ops.is_empty()
     }
@@ -144,9 +134,6 @@ impl WriteBatch {
     }
 
     /// Checks the batch against [`MAX_BATCH_BYTES`].
-    ///
-    /// # Errors
-    /// [`Error::BatchTooLarge`].
     pub fn check_size(&self) -> Result<(), Error> {
         if self.bytes > MAX_BATCH_BYTES {
             return Err(Error::BatchTooLarge { bytes: self.bytes, limit: MAX_BATCH_BYTES });

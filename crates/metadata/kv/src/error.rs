@@ -1,18 +1,15 @@
 use lakeport_types::{ErrorClass, HasClass};
 
-/// What can go wrong in a store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The store was opened without this family: a mistake of the program.
     #[error("column family {family} is not open in this store")]
     UnknownFamily {
-        /// The family asked for.
         family: &'static str,
     },
     /// A batch over [`crate::MAX_BATCH_BYTES`]. Nothing was changed.
     #[error("a batch of {bytes} bytes exceeds the limit of {limit}")]
     BatchTooLarge {
-        /// Size of the refused batch.
         bytes: usize,
         limit: usize,
     },
@@ -20,9 +17,7 @@ pub enum Error {
     /// there is space.
     #[error("{store}: out of space: {free_bytes} bytes are free, {floor_bytes} are required")]
     OutOfSpace {
-        /// The store's directory.
         store: String,
-        /// Free space found.
         free_bytes: u64,
         /// What must stay free for the store's own maintenance.
         floor_bytes: u64,
@@ -31,7 +26,6 @@ pub enum Error {
     /// changed by this call.
     #[error("{store} has failed: {reason}")]
     Failed {
-        /// The store's directory, or its kind.
         store: String,
         /// The first error.
         reason: String,
@@ -39,7 +33,6 @@ pub enum Error {
     /// The batch may or may not be found at the next open. The store has failed.
     #[error("{store}: outcome of a write is unknown: {reason}")]
     WriteUnknown {
-        /// The store's directory, or its kind.
         store: String,
         /// What the write returned.
         reason: String,
@@ -47,23 +40,17 @@ pub enum Error {
     /// Bytes are not what was written.
     #[error("{store} is corrupt: {reason}")]
     Corrupt {
-        /// The store's directory.
         store: String,
-        /// What does not fit.
         reason: String,
     },
     /// A read failed without proof of damage.
     #[error("{store}: a read failed: {reason}")]
     ReadFailed {
-        /// The store's directory.
         store: String,
-        /// What the read returned.
         reason: String,
     },
-    /// Another process, or another open, holds the store.
     #[error("{store} is in use by another process or store")]
     InUse {
-        /// The store's directory.
         store: String,
     },
     /// None of the directories of a mirror holds a copy, and bootstrap one was not allowed.
@@ -72,21 +59,16 @@ pub enum Error {
     /// Copies of different sets were given to one mirror. None was changed.
     #[error("{store} belongs to set {set}, {other_store} to set {other_set}")]
     ForeignCopy {
-        /// One copy's directory.
         store: String,
         set: String,
-        /// Another copy's directory.
         other_store: String,
         other_set: String,
     },
     /// Two copies went on without each other. None was changed; an operator must say which counts.
     #[error("{store} and {other_store} have diverged since generation {generation}")]
     Parted {
-        /// One copy's directory.
         store: String,
-        /// Another copy's directory.
         other_store: String,
-        /// The first generation in which they differ.
         generation: u64,
     },
     /// The copies that are there are older than one that is not, or it can't be told.
@@ -100,7 +82,6 @@ pub enum Error {
     /// The store can't be opened.
     #[error("{store} can't be opened: {reason}")]
     Open {
-        /// The store's directory.
         store: String,
         reason: String,
     },

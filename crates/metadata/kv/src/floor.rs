@@ -23,7 +23,6 @@ pub enum Headroom {
     Low,
     /// Below twice the floor: the store may grow, and should free what it can.
     Enough,
-    /// No shortage.
     Ample,
 }
 

@@ -13,7 +13,6 @@ pub struct Family(pub &'static str);
 pub enum Direction {
     /// Ascending keys, byte by byte.
     Forward,
-    /// Descending keys.
     Reverse,
 }
 
@@ -67,9 +66,6 @@ pub trait Kv: Send + Sync + 'static {
     }
 
     /// Returns a view that stays as the family is now. It holds on to old versions: drop it soon.
-    ///
-    /// # Errors
-    /// [`Error::UnknownFamily`] or [`Error::Failed`].
     fn snapshot(&self, family: Family) -> Result<Arc<dyn Rows>, Error>;
 
     /// Applies a batch: all of it or nothing, over all its families.
@@ -86,9 +82,6 @@ pub trait Kv: Send + Sync + 'static {
     fn flush(&self) -> Result<(), Error>;
 
     /// Tells whether a small write would be refused for lack of space now. Reads and writes no file.
-    ///
-    /// # Errors
-    /// [`Error::OutOfSpace`].
     fn check_space(&self) -> Result<(), Error> {
         Ok(())
     }
@@ -96,9 +89,6 @@ pub trait Kv: Send + Sync + 'static {
     /// Tells whether there is space for changes that make the store larger. There is none some time
     /// before [`Kv::check_space`] fails: a caller that asks this first leaves room for the changes
     /// that make the store smaller. Reads and writes no file.
-    ///
-    /// # Errors
-    /// [`Error::OutOfSpace`].
     fn check_room_to_grow(&self) -> Result<(), Error> {
         self.check_space()
     }

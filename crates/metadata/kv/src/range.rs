@@ -4,19 +4,15 @@ use std::ops::Bound;
 /// A range with bounds of its own, that shrinks from one end as a scan goes on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnedRange {
-    /// The lower bound.
     pub from: Bound<Bytes>,
-    /// The upper bound.
     pub to: Bound<Bytes>,
 }
 
 impl OwnedRange {
-    /// Copies the bounds.
     pub fn new(from: Bound<&[u8]>, to: Bound<&[u8]>) -> Self {
         Self { from: from.map(Bytes::copy_from_slice), to: to.map(Bytes::copy_from_slice) }
     }
 
-    /// Borrows the bounds.
     pub fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         (self.from.as_ref().map(AsRef::as_ref), self.to.as_ref().map(AsRef::as_ref))
     }

@@ -71,9 +71,7 @@ pub enum Freshness {
 /// A Raft group, as named in errors, logs and metric labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Plane {
-    /// The control plane.
     Control,
-    /// An index group.
     Index(IndexGroupId),
 }
 
@@ -101,13 +99,11 @@ impl fmt::Display for Plane {
     }
 }
 
-/// Why metadata gave no outcome and no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MetadataError {
     /// No leader or no quorum in time, or the queue is full. Nothing was proposed.
     #[error("{plane} is unavailable: {reason}")]
     Unavailable {
-        /// The group asked.
         plane: Plane,
         /// `no_leader`, `no_quorum`, `queue_full`, `shutting_down`, …
         reason: &'static str,
@@ -115,7 +111,6 @@ pub enum MetadataError {
     /// The command was proposed; whether it was or will be applied is not known.
     #[error("the outcome of a command to {plane} is unknown: {reason}")]
     OutcomeUnknown {
-        /// The group asked.
         plane: Plane,
         /// `timeout`, `leader_lost`, `connection_lost`, …
         reason: &'static str,
@@ -124,7 +119,6 @@ pub enum MetadataError {
     /// that remove something are still taken when others no longer are.
     #[error("the metadata store has no space for a command to {plane}")]
     OutOfSpace {
-        /// The group asked.
         plane: Plane,
     },
     /// The command is larger than one log entry may be. Nothing was proposed.
@@ -132,11 +126,9 @@ pub enum MetadataError {
         "a command of {bytes} bytes exceeds the log entry limit of {plane} ({bytes_max} bytes)"
     )]
     TooLarge {
-        /// The group asked.
         plane: Plane,
         /// Encoded size of the command.
         bytes: usize,
-        /// Largest size accepted.
         bytes_max: usize,
     },
     /// The store is a standby. Nothing was changed.
@@ -144,16 +136,13 @@ pub enum MetadataError {
         "this store is a read-only standby: send changes to the primary, or run `lakeport admin replication promote`"
     )]
     ReadOnly,
-    /// No such index group.
     #[error("metadata group {plane} does not exist")]
     NoSuchGroup {
-        /// The group asked.
         plane: Plane,
     },
     /// This node's copy of the group has stopped for good; the node has to be restarted.
     #[error("{plane} has stopped on this node: {reason}")]
     Fatal {
-        /// The group asked.
         plane: Plane,
         /// What stopped it, for the log.
         reason: String,
@@ -161,9 +150,7 @@ pub enum MetadataError {
     /// Stored rows or an answer do not decode.
     #[error("corrupt metadata in {plane}: {what}")]
     Corrupt {
-        /// The group asked.
         plane: Plane,
-        /// What does not decode.
         what: String,
     },
 }

@@ -19,13 +19,11 @@ use std::ops::Bound;
 pub struct ApplyContext {
     /// Raft index of the entry. Several commands of one entry share it.
     pub index: u64,
-    /// Raft term of the entry.
     pub term: u64,
     /// Stamped by the leader that proposed the entry; never goes back along the log.
     pub stamp: TimestampMs,
 }
 
-/// A replicated state machine over keyed rows.
 pub trait StateMachine: Send + Sync + 'static {
     /// Applies one committed command and returns its encoded outcome. A refusal is an outcome, and
     /// has changed no row.
@@ -52,7 +50,6 @@ pub trait StateMachine: Send + Sync + 'static {
     fn name(&self) -> &'static str;
 }
 
-/// Why a machine can't go on.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
     /// Written by a newer version: this node must be upgraded before it goes on.
@@ -75,18 +72,15 @@ pub enum ApplyError {
         /// Key of the row; empty for a message.
         key: Vec<u8>,
     },
-    /// The rows can't be read.
     #[error("failed to read metadata: {0}")]
     Kv(#[from] lakeport_kv::Error),
 }
 
 impl ApplyError {
-    /// A message that does not decode.
     pub fn corrupt_message(what: &'static str) -> Self {
         Self::Corrupt { what, key: Vec::new() }
     }
 
-    /// A row that does not decode, or that contradicts another.
     pub fn corrupt_row(what: &'static str, key: &[u8]) -> Self {
         Self::Corrupt { what, key: key.to_vec() }
     }
@@ -122,12 +116,10 @@ pub struct Overlay<'a> {
 const CHANGE_OVERHEAD_BYTES: usize = 32;
 
 impl<'a> Overlay<'a> {
-    /// No change yet.
     pub fn new(base: &'a dyn Rows) -> Self {
         Self { base, changes: BTreeMap::new(), bytes: 0, n_writes: 0 }
     }
 
-    /// Sets a row.
     pub fn put(&mut self, key: impl Into<Vec<u8>>, value: impl Into<Bytes>) {
         self.change(key.into(), Some(value.into()));
     }
@@ -157,7 +149,6 @@ impl<'a> Overlay<'a> {
         self.n_writes
     }
 
-    /// Whether nothing was changed.
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()
     }

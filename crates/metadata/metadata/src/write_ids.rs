@@ -96,7 +96,6 @@ impl WriteIds {
         })
     }
 
-    /// The incarnation these ids belong to.
     pub fn incarnation(&self) -> u64 {
         self.incarnation
     }
@@ -138,9 +137,6 @@ impl WriteIds {
 
     /// Ends the earlier incarnations of this node in a group: nobody but this process writes as
     /// this node, so what they left uncommitted is over.
-    ///
-    /// # Errors
-    /// What the group answered.
     pub fn end_earlier_incarnations(
         &self,
         group: IndexGroupId,

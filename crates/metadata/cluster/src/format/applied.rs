@@ -26,7 +26,6 @@ pub(crate) struct Applied {
 }
 
 impl Applied {
-    /// The encoded form.
     pub(crate) fn encode(&self, plane: Plane) -> Vec<u8> {
         let version = if self.commands_of_next == 0 { 1 } else { VERSION };
         let mut out = Encoder::new(MAGIC, version, 192);
@@ -42,7 +41,6 @@ impl Applied {
         out.seal()
     }
 
-    /// Reads the encoded form.
     pub(crate) fn decode(plane: Plane, record: &[u8]) -> Result<Self, FormatError> {
         let mut from = Decoder::open(WHAT, MAGIC, VERSION, record)?;
         from.expect_plane(plane)?;

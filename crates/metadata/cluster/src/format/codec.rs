@@ -9,49 +9,36 @@ pub(crate) const CHECKSUM_LEN: usize = 16;
 /// Magic and version.
 const HEADER_LEN: usize = 5;
 
-/// Why bytes are not the record they should be.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
     /// Not even a header and a checksum.
     #[error("{what} is truncated ({len} bytes)")]
     TooShort {
-        /// Kind of record.
         what: &'static str,
-        /// Bytes there are.
         len: usize,
     },
-    /// Something else.
     #[error("not a valid {what}")]
     Magic {
-        /// Kind of record expected.
         what: &'static str,
     },
-    /// Not what was written.
     #[error("checksum mismatch in {what}")]
     Checksum {
-        /// Kind of record.
         what: &'static str,
     },
-    /// Written by a newer version of Lakeport.
     #[error("{what} has format version {found}, but this release supports up to {known}")]
     Version {
-        /// Kind of record.
         what: &'static str,
-        /// Version of the record.
         found: u8,
-        /// Newest version known.
         known: u8,
     },
     /// Whole, but a field makes no sense.
     #[error("invalid {field} in {what}")]
     Malformed {
-        /// Kind of record.
         what: &'static str,
         field: &'static str,
     },
 }
 
-/// Builds a record.
 pub(crate) struct Encoder {
     buf: Vec<u8>,
 }
@@ -107,7 +94,6 @@ impl Encoder {
         }
     }
 
-    /// Ends the record with its checksum.
     pub(crate) fn seal(mut self) -> Vec<u8> {
         let sum = checksum(&self.buf);
         self.buf.extend_from_slice(&sum);
@@ -148,7 +134,6 @@ impl<'a> Decoder<'a> {
         Ok(Self { what, version: found, rest: &body[HEADER_LEN..] })
     }
 
-    /// The version that the record states.
     pub(crate) fn version(&self) -> u8 {
         self.version
     }
@@ -222,7 +207,6 @@ impl<'a> Decoder<'a> {
         if self.flag(field)? { self.log_id().map(Some) } else { Ok(None) }
     }
 
-    /// Bytes not read yet.
     pub(crate) fn rest(&self) -> &'a [u8] {
         self.rest
     }

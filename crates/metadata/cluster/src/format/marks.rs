@@ -7,7 +7,6 @@ const VOTE: [u8; 4] = *b"LKRV";
 const MARK: [u8; 4] = *b"LKRM";
 const VERSION: u8 = 1;
 
-/// Encodes a group's vote.
 pub(crate) fn encode_vote(plane: Plane, vote: &Vote) -> Vec<u8> {
     let mut out = Encoder::new(VOTE, VERSION, 32);
     out.plane(plane);
@@ -16,7 +15,6 @@ pub(crate) fn encode_vote(plane: Plane, vote: &Vote) -> Vec<u8> {
     out.seal()
 }
 
-/// Decodes a group's vote.
 pub(crate) fn decode_vote(plane: Plane, record: &[u8]) -> Result<Vote, FormatError> {
     let mut from = Decoder::open("vote", VOTE, VERSION, record)?;
     from.expect_plane(plane)?;
@@ -26,7 +24,6 @@ pub(crate) fn decode_vote(plane: Plane, record: &[u8]) -> Result<Vote, FormatErr
     Ok(Vote { leader_id, committed })
 }
 
-/// Encodes a log id that marks a place in a group's log.
 pub(crate) fn encode_log_id(plane: Plane, tag: MetaTag, id: &LogId) -> Vec<u8> {
     let mut out = Encoder::new(MARK, VERSION, 40);
     out.plane(plane);
@@ -35,7 +32,6 @@ pub(crate) fn encode_log_id(plane: Plane, tag: MetaTag, id: &LogId) -> Vec<u8> {
     out.seal()
 }
 
-/// Decodes a mark of a group's log.
 pub(crate) fn decode_log_id(
     plane: Plane,
     tag: MetaTag,

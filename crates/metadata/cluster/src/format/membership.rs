@@ -27,7 +27,6 @@ pub(crate) fn encode_membership(out: &mut Encoder, membership: &Membership) {
     }
 }
 
-/// Reads what [`encode_membership`] wrote.
 pub(crate) fn decode_membership(from: &mut Decoder<'_>) -> Result<Membership, FormatError> {
     let n_configs = bounded(from, "number of configurations")?;
     let mut configs = Vec::new();

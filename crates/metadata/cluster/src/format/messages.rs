@@ -58,7 +58,6 @@ pub(crate) fn encode_append(plane: Plane, request: &Append) -> (Vec<u8>, Bytes) 
     (out.seal(), body.freeze())
 }
 
-/// Reads what [`encode_append`] wrote.
 pub(crate) fn decode_append(head: &[u8], body: &Bytes) -> Result<(Plane, Append), FormatError> {
     let mut from = Decoder::open("append request", APPEND, VERSION, head)?;
     let plane = from.plane()?;

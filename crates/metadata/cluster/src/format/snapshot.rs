@@ -24,7 +24,6 @@ const PAGE_BYTES: usize = 256 * 1024;
 /// The largest frame taken from a peer: a page and one row of the largest size.
 pub(crate) const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// What a snapshot covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotHeader {
     /// How far its state has come. The generation is the receiver's affair.
@@ -135,7 +134,6 @@ pub(crate) fn is_end_frame(frame: &[u8]) -> bool {
     frame.starts_with(&END)
 }
 
-/// A row and its value.
 pub(crate) type Row = (Bytes, Bytes);
 
 /// Takes frames in order and gives their rows; tells whether the stream came to its end.

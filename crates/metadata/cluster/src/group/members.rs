@@ -39,7 +39,6 @@ pub(crate) struct MemberAck {
 }
 
 impl RaftGroup {
-    /// Voters and learners, by the last membership known here.
     pub(crate) fn members(&self) -> BTreeSet<NodeId> {
         let raft = self.raft();
         let ids = raft.voter_ids().chain(raft.learner_ids());

@@ -21,7 +21,6 @@ use crate::types::TypeConfig;
 use openraft::async_runtime::{Watch, WatchReceiver};
 use openraft::{OptionalSend, OptionalSync, RaftMetrics};
 
-/// openraft's handle of a group.
 pub(crate) type RaftHandle = openraft::Raft<TypeConfig, RaftMachine>;
 
 /// What openraft says of a group now, see [`seen`].

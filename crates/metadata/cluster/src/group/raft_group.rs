@@ -50,7 +50,6 @@ pub(crate) struct GroupDeps {
     pub(crate) started: Instant,
 }
 
-/// A group that runs on this node.
 pub(crate) struct RaftGroup {
     plane: Plane,
     raft: RaftHandle,
@@ -74,9 +73,6 @@ pub(crate) struct RaftGroup {
 
 impl RaftGroup {
     /// Starts a group over what is stored of it.
-    ///
-    /// # Errors
-    /// [`Error::Raft`] when openraft finds the stored state contradictory.
     pub(crate) fn start(
         log: Arc<GroupLog>,
         state: Arc<GroupState>,
@@ -244,7 +240,6 @@ impl RaftGroup {
         clocks::is_shared(self.plane(), &self.raft, &*self.clock, transport).await
     }
 
-    /// The time on this node.
     pub(crate) fn wall(&self) -> TimestampMs {
         self.clock.wall()
     }

@@ -18,12 +18,10 @@ use tokio::sync::oneshot;
 /// takes, shorter than an election: who waits asks again, and then the new leader.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why a round gave no read index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ReadIndexError {
     /// This node does not lead the group.
     NoLeader,
-    /// No quorum answered.
     NoQuorum,
     /// The group has stopped on this node.
     Fatal(String),

@@ -6,7 +6,6 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// Name of the guard in its directory.
 const FILE_NAME: &str = "raft-vote-guard";
 
 /// Writes begin and end here, so that no sector is written that holds something else.

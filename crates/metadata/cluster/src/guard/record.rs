@@ -8,7 +8,6 @@ use uuid::Uuid;
 const MAGIC: [u8; 4] = *b"LKVG";
 const VERSION: u8 = 1;
 
-/// Bytes of one of the two slots of a guard file.
 pub(super) const SLOT_BYTES: usize = 16 * 1024;
 
 /// Groups that fit a slot. A node holds tens of groups (docs/scale.md), a few times less than this.
@@ -19,7 +18,6 @@ const HEADER_LEN: usize = 9;
 const GROUP_LEN: usize = 47;
 const _: () = assert!(HEADER_LEN + 16 + 8 + 8 + 2 + GROUPS_MAX * GROUP_LEN + 16 <= SLOT_BYTES);
 
-/// What the guard remembers of one group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GuardedGroup {
     /// The highest vote given.
@@ -28,7 +26,6 @@ pub(crate) struct GuardedGroup {
     pub(crate) flushed: Option<LogId>,
 }
 
-/// One state of the guard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GuardRecord {
     /// Whose guard it is: that of another node is refused.
@@ -37,12 +34,10 @@ pub(crate) struct GuardRecord {
     pub(crate) node: NodeId,
     /// Rises with each record; the highest one counts.
     pub(crate) sequence: u64,
-    /// By group.
     pub(crate) groups: HashMap<Plane, GuardedGroup>,
 }
 
 impl GuardRecord {
-    /// A record that knows of nothing.
     pub(crate) fn new(cluster: ClusterId, node: NodeId) -> Self {
         Self { cluster, node, sequence: 0, groups: HashMap::new() }
     }

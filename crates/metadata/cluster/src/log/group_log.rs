@@ -10,7 +10,6 @@ use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The log of one group.
 pub(crate) struct GroupLog {
     plane: Plane,
     rows: Arc<dyn Rows>,
@@ -48,12 +47,10 @@ impl GroupLog {
         Arc::new(Self { plane, rows: kv.rows(keys::LOG), state: Mutex::new(state) })
     }
 
-    /// The group it belongs to.
     pub(crate) fn plane(&self) -> Plane {
         self.plane
     }
 
-    /// The last vote saved.
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.state.lock().vote
     }
@@ -62,7 +59,6 @@ impl GroupLog {
         self.state.lock().vote = Some(vote);
     }
 
-    /// The last commit mark.
     pub(crate) fn committed(&self) -> Option<LogId> {
         self.state.lock().committed
     }

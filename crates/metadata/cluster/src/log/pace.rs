@@ -11,7 +11,6 @@ const SLOW_IN_ROW: u32 = 3;
 /// A round that takes this long hangs. Leadership moves before the store gives up on the drive.
 const STALLED_AFTER: Duration = Duration::from_secs(3);
 
-/// How fast the log of this node is written.
 #[derive(Default)]
 pub(crate) struct LogPace {
     round_began: Mutex<Option<Instant>>,
@@ -25,7 +24,6 @@ impl LogPace {
         *self.round_began.lock() = Some(Instant::now());
     }
 
-    /// Whether the round in progress hangs.
     pub(crate) fn is_stalled(&self) -> bool {
         self.round_began.lock().is_some_and(|at| at.elapsed() >= STALLED_AFTER)
     }

@@ -22,7 +22,6 @@ impl Tail {
         self.entries.front().map(|e| e.entry.log_id.index)
     }
 
-    /// Adds the next entry.
     pub(super) fn push(&mut self, entry: StoredEntry) {
         self.bytes += size(&entry.entry);
         self.entries.push_back(entry);

@@ -26,7 +26,6 @@ const RESUME_WITHIN_WHEN_SHORT: Duration = Duration::from_secs(60);
 /// The log after a snapshot is kept until the follower is known to have the snapshot.
 const HOLD_AFTER_INSTALL: Duration = Duration::from_secs(10);
 
-/// Makes the clients of one group.
 pub(crate) struct GroupNetwork {
     pub(crate) plane: Plane,
     pub(crate) state: Arc<GroupState>,
@@ -34,7 +33,6 @@ pub(crate) struct GroupNetwork {
     pub(crate) transport: Arc<dyn PeerTransport>,
 }
 
-/// Reaches one member of one group.
 pub(crate) struct PeerClient {
     peer: Peer,
     state: Arc<GroupState>,

@@ -41,7 +41,6 @@ pub struct RpcTransport<C = Peers> {
 }
 
 impl<C: Calls> RpcTransport<C> {
-    /// A transport over these connections.
     pub fn new(peers: Arc<C>) -> Arc<Self> {
         Arc::new(Self { peers })
     }

@@ -22,7 +22,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Name of the service.
 pub(super) const SERVICE: &str = "raft";
 /// Method of questions about groups.
 pub(super) const ASK: &str = "ask";
@@ -38,7 +37,6 @@ pub struct PeerService {
 }
 
 impl PeerService {
-    /// Name that it is to be registered by.
     pub const NAME: &'static str = SERVICE;
 
     /// For each group that this node leads, the index of the last committed entry that `node` has flushed.

@@ -16,21 +16,16 @@ use std::time::Duration;
 /// A member of a group, as a caller names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// Which group speaks.
     pub plane: Plane,
-    /// The node spoken to.
     pub node: NodeId,
     /// `host:port` of its cluster listener.
     pub address: String,
 }
 
-/// Why a peer gave no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("node {node} did not respond: {reason}")]
 pub struct PeerError {
-    /// The node asked.
     pub node: NodeId,
-    /// The transport's error message.
     pub reason: String,
     /// Whether the peer certainly did nothing of the request and never will. Else it may or may not
     /// have reached it.
@@ -52,16 +47,13 @@ pub enum Question {
     Capacity,
 }
 
-/// What came of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// The encoded outcome or answer.
     Done(Bytes),
     /// Everything acknowledged is applied up to this index.
     ReadIndex(u64),
-    /// The time there.
     Wall(TimestampMs),
-    /// What its metadata store can take.
     Capacity(Capacity),
     /// Another node has to be asked: this one, if it is known. Nothing was done.
     Elsewhere(Option<NodeId>),
@@ -81,7 +73,6 @@ pub trait PeerTransport: Send + Sync + 'static {
         allowed: Duration,
     ) -> Result<AppendEntriesResponse<TypeConfig>, PeerError>;
 
-    /// Asks for a vote.
     async fn vote(
         &self,
         to: &Peer,
@@ -107,7 +98,6 @@ pub trait PeerTransport: Send + Sync + 'static {
         allowed: Duration,
     ) -> Result<SnapshotResponse<TypeConfig>, PeerError>;
 
-    /// Hands leadership over.
     async fn transfer_leader(
         &self,
         to: &Peer,

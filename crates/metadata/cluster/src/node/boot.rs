@@ -101,9 +101,6 @@ pub fn check_vote_guard(kv: &Arc<dyn Kv>, guard_dirs: &[PathBuf]) -> Result<(), 
 }
 
 /// Opens the stored log and state of one group, which may both be empty. Blocks.
-///
-/// # Errors
-/// [`Error::Hole`] or [`Error::Damaged`].
 pub(crate) fn open_group(
     plane: Plane,
     kv: &Arc<dyn Kv>,

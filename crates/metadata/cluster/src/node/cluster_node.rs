@@ -62,7 +62,6 @@ pub struct Bootstrap {
     pub command: Initialize,
 }
 
-/// A running node and its Raft groups.
 pub struct ClusterNode {
     identity: NodeIdentity,
     groups: Arc<Groups>,
@@ -99,9 +98,6 @@ impl ClusterNode {
     ///
     /// # Durability
     /// On `Ok` the store belongs to the node.
-    ///
-    /// # Errors
-    /// [`Error::AlreadyBootstrapped`] or [`Error::BootstrapRefused`].
     pub fn prepare(bootstrap: Bootstrap, kv: &dyn Kv, clock: &dyn Clock) -> Result<(), Error> {
         if let Some(row) = IdentityRow::load(kv)? {
             let NodeIdentity { cluster, node } = row.identity;
@@ -118,9 +114,6 @@ impl ClusterNode {
     ///
     /// # Durability
     /// On `Ok` the store belongs to the node.
-    ///
-    /// # Errors
-    /// [`Error::AlreadyBootstrapped`].
     pub fn join(
         identity: NodeIdentity,
         introduction: &Initialize,
@@ -319,7 +312,6 @@ impl ClusterNode {
         Box::pin(self.groups.export(plane))
     }
 
-    /// Returns the index groups that have a replica on this node.
     pub fn index_groups(&self) -> Vec<IndexGroupId> {
         self.groups.index_groups()
     }

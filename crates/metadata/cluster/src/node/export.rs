@@ -46,9 +46,6 @@ impl ExportReader {
     }
 
     /// Decodes the rows of the next frame.
-    ///
-    /// # Errors
-    /// The frame is damaged or out of order.
     pub fn frame(&mut self, frame: &Bytes) -> Result<Vec<(Bytes, Bytes)>, FormatError> {
         self.0.frame(frame)
     }

@@ -20,7 +20,6 @@ const CONFIRMED_MAX: Duration = Duration::from_millis(800);
 /// How long one round may take before the next one is tried.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The most recently confirmed control state.
 #[derive(Clone)]
 struct Confirmed {
     /// The monotonic time at which the round began. The view holds everything acknowledged earlier.

@@ -43,12 +43,10 @@ impl Groups {
         self.running.read().get(&plane).cloned()
     }
 
-    /// Returns all replicas on this node.
     pub(super) fn all(&self) -> Vec<Arc<RaftGroup>> {
         self.running.read().values().cloned().collect()
     }
 
-    /// Transfers the leadership of every group that this node leads.
     pub(super) async fn hand_over(&self) {
         for group in self.all().into_iter().filter(|group| group.leads()) {
             group.hand_over().await;
@@ -61,7 +59,6 @@ impl Groups {
         Ok(map.map_or_else(Vec::new, |map| map.index_groups.keys().copied().collect()))
     }
 
-    /// Returns the index groups that have a local replica.
     pub(super) fn index_groups(&self) -> Vec<IndexGroupId> {
         let running = self.running.read();
         let mut groups: Vec<_> = running

@@ -16,7 +16,6 @@ const MEMBER: u8 = 0;
 const BOOTSTRAP: u8 = 1;
 const JOINING: u8 = 2;
 
-/// The owner of a metadata store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeIdentity {
     pub cluster: ClusterId,

@@ -67,9 +67,6 @@ impl<'a> Import<'a> {
     }
 
     /// Completes the import of a group.
-    ///
-    /// # Errors
-    /// The membership is invalid, or the store can't be written.
     pub fn finish_group(&mut self, plane: Plane, start: &GroupStart) -> Result<(), Error> {
         let invalid = |reason: String| Error::Raft { plane, reason };
         let first = start.voters.first().copied();

@@ -30,7 +30,6 @@ pub(super) struct Leading {
 }
 
 impl Leading {
-    /// Notes that this node does not lead a group.
     pub(super) fn follows(&mut self, group: IndexGroupId) {
         self.since.remove(&group);
     }

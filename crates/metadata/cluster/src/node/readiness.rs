@@ -34,6 +34,5 @@ pub struct GroupReadiness {
     pub plane: Plane,
     /// Whether this node leads the group and has applied everything acknowledged earlier.
     pub leads: bool,
-    /// Whether this node knows of a leader.
     pub has_leader: bool,
 }

@@ -90,7 +90,6 @@ impl ShutdownNotices {
         }
     }
 
-    /// Notes that the leader itself is marking the node as down.
     pub(super) fn mark_silent(&mut self, node: NodeId) {
         self.up.remove(&node);
         self.silent.insert(node, Instant::now());

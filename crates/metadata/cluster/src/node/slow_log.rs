@@ -20,7 +20,6 @@ const EVERY: Duration = Duration::from_secs(5);
 /// restarts the timer.
 const MIN_TENURE: Duration = Duration::from_secs(30);
 
-/// Runs on every node.
 pub(super) async fn run(groups: Arc<Groups>, job: Job) {
     let mut led = Led::default();
     loop {

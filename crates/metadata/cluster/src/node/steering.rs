@@ -44,7 +44,6 @@ impl Groups {
         led
     }
 
-    /// Transfers the leadership of a group from this node to another voter.
     pub(super) async fn hand_on(&self, plane: Plane, to: NodeId) -> Result<(), String> {
         let group = self.led(plane)?;
         if to == self.node {

@@ -22,9 +22,6 @@ pub struct Stored {
 
 impl Stored {
     /// Returns `None` if the store has not bootstrapped or joined a cluster. Blocks.
-    ///
-    /// # Errors
-    /// The store can't be read, or a row is damaged.
     pub fn read(kv: &dyn Kv) -> Result<Option<Self>, Error> {
         let Some(row) = IdentityRow::load(kv)? else {
             return Ok(None);

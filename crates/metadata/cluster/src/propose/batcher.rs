@@ -14,7 +14,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 /// while outcomes are handed out; with more, entries get smaller and flushes more.
 pub(crate) const ENTRIES_IN_FLIGHT: usize = 2;
 
-/// Gathers a group's commands into entries.
 pub(crate) struct Batcher {
     plane: Plane,
     raft: RaftHandle,

@@ -27,7 +27,6 @@ pub(crate) struct Proposals {
 /// The back of a group's queue.
 pub(crate) type ProposalQueue = mpsc::Receiver<Proposal>;
 
-/// A command in the queue.
 pub(crate) struct Proposal {
     pub(super) command: Bytes,
     stage: Arc<Stage>,

@@ -37,7 +37,6 @@ impl Stamper {
         Self { clock, guard, last, at, slack: SLACK }
     }
 
-    /// The stamp of the next entry.
     pub(crate) fn next(&mut self) -> TimestampMs {
         let now = self.clock.monotonic();
         let elapsed = now.saturating_sub(self.at);

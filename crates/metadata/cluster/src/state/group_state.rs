@@ -28,7 +28,6 @@ const CHANGES_BYTES: usize = 16 * 1024 * 1024;
 
 const _: () = assert!(3 * CHANGES_BYTES < lakeport_kv::MAX_BATCH_BYTES);
 
-/// Why rows and mark can't be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ViewError {
     #[error(transparent)]
@@ -56,9 +55,6 @@ pub(crate) struct GroupState {
 
 impl GroupState {
     /// Opens the state of a group, and removes what a broken-off snapshot left.
-    ///
-    /// # Errors
-    /// [`Error::Damaged`] when the mark is not what was written.
     pub(crate) fn open(
         plane: Plane,
         kv: Arc<dyn Kv>,
@@ -113,7 +109,6 @@ impl GroupState {
         &*self.machine
     }
 
-    /// The store that the rows are in.
     pub(crate) fn kv(&self) -> &dyn Kv {
         &*self.kv
     }

@@ -17,7 +17,6 @@ const BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// How long an interrupted transfer can be resumed.
 pub(crate) const RESUME_WITHIN: Duration = Duration::from_secs(600);
 
-/// A snapshot of which some frames have arrived.
 struct Intake {
     generation: u32,
     decoder: SnapshotDecoder,
@@ -33,7 +32,6 @@ pub(super) struct Transfer {
     advanced: Instant,
 }
 
-/// What became of a part.
 pub(crate) enum Received {
     /// It is written, now or by an earlier attempt.
     Stored,

@@ -30,7 +30,6 @@ impl Row {
     }
 }
 
-/// All families of a store in memory.
 #[derive(Debug, Default)]
 pub(super) struct Versions {
     families: BTreeMap<Family, BTreeMap<Bytes, Row>>,

@@ -43,10 +43,6 @@ pub(super) struct Join {
 }
 
 /// Decides how to open the mirror, before anything is changed.
-///
-/// # Errors
-/// [`Error::ForeignCopy`], [`Error::Parted`], [`Error::CurrentCopyMissing`] or
-/// [`Error::NotFormatted`], and [`Error::Open`] for a cloned drive.
 pub(super) fn choose(
     candidates: &[Candidate],
     witnesses: &[(String, Witness)],

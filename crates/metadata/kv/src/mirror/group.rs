@@ -101,7 +101,6 @@ impl GroupQueue {
 }
 
 impl Group {
-    /// Returns the number of batches.
     pub(super) fn len(&self) -> usize {
         self.tickets.len()
     }

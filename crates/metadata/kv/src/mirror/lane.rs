@@ -83,7 +83,6 @@ impl Lane {
     }
 }
 
-/// Returns the error for a hung copy.
 pub(super) fn no_answer(limit: Duration) -> Error {
     Error::WriteUnknown {
         store: "copy".into(),

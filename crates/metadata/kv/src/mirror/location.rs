@@ -12,9 +12,7 @@ pub enum Look {
     Blank,
     /// The store was created for another purpose. It was left unchanged.
     Foreign { reason: String },
-    /// The store opened successfully.
     Store(Arc<dyn Kv>),
-    /// The store failed to open.
     Damaged { reason: String },
 }
 

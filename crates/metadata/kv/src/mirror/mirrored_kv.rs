@@ -48,7 +48,6 @@ impl MirroredKv {
         Ok((Self { shared }, report))
     }
 
-    /// Returns the current state of every location.
     pub fn report(&self) -> MirrorReport {
         self.shared.report()
     }

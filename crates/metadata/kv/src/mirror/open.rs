@@ -34,14 +34,12 @@ pub(super) struct Parts {
     pub(super) options: MirrorOptions,
 }
 
-/// The result of inspecting a location.
 struct Inspection {
     candidate: Candidate,
     kv: Option<Arc<dyn Kv>>,
     state: CopyState,
 }
 
-/// Reads the mirror's own rows from a copy.
 pub(super) fn read_copy(name: &str, kv: &dyn Kv) -> Result<Option<CopyRows>, Error> {
     read_rows(name, &*kv.rows(MIRROR))
 }
@@ -225,7 +223,6 @@ fn initialize(parts: Parts) -> Result<Arc<Shared>, Error> {
     share(parts, locations, set, members, 0, live, true)
 }
 
-/// Opens an existing set.
 fn rejoin(
     parts: Parts,
     candidates: &[Candidate],

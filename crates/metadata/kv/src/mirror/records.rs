@@ -43,7 +43,6 @@ impl fmt::Display for Id {
     }
 }
 
-/// The identity of a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CopyRecord {
     pub(super) set: Id,

@@ -1,4 +1,3 @@
-/// The state of a mirrored store and its locations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirrorReport {
     /// The id of the set, in hexadecimal.
@@ -12,7 +11,6 @@ pub struct MirrorReport {
     pub copies: Vec<CopyReport>,
 }
 
-/// The state of one location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyReport {
     pub location: String,

@@ -36,7 +36,6 @@ pub(super) struct Shared {
     pub(super) notifier: Arc<Notifier>,
 }
 
-/// A copy's location and its current state.
 pub(super) struct Location {
     pub(super) location: Arc<dyn CopyLocation>,
     pub(super) state: Mutex<CopyState>,

@@ -21,7 +21,6 @@ const VERSION: u32 = 1;
 const HASHED: usize = 64;
 const NO_COPY: [u8; 16] = [0; 16];
 
-/// The content of a witness file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Witness {
     pub(super) set: Id,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 /// A store that can end without a clean close.
 pub trait Restart {
-    /// The store as it runs now.
     fn kv(&self) -> Arc<dyn Kv>;
 
     /// Ends it as a killed process or a power cut would, and opens what is left.

@@ -25,14 +25,11 @@ pub struct ClockGuard {
     state: Mutex<State>,
 }
 
-/// How the wall clock and the cluster time stand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockStatus {
-    /// This node's wall clock.
     pub wall: TimestampMs,
     /// The cluster time. It keeps running during a pause.
     pub trusted: TimestampMs,
-    /// Why irreversible actions are paused.
     pub paused: Option<ClockPaused>,
     /// Whether the control plane has recorded the cluster time, which it does from feature level 11 on.
     pub is_recorded: bool,
@@ -142,7 +139,6 @@ impl ClockGuard {
         })
     }
 
-    /// For health and operators.
     pub fn status(&self) -> ClockStatus {
         self.read(|state| ClockStatus {
             wall: TimestampMs(state.wall_ms),

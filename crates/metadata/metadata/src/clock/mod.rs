@@ -20,7 +20,6 @@ use std::time::Duration;
 pub const STEP_MAX: Duration = Duration::from_millis(STEP_MAX_MS);
 pub(crate) const STEP_MAX_MS: u64 = 5 * 60 * 1_000;
 
-/// Why irreversible actions must wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClockPaused {
     /// The wall clock jumped forward, or the store was off for long.
@@ -44,7 +43,6 @@ pub enum ClockPaused {
         rounded(*.0)
     )]
     Disputed(Duration),
-    /// Control state has not been confirmed yet.
     #[error("the cluster time is not known")]
     Unknown,
 }

@@ -11,7 +11,6 @@ pub const COMMAND_BYTES_MAX: usize = 1024 * 1024;
 pub const SHARE_NAME_CHARS_MAX: usize = 255;
 /// Characters in a name of a user, group or policy.
 pub const IDENTITY_NAME_CHARS_MAX: usize = 128;
-/// Characters in an access key id.
 pub const ACCESS_KEY_ID_CHARS_MAX: usize = 128;
 /// Characters in the key of a setting, and in a name of a sealed secret.
 pub const SETTING_KEY_CHARS_MAX: usize = 128;
@@ -35,7 +34,6 @@ pub const LOCATION_BYTES_MAX: usize = lakeport_types::MAX_KEY_BYTES;
 /// Levels of an Iceberg namespace.
 pub const NAMESPACE_LEVELS_MAX: usize = 32;
 
-/// Nodes of a cluster.
 pub const NODES_MAX: usize = 10_000;
 /// Drives ever known, replaced ones included.
 pub const DRIVES_MAX: usize = 200_000;
@@ -55,9 +53,7 @@ pub const SEALED_SECRETS_MAX: usize = 64;
 /// Master keys. Each node checks all of them once a minute.
 pub const MASTER_KEYS_MAX: usize = 10_000;
 
-/// Users.
 pub const USERS_MAX: u64 = 100_000;
-/// Groups.
 pub const GROUPS_MAX: u64 = 10_000;
 /// Policies besides the built-in ones.
 pub const POLICIES_MAX: u64 = 10_000;
@@ -79,14 +75,11 @@ pub const GROUP_POLICIES_MAX: usize = 256;
 /// Bytes of the key set that is stored with an identity provider.
 pub const JWKS_BYTES_MAX: usize = 32 * 1024;
 
-/// Bucket names.
 pub const BUCKETS_MAX: u64 = 1_000_000;
 /// How long a deletion belongs to the one who began it. Afterwards anybody may take it over.
 pub const BUCKET_DELETE_TAKEOVER_MS: u64 = 10_000;
 
-/// Shares.
 pub const SHARES_MAX: u64 = 10_000;
-/// Schemas of one share.
 pub const SCHEMAS_PER_SHARE_MAX: u32 = 1_000;
 /// Tables of one share: removing the share removes them in one entry.
 pub const TABLES_PER_SHARE_MAX: u32 = 10_000;
@@ -135,7 +128,6 @@ pub const PROPERTIES_MAX: usize = 256;
 /// Bytes of those properties, names and values together. A namespace's row is written again whenever
 /// a table comes or goes.
 pub const PROPERTIES_BYTES_MAX: usize = 32 * 1024;
-/// Warehouses.
 pub const WAREHOUSES_MAX: u64 = 10_000;
 /// Namespaces of all warehouses.
 pub const NAMESPACES_MAX: u64 = 200_000;

@@ -12,25 +12,18 @@ use super::limits::{
 /// Access key ids that begin so belong to URL signing keys.
 pub(crate) const SIGNING_KEY_PREFIX: &str = "LPSHARE";
 
-/// Why a name is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameProblem {
-    /// No character at all, or too few.
     #[error("has fewer than {min} characters")]
     TooShort {
-        /// Fewest allowed.
         min: usize,
     },
-    /// Too many characters.
     #[error("has more than {max} characters")]
     TooLong {
-        /// Most allowed.
         max: usize,
     },
-    /// A character that such names don't have.
     #[error("must not contain {0:?}")]
     Character(char),
-    /// Kept for the store itself.
     #[error("is reserved for the store itself")]
     Reserved,
 }
@@ -41,7 +34,6 @@ pub fn fold_name(name: &str) -> String {
     name.chars().flat_map(char::to_lowercase).collect()
 }
 
-/// Checks the name of a share or recipient.
 pub fn check_share_name(name: &str) -> Result<(), NameProblem> {
     check(name, 1, SHARE_NAME_CHARS_MAX, |c| !(c == ' ' || c == '/' || c.is_control()))
 }
@@ -61,7 +53,6 @@ pub fn check_catalog_name(name: &str) -> Result<(), NameProblem> {
     check(name, 1, CATALOG_NAME_CHARS_MAX, |c| !c.is_control())
 }
 
-/// Checks the name of a user, group or policy.
 pub fn check_identity_name(name: &str) -> Result<(), NameProblem> {
     check(name, 1, IDENTITY_NAME_CHARS_MAX, |c| c.is_ascii_alphanumeric() || "._@+-=".contains(c))
 }
@@ -76,12 +67,10 @@ pub fn check_access_key_id(id: &str) -> Result<(), NameProblem> {
     Ok(())
 }
 
-/// Checks the key of a setting or the name of a sealed secret.
 pub fn check_setting_key(key: &str) -> Result<(), NameProblem> {
     check(key, 1, SETTING_KEY_CHARS_MAX, |c| c.is_ascii_alphanumeric() || "._-/".contains(c))
 }
 
-/// Access key id of the URL signing key with this number.
 pub fn signing_key_id(number: u64) -> String {
     format!("{SIGNING_KEY_PREFIX}{number}")
 }

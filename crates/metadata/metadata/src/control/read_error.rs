@@ -2,16 +2,12 @@ use crate::client::{MetadataError, Plane};
 use crate::machine::ApplyError;
 use lakeport_types::{ErrorClass, HasClass};
 
-/// Why a row of the control plane can't be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// The store did not answer.
     #[error("failed to read cluster metadata: {0}")]
     Kv(#[from] lakeport_kv::Error),
-    /// A row does not decode, or rows contradict each other.
     #[error("corrupt {what} in the cluster metadata")]
     Corrupt {
-        /// Kind of row.
         what: &'static str,
         key: Vec<u8>,
     },

@@ -96,7 +96,6 @@ impl SecretRow {
         })
     }
 
-    /// The row's value.
     pub fn encode(&self) -> Bytes {
         match self {
             Self::AccessKey(row) => row.encode_to_vec().into(),

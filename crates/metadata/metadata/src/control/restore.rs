@@ -19,17 +19,11 @@ pub const RESTORE_SETTING: &str = "restore.pending";
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterRows {
     pub counters: Counters,
-    /// Nodes by id.
     pub nodes: BTreeMap<u64, NodeRow>,
-    /// Drives by id.
     pub drives: BTreeMap<Uuid, DriveRow>,
-    /// Placement groups by id.
     pub placement_groups: BTreeMap<u32, PlacementGroupRow>,
-    /// Index groups by id.
     pub index_groups: BTreeMap<u32, IndexGroupRow>,
-    /// Settings by key.
     pub settings: BTreeMap<String, SettingRow>,
-    /// Sealed secrets by name.
     pub sealed_secrets: BTreeMap<String, SealedSecretRow>,
     /// The current sealing key, if it was ever rotated.
     pub sealing_key: Option<SealingKeyRow>,
@@ -37,9 +31,6 @@ pub struct ClusterRows {
 
 impl ClusterRows {
     /// Keeps a control row if it is one of these.
-    ///
-    /// # Errors
-    /// The row does not decode.
     pub fn add(&mut self, key: &[u8], value: Bytes) -> Result<(), ReadError> {
         match key.first().copied() {
             Some(key::COUNTERS) => self.counters = decode("counters", key, value)?,

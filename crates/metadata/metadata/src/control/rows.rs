@@ -7,7 +7,6 @@ use prost::Message;
 use std::ops::Bound;
 use uuid::Uuid;
 
-/// Reads the row under `key`, if there is one.
 pub(crate) fn lookup<M: Message + Default>(
     rows: &dyn Rows,
     what: &'static str,
@@ -19,7 +18,6 @@ pub(crate) fn lookup<M: Message + Default>(
     }
 }
 
-/// Decodes a row's value.
 pub(crate) fn decode<M: Message + Default>(
     what: &'static str,
     key: &[u8],
@@ -28,7 +26,6 @@ pub(crate) fn decode<M: Message + Default>(
     M::decode(value).map_err(|_| corrupt(what, key))
 }
 
-/// Whether there is a row under `key`.
 pub(crate) fn exists(rows: &dyn Rows, key: &[u8]) -> Result<bool, ReadError> {
     Ok(rows.get(key)?.is_some())
 }

@@ -6,7 +6,6 @@ use uuid::Uuid;
 /// URI schemes that clients use for this store.
 const SCHEMES: [&str; 3] = ["s3://", "s3a://", "s3n://"];
 
-/// How a table relates to one of its locations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum LocationKind {
     /// Where new files go.
@@ -51,7 +50,6 @@ impl Location {
 }
 
 impl TableLocations {
-    /// The locations of a table or view.
     pub fn of(entry: &EntryRow) -> Self {
         let mut locations = Self::single(entry.facts.as_ref().map_or("", |f| &f.location));
         for further in &entry.locations {
@@ -146,7 +144,6 @@ impl TableLocations {
     }
 }
 
-/// A location that a table has added.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddedLocation {
     pub table: Uuid,

@@ -41,12 +41,10 @@ pub(super) mod table {
     pub(crate) const RETAINED: u8 = 0x52;
 }
 
-/// Bytes of an upload id.
 pub(super) const UPLOAD_ID_LEN: usize = 16;
 /// Bytes before the object key in rows of a bucket.
 pub(super) const BUCKET_HEAD_LEN: usize = 9;
 
-/// An upload id, checked for its length.
 pub(super) type UploadId = [u8; UPLOAD_ID_LEN];
 
 fn build(table: u8, parts: &[&[u8]]) -> Vec<u8> {

@@ -11,7 +11,6 @@ use prost::Message;
 /// Version of commands that this machine understands.
 const COMMAND_VERSION: u32 = 1;
 
-/// The state machine of one index group.
 #[derive(Debug, Clone, Copy)]
 pub struct IndexMachine {
     group: IndexGroupId,
@@ -35,24 +34,17 @@ impl IndexMachine {
     }
 
     /// Decodes what [`StateMachine::apply`] returned.
-    ///
-    /// # Errors
-    /// [`ApplyError::Corrupt`] when it is no outcome.
     pub fn decode_outcome(bytes: &[u8]) -> Result<index::outcome::Kind, ApplyError> {
         let outcome = Outcome::read(Bytes::copy_from_slice(bytes));
         let outcome = outcome.ok().and_then(|o| o.kind);
         outcome.ok_or_else(|| ApplyError::corrupt_message("index outcome"))
     }
 
-    /// Encodes a query.
     pub fn encode_query(query: index::query::Kind) -> Vec<u8> {
         Query { kind: Some(query) }.encode_to_vec()
     }
 
     /// Decodes what [`StateMachine::query`] returned. Bodies share the buffer.
-    ///
-    /// # Errors
-    /// [`ApplyError::Corrupt`] when it is no answer.
     pub fn decode_answer(bytes: impl Into<Bytes>) -> Result<index::answer::Kind, ApplyError> {
         let answer = Answer::read(bytes.into()).ok().and_then(|a| a.kind);
         answer.ok_or_else(|| ApplyError::corrupt_message("index answer"))

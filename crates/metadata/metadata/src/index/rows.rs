@@ -11,7 +11,6 @@ use lakeport_proto::index::{
 use prost::Message;
 use std::ops::Bound;
 
-/// The message under a key.
 pub(super) fn read_message<M: Message + Default>(
     rows: &dyn Rows,
     key: &[u8],
@@ -87,7 +86,6 @@ pub(super) enum VersionSlot {
     Older(u64),
 }
 
-/// The newest version of a key.
 pub(super) fn current(
     rows: &dyn Rows,
     bucket_id: u64,
@@ -100,7 +98,6 @@ fn version_at(rows: &dyn Rows, row_key: &[u8]) -> Result<Option<VersionRow>, App
     rows.get(row_key)?.map(|raw| VersionRow::parse(raw, row_key)).transpose()
 }
 
-/// An older version of a key.
 pub(super) fn older(
     rows: &dyn Rows,
     bucket_id: u64,
@@ -169,7 +166,6 @@ fn order_among_older(
     Ok(None)
 }
 
-/// The readers of the change log.
 pub(super) fn cursors(rows: &dyn Rows) -> Result<Vec<LogCursor>, ApplyError> {
     let row: Option<LogCursors> = read_message(rows, &[keys::table::CURSORS], "log cursors")?;
     Ok(row.unwrap_or_default().cursors)

@@ -39,7 +39,6 @@ impl VersionRow {
         Ok(Self { raw, rest_at })
     }
 
-    /// Encodes a version.
     pub(super) fn encode(mut version: ObjectVersion) -> Bytes {
         let mut flags = 0;
         if version.delete_marker {
@@ -103,7 +102,6 @@ impl VersionRow {
         Ok(rest.body)
     }
 
-    /// The whole version.
     pub(super) fn full(&self) -> Result<ObjectVersion, ApplyError> {
         decode(self.raw.slice(HEAD_LEN..))
     }

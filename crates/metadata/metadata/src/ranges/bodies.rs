@@ -22,9 +22,6 @@ pub fn move_part(set: &Multipart, change: MoveBody) -> command::Kind {
 }
 
 /// Asks the home of a write that lacked shards which ones it has today, unless that is `answered_by`.
-///
-/// # Errors
-/// The home did not answer.
 pub async fn refresh_flushed(
     client: &dyn MetadataClient,
     answered_by: IndexGroupId,

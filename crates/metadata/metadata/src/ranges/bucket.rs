@@ -251,7 +251,6 @@ pub struct BackupStamp {
     n_commands: Vec<(IndexGroupId, u64)>,
 }
 
-/// The present [`BackupStamp`].
 pub async fn backup_stamp(client: &dyn MetadataClient) -> Result<BackupStamp, RangeError> {
     let view = client.control(Freshness::Linearizable).await?;
     let mut stamp = BackupStamp::default();

@@ -15,10 +15,8 @@ pub enum RangeError {
     /// A group gave no outcome or answer.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
-    /// The control plane refused.
     #[error("{detail}")]
     Refused { reason: control::Reason, detail: String },
-    /// An index group refused a step.
     #[error("{0}")]
     Step(String),
 }

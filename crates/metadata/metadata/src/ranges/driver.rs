@@ -109,9 +109,6 @@ pub async fn advance(client: &dyn MetadataClient, bucket: &str) -> Result<Progre
 }
 
 /// Whether a bucket's move has copied all rows once, and now copies those that have changed since.
-///
-/// # Errors
-/// The target did not answer.
 pub async fn is_catching_up(
     client: &dyn MetadataClient,
     map: &RangeMap,

@@ -11,11 +11,9 @@ pub const RANGES_MAX: usize = 512;
 /// The keys from `start` up to, but without, `end`, and their group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Range {
-    /// The first key.
     pub start: String,
     /// Empty: no bound.
     pub end: String,
-    /// The group that owns the keys.
     pub group: IndexGroupId,
 }
 
@@ -24,31 +22,25 @@ pub struct Range {
 pub struct RangeMove {
     /// Higher than that of every earlier move.
     pub id: u64,
-    /// The first key.
     pub start: String,
     /// Empty: no bound.
     pub end: String,
-    /// The group that had the keys.
     pub source: IndexGroupId,
-    /// The group that gets them.
     pub target: IndexGroupId,
     /// Whether the move is decided, and how.
     pub phase: MovePhase,
-    /// When it began.
     pub started: TimestampMs,
 }
 
 /// The ranges of a bucket. Neighbours are in different groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeMap {
-    /// The bucket's name.
     pub bucket: String,
     pub bucket_id: BucketId,
     /// The group that decides about the bucket's settings and its deletion.
     pub home: IndexGroupId,
     /// Rises with each change of the map or of its move; 0 before the first.
     pub epoch: u64,
-    /// The move in progress.
     pub moving: Option<RangeMove>,
     /// In order; the first is the empty key.
     starts: Arc<[(String, IndexGroupId)]>,
@@ -74,12 +66,10 @@ impl RangeMap {
         self.epoch == 0
     }
 
-    /// The group that owns a key.
     pub fn group_of(&self, key: impl AsRef<[u8]>) -> IndexGroupId {
         self.starts[self.position(key.as_ref())].1
     }
 
-    /// The range that contains a key.
     pub fn range_of(&self, key: impl AsRef<[u8]>) -> Range {
         self.range_at(self.position(key.as_ref()))
     }

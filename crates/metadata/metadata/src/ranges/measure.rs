@@ -69,9 +69,6 @@ pub async fn measure(
 }
 
 /// Whether a range is known to have no version and no delete marker. Reads at most one.
-///
-/// # Errors
-/// The group did not answer.
 pub async fn is_empty(
     client: &dyn MetadataClient,
     map: &RangeMap,

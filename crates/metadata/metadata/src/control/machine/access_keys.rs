@@ -45,7 +45,6 @@ pub(super) fn put_access_key(change: &mut Change<'_>, command: PutAccessKey) -> 
     Ok(done(revision))
 }
 
-/// Deletes an access key of a user.
 pub(super) fn delete_access_key(change: &mut Change<'_>, command: &DeleteAccessKey) -> Applied {
     let row = get_users_key(change, &command.access_key_id)?;
     check_basis(command.based_on.as_ref(), Some(row.revision), "the access key")?;
@@ -53,7 +52,6 @@ pub(super) fn delete_access_key(change: &mut Change<'_>, command: &DeleteAccessK
     Ok(done(revision))
 }
 
-/// Enables or disables an access key of a user.
 pub(super) fn set_key_status(change: &mut Change<'_>, command: &SetKeyStatus) -> Applied {
     let mut row = get_users_key(change, &command.access_key_id)?;
     check_basis(command.based_on.as_ref(), Some(row.revision), "the access key")?;

@@ -163,7 +163,6 @@ pub(super) fn finish_delete(change: &mut Change<'_>, command: &FinishDeleteBucke
     Ok(super::change::done(revision))
 }
 
-/// Replaces the policy and the public access block of a bucket.
 pub(super) fn put_access(change: &mut Change<'_>, command: PutBucketAccess) -> Applied {
     get(change, &command.name, command.bucket_id)?;
     let mut row = command.access.unwrap_or_default();

@@ -185,7 +185,6 @@ impl<'a> Change<'a> {
         Ok(())
     }
 
-    /// Counts one less of something.
     pub(super) fn shrink(&mut self, counter: impl Fn(&mut Counters) -> &mut u64) {
         let n = counter(&mut self.counters);
         *n = n.checked_sub(1).expect("what is removed was counted when it was added");

@@ -12,7 +12,6 @@ use lakeport_proto::control::outcome::Kind as OutcomeKind;
 use lakeport_proto::control::{ChangeEntries, EntriesChanged, EntryChange, Reason};
 use std::collections::BTreeSet;
 
-/// Makes, commits to, renames and removes tables and views of one warehouse.
 pub(super) fn change_entries(change: &mut Change<'_>, command: ChangeEntries) -> Applied {
     let (warehouse_id, warehouse) = get_warehouse(change, &command.warehouse_id)?;
     once(change, warehouse_id, command.once.as_ref(), |change| {

@@ -77,9 +77,6 @@ impl ControlMachine {
     }
 
     /// Decodes what [`StateMachine::apply`] returned.
-    ///
-    /// # Errors
-    /// [`ApplyError::Corrupt`] when it is no outcome.
     pub fn decode_outcome(outcome: &[u8]) -> Result<OutcomeKind, ApplyError> {
         let outcome = Outcome::read(Bytes::copy_from_slice(outcome));
         let decoded = outcome.ok().and_then(|o| o.kind);

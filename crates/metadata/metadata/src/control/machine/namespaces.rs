@@ -41,7 +41,6 @@ pub(super) fn create_namespace(change: &mut Change<'_>, command: CreateNamespace
     })
 }
 
-/// Sets and unsets properties of a namespace.
 pub(super) fn update_namespace(change: &mut Change<'_>, command: UpdateNamespace) -> Applied {
     let (warehouse_id, _) = get_warehouse(change, &command.warehouse_id)?;
     once(change, warehouse_id, command.once.as_ref(), |change| {

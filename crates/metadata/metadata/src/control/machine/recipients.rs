@@ -122,7 +122,6 @@ pub(super) fn grant_share(change: &mut Change<'_>, command: &GrantShare) -> Appl
     Ok(done(revision))
 }
 
-/// Ends what a named recipient may read of a share.
 pub(super) fn revoke_share(change: &mut Change<'_>, command: &RevokeShare) -> Applied {
     let recipient_id = check::id("recipient", &command.recipient_id)?;
     let share_id = check::id("share", &command.share_id)?;

@@ -96,7 +96,6 @@ pub(super) fn remove_signing_key(change: &mut Change<'_>, command: &RemoveSignin
     Ok(done(revision))
 }
 
-/// Puts a sealed key of the cluster itself.
 pub(super) fn put_sealed_secret(change: &mut Change<'_>, command: PutSealedSecret) -> Applied {
     let row_key = key::name(key::SEALED_SECRET, &command.name);
     let there: Option<SealedSecretRow> = change.lookup("sealed secret", &row_key)?;

@@ -11,7 +11,6 @@ use lakeport_proto::control::{DeleteUser, PutUser, Reason, UserRow};
 /// a user.
 const RESERVED: [&str; 2] = ["root", "anonymous"];
 
-/// Makes a user, or replaces what is known of one.
 pub(super) fn put_user(change: &mut Change<'_>, command: PutUser) -> Applied {
     let mut row = command.user.ok_or_else(|| check::invalid("the user is missing"))?;
     check_name(&row.name)?;

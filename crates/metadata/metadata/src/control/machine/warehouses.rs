@@ -17,7 +17,6 @@ use uuid::Uuid;
 /// before it is there.
 const NO_WAREHOUSE: Uuid = Uuid::nil();
 
-/// The warehouse that a command names.
 pub(super) fn get_warehouse(change: &Change<'_>, id: &[u8]) -> Result<(Uuid, WarehouseRow), Stop> {
     let id = check::id("warehouse", id)?;
     let row_key = key::uuid(key::WAREHOUSE, id);
@@ -63,7 +62,6 @@ fn create(change: &mut Change<'_>, command: CreateWarehouse) -> Applied {
     Ok(put_changed(change, id, row))
 }
 
-/// Sets and unsets properties of a warehouse, and its KMS key.
 pub(super) fn update_warehouse(change: &mut Change<'_>, command: UpdateWarehouse) -> Applied {
     let (id, mut row) = get_warehouse(change, &command.warehouse_id)?;
     check_basis(command.based_on.as_ref(), Some(row.revision), "the warehouse")?;

@@ -3,48 +3,36 @@ use bytes::Bytes;
 use lakeport_proto::control::{AccessKeyRow, GroupRow, PolicyRow, Sealed, UserRow};
 use lakeport_types::TimestampMs;
 
-/// A user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     /// Unique, with case.
     pub name: String,
     /// A disabled user's keys open nothing.
     pub enabled: bool,
-    /// Names of the policies attached to the user.
     pub policies: Vec<String>,
-    /// Names of the user's groups.
     pub groups: Vec<String>,
     pub description: String,
-    /// When the user was made.
     pub created: TimestampMs,
-    /// When it was changed last.
     pub updated: TimestampMs,
-    /// Revision of the last change.
     pub revision: u64,
 }
 
-/// A group of users.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
     /// Unique, with case.
     pub name: String,
     /// The policies of a disabled group count for nobody.
     pub enabled: bool,
-    /// Names of the policies attached to the group.
     pub policies: Vec<String>,
     pub description: String,
-    /// When the group was made.
     pub created: TimestampMs,
-    /// When it was changed last.
     pub updated: TimestampMs,
-    /// Revision of the last change.
     pub revision: u64,
 }
 
 /// An access key. Its secret is sealed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessKey {
-    /// The access key id.
     pub id: String,
     /// Its owner: a user or [`Self::ROOT`]. `None`: it is the root credentials.
     pub user: Option<String>,
@@ -56,11 +44,9 @@ pub struct AccessKey {
     /// A disabled key opens nothing.
     pub enabled: bool,
     pub description: String,
-    /// When it was made.
     pub created: TimestampMs,
     /// When it ends; `None`: never.
     pub expires: Option<TimestampMs>,
-    /// Revision of the last change.
     pub revision: u64,
 }
 
@@ -75,7 +61,6 @@ impl AccessKey {
     }
 }
 
-/// A policy document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyDocument {
     pub name: String,

@@ -33,11 +33,8 @@ pub struct IdentityProvider {
     /// Whether `/NAME` in the claim, as Keycloak writes a top-level group, names the policy `NAME`.
     pub group_paths: bool,
     pub description: String,
-    /// When it was added.
     pub created: TimestampMs,
-    /// When it was changed last.
     pub updated: TimestampMs,
-    /// Revision of the last change.
     pub revision: u64,
 }
 

@@ -26,7 +26,6 @@ pub struct Node {
     pub cluster_address: String,
     /// Where clients reach it.
     pub api_address: String,
-    /// Up, down or removed.
     pub state: NodeState,
     /// Number of its present incarnation; 0 before the first.
     pub incarnation: u64,
@@ -43,7 +42,6 @@ pub struct Node {
     pub metadata_copies: Option<MetadataCopies>,
     /// Its failure domain.
     pub zone: Zone,
-    /// Revision of the last change.
     pub revision: u64,
 }
 
@@ -71,7 +69,6 @@ pub struct Drive {
     pub id: DriveId,
     /// The node it is plugged into.
     pub node: NodeId,
-    /// The pool it belongs to.
     pub pool: PoolId,
     /// Where it is mounted, for people.
     pub label: String,
@@ -84,7 +81,6 @@ pub struct Drive {
     pub state_since: TimestampMs,
     /// The drive that took its place.
     pub replaced_by: Option<DriveId>,
-    /// Revision of the last change.
     pub revision: u64,
 }
 
@@ -121,9 +117,7 @@ pub struct Position {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlacementGroup {
     pub id: PlacementGroupId,
-    /// The pool of its drives.
     pub pool: PoolId,
-    /// The storage class it serves.
     pub storage_class: String,
     /// The layout it was made with.
     pub layout_generation: u32,
@@ -131,13 +125,11 @@ pub struct PlacementGroup {
     pub epoch: u64,
     /// Whether it takes new writes.
     pub open: bool,
-    /// k and m.
     pub geometry: Geometry,
     /// s: most shards of an object on one node.
     pub most_per_node: u8,
     /// Data shards first.
     pub positions: Vec<Position>,
-    /// Revision of the last change.
     pub revision: u64,
 }
 
@@ -161,7 +153,6 @@ pub struct IndexGroup {
     pub open: bool,
     /// Whether there is such a group. One that was added is to be begun by its voters; without any it never will be.
     pub has_begun: bool,
-    /// Revision of the last change.
     pub revision: u64,
 }
 

@@ -16,7 +16,6 @@ pub struct SettingEntry {
     pub source: String,
     pub changed_by: String,
     pub changed: TimestampMs,
-    /// Revision of this change.
     pub revision: u64,
 }
 
@@ -24,7 +23,6 @@ pub struct SettingEntry {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
     pub key: String,
-    /// What it is now.
     pub current: SettingEntry,
     /// What it was, newest first.
     pub history: Vec<SettingEntry>,
@@ -41,11 +39,8 @@ pub struct SigningKey {
     pub sealed_secret: Bytes,
     /// Added, signing or retired; every one verifies.
     pub state: SigningKeyState,
-    /// When it was made.
     pub created: TimestampMs,
-    /// When it came to its state.
     pub state_since: TimestampMs,
-    /// Revision of the last change.
     pub revision: u64,
 }
 
@@ -56,9 +51,7 @@ pub struct SealedSecret {
     /// Name of the key that sealed it.
     pub sealed_by: String,
     pub sealed_secret: Bytes,
-    /// When it was put.
     pub changed: TimestampMs,
-    /// Revision of the last change.
     pub revision: u64,
 }
 

@@ -5,7 +5,6 @@ use uuid::Uuid;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed {what} row in the cluster metadata")]
 pub struct RowShapeError {
-    /// Kind of row.
     pub what: &'static str,
 }
 

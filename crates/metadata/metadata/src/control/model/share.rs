@@ -11,7 +11,6 @@ use std::borrow::Cow;
 use std::fmt;
 use uuid::Uuid;
 
-/// A share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Share {
     /// Stays the same for the lifetime of the share.
@@ -19,15 +18,12 @@ pub struct Share {
     /// Its name as it was written; unique without case.
     pub name: String,
     pub description: String,
-    /// When it was made.
     pub created: TimestampMs,
     /// When it, its schemas or its tables were changed last.
     pub updated: TimestampMs,
     /// Revision of that change.
     pub revision: u64,
-    /// Schemas in it.
     pub n_schemas: u32,
-    /// Tables in it.
     pub n_tables: u32,
     /// Recipients that may read it.
     pub n_grants: u32,
@@ -57,13 +53,11 @@ impl Share {
     }
 }
 
-/// A schema of a share.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Schema {
     /// Its name as it was written; unique in its share without case.
     pub name: String,
     pub description: String,
-    /// Tables in it.
     pub n_tables: u32,
     /// The namespace or prefix whose tables it shares.
     pub source: Option<SchemaSource>,
@@ -115,7 +109,6 @@ impl fmt::Display for IcebergSource {
     }
 }
 
-/// A table as it is shared.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SharedTable {
     /// Its id in this share; another one when it was removed and added again.
@@ -124,7 +117,6 @@ pub struct SharedTable {
     pub schema: String,
     /// Its name as recipients see it; unique in its schema without case.
     pub name: String,
-    /// Where it comes from.
     pub source: TableSource,
     /// Time travel and changes are shared too.
     pub history: bool,
@@ -134,7 +126,6 @@ pub struct SharedTable {
     pub generation: u64,
     pub added: TimestampMs,
     pub description: String,
-    /// Filters and other options.
     pub options: TableOptions,
     /// Whether it was added through its schema's source.
     pub discovered: bool,
@@ -217,13 +208,11 @@ pub struct Volume {
     pub schema: String,
     /// The name that recipients see; unique among the schema's tables and volumes, ignoring case.
     pub name: String,
-    /// Bucket name.
     pub bucket: String,
     /// The bucket that had this name when it was added; 0 if that was not recorded.
     pub bucket_id: u64,
     /// Key prefix, without slashes at the ends.
     pub location: String,
-    /// Free text.
     pub description: String,
     /// Revision at which it was added.
     pub generation: u64,

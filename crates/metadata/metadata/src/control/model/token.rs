@@ -12,7 +12,6 @@ use uuid::Uuid;
 /// The values that filters refer to, by name. Each name has at least one.
 pub type Properties = std::collections::BTreeMap<String, Vec<String>>;
 
-/// Properties as they are stored.
 pub fn properties_row<Row: FromIterator<(String, PropertyValues)>>(properties: Properties) -> Row {
     let stored = |(name, values)| (name, PropertyValues { values });
     properties.into_iter().map(stored).collect()
@@ -26,13 +25,10 @@ pub struct Recipient {
     /// The name, unique without case; `None`: made for one token of one share, and goes with it.
     pub name: Option<String>,
     pub description: String,
-    /// When it was made.
     pub created: TimestampMs,
-    /// Revision of the last change.
     pub revision: u64,
     /// Shares it may read.
     pub n_grants: u32,
-    /// Tokens it has.
     pub n_tokens: u32,
     /// Whether all its tokens are refused.
     pub is_suspended: bool,
@@ -64,9 +60,7 @@ pub struct Token {
     pub created: TimestampMs,
     /// When it ends; `None`: never.
     pub expires: Option<TimestampMs>,
-    /// Revision of the last change.
     pub revision: u64,
-    /// How it is presented.
     pub kind: TokenKind,
     /// Its own limits.
     pub limits: RateLimits,
@@ -102,7 +96,6 @@ impl TryFrom<row::RemovedTokenRow> for RemovedToken {
     }
 }
 
-/// How a recipient authenticates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenKind {
     /// The secret is sent with every request.
@@ -119,7 +112,6 @@ pub struct RateLimits {
     pub requests_per_second: Option<u64>,
     /// Requests in progress.
     pub concurrency: Option<u64>,
-    /// Response bytes per second.
     pub bytes_per_second: Option<u64>,
 }
 
@@ -140,12 +132,10 @@ pub struct Federation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastUse {
     pub at: TimestampMs,
-    /// The client's address.
     pub address: IpAddr,
 }
 
 impl Recipient {
-    /// Whether its requests may come from an address.
     pub fn allows_address(&self, address: IpAddr) -> bool {
         let ranges = self.allowed_addresses.iter();
         let mut ranges = ranges.filter_map(|range| Network::parse(range));

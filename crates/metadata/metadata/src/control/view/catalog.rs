@@ -27,7 +27,6 @@ impl ControlView {
         }
     }
 
-    /// A warehouse by its id.
     pub fn warehouse_by_id(&self, id: Uuid) -> Result<Option<WarehouseRow>, ReadError> {
         self.get::<WarehouseRow, _>("warehouse", &key::uuid(key::WAREHOUSE, id))
     }

@@ -9,7 +9,6 @@ use lakeport_proto::control::{AccessKeyRow, GroupRow, IdentityProviderRow, Polic
 use lakeport_types::TimestampMs;
 
 impl ControlView {
-    /// A user.
     pub fn user(&self, name: &str) -> Result<Option<User>, ReadError> {
         self.get::<UserRow, _>("user", &key::name(key::USER, name))
     }
@@ -20,7 +19,6 @@ impl ControlView {
         self.list::<UserRow, _>("user", &key::single(key::USER), after, max)
     }
 
-    /// A group.
     pub fn group(&self, name: &str) -> Result<Option<Group>, ReadError> {
         self.get::<GroupRow, _>("group", &key::name(key::GROUP, name))
     }

@@ -38,12 +38,10 @@ impl ControlView {
         Ok(Some(map))
     }
 
-    /// A node.
     pub fn node(&self, id: NodeId) -> Result<Option<Node>, ReadError> {
         self.get::<NodeRow, _>("node", &key::number64(key::NODE, id.0))
     }
 
-    /// A drive.
     pub fn drive(&self, id: DriveId) -> Result<Option<Drive>, ReadError> {
         self.get::<DriveRow, _>("drive", &key::uuid(key::DRIVE, id.0))
     }

@@ -78,7 +78,6 @@ impl ControlView {
         self
     }
 
-    /// Whether every node understands a feature level.
     pub fn has_level(&self, level: u32) -> Result<bool, ReadError> {
         Ok(self.cluster()?.is_some_and(|cluster| cluster.feature_level >= level))
     }
@@ -114,7 +113,6 @@ impl ControlView {
         self.inner.counters.iam_revision
     }
 
-    /// Revision of the last change of bucket names.
     pub fn buckets_revision(&self) -> u64 {
         self.inner.counters.buckets_revision
     }
@@ -124,7 +122,6 @@ impl ControlView {
         self.inner.counters.sharing_revision
     }
 
-    /// Revision of the last change of settings.
     pub fn settings_revision(&self) -> u64 {
         self.inner.counters.settings_revision
     }
@@ -144,7 +141,6 @@ impl ControlView {
         self.inner.counters.map_revision
     }
 
-    /// How many of each thing there are.
     pub fn counters(&self) -> &Counters {
         &self.inner.counters
     }

@@ -12,7 +12,6 @@ use lakeport_proto::control::{MasterKeyRow, SealedSecretRow, SealingKeyRow};
 pub const FIRST_SEALING_KEY: &str = "1";
 
 impl ControlView {
-    /// Which sealing key is current.
     pub fn sealing_key(&self) -> Result<SealingKeyRow, ReadError> {
         let row = lookup(self.rows(), "sealing key", &key::single(key::SEALING_KEY))?;
         Ok(row.unwrap_or_else(|| SealingKeyRow {

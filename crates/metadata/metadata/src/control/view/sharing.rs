@@ -20,7 +20,6 @@ impl ControlView {
         }
     }
 
-    /// A share by its id.
     pub fn share_by_id(&self, id: Uuid) -> Result<Option<Share>, ReadError> {
         self.get::<ShareRow, _>("share", &key::uuid(key::SHARE, id))
     }
@@ -103,7 +102,6 @@ impl ControlView {
         exists(self.rows(), &key::single(key::UNBOUND_TABLES))
     }
 
-    /// A recipient by its id.
     pub fn recipient(&self, id: Uuid) -> Result<Option<Recipient>, ReadError> {
         self.get::<RecipientRow, _>("recipient", &key::uuid(key::RECIPIENT, id))
     }
@@ -133,7 +131,6 @@ impl ControlView {
         Ok(recipients)
     }
 
-    /// Whether a recipient may read a share.
     pub fn is_granted(&self, recipient: Uuid, share: Uuid) -> Result<bool, ReadError> {
         let grant = key::uuid_pair(key::GRANT, recipient, share);
         exists(self.rows(), &grant)

@@ -49,7 +49,6 @@ use crate::index::NAME;
 use lakeport_proto::index::command::Kind as Command;
 use lakeport_proto::index::outcome::Kind as Outcome;
 
-/// Applies one command.
 pub(super) fn run(tx: &mut Tx<'_, '_>, command: Command) -> Step<Outcome> {
     tx.cause = change_log::Cause::of(&command);
     tx.origin = origin::of(tx, &command)?;

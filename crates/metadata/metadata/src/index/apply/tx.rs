@@ -122,7 +122,6 @@ impl<'t, 'o> Tx<'t, 'o> {
         self.rows
     }
 
-    /// The message under a key.
     pub(super) fn get<M: Message + Default>(
         &self,
         key: &[u8],

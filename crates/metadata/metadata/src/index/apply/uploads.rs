@@ -55,7 +55,6 @@ fn check_algorithm(algorithm: i32, full_object: bool) -> Step<()> {
     Ok(())
 }
 
-/// The upload's row.
 pub(super) fn find(tx: &Tx<'_, '_>, bucket_id: u64, key: &str, id: &UploadId) -> Step<Upload> {
     let row = keys::upload(bucket_id, key, id);
     tx.get::<Upload>(&row, WHAT)?.ok_or_else(no_such_upload)
