@@ -23,13 +23,12 @@ const VERSION: u32 = 1;
 /// Largest file read: ten thousand aliases are beyond any user in sight.
 const FILE_MAX_BYTES: u64 = 4 << 20;
 
-/// A store and the credentials for it. It has no `Debug`, so that no log shows the secret.
+/// It has no `Debug`, so that no log shows the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Alias {
     /// `scheme://host[:port]`.
     pub(crate) url: String,
-    /// Access key id.
     pub(crate) access_key: String,
     pub(crate) secret_key: String,
     /// Absolute path of further CA certificates, for commands without `--ca-file`.
@@ -85,7 +84,6 @@ impl AliasFile {
         Ok(content.aliases)
     }
 
-    /// One alias.
     pub(crate) fn get(&self, name: &str) -> Result<Alias, ClientError> {
         self.read()?.remove(name).ok_or_else(|| ClientError::NoSuchAlias(name.to_owned()))
     }

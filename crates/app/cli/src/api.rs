@@ -7,12 +7,10 @@ use lakeport_admin_api::{self as api, ErrorResponse, HEALTH_PATH, Payload, Route
 use reqwest::{Method, Response};
 use serde::{Deserialize, Serialize};
 
-/// The admin API of one store.
 pub(crate) struct Api {
     store: Store,
 }
 
-/// A response of the health route.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum HealthResponse {
@@ -45,7 +43,6 @@ impl Api {
         self.store.alias().url.trim_end_matches('/') == url.trim_end_matches('/')
     }
 
-    /// Calls a route that takes no body.
     pub(crate) async fn get<R: Payload, const N: usize>(
         &self,
         route: &Route<(), R, N>,
@@ -54,7 +51,6 @@ impl Api {
         self.call(route, params, &()).await
     }
 
-    /// Calls a route.
     pub(crate) async fn call<Q: Payload, R: Payload, const N: usize>(
         &self,
         route: &Route<Q, R, N>,
@@ -64,7 +60,6 @@ impl Api {
         self.call_if(route, params, request, Basis::Any).await
     }
 
-    /// Calls a route with a precondition.
     pub(crate) async fn call_if<Q: Payload, R: Payload, const N: usize>(
         &self,
         route: &Route<Q, R, N>,

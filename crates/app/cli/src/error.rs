@@ -24,7 +24,6 @@ pub enum ClientError {
     /// Something asked for by name that an answer does not have.
     #[error("there is no {what} '{name}'")]
     NotFound {
-        /// Kind of thing.
         what: &'static str,
         name: String,
     },
@@ -36,7 +35,6 @@ pub enum ClientError {
     /// A file or stream of this machine.
     #[error("{what}: {source}")]
     Local {
-        /// What was being done.
         what: String,
         source: std::io::Error,
     },
@@ -80,7 +78,6 @@ pub enum ClientError {
         /// What was seen.
         cause: String,
     },
-    /// A job that ended badly.
     #[error("{job} failed: {message}")]
     JobFailed {
         job: String,
@@ -96,7 +93,6 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// A command that is written wrongly.
     pub(crate) fn usage(message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self::Usage { message: message.into(), remedy: remedy.into() }
     }
@@ -106,18 +102,15 @@ impl ClientError {
         Self::usage(message, format!("write {form}"))
     }
 
-    /// A failure of a file or stream.
     pub(crate) fn local(what: impl Into<String>, source: std::io::Error) -> Self {
         Self::Local { what: what.into(), source }
     }
 
-    /// A file of this machine that can't be understood.
     pub(crate) fn malformed(path: impl Display, message: impl Display) -> Self {
         let (path, message) = (path.to_string(), message.to_string());
         Self::Malformed { path, message }
     }
 
-    /// A job that ended badly.
     pub(crate) fn job_failed(job: impl Into<String>, message: impl Into<String>) -> Self {
         let (job, message) = (job.into(), message.into());
         Self::JobFailed { job, message }
@@ -158,7 +151,6 @@ impl ClientError {
         self
     }
 
-    /// The code the process ends with.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Usage { .. } => 2,

@@ -47,16 +47,12 @@ use target::{check_word, parse_alias};
 /// A running command. Boxed, so that its code is compiled in this crate and not again in the binary.
 pub type Task<'a> = LocalBoxFuture<'a, Result<(), ClientError>>;
 
-/// What every command is given.
 pub struct Context {
-    /// How to print.
     pub out: Output,
-    /// How to trust servers.
     pub trust: Trust,
 }
 
 impl Context {
-    /// The store behind an alias, as the user wrote it.
     fn api(&self, alias: &str) -> Result<Api, ClientError> {
         Api::new(alias_of(&parse_alias(alias)?)?, &self.trust)
     }
@@ -67,7 +63,6 @@ impl Context {
         self.api(alias)
     }
 
-    /// Its Iceberg catalog.
     fn catalog(&self, alias: &str) -> Result<Catalog, ClientError> {
         Catalog::new(alias_of(alias)?, &self.trust)
     }

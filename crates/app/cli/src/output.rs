@@ -17,7 +17,6 @@ const API_VERSION: &str = "lakeport/v1";
 /// Lines about wider access that are printed: a namespace may have thousands of tables.
 const WIDENINGS_MAX: usize = 200;
 
-/// How to print.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Output {
     /// JSON lines instead of text.
@@ -141,7 +140,6 @@ impl Output {
         has_bar.then(|| ProgressBar::new(length).with_style(style))
     }
 
-    /// Prints an error.
     pub(crate) fn error(&self, error: &ClientError) {
         if self.json {
             // The text on stderr still says it when stdout is gone.

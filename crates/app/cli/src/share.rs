@@ -164,7 +164,6 @@ struct UpdateArgs {
     unexclude: Vec<String>,
 }
 
-/// Runs a `lakeport share` command.
 pub fn run(args: ShareArgs, context: &Context) -> Task<'_> {
     Box::pin(async move {
         match args.verb {

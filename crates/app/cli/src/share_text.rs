@@ -5,7 +5,6 @@ use lakeport_admin_api::{
     SchemaView, ShareView, TableCheckView, TableOptionsView, TableRef, TableView, name_warning,
 };
 
-/// What `share info` prints.
 pub(crate) fn info_text(share: &ShareView) -> String {
     let mut lines = vec![format!("Share: {}", share.name), format!("ID: {}", share.id)];
     if !share.description.is_empty() {

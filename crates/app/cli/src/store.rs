@@ -31,7 +31,6 @@ const DISPLAY_MAX_CHARS: usize = 120;
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const RESERVED_IN_PATH: &AsciiSet = &RESERVED.remove(b'/');
 
-/// How to trust a server.
 #[derive(Clone, Debug, Default)]
 pub struct Trust {
     /// Further certificate authorities, a PEM file.
@@ -60,7 +59,6 @@ pub(crate) enum Service {
     Catalog,
 }
 
-/// What is asked of a store.
 pub(crate) struct Ask<'a> {
     pub(crate) method: &'a Method,
     /// As it is sent, encoded.
@@ -115,7 +113,6 @@ impl Store {
         &self.alias
     }
 
-    /// The HTTP client, for requests that are authenticated in another way.
     pub(crate) fn client(&self) -> &reqwest::Client {
         &self.http
     }
@@ -255,7 +252,6 @@ impl Store {
     }
 }
 
-/// Percent-encodes a path segment, or a name or value of a query.
 pub(crate) fn encode(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }

@@ -101,7 +101,6 @@ impl OtherArgs {
     }
 }
 
-/// Runs a `lakeport table` command.
 pub fn run(args: TableArgs, context: &Context) -> Task<'_> {
     Box::pin(async move {
         match args.noun {

@@ -20,7 +20,6 @@ use lakeport_admin_api::{NamespaceRef, SourceView, TableRef, TableView, VolumeVi
 const FORMS: &str = "write NAME:delta:BUCKET:PATH, such as \"employees:delta:analytics:employees/\", \
                      or NAME:iceberg:WAREHOUSE:NAMESPACE:TABLE";
 
-/// What a SPEC names.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Spec {
     Table(TableView),
@@ -29,7 +28,6 @@ pub(crate) enum Spec {
     Source(SourceView),
 }
 
-/// Reads a SPEC.
 pub(crate) fn parse_spec(spec: &str) -> Result<Spec, ClientError> {
     let wrong = |form: &str| {
         ClientError::wrong_form(format!("'{spec}': a field is missing or empty"), form)
@@ -76,7 +74,6 @@ pub(crate) fn parse_spec(spec: &str) -> Result<Spec, ClientError> {
     }
 }
 
-/// Reads a TABLE-SPEC.
 fn parse_table(spec: &str) -> Result<TableView, ClientError> {
     let wrong = |what: &str| ClientError::usage(format!("table '{spec}': {what}"), FORMS);
     let mut parts = spec.splitn(3, ':');

@@ -27,12 +27,9 @@ impl ShareArg {
     }
 }
 
-/// A share of a store.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ShareName {
-    /// The store.
     pub(crate) alias: String,
-    /// The share.
     pub(crate) share: String,
 }
 

@@ -21,7 +21,6 @@ const QUOTE_MAX: usize = 600;
 const RETRIES: usize = 3;
 const RETRY_WAIT_MAX_S: u64 = 5;
 
-/// Why a request did not succeed.
 pub(crate) enum Failure {
     /// No complete response.
     Transport(String),

@@ -30,7 +30,6 @@ pub const TIME_MAX: Duration = Duration::from_mins(10);
 /// Certificates and profiles that expire within this time get a warning: it takes days to reach a recipient's operator.
 const EXPIRY_WARNING_S: i64 = 14 * 86_400;
 
-/// How to run the checks.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// CA certificates to trust beside those of the system.
@@ -64,7 +63,6 @@ pub fn examine<'a>(
     })
 }
 
-/// A run in progress.
 struct Run<'a> {
     options: &'a Options,
     report: &'a mut (dyn FnMut(Finding) + Send),
@@ -130,7 +128,6 @@ pub fn shell_word(name: &str) -> String {
     }
 }
 
-/// Seconds since the epoch.
 fn now_s() -> i64 {
     i64::try_from(SystemClock::new().wall().secs()).unwrap_or(i64::MAX)
 }

@@ -47,10 +47,8 @@ fn parse_url(field: &str, text: &str) -> Result<Url, String> {
 }
 
 impl Profile {
-    /// Reads the content of a profile file.
-    ///
-    /// # Errors
-    /// A message for the user, which quotes nothing of the content.
+    /// Reads the content of a profile file. The error is a message for the user, which quotes
+    /// nothing of the content.
     pub fn from_json(json: Value) -> Result<Self, String> {
         let fields: Fields = serde_json::from_value(json)
             .map_err(|_| "it is not a profile: expected a JSON object with `endpoint` and `bearerToken` as strings")?;

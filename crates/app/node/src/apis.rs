@@ -18,7 +18,6 @@ use lakeport_types::NodeId;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
-/// A reader of tables in this store.
 pub(crate) fn table_reader(
     engine: &Engine,
     budgets: &Budgets,
@@ -27,7 +26,6 @@ pub(crate) fn table_reader(
     TableReader::new(store, budgets.of_tables(), Handle::current())
 }
 
-/// The routes of the sharing API.
 pub(crate) fn sharing(
     gateway: Arc<Gateway>,
     tables: Arc<Rewriter>,

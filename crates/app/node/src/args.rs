@@ -139,7 +139,6 @@ fn secret(text: &str) -> Result<Secret<String>, Infallible> {
 }
 
 impl ServerArgs {
-    /// Sets the file given by the global option `--ca-file`.
     #[must_use]
     pub fn with_ca_file(self, ca_file: Option<PathBuf>) -> Self {
         Self { ca_file, ..self }

@@ -39,7 +39,6 @@ pub(crate) struct Bootstrap {
 }
 
 impl Bootstrap {
-    /// A bootstrap over these drives.
     pub(crate) fn new(cluster: ClusterId, drives: &[PathBuf], meta: &[PathBuf]) -> Result<Self> {
         let all = |paths: &[PathBuf]| -> io::Result<BTreeSet<PathBuf>> {
             paths.iter().map(std::path::absolute).collect()

@@ -14,7 +14,6 @@ use std::path::{Path, PathBuf};
 
 const FILE: &str = "founded.json";
 
-/// The record of one machine.
 pub(crate) struct BootstrapRecord {
     file: PathBuf,
 }
@@ -34,7 +33,6 @@ impl BootstrapRecord {
         state_dir().map(|dir| Self::in_dir(&dir))
     }
 
-    /// In a directory.
     pub(crate) fn in_dir(dir: &Path) -> Self {
         Self { file: dir.join(FILE) }
     }

@@ -91,7 +91,6 @@ pub(crate) struct Budgets {
 }
 
 impl ServerArgs {
-    /// Sizes of buffers, caches and pools on this machine.
     pub(crate) fn budgets(&self) -> Budgets {
         self.resources.on(Machine::detect())
     }

@@ -19,7 +19,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
-/// The drives of this node.
 pub(crate) struct DriveSet {
     opener: Opener,
     cluster: ClusterId,
@@ -103,12 +102,10 @@ impl DriveSet {
         &self.shards
     }
 
-    /// The paths that have a drive, or should.
     pub(crate) fn layouts(&self) -> Vec<Layout> {
         self.layouts.lock().clone()
     }
 
-    /// The open drives and their paths.
     pub(crate) fn open_drives(&self) -> Vec<(DriveId, Layout)> {
         let state = self.state.lock();
         let open = state.open.iter();
@@ -244,7 +241,6 @@ impl DriveSet {
         }
     }
 
-    /// The drive that is open at a path.
     pub(crate) fn at(&self, layout: &Layout) -> Option<DriveId> {
         let state = self.state.lock();
         let mut open = state.open.iter();

@@ -3,7 +3,6 @@
 /// Most drives of one list: those of a thousand nodes with 24 each, and some.
 const PATHS_MAX: usize = 32_768;
 
-/// Why a drive list can't be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ExpandError {
     #[error("'{0}': invalid range; use the form {{1...4}}")]

@@ -40,7 +40,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(3);
 const MAP_EVERY: Duration = Duration::from_millis(50);
 const LOOKED_AT: usize = 50;
 
-/// The health of one node.
 pub(crate) struct NodeHealth {
     node: Arc<ClusterNode>,
     /// In a cluster: the other nodes.
@@ -91,7 +90,6 @@ impl NodeHealth {
         *self.map.write() = Some(map);
     }
 
-    /// Reaches the nodes that lead groups of the metadata.
     pub(crate) fn leaders(&self) -> &Arc<Leaders> {
         &self.leaders
     }

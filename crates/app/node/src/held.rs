@@ -20,7 +20,6 @@ impl<T> Held<T> {
         }
     }
 
-    /// What is known.
     pub(crate) fn get(&self) -> Option<&T> {
         self.last.as_ref()
     }

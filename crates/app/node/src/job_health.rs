@@ -29,7 +29,6 @@ impl JobHealth {
         Self { node, runner, others }
     }
 
-    /// The jobs of this node.
     pub(crate) fn local(&self) -> Vec<BackgroundJob> {
         let describe = |status: Status| BackgroundJob {
             name: status.name,

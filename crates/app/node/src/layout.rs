@@ -19,7 +19,6 @@ use std::path::{Path, PathBuf};
 /// Marks a drive that is being made. Nothing on it counts.
 const UNFINISHED: &str = "unfinished";
 
-/// The folders of one drive.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
     /// As the operator named it.

@@ -21,7 +21,6 @@ pub(crate) const TAKEN_OUT: i32 = 77;
 #[error("this node was taken out of the cluster: empty its drives to join as a new node")]
 pub(crate) struct TakenOut;
 
-/// How a process ends after an error.
 pub fn code_of(error: &anyhow::Error) -> i32 {
     if error.is::<TakenOut>() { TAKEN_OUT } else { 1 }
 }

@@ -56,7 +56,6 @@ pub use recover::{RecoverArgs, recover};
 pub use restore::LocalRestorer;
 pub use start::run;
 
-/// The state of a drive as operators read it.
 fn state_name(state: lakeport_proto::control::DriveState) -> &'static str {
     use lakeport_proto::control::DriveState as State;
     match state {

@@ -22,7 +22,6 @@ pub(crate) const PEER: &str = "/_lakeport/peer";
 /// What operators' tools ask.
 const ADMIN: &str = "/_lakeport/admin/";
 
-/// An open API.
 pub(crate) struct ApiListener {
     pub(crate) address: SocketAddr,
     behind: Arc<ArcSwap<Dispatch>>,

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 /// Assumed where `/proc` is not mounted.
 const FALLBACK_MEMORY_BYTES: u64 = 4 << 30;
 
-/// The resources of this process.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Machine {
     pub(crate) memory_bytes: u64,

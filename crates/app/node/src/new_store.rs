@@ -29,7 +29,6 @@ use uuid::Uuid;
 const POOL: u32 = 1;
 const JOINING_COPIES: usize = 2;
 
-/// A drive that a node offers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct DriveOffer {
@@ -61,7 +60,6 @@ pub(crate) struct NewStore {
     sizes: Vec<(Zone, u16)>,
 }
 
-/// The node at an index in the list of a new store.
 pub(crate) fn node_at(index: usize) -> NodeId {
     NodeId(index as u64 + 1)
 }
@@ -263,7 +261,6 @@ pub(crate) fn first_copies(command: &Initialize) -> usize {
     metadata_copies(parity, shards, &nodes, n_voters(nodes.len()))
 }
 
-/// The row of a drive.
 pub(crate) fn drive_row(
     node: NodeId,
     label: String,

@@ -23,7 +23,6 @@ use std::path::Path;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Replaces and adds drives of this node.
 #[derive(Clone)]
 pub(crate) struct Replacer {
     /// This node, and how to reach the others.

@@ -47,7 +47,6 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(10);
 /// How often a start looks whether requests may come.
 const READY_EVERY: Duration = Duration::from_millis(50);
 
-/// Everything that runs.
 pub(crate) struct Service {
     store: Store,
     gateway: Arc<Gateway>,
@@ -521,7 +520,6 @@ fn healer(setup: &Setup<'_>, store: &Store, engine: &Engine, duties: Arc<dyn Dut
     .in_incarnation(store.node.incarnation())
 }
 
-/// The jobs of all nodes.
 fn jobs(links: Option<&Links>, store: &Store, healer: &Healer) -> Arc<dyn JobBoard> {
     match links {
         Some(links) => Arc::new(ClusterJobs {
@@ -572,7 +570,6 @@ fn serve_peers(
     links.services.add(NodeService::NAME, Arc::new(node));
 }
 
-/// Signals that ask the process to end.
 struct Signals {
     terminate: Signal,
     interrupt: Signal,
@@ -586,7 +583,7 @@ impl Signals {
         })
     }
 
-    /// Waits for one. Cancel safe.
+    /// Cancel safe.
     async fn next(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}

@@ -221,11 +221,8 @@ impl Setup<'_> {
         Ok(())
     }
 
-    /// Opens the metadata store.
-    ///
-    /// # Errors
-    /// [`MetadataLost`] when these drives have no current copy, or only one whose creation was interrupted or that
-    /// was rolled back.
+    /// Fails with [`MetadataLost`] if these drives have no current copy, or only one whose creation
+    /// was interrupted or that was rolled back.
     pub(crate) async fn open_metadata(&self, present: &[Layout]) -> Result<Arc<MirroredKv>> {
         let opened = self.meta_store(present).open().and_then(|kv| {
             let unfinished = || MetadataLost("its creation was interrupted".to_owned());

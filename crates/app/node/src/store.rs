@@ -102,7 +102,6 @@ impl Opener {
         Ok((Arc::new(kv), report))
     }
 
-    /// A directory as a place for a copy of the metadata store.
     pub(crate) fn copy_location(&self, dir: PathBuf) -> Arc<dyn CopyLocation> {
         RocksKv::copy_location(dir, &lakeport_cluster::FAMILIES, self.rocks.clone())
     }
@@ -135,7 +134,7 @@ impl Opener {
         Ok(())
     }
 
-    /// Opens a drive. It is ready some time later.
+    /// The drive is ready some time later.
     pub(crate) async fn drive(&self, layout: &Layout, cluster: ClusterId) -> Result<Arc<Drive>> {
         let parts = self.parts(layout)?;
         let expect = Expect { cluster, drive: None };

@@ -16,7 +16,6 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-/// What is to be done.
 #[derive(Debug)]
 pub(crate) enum Plan {
     /// All drives are new.
@@ -34,7 +33,6 @@ pub(crate) enum Plan {
     },
 }
 
-/// How careful to be.
 pub(crate) struct Caution<'a> {
     /// Plain folders are taken for drives.
     pub(crate) allow_folders: bool,

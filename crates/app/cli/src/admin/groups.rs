@@ -153,7 +153,6 @@ fn health_text(health: &HealthResponse, lists_all_jobs: bool) -> String {
     lines.join("\n")
 }
 
-/// A line for each node, and a table of jobs.
 fn jobs_text(nodes: &[api::NodeJobs], lists_all: bool) -> Vec<String> {
     let (mut lines, mut rows) = (Vec::new(), Vec::new());
     for api::NodeJobs { node, jobs } in nodes {

@@ -84,7 +84,6 @@ pub(super) fn zone_lines(health: &api::Health) -> Vec<String> {
     lines
 }
 
-/// One line of a table of drives.
 pub(super) fn drive_row(drive: &api::Drive) -> Vec<String> {
     vec![
         drive.id.clone(),

@@ -125,7 +125,6 @@ pub(super) async fn run(args: JobArgs, context: &Context) -> Result<(), ClientEr
     }
 }
 
-/// Starts a job by its route, and waits for it if asked to.
 pub(super) async fn start(
     route: &Route<(), api::JobStarted, 0>,
     name: &str,
@@ -247,7 +246,6 @@ fn show(job: Job, context: &Context) -> Result<(), ClientError> {
         .map_or(Ok(()), |message| Err(ClientError::job_failed(format!("job {}", job.id), message)))
 }
 
-/// Why a finished job did not succeed.
 fn shortfall(job: &Job) -> Option<String> {
     let problems = |summary: &str, counts: &[(u64, &str)]| {
         let found = counts.iter().filter(|(n, _)| *n > 0);

@@ -57,7 +57,6 @@ pub(super) enum Way {
     Lost,
 }
 
-/// A node or a drive to decommission.
 pub(super) struct Leaver<'a> {
     kind: Kind,
     id: String,

@@ -160,7 +160,6 @@ fn deleted(kind: &str, noun: &str, name: &str, context: &Context) -> Result<(), 
     context.out.done(kind, &json!({ "name": name }), &text)
 }
 
-/// Items separated by commas.
 fn list_text(items: &[impl ToString]) -> String {
     let items: Vec<String> = items.iter().map(ToString::to_string).collect();
     items.join(",")
@@ -192,7 +191,6 @@ pub(super) fn items(answer: &Value, field: &str) -> Vec<Value> {
     answer[field].as_array().cloned().unwrap_or_default()
 }
 
-/// Reads a file, or standard input for `-`.
 pub(crate) fn read_input(path: &str) -> Result<String, ClientError> {
     let fail = |e| ClientError::local(if path == "-" { "standard input" } else { path }, e);
     let mut input: Box<dyn Read> = if path == "-" {

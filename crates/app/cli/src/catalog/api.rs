@@ -30,7 +30,6 @@ const UNIT_SEPARATOR: &str = "\u{1f}";
 const SENT_MAX: u32 = 8;
 const RESENDS: Backoff = Backoff::constant(Duration::from_secs(1)).attempts(SENT_MAX);
 
-/// The Iceberg catalog of one store.
 pub(crate) struct Catalog {
     store: Store,
 }
@@ -54,17 +53,14 @@ impl Catalog {
         Ok(Self { store })
     }
 
-    /// The store that it is part of.
     pub(crate) fn store(&self) -> &Store {
         &self.store
     }
 
-    /// A new UUID.
     pub(crate) fn new_uuid(&self) -> Uuid {
         Uuid::from_bytes(SystemRandom.uuid_bytes())
     }
 
-    /// Reads something.
     pub(crate) async fn get(
         &self,
         path: &[&str],
@@ -213,10 +209,8 @@ impl Tries {
         Self { retries: RESENDS.start(), unknown: None, are_short }
     }
 
-    /// Counts one more failure, and returns the pause before the next try.
-    ///
-    /// # Errors
-    /// The error to report, if another try would not help.
+    /// Counts one more failure, and returns the pause before the next try. Fails with the error to
+    /// report if another try would not help.
     fn failed(&mut self, error: ClientError) -> Result<Duration, ClientError> {
         let pause = self.retries.next_pause();
         if self.are_short && matches!(error, ClientError::Refused { status: 504, .. }) {

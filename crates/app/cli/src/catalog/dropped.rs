@@ -154,7 +154,6 @@ fn cells(table: &Value) -> Vec<String> {
 }
 
 impl Selection {
-    /// The one dropped table that is meant.
     async fn find(
         &self,
         form: &str,

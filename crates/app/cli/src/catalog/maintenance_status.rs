@@ -147,7 +147,6 @@ fn cells(row: &Value) -> Vec<String> {
     vec![text(row, "type"), text(row, "jobStatus"), local_ms(&json!(ms)), details.join("; ")]
 }
 
-/// How far a run is.
 pub(super) fn how_far(running: &Value) -> String {
     if !running["message"].is_null() {
         return text(running, "message");

@@ -28,7 +28,6 @@ pub(crate) use table::EntryRoute;
 use super::ClientError;
 use serde_json::{Map, Value};
 
-/// Reads options of the form `KEY=VALUE`.
 fn parse_properties(option: &str, pairs: &[String]) -> Result<Map<String, Value>, ClientError> {
     let mut properties = Map::new();
     for pair in pairs {

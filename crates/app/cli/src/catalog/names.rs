@@ -7,7 +7,6 @@ use crate::ClientError;
 use crate::target::check_word;
 use serde_json::{Value, json};
 
-/// A namespace of a warehouse.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Namespace {
     pub(crate) alias: String,
@@ -42,7 +41,7 @@ impl Entry {
     }
 }
 
-/// Reads a store and a warehouse. `form` is what the command wants, for the error.
+/// `form` is what the command wants, for the error.
 pub(crate) fn parse_warehouse(
     words: &[String],
     form: &str,
@@ -55,7 +54,6 @@ pub(crate) fn parse_warehouse(
     Err(ClientError::wrong_form(what, form))
 }
 
-/// Reads a namespace.
 pub(crate) fn parse_namespace(words: &[String], form: &str) -> Result<Namespace, ClientError> {
     let namespace = parse(words, form)?;
     if !namespace.levels.is_empty() {
@@ -79,7 +77,6 @@ pub(crate) fn parse(words: &[String], form: &str) -> Result<Namespace, ClientErr
     })
 }
 
-/// Reads a table or view.
 pub(crate) fn parse_entry(words: &[String], form: &str) -> Result<Entry, ClientError> {
     if let Some(url) = words.first().filter(|word| word.starts_with(crate::table_path::SCHEME)) {
         return Err(ClientError::wrong_form(

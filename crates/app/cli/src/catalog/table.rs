@@ -167,7 +167,6 @@ impl<'a> EntryRoute<'a> {
         [self.warehouse, "namespaces", &self.joined, self.kind]
     }
 
-    /// Path of the table or view.
     pub(crate) fn path(&self) -> [&str; 5] {
         let [warehouse, namespaces, joined, kind] = self.list();
         [warehouse, namespaces, joined, kind, self.name]
@@ -179,7 +178,6 @@ pub(crate) async fn list(words: &[String], context: &Context) -> Result<(), Clie
     list_of("tables", "Table", words, form, context).await
 }
 
-/// Lists the tables or views of a namespace.
 pub(super) async fn list_of(
     kind: &'static str,
     printed: &str,

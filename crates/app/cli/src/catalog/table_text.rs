@@ -7,7 +7,7 @@ use crate::output;
 use lakeport_table_write::import::counted;
 use serde_json::Value;
 
-/// What there is to know of a table at a glance. `table` is the catalog's answer.
+/// `table` is the catalog's answer.
 pub(super) fn table_text(name: &str, table: &Value) -> String {
     let metadata = &table["metadata"];
     let mut lines = vec![
@@ -74,7 +74,6 @@ fn partitions(metadata: &Value) -> String {
     fields.collect::<Vec<_>>().join(", ")
 }
 
-/// The columns of an Iceberg schema.
 fn column_table(schema: &Value) -> String {
     let fields = items(schema, "fields").into_iter();
     let rows = fields.map(|field| {

@@ -131,7 +131,6 @@ pub(crate) async fn run(args: ViewArgs, context: &Context) -> Result<(), ClientE
     }
 }
 
-/// A view that is there, with its name.
 async fn load(
     args: &NameArgs,
     verb: &str,

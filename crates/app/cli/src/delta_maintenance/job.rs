@@ -17,7 +17,6 @@ use std::time::Duration;
 /// Threads for requests: they mostly wait.
 const REQUEST_THREADS: usize = 2;
 
-/// What is done to a table.
 #[derive(Clone, Copy)]
 pub(super) enum Work {
     Optimize { target_bytes: u64, is_dry: bool },
@@ -25,7 +24,6 @@ pub(super) enum Work {
     Vacuum(Sweep),
 }
 
-/// How files are deleted.
 #[derive(Clone, Copy)]
 pub(super) struct Sweep {
     /// How long removed ones are kept; else as the table says.
@@ -39,7 +37,6 @@ pub(super) struct Sweep {
     pub(super) takes_uncommitted: bool,
 }
 
-/// A table, and how to reach it.
 pub(super) struct Job {
     pub(super) store: Arc<RemoteTables>,
     pub(super) table: TableRef,

@@ -72,7 +72,6 @@ fn free_port(wanted: u16) -> Result<u16, ClientError> {
         .port())
 }
 
-/// Runs the demo until a signal comes.
 pub fn run(args: DemoArgs, out: Output) -> Task<'static> {
     Box::pin(async move {
         let address = match args.address {

@@ -124,7 +124,6 @@ enum Escape {
     Backslash,
 }
 
-/// The value of `--quote`.
 #[derive(Clone, Copy)]
 struct Quote(Option<u8>);
 

@@ -9,7 +9,6 @@ use lakeport_table_write::import::{CatalogClient, ImportError, RequestError};
 use reqwest::Method;
 use serde_json::Value;
 
-/// A table of the catalog.
 pub(super) struct CatalogTable<'a> {
     pub(super) catalog: &'a Catalog,
     pub(super) route: EntryRoute<'a>,

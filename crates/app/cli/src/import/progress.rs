@@ -53,7 +53,6 @@ impl Progress {
         self
     }
 
-    /// So many bytes more have arrived.
     pub(crate) fn add(&self, bytes: u64) {
         // A file that is read again with another encoding or quoting counts twice.
         let done = self.total.min(self.done.fetch_add(bytes, Ordering::Relaxed) + bytes);

@@ -170,7 +170,6 @@ impl Migration {
     }
 }
 
-/// The HTTP status of a refused request.
 fn status_of(error: &ClientError) -> Option<u16> {
     match error {
         ClientError::Refused { status, .. } | ClientError::Foreign { status, .. } => Some(*status),

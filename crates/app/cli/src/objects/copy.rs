@@ -48,7 +48,6 @@ enum Location {
     Remote(Remote),
 }
 
-/// A file or object to copy.
 struct Item {
     from: Location,
     /// Its path below the target, if that is a folder.

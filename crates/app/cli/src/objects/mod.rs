@@ -158,7 +158,7 @@ impl Remote {
         Ok(())
     }
 
-    /// The size of the object; `None` if there is none with this key.
+    /// `None` if there is no object with this key.
     async fn size(&self) -> Result<Option<u64>, ClientError> {
         if self.key.is_empty() { Ok(None) } else { self.s3.size(&self.bucket, &self.key).await }
     }
@@ -173,7 +173,6 @@ impl std::fmt::Display for Remote {
     }
 }
 
-/// Runs one of these commands.
 pub fn run(command: ObjectCommand, context: &Context) -> Task<'_> {
     Box::pin(async move {
         let parse = |text: &str| Remote::parse(text, context);

@@ -22,7 +22,6 @@ pub(crate) struct LimitArgs {
 }
 
 impl LimitArgs {
-    /// Whether any flag was given.
     pub(crate) fn is_given(&self) -> bool {
         let flags = [self.requests_per_second, self.concurrency, self.bytes_per_second];
         flags.iter().any(Option::is_some)
@@ -55,7 +54,6 @@ fn limit<E>(text: &str, number: Result<u64, E>) -> Result<Limit, E> {
     }
 }
 
-/// Limits for people.
 pub(crate) fn limits_text(limits: Limits) -> String {
     let named = [
         (limits.requests_per_second, "requests/s"),

@@ -158,10 +158,6 @@ impl SettingArgs {
     }
 }
 
-/// Runs a `recipient` command.
-///
-/// # Errors
-/// Whatever the command ends with.
 pub fn run(args: RecipientArgs, context: &Context) -> Task<'_> {
     Box::pin(async move {
         match args.verb {

@@ -257,7 +257,6 @@ pub(crate) async fn update(
     context.out.done("Token", &token, &format!("Token '{id}' updated."))
 }
 
-/// Removes any token.
 pub(crate) async fn remove(api: &Api, id: &str, context: &Context) -> Result<(), ClientError> {
     api.call(&api::DELETE_TOKEN, [id], &()).await?;
     let (object, text) = (json!({ "tokenId": id }), format!("Token '{id}' removed."));

@@ -63,7 +63,6 @@ impl S3 {
         Ok(Self { transport: self.transport.with_encryption(headers) })
     }
 
-    /// How an object is encrypted.
     pub(super) async fn encryption(
         &self,
         bucket: &str,

@@ -36,7 +36,6 @@ const RESUMES_MAX: usize = 5;
 /// Far above the limits of S3, and below the length of a URL at which `object_store` panics.
 const NAME_BYTES_MAX: usize = 4_096;
 
-/// The buckets of one store.
 #[derive(Clone)]
 pub(crate) struct S3 {
     transport: Transport,
@@ -58,7 +57,7 @@ impl S3 {
         Ok(object.into_stream().map_err(|e| self.explain(&e)))
     }
 
-    /// The size of an object; `None` if it does not exist.
+    /// `None` if the object does not exist.
     pub(crate) async fn size(&self, bucket: &str, key: &str) -> Result<Option<u64>, ClientError> {
         let options = GetOptions { head: true, ..GetOptions::default() };
         match self.open(bucket, key, options).await {

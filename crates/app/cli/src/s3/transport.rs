@@ -43,7 +43,6 @@ pub(crate) struct Request {
     pub(super) body: Bytes,
 }
 
-/// An error as S3 writes it.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct S3Error {

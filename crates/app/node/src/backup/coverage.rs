@@ -30,7 +30,6 @@ struct Retention {
 }
 
 impl Retention {
-    /// How long garbage is kept for the newest backup.
     fn hold(&self) -> Duration {
         let every = self.every.filter(|_| self.has_hold).unwrap_or_default();
         every.saturating_mul(HOLD_INTERVALS).min(HOLD_MAX)
@@ -101,7 +100,6 @@ impl Retention {
     }
 }
 
-/// What health says of backups.
 pub(super) fn notices(coverage: BackupCoverage) -> Vec<String> {
     let mut covers = format!("backups cover {}", coverage.contents);
     if let Some(until) = coverage.shards_until {

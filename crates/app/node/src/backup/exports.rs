@@ -27,9 +27,7 @@ pub(super) enum Request {
     Query(IndexGroupId),
     /// The frame with this number, which is the next or the last one. Empty after the end.
     Frame(IndexGroupId, u64),
-    /// Renews the lease.
     Renew,
-    /// Releases all groups.
     Release,
 }
 

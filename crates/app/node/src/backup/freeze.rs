@@ -30,7 +30,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const CALL_RETRIES: Backoff = Backoff::constant(Duration::from_secs(1)).attempts(3);
 
-/// A backup in progress.
 pub(super) struct Job<'a> {
     backups: &'a Backups,
     run: &'a Run,

@@ -25,7 +25,7 @@ use lakeport_rpc::Peers;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// A node's part in backups. Cheap to clone.
+/// Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Backups {
     node: Arc<ClusterNode>,

@@ -100,11 +100,9 @@ impl Forming<'_> {
         })
     }
 
-    /// Waits until there is a cluster with this node in it: then its drives are made, and its metadata
-    /// store says whose it is.
-    ///
-    /// # Errors
-    /// When the others belong to a cluster that does not know these drives.
+    /// Waits until there is a cluster with this node in it: then its drives are made, and its
+    /// metadata store says whose it is. Fails if the others belong to a cluster that does not know
+    /// these drives.
     pub(crate) async fn form(
         &self,
         layouts: &[Layout],

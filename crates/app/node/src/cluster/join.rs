@@ -110,7 +110,6 @@ pub(super) trait Host: Send + Sync {
     async fn removed(&self) -> Vec<NodeId>;
 }
 
-/// A drive to be made.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PackageDrive {
     pub(crate) path: PathBuf,

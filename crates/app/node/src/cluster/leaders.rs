@@ -21,7 +21,6 @@ impl Leaders {
         Arc::new(Self { node, peers })
     }
 
-    /// The groups that this node leads.
     pub(super) async fn led_here(&self) -> Vec<GroupStatus> {
         let leader = self.node.node();
         let led = self.node.led_groups().await.into_iter();

@@ -35,7 +35,6 @@ pub(crate) use rotation::Rotation;
 /// Name of the sealed secret that holds the key of the cluster's authority, and what it is sealed for.
 pub(crate) const AUTHORITY: &str = "cluster-authority";
 
-/// Name of the authority in certificates.
 pub(crate) fn authority_name(cluster: lakeport_types::ClusterId) -> String {
     format!("lakeport cluster {cluster}")
 }

@@ -155,10 +155,8 @@ impl Links {
         }
     }
 
-    /// Learns where the other members are now.
-    ///
-    /// # Errors
-    /// When this node does not belong to them: it was taken out, or has drives of another store.
+    /// Learns where the other members are now. Fails if this node does not belong to them: it was
+    /// taken out, or has drives of another store.
     pub(crate) async fn look_for_members(&self, nodes: &Others) -> Result<PeerProblems> {
         let mut problems = PeerProblems::default();
         let Some(me) = self.me.get() else {

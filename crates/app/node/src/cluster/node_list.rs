@@ -23,7 +23,6 @@ pub(crate) enum NodeList {
     Many(Vec<NodeUrl>),
 }
 
-/// A node and its drives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NodeUrl {
     /// `http://host:port`, as clients and other nodes reach it.

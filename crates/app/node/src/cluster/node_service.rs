@@ -42,7 +42,6 @@ const JOBS_TIMEOUT: Duration = Duration::from_secs(3);
 /// A node that probes others waits for each of them, and may be busy.
 const REACHED_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Does what peers ask.
 pub(crate) struct NodeService {
     pub(crate) node: NodeId,
     pub(crate) peers: Arc<Peers>,
@@ -151,7 +150,6 @@ impl BatchPeers for BatchClient {
     }
 }
 
-/// Replaces a drive of another node.
 pub(crate) async fn replace_on(
     peers: &Peers,
     node: NodeId,
@@ -160,7 +158,6 @@ pub(crate) async fn replace_on(
     make_on(peers, node, REPLACE_DRIVE, &lost).await
 }
 
-/// Adds a drive of another node.
 pub(crate) async fn add_on(peers: &Peers, node: NodeId, path: &str) -> Result<DriveId, AdminError> {
     make_on(peers, node, ADD_DRIVE, &path).await
 }
@@ -193,7 +190,6 @@ async fn make_on(
     }
 }
 
-/// The jobs of another node.
 pub(super) async fn jobs_on(peers: &Peers, node: NodeId) -> Result<Vec<Value>, String> {
     call(peers, node, JOBS, &(), JOBS_TIMEOUT).await
 }
@@ -239,7 +235,6 @@ pub(super) async fn stop_on(
     call(peers, node, STOP_JOB, &job, JOBS_TIMEOUT).await
 }
 
-/// The groups of the metadata that another node leads.
 pub(super) async fn led_by(peers: &Peers, node: NodeId) -> Result<Vec<GroupStatus>, String> {
     call(peers, node, LED_GROUPS, &(), JOBS_TIMEOUT).await
 }

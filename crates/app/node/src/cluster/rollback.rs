@@ -131,7 +131,6 @@ impl Service for EvidenceService {
     }
 }
 
-/// The check of one node.
 #[derive(Clone)]
 pub(crate) struct RollbackCheck {
     pub(crate) node: NodeId,

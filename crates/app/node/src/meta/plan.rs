@@ -17,7 +17,6 @@ pub(super) fn stays(drive: &Drive, map: &ClusterMap) -> bool {
     }
 }
 
-/// The copies that `node` needs under this map.
 pub(super) fn needed(map: &ClusterMap, node: NodeId) -> usize {
     let members = map.nodes.values();
     let members = members.filter(|n| n.state != NodeState::NodeRemoved && !n.lost);
@@ -41,7 +40,6 @@ pub(super) fn needed(map: &ClusterMap, node: NodeId) -> usize {
     copies.min(own).max(1)
 }
 
-/// The state of the copy on a drive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Held {
     /// In sync.

@@ -52,7 +52,6 @@ pub(crate) struct MetaReconciler {
     failed_at: BTreeMap<DriveId, Instant>,
 }
 
-/// An open drive of this node.
 struct OwnDrive {
     id: DriveId,
     layout: Layout,
@@ -93,7 +92,6 @@ impl MetaReconciler {
         jobs
     }
 
-    /// One round.
     async fn step(&mut self, freshness: Freshness) -> Result<(), Failure> {
         self.follow_map(freshness).await;
         let kv = Arc::clone(&self.kv);

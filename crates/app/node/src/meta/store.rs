@@ -38,10 +38,8 @@ pub(crate) struct MetaStore<'a> {
 }
 
 impl MetaStore<'_> {
-    /// Opens the store over all copies that are present.
-    ///
-    /// # Errors
-    /// [`MetadataLost`] when none of them is current.
+    /// Opens the store over all copies that are present. Fails with [`MetadataLost`] if none of
+    /// them is current.
     pub(crate) fn open(&self) -> Result<Arc<MirroredKv>> {
         let drives = self.without_superseded();
         let copies: Vec<PathBuf> = match self.named {

@@ -17,7 +17,6 @@ pub(super) struct Marker {
     pub(super) plan: String,
     /// Writes of a lower incarnation were made before the restore.
     first_incarnation: u64,
-    /// The index groups of the backup.
     index_groups: BTreeSet<u32>,
     /// Placement groups that the drives know and the backup does not.
     unknown_placement_groups: BTreeSet<u32>,

@@ -18,7 +18,6 @@ use std::time::Duration;
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 const SHARDS_PER_STEP: usize = 512;
 
-/// Starts the job.
 pub(crate) fn sweep_after_restore(jobs: &mut JobSet, store: &Store) {
     let state = (store.node.client(), Arc::clone(&store.drives));
     jobs.spawn("restore-sweep", &state, watch);

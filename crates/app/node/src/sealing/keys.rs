@@ -21,7 +21,6 @@ pub(crate) struct SealingKeys {
 }
 
 impl SealingKeys {
-    /// The key of a new store.
     pub(crate) fn generate(random: &dyn Randomness) -> Self {
         Self::of((FIRST_SEALING_KEY.to_owned(), random_key(random)))
     }

@@ -342,7 +342,6 @@ fn refusal(status: u16, message: &str) -> ClientError {
     })
 }
 
-/// A response that breaks the protocol.
 pub(super) fn malformed(what: &str) -> ClientError {
     let message = format!("the source does not respond like an Iceberg REST catalog: {what}");
     ClientError::refused(500, "NotACatalog", &message).with_remedy(CHECK_URI)

@@ -112,7 +112,6 @@ fn conflict(message: &str, remedy: &str) -> ClientError {
     ClientError::refused(409, "Conflict", message).with_remedy(remedy)
 }
 
-/// The warehouse that is migrated to.
 pub(super) struct Target {
     catalog: Catalog,
     warehouse: String,

@@ -58,7 +58,6 @@ impl Selection {
         Ok(Self { names: names.collect(), are_namespaces })
     }
 
-    /// Whether everything in a namespace is selected.
     fn covers(&self, levels: &[String]) -> bool {
         let is_named = |depth| self.names.contains(&levels[..depth].join("."));
         self.names.is_empty() || self.are_namespaces && (1..=levels.len()).any(is_named)

@@ -7,7 +7,6 @@ use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt};
 use std::collections::HashMap;
 
-/// A bucket to be listed.
 pub(in crate::migrate) struct Listing {
     pub(in crate::migrate) bucket: String,
     pub(in crate::migrate) is_in_source: bool,
