@@ -168,7 +168,6 @@ impl Audit {
         }
     }
 
-    /// The sinks that are configured.
     pub(crate) fn sinks(&self) -> Vec<Sink> {
         let Some(config) = self.config() else {
             return Vec::new();

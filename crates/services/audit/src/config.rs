@@ -52,9 +52,7 @@ impl Config {
 }
 
 /// Validates a webhook, and returns its scheme, host and port. The rest of its URL may be a secret.
-///
-/// # Errors
-/// A message for the operator, which repeats neither the URL nor the token.
+/// The error is for the operator, and repeats neither the URL nor the token.
 pub fn validate_webhook(webhook: &AuditWebhook) -> Result<String, String> {
     lakeport_http::validate_endpoint("webhook", &webhook.url, webhook.token.as_deref())
 }

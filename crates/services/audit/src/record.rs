@@ -42,7 +42,6 @@ impl Names {
     }
 }
 
-/// Makes the records of one batch.
 pub(crate) struct Builder<'a> {
     node: u64,
     /// Control state now, and when the batch began: a share may have been removed since. Empty while it is unavailable.

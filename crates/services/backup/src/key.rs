@@ -35,7 +35,6 @@ pub(crate) enum Slot {
 }
 
 impl BackupKey {
-    /// Parses the content of a key file.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut key = [0; 32];
         hex::decode_to_slice(text.trim(), &mut key).map_err(|_| {
@@ -65,7 +64,6 @@ impl BackupKey {
 }
 
 impl Recipient {
-    /// Parses what [`Self::encode`] wrote.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut halves = [[0; 32]; 2];
         hex::decode_to_slice(text, halves.as_flattened_mut())

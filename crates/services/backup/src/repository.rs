@@ -52,10 +52,8 @@ impl From<&Listed> for lakeport_admin_api::Backup {
 }
 
 impl Repository {
-    /// Sends no request yet. `authorities` are additional CA certificates.
-    ///
-    /// # Errors
-    /// The folder does not exist, or the certificates are invalid.
+    /// Sends no request yet. `authorities` are additional CA certificates. Fails if the folder does
+    /// not exist, or the certificates are invalid.
     pub fn open(
         location: &Location,
         authorities: &[CertificateDer<'static>],
@@ -107,10 +105,8 @@ impl Repository {
         self.path(id, Some(0)).to_string()
     }
 
-    /// The newest backup of a location that only one store uses.
-    ///
-    /// # Errors
-    /// There is none, there are several stores, or the location can't be read.
+    /// The newest backup of a location that only one store uses. Fails if there is none, or if
+    /// several stores use it.
     pub async fn latest_of_only_store(&self) -> Result<BackupId, Error> {
         let (latest, (complete, _)) = (self.latest(None).await?, self.ids().await?);
         match complete.iter().all(|id| id.store() == latest.store()) {
@@ -122,7 +118,6 @@ impl Repository {
         }
     }
 
-    /// The backups of all stores, oldest first.
     pub async fn list(&self) -> Result<Vec<Listed>, Error> {
         let (complete, _) = self.ids().await?;
         let read = futures::stream::iter(complete).map(|id| async move {

@@ -121,7 +121,6 @@ pub(crate) struct Stored<T> {
 }
 
 impl<T> Stored<T> {
-    /// The name that the operator gave it.
     pub(crate) fn name(&self) -> &str {
         self.id.split_once('.').map_or(&self.id, |(_, name)| name)
     }

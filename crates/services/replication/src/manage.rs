@@ -18,10 +18,8 @@ use lakeport_types::{BucketName, ErrorClass, HasClass, ObjectKey, TimestampMs};
 const REPLICAS_MAX: usize = 8;
 
 impl Replication {
-    /// Starts to replicate. Everything is checked before either side changes.
-    ///
-    /// # Errors
-    /// The replica is wrong, not empty or unreachable, or this store is no primary.
+    /// Starts to replicate. Everything is checked before either side changes. Fails if the replica
+    /// is wrong, not empty or unreachable, or if this store is no primary.
     pub fn add_replica<'a>(
         &'a self,
         name: &'a str,
@@ -190,7 +188,6 @@ impl Replication {
         }
     }
 
-    /// Changes a replica's configuration.
     pub fn update_replica<'a>(
         &'a self,
         name: &'a str,

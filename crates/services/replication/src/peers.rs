@@ -69,7 +69,6 @@ impl Replication {
     /// The name under which [`Self::service`] is registered.
     pub const SERVICE: &'static str = "replication";
 
-    /// What this node does for the others.
     pub fn service(self: &Arc<Self>) -> Arc<dyn Service> {
         Arc::new(PeerService(Arc::clone(self)))
     }

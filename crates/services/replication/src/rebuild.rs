@@ -22,10 +22,9 @@ use std::time::Duration;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 impl Replication {
-    /// Checks a copy, and starts the rebuild, which goes on without the caller. Repeating it changes the address.
-    ///
-    /// # Errors
-    /// The store is not empty, or there is no complete copy for this key.
+    /// Checks a copy, and starts the rebuild, which goes on without the caller. Repeating it
+    /// changes the address. Fails if the store is not empty, or there is no complete copy for this
+    /// key.
     pub fn begin_rebuild(&self, spec: api::CopyRebuildSpec) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let view = self.upgraded_view().await?;

@@ -89,10 +89,7 @@ impl Replication {
         }
     }
 
-    /// Makes this store a standby.
-    ///
-    /// # Errors
-    /// It has data that would be lost.
+    /// Makes this store a standby. Fails if it has data that would be lost.
     pub fn attach(&self, spec: api::StandbySpec) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let view = self.upgraded_view().await?;
@@ -161,10 +158,8 @@ impl Replication {
         .await
     }
 
-    /// Makes this standby the primary.
-    ///
-    /// # Errors
-    /// It is no standby; or, unless forced, it is incomplete or its primary is alive.
+    /// Makes this standby the primary. Unless forced, it fails if the standby is incomplete or its
+    /// primary is alive.
     pub fn promote(&self, spec: api::PromoteSpec) -> BoxFuture<'_, Result<api::RoleChanged>> {
         Box::pin(async move {
             let view = self.view().await?;
@@ -225,10 +220,9 @@ impl Replication {
         Ok(epoch)
     }
 
-    /// Swaps roles with a standby, once that has everything.
-    ///
-    /// # Errors
-    /// The standby does not catch up, or can't reach this store. Unless the error says otherwise, the roles are as before.
+    /// Swaps roles with a standby, once that has everything. Fails if the standby does not catch
+    /// up, or can't reach this store. Unless the error says otherwise, the roles are then as
+    /// before.
     pub fn switch_over<'a>(
         &'a self,
         name: &'a str,

@@ -29,7 +29,6 @@ pub(crate) fn control_position(view: &ControlView, id: &str) -> Result<Option<u6
 }
 
 impl Replication {
-    /// The store's role and its replicas.
     pub fn status(&self) -> BoxFuture<'_, Result<api::ReplicationStatus>> {
         Box::pin(async move {
             let view = self.view().await?;

@@ -120,7 +120,6 @@ pub(crate) struct Batch {
     pub(crate) n_items: u64,
 }
 
-/// A bucket with its settings.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Bucket {
     #[prost(message, required, tag = "1")]

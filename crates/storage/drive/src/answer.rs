@@ -52,7 +52,6 @@ impl Answer {
         Self::Failed { reason: reason.to_string() }
     }
 
-    /// Whether this says that the shard is not on the drive.
     pub fn is_gone(&self) -> bool {
         matches!(self, Self::Absent | Self::Deleted)
     }

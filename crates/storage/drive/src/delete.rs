@@ -23,15 +23,12 @@ impl Drive {
     /// Deletes shards; those that are not here are no error. Their space comes back in time. A
     /// shard that is being written is deleted too; one that is begun after the call is not.
     ///
-    /// Runs to its end even when the future is dropped.
+    /// Runs to its end even when the future is dropped. Fails with [`Error::Map`], and changes
+    /// nothing, if others took the space that the drive leaves to its map.
     ///
     /// # Durability
     /// When `Ok`, none of the shards comes back, also after a power cut, also when the map is lost.
     /// After an error any of them may be deleted or not.
-    ///
-    /// # Errors
-    /// [`Error::Map`] without space when others took what the drive leaves to its map: nothing was
-    /// changed.
     pub fn delete<'a>(
         self: &'a Arc<Self>,
         shards: &'a [ShardId],

@@ -259,7 +259,6 @@ impl Device {
         }
     }
 
-    /// Fails on a failed drive.
     pub(crate) fn check_alive(&self) -> Result<(), Error> {
         match self.health.failure() {
             None => Ok(()),
@@ -267,7 +266,6 @@ impl Device {
         }
     }
 
-    /// Counts damage found on the drive.
     pub(crate) fn count_bitrot(&self) {
         self.meters.bitrot.increment(1);
     }

@@ -118,10 +118,8 @@ impl Drive {
     ///
     /// `kv` holds the extent map and is opened with [`crate::FAMILIES`]. It may be empty, older
     /// than the drive, or of another drive: the map is then made again. No other process may have
-    /// the drive open. Needs a tokio runtime.
-    ///
-    /// # Errors
-    /// [`Error::Unformatted`] for an empty drive alone: never for one that can't be read.
+    /// the drive open. Needs a tokio runtime. Fails with [`Error::Unformatted`] only for an empty
+    /// drive, never for one that can't be read.
     pub fn open(
         io: Arc<dyn DriveIo>,
         kv: Arc<dyn Kv>,
@@ -204,10 +202,8 @@ impl Drive {
         }
     }
 
-    /// Waits until the start has ended. Cancel safe.
-    ///
-    /// # Errors
-    /// [`Error::Failed`] when it did not end well.
+    /// Waits until the start has ended. Cancel safe. Fails with [`Error::Failed`] if it did not end
+    /// well.
     pub async fn ready(&self) -> Result<(), Error> {
         self.health.started().await
     }
@@ -273,7 +269,6 @@ impl Drive {
         self.space.totals(census.live, census.dead)
     }
 
-    /// The drive's name in logs and metrics.
     pub(crate) fn label(&self) -> String {
         self.identity.drive.to_string()
     }

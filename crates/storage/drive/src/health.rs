@@ -119,7 +119,6 @@ impl Health {
         state
     }
 
-    /// What made the drive fail, if it has.
     pub(crate) fn failure(&self) -> Option<String> {
         self.failure.lock().clone()
     }
@@ -177,7 +176,6 @@ impl Health {
         }
     }
 
-    /// Whether the drive takes changes.
     pub(crate) fn check_writable(&self) -> Result<(), Error> {
         match self.state() {
             DriveState::Ok | DriveState::Full | DriveState::Slow { .. } => Ok(()),

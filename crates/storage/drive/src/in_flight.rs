@@ -28,7 +28,6 @@ impl InFlight {
         Flight(self.clone(), false)
     }
 
-    /// The first error so far.
     pub(crate) fn check(&self) -> Result<(), Error> {
         match &self.0.state.lock().error {
             None => Ok(()),

@@ -23,11 +23,10 @@ pub struct MaintenanceRound {
 }
 
 impl Drive {
-    /// One round of maintenance: takes up what failed before, seals what is left unsealed, brings the
-    /// map on disk up to date, and then at most one step each of the audit and of reclaiming space.
-    ///
-    /// # Errors
-    /// The first one met. Whatever was done before it stays done; calling again goes on.
+    /// One round of maintenance: takes up what failed before, seals what is left unsealed, brings
+    /// the map on disk up to date, and then at most one step each of the audit and of reclaiming
+    /// space. It stops at the first error. What was done stays done, and the next call goes on from
+    /// there.
     pub fn maintenance_once(self: &Arc<Self>) -> BoxFuture<'_, Result<MaintenanceRound, Error>> {
         Box::pin(async move {
             self.health.check_writable()?;

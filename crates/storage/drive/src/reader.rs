@@ -31,10 +31,7 @@ impl From<Answer> for Miss {
 impl Drive {
     /// Reads blocks of 64 KiB with the hashes the map has for them: one row and one device read
     /// when they lie in one extent. Fewer come back at the end of the shard. The drive does not
-    /// verify them: the reader does.
-    ///
-    /// # Errors
-    /// See [`Answer`]; at most [`MAX_READ_BLOCKS`] at once. Cancel safe.
+    /// verify them: the reader does. At most [`MAX_READ_BLOCKS`] can be read at once. Cancel safe.
     pub async fn read(
         &self,
         shard: ShardId,
@@ -307,7 +304,6 @@ impl Drive {
     }
 }
 
-/// Header and payload of an extent.
 struct ReadExtent {
     inline: Vec<u8>,
     whole: AlignedBuf,

@@ -14,7 +14,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The segments in memory, by number.
 #[derive(Default)]
 pub(crate) struct SegmentTable {
     entries: Mutex<Entries>,
@@ -68,7 +67,6 @@ impl SegmentTable {
         entries.uncache(number);
     }
 
-    /// A segment, if it is held.
     pub(crate) fn held(&self, (number, incarnation): SegmentUse) -> Option<Arc<Segment>> {
         let entries = self.entries.lock();
         let found = entries.held.get(&number);
@@ -108,7 +106,6 @@ impl SegmentTable {
         drop(dropped);
     }
 
-    /// Those that are not sealed yet.
     pub(crate) fn unsealed(&self) -> Vec<Arc<Segment>> {
         let entries = self.entries.lock();
         let unsealed = entries.held.values().filter(|s| s.phase() != Phase::Sealed);
@@ -121,7 +118,6 @@ impl SegmentTable {
         self.next_number.fetch_max(next, Ordering::Relaxed);
     }
 
-    /// A number that no segment has.
     pub(crate) fn free_number(&self) -> u32 {
         self.next_number.fetch_add(1, Ordering::Relaxed)
     }

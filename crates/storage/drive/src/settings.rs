@@ -74,7 +74,6 @@ pub(crate) struct Sizes {
 }
 
 impl Settings {
-    /// The sizes for a drive with so much space.
     pub(crate) fn sizes(&self, space: Space) -> Result<Sizes, Error> {
         const MIB: u64 = 1 << 20;
         // Space is taken by whole segments, up to four at once by a drive that hardly holds

@@ -28,7 +28,6 @@ pub(crate) const VERSION: u32 = 1;
 const HASH_AT: usize = ALIGN - 32;
 const HASH_DOMAIN: &[u8; 32] = b"lakeport v1 superblock\0\0\0\0\0\0\0\0\0\0";
 
-/// What one copy says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Superblock {
     pub(crate) identity: Identity,

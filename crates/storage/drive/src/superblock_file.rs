@@ -18,7 +18,6 @@ impl Identity {
     }
 }
 
-/// The two copies of the superblock on the drive.
 pub(crate) struct SuperblockFile {
     files: Files,
     current: Superblock,

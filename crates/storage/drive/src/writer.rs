@@ -53,10 +53,6 @@ struct Append {
 impl Drive {
     /// Begins to write a shard. When the shard is here already, the new bytes replace it once they
     /// are finished.
-    ///
-    /// # Errors
-    /// [`Error::StaleEpoch`] when the drive has seen a later epoch of the placement group;
-    /// [`Error::OutOfSpace`] when what is left is kept for others; [`Error::TooManyWriters`].
     pub fn begin(
         self: &Arc<Self>,
         shard: ShardId,
@@ -103,11 +99,9 @@ impl ShardWriter {
     /// Appends whole blocks of 64 KiB, at most 1 MiB of them; only the last append of a shard may
     /// end in a shorter block. `hashes` are those of the blocks, in order.
     ///
-    /// Returns when the drive has taken the bytes over; waits while too many are on their way.
-    ///
-    /// # Errors
-    /// The first error of an earlier append too. After an error the shard can only be aborted.
-    /// Not cancel safe: after a dropped future the shard can only be aborted.
+    /// Returns when the drive has taken the bytes over; waits while too many are on their way. It
+    /// also reports the first error of an earlier append. Not cancel safe: after an error or a
+    /// dropped future, the shard can only be aborted.
     pub async fn append(&mut self, data: AlignedBuf, hashes: Vec<Hash>) -> Result<(), Error> {
         self.check_append(&data, &hashes)?;
         self.in_flight.check()?;

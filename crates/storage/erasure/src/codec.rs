@@ -152,15 +152,10 @@ impl Codec {
     /// Rebuilds cells of a stripe, or the same sub-range of them, from k others.
     ///
     /// `present` has an entry for each of the k+m shards, in order; the first k that are `Some` are
-    /// used. An absent cell of a short stripe is present and empty: `Some(&[])`. Each wanted cell is
-    /// a shard number, of data or parity, and a buffer; as many bytes are rebuilt as it holds.
-    /// Contents are not verified: check the result against its stored block hashes.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::WrongWidth`] when `present` isn't k+m long, [`Error::NoSuchShard`] for a wanted
-    /// number out of range, [`Error::TooFewCells`] when fewer than k are present. Nothing is written
-    /// then.
+    /// used. An absent cell of a short stripe is present and empty: `Some(&[])`. Each wanted cell
+    /// is a shard number, of data or parity, and a buffer; as many bytes are rebuilt as it holds.
+    /// Contents are not verified: check the result against its stored block hashes. After an error
+    /// nothing is written.
     pub fn reconstruct(
         &self,
         present: &[Option<&[u8]>],

@@ -29,7 +29,6 @@ pub enum Error {
         parity: u8,
         /// Bytes of a full cell.
         cell_bytes: u32,
-        /// Bytes of the object.
         size: u64,
     },
 }

@@ -38,7 +38,6 @@ pub struct Layout {
     pub geometry: Geometry,
     /// Bytes of a full cell: a multiple of a block, or less than a block if there is one stripe.
     pub cell_bytes: u32,
-    /// Bytes of the object.
     pub size: u64,
 }
 
@@ -57,13 +56,10 @@ pub struct CellSlice {
 }
 
 impl Layout {
-    /// A layout read from a record or about to be written.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidLayout`] unless the geometry is valid, the size is below 2^56, and cells
-    /// are whole blocks up to 1 MiB, or multiples of 64 bytes below a block that hold the object in
-    /// one stripe. Either way every cell begins on a block of its shard.
+    /// A layout read from a record or about to be written. Fails with [`Error::InvalidLayout`]
+    /// unless the geometry is valid, the size is below 2^56, and cells are whole blocks up to 1
+    /// MiB, or multiples of 64 bytes below a block that hold the object in one stripe. Either way
+    /// every cell begins on a block of its shard.
     pub fn new(geometry: Geometry, cell_bytes: u32, size: u64) -> Result<Self, Error> {
         let cell_is_valid = match cell_bytes {
             0 => false,
@@ -119,7 +115,6 @@ impl Layout {
         u64::from(self.cell_bytes)
     }
 
-    /// Bytes of data in a full stripe.
     fn stripe_bytes(&self) -> u64 {
         self.cell() * self.k()
     }

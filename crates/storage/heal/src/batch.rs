@@ -48,7 +48,6 @@ impl Batch {
     }
 }
 
-/// The result of a batch.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct BatchReport {
     pub(crate) writes: u64,
@@ -67,10 +66,7 @@ pub struct BatchReport {
 }
 
 impl Shared {
-    /// Runs a batch on this node.
-    ///
-    /// # Errors
-    /// Fails if the metadata is unavailable. A write that can't be healed is counted and skipped.
+    /// Runs a batch on this node. A write that can't be healed is counted and skipped.
     pub(crate) async fn run_batch(&self, mut batch: Batch) -> Result<BatchReport, Error> {
         let now = Instant::now();
         let run = Run {
@@ -125,7 +121,6 @@ struct Need {
     unknown: u32,
 }
 
-/// A batch in progress.
 struct Run<'a> {
     shared: &'a Shared,
     scope: Scope,

@@ -49,7 +49,6 @@ pub(crate) fn count(census: &mut Census, found: &[ShardFinding], needed: usize) 
     census.least_margin = Some(census.least_margin.map_or(margin, |least| least.min(margin)));
 }
 
-/// Adds the counts of a batch.
 pub(crate) fn merge(total: &mut Census, part: &Census) {
     total.shards += part.shards;
     total.missing += part.missing;
@@ -66,7 +65,6 @@ pub(crate) fn merge(total: &mut Census, part: &Census) {
     total.least_margin = total.least_margin.into_iter().chain(part.least_margin).min();
 }
 
-/// Publishes the counts in this node's metrics.
 fn publish(census: &Census) {
     for (finding, n) in [
         ("missing", census.missing),

@@ -51,7 +51,6 @@ impl Worker {
     }
 }
 
-/// Assigns batches to nodes.
 #[derive(Default)]
 struct Schedule {
     workers: BTreeMap<WorkerId, Worker>,
@@ -107,10 +106,8 @@ enum BatchOutcome {
 }
 
 impl Pass<'_> {
-    /// Processes the placement groups, starting them in the given order.
-    ///
-    /// # Errors
-    /// Aborts the pass if a batch fails on this node.
+    /// Processes the placement groups, starting them in the given order. The pass is aborted if a
+    /// batch fails on this node.
     pub(crate) async fn dispatch(
         &self,
         map: &ClusterMap,
@@ -175,9 +172,6 @@ impl Pass<'_> {
     }
 
     /// Runs a batch on this node, counts it, and returns the rest of its placement group.
-    ///
-    /// # Errors
-    /// Fails if the metadata is unavailable.
     pub(crate) async fn run_here(&self, batch: Batch, job: &Job) -> Result<Option<Batch>, Error> {
         let shared = self.shared;
         let run = || Box::pin(shared.run_batch(batch.clone()));

@@ -39,7 +39,6 @@ const FULL_WALK_EVERY: Duration = Duration::from_secs(30 * 60);
 pub type GarbageHold =
     Box<dyn Fn(&ControlView) -> Result<Option<TimestampMs>, Failure> + Send + Sync>;
 
-/// The last walk over the garbage of a group.
 struct Walked {
     walk: GarbageWalk,
     /// Garbage that was queued before this time needs no further visit.

@@ -18,7 +18,6 @@ const SCARCE_GRACE: Duration = Duration::from_secs(60);
 /// The pause between garbage collections while space is low.
 const SHORT_PAUSE: Duration = Duration::from_secs(10);
 
-/// How much space there is for new shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Space {
     Ample,

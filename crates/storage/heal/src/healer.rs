@@ -31,14 +31,12 @@ pub(crate) struct Shared {
     pub(crate) jobs: Jobs,
     pub(crate) garbage_hold: std::sync::OnceLock<crate::GarbageHold>,
     pub(crate) workers: Workers,
-    /// The running manual heal.
     pub(crate) slot: Mutex<HealRun>,
     /// Damage that reads found. It is already in the heal backlog, and is healed without waiting
     /// for the next round.
     pub(crate) recorded_notes: HealNotes,
     /// Starts a round of the heal backlog early.
     pub(crate) backlog_due: Notify,
-    /// The running census.
     pub(crate) census: Mutex<Option<JobId>>,
     /// Orders the removal of leftovers from a drive with the filling of that drive.
     pub(crate) drive_locks: DriveLocks,
@@ -113,10 +111,8 @@ impl Healer {
         self.shared.workers.join(node, peers);
     }
 
-    /// Runs a batch of a pass that another node coordinates.
-    ///
-    /// # Errors
-    /// Returns a message for the coordinator's log.
+    /// Runs a batch of a pass that another node coordinates. The error is a message for the
+    /// coordinator's log.
     pub fn run_batch(&self, batch: Batch) -> BoxFuture<'static, Result<BatchReport, String>> {
         Box::pin(Arc::clone(&self.shared).serve_batch(batch))
     }
@@ -171,10 +167,8 @@ impl Healer {
     }
 
     /// Compares a drive's listing with all writes of its placement groups, and puts what it lacks
-    /// into the heal backlog. It reads no shard, and returns the number of missing ones.
-    ///
-    /// # Errors
-    /// Fails if the check is incomplete. It is safe to repeat.
+    /// into the heal backlog. It reads no shard, and returns the number of missing ones. Fails if
+    /// the check is incomplete. It is safe to repeat.
     pub fn check_drive(&self, drive: DriveId) -> BoxFuture<'_, Result<u64, Error>> {
         Box::pin(self.shared.check_drive(drive))
     }
@@ -193,9 +187,6 @@ impl Healer {
 
     /// Stops a manual heal or census. Its completed work is kept, and stopping a finished job has
     /// no effect.
-    ///
-    /// # Errors
-    /// Fails if this process has no such job, or if the job is automatic.
     pub fn stop(&self, id: JobId) -> Result<(), NotStopped> {
         self.shared.jobs.stop(id)
     }

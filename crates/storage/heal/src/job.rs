@@ -51,7 +51,6 @@ impl Serialize for JobId {
     }
 }
 
-/// Why a job can't be stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum NotStopped {
     /// This process never had the job, or has forgotten it.
@@ -69,7 +68,6 @@ pub(crate) fn state_of<T, E>(result: &Result<T, E>) -> JobState {
     }
 }
 
-/// The jobs of this process.
 #[derive(Clone, Default)]
 pub(crate) struct Jobs {
     inner: Arc<Mutex<Inner>>,
@@ -89,12 +87,10 @@ struct Entry {
     stop: Arc<Notify>,
 }
 
-/// What started a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trigger {
     /// An operator asked for it, and may stop it.
     Manual,
-    /// It started automatically.
     Routine,
     /// It starts automatically and often, so it is listed only once it has found work.
     Quiet,

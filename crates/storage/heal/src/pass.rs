@@ -11,14 +11,12 @@ use lakeport_types::{ErrorClass, HasClass, IndexGroupId, PlacementGroupId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The page size for listing referenced writes.
 pub(crate) const PAGE: u32 = 500;
 
 /// The number of writes of one placement group that are processed concurrently. Most are small, and
 /// each waits for several drives in turn.
 pub(crate) const WRITES_AT_ONCE: usize = 8;
 
-/// What a pass checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Scope {
     /// Writes that were committed with shards missing.
@@ -38,10 +36,7 @@ pub(crate) struct Pass<'a> {
 
 impl Pass<'_> {
     /// Processes all writes of these home groups. A write that can't be healed is counted and
-    /// skipped.
-    ///
-    /// # Errors
-    /// Aborts the pass if a group can't be listed.
+    /// skipped. The pass is aborted if a group can't be listed.
     pub(crate) async fn run(
         &self,
         map: &ClusterMap,

@@ -27,11 +27,9 @@ use tokio::time::Instant;
 const POLL_EVERY: Duration = Duration::from_secs(60);
 /// An empty group is checked again after this time, because a long upload may have completed in it.
 const RECHECK_AFTER: Duration = Duration::from_secs(6 * 3_600);
-/// The page size for listing writes.
 const PAGE: u32 = 200;
 /// The number of concurrent rewrites on a node. It is low because clients share the drives.
 const AT_ONCE: usize = 4;
-/// The page size for listing buckets.
 const BUCKETS: usize = 1_000;
 
 /// When each placement group was last found to hold no writes of a home group.
@@ -82,7 +80,6 @@ impl Shared {
         Ok((view.is_rebalanced() && is_understood && space == Space::Ample).then_some(map))
     }
 
-    /// Moves the objects of a home group out of the `outdated` groups.
     async fn vacate(
         &self,
         home: IndexGroupId,

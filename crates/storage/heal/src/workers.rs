@@ -28,10 +28,8 @@ const PERMITS: u32 = 1 << 20;
 /// Reaches the other nodes of a cluster.
 pub trait BatchPeers: Send + Sync + 'static {
     /// Calls [`crate::Healer::run_batch`] on a node, and waits for at most `timeout`. Dropping the
-    /// future cancels the batch.
-    ///
-    /// # Errors
-    /// Returns a message for the log. The node may have done any part of the batch.
+    /// future cancels the batch. The error is a message for the log; the node may then have done
+    /// any part of the batch.
     fn run(
         &self,
         node: NodeId,

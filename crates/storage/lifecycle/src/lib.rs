@@ -58,7 +58,6 @@ impl HasClass for Error {
     }
 }
 
-/// Evaluates and applies the lifecycle rules of buckets.
 pub struct Lifecycle {
     pub engine: Engine,
     /// Has the settings, the shares and the catalog.

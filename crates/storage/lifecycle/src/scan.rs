@@ -64,7 +64,6 @@ pub struct Cursor {
 
 #[derive(Clone, Debug, Default)]
 pub struct Page {
-    /// Versions that were evaluated.
     pub n_scanned: u64,
     /// Those that are due.
     pub findings: Vec<Finding>,

@@ -56,7 +56,6 @@ impl HasClass for BodyError {
     }
 }
 
-/// A body that is in memory already.
 pub fn body_of(bytes: impl Into<Bytes>) -> BodyStream {
     let bytes = bytes.into();
     Box::pin(futures::stream::iter((!bytes.is_empty()).then_some(Ok(bytes))))

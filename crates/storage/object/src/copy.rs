@@ -276,7 +276,6 @@ fn meta_of_copy(request: &CopyRequest<'_>, record: &index::ObjectVersion) -> Obj
     }
 }
 
-/// What is read from the store, as a body to be written to it.
 pub(crate) fn source_stream(body: ObjectBody) -> BodyStream {
     Box::pin(body.map(|item| {
         item.map_err(|error| BodyError::Source { class: error.class(), what: error.to_string() })

@@ -102,10 +102,8 @@ impl Engine {
         })
     }
 
-    /// Deletes many objects, each by itself; outcomes are in the order of the items.
-    ///
-    /// # Errors
-    /// [`Error::InvalidRequest`] for more than 1,000 items; nothing was deleted then.
+    /// Deletes many objects, each by itself; outcomes are in the order of the items. With more than
+    /// 1,000 items it fails with [`Error::InvalidRequest`] and deletes nothing.
     pub fn delete_many<'a>(
         &'a self,
         bucket: &'a BucketHandle,

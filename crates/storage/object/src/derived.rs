@@ -45,7 +45,6 @@ pub enum EncryptionConflict {
     SeveralKeys(Vec<String>),
 }
 
-/// The name of the master key behind a KMS key ID.
 pub(crate) fn name_of(id: &str) -> &str {
     match id {
         "" => DEFAULT_KEY,
@@ -122,11 +121,10 @@ impl SourceEncryption {
 
     /// The encryption of an object that is derived from these inputs; `None` is plaintext.
     ///
-    /// The key of the table or warehouse comes first, then the inputs' own KMS key, then the stronger of the inputs'
-    /// encryption and the default. Of several keys, the one that is the default is taken: that is a change of keys.
-    ///
-    /// # Errors
-    /// No encryption is as good as that of the inputs. The caller must not write.
+    /// The key of the table or warehouse comes first, then the inputs' own KMS key, then the
+    /// stronger of the inputs' encryption and the default. Of several keys, the one that is the
+    /// default is taken: that is a change of keys. Fails if no encryption is as good as that of the
+    /// inputs; the caller must not write then.
     pub fn derive(&self, target: &EncryptionTarget) -> Result<Option<Sse>, EncryptionConflict> {
         if self.has_customer_key {
             return Err(EncryptionConflict::CustomerKey);

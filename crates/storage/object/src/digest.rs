@@ -83,7 +83,6 @@ impl Digester {
         }
     }
 
-    /// Takes the next bytes of the body.
     pub(crate) async fn push(&mut self, bytes: Bytes) -> Result<(), Error> {
         update(&mut self.crcs, std::slice::from_ref(&bytes));
         self.batch_bytes += bytes.len();

@@ -15,7 +15,6 @@ pub struct HealNote {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Finding {
-    /// The drive says that it has no such shard.
     Missing,
     /// Bytes that are not those written.
     Damaged,

@@ -75,10 +75,7 @@ pub struct VersionsPage {
 
 impl Engine {
     /// Lists current versions. Holds every key acknowledged before the call and none deleted before
-    /// it.
-    ///
-    /// # Errors
-    /// When the group can't be asked. A listing is complete or an error.
+    /// it. A listing is complete or an error.
     pub fn list_objects<'a>(
         &'a self,
         request: &'a ListObjects<'a>,

@@ -16,7 +16,6 @@ const STEP_BYTES: usize = 64 * 1024;
 /// Batches from which the number of active uploads is estimated.
 const RECENT: usize = 32;
 
-/// The queue of a node.
 pub(crate) struct Md5Queue {
     lanes: usize,
     state: Mutex<State>,

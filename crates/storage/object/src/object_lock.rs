@@ -16,10 +16,9 @@ impl Engine {
             .is_some_and(|lock| self.metadata().clock().is_locked(&lock, version.modified.0))
     }
 
-    /// Sets the legal hold of a version if `lock` has one, and otherwise its retention. Returns the version's ID.
-    ///
-    /// # Errors
-    /// [`Error::Locked`] if that would weaken a retention that is in force.
+    /// Sets the legal hold of a version if `lock` has one, and otherwise its retention. Returns the
+    /// version's ID. Fails with [`Error::Locked`] if that would weaken a retention that is in
+    /// force.
     pub fn set_object_lock<'a>(
         &'a self,
         bucket: &'a BucketHandle,

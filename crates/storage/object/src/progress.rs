@@ -35,7 +35,6 @@ pub async fn receiving<T>(part: impl Future<Output = T>) -> T {
     part
 }
 
-/// Reports that the current request has made progress.
 pub(crate) fn advance() {
     set(Some(Instant::now()));
 }

@@ -40,10 +40,8 @@ impl Engine {
         Err(Error::ReadOnly)
     }
 
-    /// Proposes a command without a new write to the group of its key.
-    ///
-    /// # Errors
-    /// It was refused, or its outcome is unknown.
+    /// Proposes a command without a new write to the group of its key. After an error the outcome
+    /// may be unknown.
     pub fn commit_replica<'a>(
         &'a self,
         bucket: &'a BucketHandle,

@@ -36,10 +36,8 @@ impl Engine {
         self.write_policy().get_or_init(|| policy);
     }
 
-    /// The encryption of an object that the server derives from `source`.
-    ///
-    /// # Errors
-    /// The caller must not write it.
+    /// The encryption of an object that the server derives from `source`. After an error the caller
+    /// must not write it.
     pub fn server_encryption<'a>(
         &'a self,
         bucket: &'a BucketHandle,

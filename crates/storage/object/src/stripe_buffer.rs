@@ -162,7 +162,6 @@ impl StripeBuffer {
     }
 }
 
-/// The part of a cell that has been received.
 struct Filled {
     cells: Arc<Vec<AlignedBuf>>,
     column: usize,

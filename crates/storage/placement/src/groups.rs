@@ -27,7 +27,6 @@ pub struct DriveLocation {
     pub capacity_bytes: u64,
 }
 
-/// How many groups a pool of so many drives gets.
 pub fn group_count(n_drives: usize, width: u8) -> u32 {
     let drives = u32::try_from(n_drives).unwrap_or(u32::MAX);
     let positions = drives.saturating_mul(GROUPS_PER_DRIVE);

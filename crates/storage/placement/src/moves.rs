@@ -34,7 +34,6 @@ pub struct PoolDrive {
     pub leaves: bool,
 }
 
-/// A placement group as it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlacedGroup {
     pub group: PlacementGroupId,
@@ -51,7 +50,6 @@ pub struct PlacedGroup {
     pub positions: Vec<PlacedPosition>,
 }
 
-/// A position of a placement group as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PlacedPosition {
     /// The drive; while the position moves, the one that it moves to.

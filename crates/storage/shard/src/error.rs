@@ -44,7 +44,6 @@ pub enum Error {
 }
 
 impl Error {
-    /// What a drive's error means to those who only know shards.
     pub(crate) fn of_drive(drive: DriveId, error: lakeport_drive::Error) -> Self {
         use lakeport_drive::Error as Drive;
         match error {

@@ -17,10 +17,8 @@ use lakeport_types::{DriveId, PlacementGroupId, ShardId, WriteId};
 #[async_trait]
 pub trait ShardStore: Send + Sync + 'static {
     /// Begins to write a shard. Nothing of it can be read before [`ShardWrite::finish`].
-    ///
-    /// # Errors
-    /// [`Error::StaleEpoch`] when the drive was told a later epoch of the placement group,
-    /// [`Error::Full`] when no space is left for this purpose. They may come with an append instead.
+    /// [`Error::StaleEpoch`] and [`Error::Full`] (no space for this purpose) may come with an
+    /// append instead.
     async fn begin(
         &self,
         drive: DriveId,
@@ -40,7 +38,6 @@ pub trait ShardStore: Send + Sync + 'static {
         n_blocks: u32,
     ) -> Result<Blocks, Answer>;
 
-    /// Reads what was written at the end of a shard.
     async fn trailer(&self, drive: DriveId, shard: ShardId) -> Result<Trailer, Answer>;
 
     /// Whether a finished shard is there, from the drive's map alone.

@@ -57,7 +57,6 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Whether files are opened for direct I/O.
     pub(crate) fn is_direct(&self) -> bool {
         self.direct
     }
@@ -117,7 +116,6 @@ impl Directory {
         retry_on_intr(|| openat(&self.fd, name, flags, FILE_MODE)).map_err(out_of_space_is_full)
     }
 
-    /// Opens an existing file and tells its length.
     pub(crate) fn open_file(&self, name: &FileName) -> io::Result<(OwnedFd, u64)> {
         let flags = open_flags(self.direct);
         let fd = retry_on_intr(|| openat(&self.fd, name.as_str(), flags, Mode::empty()))?;
@@ -175,10 +173,8 @@ impl Directory {
         self.flush_names()
     }
 
-    /// Space of the file system.
-    ///
-    /// # Errors
-    /// `NotFound` when the directory was removed since it was opened.
+    /// Space of the file system. Fails with `NotFound` if the directory was removed since it was
+    /// opened.
     pub(crate) fn space(&self) -> io::Result<Space> {
         if rustix::fs::fstat(&self.fd)?.st_nlink == 0 {
             return Err(io::Error::new(io::ErrorKind::NotFound, "the directory was removed"));

@@ -6,11 +6,9 @@ use std::io;
 pub(crate) struct FileName(String);
 
 impl FileName {
-    /// Checks a name.
-    ///
-    /// # Errors
-    /// `InvalidInput` for an empty or too long name, one with `/` or NUL, and one that starts with
-    /// a dot: those are ours (`.lock`, files being created), or lead out of the directory.
+    /// Checks a name. Fails with `InvalidInput` for an empty or too long name, one with `/` or NUL,
+    /// and one that starts with a dot: those are ours (`.lock`, files being created), or lead out
+    /// of the directory.
     pub(crate) fn parse(name: &str) -> io::Result<Self> {
         let fits = (1..=MAX_NAME_BYTES).contains(&name.len());
         if !fits || name.starts_with('.') || name.contains(['/', '\0']) {

@@ -12,10 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 use tokio::sync::oneshot;
 
-/// Something to run on a drive's helper thread.
 pub(crate) type Job = Box<dyn FnOnce() + Send>;
 
-/// What all files of an open drive share.
 pub(crate) struct Common {
     pub(crate) metrics: IoMetrics,
     pub(crate) health: Arc<SyncHealth>,
@@ -77,7 +75,6 @@ impl Drop for OpenFile {
     }
 }
 
-/// The open files of a drive by id.
 #[derive(Default)]
 pub(crate) struct FileTable {
     files: RwLock<HashMap<FileId, Arc<OpenFile>>>,

@@ -19,7 +19,6 @@ const N_THREADS: usize = 8;
 pub struct ThreadIo(pub(crate) DirectoryDrive);
 
 impl ThreadIo {
-    /// Opens the drive in a directory.
     pub fn open(dir: &Path, settings: Settings) -> Result<Self, Error> {
         Self::start(Prepared::new(dir, settings)?)
     }

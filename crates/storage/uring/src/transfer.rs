@@ -15,7 +15,6 @@ const MAX_PIECE_BYTES: usize = 1 << 30;
 /// that counts as an error. A drive that is merely busy doesn't answer so.
 const MAX_PASSING_FAILURES: u32 = 100;
 
-/// What a read or write gives back.
 pub(crate) type Transferred = (io::Result<()>, AlignedBuf);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -123,7 +123,6 @@ struct Live {
     ended: Condvar,
 }
 
-/// Counts a thread out, also when it panics.
 struct CountOut(Arc<Live>);
 
 impl Drop for CountOut {

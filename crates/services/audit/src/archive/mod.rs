@@ -39,7 +39,6 @@ const STOP_WAIT: Duration = Duration::from_secs(2);
 /// The records of nodes that have left are expired every eighth of the retention, and at least this often.
 const SWEEP_EVERY_MAX: Duration = Duration::from_hours(1);
 
-/// What this node knows of the archive.
 #[derive(Default)]
 pub(crate) struct Archive {
     pub(crate) engine: OnceLock<Engine>,
@@ -59,7 +58,6 @@ struct Own {
     is_stale: bool,
 }
 
-/// The schedule of the job.
 #[derive(Default)]
 struct Schedule {
     upload_at: Option<Instant>,

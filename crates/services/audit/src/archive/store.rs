@@ -60,7 +60,6 @@ pub(crate) struct Manifest {
     pub(crate) left_ms: Option<u64>,
 }
 
-/// The bucket.
 pub(crate) struct Store {
     engine: Engine,
     bucket: BucketHandle,
@@ -150,7 +149,6 @@ impl Store {
         matches!(self.get(entry.key()).await, Err(Error::Corrupt { .. }))
     }
 
-    /// The lines of a copy.
     pub(crate) async fn read(&self, entry: &Entry) -> Result<Vec<u8>, Error> {
         let packed = self.get(entry.key()).await?;
         let lines = tokio::task::spawn_blocking(move || decompress(&packed)).await;

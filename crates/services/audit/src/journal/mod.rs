@@ -36,14 +36,12 @@ const SEGMENT_AGE_MAX: Duration = Duration::from_hours(24);
 /// A drive that takes this long for an operation is tried last.
 const SLOW: Duration = Duration::from_millis(500);
 
-/// How much is kept.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) max_bytes: u64,
     pub(crate) retention: Duration,
 }
 
-/// Records for a sink.
 #[derive(Default)]
 pub(crate) struct Batch {
     pub(crate) lines: Vec<u8>,
@@ -51,7 +49,6 @@ pub(crate) struct Batch {
     pub(crate) next: Cursor,
     /// Records that were passed over, because their segment is lost.
     pub(crate) n_lost: u64,
-    /// Whether more were ready.
     pub(crate) is_full: bool,
 }
 
@@ -320,7 +317,6 @@ impl Journal {
         self.inner.lock().segments.values().map(|s| cursor.remaining(s)).sum()
     }
 
-    /// The records of all segments, and their size on disk.
     pub(crate) fn totals(&self) -> (Extent, u64) {
         let (mut extent, mut bytes) = (Extent::default(), 0);
         for segment in self.inner.lock().segments.values() {

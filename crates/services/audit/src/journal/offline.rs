@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// The admin changes of a period.
 #[derive(Debug, Default)]
 pub struct JournalChanges {
     /// Those that took effect or may have, oldest first.

@@ -19,7 +19,6 @@ pub(crate) struct Unfinished {
     pub(crate) intents: Vec<PathBuf>,
 }
 
-/// The content of one drive's folder.
 #[derive(Default)]
 struct Found {
     segments: Vec<Segment>,

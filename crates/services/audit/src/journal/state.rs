@@ -15,7 +15,6 @@ const GAP_DISTANCE_MS: u64 = 60_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Sink {
-    /// The journal itself.
     Local,
     File,
     Webhook,
@@ -59,7 +58,6 @@ impl Cursor {
     }
 }
 
-/// Why records are missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Cause {

@@ -32,7 +32,6 @@ impl Period {
     }
 }
 
-/// A validated query.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Filter {
     pub period: Period,

@@ -365,7 +365,6 @@ impl Request {
         }
     }
 
-    /// Whether all of a segment was on earlier pages.
     fn is_past(&self, extent: Extent) -> bool {
         let Self::Records(_, page) = self else {
             return false;

@@ -33,7 +33,6 @@ pub struct Journal {
     pub(super) gaps: Vec<(String, u64)>,
 }
 
-/// One request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Entry {

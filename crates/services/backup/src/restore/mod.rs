@@ -69,7 +69,6 @@ pub struct Report {
 
 /// Works on the drives of a stopped node. The binary gives this to the CLI, which knows nothing of drives.
 pub trait Restorer {
-    /// Describes the drives.
     fn survey<'a>(&'a self, node: &'a StoppedNode) -> LocalBoxFuture<'a, Result<Survey, Error>>;
 
     /// Verifies the whole backup, and formats empty drives as those of one of its nodes if the request says so.

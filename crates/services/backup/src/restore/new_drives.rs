@@ -21,10 +21,8 @@ pub struct NewDrives {
     pub drives: Vec<(PathBuf, DriveId)>,
 }
 
-/// Gives each path a drive of a node: the one that was there, if there was one. A single node need not be named.
-///
-/// # Errors
-/// The node is not clear, or had another number of drives.
+/// Gives each path a drive of a node: the one that was there, if there was one. A single node need
+/// not be named. Fails if the node is not clear, or had another number of drives.
 pub fn drives_of_node(
     backup: BackupId,
     rows: &ClusterRows,

@@ -77,10 +77,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Plans the restore of a backup with these cluster rows. The order of the surveys does not matter.
-    ///
-    /// # Errors
-    /// The surveys do not fit the backup or one another.
+    /// Plans the restore of a backup with these cluster rows. The order of the surveys does not
+    /// matter. Fails if they do not fit the backup or one another.
     pub fn new(
         backup: &Summary,
         rows: ClusterRows,

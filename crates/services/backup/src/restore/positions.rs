@@ -51,7 +51,6 @@ impl<'a> Drives<'a> {
         Self { rows, added, usable, by_group }
     }
 
-    /// Every placement group that some drive knows.
     pub(super) fn groups(&self) -> impl Iterator<Item = u32> {
         self.by_group.keys().copied()
     }

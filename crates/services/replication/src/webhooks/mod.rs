@@ -85,10 +85,8 @@ impl Replication {
         })
     }
 
-    /// Removes a webhook with its backlog.
-    ///
-    /// # Errors
-    /// There is none of this name, or a bucket still sends it events.
+    /// Removes a webhook with its backlog. Fails if there is none of this name, or a bucket still
+    /// sends it events.
     pub fn remove_webhook<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let (view, id) = (self.view().await?, format!("{EVENT_TARGET_PREFIX}{name}"));

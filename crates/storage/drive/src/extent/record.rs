@@ -35,7 +35,6 @@ pub(crate) struct Location {
     pub(crate) offset: u64,
 }
 
-/// What is known of an extent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ExtentRecord {
     pub(crate) kind: Kind,
@@ -108,7 +107,6 @@ impl ExtentRecord {
         self.location.offset + ALIGN as u64
     }
 
-    /// Number of the first block, of data.
     pub(crate) fn first_block(&self) -> u64 {
         self.at / BLOCK as u64
     }

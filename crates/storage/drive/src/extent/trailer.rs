@@ -7,7 +7,6 @@ use lakeport_types::Geometry;
 
 const VERSION: u8 = 1;
 
-/// Checks a trailer before it is written.
 pub(crate) fn check_trailer(trailer: &Trailer, index: u8, shard_len: u64) -> Result<(), Error> {
     let n_lists = trailer.all_blocks.len();
     let hashes: usize = trailer.all_blocks.iter().map(Vec::len).sum();

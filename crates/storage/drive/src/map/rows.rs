@@ -9,7 +9,6 @@ const VERSION: u8 = 1;
 /// A use of a segment: number and incarnation.
 pub(crate) type SegmentUse = (u32, u64);
 
-/// What is known of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ShardRow {
     pub(crate) live: Option<LiveShard>,
@@ -103,10 +102,8 @@ pub(crate) fn decode_stat(group: PlacementGroupId, mut bytes: &[u8]) -> Option<S
     at.is_empty().then_some(ShardStat { place, shard_len })
 }
 
-/// What becomes of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SegmentStatus {
-    /// Extents may lie behind the mark.
     Open,
     /// Directory and footer are durable; everything is indexed.
     Sealed,

@@ -96,7 +96,6 @@ impl Segments {
         }
     }
 
-    /// Replaces all rows.
     pub(super) fn load(&mut self, rows: BTreeMap<u32, SegmentRow>) {
         for (number, row) in std::mem::take(&mut self.rows) {
             self.sums.subtract(&row);

@@ -16,7 +16,6 @@ use std::ops::Bound;
 /// What recovery finds on the drive goes through the store, sorted by shard, so that a map of any
 /// size is made in bounded memory.
 impl ExtentMap {
-    /// Stages extents found in a segment.
     pub(crate) fn stage(&self, records: &[ExtentRecord]) -> Result<(), Error> {
         for some in records.chunks(STEP_ROWS) {
             let mut batch = WriteBatch::new();
@@ -28,7 +27,6 @@ impl ExtentMap {
         Ok(())
     }
 
-    /// Stages tombstones found in a segment.
     pub(crate) fn stage_tombstones(&self, shards: &[ShardId], number: u64) -> Result<(), Error> {
         for some in shards.chunks(STEP_ROWS) {
             let mut batch = WriteBatch::new();
@@ -130,7 +128,6 @@ impl ExtentMap {
     }
 }
 
-/// What is staged of one shard.
 struct StagedShard {
     shard: ShardId,
     attempts: BTreeMap<u64, Vec<ExtentRecord>>,

@@ -7,7 +7,6 @@ use crate::segment::{Segment, read_directory};
 use lakeport_types::ShardId;
 use std::collections::BTreeSet;
 
-/// What lies in a sealed segment.
 #[derive(Default)]
 pub(super) struct Survey {
     pub(super) live: Vec<ExtentRecord>,

@@ -31,7 +31,6 @@ pub(super) async fn identify(
     Ok(found)
 }
 
-/// What was found under a segment's name.
 pub(crate) enum Identified {
     Segment(Candidate),
     /// There is no such file, or it held nothing and was removed.

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::{Notify, OnceCell};
 
-/// What may happen to a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// Extents are appended.
@@ -55,7 +54,6 @@ struct Slot {
 }
 
 impl Segment {
-    /// A segment without extents.
     pub(crate) fn empty(header: SegmentHeader, file: Arc<FileHandle>) -> Arc<Self> {
         Self::with(header, Some(file), Phase::Active, FIRST_EXTENT, true)
     }
@@ -170,7 +168,6 @@ impl Segment {
         !self.next_is_ordered.swap(true, Ordering::Relaxed)
     }
 
-    /// Lets no more extents in.
     pub(crate) fn close(&self) {
         let mut state = self.state.lock();
         if state.phase == Phase::Active {
@@ -191,7 +188,6 @@ impl Segment {
         unsettled.map_or(state.cursor, |(offset, _)| *offset)
     }
 
-    /// Whether every extent is settled.
     pub(crate) fn is_settled(&self) -> bool {
         self.frontier() == self.used()
     }
@@ -201,7 +197,6 @@ impl Segment {
         self.used() == FIRST_EXTENT
     }
 
-    /// Waits until every extent is settled.
     pub(crate) async fn all_settled(&self) {
         loop {
             let notified = self.settled.notified();
@@ -280,7 +275,6 @@ impl Drop for Reservation {
     }
 }
 
-/// A reader of a segment.
 pub(crate) struct Pin(Arc<Segment>);
 
 impl std::ops::Deref for Pin {

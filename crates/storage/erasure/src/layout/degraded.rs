@@ -9,7 +9,6 @@ pub struct BlockSpan {
     pub n_blocks: u32,
     /// Where the first block begins in the shard.
     pub shard_offset: u64,
-    /// Bytes of the blocks.
     pub len: u64,
     /// Bytes in front of those asked for.
     pub skip: u32,

@@ -28,7 +28,6 @@ const FENCE_EVERY: Duration = Duration::from_secs(5);
 /// The pause between attempts at a group.
 const BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(10), Duration::from_secs(300));
 
-/// The state of the groups that this process is filling.
 #[derive(Default)]
 struct Attempts {
     running: JoinSet<(PlacementGroupId, Result<(), MoveError>)>,

@@ -133,7 +133,6 @@ impl Shared {
     }
 }
 
-/// Leftovers that are being deleted.
 struct Removal {
     engine: Engine,
     duties: Arc<dyn Duties>,

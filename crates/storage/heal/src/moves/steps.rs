@@ -37,7 +37,6 @@ pub(super) async fn attempt<T>(
     catch_panic(work).await.map_err(MoveError::Panicked)?
 }
 
-/// Returns the positions in a bit mask.
 pub(super) fn positions_of(bits: u32) -> impl Iterator<Item = u8> {
     (0..32).filter(move |position| bits & (1 << position) != 0)
 }

@@ -21,12 +21,10 @@ impl Engine {
     ///
     /// The bucket is sealed before anything of it goes: a deletion that is refused has changed
     /// nothing, and one that is cut off behind the seal is carried to its end by whoever finds it.
+    /// Fails with [`Error::BucketNotEmpty`] while it holds a version or a delete marker.
     ///
     /// # Durability
     /// When `Ok`, the bucket is gone from its group and its name is free.
-    ///
-    /// # Errors
-    /// [`Error::BucketNotEmpty`] while it holds a version or a delete marker.
     pub fn delete_bucket<'a>(&'a self, name: &'a BucketName) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             self.require_writable(name).await?;

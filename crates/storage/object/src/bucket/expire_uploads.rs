@@ -31,11 +31,8 @@ type RulesOf<'a> = &'a (dyn Fn(&BucketSettings) -> Vec<UploadExpiry> + Sync);
 type Aborted<'a> = &'a (dyn Fn(&BucketHandle, &UploadEntry) + Sync);
 
 impl Engine {
-    /// Aborts the expired uploads in the buckets of those index groups that `is_mine`. None expires while
-    /// cluster time is paused.
-    ///
-    /// # Errors
-    /// Control state can't be read. A bucket that fails is logged and left to the next call.
+    /// Aborts the expired uploads in the buckets of those index groups that `is_mine`. None expires
+    /// while cluster time is paused. A bucket that fails is logged and left to the next call.
     pub async fn expire_uploads(
         &self,
         is_mine: &(dyn Fn(IndexGroupId) -> bool + Sync),

@@ -28,10 +28,8 @@ pub struct BucketPage {
 
 impl Engine {
     /// Lists buckets that begin with `prefix`, behind `after`, at most `max` of those that `show`
-    /// lets through. What is listed is control state, so it is read at its source.
-    ///
-    /// # Errors
-    /// When control state can't be read; a page is never cut short.
+    /// lets through. What is listed is control state, so it is read at its source. A page is never
+    /// cut short.
     pub async fn list_buckets(
         &self,
         prefix: &str,

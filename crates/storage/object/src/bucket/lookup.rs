@@ -86,7 +86,6 @@ impl Engine {
         }
     }
 
-    /// The same bucket, read again.
     pub(crate) async fn refresh_bucket(&self, old: &BucketHandle) -> Result<BucketHandle, Error> {
         let found = self.read_handle(&old.name, old.id, old.group).await?;
         found.ok_or_else(|| no_such_bucket(&old.name))

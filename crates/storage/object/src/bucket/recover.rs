@@ -13,13 +13,11 @@ use prost::Message;
 const INTENTS_PER_ROUND: usize = 100;
 
 impl Engine {
-    /// Settles creations and deletions of buckets that somebody began and did not end: a creation is
-    /// finished, a deletion only when its bucket is sealed already, and called off otherwise.
+    /// Settles creations and deletions of buckets that somebody began and did not end: a creation
+    /// is finished, a deletion only when its bucket is sealed already, and called off otherwise.
     /// Returns how many it settled. For start-up and, now and then, the background: a deletion is
-    /// left to the one who began it until it has grown old.
-    ///
-    /// # Errors
-    /// When control can't be read; a bucket that can't be settled now is logged and left.
+    /// left to the one who began it until it has grown old. A bucket that can't be settled now is
+    /// logged and left.
     pub fn recover_buckets(&self) -> BoxFuture<'_, Result<usize, Error>> {
         Box::pin(async move {
             let view = self.metadata().control(Freshness::Linearizable).await?;

@@ -31,7 +31,6 @@ pub struct BucketSettings {
     pub keys: Vec<index::BucketKey>,
 }
 
-/// A change of one setting.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SettingsChange {
     Versioning(Versioning),
@@ -87,14 +86,12 @@ impl Engine {
     }
 
     /// Changes one setting, if the settings still have the revision `based_on`; 0 stands for
-    /// whatever they are.
+    /// whatever they are. Fails with [`Error::StaleRevision`], and changes nothing, if another
+    /// change came first.
     ///
     /// # Durability
     /// When `Ok`, the change is committed, and every later write in the bucket is validated against
     /// it.
-    ///
-    /// # Errors
-    /// [`Error::StaleRevision`] when another was faster; nothing was changed then.
     pub fn set_bucket_settings<'a>(
         &'a self,
         bucket: &'a BucketHandle,

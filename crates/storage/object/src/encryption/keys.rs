@@ -105,10 +105,7 @@ fn has_level(view: &ControlView) -> Result<bool, MetadataError> {
 }
 
 impl Engine {
-    /// The master keys of this node.
-    ///
-    /// # Errors
-    /// The engine was built without.
+    /// The master keys of this node. Fails if the engine was built without them.
     pub fn kms(&self) -> Result<&Kms, Error> {
         self.settings()
             .kms
@@ -127,9 +124,6 @@ impl Engine {
     }
 
     /// Checks that objects can be written with this encryption now.
-    ///
-    /// # Errors
-    /// There is no such master key, or the KMS is unavailable.
     pub fn probe_encryption<'a>(&'a self, sse: &'a Sse) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             self.require_governance().await?;

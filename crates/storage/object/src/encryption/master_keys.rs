@@ -45,11 +45,9 @@ impl Engine {
         }
     }
 
-    /// Gives up the versions of a master key that the KMS does not have, so that buckets get new keys. The wrapped keys
-    /// stay, and work again if such a version is found. Returns the buckets concerned; `None` if nothing was missing.
-    ///
-    /// # Errors
-    /// The KMS or the metadata is unavailable; it can be repeated.
+    /// Gives up the versions of a master key that the KMS does not have, so that buckets get new
+    /// keys. The wrapped keys stay, and work again if such a version is found. Returns the buckets
+    /// concerned; `None` if nothing was missing. It can be repeated after an error.
     pub fn forget_master_key<'a>(
         &'a self,
         name: &'a str,

@@ -35,7 +35,6 @@ impl Engine {
         drive.is_some_and(|drive| self.slow_drives().is_shunned(drive))
     }
 
-    /// Whether the drive that is asked first for a shard is in another node.
     pub(super) fn is_far(&self, target: &Target, shard: u8) -> bool {
         let drive = target.group.drives_of(shard).next();
         drive.is_some_and(|drive| !self.shards().is_here(drive))

@@ -40,7 +40,6 @@ pub struct ObjectBody {
     n_stripes: usize,
     /// Fetched, and to be given out next.
     ready: Option<Fetched>,
-    /// Bytes still to be given out.
     rest: u64,
     crc: Option<(Hasher, u64)>,
     decryptor: Option<Box<Decryptor>>,
@@ -57,7 +56,6 @@ struct Fetched {
     _share: Option<Share>,
 }
 
-/// What is fetched next.
 struct Next {
     /// Slices of one stripe that are better read together; else it is one.
     slices: Vec<CellSlice>,
@@ -97,7 +95,6 @@ impl ObjectBody {
         }
     }
 
-    /// Bytes still to come.
     pub fn remaining(&self) -> u64 {
         self.rest + self.first.as_ref().map_or(0, |f| f.len() as u64)
     }

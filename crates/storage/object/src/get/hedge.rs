@@ -67,7 +67,6 @@ impl HedgeClock {
         Duration::from_micros(bound).min(self.ceiling)
     }
 
-    /// Learns from a read that succeeded.
     pub(crate) fn record(&self, took: Duration) {
         self.counts[bucket_of(micros(took))].fetch_add(1, Ordering::Relaxed);
         if self.allowance.load(Ordering::Relaxed) < HEDGES_SAVED * 100 {

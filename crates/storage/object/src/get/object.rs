@@ -60,7 +60,6 @@ pub struct HeadAnswer {
     pub range: ByteRange,
     /// Whether they were asked for by range or part, so that the answer is partial content.
     pub is_partial: bool,
-    /// The part, when one was asked for.
     pub part: Option<PartInfo>,
 }
 
@@ -70,7 +69,6 @@ pub struct GetAnswer {
     pub range: ByteRange,
     /// Whether they were asked for by range or part.
     pub is_partial: bool,
-    /// The part, when one was asked for.
     pub part: Option<PartInfo>,
     /// The bytes. An error in it means that the answer can't be finished: cut it off.
     pub body: ObjectBody,

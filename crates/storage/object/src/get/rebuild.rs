@@ -37,7 +37,6 @@ impl CellRange {
 const BLOCK_U32: u32 = 64 * 1024;
 const _: () = assert!(BLOCK == 64 * 1024);
 
-/// How others are read to rebuild something.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reading {
     /// Wait for a drive before one more is asked.

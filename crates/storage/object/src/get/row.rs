@@ -9,7 +9,6 @@ use lakeport_shard::Answer;
 use lakeport_types::{DriveId, ShardId};
 use tokio::time::Instant;
 
-/// Why a shard's bytes were not got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Miss {
     /// No drive that may have it has it: known for certain.
@@ -118,7 +117,6 @@ impl Engine {
     }
 }
 
-/// What an answer of a drive says about the shard.
 pub(crate) fn miss_of(answer: &Answer) -> Miss {
     match answer {
         Answer::Absent | Answer::Deleted => Miss::Absent,

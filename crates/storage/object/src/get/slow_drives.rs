@@ -37,7 +37,6 @@ impl SlowDrives {
         Self { at, state: Mutex::default(), trials: Arc::new(Semaphore::new(TRIALS_AT_ONCE)) }
     }
 
-    /// Whether others are to be asked before a drive.
     pub(crate) fn is_shunned(&self, drive: DriveId) -> bool {
         let state = self.state.lock();
         state.breakers.get(&drive).is_some_and(Breaker::is_shunned)

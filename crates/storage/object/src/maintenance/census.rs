@@ -11,7 +11,6 @@ use lakeport_types::{DriveId, PlacementGroupId};
 /// Every shard of a write, as bits.
 const ALL: u32 = u32::MAX;
 
-/// How closely shards are looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
     /// The drives' maps are asked.
@@ -51,7 +50,6 @@ impl ShardFinding {
         matches!(self, Self::Good | Self::Empty)
     }
 
-    /// Whether heal has to write it again.
     pub fn needs_heal(self) -> bool {
         matches!(self, Self::Missing | Self::Damaged | Self::OnPrevious)
     }

@@ -26,11 +26,8 @@ pub enum AtRisk<'a> {
 }
 
 impl Engine {
-    /// Puts shards, given as bits for each write, into the heal backlog. Returns `false`, with nothing recorded, below
-    /// feature level 11.
-    ///
-    /// # Errors
-    /// When an index group is unavailable. Safe to repeat.
+    /// Puts shards, given as bits for each write, into the heal backlog. Returns `false`, with
+    /// nothing recorded, below feature level 11. It is safe to repeat.
     pub fn record_damage<'a>(
         &'a self,
         writes: &'a [(WriteId, u32)],

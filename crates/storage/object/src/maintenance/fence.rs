@@ -53,12 +53,9 @@ impl Engine {
         })
     }
 
-    /// Makes an index group refuse new writes in a placement group that were last checked against an
-    /// older epoch of it. Every such write that was committed is seen by later queries. Needs feature
-    /// level 9.
-    ///
-    /// # Errors
-    /// When the index group is unavailable. Safe to repeat.
+    /// Makes an index group refuse new writes in a placement group that were last checked against
+    /// an older epoch of it. Every such write that was committed is seen by later queries. Needs
+    /// feature level 9. It is safe to repeat.
     pub fn fence_placement<'a>(
         &'a self,
         home: IndexGroupId,

@@ -70,7 +70,6 @@ impl Engine {
         Ok(())
     }
 
-    /// Opens a shard for writing.
     async fn begin_repair(&self, target: &Target, shard: u8) -> Result<ShardRepair, Error> {
         let unavailable = |what| Error::Unavailable { what };
         let drive = target.group.drives_of(shard).next();

@@ -72,15 +72,13 @@ impl Engine {
     ///
     /// A write that has no holder can't get one again: copies start from a version that holds it,
     /// and its own commit is below the fence. So what is listed stays garbage, and a step that is
-    /// cut off anywhere can be repeated. While the cluster time can't tell the age of garbage, a step does nothing.
+    /// cut off anywhere can be repeated. While the cluster time can't tell the age of garbage, a
+    /// step does nothing. After an error the walk stands where it stood. A drive's failure only
+    /// keeps its writes.
     ///
     /// # Durability
     /// Rows go only after every drive that may hold a shard has made its deletion durable, or was
     /// given up by an operator.
-    ///
-    /// # Errors
-    /// When the group or the map can't be asked; the walk stands where it stood. A drive's failure
-    /// only keeps its writes.
     pub fn garbage_step<'a>(
         &'a self,
         walk: &'a mut GarbageWalk,

@@ -72,13 +72,11 @@ impl Engine {
         })
     }
 
-    /// Deletes what [`Engine::leftovers`] found to be spent.
+    /// Deletes what [`Engine::leftovers`] found to be spent. After an error they may be deleted, or
+    /// may still get deleted.
     ///
     /// # Durability
     /// When `Ok`, none of them comes back.
-    ///
-    /// # Errors
-    /// Whatever the drive says; they may be deleted then, or still be.
     pub fn remove_leftovers<'a>(
         &'a self,
         drive: DriveId,

@@ -10,12 +10,10 @@ use std::collections::HashMap;
 const LISTED_AT_ONCE: usize = 1_000;
 
 impl Engine {
-    /// Which of some shards are not where these positions have them: for each write its own, as bits. The
-    /// writes are a part of what [`Engine::references`] lists. The drives are asked for their lists, so that
-    /// hundreds of writes take one question.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`] when a drive does not say what it has.
+    /// Which of some shards are not where these positions have them: for each write its own, as
+    /// bits. The writes are a part of what [`Engine::references`] lists. The drives are asked for
+    /// their lists, so that hundreds of writes take one question. Fails with [`Error::Unavailable`]
+    /// if a drive does not say what it has.
     pub fn missing_at_home<'a>(
         &'a self,
         writes: &'a [WriteRef],

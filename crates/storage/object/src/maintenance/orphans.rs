@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 /// Writes asked about at once; the group answers no more.
 const WRITES_PER_QUESTION: usize = 1_000;
 
-/// What one step over the shards of a drive found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OrphanStep {
     pub looked_at: usize,
@@ -24,10 +23,7 @@ pub struct OrphanStep {
 impl Engine {
     /// Looks at up to `max` shards of a placement group on a drive, and reports those whose write
     /// was never committed, nor can be any more, to its home group, which queues them as garbage.
-    /// Nothing is deleted here.
-    ///
-    /// # Errors
-    /// When the drive or a home group can't be asked. What could not be found out is kept.
+    /// Nothing is deleted here. What could not be found out is kept.
     pub fn orphan_step(
         &self,
         drive: DriveId,

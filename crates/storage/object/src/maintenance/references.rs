@@ -153,7 +153,6 @@ impl Engine {
         })
     }
 
-    /// A write and where its shards belong.
     pub(super) async fn target_of(
         &self,
         write: &WriteRef,

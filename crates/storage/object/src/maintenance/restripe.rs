@@ -116,14 +116,13 @@ impl Engine {
         })
     }
 
-    /// Writes the bytes of a write again in an open placement group, and has its holders in this bucket use them. Nothing
-    /// else of them changes, and readers notice nothing. Returns the bytes written.
+    /// Writes the bytes of a write again in an open placement group, and has its holders in this
+    /// bucket use them. Nothing else of them changes, and readers notice nothing. Returns the bytes
+    /// written. It also fails if a holder was removed or replaced meanwhile; the others are tried
+    /// again with the next look.
     ///
     /// # Durability
     /// As [`Engine::put`]. Cut off anywhere, each holder has either the former bytes or the new ones.
-    ///
-    /// # Errors
-    /// Also when a holder was removed or replaced meanwhile: the others are tried again with the next look.
     pub fn restripe<'a>(
         &'a self,
         bucket: &'a BucketHandle,

@@ -9,7 +9,6 @@ use futures::future::BoxFuture;
 use lakeport_proto::index::{self, command, outcome};
 use lakeport_types::ObjectKey;
 
-/// A part that a client names to complete its upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedPart {
     pub number: u32,
@@ -36,12 +35,10 @@ pub struct CompleteUpload<'a> {
 
 impl Engine {
     /// Makes an object of the parts of an upload. The same request again gets the same outcome.
+    /// [`Error::Parts`] and [`Error::DigestMismatch`] leave the upload as it is.
     ///
     /// # Durability
     /// When `Ok`, the object is committed; its parts were durable before.
-    ///
-    /// # Errors
-    /// [`Error::Parts`] and [`Error::DigestMismatch`] leave the upload as it is.
     pub fn complete_upload<'a>(
         &'a self,
         request: CompleteUpload<'a>,

@@ -50,7 +50,6 @@ pub struct ListUploads<'a> {
     pub delimiter: String,
     /// Only keys behind this one,
     pub key_marker: String,
-    /// or of this very key the uploads behind this one.
     pub upload_marker: Option<UploadId>,
     /// At most so many; never more than 1,000.
     pub max_uploads: u32,
@@ -81,10 +80,7 @@ pub struct UploadsPage {
 }
 
 impl Engine {
-    /// Lists the parts of an upload.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchUpload`]; a page is never cut short.
+    /// Lists the parts of an upload. A page is never cut short.
     pub fn list_parts<'a>(
         &'a self,
         request: &'a ListParts<'a>,
@@ -115,10 +111,7 @@ impl Engine {
         })
     }
 
-    /// Lists uploads under way.
-    ///
-    /// # Errors
-    /// When the group can't be asked; a page is never cut short.
+    /// Lists uploads under way. A page is never cut short.
     pub fn list_uploads<'a>(
         &'a self,
         request: &'a ListUploads<'a>,

@@ -38,13 +38,11 @@ pub struct PartDone {
 }
 
 impl Engine {
-    /// Writes a part. One of the same number that was there before becomes garbage.
+    /// Writes a part. One of the same number that was there before becomes garbage. Fails as
+    /// [`Engine::put`] does, or with [`Error::NoSuchUpload`].
     ///
     /// # Durability
     /// As [`Engine::put`].
-    ///
-    /// # Errors
-    /// As [`Engine::put`], and [`Error::NoSuchUpload`].
     pub fn put_part<'a>(
         &'a self,
         mut request: PutPart<'a>,

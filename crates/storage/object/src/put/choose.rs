@@ -46,7 +46,6 @@ impl Chosen {
     }
 }
 
-/// What is known of drives.
 #[derive(Clone, Copy)]
 pub(super) struct Known<'a> {
     pub(super) map: &'a ClusterMap,
@@ -71,13 +70,11 @@ struct Candidate<'a> {
 }
 
 impl Candidate<'_> {
-    /// Whether enough positions can take a shard.
     fn has_quorum(&self) -> bool {
         self.group.positions.len() - self.unable >= usize::from(self.quorum)
     }
 }
 
-/// What some groups come to.
 #[derive(Default)]
 struct Field<'a> {
     /// Those with the fewest impaired positions.
@@ -159,7 +156,6 @@ fn field_of<'a>(candidates: impl Iterator<Item = Candidate<'a>>, enough: usize) 
     field
 }
 
-/// The class whose placement groups a write goes to.
 fn class_served<'a>(map: &ClusterMap, class: &'a str) -> &'a str {
     match class {
         "" => STANDARD,

@@ -137,7 +137,6 @@ fn nothing_was_proposed(error: &MetadataError) -> bool {
 }
 
 impl Error {
-    /// What a refusal of an index group means to a caller.
     pub(crate) fn of_refusal(refused: &index::Refused, bucket: &str) -> Self {
         use crate::error::PartsProblem;
         match refused.reason() {
@@ -186,7 +185,6 @@ impl Error {
         }
     }
 
-    /// An answer of another kind than the question has.
     pub(crate) fn unexpected(expected: &'static str, got: &dyn std::fmt::Debug) -> Self {
         // The variant's name is enough, and an answer may be large.
         let got = format!("{got:?}");

@@ -9,7 +9,6 @@ use lakeport_shard::Error as ShardError;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// What came of the shards of a write.
 #[derive(Debug, Default)]
 pub(super) struct Flushed {
     /// Bit i: shard i is flushed, or has no bytes and so nothing to lose. It needs no heal.

@@ -14,7 +14,6 @@ pub(crate) struct Hold {
     unsettled: Option<Cleanup>,
 }
 
-/// How to get rid of the shards of a write.
 #[derive(Clone)]
 struct Cleanup {
     store: Arc<dyn ShardStore>,

@@ -70,15 +70,12 @@ pub struct Committed {
 }
 
 impl Engine {
-    /// Writes an object.
+    /// Writes an object. After [`Error::OutcomeUnknown`] the record may or may not be committed.
+    /// After every other error the object is as it was.
     ///
     /// # Durability
     /// When `Ok`, the bytes are flushed on a write quorum of their drives and the record on a
     /// majority of the bucket's group. Shards that are still missing are listed in the record.
-    ///
-    /// # Errors
-    /// [`Error::OutcomeUnknown`] when the record may or may not be committed. After every other
-    /// error the object is as it was.
     pub fn put<'a>(
         &'a self,
         request: PutRequest<'a>,
@@ -87,11 +84,10 @@ impl Engine {
         self.put_exempt(request, body, Exemption::None)
     }
 
-    /// As [`Self::put`], for what the server must write to free space or to serve a read. What is stored already must
-    /// bound the number and size of such writes, or they would be a way around the quota. Their bytes count as usage.
-    ///
-    /// # Errors
-    /// As [`Self::put`]. Until the cluster has the feature level [`PROTECTION`], nothing is exempt.
+    /// As [`Self::put`], for what the server must write to free space or to serve a read. What is
+    /// stored already must bound the number and size of such writes, or they would be a way around
+    /// the quota. Their bytes count as usage. Until the cluster has the feature level
+    /// [`PROTECTION`], nothing is exempt.
     pub fn put_exempt<'a>(
         &'a self,
         request: PutRequest<'a>,

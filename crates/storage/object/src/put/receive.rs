@@ -65,15 +65,12 @@ pub(crate) enum StoredBytes {
 }
 
 impl Engine {
-    /// Receives a body to its end, checks it and stores it.
+    /// Receives a body to its end, checks it and stores it. After an error nothing becomes visible,
+    /// and what was written is deleted or collected as an orphan.
     ///
     /// # Durability
     /// When `Ok`, a striped body is flushed on a write quorum of its drives. Nothing refers to it
     /// until a record is committed; a dropped hold gives the bytes back.
-    ///
-    /// # Errors
-    /// Whatever the error, nothing becomes visible, and what was written is deleted or collected
-    /// as an orphan.
     pub(crate) fn receive<'a>(
         &'a self,
         spec: BodySpec<'a>,

@@ -42,9 +42,8 @@ impl Source {
         self.received
     }
 
-    /// The next bytes, never none; `None` at the end of a body that has the announced length.
-    ///
-    /// Not cancel safe.
+    /// The next bytes, never none; `None` at the end of a body that has the announced length. Not
+    /// cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         loop {
             let requested = Instant::now();

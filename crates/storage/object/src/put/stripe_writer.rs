@@ -58,7 +58,6 @@ pub(super) struct StripeWriter {
     encoding: Duration,
 }
 
-/// A shard as written so far.
 #[derive(Default)]
 struct Shard {
     feed: Option<Feed>,
@@ -116,10 +115,8 @@ impl StripeWriter {
         }
     }
 
-    /// Takes the next bytes of the body.
-    ///
-    /// # Errors
-    /// When fewer shards than any write needs can still be written.
+    /// Takes the next bytes of the body. Fails if fewer shards than any write needs can still be
+    /// written.
     pub(super) async fn push(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
         let stripe_bytes = self.cell_bytes as usize * self.group.geometry.k();
         while !bytes.is_empty() {

@@ -29,7 +29,6 @@ const MEASURE_AGAIN_AFTER: Duration = Duration::from_hours(1);
 /// Pages of keys that are read to find a split point, which bounds the size of one move.
 const MEASURED_PAGES: usize = 20;
 
-/// A move that the balancer wants.
 struct Plan {
     bucket: String,
     span: (String, String),

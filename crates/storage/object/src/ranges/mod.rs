@@ -21,7 +21,6 @@ use quick_cache::sync::Cache;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a node keeps in memory about ranges.
 pub(crate) struct RangeState {
     /// A bucket without an entry is assumed to be in its home group alone.
     maps: Cache<BucketId, Arc<RangeMap>>,

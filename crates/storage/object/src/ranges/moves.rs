@@ -54,10 +54,8 @@ impl Engine {
         Ok(begun)
     }
 
-    /// Does the next step of a bucket's move. Returns whether there is more to do.
-    ///
-    /// # Errors
-    /// A group is unavailable; it can be repeated.
+    /// Does the next step of a bucket's move. Returns whether there is more to do. It can be
+    /// repeated after an error.
     pub async fn advance_move(&self, bucket: &str) -> Result<bool, RangeError> {
         let _running = self.ranges().pause.read().await;
         let progress = Box::pin(ranges::advance(self.metadata(), bucket)).await?;
@@ -69,10 +67,9 @@ impl Engine {
         self.ranges().pause.write().await
     }
 
-    /// Tells the home groups of writes that rows in other groups no longer hold them, so that their space is reclaimed.
-    ///
-    /// # Errors
-    /// A group is unavailable. The others have had their turn.
+    /// Tells the home groups of writes that rows in other groups no longer hold them, so that their
+    /// space is reclaimed. If a group is unavailable, it fails after the others have had their
+    /// turn.
     pub async fn deliver_releases(&self) -> Result<(), Error> {
         let map = self.map(Freshness::Confirmed).await?;
         let mut result = Ok(());
@@ -115,9 +112,6 @@ impl Engine {
     }
 
     /// A page of a bucket's bodies, one group after the other. A range that moves meanwhile may be missed or repeated.
-    ///
-    /// # Errors
-    /// A group is unavailable.
     pub async fn list_bodies(
         &self,
         map: &RangeMap,

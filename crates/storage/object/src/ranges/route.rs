@@ -17,7 +17,6 @@ use std::time::Duration;
 const WAIT: Backoff =
     Backoff::doubling(Duration::from_millis(5), Duration::from_millis(500)).attempts(67);
 
-/// How a command finds its group.
 #[derive(Clone, Copy)]
 pub(crate) enum Via<'a> {
     /// By its key. One without a key goes to the bucket's home.
@@ -125,10 +124,8 @@ impl Route<'_> {
     }
 }
 
-/// Sends a query about one key to the group that owns it, for callers without an [`Engine`].
-///
-/// # Errors
-/// The group is unavailable, or the range stays frozen.
+/// Sends a query about one key to the group that owns it, for callers without an [`Engine`]. Fails
+/// if the group is unavailable, or the range stays frozen.
 pub async fn query_by_key(
     client: &dyn MetadataClient,
     bucket: &Bucket,

@@ -87,7 +87,6 @@ impl Builder {
         }
     }
 
-    /// The next group, by shard number.
     pub(super) fn next_group(&mut self) -> Vec<DriveId> {
         let members = self.choose_members();
         let number = u32::try_from(self.groups.len()).expect("at most MAX_GROUPS");

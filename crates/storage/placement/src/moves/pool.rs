@@ -269,7 +269,6 @@ impl Pool {
         )
     }
 
-    /// Applies a move.
     pub(super) fn start(&mut self, group: usize, position: u8, to: usize) -> Move {
         let moved = &mut self.groups[group];
         let from = std::mem::replace(&mut moved.members[usize::from(position)], to);
@@ -301,7 +300,6 @@ fn zone_limit(group: &PlacedGroup, staying: &[(Zone, u16)]) -> Option<usize> {
     most_per_zone(staying, chosen).map(usize::from)
 }
 
-/// How many numbers are in both of two rising lists.
 fn n_common(mut a: &[usize], mut b: &[usize]) -> usize {
     let mut n = 0;
     while let ([first_a, rest_a @ ..], [first_b, rest_b @ ..]) = (a, b) {

@@ -327,7 +327,6 @@ impl VoterPlan {
     }
 }
 
-/// Exchanges a voter with the first one.
 fn put_first(voters: &mut [NodeId], first: NodeId) {
     if let Some(index) = voters.iter().position(|voter| *voter == first) {
         voters.swap(0, index);

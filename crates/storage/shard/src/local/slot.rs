@@ -11,7 +11,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// bounds their memory and what a client's read can queue behind.
 const VERIFIES_AT_ONCE: usize = 8;
 
-/// A drive and what is being asked of it.
 pub(super) struct Slot {
     pub(super) id: DriveId,
     pub(super) drive: Arc<Drive>,

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-/// A shard on its way to a drive of this node.
 pub(super) struct LocalWrite {
     slot: Arc<Slot>,
     writer: ShardWriter,

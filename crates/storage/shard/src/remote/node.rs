@@ -23,7 +23,6 @@ use std::time::Duration;
 /// How long a node may take to say how its drives are: it asks nobody.
 const STATUS_DEADLINE: Duration = Duration::from_secs(1);
 
-/// The drives of another node.
 pub(super) struct RemoteNode<'a> {
     pub(super) peers: &'a Arc<Peers>,
     pub(super) node: NodeId,

@@ -61,7 +61,6 @@ fn of_done(done: Result<(), Error>) -> reply::Kind {
 }
 
 impl ShardService {
-    /// Name that it is to be registered by.
     pub const NAME: &'static str = SERVICE;
 
     pub fn new(drives: Arc<dyn ShardStore>) -> Arc<Self> {

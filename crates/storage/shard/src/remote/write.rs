@@ -33,7 +33,6 @@ static HELD_CELLS: Semaphore = Semaphore::const_new(256);
 
 type Response = Result<Frame, lakeport_rpc::Error>;
 
-/// A shard on its way to a drive of another node.
 pub(super) struct RemoteWrite {
     peers: Arc<Peers>,
     node: NodeId,

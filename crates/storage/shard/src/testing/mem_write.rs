@@ -9,7 +9,6 @@ use lakeport_drive::{ShardPlacement, Trailer};
 use lakeport_env::AlignedBuf;
 use lakeport_types::{DriveId, ShardId};
 
-/// Longest append.
 const MAX_APPEND: usize = 1024 * 1024;
 
 /// A shard being written into memory. Holds its caller to the rules of [`ShardWrite`].

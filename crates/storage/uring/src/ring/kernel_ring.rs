@@ -102,10 +102,7 @@ impl KernelRing {
     }
 
     /// Hands new operations to the kernel and, if allowed to sleep, waits for a completion or the
-    /// bell. May return early.
-    ///
-    /// # Errors
-    /// The ring is broken.
+    /// bell. May return early. An error means that the ring is broken.
     pub(super) fn enter(&mut self, may_sleep: bool) -> io::Result<()> {
         self.read_bell();
         match self.ring.submit_and_wait(usize::from(may_sleep)) {
@@ -121,10 +118,7 @@ impl KernelRing {
         }
     }
 
-    /// The next completed operation with its result.
-    ///
-    /// # Errors
-    /// The ring is broken.
+    /// The next completed operation with its result. An error means that the ring is broken.
     pub(super) fn pop(&mut self) -> io::Result<Option<(InFlight, io::Result<usize>)>> {
         while let Some((user_data, result)) = self.completion() {
             if user_data != BELL {
@@ -178,7 +172,6 @@ impl Drop for KernelRing {
     }
 }
 
-/// The submission of an operation's next piece.
 fn entry_of(operation: &mut InFlight) -> squeue::Entry {
     match operation {
         InFlight::Transfer(transfer) => {

@@ -12,7 +12,6 @@ use std::sync::{Arc, mpsc};
 pub struct UringIo(pub(crate) DirectoryDrive);
 
 impl UringIo {
-    /// Opens the drive in a directory.
     pub fn open(dir: &Path, settings: Settings) -> Result<Self, Error> {
         let prepared = Prepared::new(dir, settings)?;
         Self::start(prepared).map_err(|(_, reason)| Error::NoUring { reason })
@@ -29,7 +28,6 @@ impl UringIo {
 
 delegate_drive_io!(UringIo, "io_uring");
 
-/// The handle of a ring's thread.
 struct RingThread {
     queue: Arc<Queue>,
     threads: Threads,

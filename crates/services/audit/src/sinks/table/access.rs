@@ -29,7 +29,6 @@ pub struct TableAccess {
     pub engine: Engine,
 }
 
-/// A response of the catalog that is not a success.
 struct Refusal {
     status: StatusCode,
     message: String,

@@ -109,7 +109,6 @@ fn iceberg_field((id, (name, column)): (i64, &(&str, Column))) -> Value {
     json!({ "id": id, "name": name, "type": column.types().0, "required": false })
 }
 
-/// The Iceberg schema.
 pub(super) fn schema() -> Value {
     let columns = (1..).zip(COLUMNS.iter().chain(&LATER_COLUMNS));
     json!({ "type": "struct", "fields": columns.map(iceberg_field).collect::<Vec<_>>() })

@@ -58,7 +58,6 @@ fn folder_url(table: &TableMetadata, folder: Folder) -> Result<String, String> {
     folder.url(table).ok_or_else(foreign)
 }
 
-/// Whether all rows of a data file are older than a time, in microseconds.
 fn is_older(file: &DataFile<'_>, time: i64) -> bool {
     let bound = file.upper_bounds.iter().find(|(id, _)| *id == TIME_ID);
     let newest = bound.and_then(|(_, bytes)| <[u8; 8]>::try_from(*bytes).ok());

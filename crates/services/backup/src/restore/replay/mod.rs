@@ -240,7 +240,6 @@ impl Work<'_> {
         Ok(self.control.view()?)
     }
 
-    /// Applies a command, and lists it.
     fn apply(&mut self, object: &Object, name: &str, change: &str, command: Kind) -> Step {
         match self.control.apply(command)? {
             None => self.list(object, name, change, true),

@@ -14,7 +14,6 @@ pub(super) enum Relation {
     Mixed,
 }
 
-/// The statements of a policy.
 #[derive(Default)]
 pub(super) struct Document {
     allows: Vec<Statement>,

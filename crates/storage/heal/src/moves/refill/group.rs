@@ -16,7 +16,6 @@ use tokio::time::Instant;
 /// writes mostly wait, above all for a flush. The engine bounds the memory of large ones.
 pub(crate) const REFILLED_AT_ONCE: usize = 64;
 
-/// The result of a successful attempt.
 pub(super) enum Reached {
     Release,
     /// All shards are present, but writers may have used an older map, so another pass is needed.
@@ -32,7 +31,6 @@ struct Missed {
     lost: u64,
 }
 
-/// One attempt at a group.
 pub(super) struct Refill {
     pub(super) shared: Arc<Shared>,
     pub(super) placed: Placed,

@@ -52,7 +52,6 @@ const SETTLE: Duration = Duration::from_secs(2);
 /// replacement usually means only that a node has not yet seen the new drive.
 const BACKOFF: Backoff = Backoff::doubling(POLL_EVERY, Duration::from_secs(60));
 
-/// The state of the groups that this process is refilling.
 #[derive(Default)]
 struct Refills {
     running: JoinSet<(PlacementGroupId, Result<Reached, MoveError>)>,
