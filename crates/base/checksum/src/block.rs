@@ -51,12 +51,8 @@ pub fn block_hashes(write: &WriteId, shard: u8, first_block: u64, bytes: &[u8]) 
         .collect()
 }
 
-/// Verifies consecutive blocks that were read from somewhere.
-///
-/// # Errors
-///
-/// [`Error::BlockMismatch`] names the first block that isn't the one written there;
-/// [`Error::BlockCount`] says that hashes and blocks differ in number.
+/// Verifies consecutive blocks that were read from somewhere. [`Error::BlockMismatch`] names the
+/// first block that isn't the one written there.
 pub fn verify_blocks(
     shard: ShardId,
     first_block: u64,

@@ -87,10 +87,8 @@ impl Retries {
     }
 }
 
-/// Repeats an operation until it succeeds, `should_retry` refuses, or a limit is reached.
-///
-/// # Errors
-/// That of the last attempt, which says nothing about earlier ones. A caller for whom an earlier
+/// Repeats an operation until it succeeds, `should_retry` refuses, or a limit is reached. The error
+/// is that of the last attempt, and says nothing about earlier ones. A caller for whom an earlier
 /// unknown outcome matters must remember it, in a loop with [`Retries`].
 pub async fn retry<T, E, F: Future<Output = Result<T, E>>>(
     backoff: Backoff,

@@ -13,7 +13,6 @@ pub trait Randomness: Send + Sync + 'static {
         u64::from_le_bytes(bytes)
     }
 
-    /// A random UUID of version 4, as its 16 bytes.
     fn uuid_bytes(&self) -> [u8; 16] {
         let mut bytes = [0; 16];
         self.fill(&mut bytes);

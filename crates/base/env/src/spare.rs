@@ -68,7 +68,6 @@ pub(crate) fn take(n_pages: usize) -> Option<Vec<Page>> {
     Some(pages)
 }
 
-/// Takes back a buffer.
 pub(crate) fn give(pages: Vec<Page>) {
     if is_pooled(pages.capacity()) {
         let evicted = POOL.lock().give(pages);

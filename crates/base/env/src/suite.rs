@@ -109,7 +109,6 @@ macro_rules! drive_io_suite {
     };
 }
 
-/// The kind of error of a result that must be one.
 fn kind<T>(result: io::Result<T>) -> io::ErrorKind {
     result.err().expect("must be refused").kind()
 }

@@ -54,7 +54,6 @@ enum Token {
     Variable(String),
 }
 
-/// A compiled pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pattern {
     tokens: Vec<Token>,

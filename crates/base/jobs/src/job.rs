@@ -106,10 +106,8 @@ impl Job {
     }
 }
 
-/// Runs one item of a round, such as a table, so that its panic does not keep the other items from their turn.
-///
-/// # Errors
-/// It panicked; the text has the panic's message.
+/// Runs one item of a round, such as a table, so that its panic does not keep the other items from
+/// their turn. The error has the panic's message.
 pub fn catch_panic<T>(work: impl Future<Output = T>) -> impl Future<Output = Result<T, String>> {
     AssertUnwindSafe(work).catch_unwind().map(|result| {
         result.map_err(|panic| {

@@ -12,7 +12,6 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-/// The pause before a restart.
 const RESTARTS: Backoff = Backoff::doubling(Duration::from_millis(500), Duration::from_mins(1));
 /// After a run of this length the pause starts over. Most jobs have had several rounds by then.
 const STABLE_AFTER: Duration = Duration::from_mins(10);

@@ -30,10 +30,7 @@ type Keys = BTreeMap<(String, u64, String), Key>;
 /// The other nodes of a cluster.
 #[async_trait]
 pub trait Peers: Send + Sync {
-    /// Calls [`KeyFile::merge`] on each of them.
-    ///
-    /// # Errors
-    /// The nodes are not known now.
+    /// Calls [`KeyFile::merge`] on each of them. Fails if the nodes are not known now.
     async fn exchange(
         &self,
         keys: &Secret<String>,
@@ -97,10 +94,8 @@ impl KeyFile {
         Ok(())
     }
 
-    /// Rereads the file and exchanges keys with the other nodes.
-    ///
-    /// # Errors
-    /// Fewer than a majority of the nodes have stored the keys that this one had before.
+    /// Rereads the file and exchanges keys with the other nodes. Fails unless a majority of the
+    /// nodes have stored the keys that this one had before.
     pub async fn synchronize(&self) -> Result<(), Error> {
         self.store(Keys::new()).await?;
         let Some(peers) = &self.peers else {

@@ -28,7 +28,6 @@ use tokio::time::Instant;
 /// The master key of SSE-S3. It is created when it is first needed.
 pub const DEFAULT_KEY: &str = "lakeport";
 
-/// Unwrapped keys that are cached.
 const CACHED_KEYS: usize = 10_000;
 
 /// How long a failure is cached, so that requests don't queue behind a KMS that times out.
@@ -93,10 +92,9 @@ impl Kms {
         self.vault.is_some() || !self.file.is_empty()
     }
 
-    /// Encrypts a key with the newest version of a master key. [`DEFAULT_KEY`] is created if the store never had it.
-    ///
-    /// # Errors
-    /// There is no such master key, one that the store needs is missing, or the KMS is unavailable.
+    /// Encrypts a key with the newest version of a master key. [`DEFAULT_KEY`] is created if the
+    /// store never had it. Fails if there is no such master key, or one that the store needs is
+    /// missing.
     pub async fn wrap(&self, ledger: &dyn Ledger, name: &str, key: &Key) -> Result<String, Error> {
         check_name(name)?;
         counted("wrap", Box::pin(self.wrap_guarded(ledger, name, key)).await)
@@ -202,9 +200,6 @@ impl Kms {
     }
 
     /// Renews Vault's token if that is due, and tests it. Returns when to call again; `None` without Vault.
-    ///
-    /// # Errors
-    /// Vault is unreachable, or does not accept this node.
     pub async fn maintain_token(&self) -> Result<Option<Duration>, Error> {
         let Some(vault) = &self.vault else {
             return Ok(None);

@@ -61,10 +61,7 @@ impl Frames {
         Self(Source::Here(Box::pin(frames)))
     }
 
-    /// The next frame; `None` when the sender has ended the stream.
-    ///
-    /// # Errors
-    /// When it broke off.
+    /// The next frame; `None` when the sender has ended the stream. Fails if the stream broke off.
     pub async fn next(&mut self) -> Result<Option<Frame>, String> {
         Ok(self.arrived().await?.map(Frame::from))
     }

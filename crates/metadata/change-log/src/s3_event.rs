@@ -24,10 +24,8 @@ const LOCKS: u32 = ChangeKind::Retention.bit() | ChangeKind::LegalHold.bit();
 /// Events that never occur here, and that clients ask for by default beside others. A form's upload is a `Put`.
 const SILENT: [&str; 2] = ["s3:ObjectAccessed:", "s3:ObjectCreated:Post"];
 
-/// The bits of the kinds that these names stand for.
-///
-/// # Errors
-/// A name is unknown, or none of the events can occur.
+/// The bits of the kinds that these names stand for. Fails if a name is unknown, or none of the
+/// events can occur.
 pub fn parse_kinds<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<u32, String> {
     let advice = "use s3:ObjectCreated:*, s3:ObjectRemoved:*, s3:ObjectTagging:* or s3:LifecycleExpiration:*";
     let mut kinds = 0;

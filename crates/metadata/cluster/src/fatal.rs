@@ -40,7 +40,6 @@ impl FatalHook {
         self.tell(FatalReport { plane, reason: reason.into(), taken_out: false });
     }
 
-    /// Reports that this node was taken out.
     pub(crate) fn report_taken_out(&self) {
         self.tell(FatalReport {
             plane: None,

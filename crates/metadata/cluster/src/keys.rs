@@ -8,7 +8,6 @@ use lakeport_kv::Family;
 use lakeport_metadata::Plane;
 use lakeport_types::IndexGroupId;
 
-/// Log entries of all groups.
 pub(crate) const LOG: Family = Family("raft_log");
 /// Votes, purge marks, commit marks of all groups, and the node's identity.
 pub(crate) const META: Family = Family("raft_meta");
@@ -31,7 +30,6 @@ pub(crate) const START: &[u8] = &[0, 1];
 const CONTROL: u8 = 1;
 const INDEX: u8 = 2;
 
-/// A row of a group in [`META`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MetaTag {
     Vote = 1,
@@ -39,7 +37,6 @@ pub(crate) enum MetaTag {
     Committed = 3,
 }
 
-/// Plane byte and number of a group.
 pub(crate) fn plane_parts(plane: Plane) -> (u8, u32) {
     match plane {
         Plane::Control => (CONTROL, 0),

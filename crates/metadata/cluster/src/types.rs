@@ -130,7 +130,6 @@ impl CommandBatch {
         TimestampMs(head.get_u64())
     }
 
-    /// The commands in order.
     pub(crate) fn commands(&self) -> impl Iterator<Item = Bytes> + '_ {
         let mut rest = self.encoded.slice(BATCH_HEADER_LEN..);
         std::iter::from_fn(move || {

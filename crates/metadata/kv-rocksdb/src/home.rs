@@ -21,7 +21,6 @@ pub(crate) struct Home {
     _lock: File,
 }
 
-/// What a directory holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Occupancy {
     /// No store, and none that was ever finished.
@@ -47,11 +46,8 @@ pub(crate) struct Evidence {
 }
 
 impl Home {
-    /// Takes hold of an existing directory.
-    ///
-    /// # Errors
-    /// [`Error::Open`] when it isn't there or is in use; [`Error::Corrupt`] when the pointer file
-    /// is damaged or missing beside a store.
+    /// Takes hold of an existing directory. Fails with [`Error::Open`] if it isn't there or is in
+    /// use, and with [`Error::Corrupt`] if the pointer file is damaged or missing beside a store.
     pub(crate) fn open(dir: &Path) -> Result<Self, Error> {
         let lock = lock(dir)?;
         let pointer = match read_small_file(dir, POINTER_FILE)? {

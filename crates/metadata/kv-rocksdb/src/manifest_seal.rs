@@ -20,7 +20,6 @@ pub(crate) struct ManifestSeal {
     pub(crate) hash: [u8; 32],
 }
 
-/// Number and length of the MANIFEST in use.
 pub(crate) fn manifest_len(database: &Path) -> io::Result<(u64, u64)> {
     let number = manifest_number(database)?;
     let len = fs::metadata(database.join(file_name(number)))?.len();

@@ -55,10 +55,8 @@ impl RocksKv {
         Arc::new(WitnessDir::new(dir))
     }
 
-    /// Deletes the copy in a directory, and then its witness file. Other files stay.
-    ///
-    /// # Errors
-    /// [`Error::InUse`] while the copy is open; [`Error::Open`] when it can't be deleted.
+    /// Deletes the copy in a directory, and then its witness file. Other files stay. Fails with
+    /// [`Error::InUse`] while the copy is open.
     pub fn clear_copy(dir: &Path) -> Result<(), Error> {
         Home::clear(dir)?;
         match std::fs::remove_file(dir.join(WITNESS_FILE)) {

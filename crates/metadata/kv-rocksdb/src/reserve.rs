@@ -25,7 +25,6 @@ impl Reserve {
         self.held
     }
 
-    /// What it lacks of `target`.
     pub(crate) fn missing(&self, target: u64) -> u64 {
         match self.is_supported {
             true => target.saturating_sub(self.held),

@@ -79,10 +79,8 @@ struct Background {
 }
 
 impl Store {
-    /// Opens the store at a site, or makes it when `create`.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`] when less was recovered than was flushed; it stays so at later opens.
+    /// Opens the store at a site, or makes it when `create`. Fails with [`Error::Corrupt`] if less
+    /// was recovered than was flushed, and so do later opens.
     pub(crate) fn open(
         home: Arc<Home>,
         site: Site,

@@ -44,10 +44,7 @@ impl Suspension {
         is_new
     }
 
-    /// Ends the suspension if the database takes writes again.
-    ///
-    /// # Errors
-    /// When it never will.
+    /// Ends the suspension if the database takes writes again. Fails if it never will.
     pub(crate) fn probe(&self, db: &DB, space: &SpaceWatch, store: &str) -> Result<(), String> {
         if !self.is_on() {
             return Ok(());

@@ -31,7 +31,6 @@ const PIECE_BYTES: usize = 1024 * 1024;
 pub(crate) struct MarkKey([u8; 32]);
 
 impl MarkKey {
-    /// The key of store `number` of a directory with this secret.
     pub(crate) fn derive(secret: &[u8; 32], number: u64) -> Self {
         let material = [&secret[..], &number.to_le_bytes()].concat();
         Self(blake3::derive_key(KEY_CONTEXT, &material))

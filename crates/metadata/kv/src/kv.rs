@@ -30,11 +30,7 @@ pub type RowIter<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Error>> + 
 
 /// Read access to the rows of one family. Calls block.
 pub trait Rows: Send + Sync {
-    /// Returns the value under `key`.
-    ///
-    /// # Errors
-    /// [`Error::UnknownFamily`], [`Error::Corrupt`], [`Error::ReadFailed`] or [`Error::Failed`];
-    /// never a `None` that was not read.
+    /// Returns the value under `key`. A failed read is an error, never `None`.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error>;
 
     /// Returns the rows between two bounds as they were at the moment of the call, in the order
@@ -68,14 +64,12 @@ pub trait Kv: Send + Sync + 'static {
     /// Returns a view that stays as the family is now. It holds on to old versions: drop it soon.
     fn snapshot(&self, family: Family) -> Result<Arc<dyn Rows>, Error>;
 
-    /// Applies a batch: all of it or nothing, over all its families.
+    /// Applies a batch: all of it or nothing, over all its families. After [`Error::WriteUnknown`]
+    /// the batch may or may not be found later: the store has failed, and only the next open tells.
+    /// Every other error means that nothing was changed.
     ///
     /// # Durability
     /// See [`Durability`]. A `Synced` write also makes all earlier `Buffered` ones durable.
-    ///
-    /// # Errors
-    /// [`Error::WriteUnknown`] when the batch may or may not be found later: the store has failed,
-    /// and only the next open tells. Every other error means that nothing was changed.
     fn write(&self, batch: WriteBatch, durability: Durability) -> Result<(), Error>;
 
     /// Makes every batch written before this call durable.

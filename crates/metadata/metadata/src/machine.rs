@@ -26,13 +26,11 @@ pub struct ApplyContext {
 
 pub trait StateMachine: Send + Sync + 'static {
     /// Applies one committed command and returns its encoded outcome. A refusal is an outcome, and
-    /// has changed no row.
+    /// has changed no row. Every [`ApplyError`] stops the node: a replica that can't apply must not
+    /// go on without it.
     ///
     /// # Durability
     /// None by itself: the caller writes the overlay's changes together with the applied log id.
-    ///
-    /// # Errors
-    /// Every [`ApplyError`] stops the node: a replica that can't apply must not go on without it.
     fn apply(
         &self,
         rows: &mut Overlay<'_>,
@@ -40,10 +38,8 @@ pub trait StateMachine: Send + Sync + 'static {
         command: &[u8],
     ) -> Result<Vec<u8>, ApplyError>;
 
-    /// Answers an encoded query from one consistent view of the rows.
-    ///
-    /// # Errors
-    /// The query fails; the machine is unharmed.
+    /// Answers an encoded query from one consistent view of the rows. An error leaves the machine
+    /// unharmed.
     fn query(&self, rows: &dyn Rows, query: &[u8]) -> Result<Vec<u8>, ApplyError>;
 
     /// `index` or `control`, for logs and metric labels.

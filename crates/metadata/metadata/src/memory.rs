@@ -140,7 +140,6 @@ impl MetadataClient for MemoryMetadata {
     }
 }
 
-/// One state machine over its rows.
 struct Store {
     plane: Plane,
     machine: Box<dyn StateMachine>,

@@ -103,9 +103,6 @@ impl WriteIds {
     /// A new id whose home is `group`. The first one of a group asks it for an epoch; the others
     /// cost no message.
     ///
-    /// # Errors
-    /// What the group answered when it was asked.
-    ///
     /// # Cancel safety
     /// Dropping the future gives out nothing.
     pub async fn next(&self, group: IndexGroupId) -> Result<WriteIdGuard, MetadataError> {
@@ -119,10 +116,8 @@ impl WriteIds {
     }
 
     /// Reports the lowest epoch in flight to every group in use, and takes new ones. Call it every
-    /// minute or so: the fence, and with it the collection of garbage, waits for it.
-    ///
-    /// # Errors
-    /// The first one met; the other groups were asked all the same.
+    /// minute or so: the fence, and with it the collection of garbage, waits for it. Returns the
+    /// first error; the other groups are asked all the same.
     pub fn renew_all(&self) -> BoxFuture<'_, Result<(), MetadataError>> {
         Box::pin(async move {
             let groups: Vec<_> = self.groups.lock().values().cloned().collect();

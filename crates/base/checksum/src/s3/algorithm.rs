@@ -94,11 +94,7 @@ impl Algorithm {
         STANDARD.encode(digest)
     }
 
-    /// Reads a header text.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidText`] unless it is padded base64 of exactly this algorithm's digest.
+    /// Reads a header text. It must be padded base64 of exactly this algorithm's digest.
     pub fn parse_base64(self, text: &str) -> Result<Vec<u8>, Error> {
         decode_exact(text, self.digest_len()).ok_or(Error::InvalidText { algorithm: self.name() })
     }

@@ -20,11 +20,8 @@ pub fn composite_text(digest: &[u8], n_parts: usize) -> String {
     format!("{}-{n_parts}", Algorithm::to_base64(digest))
 }
 
-/// Reads the header text of a COMPOSITE checksum into digest and number of parts.
-///
-/// # Errors
-///
-/// [`Error::InvalidText`] unless it is what [`composite_text`] prints, for 1 to 10,000 parts.
+/// Reads the header text of a COMPOSITE checksum into digest and number of parts. It must be what
+/// [`composite_text`] prints, for 1 to 10,000 parts.
 pub fn parse_composite_text(algorithm: Algorithm, text: &str) -> Result<(Vec<u8>, u32), Error> {
     let invalid = Error::InvalidText { algorithm: algorithm.name() };
     let Some((digest, n_parts)) = text.rsplit_once('-') else {

@@ -25,7 +25,6 @@ const fn power_of_x(mut exponent: usize) -> i64 {
     power.cast_signed()
 }
 
-/// Adds bytes to a CRC64NVME.
 pub(super) fn update(digest: &mut Digest, mut bytes: &[u8]) {
     if bytes.len() >= BYTES_MIN
         && is_x86_feature_detected!("avx2")

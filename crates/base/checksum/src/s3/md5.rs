@@ -143,11 +143,7 @@ impl Md5Digest {
         STANDARD.encode(self.0)
     }
 
-    /// Reads hexadecimal, in any case.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidText`] unless it is exactly 32 hexadecimal digits.
+    /// Reads hexadecimal, in any case. It must be exactly 32 digits.
     pub fn parse_hex(text: &str) -> Result<Self, Error> {
         let mut digest = [0; 16];
         match hex::decode_to_slice(text, &mut digest) {
@@ -156,11 +152,7 @@ impl Md5Digest {
         }
     }
 
-    /// Reads the text of `Content-MD5`.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidText`] unless it is padded base64 of exactly 16 bytes.
+    /// Reads the text of `Content-MD5`. It must be padded base64 of exactly 16 bytes.
     pub fn parse_base64(text: &str) -> Result<Self, Error> {
         decode_exact(text, 16)
             .and_then(|bytes| bytes.try_into().ok())

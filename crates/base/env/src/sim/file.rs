@@ -73,7 +73,6 @@ impl File {
         Self { len, ..Self::default() }
     }
 
-    /// Bytes the file takes on the drive.
     pub(super) fn allocated(&self) -> u64 {
         self.len.saturating_sub(self.holes.len() as u64 * ALIGN as u64)
     }

@@ -14,10 +14,8 @@ const OF_MINIO: &str = include_str!("minio.txt");
 /// A service that policies may name, and of which nothing is known here.
 const UNKNOWN: &str = "kms";
 
-/// Checks that an action that a policy names is one, or that there is one that it fits. `pattern` is the same, read.
-///
-/// # Errors
-/// There is none; the reason names the nearest one.
+/// Checks that an action that a policy names is one, or that there is one that it fits. `pattern`
+/// is the same, read. The error names the nearest action.
 pub(crate) fn check(text: &str, pattern: &Pattern) -> Result<(), String> {
     let service = text.split_once(':').map(|(service, _)| service);
     let Some(service) = service.filter(|service| !service.eq_ignore_ascii_case(UNKNOWN)) else {

@@ -6,7 +6,6 @@ pub(super) enum Quantifier {
     ForAnyValue,
 }
 
-/// An order of numbers or moments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Order {
     Equals,
@@ -28,7 +27,6 @@ pub(super) enum Comparison {
     Null,
 }
 
-/// An operator's name, taken apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Operator {
     pub(super) quantifier: Quantifier,

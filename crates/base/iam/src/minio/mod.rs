@@ -45,10 +45,8 @@ struct Statement {
     condition: Option<Map<String, Value>>,
 }
 
-/// Translates the policy of a user, group or access key, or else that of `bucket`.
-///
-/// # Errors
-/// No policy has the same meaning here.
+/// Translates the policy of a user, group or access key, or else that of `bucket`. Fails if no
+/// policy has the same meaning here.
 pub fn translate(document: &Value, bucket: Option<&str>) -> Result<Translation, Error> {
     let mut translation = Translation::default();
     let mut statements = Vec::new();

@@ -46,7 +46,6 @@ pub(super) enum RawEffect {
 #[derive(Debug)]
 pub(super) struct RawPrincipal(pub(super) Vec<String>);
 
-/// A text or a list of texts.
 #[derive(Debug, Default)]
 pub(super) struct Texts(pub(super) Vec<String>);
 

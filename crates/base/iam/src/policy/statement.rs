@@ -4,7 +4,6 @@ use crate::condition::Condition;
 use crate::context::EvalContext;
 use crate::pattern::{Pattern, Verdict};
 
-/// Longest pattern of an action.
 const ACTION_CHARS_MAX: usize = 128;
 
 /// Longest pattern of a resource: the longest key, its ARN, and room for variables.

@@ -15,7 +15,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Largest response. A key lists all its versions.
 const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Why a request did not succeed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Failure {
     /// The URL, or the file of a credential.

@@ -27,7 +27,6 @@ struct Slot {
     failed: Option<(Instant, NoConnection)>,
 }
 
-/// Why there is no connection.
 #[derive(Clone, Debug)]
 pub(super) struct NoConnection {
     pub(super) reason: String,

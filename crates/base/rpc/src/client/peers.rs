@@ -41,11 +41,9 @@ pub struct Peers {
     quick: Handle,
 }
 
-/// Why there is no connection, in words.
 const LATE: &str = "timed out connecting";
 pub(super) const SILENT: &str = "it has stopped responding";
 
-/// A call to be made.
 struct Call<'a> {
     kind: &'static str,
     service: &'a str,
@@ -161,9 +159,6 @@ impl Peers {
     /// Calls a method of a service on a node, and waits for its answer for `allowed` at most, and no longer than
     /// anything is heard of the node.
     ///
-    /// # Errors
-    /// See [`Error`] for what each says of the peer.
-    ///
     /// # Cancel safety
     /// Dropping the future tells the peer to drop the call; whether it had acted is not known.
     pub async fn call(
@@ -274,11 +269,9 @@ impl Peers {
         Arc::clone(self.pools.lock().entry(node).or_insert_with(Pool::new))
     }
 
-    /// Sends frames to a method of a service on a node as the node takes them, and waits for its one
-    /// answer. It may come before the last frame is sent: then the rest is not.
-    ///
-    /// # Errors
-    /// As [`Self::call`]. When the peer refuses in the middle, it says itself what it keeps of the rest.
+    /// Sends frames to a method of a service on a node as the node takes them, and waits for its
+    /// one answer. It may come before the last frame is sent: then the rest is not. If the peer
+    /// refuses in the middle, it says itself what it keeps of the rest.
     pub async fn send(
         &self,
         to: NodeId,
@@ -424,7 +417,6 @@ impl<'a> Call<'a> {
     }
 }
 
-/// What a peer gets.
 enum Sent {
     Frame(Frame),
     Stream(BoxStream<'static, Frame>),

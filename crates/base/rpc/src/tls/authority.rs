@@ -21,7 +21,6 @@ pub struct Authority {
     key: KeyPair,
 }
 
-/// A certificate with its key.
 pub(crate) struct Certified {
     pub(crate) chain: Vec<CertificateDer<'static>>,
     pub(crate) key: PrivateKeyDer<'static>,

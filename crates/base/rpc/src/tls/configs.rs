@@ -26,7 +26,6 @@ struct Current {
     member: Option<Member>,
 }
 
-/// Both ends of a kind of connection.
 #[derive(Clone)]
 struct Ends {
     server: Arc<ServerConfig>,
@@ -44,7 +43,6 @@ const BULK: &[u8] = b"lakeport-bulk";
 /// Offered alone, so the handshake fails with a server that does not know it.
 const FRAMED: &[u8] = b"lakeport-framed/1";
 
-/// What a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     /// gRPC with small messages.
@@ -81,12 +79,10 @@ pub(crate) enum CallerKind {
     Joining,
 }
 
-/// Host name of a node in its certificate.
 pub(crate) fn node_name(cluster: ClusterId, node: NodeId) -> String {
     format!("n{}.{}.lakeport", node.0, cluster.0.as_simple())
 }
 
-/// The same, as TLS asks for it.
 pub(crate) fn server_name_of_node(cluster: ClusterId, node: NodeId) -> Option<ServerName<'static>> {
     ServerName::try_from(node_name(cluster, node)).ok()
 }

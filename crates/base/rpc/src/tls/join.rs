@@ -28,9 +28,6 @@ pub struct JoinSecretError;
 
 impl JoinSecret {
     /// Takes a secret that nobody can guess.
-    ///
-    /// # Errors
-    /// When it is too short or too simple.
     pub fn new(secret: &str) -> Result<Self, JoinSecretError> {
         let mut characters: Vec<char> = secret.trim().chars().collect();
         let n = characters.len();

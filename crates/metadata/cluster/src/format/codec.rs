@@ -101,7 +101,6 @@ impl Encoder {
     }
 }
 
-/// Reads a record that was found whole.
 pub(crate) struct Decoder<'a> {
     what: &'static str,
     version: u8,
@@ -217,7 +216,6 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// The checksum at the end of a record.
 pub(crate) fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_LEN] {
     let mut out = [0; CHECKSUM_LEN];
     out.copy_from_slice(&blake3::hash(bytes).as_bytes()[..CHECKSUM_LEN]);

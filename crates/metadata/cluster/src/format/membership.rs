@@ -8,7 +8,6 @@ const MEMBERS_MAX: usize = 4096;
 /// Bytes of a peer's address: a host name has at most 253, and a port.
 const ADDRESS_BYTES_MAX: usize = 512;
 
-/// Appends a membership: its configurations, then its nodes.
 pub(crate) fn encode_membership(out: &mut Encoder, membership: &Membership) {
     let configs = membership.get_joint_config();
     out.u16(len(configs.len()));

@@ -40,7 +40,6 @@ fn take_vote(from: &mut Decoder<'_>) -> Result<Vote, FormatError> {
     Ok(Vote { leader_id, committed })
 }
 
-/// Head and body of an append.
 pub(crate) fn encode_append(plane: Plane, request: &Append) -> (Vec<u8>, Bytes) {
     let mut out = Encoder::new(APPEND, VERSION, 96);
     out.plane(plane);

@@ -160,10 +160,7 @@ impl SnapshotDecoder {
         }
     }
 
-    /// Checks a frame and returns its rows.
-    ///
-    /// # Errors
-    /// On anything that is not the next frame of this stream.
+    /// Checks a frame and returns its rows. Fails on anything but the next frame of this stream.
     pub(crate) fn frame(&mut self, frame: &Bytes) -> Result<Vec<Row>, FormatError> {
         let what = "snapshot frame";
         let malformed = |field| FormatError::Malformed { what, field };
@@ -187,9 +184,6 @@ impl SnapshotDecoder {
     }
 
     /// The header, once the end was seen.
-    ///
-    /// # Errors
-    /// When the stream stopped early.
     pub(crate) fn finish(self) -> Result<SnapshotHeader, FormatError> {
         match self.header {
             Some(header) if self.ended => Ok(header),

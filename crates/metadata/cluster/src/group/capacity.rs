@@ -59,11 +59,9 @@ impl RaftGroup {
         *self.admission.others.lock() = others;
     }
 
-    /// As leader: refuses a command that there is no space for, before it is proposed.
-    ///
-    /// # Errors
-    /// [`MetadataError::OutOfSpace`], or `no_leader` when leadership is about to move to a node
-    /// that takes the command.
+    /// As leader: refuses a command that there is no space for, before it is proposed. The error is
+    /// [`MetadataError::OutOfSpace`], or `no_leader` if leadership is about to move to a node that
+    /// takes the command.
     pub(crate) fn admit(&self, command: &Bytes) -> Result<(), MetadataError> {
         let (own, others) = (self.capacity(), *self.admission.others.lock());
         if own == Capacity::Ready && !others.lack_room {

@@ -24,7 +24,6 @@ const RETRY: Duration = Duration::from_millis(20);
 /// a moment later.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
-/// Who leads a group, as far as this node knows.
 #[derive(Clone, Default)]
 pub(crate) enum Leadership {
     /// Nobody it knows of.

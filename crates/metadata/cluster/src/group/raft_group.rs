@@ -36,7 +36,6 @@ const RETRY: Duration = Duration::from_millis(50);
 /// Most entries in one append request; its bytes are bounded where they are read.
 const ENTRIES_PER_REQUEST: u64 = 300;
 
-/// What the groups of a node share.
 #[derive(Clone)]
 pub(crate) struct GroupDeps {
     pub(crate) node: NodeId,
@@ -72,7 +71,6 @@ pub(crate) struct RaftGroup {
 }
 
 impl RaftGroup {
-    /// Starts a group over what is stored of it.
     pub(crate) fn start(
         log: Arc<GroupLog>,
         state: Arc<GroupState>,
@@ -205,7 +203,6 @@ impl RaftGroup {
         matches!(&*self.leadership.borrow(), Leadership::Leading { .. })
     }
 
-    /// The node that leads, if this one knows.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         match &*self.leadership.borrow() {
             Leadership::Unknown => None,
@@ -224,7 +221,6 @@ impl RaftGroup {
         self.raft.voter_ids().eq([*self.raft.node_id()])
     }
 
-    /// Whether this node knows a leader of the group.
     pub(crate) fn has_leader(&self) -> bool {
         !matches!(&*self.leadership.borrow(), Leadership::Unknown)
     }
@@ -244,7 +240,6 @@ impl RaftGroup {
         self.clock.wall()
     }
 
-    /// Proposes an encoded command; see [`Proposals::propose`].
     pub(crate) async fn propose(&self, command: Bytes) -> Result<Vec<u8>, MetadataError> {
         self.check_alive()?;
         let started = Instant::now();

@@ -49,7 +49,6 @@ pub(crate) struct Retention {
 }
 
 impl Retention {
-    /// Looks at the log from time to time, until the group ends.
     pub(crate) async fn run(self) {
         // The applied index at each of the last looks.
         let mut recent = VecDeque::new();

@@ -29,10 +29,7 @@ pub(super) enum Found {
 }
 
 impl GuardFile {
-    /// Opens the guard of a directory, or makes an empty one.
-    ///
-    /// # Errors
-    /// When the directory or the file can't be used, or when a record is of a newer version.
+    /// Opens the guard of a directory, or makes an empty one. Fails on a record of a newer version.
     pub(super) fn open(dir: &Path) -> io::Result<(Self, Found)> {
         let path = dir.join(FILE_NAME);
         if !path.try_exists()? {

@@ -42,7 +42,6 @@ impl GuardRecord {
         Self { cluster, node, sequence: 0, groups: HashMap::new() }
     }
 
-    /// The bytes of a slot, without the padding behind them.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Encoder::new(MAGIC, VERSION, 64 + self.groups.len() * GROUP_LEN);
         let body = 16 + 8 + 8 + 2 + self.groups.len() * GROUP_LEN;

@@ -49,11 +49,9 @@ struct State {
 impl VoteGuard {
     /// Opens the guards of all directories and returns the newest record among them.
     ///
-    /// A directory that can't be used, or hangs, is left out as long as another one can.
-    ///
-    /// # Errors
-    /// [`Error::GuardUnusable`] when none can be used, [`Error::GuardForeign`] when one belongs to
-    /// another node.
+    /// A directory that can't be used, or hangs, is left out as long as another one can. Fails with
+    /// [`Error::GuardUnusable`] if none can be used, and with [`Error::GuardForeign`] if one
+    /// belongs to another node.
     pub(crate) fn open(
         dirs: &[PathBuf],
         cluster: ClusterId,

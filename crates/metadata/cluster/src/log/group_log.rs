@@ -84,10 +84,8 @@ impl GroupLog {
         Ok(entry.map_or(0, |e| last.saturating_sub(e.log_bytes)))
     }
 
-    /// Makes entries readable and returns what has to be written for them.
-    ///
-    /// # Errors
-    /// When they do not continue the log; nothing has changed then.
+    /// Makes entries readable and returns what has to be written for them. Fails without a change
+    /// if they do not continue the log.
     pub(crate) fn stage(&self, entries: Vec<Entry>) -> io::Result<(WriteBatch, Option<LogId>)> {
         let mut state = self.state.lock();
         let begin = match (state.last, entries.first()) {
@@ -176,10 +174,7 @@ impl GroupLog {
     }
 
     /// Reads entries of `from..to` in order, as far as the log has them, and stops behind
-    /// `bytes_max`, but not before the first.
-    ///
-    /// # Errors
-    /// On a damaged entry or a hole.
+    /// `bytes_max`, but not before the first. Fails on a damaged entry or a hole.
     pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let stored = self.read_stored(from, to, bytes_max)?;
         Ok(stored.into_iter().map(|e| e.entry).collect())

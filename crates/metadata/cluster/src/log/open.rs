@@ -18,11 +18,9 @@ const CHECKED_ENTRIES: u64 = 1024;
 const CHECKED_BYTES: usize = 16 * 1024 * 1024;
 
 impl GroupLog {
-    /// Opens the log of a group: reads its marks, finds its end, and checks every entry that is
-    /// not yet applied and a stretch below.
-    ///
-    /// # Errors
-    /// [`Error::Damaged`] and [`Error::Hole`]; nothing is ever skipped.
+    /// Opens the log of a group: reads its marks, finds its end, and checks every entry that is not
+    /// yet applied and a stretch below. Fails with [`Error::Damaged`] or [`Error::Hole`] rather
+    /// than skip anything.
     pub(crate) fn open(
         plane: Plane,
         kv: &dyn Kv,
@@ -105,10 +103,7 @@ fn read_end(plane: Plane, kv: &dyn Kv, applied_next: u64, state: &mut State) -> 
 ///
 /// A vote that only the guard knows is taken over: keeping a promise is always right. A log that
 /// ends before the guard's mark, or holds another entry in its place, has lost entries that were
-/// acknowledged.
-///
-/// # Errors
-/// [`Error::Amnesiac`], unless the loss is accepted.
+/// acknowledged. That fails with [`Error::Amnesiac`], unless the loss is accepted.
 pub(crate) fn check_against_guard(
     log: &GroupLog,
     kv: &dyn Kv,

@@ -15,10 +15,8 @@ pub(crate) struct SpaceRetry {
 }
 
 impl SpaceRetry {
-    /// Does a write, and does it again for as long as the store has no space for it. Blocks.
-    ///
-    /// # Errors
-    /// As the write. [`Error::OutOfSpace`] only after [`Self::give_up`].
+    /// Does a write, and does it again for as long as the store has no space for it. Blocks. Fails
+    /// with [`Error::OutOfSpace`] only after [`Self::give_up`].
     pub(crate) fn run(&self, mut write: impl FnMut() -> Result<(), Error>) -> Result<(), Error> {
         let mut waited = false;
         loop {

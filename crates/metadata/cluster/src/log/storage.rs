@@ -16,13 +16,11 @@ const REPLICATION_READ_BYTES: usize = 2 * 1024 * 1024;
 /// Bytes of entries held while many are applied at once, at a start or behind a leader.
 const APPLY_READ_BYTES: usize = 8 * 1024 * 1024;
 
-/// A group's log as openraft writes it.
 pub(crate) struct GroupLogStorage {
     log: Arc<GroupLog>,
     writer: Arc<LogWriter>,
 }
 
-/// A group's log as openraft reads it.
 pub(crate) struct GroupLogReader {
     log: Arc<GroupLog>,
 }

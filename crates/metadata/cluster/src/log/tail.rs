@@ -17,7 +17,6 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// Index of the first entry held; `None` when there is none.
     pub(super) fn first_index(&self) -> Option<u64> {
         self.entries.front().map(|e| e.entry.log_id.index)
     }

@@ -170,10 +170,7 @@ impl LogWriter {
     }
 
     /// Ends the thread behind everything asked for so far, and waits until it has let go of the
-    /// store. What is asked for later fails.
-    ///
-    /// # Errors
-    /// When something could not be written.
+    /// store. What is asked for later fails. Returns an error if something could not be written.
     pub(crate) async fn end(&self) -> io::Result<()> {
         let done = self.barrier().await;
         self.close();

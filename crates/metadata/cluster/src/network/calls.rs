@@ -36,7 +36,6 @@ pub trait Calls: Send + Sync + 'static {
     /// Takes the address of a node of which nothing was known.
     fn learn(&self, node: NodeId, address: &str);
 
-    /// Says where nodes are.
     fn set_addresses(&self, addresses: BTreeMap<NodeId, String>);
 }
 

@@ -15,7 +15,6 @@ const REPLY: [u8; 4] = *b"LKMR";
 const CAPACITIES: [Capacity; 4] =
     [Capacity::Stalled, Capacity::Exhausted, Capacity::Full, Capacity::Ready];
 
-/// Head and body of a question.
 pub(super) fn encode_question(plane: Plane, question: Question) -> (Vec<u8>, Bytes) {
     let mut out = Encoder::new(QUESTION, VERSION, 16);
     out.plane(plane);
@@ -72,7 +71,6 @@ fn reason_of(number: u8) -> &'static str {
     REASONS.get(usize::from(number)).copied().unwrap_or(REASONS[0])
 }
 
-/// Head and body of a reply.
 pub(super) fn encode_reply(reply: Reply) -> (Vec<u8>, Bytes) {
     let mut out = Encoder::new(REPLY, VERSION, 64);
     let mut body = Bytes::new();

@@ -23,7 +23,6 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 pub(super) const SERVICE: &str = "raft";
-/// Method of questions about groups.
 pub(super) const ASK: &str = "ask";
 
 /// Frames of a snapshot that wait for being installed.

@@ -61,10 +61,7 @@ fn decode_ack(record: &[u8]) -> Result<u8, FormatError> {
 }
 
 /// Sends the frames of the snapshot that `head` describes, and returns the receiver's vote when it
-/// is installed.
-///
-/// # Errors
-/// When the receiver has lost the transfer, or took no part for `stall_timeout`.
+/// is installed. Fails if the receiver has lost the transfer, or took no part for `stall_timeout`.
 pub(super) async fn send(
     calls: &impl Calls,
     to: NodeId,

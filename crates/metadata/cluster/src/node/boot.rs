@@ -29,10 +29,8 @@ impl Opened {
     }
 }
 
-/// Opens all groups. Blocks.
-///
-/// # Errors
-/// After [`Error::Amnesiac`], [`Error::Hole`] or [`Error::Damaged`], this node must not vote.
+/// Opens all groups. Blocks. After [`Error::Amnesiac`], [`Error::Hole`] or [`Error::Damaged`], this
+/// node must not vote.
 pub(crate) fn open(
     identity: NodeIdentity,
     planes: &[Plane],
@@ -84,9 +82,6 @@ pub(crate) fn open(
 }
 
 /// Checks the logs of a stopped node against its vote guard, as a start would. Blocks.
-///
-/// # Errors
-/// [`Error::Amnesiac`], or another reason why the node can't start.
 pub fn check_vote_guard(kv: &Arc<dyn Kv>, guard_dirs: &[PathBuf]) -> Result<(), Error> {
     let row = IdentityRow::load(&**kv)?.ok_or(Error::NotBootstrapped)?;
     let (_, found) = VoteGuard::open(guard_dirs, row.identity.cluster, row.identity.node)?;

@@ -19,7 +19,6 @@ use prost::Message;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// Returns the initial voters of the control plane.
 fn control_voters(command: &Initialize) -> Vec<u64> {
     let nodes = command.nodes.iter();
     let nodes = nodes.map(|n| (NodeId(n.node_id), n.zone.parse().unwrap_or_default()));
@@ -29,7 +28,6 @@ fn control_voters(command: &Initialize) -> Vec<u64> {
     voters.into_iter().map(|node| node.0).collect()
 }
 
-/// Builds the identity row of a node that takes part in the bootstrap.
 pub(super) fn identity_of(bootstrap: &Bootstrap) -> Result<IdentityRow, Error> {
     let refused = |reason: &str| Error::BootstrapRefused { reason: reason.into() };
     let command = &bootstrap.command;

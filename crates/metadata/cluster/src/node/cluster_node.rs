@@ -271,18 +271,14 @@ impl ClusterNode {
         Box::pin(self.groups.led_groups())
     }
 
-    /// Transfers the leadership of a group from this node to another voter.
-    ///
-    /// # Errors
-    /// A message for the operator. Nothing was changed in that case.
+    /// Transfers the leadership of a group from this node to another voter. An error is a message
+    /// for the operator, and means that nothing was changed.
     pub fn hand_on(&self, plane: Plane, to: NodeId) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(self.groups.hand_on(plane, to))
     }
 
-    /// Replaces the control plane's voter `from` with `to`. This node must be the leader.
-    ///
-    /// # Errors
-    /// A message for the operator.
+    /// Replaces the control plane's voter `from` with `to`. This node must be the leader. An error
+    /// is a message for the operator.
     pub fn exchange_vote(&self, from: NodeId, to: NodeId) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(self.groups.exchange_vote(from, to))
     }
@@ -302,9 +298,6 @@ impl ClusterNode {
 
     /// Takes a snapshot of the local replica of a group, with everything acknowledged before the
     /// call. Returns `None` if this node has no such replica.
-    ///
-    /// # Errors
-    /// The group is unavailable, or can't be read.
     pub fn export(
         &self,
         plane: Plane,

@@ -51,9 +51,6 @@ impl ExportReader {
     }
 
     /// Checks that the last frame was read.
-    ///
-    /// # Errors
-    /// Frames are missing.
     pub fn finish(self) -> Result<(), FormatError> {
         self.0.finish().map(drop)
     }

@@ -27,7 +27,6 @@ struct Confirmed {
     view: ControlView,
 }
 
-/// Keeps a confirmed view of the control plane.
 pub(crate) struct ControlFreshness {
     group: Arc<RaftGroup>,
     clock: Arc<dyn Clock>,
@@ -81,7 +80,6 @@ impl ControlFreshness {
         self.transport.set_addresses(addresses.collect());
     }
 
-    /// Returns the age of the last confirmation.
     pub(crate) fn age(&self) -> Option<Duration> {
         let at = self.confirmed.borrow().as_ref().map(|c| c.at)?;
         Some(self.clock.monotonic().saturating_sub(at))

@@ -38,7 +38,6 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// Returns this node's replica of a group.
     pub(crate) fn local(&self, plane: Plane) -> Option<Arc<RaftGroup>> {
         self.running.read().get(&plane).cloned()
     }

@@ -109,10 +109,8 @@ impl IdentityRow {
         row.map_err(Error::IdentityDamaged)
     }
 
-    /// Writes and syncs the row.
-    ///
-    /// # Errors
-    /// [`Error::TooManyGroups`] if a start would reject the row.
+    /// Writes and syncs the row. Fails with [`Error::TooManyGroups`] if a start would reject the
+    /// row.
     pub(crate) fn store(&self, kv: &dyn Kv) -> Result<(), Error> {
         let (n, max) = (self.groups.len(), GROUPS_MAX);
         if n > max {

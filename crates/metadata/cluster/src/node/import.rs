@@ -14,7 +14,6 @@ use lakeport_metadata::Plane;
 use lakeport_types::TimestampMs;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Rows are written in batches of this size.
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
 
 /// The initial Raft state of an imported group. It must be the same on all members.
@@ -38,10 +37,8 @@ pub struct Import<'a> {
 }
 
 impl<'a> Import<'a> {
-    /// Starts an import into an empty store.
-    ///
-    /// # Errors
-    /// [`Error::AlreadyBootstrapped`] if the store belongs to a node.
+    /// Starts an import into an empty store. Fails with [`Error::AlreadyBootstrapped`] if the store
+    /// belongs to a node.
     pub fn new(kv: &'a dyn Kv) -> Result<Self, Error> {
         if let Some(row) = IdentityRow::load(kv)? {
             let NodeIdentity { cluster, node } = row.identity;

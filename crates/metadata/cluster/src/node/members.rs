@@ -30,7 +30,6 @@ const DRAIN_TIME: Duration = Duration::from_secs(15);
 /// A voter change takes two log entries. One that is half done for this long was interrupted.
 const INTERRUPTED_AFTER: Duration = Duration::from_secs(10);
 
-/// Reconciles the members and voters with the map.
 #[derive(Default)]
 pub(super) struct Members {
     /// When each node was first seen as removed.

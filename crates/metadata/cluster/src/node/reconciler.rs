@@ -94,7 +94,6 @@ struct Signs {
     knows_all: bool,
 }
 
-/// Marks nodes as up or down according to their liveness.
 async fn update_node_states(
     groups: &Groups,
     control: &RaftGroup,

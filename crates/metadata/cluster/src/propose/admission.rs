@@ -10,9 +10,6 @@ use lakeport_proto::{control, index};
 
 /// Refuses a command that the store has no space for, before it is proposed. Does not wait for a
 /// drive.
-///
-/// # Errors
-/// [`MetadataError::OutOfSpace`]; nothing was proposed.
 pub(crate) fn check_space(state: &GroupState, grows: bool) -> Result<(), MetadataError> {
     let checked = if grows { state.kv().check_room_to_grow() } else { state.kv().check_space() };
     checked.map_err(|error| {

@@ -16,7 +16,6 @@ const QUEUE_BYTES: usize = 32 * 1024 * 1024;
 
 const _: () = assert!(COMMAND_BYTES_MAX <= QUEUE_BYTES);
 
-/// The front of a group's queue.
 pub(crate) struct Proposals {
     plane: Plane,
     queue: mpsc::Sender<Proposal>,
@@ -24,7 +23,6 @@ pub(crate) struct Proposals {
     allowed: Duration,
 }
 
-/// The back of a group's queue.
 pub(crate) type ProposalQueue = mpsc::Receiver<Proposal>;
 
 pub(crate) struct Proposal {
@@ -68,11 +66,9 @@ impl Proposals {
         (front, proposals)
     }
 
-    /// Proposes a command and waits for its outcome.
-    ///
-    /// # Errors
-    /// [`MetadataError::Unavailable`] when it certainly was not and will not be applied,
-    /// [`MetadataError::OutcomeUnknown`] when it may be.
+    /// Proposes a command and waits for its outcome. Fails with [`MetadataError::Unavailable`] if
+    /// it certainly was not and will not be applied, and with [`MetadataError::OutcomeUnknown`] if
+    /// it may be.
     ///
     /// # Cancel safety
     /// Dropping the future leaves the outcome unknown.

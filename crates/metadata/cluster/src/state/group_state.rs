@@ -125,7 +125,6 @@ impl GroupState {
         self.space_retry.give_up();
     }
 
-    /// What was applied last, and the membership in it.
     pub(crate) fn applied(&self) -> (Option<LogId>, StoredMembership) {
         let applied = self.applied.lock();
         (applied.log_id, applied.membership.clone())
@@ -164,16 +163,13 @@ impl GroupState {
     /// A command is atomic: what it changes is written in one batch, with the mark that counts it.
     /// An entry is not: it may be written in several batches, and a crash in between leaves its
     /// first commands applied, which the mark says, and the others to be applied from the log.
-    /// Outcomes of commands that an earlier incarnation applied are empty; nobody waits for them. While the
-    /// store has no space, this waits.
+    /// Outcomes of commands that an earlier incarnation applied are empty; nobody waits for them.
+    /// While the store has no space, this waits. A command that can't be applied and a failure of
+    /// the store are final for this node, and reported.
     ///
     /// # Durability
     /// Rows and mark are in the store, in order with everything before, but not synced: the log
     /// holds the entries.
-    ///
-    /// # Errors
-    /// When a command can't be applied, or the store fails. Both are final for this node, and
-    /// reported.
     pub(crate) fn apply(&self, entries: &[Entry]) -> io::Result<Vec<BatchOutcome>> {
         let result = catch_unwind(AssertUnwindSafe(|| self.try_apply(entries)));
         let error = match result {

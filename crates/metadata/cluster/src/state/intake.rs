@@ -11,7 +11,6 @@ use std::io;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Bytes of rows written at a time.
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
 
 /// How long an interrupted transfer can be resumed.
@@ -44,11 +43,10 @@ pub(crate) enum Received {
 }
 
 impl GroupState {
-    /// Takes the frames of a snapshot in and checks them, beside the rows in use. What comes of it can be
-    /// installed; otherwise it is overwritten by the next one, or removed by the next start. Blocks.
-    ///
-    /// # Errors
-    /// When a frame is missing or damaged, or another snapshot is on its way: nothing has changed then.
+    /// Takes the frames of a snapshot in and checks them, beside the rows in use. What comes of it
+    /// can be installed; otherwise it is overwritten by the next one, or removed by the next start.
+    /// Blocks. Fails without a change if a frame is missing or damaged, or another snapshot is on
+    /// its way.
     pub(crate) fn stage(&self, meta: &SnapshotMeta, frames: Frames) -> io::Result<SnapshotData> {
         let staged = self.receive(meta, frames)?;
         Ok(SnapshotData(Source::Staged(staged)))
@@ -66,11 +64,8 @@ impl GroupState {
         self.finish_intake(intake, meta)
     }
 
-    /// Takes in the frames from number `first` on of the snapshot that a leader sends. Frame 0 begins
-    /// a new transfer. Blocks.
-    ///
-    /// # Errors
-    /// When a frame is damaged, which ends the transfer.
+    /// Takes in the frames from number `first` on of the snapshot that a leader sends. Frame 0
+    /// begins a new transfer. Blocks. A damaged frame ends the transfer with an error.
     pub(crate) fn receive_part(
         &self,
         of: (Vote, SnapshotMeta),

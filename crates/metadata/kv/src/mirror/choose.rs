@@ -5,7 +5,6 @@ use super::records::{CopyRows, Generation, Id, Members};
 use super::witness::Witness;
 use crate::Error;
 
-/// A location as it was found when the mirror was opened.
 pub(super) struct Candidate {
     pub(super) name: String,
     pub(super) seen: Seen,

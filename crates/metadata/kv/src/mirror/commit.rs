@@ -210,7 +210,6 @@ impl Commit {
         }
     }
 
-    /// Returns the content that the witness files should have.
     pub(super) fn witness(&self) -> Witness {
         Witness { set: self.set, generation: self.members.generation(), joining: None }
     }

@@ -47,11 +47,8 @@ pub(super) struct CopyRef {
 }
 
 impl CopyRef {
-    /// Runs a read that may block on the copy's drive.
-    ///
-    /// # Errors
-    /// The read's own error, or [`Error::ReadFailed`] if it was slow and the copy is no longer
-    /// live.
+    /// Runs a read that may block on the copy's drive. Fails with [`Error::ReadFailed`] if it was
+    /// slow and the copy is no longer live.
     pub(super) fn on_disk<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> Result<T, Error> + Send + 'static,

@@ -54,18 +54,14 @@ pub trait CopyLocation: WitnessLocation {
     /// Creates an empty store next to the active one, and removes leftovers of an earlier build.
     fn build(&self) -> Result<Arc<dyn Kv>, Error>;
 
-    /// Makes the most recently built store the one that `look` finds. Its handle stays valid.
+    /// Makes the most recently built store the one that `look` finds. Its handle stays valid. After
+    /// an error `look` may find either store.
     ///
     /// # Durability
     /// On `Ok` the switch is durable.
-    ///
-    /// # Errors
-    /// The location can't be written. `look` may then find either store.
     fn activate(&self) -> Result<(), Error>;
 
-    /// Deletes the copy and the witness file, and releases the location.
-    ///
-    /// # Errors
+    /// Deletes the copy and the witness file, and releases the location. Fails with
     /// [`Error::InUse`] while the store is still open.
     fn discard(&self) -> Result<(), Error>;
 }

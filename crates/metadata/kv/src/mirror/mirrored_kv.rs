@@ -56,10 +56,8 @@ impl MirroredKv {
     /// one is added. The setting is not persisted.
     ///
     /// A wanted location is filled in the background. An unwanted copy is dropped as soon as a
-    /// healthy wanted copy is live, and is then deleted unless it must not be overwritten.
-    ///
-    /// # Errors
-    /// More than 1,024 locations have been named since the store was opened.
+    /// healthy wanted copy is live, and is then deleted unless it must not be overwritten. Fails if
+    /// more than 1,024 locations have been named since the store was opened.
     pub fn set_location(
         &self,
         location: Arc<dyn CopyLocation>,
@@ -70,10 +68,8 @@ impl MirroredKv {
         Ok(())
     }
 
-    /// Adds a location for a witness file, or updates the file at a known one. Blocks.
-    ///
-    /// # Errors
-    /// The location can't be read, or its file belongs to another set or a diverged history.
+    /// Adds a location for a witness file, or updates the file at a known one. Blocks. Fails if the
+    /// file belongs to another set or a diverged history.
     pub fn add_witness(&self, location: Arc<dyn WitnessLocation>) -> Result<(), Error> {
         self.shared.add_witness(location)
     }
@@ -85,10 +81,8 @@ impl MirroredKv {
     }
 
     /// Runs the background maintenance on the calling thread. It drops copies that failed a read,
-    /// and fills the locations without a live copy.
-    ///
-    /// # Errors
-    /// No copy is left. A location that can't be filled is not an error, and shows in the report.
+    /// and fills the locations without a live copy. Fails if no copy is left. A location that can't
+    /// be filled is not an error, and shows in the report.
     pub fn maintain(&self) -> Result<(), Error> {
         self.shared.maintain()
     }

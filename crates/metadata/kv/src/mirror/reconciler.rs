@@ -19,7 +19,6 @@ use std::time::{Duration, Instant};
 /// How long the reconciler waits for the check that the copies' directories still exist.
 const PROBE_LIMIT: Duration = Duration::from_secs(1);
 
-/// Wakes and stops the reconciler.
 #[derive(Default)]
 pub(super) struct Notifier {
     state: Mutex<NotifierState>,
@@ -87,7 +86,6 @@ impl Notifier {
     }
 }
 
-/// Runs until the store is closed.
 pub(super) fn run_reconciler(shared: &Weak<Shared>) {
     while let Some(held) = shared.upgrade() {
         if held.notifier.is_closed() {
@@ -161,7 +159,6 @@ fn probe_all(shared: &Arc<Shared>) {
 }
 
 impl Shared {
-    /// Runs one full round of reconciliation on the calling thread.
     pub(super) fn maintain(&self) -> Result<(), Error> {
         for location in self.locations.iter() {
             let is_moved = !location.location.is_in_place();

@@ -185,7 +185,6 @@ fn decode_sequence(mut body: &[u8]) -> Option<u64> {
     body.is_empty().then_some(sequence)
 }
 
-/// Appends the checksum.
 pub(super) fn seal(mut body: Vec<u8>) -> Vec<u8> {
     let check = blake3::hash(&body);
     body.extend(&check.as_bytes()[..CHECK_LEN]);

@@ -90,7 +90,6 @@ impl Shared {
         }
     }
 
-    /// Publishes the current live copies to readers.
     pub(super) fn publish(&self, commit: &Commit) {
         let readers: Vec<Reader> =
             commit.live.iter().map(|member| member.reader(&self.families)).collect();

@@ -49,10 +49,8 @@ impl Shared {
         readers.iter().try_for_each(|reader| check(&*reader.kv))
     }
 
-    /// Drops the copies that are too full to keep up with the others.
-    ///
-    /// # Errors
-    /// [`Error::OutOfSpace`] if no copy can be written. No copy is dropped in that case.
+    /// Drops the copies that are too full to keep up with the others. Fails with
+    /// [`Error::OutOfSpace`], and drops none, if no copy can be written.
     pub(super) fn drop_full(&self, commit: &mut Commit) -> Result<(), Error> {
         let levels: Vec<Headroom> = commit.live.iter().map(|m| m.kv.headroom()).collect();
         let best = levels.iter().copied().max().unwrap_or(Headroom::Ample);

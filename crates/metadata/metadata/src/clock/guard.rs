@@ -91,18 +91,12 @@ impl ClockGuard {
     }
 
     /// The time for an irreversible action.
-    ///
-    /// # Errors
-    /// The action has to wait.
     pub fn now(&self) -> Result<TimestampMs, ClockPaused> {
         self.read(|state| state.now())
     }
 
     /// As [`Self::now`], for an action that only needs something to be at least `age` old by its stamp. A clock that is
     /// ahead measures that too, once it has run evenly for so long.
-    ///
-    /// # Errors
-    /// The action has to wait.
     pub fn now_for_age(&self, age: Duration) -> Result<TimestampMs, ClockPaused> {
         let needed = age.saturating_add(STAMPS_FOLLOW_AFTER);
         self.read(|state| match state.now() {

@@ -119,7 +119,6 @@ pub(crate) fn table(share: Uuid, schema: &str, table: &str) -> Vec<u8> {
     key
 }
 
-/// What the keys of all tables of a schema begin with.
 pub(crate) fn tables_of_schema(share: Uuid, schema: &str) -> Vec<u8> {
     join(TABLE, &[share.as_bytes(), fold_name(schema).as_bytes(), &[0]])
 }
@@ -130,7 +129,6 @@ pub(crate) fn volume(share: Uuid, schema: &str, volume: &str) -> Vec<u8> {
     key
 }
 
-/// The key prefix of all volumes of a schema.
 pub(crate) fn volumes_of_schema(share: Uuid, schema: &str) -> Vec<u8> {
     join(VOLUME, &[share.as_bytes(), fold_name(schema).as_bytes(), &[0]])
 }
@@ -141,7 +139,6 @@ pub(crate) fn token_of_issuer(issuer: &str, token: Uuid) -> Vec<u8> {
     key
 }
 
-/// The key prefix of all federation policies of an issuer.
 pub(crate) fn tokens_of_issuer(issuer: &str) -> Vec<u8> {
     hash(TOKEN_OF_ISSUER, blake3::hash(issuer.as_bytes()).as_bytes())
 }
@@ -152,7 +149,6 @@ pub(crate) fn key_of_user(user: &str, access_key_id: &str) -> Vec<u8> {
     key
 }
 
-/// What the keys of all access keys of a user begin with.
 pub(crate) fn keys_of_user(user: &str) -> Vec<u8> {
     join(KEY_OF_USER, &[user.as_bytes(), &[0]])
 }
@@ -248,7 +244,6 @@ pub(crate) fn retained_at(warehouse: Uuid, location: &str) -> Vec<u8> {
     join(RETAINED_LOCATION, &parts)
 }
 
-/// The location and the table in an ADDED_LOCATION key.
 pub(crate) fn parse_added_location(key: &[u8]) -> Option<(&str, Uuid)> {
     let (location, table) = key.get(1 + size_of::<Uuid>()..)?.split_last_chunk()?;
     let location = std::str::from_utf8(location.strip_suffix(b"/\0")?).ok()?;
@@ -271,7 +266,6 @@ pub(crate) fn drop_order(revision: u64, dropped_key: &[u8]) -> Vec<u8> {
     join(DROP_ORDER, &[&revision.to_be_bytes(), &dropped_key[1..]])
 }
 
-/// The number that a key ends in.
 pub(crate) fn last_number(key: &[u8]) -> Option<u64> {
     key.last_chunk().copied().map(u64::from_be_bytes)
 }

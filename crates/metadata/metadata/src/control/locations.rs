@@ -68,7 +68,6 @@ pub(crate) fn added_around(
     Ok(found)
 }
 
-/// The added locations whose keys have this prefix.
 pub(crate) fn added(rows: &dyn Rows, prefix: &[u8]) -> Result<Vec<AddedLocation>, ReadError> {
     let found = scan(rows, prefix, None, usize::MAX)?;
     let parsed = found.iter().map(|(row_key, _)| {

@@ -30,7 +30,6 @@ pub(crate) fn exists(rows: &dyn Rows, key: &[u8]) -> Result<bool, ReadError> {
     Ok(rows.get(key)?.is_some())
 }
 
-/// Reads a row that is nothing but a UUID.
 pub(crate) fn lookup_uuid(
     rows: &dyn Rows,
     what: &'static str,

@@ -158,7 +158,6 @@ impl AddedLocation {
     }
 }
 
-/// The bucket and the key of a URI of this store.
 pub(crate) fn split_uri(uri: &str) -> Option<(&str, &str)> {
     let rest = SCHEMES.iter().find_map(|scheme| uri.strip_prefix(scheme))?;
     Some(rest.split_once('/').unwrap_or((rest, "")))

@@ -10,7 +10,6 @@ pub(super) fn read(rows: &dyn Rows, bucket_id: u64) -> Result<Option<HostedRange
     read_message(rows, &keys::of_bucket(table::HOSTED, bucket_id), "hosted ranges")
 }
 
-/// Whether this group answers for a key.
 pub(super) fn owns(rows: &dyn Rows, bucket_id: u64, key: &str) -> Result<bool, ApplyError> {
     Ok(read(rows, bucket_id)?.is_none_or(|hosted| span_of(&hosted, key.as_bytes()).is_some()))
 }
@@ -19,7 +18,6 @@ pub(super) fn contains(span: &KeySpan, key: &[u8]) -> bool {
     span.start.as_bytes() <= key && (span.end.is_empty() || key < span.end.as_bytes())
 }
 
-/// The owned span that contains a key.
 pub(super) fn span_of<'h>(hosted: &'h HostedRanges, key: &[u8]) -> Option<&'h KeySpan> {
     let after = hosted.owned.partition_point(|span| span.start.as_bytes() <= key);
     hosted.owned[..after].last().filter(|span| contains(span, key))
@@ -61,7 +59,6 @@ pub(super) fn add(hosted: &mut HostedRanges, span: KeySpan) {
     });
 }
 
-/// Removes a span that is covered.
 pub(super) fn remove(hosted: &mut HostedRanges, span: &KeySpan) {
     let Some(at) = hosted.owned.iter().position(|owned| contains(owned, span.start.as_bytes()))
     else {

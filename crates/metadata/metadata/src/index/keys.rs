@@ -85,7 +85,6 @@ pub(super) fn current(bucket_id: u64, key: &str) -> Vec<u8> {
     build(table::CURRENT, &[&bucket_id.to_be_bytes(), key.as_bytes()])
 }
 
-/// Head of all older versions of a key.
 pub(super) fn older_of(bucket_id: u64, key: &str) -> Vec<u8> {
     build(table::OLDER, &[&bucket_id.to_be_bytes(), key.as_bytes(), &[0]])
 }
@@ -119,7 +118,6 @@ pub(super) fn parse_upload(rest: &[u8]) -> Option<(&[u8], UploadId)> {
     (rest[at] == 0).then_some((&rest[..at], id))
 }
 
-/// Head of all parts of an upload.
 pub(super) fn parts_of(id: &UploadId) -> Vec<u8> {
     build(table::PART, &[id])
 }
@@ -128,7 +126,6 @@ pub(super) fn part(id: &UploadId, number: u16) -> Vec<u8> {
     build(table::PART, &[id, &number.to_be_bytes()])
 }
 
-/// Head of all adopted parts of a set.
 pub(super) fn adopted_of(id: &UploadId) -> Vec<u8> {
     build(table::ADOPTED, &[id])
 }
@@ -155,7 +152,6 @@ pub(super) fn releasing(id: &UploadId) -> Vec<u8> {
     build(table::RELEASING, &[id])
 }
 
-/// Upload id of such a row.
 pub(super) fn parse_releasing(row: &[u8]) -> Option<UploadId> {
     row.get(1..)?.try_into().ok()
 }
@@ -164,7 +160,6 @@ pub(super) fn released_set(expires_ms: u64, id: &UploadId) -> Vec<u8> {
     build(table::RELEASED_SET, &[&expires_ms.to_be_bytes(), id])
 }
 
-/// Expiry and set of a released set's row.
 pub(super) fn parse_released_set(row: &[u8]) -> Option<(u64, UploadId)> {
     let expires = u64::from_be_bytes(row.get(1..9)?.try_into().ok()?);
     Some((expires, row.get(9..)?.try_into().ok()?))
@@ -185,7 +180,6 @@ pub(super) fn in_placement_group(table: u8, placement_group: u32, write: &WriteI
     build(table, &[&placement_group.to_be_bytes(), &write.to_bytes()])
 }
 
-/// The write of a row ordered by placement group.
 pub(super) fn parse_in_placement_group(row: &[u8]) -> Option<WriteId> {
     WriteId::from_bytes(row.get(5..)?)
 }
@@ -202,7 +196,6 @@ pub(super) fn garbage(queued_ms: u64, write: &WriteId) -> Vec<u8> {
     build(table::GARBAGE, &[&queued_ms.to_be_bytes(), &write.to_bytes()])
 }
 
-/// Time and write of a place in the garbage queue.
 pub(super) fn parse_garbage(row: &[u8]) -> Option<(u64, WriteId)> {
     let queued_ms = u64::from_be_bytes(row.get(1..9)?.try_into().ok()?);
     Some((queued_ms, WriteId::from_bytes(row.get(9..)?)?))
@@ -235,7 +228,6 @@ pub(super) fn forget(expires_ms: u64, token: &[u8; 32]) -> Vec<u8> {
     build(table::FORGET, &[&expires_ms.to_be_bytes(), token])
 }
 
-/// Expiry and token of a row that says when to forget.
 pub(super) fn parse_forget(row: &[u8]) -> Option<(u64, [u8; 32])> {
     let expires = u64::from_be_bytes(row.get(1..9)?.try_into().ok()?);
     Some((expires, row.get(9..)?.try_into().ok()?))

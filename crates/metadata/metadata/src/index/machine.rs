@@ -8,7 +8,6 @@ use lakeport_proto::index::{self, Answer, ClusterTime, Command, Outcome, Query};
 use lakeport_types::IndexGroupId;
 use prost::Message;
 
-/// Version of commands that this machine understands.
 const COMMAND_VERSION: u32 = 1;
 
 #[derive(Debug, Clone, Copy)]

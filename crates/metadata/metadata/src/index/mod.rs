@@ -33,7 +33,6 @@ pub use pointers::{class_of, pointer_folder};
 pub use restore::{RestoredRow, restore_changes};
 pub use version_id::VersionId;
 
-/// Name of this machine in errors, logs and metric labels.
 const NAME: &str = "index";
 
 /// The bucket document with the notification configuration, as the S3 API wrote it.

@@ -21,17 +21,14 @@ pub(super) fn read_message<M: Message + Default>(
         .transpose()
 }
 
-/// Whether any row's key begins with `prefix`.
 pub(super) fn any_with_prefix(rows: &dyn Rows, prefix: &[u8]) -> Result<bool, ApplyError> {
     Ok(scan_prefix(rows, prefix).next().transpose()?.is_some())
 }
 
-/// The rows whose keys begin with `prefix`, in order.
 pub(super) fn scan_prefix<'r>(rows: &'r dyn Rows, prefix: &[u8]) -> lakeport_kv::RowIter<'r> {
     scan_from(rows, prefix, prefix)
 }
 
-/// The rows from `from` on whose keys begin with `prefix`, in order.
 pub(super) fn scan_from<'r>(
     rows: &'r dyn Rows,
     from: &[u8],
@@ -51,7 +48,6 @@ pub(super) fn bucket_head(
     read_message(rows, &key, "bucket row")
 }
 
-/// A bucket's row with all its settings.
 pub(super) fn whole_bucket(rows: &dyn Rows, mut head: BucketRow) -> Result<BucketRow, ApplyError> {
     let key = keys::of_bucket(keys::table::BUCKET_DETAILS, head.bucket_id);
     if let Some(details) = read_message::<BucketSettings>(rows, &key, "bucket details")? {
@@ -122,7 +118,6 @@ pub(super) fn null_among_older(
         .transpose()
 }
 
-/// One version of a key by its id.
 pub(super) fn version(
     rows: &dyn Rows,
     bucket_id: u64,
@@ -197,7 +192,6 @@ pub(super) fn version_of_order(
     Ok(older.map(|row| (VersionSlot::Older(commit_order), row)))
 }
 
-/// What a row of an incarnation is called in errors.
 pub(super) const INCARNATION: &str = "incarnation row";
 
 /// All node incarnations that this group knows, ordered by their number.

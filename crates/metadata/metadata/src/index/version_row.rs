@@ -23,7 +23,6 @@ pub(super) struct VersionRow {
 }
 
 impl VersionRow {
-    /// Takes the value of the row under `key`.
     pub(super) fn parse(raw: Bytes, key: &[u8]) -> Result<Self, ApplyError> {
         let summary_len = match raw.get(..HEAD_LEN) {
             Some([FORMAT, flags, len @ ..]) if flags & !KNOWN_FLAGS == 0 => {
@@ -75,7 +74,6 @@ impl VersionRow {
         self.raw[1] & FLAG_NULL_VERSION != 0
     }
 
-    /// The row's value as it is stored.
     pub(super) fn raw(&self) -> Bytes {
         self.raw.clone()
     }
@@ -95,7 +93,6 @@ impl VersionRow {
         decode(self.raw.slice(self.rest_at..))
     }
 
-    /// Only the body.
     pub(super) fn body(&self) -> Result<Option<Body>, ApplyError> {
         let rest = OnlyBody::decode(self.raw.slice(self.rest_at..));
         let rest = rest.map_err(|_| ApplyError::corrupt_message("object version"))?;

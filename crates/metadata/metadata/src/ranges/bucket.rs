@@ -16,7 +16,6 @@ pub(super) fn has_level(view: &ControlView) -> Result<bool, ReadError> {
     Ok(view.cluster()?.is_some_and(|cluster| cluster.feature_level >= PROTECTION))
 }
 
-/// A group's row of the bucket.
 async fn row_in(
     client: &dyn MetadataClient,
     map: &RangeMap,
@@ -30,10 +29,8 @@ async fn row_in(
     }
 }
 
-/// Brings every group's copy of the bucket's settings up to the home's.
-///
-/// # Errors
-/// A group did not answer. The others are up to date.
+/// Brings every group's copy of the bucket's settings up to the home's. If a group does not answer,
+/// this fails, but the others are up to date.
 pub async fn sync_settings(client: &dyn MetadataClient, map: &RangeMap) -> Result<(), RangeError> {
     sync_to(client, map, map.hosts()).await
 }
@@ -175,11 +172,9 @@ pub async fn prepare_quota(
     call::run(client, group, Kind::Usage(SetUsageElsewhere { bucket_id, bytes })).await
 }
 
-/// Seals a bucket with ranges in all its groups or in none. `attempt` is the revision that began this deletion. Returns
-/// `false` if the bucket has a version; it then takes writes again.
-///
-/// # Errors
-/// A group did not answer. Some ranges may refuse writes until this or a later attempt is completed.
+/// Seals a bucket with ranges in all its groups or in none. `attempt` is the revision that began
+/// this deletion. Returns `false` if the bucket has a version; it then takes writes again. After an
+/// error some ranges may refuse writes until this or a later attempt is completed.
 pub async fn close_bucket(
     client: &dyn MetadataClient,
     map: &RangeMap,

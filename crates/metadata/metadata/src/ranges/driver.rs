@@ -30,10 +30,9 @@ pub enum Progress {
     Working,
 }
 
-/// Begins to move the keys from `start` up to `end` (empty: no bound), which lie in one range. [`advance`] does the work.
-///
-/// # Errors
-/// [`RangeError::Refused`] while another move of the bucket is in progress, and below feature level 11.
+/// Begins to move the keys from `start` up to `end` (empty: no bound), which lie in one range.
+/// [`advance`] does the work. Fails with [`RangeError::Refused`] while another move of the bucket
+/// is in progress, and below feature level 11.
 pub async fn begin_move(
     client: &dyn MetadataClient,
     bucket: &str,
@@ -70,9 +69,7 @@ pub async fn begin_move(
     }))
 }
 
-/// Calls a move off. [`advance`] lifts its freeze and removes what was copied.
-///
-/// # Errors
+/// Calls a move off. [`advance`] lifts its freeze and removes what was copied. Fails with
 /// [`RangeError::Refused`] once the map was switched.
 pub async fn abort_move(
     client: &dyn MetadataClient,
@@ -82,10 +79,9 @@ pub async fn abort_move(
     change(client, bucket, Change::Abort(move_id)).await.map(drop)
 }
 
-/// Takes the next step of a bucket's move: one page of rows, or all steps during which the range takes no writes.
-///
-/// # Errors
-/// A group did not answer. The move stays where it is, possibly frozen, until the next call.
+/// Takes the next step of a bucket's move: one page of rows, or all steps during which the range
+/// takes no writes. After an error the move stays where it is, possibly frozen, until the next
+/// call.
 pub async fn advance(client: &dyn MetadataClient, bucket: &str) -> Result<Progress, RangeError> {
     for _ in 0..BLOCKING_STEPS_MAX {
         let Some(map) = map_of(client, bucket).await? else {

@@ -179,11 +179,9 @@ fn shared(
     }
 }
 
-/// Releases one page of the holds that `group` no longer needs, and cancels expired reservations. Returns how many rows
-/// of its outbox that were: call it until that is 0.
-///
-/// # Errors
-/// A group did not answer. What was for the other groups is delivered.
+/// Releases one page of the holds that `group` no longer needs, and cancels expired reservations.
+/// Returns how many rows of its outbox that were: call it until that is 0. If a group does not
+/// answer, this fails, but what was for the other groups is delivered.
 pub async fn deliver_releases(
     client: &dyn MetadataClient,
     group: IndexGroupId,

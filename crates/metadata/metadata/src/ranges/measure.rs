@@ -21,10 +21,8 @@ pub struct Measured {
     pub split_key: Option<String>,
 }
 
-/// Reads up to `max_pages` pages of 50,000 keys of a range.
-///
-/// # Errors
-/// The group did not answer, or no longer owns the range.
+/// Reads up to `max_pages` pages of 50,000 keys of a range. Fails if the group no longer owns the
+/// range.
 pub async fn measure(
     client: &dyn MetadataClient,
     map: &RangeMap,

@@ -91,7 +91,6 @@ pub(super) fn put_root_row(change: &mut Change<'_>, root: RootKey) -> Result<(),
     Ok(())
 }
 
-/// Deletes every access key of a user who is deleted.
 pub(super) fn delete_keys_of(change: &mut Change<'_>, user: &str) -> Result<(), Stop> {
     let prefix = key::keys_of_user(user);
     for (held, _) in scan(change.rows(), &prefix, None, usize::MAX)? {

@@ -139,7 +139,6 @@ impl<'a> Change<'a> {
         Ok(crate::control::rows::exists(&self.rows, key)?)
     }
 
-    /// Every row under a tag, decoded.
     pub(super) fn all<M: Message + Default>(
         &self,
         what: &'static str,

@@ -192,7 +192,6 @@ fn bytes_of(dropped_key: &[u8], row: &DroppedTableRow) -> u64 {
     (3 * dropped_key.len() + row.encoded_len()) as u64
 }
 
-/// How many versions a table may keep as things are.
 fn n_kept(change: &Change<'_>) -> u64 {
     match change.counters.n_delta_versions > DELTA_VERSIONS_MAX {
         true => DELTA_VERSIONS_PER_TABLE_MIN,

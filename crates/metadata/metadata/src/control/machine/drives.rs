@@ -112,7 +112,6 @@ pub(super) fn replace_drive(change: &mut Change<'_>, command: ReplaceDrive) -> A
     Ok(done(revision))
 }
 
-/// Writes the row of a drive that was not known before and returns the revision.
 pub(super) fn put_new_drive(
     change: &mut Change<'_>,
     mut row: DriveRow,

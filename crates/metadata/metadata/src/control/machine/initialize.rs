@@ -108,7 +108,6 @@ fn put_pools_and_drives(
     Ok(())
 }
 
-/// Writes the row of a new group.
 pub(super) fn put_placement_group(
     change: &mut Change<'_>,
     mut row: PlacementGroupRow,

@@ -33,7 +33,6 @@ pub(super) fn add_node(change: &mut Change<'_>, command: AddNode) -> Applied {
     Ok(OutcomeKind::NodeAdded(NodeAdded { node_id, revision }))
 }
 
-/// Writes the row of a node under the next id. It is down until it answers.
 pub(super) fn put_new_node(change: &mut Change<'_>, mut row: NodeRow) -> Result<NodeRow, Stop> {
     let level = feature_level(change)?;
     if row.feature_level < level {

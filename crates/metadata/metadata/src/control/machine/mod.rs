@@ -59,7 +59,6 @@ use prost::Message;
 
 const MACHINE: &str = "control";
 
-/// Version of commands that this machine understands.
 const COMMAND_VERSION: u32 = 1;
 
 /// The control plane's state machine.

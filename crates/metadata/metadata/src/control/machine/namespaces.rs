@@ -11,7 +11,6 @@ use lakeport_proto::control::{
 };
 use uuid::Uuid;
 
-/// Makes a namespace in the warehouse or in one that is there.
 pub(super) fn create_namespace(change: &mut Change<'_>, command: CreateNamespace) -> Applied {
     let (warehouse_id, mut warehouse) = get_warehouse(change, &command.warehouse_id)?;
     once(change, warehouse_id, command.once.as_ref(), |change| {
@@ -54,7 +53,6 @@ pub(super) fn update_namespace(change: &mut Change<'_>, command: UpdateNamespace
     })
 }
 
-/// Removes a namespace in which there is nothing.
 pub(super) fn remove_namespace(change: &mut Change<'_>, command: &RemoveNamespace) -> Applied {
     let (warehouse_id, mut warehouse) = get_warehouse(change, &command.warehouse_id)?;
     once(change, warehouse_id, command.once.as_ref(), |change| {

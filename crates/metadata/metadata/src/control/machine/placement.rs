@@ -136,7 +136,6 @@ pub(super) fn release_previous(change: &mut Change<'_>, command: &ReleasePreviou
     put_moved(change, group, spread)
 }
 
-/// Opens a placement group for new writes, or closes it.
 pub(super) fn set_placement_group_state(
     change: &mut Change<'_>,
     command: &SetPlacementGroupState,

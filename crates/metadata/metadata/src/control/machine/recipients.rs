@@ -45,7 +45,6 @@ pub(super) fn create_recipient(change: &mut Change<'_>, command: CreateRecipient
     Ok(done(revision))
 }
 
-/// Creates or changes a named recipient, with its settings and grants.
 pub(super) fn put_recipient(change: &mut Change<'_>, command: PutRecipient) -> Applied {
     let id = check::id("recipient", &command.recipient_id)?;
     let row_key = key::uuid(key::RECIPIENT, id);
@@ -107,7 +106,6 @@ pub(super) fn remove_recipient(change: &mut Change<'_>, command: &RemoveRecipien
     Ok(done(revision))
 }
 
-/// Lets a named recipient read a share.
 pub(super) fn grant_share(change: &mut Change<'_>, command: &GrantShare) -> Applied {
     let recipient_id = check::id("recipient", &command.recipient_id)?;
     let share_id = check::id("share", &command.share_id)?;

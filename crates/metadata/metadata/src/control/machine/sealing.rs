@@ -36,7 +36,6 @@ pub(super) fn check_key(change: &Change<'_>, key_id: &str) -> Result<(), Stop> {
     }
 }
 
-/// Applies one step of a rotation.
 pub(super) fn reseal(change: &mut Change<'_>, command: ResealSecrets) -> Applied {
     check::present("the id of the sealing key", &command.key_id)?;
     let mut row = lookup(change)?.unwrap_or_else(|| SealingKeyRow {

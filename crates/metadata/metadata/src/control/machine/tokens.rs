@@ -11,7 +11,6 @@ use lakeport_proto::control::outcome::Kind as OutcomeKind;
 use lakeport_proto::control::{CreateToken, Reason, RecipientRow, RemoveToken, TokenRow};
 use uuid::Uuid;
 
-/// Bytes of a token's hash.
 const HASH_BYTES: usize = 32;
 
 pub(super) fn get_token(change: &Change<'_>, id: Uuid) -> Result<TokenRow, Stop> {

@@ -24,7 +24,6 @@ pub(super) fn get_warehouse(change: &Change<'_>, id: &[u8]) -> Result<(Uuid, War
     Ok((id, row))
 }
 
-/// Makes a bucket a warehouse. A retry, known by the id, gets the warehouse as it is.
 pub(super) fn create_warehouse(change: &mut Change<'_>, mut command: CreateWarehouse) -> Applied {
     let request = command.once.take();
     once(change, NO_WAREHOUSE, request.as_ref(), |change| create(change, command))

@@ -4,7 +4,6 @@ use super::ControlView;
 use crate::control::{Publishing, ReadError, Share, SharedTable};
 use std::time::Duration;
 
-/// Rows that are read at a time.
 const PAGE: usize = 1_000;
 
 impl ControlView {

@@ -92,11 +92,8 @@ impl ControlView {
     }
 
     /// Every policy that counts for a user: their own and those of their enabled groups, each once,
-    /// in name order.
-    ///
-    /// # Errors
-    /// The rows can't be read. A policy or group that is named and not there is
-    /// [`ReadError::Corrupt`]: a deny in it must not be lost.
+    /// in name order. A policy or group that is named and not there is [`ReadError::Corrupt`]: a
+    /// deny in it must not be lost.
     pub fn policies_of(&self, user: &User) -> Result<Vec<PolicyDocument>, ReadError> {
         let mut names = user.policies.clone();
         for name in &user.groups {

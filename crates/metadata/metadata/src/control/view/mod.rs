@@ -91,9 +91,6 @@ impl ControlView {
     }
 
     /// The time for an irreversible action, at the moment of the call.
-    ///
-    /// # Errors
-    /// The clock is in doubt, and the action has to wait.
     pub fn cluster_time(&self) -> Result<TimestampMs, ClockPaused> {
         self.clock.as_ref().ok_or(ClockPaused::Unknown)?.now()
     }

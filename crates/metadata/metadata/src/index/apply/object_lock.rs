@@ -92,7 +92,6 @@ fn check_retention(
     Err(Stop::refused(Reason::ObjectLocked, detail))
 }
 
-/// Changes the retention or the legal hold of one version.
 pub(super) fn set(tx: &mut Tx<'_, '_>, c: &SetObjectLock) -> Step<Outcome> {
     let bucket = buckets::open(tx, c.bucket_id, c.range_epoch, &c.key)?;
     validate::key(&c.key)?;

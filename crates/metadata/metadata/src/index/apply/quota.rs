@@ -158,7 +158,6 @@ pub(super) fn transfer(
     })
 }
 
-/// Counts the next keys.
 pub(super) fn count(tx: &mut Tx<'_, '_>, c: &CountUsage) -> Step<Outcome> {
     let mut bucket = rows::whole_bucket(tx.rows(), buckets::existing(tx, c.bucket_id)?)?;
     let Some(usage) = bucket.usage.as_mut().filter(|usage| !usage.is_complete) else {

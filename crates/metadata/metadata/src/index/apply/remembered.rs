@@ -122,7 +122,6 @@ pub(super) fn import(tx: &mut Tx<'_, '_>, id: &[u8; 32], row: &Remembered) -> St
     }
 }
 
-/// Writes a row, and when to forget it.
 fn store(tx: &mut Tx<'_, '_>, id: &[u8; 32], row: &Remembered) -> Step<()> {
     let key = keys::remembered(id);
     match tx.get::<Remembered>(&key, WHAT)? {

@@ -39,7 +39,6 @@ struct Repair {
     changes: Vec<RowChange>,
 }
 
-/// Repairs one page of rows.
 pub(super) fn apply(tx: &mut Tx<'_, '_>, c: &RepairTimes) -> Step<Outcome> {
     let Some(time) = tx.time.as_ref().filter(|time| !time.paused) else {
         return Err(Stop::invalid("the cluster time is not confirmed"));

@@ -21,7 +21,6 @@ pub(crate) enum Stop {
 pub(crate) type Step<T> = Result<T, Stop>;
 
 impl Stop {
-    /// A refusal, with a detail for logs and error texts.
     pub(super) fn refused(reason: Reason, detail: impl Into<String>) -> Self {
         Self::Refused(Refused { reason: reason.into(), detail: detail.into() })
     }
@@ -109,7 +108,6 @@ impl<'t, 'o> Tx<'t, 'o> {
         self.origin.as_ref().is_some_and(|origin| origin.session != 0)
     }
 
-    /// Writes the group's row.
     pub(crate) fn finish(mut self) {
         self.group.last_stamp_ms = self.stamp_ms;
         if self.group != self.before {

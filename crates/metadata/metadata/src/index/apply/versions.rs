@@ -155,7 +155,6 @@ fn count_log_change(tx: &mut Tx<'_, '_>, bucket_id: u64, key: &str, is_delete: b
     Ok(())
 }
 
-/// What is told of a stored version.
 pub(super) fn committed(bucket: &Bucket, object: &ObjectVersion) -> Committed {
     Committed {
         version_id: display_id(bucket, object),
@@ -274,7 +273,6 @@ fn promote(tx: &mut Tx<'_, '_>, bucket_id: u64, key: &str) -> Step<bool> {
     Ok(!row.is_delete_marker())
 }
 
-/// Rewrites a version where it lies.
 pub(super) fn rewrite(
     tx: &mut Tx<'_, '_>,
     bucket_id: u64,

@@ -165,7 +165,6 @@ fn of_version(row: &[u8], object: &ObjectVersion) -> Result<StoredBody, ApplyErr
     })
 }
 
-/// The object key in the key of a version's row.
 fn object_key(row: &[u8]) -> Result<String, ApplyError> {
     let corrupt = || ApplyError::corrupt_row("version row", row);
     let rest = row.get(BUCKET_HEAD_LEN..).ok_or_else(corrupt)?;

@@ -27,7 +27,6 @@ use lakeport_proto::index::{Answer, GetBucket, Missing, Reason};
 use lakeport_types::IndexGroupId;
 use prost::Message;
 
-/// Answers one query, encoded.
 pub(super) fn run(
     rows: &dyn Rows,
     home: IndexGroupId,
