@@ -17,11 +17,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 /// Exchanges the authority of a cluster.
 #[async_trait]
 pub trait AuthorityRotation: Send + Sync + 'static {
-    /// Makes a new authority, waits until every node is certified by it, and ends the trust in the old
-    /// one. Returns the new one's name. When it fails half way, the next call goes on there.
-    ///
-    /// # Errors
-    /// When a node does not answer: it would not know the new authority.
+    /// Makes a new authority, waits until every node is certified by it, and ends the trust in the
+    /// old one. Returns the new one's name. When it fails half way, the next call goes on there.
+    /// Fails if a node does not answer, since it would not know the new authority.
     async fn rotate(&self) -> Result<String, AdminError>;
 }
 

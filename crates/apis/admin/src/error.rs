@@ -60,7 +60,6 @@ impl AdminError {
         &self.body
     }
 
-    /// Input that can't be right.
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
         Self::new(ErrorClass::InvalidInput, "InvalidArgument", message)
     }
@@ -70,7 +69,6 @@ impl AdminError {
         Self::new(ErrorClass::Unavailable, "Unavailable", message)
     }
 
-    /// A fault of the server.
     pub(crate) fn internal(message: impl Into<String>) -> Self {
         Self::new(ErrorClass::Internal, "Internal", message)
     }
@@ -88,7 +86,6 @@ impl AdminError {
         Self::new(ErrorClass::InvalidInput, "LimitReached", message)
     }
 
-    /// Something that was named and is not there.
     pub(crate) fn no_such(code: &str, what: &str, name: &str) -> Self {
         let message = format!("there is no {what} '{name}'");
         Self::new(ErrorClass::NotFound, code, message)
@@ -257,7 +254,6 @@ pub(crate) fn of_auth(error: &AuthError) -> AdminError {
     AdminError::new(error.class(), code, error.to_string())
 }
 
-/// A failed authentication in this API's form.
 pub(crate) fn auth_error(error: &AuthError, _: &RequestInfo) -> Response {
     let mut response = of_auth(error).into_response();
     if let AuthError::TooLarge { .. } = error {

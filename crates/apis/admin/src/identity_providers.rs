@@ -126,7 +126,6 @@ async fn locate(
     }
 }
 
-/// The provider as it is stored.
 async fn row(
     admin: &Admin,
     name: String,

@@ -31,23 +31,15 @@ use std::sync::Arc;
 #[async_trait]
 pub trait DriveReplacer: Send + Sync + 'static {
     /// Formats the drive at the lost one's place and gives it the lost one's positions. Heal
-    /// follows by itself.
-    ///
-    /// # Errors
-    /// When the drive is not lost, or its place is not an empty drive.
+    /// follows by itself. Fails if the drive is not lost, or its place is not an empty drive.
     async fn replace(&self, lost: DriveId) -> Result<DriveId, AdminError>;
 
-    /// Formats the drive at a path of a node that runs, and adds it to the store. Positions move to it
-    /// by themselves.
-    ///
-    /// # Errors
-    /// When the node does not answer, or there is no empty drive at the path.
+    /// Formats the drive at a path of a node that runs, and adds it to the store. Positions move to
+    /// it by themselves. Fails if the node does not answer, or there is no empty drive at the path.
     async fn add(&self, node: NodeId, path: &str) -> Result<DriveId, AdminError>;
 
-    /// Has a running node take over the drive of this store that is at one of its paths, with its shards.
-    ///
-    /// # Errors
-    /// When the node does not respond, there is no such drive, or it is in use.
+    /// Has a running node take over the drive of this store that is at one of its paths, with its
+    /// shards. Fails if the node does not respond, there is no such drive, or it is in use.
     async fn attach(&self, node: NodeId, path: &str) -> Result<DriveId, AdminError>;
 }
 

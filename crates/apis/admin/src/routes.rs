@@ -14,7 +14,6 @@ use lakeport_gateway::{Caller, Gateway, Proof, Resource};
 use lakeport_iam::Action;
 use std::sync::Arc;
 
-/// The routes bound so far.
 pub(crate) struct Routes {
     served: lakeport_gateway::Routes<Admin>,
     document: Document,
@@ -28,7 +27,6 @@ impl Routes {
         }
     }
 
-    /// Adds the routes of a module.
     pub(crate) fn with(self, module: fn(Self) -> Self) -> Self {
         module(self)
     }

@@ -19,7 +19,6 @@ use lakeport_types::{ErrorClass, HasClass};
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// A table that is to be shared.
 pub(crate) struct Source {
     schema: String,
     name: String,
@@ -31,7 +30,6 @@ pub(crate) struct Source {
     state: Option<Box<IcebergState>>,
 }
 
-/// The table that a request names.
 pub(crate) fn requested(table: &RequestedTable) -> Result<TableSource, AdminError> {
     match table {
         RequestedTable::Delta { bucket, location } => Ok(TableSource::Delta {

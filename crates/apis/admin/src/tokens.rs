@@ -206,7 +206,6 @@ pub(crate) fn lifetime(field: &str, text: Option<&str>) -> Result<Option<Duratio
     ttl.transpose().map_err(|e| AdminError::invalid(format!("{field}: {e}")))
 }
 
-/// The token that a command has stored.
 pub(crate) fn created_token(outcome: outcome::Kind) -> Result<Token, AdminError> {
     let token = match outcome {
         outcome::Kind::Token(row) => Token::try_from(row).ok(),

@@ -66,7 +66,6 @@ pub struct CatalogApi {
     pub(crate) generated: Generated,
 }
 
-/// An existing warehouse.
 #[derive(Clone, Debug)]
 pub struct Warehouse {
     pub id: Uuid,
@@ -74,8 +73,7 @@ pub struct Warehouse {
 }
 
 impl CatalogApi {
-    /// Creates the catalog. With `neighbours`, commits to a table are serialised across the
-    /// cluster.
+    /// With `neighbours`, commits to a table are serialised across the cluster.
     pub fn new(
         gateway: Arc<Gateway>,
         engine: Engine,
@@ -153,7 +151,6 @@ impl CatalogApi {
         Ok(set.and_then(|text| ICEBERG_NAMESPACE_SEPARATOR.parse(&text).ok()))
     }
 
-    /// This node's wall clock.
     pub fn now(&self) -> TimestampMs {
         self.gateway.clock().wall()
     }
@@ -185,9 +182,6 @@ impl Warehouse {
 
     /// Returns the default location of a new table or view. It is derived from the UUID because
     /// names can change while the location stays.
-    ///
-    /// # Errors
-    /// The warehouse's name is not a valid bucket name.
     pub(crate) fn default_location(&self, uuid: Uuid) -> Result<Location, Error> {
         Location::new(self.name(), &uuid.to_string())
     }

@@ -51,9 +51,6 @@ impl Arrivals {
 impl CatalogApi {
     /// Builds the arrival marker for a table that takes over a non-empty location. It must be
     /// written before the table is created.
-    ///
-    /// # Errors
-    /// The location is too long.
     pub(crate) fn arrival(&self, location: &Location, table: Uuid) -> Result<NewFile, Error> {
         Ok(NewFile {
             location: location.join(&format!("{MARKS}/{table}.{}", self.new_uuid()))?,
@@ -65,9 +62,6 @@ impl CatalogApi {
     }
 
     /// Builds the marker of a registered table. It must be written before the table is created.
-    ///
-    /// # Errors
-    /// The location is too long.
     pub(crate) fn registration_marker(
         &self,
         location: &Location,

@@ -5,7 +5,6 @@ use crate::error::Error;
 use lakeport_iceberg_format::{Json, Object};
 use lakeport_proto::control::Property;
 
-/// A request body that is a JSON object.
 pub(crate) struct Body(Object);
 
 impl Body {
@@ -16,7 +15,6 @@ impl Body {
         }
     }
 
-    /// Returns a required string field.
     pub(crate) fn text(&self, name: &str) -> Result<&str, Error> {
         let value = self.0.get(name).and_then(Json::as_str);
         value.ok_or_else(|| expected(name, "a string"))

@@ -89,10 +89,8 @@ impl Claims {
 
 impl CatalogRequest {
     /// Checks that the caller may create a table with `uuid` in a location of their choice. Returns
-    /// whether the location holds files that are not the table's.
-    ///
-    /// # Errors
-    /// The location holds files that the caller may not access.
+    /// whether the location holds files that are not the table's. Fails if it holds files that the
+    /// caller may not access.
     pub(crate) async fn check_new_location(
         &self,
         warehouse: &Warehouse,
@@ -111,10 +109,7 @@ impl CatalogRequest {
 
     /// Returns the location and UUID of the caller's staged table, if the query names one (see
     /// [`crate::access`]). Writing the first rows may outlast the vended credentials, so they can
-    /// be refreshed before the table exists.
-    ///
-    /// # Errors
-    /// The caller may no longer create the table.
+    /// be refreshed before the table exists. Fails if the caller may no longer create the table.
     pub(crate) async fn staged(
         &self,
         warehouse: &Warehouse,

@@ -34,11 +34,9 @@ pub struct Error {
 /// The kind of an error, which determines its HTTP status and exception type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The request can't be parsed.
     Malformed,
     /// The request is well-formed but fails validation.
     Invalid,
-    /// The request body exceeds the size limit.
     TooLarge,
     Unauthenticated,
     Forbidden,
@@ -56,7 +54,6 @@ pub enum Kind {
     WrongMethod,
     /// A warehouse, namespace, table or view of this name exists.
     AlreadyExists,
-    /// The namespace or warehouse is not empty.
     NotEmpty,
     /// A commit requirement failed, and the client should refresh the table.
     CommitFailed,
@@ -210,7 +207,6 @@ impl Error {
     }
 }
 
-/// Builds the response to a failed authentication.
 pub(crate) fn unauthenticated(error: &AuthError, info: &RequestInfo) -> Response {
     if let AuthError::TooLarge { max } = error {
         return Error::too_large(*max).response(true);
@@ -281,7 +277,6 @@ impl From<MetadataError> for Error {
     }
 }
 
-/// The message for a change whose outcome is unknown.
 pub(crate) const UNKNOWN: &str = "the outcome of the change is unknown: check whether it was applied \
                                   before you retry, and do not delete any files";
 

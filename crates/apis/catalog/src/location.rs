@@ -34,10 +34,8 @@ pub struct Location {
 }
 
 impl Location {
-    /// Parses `s3://BUCKET/KEY`.
-    ///
-    /// # Errors
-    /// The location is ambiguous or too long, or names a whole bucket.
+    /// Parses `s3://BUCKET/KEY`. Refuses a location that is ambiguous or too long, or names a whole
+    /// bucket.
     pub fn parse(location: &str) -> Result<Self, Error> {
         let refused =
             |why: &str| Err(Error::invalid(format!("Invalid location {location:?}: it {why}")));
@@ -102,10 +100,7 @@ impl Location {
     }
 
     /// Resolves a path that the table at this location references. It must be inside the location,
-    /// because vended credentials and purges cover nothing else.
-    ///
-    /// # Errors
-    /// The path is outside the location, or is ambiguous.
+    /// because vended credentials and purges cover nothing else. An ambiguous path is refused too.
     pub fn inside(&self, path: &str) -> Result<Self, Error> {
         let location = match path {
             "" => return Err(Error::invalid("a path is empty")),

@@ -5,10 +5,8 @@ use crate::error::{Error, Kind};
 /// The default separator. Clients use it if no other is configured, or if they ignore the setting.
 const UNIT_SEPARATOR: char = '\u{1f}';
 
-/// Splits a namespace into its levels, at either separator.
-///
-/// # Errors
-/// [`Kind::NoSuchNamespace`] if a level is empty.
+/// Splits a namespace into its levels, at either separator. Fails with [`Kind::NoSuchNamespace`] if
+/// a level is empty.
 pub(crate) fn levels(joined: &str, other_separator: Option<char>) -> Result<Vec<String>, Error> {
     let is_separator = |c: char| c == UNIT_SEPARATOR || Some(c) == other_separator;
     let levels: Vec<String> = joined.split(is_separator).map(str::to_owned).collect();

@@ -3,7 +3,6 @@
 use http::StatusCode;
 use std::time::Instant;
 
-/// Measures a request in progress.
 pub(crate) struct Observed {
     route: &'static str,
     began: Instant,

@@ -23,10 +23,8 @@ impl OwnedLocations {
         })
     }
 
-    /// Returns the locations that the table owns after `updates` are applied.
-    ///
-    /// # Errors
-    /// The updates set a location that is not a folder of the warehouse.
+    /// Returns the locations that the table owns after `updates` are applied. Fails if they set a
+    /// location that is not a folder of the warehouse.
     pub(crate) fn after(row: &EntryRow, updates: &[TableUpdate]) -> Result<Self, Error> {
         let mut locations = Self::of(row)?;
         let last = updates.iter().rev().find_map(|update| match update {

@@ -26,7 +26,6 @@ const TOKEN_BYTES_MAX: usize = 8_192;
 pub(crate) type Items =
     Box<dyn Fn(Option<&str>, usize) -> Result<Vec<(String, Value)>, ReadError> + Send>;
 
-/// The pagination parameters of a list request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Page {
     /// `None` requests the whole list.
@@ -119,10 +118,7 @@ pub fn token(after: &str, scope: &str) -> String {
     URL_SAFE_NO_PAD.encode(Value::from(vec![scope, after]).to_string())
 }
 
-/// Decodes a token into the name after which its page starts.
-///
-/// # Errors
-/// The token is malformed or belongs to another scope.
+/// Decodes a token into the name after which its page starts. Refuses a token of another scope.
 pub fn open(token: &str, scope: &str) -> Result<String, Error> {
     let invalid = || Error::malformed("pageToken is not valid for this listing");
     if token.len() > TOKEN_BYTES_MAX {

@@ -28,7 +28,6 @@ pub struct CatalogRequest {
     query: Vec<(String, String)>,
 }
 
-/// The router state that all handlers share.
 #[derive(Clone)]
 pub(crate) struct Served {
     pub(crate) api: Arc<CatalogApi>,
@@ -38,9 +37,6 @@ pub(crate) struct Served {
 
 impl CatalogRequest {
     /// Reads a whole request. `route` is the path template, with `{name}` placeholders.
-    ///
-    /// # Errors
-    /// The path can't be decoded, or the body is too large, too slow or truncated.
     pub(crate) async fn read(
         served: Served,
         caller: Caller,
@@ -82,9 +78,6 @@ impl CatalogRequest {
     }
 
     /// Parses the body, on a blocking thread if it is large.
-    ///
-    /// # Errors
-    /// The body is invalid, or no memory is available to parse it.
     pub(crate) async fn parsed<T: Send + 'static>(
         &self,
         parse: fn(&[u8]) -> Result<T, lakeport_iceberg_format::Error>,

@@ -17,15 +17,11 @@ use uuid::Uuid;
 /// The resource that an action is authorised on.
 #[derive(Clone, Copy)]
 pub enum On<'a> {
-    /// An S3 bucket.
     Bucket(&'a str),
-    /// All objects of a bucket.
     Objects(&'a str),
     /// All objects below a location.
     Files(&'a Location),
-    /// One object.
     File(&'a Location),
-    /// The list of warehouses.
     Warehouses,
     /// A warehouse, whether or not it exists.
     Warehouse(&'a str),
@@ -43,7 +39,6 @@ pub enum On<'a> {
     Missing(&'a str, &'a Name<'a>),
 }
 
-/// The identifier of a table or view.
 #[derive(Clone, Copy, Debug)]
 pub struct Name<'a> {
     pub(crate) kind: EntryKind,
@@ -179,10 +174,8 @@ impl CatalogRequest {
         Ok((resource, context))
     }
 
-    /// Looks up the warehouse in the request path.
-    ///
-    /// # Errors
-    /// The warehouse does not exist. A caller without permission on it gets 403 instead of 404.
+    /// Looks up the warehouse in the request path. If it does not exist, a caller without
+    /// permission on it gets 403 instead of 404.
     pub async fn warehouse(&self, view: &ControlView) -> Result<Warehouse, Error> {
         // The routes under `/warehouses` call the parameter `warehouse`.
         let name = match self.param("prefix") {
@@ -227,9 +220,6 @@ impl CatalogRequest {
     }
 
     /// Returns the levels of the namespace in the request path.
-    ///
-    /// # Errors
-    /// A level is empty.
     pub fn levels(&self, view: &ControlView) -> Result<Vec<String>, Error> {
         let separator = self.api.separator(view)?;
         crate::names::levels(self.param("namespace"), separator)

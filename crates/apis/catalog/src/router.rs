@@ -37,11 +37,9 @@ const ROOM_TIME_MAX: Duration = Duration::from_secs(10);
 /// The base path, authentication and body limit of a set of routes.
 #[derive(Clone, Copy)]
 pub(crate) struct Mount {
-    /// The path that clients are configured with, without `/v1`.
     pub(crate) base: &'static str,
     /// What replaces `{prefix}` in the paths of the specification.
     pub(crate) prefix: &'static str,
-    /// How clients authenticate.
     pub(crate) proof: Proof,
     pub(crate) body_max: usize,
 }

@@ -27,7 +27,6 @@ const SIGN_IN_BYTES_MAX: usize = 4_096;
 /// What browsers keep of a cookie.
 const COOKIE_BYTES_MAX: usize = 4_000;
 
-/// A cookie of the console.
 #[derive(Clone, Copy)]
 pub(crate) enum Cookie {
     Session,
@@ -95,7 +94,6 @@ impl Console {
         })
     }
 
-    /// Who is signed in.
     pub(crate) async fn principal(&self, request: &Request<()>) -> Result<Principal, Refusal> {
         let principal = match self.cookie(request, Cookie::Session) {
             Some(token) => self.gateway.console_session(token, address_of(request)?).await,

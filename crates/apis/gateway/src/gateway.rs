@@ -88,9 +88,6 @@ pub(crate) struct Claimed {
 
 impl Claimed {
     /// Whom the request proves, once its body has come: for services other than S3.
-    ///
-    /// # Errors
-    /// The signature is not that of this request with this body.
     pub(crate) fn check_with_body(
         self,
         parts: &Parts,
@@ -161,10 +158,8 @@ impl Gateway {
     }
 
     /// Verifies a SigV4 request: header or presigned. The payload hash is covered by the signature;
-    /// that the body has this hash is for the caller to check.
-    ///
-    /// # Errors
-    /// See [`AuthError`]; `Malformed` when the scope names a service that is not in `services`.
+    /// that the body has this hash is for the caller to check. Fails with `Malformed` if the scope
+    /// names a service that is not in `services`.
     pub fn verify_sigv4<'a>(
         &'a self,
         parts: &'a Parts,

@@ -14,7 +14,6 @@ use lakeport_types::TimestampMs;
 use s3s::dto::Timestamp;
 use time::OffsetDateTime;
 
-/// A time a client gave.
 pub fn from_timestamp(at: &Timestamp) -> TimestampMs {
     let moment: OffsetDateTime = at.clone().into();
     TimestampMs(u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).unwrap_or(0))

@@ -6,7 +6,6 @@ use s3s::{S3Result, s3_error};
 /// Most tags of an object (S3).
 pub const TAGS_MAX: usize = 10;
 
-/// Tags of a document.
 pub fn tags_of(set: Vec<Tag>, max: usize) -> S3Result<Vec<(String, String)>> {
     let pairs = set
         .into_iter()

@@ -14,7 +14,6 @@ const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 #[derive(Clone)]
 pub struct Document(pub Bytes);
 
-/// What a [`Document`] is written with.
 pub type Writer<'a> = Serializer<&'a mut Vec<u8>>;
 
 impl Document {

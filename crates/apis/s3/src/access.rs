@@ -23,7 +23,6 @@ use std::sync::Arc;
 /// The owner that a client expects the bucket to have.
 const EXPECTED_OWNER: &str = "x-amz-expected-bucket-owner";
 
-/// Asks the gateway.
 pub(crate) struct Access {
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) engine: Engine,

@@ -18,7 +18,6 @@ pub(crate) struct PlainEtag;
 #[derive(Clone, Copy)]
 pub(crate) struct Json;
 
-/// An error as a document.
 pub(crate) fn error_response(error: S3Error) -> Response<s3s::Body> {
     lakeport_gateway::audit::reason(&error.code().as_str());
     error.to_http_response().unwrap_or_else(|_| {
@@ -92,7 +91,6 @@ fn complete_error(body: &Bytes, path: &str, id: &str) -> Option<Bytes> {
     )))
 }
 
-/// A text as it stands in an element.
 pub(crate) fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }

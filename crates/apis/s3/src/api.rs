@@ -102,7 +102,7 @@ impl S3Api {
         }
     }
 
-    /// Answers one request. Never fails: what goes wrong is an S3 error document.
+    /// Never fails: what goes wrong is an S3 error document.
     pub fn call(&self, request: Request<Incoming>) -> BoxFuture<'_, Response<Body>> {
         Box::pin(async move {
             let info = request.extensions().get::<RequestInfo>().copied();

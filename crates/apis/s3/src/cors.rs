@@ -19,7 +19,6 @@ use s3s::dto::{CORSConfiguration, CORSRule};
 /// The name of the configuration among a bucket's documents.
 pub(crate) const DOCUMENT: &str = "cors";
 
-/// The methods that a rule can allow.
 pub(crate) const METHODS: [&str; 5] = ["GET", "PUT", "POST", "DELETE", "HEAD"];
 
 /// What the store-wide rule exposes. Browsers ignore `*` in the response to a request with cookies.

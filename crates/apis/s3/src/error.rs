@@ -10,7 +10,6 @@ use lakeport_object::{BodyError, DeleteMarker, Error, KmsError, PartsProblem};
 use lakeport_types::{ErrorClass, HasClass};
 use s3s::{S3Error, S3ErrorCode, s3_error};
 
-/// Why an identity was not proven.
 pub(crate) fn from_auth(error: AuthError) -> S3Error {
     match error {
         AuthError::UnknownKey => s3_error!(InvalidAccessKeyId),
@@ -106,7 +105,6 @@ fn with_headers(mut error: S3Error, pairs: &[(&'static str, String)]) -> S3Error
     error
 }
 
-/// What the engine says, in S3's words.
 pub(crate) fn from_engine(error: Error) -> S3Error {
     let message = error.to_string();
     match error {
@@ -218,7 +216,6 @@ fn from_parts(problem: PartsProblem) -> S3Error {
     S3Error::with_message(code, problem.to_string())
 }
 
-/// Why the body of a request was not accepted.
 pub(crate) fn from_body(error: BodyError) -> S3Error {
     let message = error.to_string();
     let code = match &error {

@@ -18,7 +18,6 @@ const CHUNK_LINE_MAX: usize = 1024;
 /// Longest trailers: a checksum and a signature are about 200 bytes.
 const TRAILERS_MAX: usize = 16 * 1024;
 
-/// What is wrong with the frames of a body.
 #[derive(Debug, thiserror::Error)]
 enum FramingError {
     #[error("the aws-chunked body is incomplete")]

@@ -53,9 +53,7 @@ fn is_header(name: &str) -> bool {
     is_amz || lower == "content-md5" || CONTENT_HEADERS.contains(&lower.as_str())
 }
 
-/// Copies the headers in a query into `headers`, and returns the ones it found.
-///
-/// # Errors
+/// Copies the headers in a query into `headers`, and returns the ones it found. Fails with
 /// `InvalidArgument` for a value that no header can have, or that differs from the header sent.
 pub(crate) fn hoist(query: &[(String, String)], headers: &mut HeaderMap) -> S3Result<HeaderMap> {
     let mut found = HeaderMap::new();

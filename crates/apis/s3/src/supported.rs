@@ -8,7 +8,6 @@ use http::{HeaderMap, Method};
 use lakeport_iam::Action;
 use s3s::{S3Error, S3Result, s3_error};
 
-/// An implemented operation.
 pub(crate) struct Operation {
     name: &'static str,
     /// `None` for DeleteObjects, which authorises each key.
@@ -151,7 +150,6 @@ fn contains(list: &str, name: &str) -> bool {
 }
 
 impl Operation {
-    /// The operation of this name, if it is implemented.
     pub(crate) fn named(name: &str) -> Option<&'static Self> {
         OPERATIONS.iter().find(|operation| operation.name == name)
     }
@@ -283,7 +281,6 @@ impl Operation {
     }
 }
 
-/// The error for an operation that is not implemented.
 pub(crate) fn not_implemented(operation: &str) -> S3Error {
     s3_error!(NotImplemented, "{operation} is not implemented, and the request was not executed.")
 }

@@ -230,7 +230,6 @@ impl SharingApi {
         found.check_start(source.version())
     }
 
-    /// The last version of a table.
     pub(crate) async fn latest_version(&self, table: &ResolvedTable) -> Result<u64, Error> {
         let version = self.tables.latest_version(table).await;
         version.map_err(|error| Error::of_table(table, error))

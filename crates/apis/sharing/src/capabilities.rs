@@ -19,7 +19,6 @@ pub(crate) fn has_agent(headers: &HeaderMap, name: &str) -> bool {
     agent.is_some_and(|agent| agent.starts_with(name.as_bytes()))
 }
 
-/// The form of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Format {
@@ -56,7 +55,7 @@ pub(crate) struct Capabilities {
 }
 
 impl Capabilities {
-    /// Reads the headers. Unknown keys and parts that can't be read are passed over.
+    /// Unknown keys and parts that can't be read are passed over.
     pub(crate) fn parse(headers: &HeaderMap) -> Result<Self, Error> {
         let mut this = Self {
             is_python: has_agent(headers, "Delta-Sharing-Python/"),

@@ -40,17 +40,14 @@ impl Error {
         self
     }
 
-    /// A parameter that can't be.
     pub(crate) fn parameter(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "INVALID_PARAMETER_VALUE", message)
     }
 
-    /// A request that can't be read.
     pub(crate) fn malformed(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "MALFORMED_REQUEST", message)
     }
 
-    /// A body of more than `max` bytes.
     pub(crate) fn too_large(max: usize) -> Self {
         let message = format!("the request body exceeds the limit of {max} bytes");
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "MALFORMED_REQUEST", message)
@@ -169,7 +166,6 @@ impl IntoResponse for Error {
     }
 }
 
-/// A JSON answer.
 pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
     let text = serde_json::to_vec(body).unwrap_or_default();
     let mut response = Response::new(Body::from(text));
@@ -178,7 +174,6 @@ pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
     response
 }
 
-/// A failed proof of identity.
 pub(crate) fn unauthenticated(error: &AuthError, info: &RequestInfo) -> Response {
     let answer = match error.class() {
         _ if matches!(error, AuthError::StaleStandby) => AuthError::StaleStandby.into(),

@@ -9,11 +9,10 @@ use lakeport_table_read::{Feature, Readability, TableProtocol, rewrites_files};
 const REWRITE_REMEDY: &str =
     "or ask the provider to share the table with `--rewrite on`, which makes it plain Parquet";
 
-/// Chooses the response format. `needed` are the features that the response uses, and `possible` those that other
-/// versions of the table may use: clients ask once and keep the format for time travel and for later commits.
-///
-/// # Errors
-/// `UNSUPPORTED_OPERATION` that names the feature the client lacks.
+/// Chooses the response format. `needed` are the features that the response uses, and `possible`
+/// those that other versions of the table may use: clients ask once and keep the format for time
+/// travel and for later commits. Fails with an `UNSUPPORTED_OPERATION` that names the feature the
+/// client lacks.
 pub(crate) fn choose(
     capabilities: &Capabilities,
     needed: &[Feature],
@@ -40,10 +39,8 @@ pub(crate) fn choose(
     }
 }
 
-/// Refuses the files of a snapshot to a connector that would fail on them or load wrong rows.
-///
-/// # Errors
-/// `UNSUPPORTED_OPERATION` with the cause and the remedy, or why the files can't be listed.
+/// Refuses the files of a snapshot to a connector that would fail on them or load wrong rows. The
+/// `UNSUPPORTED_OPERATION` has the cause and the remedy.
 pub(crate) async fn check_files(
     capabilities: &Capabilities,
     format: Format,

@@ -14,7 +14,6 @@ pub(crate) fn code_class(status: u16) -> &'static str {
     }
 }
 
-/// A request under way.
 pub(crate) struct Observed {
     route: &'static str,
     began: Instant,

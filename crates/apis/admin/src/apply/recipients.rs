@@ -14,7 +14,6 @@ use lakeport_metadata::control::limits::{DESCRIPTION_BYTES_MAX, GRANTS_PER_RECIP
 use lakeport_metadata::control::{ControlView, Recipient, fold_name};
 use serde_json::json;
 
-/// One change of a recipient.
 pub(super) enum Step {
     Create(RecipientSpec),
     Change(String, RecipientChange),

@@ -26,10 +26,8 @@ pub struct HealBacklog {
 }
 
 impl HealBacklog {
-    /// Collects the backlog of all index groups.
-    ///
-    /// # Errors
-    /// Fails if any group cannot be queried, since a partial backlog would overstate the tolerance.
+    /// Collects the backlog of all index groups. Fails if any group cannot be queried, since a
+    /// partial backlog would overstate the tolerance.
     pub async fn ask(
         metadata: &dyn MetadataClient,
         map: &ClusterMap,

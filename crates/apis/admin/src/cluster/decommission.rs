@@ -110,7 +110,6 @@ fn cancel(
     }
 }
 
-/// The node or drive that a request names, with the current cluster map.
 struct ResolvedTarget {
     map: Arc<ClusterMap>,
     target: Target,

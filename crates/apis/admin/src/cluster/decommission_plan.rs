@@ -26,7 +26,6 @@ pub(super) enum Target {
     Drive(DriveId),
 }
 
-/// A proposed decommissioning, with the cluster state that is needed to plan it.
 pub(super) struct Decommission {
     pub(super) map: Arc<ClusterMap>,
     pub(super) target: Target,
@@ -39,7 +38,6 @@ pub(super) struct Decommission {
 }
 
 impl Decommission {
-    /// Returns the drives that would be emptied.
     pub(super) fn drives(&self) -> BTreeSet<DriveId> {
         let drives = self.map.drives.values().filter(|drive| match self.target {
             Target::Node(node) => drive.node == node && !drive.is_gone(),

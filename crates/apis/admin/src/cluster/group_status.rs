@@ -15,7 +15,6 @@ pub type Behind = HashSet<(Plane, NodeId)>;
 /// The feature level from which a node reports the status of the groups that it leads.
 const STATUS_FEATURE_LEVEL: u32 = 5;
 
-/// A leader's report on one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupStatus {
@@ -25,7 +24,6 @@ pub struct GroupStatus {
     /// If two nodes claim to lead a group, the report with the higher term wins.
     pub term: u64,
     pub voters: Vec<u64>,
-    /// The voters that lag behind the leader.
     pub behind: Vec<u64>,
 }
 

@@ -161,12 +161,10 @@ fn reply_to_result(answer: Result<Option<String>, String>, code: &str) -> Result
     }
 }
 
-/// The state of a group at the start of a request that changes it.
 struct GroupState {
     map: Arc<ClusterMap>,
     group: Plane,
     leader: NodeId,
-    /// The voters that lag behind the leader.
     behind: Vec<u64>,
     /// Whether the `rebalance` setting is on.
     is_rebalanced: bool,

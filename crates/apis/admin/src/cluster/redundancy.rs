@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Redundancy<'a> {
     pub map: &'a ClusterMap,
     pub control_voters: &'a [NodeId],
-    /// The voters that lag behind their leader.
     pub behind: Behind,
     /// The drives that respond.
     pub usable: BTreeSet<DriveId>,
@@ -223,7 +222,6 @@ pub(super) fn majority(voters: &[NodeId]) -> usize {
     voters.len() / 2 + 1
 }
 
-/// Whether the node is up according to the map.
 pub(super) fn is_up(node: NodeId, map: &ClusterMap) -> bool {
     let node = map.nodes.get(&node);
     node.is_some_and(|node| node.state == NodeState::NodeUp)

@@ -89,7 +89,6 @@ pub(crate) fn router(admin: Admin) -> Router {
     .route("/minio/kms/{*call}", any(not_implemented))
 }
 
-/// An error as `mc` prints it.
 struct Error(AdminError);
 
 impl<E: Into<AdminError>> From<E> for Error {
@@ -132,7 +131,6 @@ async fn not_implemented(uri: Uri) -> Error {
     unsupported("Lakeport does not implement this call of MinIO's admin API", &remedy)
 }
 
-/// The parameters of a request.
 struct Query(Vec<(String, String)>);
 
 impl Query {

@@ -8,7 +8,6 @@ use lakeport_metadata::control::{ControlView, RECIPIENT_SETTINGS, Share};
 use lakeport_types::ErrorClass;
 use uuid::Uuid;
 
-/// The shares of a recipient.
 pub(crate) fn granted_shares(
     view: &ControlView,
     recipient: Uuid,

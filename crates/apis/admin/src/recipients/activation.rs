@@ -37,7 +37,6 @@ pub(crate) fn routes(gateway: Arc<Gateway>) -> Router {
     router.with_state(gateway)
 }
 
-/// Why a link does not work.
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
     #[error("This link is not valid, or was already used. Ask the data provider for a new one.")]

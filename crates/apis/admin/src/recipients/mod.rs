@@ -173,7 +173,6 @@ async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// A change of an existing recipient.
 pub(crate) enum Edit<'a> {
     Change(&'a RecipientChange),
     Grant(&'a [String]),

@@ -41,7 +41,6 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&api::ROTATE_TOKEN, rotate)
 }
 
-/// A token to issue.
 struct Wanted {
     kind: TokenKind,
     description: String,

@@ -43,7 +43,6 @@ const SAMPLING_MAX: Duration = Duration::from_secs(2);
 /// How old the control state can be on which another node acts.
 pub(crate) const STALENESS_MAX: Duration = Duration::from_millis(800);
 
-/// A share while it is created or changed.
 pub(crate) struct Edit<'a> {
     admin: &'a Admin,
     caller: &'a Caller,
@@ -66,7 +65,6 @@ pub(crate) struct Edit<'a> {
     sampling_left: Duration,
 }
 
-/// What the caller is told about an edit.
 #[derive(Default)]
 pub(crate) struct Report {
     pub(crate) checks: Vec<TableCheckView>,
@@ -132,7 +130,6 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// Adds a schema, or changes its description.
     pub(crate) fn put_schema(&mut self, name: &str, description: &str) -> Result<(), AdminError> {
         check_name(name)?;
         check_description(description)?;

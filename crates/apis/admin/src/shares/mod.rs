@@ -236,7 +236,6 @@ impl Admin {
         Ok(report)
     }
 
-    /// The response to a change.
     async fn changed_share(
         &self,
         before: &ControlView,

@@ -59,7 +59,6 @@ pub(crate) fn change_options(
     Ok(())
 }
 
-/// Adds exclusions.
 pub(crate) fn exclude(source: &mut SchemaSource, patterns: &[String]) -> Result<(), AdminError> {
     let namespace = source.namespace.join(".");
     for pattern in patterns.iter().map(|pattern| pattern.trim()) {

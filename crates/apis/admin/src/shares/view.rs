@@ -19,7 +19,6 @@ const VERIFYING_MAX: Duration = Duration::from_secs(5);
 /// Tables that a note or warning names before it only counts the others.
 const NAMES_LISTED: usize = 5;
 
-/// A share with all that is in it.
 pub(crate) fn share_view(view: &ControlView, share: &Share) -> Result<ShareView, AdminError> {
     let schemas = view.schemas(share.id, None, usize::MAX)?.into_iter();
     Ok(ShareView {

@@ -35,7 +35,6 @@ const ATTEMPTS_MAX: usize = 64;
 /// How many metadata files of one transaction are written concurrently.
 const FILES_AT_ONCE: usize = 8;
 
-/// A request that changes tables or views.
 #[async_trait]
 pub(crate) trait Request: Send + Sync {
     /// The result of validation that the caller needs after the commit.
@@ -60,12 +59,10 @@ pub(crate) struct Plan<T> {
     pub(crate) validated: T,
 }
 
-/// The outcome of a successful change.
 pub(crate) enum Changed<T> {
     /// This call committed the change. The rows are the new ones, or the last ones of removed
     /// entries.
     Now(T, Vec<EntryRow>),
-    /// The request changed nothing.
     Unchanged(T),
     /// An earlier attempt with the same idempotency key committed the change and returned these
     /// rows.
@@ -76,11 +73,8 @@ impl CatalogApi {
     /// Validates and commits a request, and retries it after a lost race.
     ///
     /// # Durability
-    /// When `Ok`, the change is committed and its files are durable.
-    ///
-    /// # Errors
-    /// A 4xx or [`Kind::NotNow`] means that nothing was changed. After other errors the outcome is
-    /// unknown.
+    /// When `Ok`, the change is committed and its files are durable. A 4xx or [`Kind::NotNow`]
+    /// means that nothing was changed. After other errors the outcome is unknown.
     pub(crate) async fn change<R: Request>(
         &self,
         warehouse: &Warehouse,

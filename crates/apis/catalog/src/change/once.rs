@@ -39,10 +39,7 @@ impl OnceKey {
     }
 
     /// Parses the `Idempotency-Key` header. `parts` are the parts of the request that a retry must
-    /// repeat.
-    ///
-    /// # Errors
-    /// The header is not a UUID.
+    /// repeat. Fails if the header is not a UUID.
     pub(crate) fn parse(header: &str, parts: &[&[u8]]) -> Result<Self, Error> {
         let key = header.parse::<Uuid>();
         let key = key.map_err(|_| Error::malformed("Idempotency-Key must be a UUID"))?;
@@ -72,10 +69,8 @@ impl OnceKey {
     }
 }
 
-/// Returns the stored outcome of an earlier attempt with the same key.
-///
-/// # Errors
-/// The key was used for another request.
+/// Returns the stored outcome of an earlier attempt with the same key. Fails if the key was used
+/// for another request.
 pub(crate) fn answered(
     view: &ControlView,
     warehouse: Uuid,
@@ -99,9 +94,6 @@ fn answer_of(row: OnceRow) -> Result<Outcome, Error> {
 }
 
 /// Extracts the table or view rows from a stored outcome.
-///
-/// # Errors
-/// The outcome is of another kind, which should be impossible because key and digest matched.
 pub(super) fn entries_of(answer: Outcome) -> Result<Vec<EntryRow>, Error> {
     match answer {
         Outcome::Entries(done) => Ok(done.entries),

@@ -23,7 +23,6 @@ const SETTLE_TIME_MAX: Duration = Duration::from_secs(15);
 const SETTLE_EVERY: Duration = Duration::from_millis(250);
 
 pub(super) enum Proposed {
-    /// The command was applied.
     Done(EntriesChanged),
     /// A concurrent change won the race, and nothing of this command was applied.
     Lost,

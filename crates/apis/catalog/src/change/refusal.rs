@@ -15,7 +15,6 @@ use lakeport_proto::control::entry_change::Change;
 use lakeport_proto::control::outcome::Kind as Outcome;
 use lakeport_proto::control::{ChangeEntries, EntryChange, EntryKind, Reason, Refused};
 
-/// Translates the refusal of a change to tables or views.
 pub(super) fn refused(why: &Refused, command: &ChangeEntries) -> Error {
     if let [only] = &command.changes[..]
         && let Some(error) = of_entry(why, only)
@@ -114,11 +113,8 @@ fn refusal(why: &Refused) -> Error {
     Error::new(kind, format!("{lead}{}", why.detail))
 }
 
-/// Proposes a change of a warehouse or namespace and waits for its outcome.
-///
-/// # Errors
-/// The command was refused or not proposed, or its outcome is unknown. These changes are small and
-/// rare, so an unknown outcome is left to the client to check.
+/// Proposes a change of a warehouse or namespace and waits for its outcome. These changes are small
+/// and rare, so an unknown outcome is left to the client to check.
 pub async fn decide(api: &CatalogApi, command: Command) -> Result<Outcome, Error> {
     match api.gateway.metadata().propose_control(command.clone()).await? {
         Outcome::Refused(why) => Err(of_command(&why, &command)),
@@ -126,10 +122,8 @@ pub async fn decide(api: &CatalogApi, command: Command) -> Result<Outcome, Error
     }
 }
 
-/// Returns the state that a command would produce, without proposing it.
-///
-/// # Errors
-/// The command would be refused.
+/// Returns the state that a command would produce, without proposing it. Fails if the command would
+/// be refused.
 pub(crate) fn preview(
     api: &CatalogApi,
     view: &ControlView,

@@ -156,7 +156,6 @@ impl LockTable {
     }
 }
 
-/// The RPC service that grants commit locks to other nodes.
 pub struct CommitLockService(pub(super) Arc<LockTable>);
 
 impl CommitLockService {

@@ -8,10 +8,8 @@ use lakeport_object::{BucketHandle, EncryptionMode, Engine, GetRequest, SourceEn
 use lakeport_types::{ErrorClass, HasClass, ObjectKey};
 
 /// A metadata file takes the encryption of its sources. A commit's own files decide where those
-/// have different keys, since a writer may change its key.
-///
-/// # Errors
-/// The bucket's policy denies the file.
+/// have different keys, since a writer may change its key. Fails if the bucket's policy denies the
+/// file.
 pub(super) async fn of_new_file(
     engine: &Engine,
     bucket: &BucketHandle,

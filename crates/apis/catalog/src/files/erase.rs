@@ -23,7 +23,6 @@ const MARKERS_MAX: usize = 1_000;
 /// Decides whether an object version may be deleted.
 type Filter<'a> = &'a (dyn Fn(&ObjectInfo) -> bool + Sync);
 
-/// The result of deleting the selected versions.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Erased {
     pub(crate) n_deleted: u64,
@@ -31,7 +30,6 @@ pub(crate) struct Erased {
     pub(crate) n_refused: u64,
 }
 
-/// Permanently deletes object versions in one bucket.
 #[derive(Clone, Copy)]
 pub struct Eraser<'a> {
     pub engine: &'a Engine,
@@ -47,10 +45,8 @@ impl Eraser<'_> {
     }
 
     /// Deletes the versions in a folder whose commit order is in `own`, and returns their number.
-    /// An older version becomes current again unless a delete marker hides it.
-    ///
-    /// # Errors
-    /// A deletion failed, or its outcome is unknown.
+    /// An older version becomes current again unless a delete marker hides it. After an error the
+    /// outcome of a deletion may be unknown.
     pub(crate) async fn folder(self, folder: &str, own: RangeInclusive<u64>) -> Result<u64, Error> {
         Ok(self.some_of_folder(folder, own, &|_| true).await?.n_deleted)
     }
@@ -68,10 +64,7 @@ impl Eraser<'_> {
     }
 
     /// Permanently deletes the versions of one file whose commit order is in `own`. Returns how
-    /// many.
-    ///
-    /// # Errors
-    /// A deletion failed, or its outcome is unknown.
+    /// many. After an error the outcome of a deletion may be unknown.
     pub async fn file(self, key: &str, own: RangeInclusive<u64>) -> Result<u64, Error> {
         self.erase(
             key.to_owned(),

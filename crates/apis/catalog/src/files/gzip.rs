@@ -16,9 +16,6 @@ pub(crate) fn is_compressed(bytes: &[u8]) -> bool {
 
 /// Decompresses a file. To defuse compression bombs, the output stops one byte past the metadata
 /// size limit, so that the parser rejects it.
-///
-/// # Errors
-/// The gzip data is corrupt.
 pub(crate) fn decompress(compressed: &[u8]) -> Result<Vec<u8>, Error> {
     let limit = METADATA_BYTES_MAX as u64 + 1;
     let mut text = Vec::new();

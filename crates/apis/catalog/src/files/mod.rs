@@ -130,10 +130,7 @@ impl MetadataFiles {
     }
 
     /// Opens the bucket of a warehouse. The ID distinguishes it from a later bucket of the same
-    /// name.
-    ///
-    /// # Errors
-    /// [`Kind::NoSuchWarehouse`] if the bucket was deleted.
+    /// name. Fails with [`Kind::NoSuchWarehouse`] if the bucket was deleted.
     pub(crate) async fn bucket(&self, name: &str, id: u64) -> Result<BucketHandle, Error> {
         let gone = || {
             let message = format!("Warehouse does not exist: the bucket of {name} was deleted");
@@ -210,9 +207,6 @@ impl MetadataFiles {
     }
 
     /// Reads and parses any metadata file, bypassing the cache.
-    ///
-    /// # Errors
-    /// The file is missing, too large or invalid.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         bucket: &BucketHandle,
@@ -246,10 +240,8 @@ impl MetadataFiles {
     /// Writes a file under a new name. It never overwrites an object.
     ///
     /// # Durability
-    /// When `Ok`, the file is as durable as any other object.
-    ///
-    /// # Errors
-    /// The file may or may not exist after an error, but nothing references it.
+    /// When `Ok`, the file is as durable as any other object. After an error the file may or may
+    /// not exist, but nothing references it.
     pub(crate) async fn write(
         &self,
         bucket: &BucketHandle,

@@ -28,11 +28,8 @@ impl Workers {
         Self { pages: Arc::new(Semaphore::new(n_pages)), n_pages }
     }
 
-    /// Runs `work`, which processes about `text_bytes` of JSON.
-    ///
-    /// # Errors
-    /// [`Kind::NotNow`] if no memory became free in time, and [`Kind::Internal`] if `work`
-    /// panicked.
+    /// Runs `work`, which processes about `text_bytes` of JSON. Fails with [`Kind::NotNow`] if no
+    /// memory became free in time, and with [`Kind::Internal`] if `work` panicked.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         text_bytes: usize,

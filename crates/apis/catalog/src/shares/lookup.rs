@@ -12,7 +12,6 @@ use lakeport_metadata::control::{
 use lakeport_proto::control::EntryRow;
 use uuid::Uuid;
 
-/// A table in a share.
 pub(super) struct FoundTable {
     pub(super) share: Uuid,
     /// The terms on which the table is shared.
@@ -20,9 +19,7 @@ pub(super) struct FoundTable {
     pub(super) source: Source,
 }
 
-/// The table behind a shared table.
 pub(super) enum Source {
-    /// A table in this catalog.
     Iceberg {
         warehouse: Warehouse,
         row: Box<EntryRow>,
@@ -39,10 +36,8 @@ impl CatalogRequest {
         Ok(recipient)
     }
 
-    /// Looks up a share by name or ID, and authorises the route's action on it.
-    ///
-    /// # Errors
-    /// The share does not exist or is not granted to the caller. Both give the same error.
+    /// Looks up a share by name or ID, and authorises the route's action on it. A share that does
+    /// not exist and one that is not granted to the caller give the same error.
     pub(super) async fn share(&self, view: &ControlView, name: &str) -> Result<Share, Error> {
         let absent = || {
             let message = format!("Share does not exist: {name}");
@@ -60,10 +55,8 @@ impl CatalogRequest {
         }
     }
 
-    /// Looks up the share and schema in the request path.
-    ///
-    /// # Errors
-    /// As [`Self::share`]; or the share has no such schema.
+    /// Looks up the share and schema in the request path. The share is checked as in
+    /// [`Self::share`].
     pub(super) async fn schema(&self, view: &ControlView) -> Result<(Share, Schema), Error> {
         let share = self.share(view, self.param("prefix")).await?;
         let name = self.param("namespace");
@@ -72,10 +65,8 @@ impl CatalogRequest {
         Ok((share, schema))
     }
 
-    /// Looks up the shared table in the request path.
-    ///
-    /// # Errors
-    /// As [`Self::share`]; or the share has no such table, or the provider removed its source.
+    /// Looks up the shared table in the request path. The share is checked as in [`Self::share`].
+    /// Also fails if the provider removed the table's source.
     pub(super) async fn shared_table(&self, view: &ControlView) -> Result<FoundTable, Error> {
         let share = self.share(view, self.param("prefix")).await?.id;
         let (schema, name) = (self.param("namespace"), self.param("table"));

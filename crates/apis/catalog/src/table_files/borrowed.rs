@@ -83,7 +83,6 @@ struct Unreadable {
     updated_ms: u64,
 }
 
-/// The search in one table.
 struct Search<'a> {
     api: &'a CatalogApi,
     /// The bucket whose files are wanted.

@@ -63,9 +63,7 @@ impl Target<'_> {
     /// Checks that no sweep deletes the manifest lists of new snapshots. Their other files are not
     /// checked, because every commit would then have to read manifests. A list that was never
     /// written is the client's responsibility, and is accepted unless a sweep may have deleted it.
-    ///
-    /// # Errors
-    /// [`Kind::CommitFailed`]: the client must write the list again.
+    /// Fails with [`Kind::CommitFailed`] if the client must write a list again.
     pub(crate) async fn check_lists(&self, updates: &[TableUpdate]) -> Result<(), Error> {
         for update in updates {
             let TableUpdate::AddSnapshot(snapshot) = update else {

@@ -73,10 +73,7 @@ impl<'a> Needed<'a> {
     }
 
     /// Adds the files that one version of the metadata references. Manifests that an earlier call
-    /// has read are skipped.
-    ///
-    /// # Errors
-    /// A file can't be read or parsed, so the set is incomplete.
+    /// has read are skipped. After an error the set is incomplete.
     pub async fn add(&mut self, file: &str, table: &TableMetadata) -> Result<(), Error> {
         self.note(file)?;
         for earlier in table.metadata_log() {
@@ -93,9 +90,7 @@ impl<'a> Needed<'a> {
     }
 
     /// Adds the metadata files of those versions that recipients of a share may still ask for.
-    ///
-    /// # Errors
-    /// There are too many files.
+    /// Fails if there are too many files.
     pub fn add_versions(
         &mut self,
         versions: &[(u64, DeltaVersionRow)],

@@ -34,10 +34,7 @@ pub struct OtherTables {
 
 impl OtherTables {
     /// Lists the location. `own` is the range of the bucket's commit order in which objects may
-    /// belong to the table.
-    ///
-    /// # Errors
-    /// The location can't be listed, or holds too many tables.
+    /// belong to the table. Fails if the location holds too many tables.
     pub async fn find(
         api: &CatalogApi,
         site: Site<'_>,

@@ -52,10 +52,8 @@ pub struct Site<'a> {
 }
 
 impl Site<'_> {
-    /// Reads a manifest or manifest list by the path that the metadata gives.
-    ///
-    /// # Errors
-    /// The file can't be read, or is outside the warehouse.
+    /// Reads a manifest or manifest list by the path that the metadata gives. Refuses a path
+    /// outside the warehouse.
     pub async fn read_manifest(&self, path: &str) -> Result<Bytes, Error> {
         let key = key_in(self.location.bucket(), path).and_then(|key| ObjectKey::new(key).ok());
         let elsewhere = || Error::invalid(format!("{path} is outside the warehouse"));
@@ -67,10 +65,7 @@ impl Site<'_> {
     }
 
     /// Reads a record. A missing or unparsable one yields the default, so the work that it tracked
-    /// starts over.
-    ///
-    /// # Errors
-    /// The record may exist but could not be read.
+    /// starts over. After an error the record may still exist.
     pub async fn read<T: Default + DeserializeOwned>(&self, name: &str) -> Result<T, Error> {
         Ok(self.find(name).await?.unwrap_or_default())
     }
@@ -106,10 +101,7 @@ impl Site<'_> {
     }
 
     /// Writes a record and returns its modification time, which comes from the same clock as those
-    /// of all other objects in the bucket.
-    ///
-    /// # Errors
-    /// The write failed, or its outcome is unknown.
+    /// of all other objects in the bucket. After an error the outcome may be unknown.
     pub async fn write<T: Serialize>(&self, name: &str, record: &T) -> Result<TimestampMs, Error> {
         let written = self.put(name, record, Precondition::default()).await?;
         let unexpected = || Error::new(Kind::Internal, format!("{name} can't be written"));
@@ -117,10 +109,8 @@ impl Site<'_> {
     }
 
     /// Updates a record by compare-and-swap, so that concurrent updates are safe. Returns the time
-    /// like [`Self::write`], or `None` if `change` returns `false`.
-    ///
-    /// # Errors
-    /// The update failed, or its outcome is unknown.
+    /// like [`Self::write`], or `None` if `change` returns `false`. After an error the outcome may
+    /// be unknown.
     pub async fn update<T: Default + DeserializeOwned + Serialize>(
         &self,
         name: &str,

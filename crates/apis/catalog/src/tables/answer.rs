@@ -24,7 +24,6 @@ pub(crate) struct TableResponse<'a> {
     /// The metadata, possibly reduced to the snapshots that the client asked for.
     pub(crate) json: &'a [u8],
     pub(crate) access: Access,
-    /// The ETag.
     pub(crate) tag: Option<String>,
 }
 

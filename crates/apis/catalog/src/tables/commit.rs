@@ -62,7 +62,6 @@ pub(crate) async fn commit_transaction(req: CatalogRequest) -> Result<Response, 
     Ok(answer::empty(StatusCode::NO_CONTENT))
 }
 
-/// A commit and the table that it is for.
 struct Named {
     levels: Vec<String>,
     name: String,
@@ -192,7 +191,6 @@ impl Request for Commits<'_> {
     }
 }
 
-/// The validated commit to one table of a transaction.
 pub(crate) enum Step {
     Unchanged { row: EntryRow, validated: Validated },
     Changed { files: Vec<NewFile>, change: EntryChange, validated: Validated },

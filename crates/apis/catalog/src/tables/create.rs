@@ -160,10 +160,8 @@ impl Request for Creation<'_> {
     }
 }
 
-/// Checks that a name is available for a new table or view.
-///
-/// # Errors
-/// The namespace does not exist, or the name is taken or can't be used in a URL path.
+/// Checks that a name is available for a new table or view. The namespace must exist, and the name
+/// must be usable in a URL path.
 pub(crate) fn check_free(
     view: &ControlView,
     warehouse: &Warehouse,

@@ -32,10 +32,7 @@ where
 
 impl CatalogApi {
     /// Commits the updates that `updates` computes. They are computed again for each attempt, so a
-    /// concurrent commit is not overwritten.
-    ///
-    /// # Errors
-    /// The commit is refused, the table no longer exists, or the outcome is unknown: see
+    /// concurrent commit is not overwritten. After an error the outcome may be unknown: see
     /// [`Error::is_surely_not_made`].
     pub async fn edit<U: Updates>(
         &self,

@@ -94,7 +94,6 @@ struct EntryDrop<'a> {
     purge: Option<OnceKey>,
 }
 
-/// What happens to the files of a dropped table.
 enum Files {
     /// The files are purged, as the purge record at this location describes.
     Go(Location),

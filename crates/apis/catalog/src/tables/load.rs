@@ -104,7 +104,6 @@ pub(crate) async fn list_tables(req: CatalogRequest) -> Result<Response, Error> 
     list(&req, EntryKind::EntryTable, A::ListTables).await
 }
 
-/// Lists the tables or views in a namespace.
 pub(crate) async fn list(
     req: &CatalogRequest,
     kind: EntryKind,

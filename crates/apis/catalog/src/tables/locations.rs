@@ -169,10 +169,8 @@ impl LocationEdit<'_> {
 
 impl CatalogRequest {
     /// Authorises and builds a location that the caller adds to a table. Everyone who can read the
-    /// table will be able to read all of it.
-    ///
-    /// # Errors
-    /// The caller may not read all of it.
+    /// table will be able to read all of it. The caller must therefore be allowed to read all of
+    /// it.
     pub(super) async fn added_location(
         &self,
         location: &Location,

@@ -25,7 +25,6 @@ use uuid::Uuid;
 /// handful.
 const TOP_LEVEL_MAX: u32 = 100;
 
-/// A commit that gives a table another location.
 pub(super) struct Relocation<'a> {
     pub(super) req: &'a CatalogRequest,
     pub(super) view: &'a ControlView,
@@ -38,10 +37,8 @@ pub(super) struct Relocation<'a> {
 impl Relocation<'_> {
     /// Checks that the table may move. `table` is its metadata after `updates`. If the location has
     /// been used before, this returns the arrival marker to write first, which keeps older files
-    /// from being deleted as this table's.
-    ///
-    /// # Errors
-    /// The location overlaps another table or other data, or the caller may not put a table there.
+    /// from being deleted as this table's. Fails if the location overlaps another table or other
+    /// data, or the caller may not put a table there.
     pub(super) async fn check(
         &self,
         updates: &[TableUpdate],
@@ -221,9 +218,6 @@ pub(crate) fn location_taken(url: &str) -> Error {
 }
 
 /// Checks that all nodes support additional table locations.
-///
-/// # Errors
-/// The cluster is being upgraded.
 pub(super) fn check_feature_level(view: &ControlView, to_do: &str) -> Result<(), Error> {
     if view.cluster()?.is_some_and(|cluster| cluster.feature_level >= TABLE_LOCATIONS) {
         return Ok(());

@@ -20,7 +20,7 @@ pub(crate) async fn report_metrics(req: CatalogRequest) -> Result<Response, Erro
     count_report(&req)
 }
 
-/// Counts a report. The request must already be authorised.
+/// The request must already be authorised.
 pub(crate) fn count_report(req: &CatalogRequest) -> Result<Response, Error> {
     if req.body.len() > REPORT_BYTES_MAX {
         return Err(Error::invalid("a metrics report is limited to 1 MiB"));

@@ -26,9 +26,7 @@ pub(crate) struct Validated {
     pub(crate) expired: Vec<Location>,
 }
 
-/// Chooses the location and compression of the next metadata file of a table or view.
-///
-/// # Errors
+/// Chooses the location and compression of the next metadata file of a table or view. Fails if
 /// `write.metadata.path` is outside `location`.
 pub(crate) fn next_file(
     location: &Location,
@@ -100,12 +98,10 @@ pub(crate) fn change(name: &Name<'_>, change: Change) -> EntryChange {
     }
 }
 
-/// Returns the URL of the current metadata file of a table or view.
 pub fn file_of(row: &EntryRow) -> &str {
     row.facts.as_ref().map_or("", |f| &f.metadata_location)
 }
 
-/// Returns the current location of a table or view.
 pub fn location_of(row: &EntryRow) -> Result<Location, Error> {
     Location::parse(row.facts.as_ref().map_or("", |f| &f.location))
 }

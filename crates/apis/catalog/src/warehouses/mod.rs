@@ -76,7 +76,6 @@ fn warehouse_json(row: &WarehouseRow) -> Value {
     })
 }
 
-/// Translates a failure to create or delete a bucket.
 fn of_bucket(error: &lakeport_object::Error) -> Error {
     tracing::warn!(%error, "the bucket of a warehouse can't be changed");
     let kind = match error.class() {

@@ -5,7 +5,6 @@ use serde_json::json;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// The changes of access that one command makes.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     /// The ID and name of the share that they are about.

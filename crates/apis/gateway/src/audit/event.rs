@@ -39,7 +39,6 @@ impl Api {
     }
 }
 
-/// Why a request is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// An authenticated request to change the configuration.
@@ -60,7 +59,6 @@ pub enum Kind {
     Lifecycle,
 }
 
-/// A denial by the authorisation point.
 #[derive(Clone, Debug)]
 pub struct Denial {
     pub action: Action,
@@ -95,7 +93,6 @@ pub struct Event {
     /// The access key that the request named, if it exists.
     pub access_key: Option<String>,
     pub recipient_id: Option<Uuid>,
-    /// The recipient's token.
     pub token_id: Option<Uuid>,
     /// The grant of a file URL or of table credentials.
     pub grant: Option<Grant>,
@@ -106,7 +103,6 @@ pub struct Event {
     pub version: Option<u64>,
     /// The last denial.
     pub denial: Option<Denial>,
-    /// Why the request was refused.
     pub reason: Option<String>,
     pub detail: String,
     /// The changes of access, by command.

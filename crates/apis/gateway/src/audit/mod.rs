@@ -96,7 +96,6 @@ pub fn version(version: u64) {
     note(|event| event.version = Some(version));
 }
 
-/// Says why the request was refused.
 pub fn reason(reason: &dyn Display) {
     note(|event| {
         event.reason.get_or_insert_with(|| reason.to_string());

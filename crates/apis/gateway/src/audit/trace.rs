@@ -31,7 +31,6 @@ pub(super) fn note(change: impl FnOnce(&mut Event)) {
     let _ = CURRENT.try_with(|trace| trace.event.lock().as_mut().map(change));
 }
 
-/// A request in progress.
 pub(crate) struct Trace {
     log: Arc<dyn AuditLog>,
     began: Instant,

@@ -14,7 +14,6 @@ use lakeport_types::Secret;
 pub const TOKEN_PREFIX: &str = "dapi";
 const DOMAIN: &[u8] = b"lakeport share token v1\0";
 
-/// A fresh token and what is stored of it.
 pub struct IssuedToken {
     /// Shown once.
     pub token: Secret<String>,

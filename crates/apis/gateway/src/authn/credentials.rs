@@ -78,10 +78,9 @@ impl Gateway {
         Err(AuthError::UnknownKey)
     }
 
-    /// Who holds an access key whose secret was sent as it is. Wrong guesses of an address are throttled.
-    ///
-    /// # Errors
-    /// `UnknownKey` for a wrong key or secret, `TooMany` after many of those.
+    /// Who holds an access key whose secret was sent as it is. Wrong guesses of an address are
+    /// throttled. Fails with `UnknownKey` for a wrong key or secret, and with `TooMany` after many
+    /// of those.
     pub fn check_secret<'a>(
         &'a self,
         access_key_id: &'a str,

@@ -63,7 +63,6 @@ pub enum AuthError {
     Sealed(#[from] crate::SealError),
 }
 
-/// Why a recipient with a valid credential is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restriction {
     Suspended,

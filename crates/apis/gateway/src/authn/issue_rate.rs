@@ -38,10 +38,8 @@ impl IssueRate {
         Self { clock, addresses: Cache::new(ADDRESSES) }
     }
 
-    /// Takes one request from the allowance of an address.
-    ///
-    /// # Errors
-    /// It is used up: how long to wait for the next, in whole seconds.
+    /// Takes one request from the allowance of an address. If it is used up, the error is the time
+    /// to wait for the next, in whole seconds.
     pub fn take(&self, address: IpAddr) -> Result<(), Duration> {
         let taken = until_filled(self.spend(address, 1.0));
         if taken.is_err() {

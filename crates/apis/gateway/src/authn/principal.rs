@@ -11,7 +11,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// A proven identity, or the lack of one.
 #[derive(Clone, Debug)]
 pub enum Principal {
     /// The holder of the root credentials: everything is allowed but what no one may do.
@@ -53,7 +52,6 @@ pub struct Session {
     pub holder: Arc<Principal>,
     /// What the session may do of what its holder may do; `None`: all of it.
     pub policy: Option<Arc<Policy>>,
-    /// When they end.
     pub expires: TimestampMs,
     /// Whether it is a bearer token of ours, which can be exchanged for a fresh one.
     pub(crate) is_renewable: bool,
@@ -71,7 +69,6 @@ pub struct RecipientInfo {
     pub expires: Option<TimestampMs>,
     /// `None` for the token of a single share.
     pub recipient_name: Option<String>,
-    /// How it authenticated.
     pub kind: TokenKind,
     /// The subject of its JWT, if it used its own identity provider.
     pub subject: Option<String>,

@@ -68,10 +68,8 @@ impl Gateway {
         Ok(())
     }
 
-    /// As [`Self::authorize`], for what a response merely leaves out: a denial is neither logged nor counted.
-    ///
-    /// # Errors
-    /// [`Denied`] if the rules can't be read now.
+    /// As [`Self::authorize`], for what a response merely leaves out: a denial is neither logged
+    /// nor counted. Fails only if the rules can't be read now.
     pub async fn allows(
         &self,
         principal: &Principal,
@@ -83,10 +81,8 @@ impl Gateway {
         is_allowed(self.decide(request).await)
     }
 
-    /// Whether a policy explicitly denies `action` on `resource`. A denial is neither logged nor counted.
-    ///
-    /// # Errors
-    /// [`Denied`] if the rules can't be read now.
+    /// Whether a policy explicitly denies `action` on `resource`. A denial is neither logged nor
+    /// counted. Fails only if the rules can't be read now.
     pub async fn denies(
         &self,
         principal: &Principal,

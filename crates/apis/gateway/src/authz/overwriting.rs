@@ -14,12 +14,10 @@ use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
 
 impl Gateway {
-    /// Whether an object has to stay as it is, should there be one, when `principal` writes to its key: it would
-    /// be a file of a table, and they may not delete it. A yes has to be asked for at its source, by
-    /// [`Self::authorize_overwriting`], once it matters.
-    ///
-    /// # Errors
-    /// [`Denied`] when tables can't be looked up now.
+    /// Whether an object has to stay as it is, should there be one, when `principal` writes to its
+    /// key: it would be a file of a table, and they may not delete it. A yes has to be asked for at
+    /// its source, by [`Self::authorize_overwriting`], once it matters. Fails if tables can't be
+    /// looked up now.
     pub fn must_keep<'a>(
         &'a self,
         principal: &'a Principal,

@@ -34,7 +34,6 @@ pub enum Resource {
     NamedRecipient(String),
     /// At least one recipient; as [`Self::SomeShare`].
     SomeRecipient,
-    /// The list of warehouses.
     Warehouses,
     /// A warehouse, its namespaces, and the making and listing of what is in them. The context says
     /// which namespace, and which name something is to get.
@@ -43,7 +42,6 @@ pub enum Resource {
     /// who may read every table learns that this one is missing. The context says its namespace and
     /// name.
     Table {
-        /// Warehouse, by name.
         warehouse: String,
         /// The table's id, which it keeps when it is renamed.
         uuid: Uuid,
@@ -53,9 +51,7 @@ pub enum Resource {
     Tables(String),
     /// A view; as for tables.
     View {
-        /// Warehouse, by name.
         warehouse: String,
-        /// The view's id.
         uuid: Uuid,
     },
 }

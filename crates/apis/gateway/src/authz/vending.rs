@@ -23,7 +23,6 @@ const WRITING: &[Action] = &[
     Action::ListMultipartUploadParts,
 ];
 
-/// The files that credentials are asked for.
 #[derive(Clone, Copy, Debug)]
 pub struct TableFiles<'a> {
     pub bucket: &'a str,

@@ -34,7 +34,6 @@ const FILES: &str = "files";
 const ENDING: &str = ".parquet";
 const CHECK_LEN: usize = 16;
 
-/// Makes names of files, and reads them.
 pub struct FileNames(Arc<Sealer>);
 
 impl FileNames {

@@ -51,10 +51,8 @@ pub trait CurrentFiles: Send + Sync {
         key: &str,
     ) -> Option<bool>;
 
-    /// The bytes of a key in a [`GENERATED_FOLDER`] of the table.
-    ///
-    /// # Errors
-    /// There is no such file, or the table can't be read now; [`ErrorClass::InvalidInput`] if this client would misread it.
+    /// The bytes of a key in a [`GENERATED_FOLDER`] of the table. Fails with
+    /// [`ErrorClass::InvalidInput`] if this client would misread the file.
     async fn generate(
         &self,
         view: &ControlView,

@@ -118,10 +118,8 @@ impl Directory {
 }
 
 impl Gateway {
-    /// Makes credentials for the [`Directory`] of a table or volume, good for an hour unless the recipient's credential
-    /// ends before.
-    ///
-    /// Each error is counted.
+    /// Makes credentials for the [`Directory`] of a table or volume, good for an hour unless the
+    /// recipient's credential ends before. Each error is counted.
     pub fn vend_directory<'a>(
         &'a self,
         recipient: &'a RecipientInfo,

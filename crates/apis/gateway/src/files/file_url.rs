@@ -31,7 +31,6 @@ pub(crate) const HOLDER: &str = "lp_holder";
 /// Region in the scope: any would do, clients never look at it.
 const REGION: &str = "us-east-1";
 
-/// One URL to make.
 #[derive(Clone, Debug)]
 pub struct FileUrl<'a> {
     /// `scheme://host[:port][/path]` the recipient reaches. A proxy removes the path, so it is not signed.
@@ -135,11 +134,9 @@ impl Gateway {
         Ok(Secret::new(hex::encode(plain.expose())))
     }
 
-    /// Checks a data-file URL: signature, life, grant. The answer says what may be sent.
-    ///
-    /// # Errors
-    /// `Malformed` for anything a signed URL of this class never has; `InvalidToken` when the
-    /// token, share or table behind it is gone.
+    /// Checks a data-file URL: signature, life, grant. The answer says what may be sent. Fails with
+    /// `Malformed` for anything that a signed URL of this class never has, and with `InvalidToken`
+    /// if the token, share or table behind it is gone.
     pub fn verify_file_url<'a>(
         &'a self,
         parts: &'a Parts,

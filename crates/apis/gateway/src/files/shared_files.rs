@@ -34,9 +34,7 @@ impl Gateway {
     /// Makes credentials with which a recipient reads the files of a table in a share, good for an hour
     /// unless their token ends before.
     ///
-    /// `context` is that of the request ([`crate::Caller::context`]).
-    ///
-    /// Each error is counted.
+    /// `context` is that of the request ([`crate::Caller::context`]). Each error is counted.
     pub fn vend_shared<'a>(
         &'a self,
         recipient: &'a RecipientInfo,
@@ -47,9 +45,8 @@ impl Gateway {
         self.vend_pinned(recipient, context, share, table, 0)
     }
 
-    /// As [`Self::vend_shared`], for a table whose history is withheld: see [`crate::CurrentFiles`] for `pin`.
-    ///
-    /// Each error is counted.
+    /// As [`Self::vend_shared`], for a table whose history is withheld: see [`crate::CurrentFiles`]
+    /// for `pin`. Each error is counted.
     pub fn vend_pinned<'a>(
         &'a self,
         recipient: &'a RecipientInfo,

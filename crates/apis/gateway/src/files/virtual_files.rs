@@ -28,10 +28,8 @@ const EVICTED: &str = "This rewritten file of the shared table was evicted from 
 
 #[async_trait]
 pub trait VirtualFiles: Send + Sync {
-    /// Finds a file of the granted table by its decoded path below [`VIRTUAL_VECTORS`].
-    ///
-    /// # Errors
-    /// Why there is none; the reason itself is logged by who knows it.
+    /// Finds a file of the granted table by its decoded path below [`VIRTUAL_VECTORS`]. The
+    /// implementation logs the reason for a failure.
     async fn find(&self, grant: &Grant, path: &str) -> Result<Box<dyn VirtualFile>, ErrorClass>;
 
     /// The same below [`REWRITTEN_FILES`].

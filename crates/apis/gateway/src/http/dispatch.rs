@@ -34,7 +34,6 @@ pub type Metrics = Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Sync>;
 #[derive(Clone, Copy)]
 pub struct PathStyle;
 
-/// Where metrics are read.
 const METRICS: &str = "/_lakeport/metrics";
 
 pub struct Apis {
@@ -51,7 +50,6 @@ pub struct Apis {
 }
 
 impl Apis {
-    /// One function for the listener.
     pub fn into_dispatch(self) -> Dispatch {
         let gateway = Arc::clone(&self.gateway);
         let apis = Arc::new(self);

@@ -14,7 +14,6 @@ use http::{StatusCode, Uri};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// What a node knows of its own and the cluster's state.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct HealthReport {
     /// Whether requests are served now.

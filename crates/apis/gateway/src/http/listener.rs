@@ -81,7 +81,6 @@ impl Default for ListenerSettings {
     }
 }
 
-/// Tells listeners to stop.
 #[derive(Clone)]
 pub struct Shutdown(watch::Receiver<bool>);
 

@@ -13,7 +13,6 @@ use std::panic::AssertUnwindSafe;
 const MESSAGE: &str = "Internal server error. The request may or may not have taken effect. \
                        The server log has the cause under this response's x-request-id.";
 
-/// The error format that the client of a request expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ErrorFormat {
     /// A response to HEAD has no body.

@@ -31,11 +31,9 @@ enum Beginning {
     Other,
 }
 
-/// Takes a header off a connection, if it begins with one, and says who the client is, if that does. The
-/// caller limits the time.
-///
-/// # Errors
-/// `InvalidData` for what begins like a header and is none.
+/// Takes a header off a connection, if it begins with one, and says who the client is, if that
+/// does. The caller limits the time. Fails with `InvalidData` for what begins like a header and is
+/// none.
 pub(crate) async fn read(stream: &mut TcpStream) -> io::Result<Option<Origin>> {
     let mut bytes = [0; HEADER_BYTES_MAX];
     loop {

@@ -54,7 +54,6 @@ pub enum Proof {
     Tables,
 }
 
-/// A proven caller of one route.
 #[derive(Clone)]
 pub struct Caller {
     pub principal: Principal,
@@ -176,7 +175,7 @@ pub struct Routes<S = ()> {
 }
 
 impl<S: Clone + Send + Sync + 'static> Routes<S> {
-    /// No routes yet. `on_error` writes a failed proof in the API's own form.
+    /// `on_error` writes a failed proof in the API's own form.
     pub fn new(
         gateway: Arc<Gateway>,
         proof: Proof,
@@ -193,7 +192,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         self
     }
 
-    /// Adds a route. Several methods of one path are several calls.
+    /// Several methods of one path are several calls.
     #[must_use]
     pub fn on<H, T>(self, method: MethodFilter, path: &str, action: Action, handler: H) -> Self
     where

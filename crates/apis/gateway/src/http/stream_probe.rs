@@ -19,7 +19,6 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The route, for any recipient.
 pub fn stream_probe(gateway: Arc<Gateway>) -> Router {
     let path = format!("/_delta-sharing/v1{STREAM_PROBE_PATH}");
     Routes::new(gateway, Proof::Bearer, unauthenticated)

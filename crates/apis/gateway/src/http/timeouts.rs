@@ -40,7 +40,6 @@ impl Default for Timeouts {
 }
 
 impl Timeouts {
-    /// Those that apply to a request.
     pub fn of(extensions: &Extensions) -> Self {
         extensions.get().copied().unwrap_or_default()
     }
@@ -60,7 +59,6 @@ impl Timeouts {
     }
 }
 
-/// Counts a time-out of this kind.
 pub(crate) fn count(kind: &'static str) {
     metrics::counter!("lakeport_http_timeouts_total", "kind" => kind).increment(1);
 }

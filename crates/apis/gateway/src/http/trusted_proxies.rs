@@ -23,11 +23,9 @@ pub struct TrustedProxies {
     networks: Arc<[Network]>,
 }
 
-/// Where a request comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
     pub(crate) address: IpAddr,
-    /// Whether it came over TLS.
     pub(crate) secure: bool,
 }
 

@@ -13,7 +13,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// What is left unpaid of an earlier flood delays no request by more than this.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// The queue of one recipient.
 pub(super) struct FairQueue {
     permits: Arc<Semaphore>,
     pause_ns: AtomicU64,

@@ -46,7 +46,6 @@ const RETRY_EVERY: Duration = Duration::from_millis(5);
 const FILE_LEASE: Duration = Duration::from_millis(20);
 const API_LEASE: Duration = Duration::from_millis(250);
 
-/// The state of all limits.
 pub(crate) struct Limiter {
     ledger: Mutex<Ledger>,
     policies: Policies,
@@ -146,10 +145,9 @@ impl Gateway {
         })
     }
 
-    /// Records that a secret from this address was found to be wrong. `attempt` identifies the secret.
-    ///
-    /// # Errors
-    /// The address has tried too many: the time for `Retry-After`, in whole seconds.
+    /// Records that a secret from this address was found to be wrong. `attempt` identifies the
+    /// secret. If the address has tried too many, the error is the time for `Retry-After`, in whole
+    /// seconds.
     pub fn refused_guess(&self, address: IpAddr, attempt: &[u8]) -> Result<(), Duration> {
         let guesses = &self.limiter.guesses;
         guesses.refused(address, attempt, Instant::now())

@@ -11,7 +11,6 @@ use lakeport_types::{ErrorClass, HasClass};
 use serde_json::json;
 use std::time::Duration;
 
-/// Whose limit it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
     Token,
@@ -19,7 +18,6 @@ pub(crate) enum Scope {
     Global,
 }
 
-/// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// The limit per second, and the time until the next request is admitted.

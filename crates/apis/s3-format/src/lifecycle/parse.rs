@@ -20,7 +20,6 @@ const ELEMENTS: &str = "LifecycleConfiguration Rule ID Status Filter And Prefix 
     ObjectSizeLessThan Expiration Days Date ExpiredObjectDeleteMarker NoncurrentVersionExpiration NoncurrentDays \
     NewerNoncurrentVersions AbortIncompleteMultipartUpload DaysAfterInitiation";
 
-/// The rules of a configuration.
 pub fn parse_rules(xml: Bytes) -> Result<Vec<Rule>, String> {
     let parse = || -> S3Result<Vec<Rule>> {
         let document = Document(simplify(xml)?);

@@ -21,7 +21,6 @@ pub struct Filter {
     pub smaller_than: Option<u64>,
 }
 
-/// When current versions expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
     /// This many days after they were written.

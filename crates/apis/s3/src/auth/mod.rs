@@ -45,7 +45,6 @@ pub(crate) struct Target {
     pub(crate) bucket: Option<BucketName>,
 }
 
-/// Verifies signatures.
 pub(crate) struct Authenticator {
     gateway: Arc<Gateway>,
     keys: KeyCache,

@@ -35,7 +35,6 @@ impl<S: Stream + Unpin> Stream for Exclusive<S> {
     }
 }
 
-/// The body of a request as the engine takes it.
 pub(crate) fn stream(body: Option<StreamingBlob>) -> BodyStream {
     match body {
         Some(blob) => Box::pin(blob.map(|piece| piece.map_err(body_error))),

@@ -33,7 +33,6 @@ pub(crate) fn parse(algorithm: Algorithm, text: &str) -> S3Result<Vec<u8>> {
         .ok_or_else(|| s3_error!(InvalidRequest, "Value for a x-amz-checksum- header is invalid."))
 }
 
-/// A Content-MD5.
 pub(crate) fn parse_md5(text: &str) -> Option<[u8; 16]> {
     STANDARD.decode(text.trim()).ok()?.try_into().ok()
 }
@@ -58,18 +57,15 @@ pub(crate) fn header_checksums(headers: &HeaderMap) -> S3Result<Vec<(Algorithm, 
     Ok(found)
 }
 
-/// The algorithm a client names.
 pub(crate) fn named(algorithm: &ChecksumAlgorithm) -> S3Result<Algorithm> {
     by_name(algorithm.as_str())
         .ok_or_else(|| s3_error!(InvalidRequest, "Checksum algorithm provided is unsupported."))
 }
 
-/// An algorithm by S3's name of it.
 pub(crate) fn by_name(name: &str) -> Option<Algorithm> {
     HEADERS.iter().map(|(algorithm, _)| *algorithm).find(|a| name.eq_ignore_ascii_case(s3_name(*a)))
 }
 
-/// S3's name of an algorithm.
 pub(crate) fn s3_name(algorithm: Algorithm) -> &'static str {
     match algorithm {
         Algorithm::Crc32 => ChecksumAlgorithm::CRC32,

@@ -84,12 +84,10 @@ fn without_framing(text: &str) -> Option<String> {
     (!kept.is_empty()).then(|| kept.join(",").trim().to_owned())
 }
 
-/// A stored header.
 pub(crate) fn header(headers: &[(String, String)], name: &str) -> Option<String> {
     headers.iter().find(|(n, _)| n == name).map(|(_, value)| value.clone())
 }
 
-/// A stored Expires.
 pub(crate) fn expires(headers: &[(String, String)]) -> Option<Timestamp> {
     Timestamp::parse(TimestampFormat::HttpDate, &header(headers, EXPIRES)?).ok()
 }
@@ -101,7 +99,6 @@ pub(crate) fn parse_tagging(text: &str) -> S3Result<Vec<(String, String)>> {
     check_tags(pairs, TAGS_MAX)
 }
 
-/// Tags as a document writes them.
 pub(crate) fn to_tags(tags: &[(String, String)]) -> Vec<Tag> {
     tags.iter()
         .map(|(key, value)| Tag { key: Some(key.clone()), value: Some(value.clone()) })

@@ -28,7 +28,6 @@ const SOURCE_CUSTOMER: [&str; 3] = [
     "x-amz-copy-source-server-side-encryption-customer-key-md5",
 ];
 
-/// The encryption that a new object asks for.
 pub(crate) fn of_write(headers: &HeaderMap) -> S3Result<Option<Sse>> {
     // `e30=` is an empty JSON object.
     if joined(headers, CONTEXT).is_some_and(|context| !["", "e30="].contains(&context.as_str())) {
@@ -79,12 +78,10 @@ pub(crate) fn of_read(headers: &HeaderMap) -> S3Result<Option<CustomerKey>> {
     customer_key(headers)
 }
 
-/// The SSE-C key of the request's object.
 pub(crate) fn customer_key(headers: &HeaderMap) -> S3Result<Option<CustomerKey>> {
     key_in(headers, CUSTOMER)
 }
 
-/// The SSE-C key of the source of a copy.
 pub(crate) fn source_key(headers: &HeaderMap) -> S3Result<Option<CustomerKey>> {
     key_in(headers, SOURCE_CUSTOMER)
 }

@@ -33,7 +33,6 @@ pub(crate) async fn handle(
     api.engine.bucket(&name).await.map_err(from_engine)
 }
 
-/// The current settings of a bucket.
 pub(crate) async fn settings(api: &Operations, name: &str) -> S3Result<BucketSettings> {
     let bucket = handle(api, name).await?;
     api.engine.bucket_settings(&bucket).await.map_err(from_engine)
@@ -263,7 +262,6 @@ fn check_versioning_elements(document: &Document) -> S3Result<()> {
     Ok(())
 }
 
-/// The resource of an object, for further questions of an operation.
 pub(crate) fn object_resource(bucket: &str, key: &str) -> Resource {
     Resource::Object { bucket: bucket.to_owned(), key: key.to_owned() }
 }

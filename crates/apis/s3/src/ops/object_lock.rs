@@ -208,7 +208,6 @@ pub(crate) async fn get_hold(
     }))
 }
 
-/// The legal hold of a PutObjectLegalHold.
 pub(crate) fn requested_hold(document: Option<&Document>) -> S3Result<ObjectLock> {
     let wanted: ObjectLockLegalHold = document.ok_or_else(|| s3_error!(MalformedXML))?.parse()?;
     let hold = wanted.status.and_then(|status| lock::parse_hold(status.as_str()));
@@ -234,7 +233,6 @@ fn check_future(s3_caller: &S3Caller, wanted: &ObjectLock) -> S3Result<()> {
     }
 }
 
-/// Authorises the lock that a new object asks for.
 pub(crate) async fn authorize_new(
     api: &Operations,
     s3_caller: &S3Caller,

@@ -172,10 +172,8 @@ impl<'a> Overwriting<'a> {
         self.may_repeat() && matches!(error, Error::PreconditionFailed)
     }
 
-    /// What a write is held to that is made once more: that the object there is still the one that has the same content.
-    ///
-    /// # Errors
-    /// What the client is told when there is nothing to be made once more.
+    /// What a write is held to that is made once more: that the object there is still the one that
+    /// has the same content. If nothing is to be repeated, the error is what the client is told.
     async fn over_same(
         &self,
         error: Error,

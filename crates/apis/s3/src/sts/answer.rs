@@ -80,7 +80,6 @@ fn document(status: StatusCode, text: String) -> Response<Body> {
     response
 }
 
-/// Why there are no credentials.
 #[derive(Debug)]
 pub(super) struct StsError {
     status: StatusCode,

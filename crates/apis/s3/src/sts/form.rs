@@ -26,7 +26,6 @@ pub(super) enum Holder {
     WebIdentity { token: Secret<String>, role_arn: Option<String> },
 }
 
-/// Asks for temporary credentials.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct AssumeRole {
     pub(super) holder: Holder,

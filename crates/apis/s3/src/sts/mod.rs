@@ -28,13 +28,11 @@ const FORM_MAX: usize = 32 * 1024;
 /// Services that clients sign for.
 const SERVICES: [&str; 2] = ["sts", "s3"];
 
-/// What a request resulted in.
 enum Outcome {
     Issued(Box<Issued>),
     Identified(Box<Principal>),
 }
 
-/// The service.
 #[derive(Clone)]
 pub(crate) struct Sts {
     gateway: Arc<Gateway>,
@@ -60,7 +58,7 @@ impl Sts {
         kind.eq_ignore_ascii_case(FORM)
     }
 
-    /// Answers one request. Never fails: what goes wrong is an error document.
+    /// Never fails: what goes wrong is an error document.
     pub(crate) async fn call(&self, request: Request<Incoming>) -> Response<Body> {
         let info = request.extensions().get::<RequestInfo>().copied();
         let id = info.map(|info| info.id.to_string()).unwrap_or_default();

@@ -89,7 +89,6 @@ pub(crate) async fn shares(
     Ok(page.respond(found, position))
 }
 
-/// One share.
 pub(crate) async fn share(
     api: &SharingApi,
     caller: &Caller,
@@ -117,7 +116,6 @@ pub(crate) fn table(found: &FoundTable) -> Response {
     json(StatusCode::OK, &One { table, format })
 }
 
-/// Schemas of a share.
 pub(crate) async fn schemas(
     api: &SharingApi,
     caller: &Caller,
@@ -155,7 +153,6 @@ fn read_tables(
     }
 }
 
-/// Tables of a schema.
 pub(crate) async fn tables(
     api: &SharingApi,
     caller: &Caller,
@@ -174,7 +171,6 @@ pub(crate) async fn tables(
     Ok(page.respond(items, |item| vec![item.name.clone()]))
 }
 
-/// All tables of a share.
 pub(crate) async fn all_tables(
     api: &SharingApi,
     caller: &Caller,

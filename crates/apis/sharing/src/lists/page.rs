@@ -26,7 +26,6 @@ pub(crate) struct Page {
     omits_empty: bool,
 }
 
-/// The answer.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PageOf<T> {
@@ -36,7 +35,6 @@ pub(crate) struct PageOf<T> {
 }
 
 impl Page {
-    /// The page that a request asks for.
     pub(crate) fn of(request: &Parts, scope: String) -> Result<Self, Error> {
         Ok(Self {
             omits_empty: has_agent(&request.headers, POWER_BI),
@@ -44,7 +42,7 @@ impl Page {
         })
     }
 
-    /// Reads the parameters. `scope` names the list: a token of another list is refused.
+    /// `scope` names the list: a token of another list is refused.
     fn parse(query: Option<&str>, scope: String) -> Result<Self, Error> {
         let mut page = Self { max: COMPLETE, omits_empty: false, after: None, scope };
         for (name, value) in url::form_urlencoded::parse(query.unwrap_or_default().as_bytes()) {

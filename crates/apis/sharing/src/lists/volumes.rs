@@ -37,7 +37,6 @@ impl VolumeItem {
     }
 }
 
-/// One volume.
 pub(crate) async fn volume(
     api: &SharingApi,
     caller: &Caller,
@@ -47,7 +46,6 @@ pub(crate) async fn volume(
     Ok(json(StatusCode::OK, &VolumeItem::of(&found.share, volume)))
 }
 
-/// Volumes of a schema.
 pub(crate) async fn volumes(
     api: &SharingApi,
     caller: &Caller,
@@ -64,7 +62,6 @@ pub(crate) async fn volumes(
     Ok(page.respond(items, |item| vec![item.name.clone()]))
 }
 
-/// All volumes of a share.
 pub(crate) async fn all_volumes(
     api: &SharingApi,
     caller: &Caller,

@@ -36,7 +36,6 @@ fn escape(out: &mut Vec<u8>, run: &[u8]) {
     out.extend_from_slice(&room[1..=usize::from(last)]);
 }
 
-/// A number.
 pub(super) fn number(out: &mut Vec<u8>, number: impl serde::Serialize) {
     serde_json::to_writer(out, &number).expect("memory takes everything");
 }

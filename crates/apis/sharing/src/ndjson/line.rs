@@ -151,7 +151,6 @@ impl EndStreamAction {
     }
 }
 
-/// Writes the lines of files.
 pub(crate) struct FileLines {
     pub(crate) format: Format,
     pub(crate) versioned: Option<Versioned>,
@@ -161,10 +160,8 @@ pub(crate) struct FileLines {
 }
 
 impl FileLines {
-    /// Writes one line: of a file that a snapshot has, or of what a commit did with it.
-    ///
-    /// # Errors
-    /// A file outside of the table, or one that this format would show wrongly.
+    /// Writes one line: of a file that a snapshot has, or of what a commit did with it. Refuses a
+    /// file outside of the table, or one that this format would show wrongly.
     pub(crate) fn write(
         &self,
         out: &mut Vec<u8>,

@@ -38,7 +38,6 @@ pub(super) fn choose_for(
 }
 
 impl SharingApi {
-    /// The form of answers about a snapshot.
     pub(crate) async fn format_for(
         &self,
         capabilities: &Capabilities,

@@ -27,7 +27,6 @@ pub(super) trait Lines: Send {
     fn counted(&self) -> Counted;
 }
 
-/// Files of an answer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Counted {
     pub(super) format: Format,

@@ -15,7 +15,6 @@ use http_body_util::LengthLimitError;
 use lakeport_gateway::{BODY_TIME_MAX, Caller};
 use std::sync::Arc;
 
-/// Which of them.
 #[derive(Clone, Copy)]
 pub(crate) enum FilesRoute {
     /// `POST …/query`
@@ -26,7 +25,6 @@ pub(crate) enum FilesRoute {
     Changes,
 }
 
-/// Answers a request to one of them.
 pub(crate) async fn files(
     api: &Arc<SharingApi>,
     caller: &Caller,
@@ -66,7 +64,6 @@ pub(crate) async fn files(
     Ok(Outcome::Files(read.prepare(None).await?))
 }
 
-/// A request's body of at most `max` bytes.
 pub(crate) async fn read_body(body: Body, max: usize) -> Result<Bytes, Error> {
     tokio::time::timeout(BODY_TIME_MAX, axum::body::to_bytes(body, max))
         .await

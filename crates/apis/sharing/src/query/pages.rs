@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 const KEY_PURPOSE: &str = "page tokens of shares";
 
-/// The content of a page token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PageToken {
     pub(super) pin: Pin,
@@ -51,7 +50,6 @@ impl Read<'_> {
         Cipher::new(sealer, &scope_of(self.found, self.client))
     }
 
-    /// The request's page token, if it has one.
     pub(super) fn page_token(&self) -> Result<Option<PageToken>, Error> {
         let Some(token) = &self.request.page_token else {
             return Ok(None);
@@ -69,7 +67,6 @@ impl Read<'_> {
     }
 }
 
-/// A page that is being written.
 pub(super) struct Page {
     /// Files that it still has room for.
     pub(super) n_left: usize,

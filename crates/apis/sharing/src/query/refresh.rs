@@ -60,7 +60,6 @@ impl Pinned {
 }
 
 impl SharingApi {
-    /// Pins a snapshot that has just been opened.
     pub(super) fn pin(&self, snapshot: &SourceTable) -> Pinned {
         Pinned {
             version: snapshot.version(),

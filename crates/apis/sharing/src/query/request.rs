@@ -32,7 +32,7 @@ pub(crate) struct QueryRequest {
 }
 
 impl QueryRequest {
-    /// Reads a body. Unknown fields are passed over, null is absence, numbers may be strings.
+    /// Unknown fields are passed over, null is absence, numbers may be strings.
     pub(crate) fn parse(body: &[u8]) -> Result<Self, Error> {
         let json: Value = serde_json::from_slice(body).map_err(|error| {
             Error::malformed(format!("the request body is not valid JSON: {error}"))
@@ -113,8 +113,6 @@ impl QueryRequest {
     }
 }
 
-/// # Errors
-/// A number that the protocol has not.
 pub(super) fn check_max_files(max_files: Option<u64>) -> Result<(), Error> {
     match max_files {
         Some(n) if n == 0 || n > i32::MAX.unsigned_abs().into() => {
@@ -174,10 +172,8 @@ impl Fields {
     }
 }
 
-/// ISO 8601 with an offset, to milliseconds since the epoch.
-///
-/// # Errors
-/// Anything else: also a bare date, whose zone nobody knows.
+/// ISO 8601 with an offset, to milliseconds since the epoch. Refuses a bare date, whose zone nobody
+/// knows.
 pub(crate) fn parse_timestamp(text: &str) -> Result<i64, Error> {
     let wrong = || {
         Error::parameter(format!(

@@ -59,7 +59,6 @@ impl Signer {
         hasher.update(&self.scope).update(signed).finalize()
     }
 
-    /// The token with this content.
     pub(super) fn sign(&self, content: &[u8]) -> String {
         let mut bytes = [&[FORMAT], content].concat();
         let mac = self.mac(&bytes);

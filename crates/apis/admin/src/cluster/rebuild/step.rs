@@ -87,10 +87,7 @@ impl Step {
     }
 
     /// Proposes the step, and writes an audit record before and after it. Returns `false` if a
-    /// command was refused.
-    ///
-    /// # Errors
-    /// Fails if a proposal fails, in which case the outcome of the step is unknown.
+    /// command was refused. After an error the outcome of the step is unknown.
     pub async fn execute(
         self,
         map: &ClusterMap,

@@ -27,7 +27,6 @@ use lakeport_gateway::CONVERTED_FOLDER;
 use lakeport_object::BucketHandle;
 use lakeport_types::{BucketName, ErrorClass, HasClass};
 
-/// A shared Delta table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct DeltaTable {
     pub(super) bucket: String,
@@ -38,10 +37,7 @@ pub(super) struct DeltaTable {
 
 impl DeltaTable {
     /// Returns the folder of the generated metadata, which Iceberg clients see as the table's
-    /// location.
-    ///
-    /// # Errors
-    /// [`Kind::Invalid`] if the folder's name is too long or ambiguous.
+    /// location. Fails with [`Kind::Invalid`] if the folder's name is too long or ambiguous.
     pub(super) fn converted_folder(&self) -> Result<Location, Error> {
         let folder = match self.location.as_str() {
             "" => CONVERTED_FOLDER.to_owned(),

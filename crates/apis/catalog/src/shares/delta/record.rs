@@ -35,10 +35,8 @@ impl Record {
         Self { refusal: Some(why), metadata: Value::Null, has_vague_times: false }
     }
 
-    /// Returns the metadata, adapted to the client.
-    ///
-    /// # Errors
-    /// [`crate::error::Kind::Invalid`] if the client would read the table incorrectly.
+    /// Returns the metadata, adapted to the client. Fails with [`crate::error::Kind::Invalid`] if
+    /// the client would read the table incorrectly.
     pub(in crate::shares) fn metadata_for(self, is_duckdb: bool) -> Result<Value, Error> {
         match self {
             Self { refusal: Some(why), .. } => Err(refused(&why)),
@@ -67,9 +65,6 @@ impl Record {
     }
 
     /// Reads a record. Returns `None` if it is missing or can't be parsed.
-    ///
-    /// # Errors
-    /// The store could not be read.
     pub(super) async fn read(
         api: &CatalogApi,
         bucket: &BucketHandle,
@@ -92,9 +87,7 @@ impl Record {
 
     /// Stores the record and returns it, or returns the one that a concurrent conversion stored
     /// first. The file inherits the encryption of its manifest list, or else that of `commit`.
-    ///
-    /// # Errors
-    /// No record is stored, so no node will authorise reads of its manifests.
+    /// After an error no record is stored, so no node will authorise reads of its manifests.
     pub(super) async fn keep(
         self,
         api: &CatalogApi,

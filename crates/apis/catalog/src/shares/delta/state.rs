@@ -59,10 +59,8 @@ async fn converted(api: &CatalogApi, snapshot: &TableSnapshot) -> Result<Convert
 }
 
 impl State {
-    /// Opens the version of a shared table that recipients get.
-    ///
-    /// # Errors
-    /// The table can't be read, or can't be served to Iceberg clients.
+    /// Opens the version of a shared table that recipients get. Fails if the table can't be served
+    /// to Iceberg clients.
     pub(in crate::shares) async fn of(
         api: &CatalogApi,
         table: &DeltaTable,

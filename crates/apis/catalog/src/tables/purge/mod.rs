@@ -116,11 +116,8 @@ const UNREADABLE: Kept =
     "the table's metadata can't be read, so it is unknown whether its files are needed elsewhere";
 
 /// Builds the purge record for a table that the request with this key is about to drop. The record
-/// must be durable before the drop.
-///
-/// # Errors
-/// No files are purged if `gc.enabled` is false or can't be read, because other tables may need
-/// them. Files that stay behind only take space.
+/// must be durable before the drop. No files are purged if `gc.enabled` is false or can't be read,
+/// because other tables may need them. Files that stay behind only take space.
 pub(super) async fn prepare(
     req: &CatalogRequest,
     warehouse: &Warehouse,

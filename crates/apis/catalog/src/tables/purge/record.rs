@@ -62,10 +62,8 @@ pub(super) fn record_of(
 }
 
 /// Reads a record and confirms its drop. Returns the purge and the location of the confirmed
-/// record, or `None` if the drop did not happen or the record can't be read.
-///
-/// # Errors
-/// The drop could not be confirmed. The record is kept.
+/// record, or `None` if the drop did not happen or the record can't be read. Fails, and keeps the
+/// record, if the drop can't be confirmed.
 pub(super) async fn open(
     api: &CatalogApi,
     warehouse: &Warehouse,
@@ -96,10 +94,7 @@ pub(super) async fn open(
 }
 
 /// Deletes a record. One that an earlier version wrote under a default retention is hidden by a
-/// delete marker.
-///
-/// # Errors
-/// The record may still exist.
+/// delete marker. After an error the record may still exist.
 pub(super) async fn remove(
     api: &CatalogApi,
     warehouse: &Warehouse,
@@ -141,9 +136,6 @@ async fn is_dropped(api: &CatalogApi, warehouse: &Warehouse, purge: &Purge) -> R
 
 /// Releases the dropped tables of a warehouse whose undrop period is over, and finishes the purges
 /// that were interrupted or delayed. Does nothing while cluster time is paused.
-///
-/// # Errors
-/// The dropped tables or the records can't be read or updated.
 pub async fn finish_purges(api: &CatalogApi, warehouse: &Warehouse) -> Result<(), Error> {
     let bucket = api.bucket(warehouse).await?;
     let Ok(now) = api.view().await?.cluster_time() else {
@@ -179,7 +171,6 @@ pub async fn finish_purges(api: &CatalogApi, warehouse: &Warehouse) -> Result<()
     Ok(())
 }
 
-/// A purge that has to wait.
 #[derive(Clone, Debug)]
 pub struct DelayedPurge {
     pub table: Uuid,
@@ -187,7 +178,6 @@ pub struct DelayedPurge {
     pub levels: Vec<String>,
     /// The table's name, or its location if the name is unknown.
     pub name: String,
-    /// The table's last location.
     pub location: String,
     pub delay: Delay,
 }

@@ -58,7 +58,6 @@ impl IntoResponse for OauthError {
     }
 }
 
-/// What went wrong, before anybody is told.
 #[derive(Debug)]
 pub(super) enum Problem {
     /// There are no tokens here.
@@ -70,7 +69,6 @@ pub(super) enum Problem {
     },
     Request(&'static str),
     GrantType,
-    /// No credentials.
     NoClient,
     /// Credentials that are none.
     BadClient,

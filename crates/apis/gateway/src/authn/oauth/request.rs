@@ -20,7 +20,6 @@ const EXCHANGED: [&str; 3] = [
     "urn:ietf:params:oauth:token-type:jwt",
 ];
 
-/// How somebody asks for a token.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Grant {
     ClientCredentials,
@@ -47,7 +46,6 @@ impl ClientSecret {
     }
 }
 
-/// A request for a token, read.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TokenRequest {
     pub(super) grant: Grant,

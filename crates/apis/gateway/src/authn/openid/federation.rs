@@ -41,10 +41,8 @@ impl Federations {
 }
 
 impl Gateway {
-    /// Checks that `url` is an issuer that publishes signing keys, and returns the `iss` of its tokens.
-    ///
-    /// # Errors
-    /// What is wrong, for the administrator who named it.
+    /// Checks that `url` is an issuer that publishes signing keys, and returns the `iss` of its
+    /// tokens. The error is worded for the administrator who named it.
     pub fn find_issuer<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<String, String>> {
         Box::pin(async move {
             let found = self.find_provider(url).await?;
@@ -57,10 +55,8 @@ impl Gateway {
         })
     }
 
-    /// The authorization endpoint and the token endpoint of an issuer. Fetches its discovery document.
-    ///
-    /// # Errors
-    /// What is wrong, for the log.
+    /// The authorization endpoint and the token endpoint of an issuer. Fetches its discovery
+    /// document. The error is worded for the log.
     pub fn sign_in_endpoints<'a>(
         &'a self,
         issuer: &'a str,

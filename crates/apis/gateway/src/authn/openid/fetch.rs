@@ -24,7 +24,6 @@ const URL_MAX: usize = 2_048;
 /// How much of what a provider says of itself is shown, in characters.
 const DISPLAY_MAX: usize = 256;
 
-/// Why a provider did not say what was asked.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FetchError {
     #[error("{url}: {why}")]
@@ -65,7 +64,6 @@ struct Tokens {
     id_token: String,
 }
 
-/// Asks identity providers. Nothing of one request is kept for the next.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fetcher {
     /// Further authorities to trust.
@@ -101,7 +99,6 @@ impl Fetcher {
         sign_in_url(config_url, discovered.authorization_endpoint)
     }
 
-    /// The authorization endpoint and the token endpoint.
     pub(super) async fn sign_in_endpoints(&self, config_url: &str) -> Result<[Url; 2], FetchError> {
         let (_, config_url, discovered) = self.discover(config_url).await?;
         let authorization = sign_in_url(config_url.clone(), discovered.authorization_endpoint)?;

@@ -31,7 +31,6 @@ pub struct WebIdentity {
 /// every request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClaimedIdentity {
-    /// Name of the provider.
     pub(crate) provider: String,
     /// Its id: that of a provider added later under the same name is another one.
     pub(crate) id: Uuid,

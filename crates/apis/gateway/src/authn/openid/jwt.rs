@@ -22,7 +22,6 @@ const CLOCK_SKEW: Duration = Duration::from_secs(60);
 /// Longest subject in bytes, as OpenID Connect has it; names are held to the same.
 pub(super) const SUBJECT_MAX: usize = 255;
 
-/// A token, read.
 #[derive(Debug)]
 pub(super) struct Jwt<'a> {
     /// Of the whole token: no other one has it.

@@ -82,7 +82,6 @@ struct PublicKey {
     material: Material,
 }
 
-/// The keys of a provider.
 #[derive(Debug)]
 pub(super) struct KeySet(Vec<PublicKey>);
 

@@ -35,19 +35,14 @@ pub(crate) use remembered::ProviderKeys;
 use crate::gateway::Gateway;
 use futures::future::BoxFuture;
 
-/// What an identity provider says of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProviderFound {
-    /// The URL of its discovery document.
     pub config_url: String,
     /// What its tokens say as `iss`.
     pub issuer: String,
 }
 
-/// Validates a key set that is to be stored with a provider.
-///
-/// # Errors
-/// What is wrong, for the operator who gave it.
+/// Validates a key set that is to be stored with a provider. The error is worded for the operator.
 pub fn check_jwks(text: &str) -> Result<(), &'static str> {
     let keys = keys::KeySet::read(text.as_bytes()).ok_or("its keys are not a JSON Web Key Set")?;
     let document: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
@@ -59,11 +54,8 @@ pub fn check_jwks(text: &str) -> Result<(), &'static str> {
 }
 
 impl Gateway {
-    /// Asks a provider who it is, and whether it has keys. It may be named by the URL of its issuer or by
-    /// that of its discovery document.
-    ///
-    /// # Errors
-    /// What is wrong, for the operator who named it.
+    /// Asks a provider who it is, and whether it has keys. It may be named by the URL of its issuer
+    /// or by that of its discovery document. The error is worded for the operator.
     pub fn find_provider<'a>(
         &'a self,
         url: &'a str,

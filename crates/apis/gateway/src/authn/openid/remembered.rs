@@ -61,7 +61,6 @@ struct Given {
     until: Duration,
 }
 
-/// What is known of one provider.
 #[derive(Default)]
 struct Known {
     given: Option<Given>,
@@ -103,7 +102,6 @@ fn is_same(keys: &Arc<KeySet>, useless: Option<&Arc<KeySet>>) -> bool {
     useless.is_some_and(|useless| Arc::ptr_eq(keys, useless))
 }
 
-/// The keys of all providers.
 pub(crate) struct ProviderKeys {
     pub(super) fetcher: Fetcher,
     clock: Arc<dyn Clock>,

@@ -29,7 +29,6 @@ impl SignedTokens {
 }
 
 impl ProviderKeys {
-    /// Checks that a provider has signed a token.
     pub(super) async fn check_signature(
         &self,
         jwt: &Jwt<'_>,

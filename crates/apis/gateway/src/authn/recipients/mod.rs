@@ -102,10 +102,8 @@ impl Gateway {
         self.admit(view, &token.ok_or(AuthError::InvalidToken)?, Some(address))
     }
 
-    /// Checks that a token may be used now, from an address. Without one the address ranges are left to a later check.
-    ///
-    /// # Errors
-    /// `Expired` or `Restricted`.
+    /// Checks that a token may be used now, from an address. Without one the address ranges are
+    /// left to a later check. Fails with `Expired` or `Restricted`.
     pub fn admit(
         &self,
         view: &ControlView,

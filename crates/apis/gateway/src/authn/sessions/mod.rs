@@ -39,14 +39,12 @@ const PURPOSE: &str = "temporary credentials";
 /// Opened tokens remembered. Each may hold a parsed policy of some tens of kilobytes.
 const OPENED: usize = 1_024;
 
-/// What the gateway knows of sessions: how to make and read them.
 pub(crate) struct Sessions {
     sealer: Arc<Sealer>,
     /// By the hash of the token and the key that opened it.
     opened: Cache<[u8; 32], Arc<Opened>>,
 }
 
-/// A token that was read.
 struct Opened {
     claims: Claims,
     policy: Option<Arc<Policy>>,

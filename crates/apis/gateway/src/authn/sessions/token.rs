@@ -104,7 +104,6 @@ pub(crate) enum Use {
     SharedTable,
 }
 
-/// What a token says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Claims {
     pub(crate) id: SessionId,
@@ -137,7 +136,6 @@ impl Claims {
     }
 }
 
-/// Makes secrets and tokens of sessions.
 pub(crate) struct SessionKeys(Key);
 
 impl SessionKeys {

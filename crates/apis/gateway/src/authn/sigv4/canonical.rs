@@ -100,7 +100,6 @@ pub fn canonical_request(
     out
 }
 
-/// The text that is signed.
 pub fn string_to_sign(amz_date: &str, scope: &str, canonical_request: &str) -> String {
     let hash = hex::encode(digest(&SHA256, canonical_request.as_bytes()));
     format!("{}\n{amz_date}\n{scope}\n{hash}", super::ALGORITHM)

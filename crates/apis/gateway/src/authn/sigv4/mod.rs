@@ -13,11 +13,9 @@ pub use keys::{KeyCache, Scope};
 pub use sign::{SignedHeaders, presign_query, sign_headers};
 pub use verify::{Presigned, SignatureClaim, parse_claim, session_token};
 
-/// The only algorithm there is.
 pub const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 /// How far a signing time may lie from ours, in seconds (S3).
 pub const MAX_SKEW_S: u64 = 15 * 60;
 /// Longest life of a presigned URL, in seconds (S3: seven days).
 pub const MAX_PRESIGNED_S: u64 = 7 * 86_400;
-/// Payload hash text of a request whose body is not signed.
 pub const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";

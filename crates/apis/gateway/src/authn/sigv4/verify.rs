@@ -46,10 +46,8 @@ pub struct Presigned {
     pub expires_s: u64,
 }
 
-/// Reads the claim of a request: presigned when the query has a signature, else the header.
-///
-/// # Errors
-/// `Missing` without credentials, `Malformed` when there is anything but exactly one well-formed
+/// Reads the claim of a request: presigned when the query has a signature, else the header. Fails
+/// with `Missing` without credentials, and with `Malformed` unless there is exactly one well-formed
 /// set of them.
 pub fn parse_claim(parts: &Parts) -> Result<SignatureClaim, AuthError> {
     let pairs = query_pairs(parts.uri.query().unwrap_or_default())
@@ -69,10 +67,8 @@ pub fn parse_claim(parts: &Parts) -> Result<SignatureClaim, AuthError> {
 }
 
 /// The session token that was sent with a signature, which covers it: a header, or a parameter of a
-/// presigned URL. Some clients send an empty one when they have none.
-///
-/// # Errors
-/// `Malformed` when there are several.
+/// presigned URL. Some clients send an empty one when they have none. Several tokens are
+/// `Malformed`.
 pub fn session_token(
     headers: &HeaderMap,
     query: &[(String, String)],
@@ -92,9 +88,6 @@ pub fn session_token(
 }
 
 /// Parses the signature in a decoded query. The session token is left out.
-///
-/// # Errors
-/// `Malformed` when a parameter of the signature is missing, repeated or invalid.
 pub fn parse_presigned(pairs: &[(String, String)]) -> Result<SignatureClaim, AuthError> {
     let one = |name: &'static str| {
         let mut values = pairs.iter().filter(|(n, _)| n == name).map(|(_, v)| v.as_str());
@@ -125,9 +118,6 @@ pub fn parse_presigned(pairs: &[(String, String)]) -> Result<SignatureClaim, Aut
 }
 
 /// Parses the signature in the `Authorization` header. The session token is left out.
-///
-/// # Errors
-/// `Malformed` when a field of the signature is missing, repeated or invalid.
 pub fn parse_header(headers: &HeaderMap) -> Result<SignatureClaim, AuthError> {
     let text = single(headers, "authorization")?;
     let fields =
@@ -231,12 +221,10 @@ impl SignatureClaim {
         self.check_form(parts, method, &path, payload, key)
     }
 
-    /// Whether the signature is that of this request and its body under `key`, as clients of all other
-    /// services sign. They hash the body itself, whatever `x-amz-content-sha256` says (some don't send
-    /// it, some write it in base64), and most of them encode the path once more than it is sent.
-    ///
-    /// # Errors
-    /// `SignatureMismatch`; `Malformed` also for a presigned request: none of these services has them.
+    /// Whether the signature is that of this request and its body under `key`, as clients of all
+    /// other services sign. They hash the body itself, whatever `x-amz-content-sha256` says (some
+    /// don't send it, some write it in base64), and most of them encode the path once more than it
+    /// is sent. A presigned request is `Malformed`: none of these services has them.
     pub fn check_signature_with_body(
         &self,
         parts: &Parts,

@@ -19,7 +19,6 @@ use std::sync::Arc;
 
 const CACHED_BUCKETS: usize = 4_096;
 
-/// The policy of a bucket, parsed.
 pub(super) struct BucketAccess {
     pub(super) policy: BucketPolicy,
     /// Whether the policy is public, and a public access block keeps it from allowing anonymous requests.

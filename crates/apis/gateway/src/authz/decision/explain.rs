@@ -11,7 +11,6 @@ use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{AccessKey, ControlView, ReadError, User};
 use std::sync::Arc;
 
-/// Who would make a request.
 #[derive(Clone, Debug)]
 pub enum Requester {
     Root,

@@ -49,7 +49,6 @@ pub(super) enum Check {
     Server,
 }
 
-/// What is to be decided.
 #[derive(Clone, Copy)]
 pub(super) struct Request<'a> {
     pub(super) principal: &'a Principal,

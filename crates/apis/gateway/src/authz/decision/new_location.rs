@@ -22,10 +22,8 @@ use uuid::Uuid;
 /// Stages new locations of tables. The catalog implements it, because it takes listing objects.
 #[async_trait]
 pub trait NewLocations: Send + Sync {
-    /// Stages a folder of a warehouse for a table.
-    ///
-    /// # Errors
-    /// The folder is not empty, overlaps another table, or can't be checked now.
+    /// Stages a folder of a warehouse for a table. Fails if the folder is not empty, overlaps
+    /// another table, or can't be checked now.
     async fn stage(
         &self,
         view: &ControlView,

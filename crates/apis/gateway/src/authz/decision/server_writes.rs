@@ -36,7 +36,6 @@ fn unavailable(denied: Denied) -> ServerWriteError {
 }
 
 impl Gateway {
-    /// The part of [`Gateway::decide`] for [`Check::Server`].
     pub(super) async fn decide_for_server(&self, request: Request<'_>) -> Result<(), Denied> {
         let bucket = request.resource.bucket().unwrap_or_default();
         let Some(access) = self.bucket_access(bucket, Freshness::Confirmed).await? else {

@@ -67,7 +67,6 @@ pub(crate) struct HoldingTable {
     files: Option<String>,
 }
 
-/// What there is where the object of a request lies.
 #[derive(Clone, Debug)]
 pub(crate) enum Location {
     Table(HoldingTable),
