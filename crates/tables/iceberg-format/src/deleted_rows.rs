@@ -61,9 +61,6 @@ impl DeletedRows {
 
     /// Reads a Puffin blob of type `deletion-vector-v1`, or a record of a Delta deletion vector file: they are the
     /// same.
-    ///
-    /// # Errors
-    /// It is malformed, or does not match its checksum.
     pub fn from_blob(blob: &[u8]) -> Result<Self, FileError> {
         let invalid = |what: &str| FileError::invalid(format!("a deletion vector {what}"));
         let (len, rest) = blob.split_first_chunk().ok_or_else(|| invalid("is truncated"))?;

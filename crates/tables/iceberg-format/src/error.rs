@@ -65,7 +65,6 @@ pub enum Error {
 }
 
 impl Error {
-    /// An invalid field at `path`.
     pub(crate) fn invalid(path: impl Into<String>, reason: impl Into<String>) -> Self {
         Self::Invalid { path: path.into(), reason: reason.into() }
     }

@@ -73,10 +73,8 @@ impl PartitionSpec {
         self.fields.len() == other.fields.len() && self.fields.iter().zip(&other.fields).all(alike)
     }
 
-    /// Checks that new files can be written with this spec.
-    ///
-    /// # Errors
-    /// A field's source column or transform is invalid, or as [`Self::check_historical`].
+    /// Checks that new files can be written with this spec. This includes
+    /// [`Self::check_historical`].
     pub(crate) fn check(&self, columns: &ColumnIndex<'_>) -> Result<(), String> {
         for field in &self.fields {
             transform::check(&field.transform, &field.source_ids, columns)

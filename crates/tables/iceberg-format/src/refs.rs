@@ -2,7 +2,6 @@ use crate::error::Error;
 use crate::json::{FromJson, Json, Object};
 use std::sync::Arc;
 
-/// The default branch.
 pub const MAIN: &str = "main";
 
 /// A snapshot reference: a branch or a tag.

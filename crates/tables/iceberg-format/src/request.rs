@@ -39,10 +39,7 @@ impl TableCommit {
         Self::read(&Json::parse_request(body)?)
     }
 
-    /// Parses a `CommitTransactionRequest`.
-    ///
-    /// # Errors
-    /// As [`Self::parse`]; also if a change does not name its table, or two name the same.
+    /// Parses a `CommitTransactionRequest`. Each change must name its table, and no two the same.
     pub fn parse_transaction(body: &[u8]) -> Result<Vec<Self>, Error> {
         let json = Json::parse_request(body)?;
         json.need::<&[Json]>("table-changes")?;

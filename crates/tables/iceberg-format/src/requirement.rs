@@ -52,10 +52,8 @@ impl TableRequirement {
         })
     }
 
-    /// Checks the requirement against the current metadata.
-    ///
-    /// # Errors
-    /// [`Error::RequirementFailed`], or [`Error::AlreadyExists`] for `assert-create`.
+    /// Checks the requirement against the current metadata. Fails with
+    /// [`Error::RequirementFailed`], or with [`Error::AlreadyExists`] for `assert-create`.
     pub fn check(&self, table: &TableMetadata) -> Result<(), Error> {
         match self {
             Self::Create => Err(Error::AlreadyExists),

@@ -154,7 +154,6 @@ impl StatisticsFile {
         Ok(Self { snapshot_id: json.need("snapshot-id")?, json: Arc::new(json) })
     }
 
-    /// `statistics-path`
     pub fn path(&self) -> &str {
         let path = self.json.get("statistics-path");
         path.and_then(Json::as_str).unwrap_or_default()
@@ -169,7 +168,6 @@ impl StatisticsFile {
 /// An entry of `encryption-keys`: a wrapped key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncryptionKey {
-    /// `key-id`
     pub id: Box<str>,
     /// `encrypted-by-id`: the key that wraps it, if that is one of the table's too.
     pub encrypted_by: Option<Box<str>>,

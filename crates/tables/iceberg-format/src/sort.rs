@@ -26,7 +26,7 @@ pub struct SortField {
 }
 
 impl SortOrder {
-    /// Reads a sort order. One without an id, as requests may have it, gets 0.
+    /// An order without an id, as requests may have it, gets 0.
     pub(crate) fn read(mut json: Object) -> Result<Self, Error> {
         let id = json.find("order-id")?.unwrap_or(0);
         json.set("order-id", Json::int(id));

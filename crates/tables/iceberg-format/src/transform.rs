@@ -16,11 +16,9 @@ pub(crate) fn sources(field: &Object) -> Result<Vec<i32>, Error> {
     }
 }
 
-/// Checks that new files can be partitioned or sorted by a field. An unknown transform is accepted, because readers
-/// ignore it.
-///
-/// # Errors
-/// A source column is missing, nested in a list or map, or of a type that the transform does not accept.
+/// Checks that new files can be partitioned or sorted by a field. An unknown transform is accepted,
+/// because readers ignore it. Fails if a source column is missing, nested in a list or map, or of a
+/// type that the transform does not accept.
 pub(crate) fn check(
     transform: &str,
     sources: &[i32],

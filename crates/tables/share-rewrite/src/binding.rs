@@ -38,7 +38,6 @@ struct Binding {
     columns: BTreeMap<String, String>,
 }
 
-/// Whether the options name any column.
 pub(crate) fn is_needed(options: &TableOptions) -> bool {
     Restrictions::of(options).withholds_columns_or_rows()
 }
@@ -171,10 +170,9 @@ pub fn bound_table(binding: &str) -> Option<String> {
 }
 
 impl Rewriter {
-    /// Binds `options` to the latest version of a table that had the binding `earlier`, perhaps with other options, or none.
-    ///
-    /// # Errors
-    /// [`Error::InvalidView`] if a column that both name is no longer the same, or why the table can't be read.
+    /// Binds `options` to the latest version of a table that had the binding `earlier`, perhaps
+    /// with other options, or none. Fails with [`Error::InvalidView`] if a column that both name is
+    /// no longer the same.
     pub fn carry_binding<'a>(
         self: &'a Arc<Self>,
         source: &'a TableSource,

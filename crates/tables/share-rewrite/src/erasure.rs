@@ -18,7 +18,6 @@ use uuid::Uuid;
 /// A file is stored before its entry. One that has none at this age will never be listed.
 const WITHOUT_ENTRY_MAX: Duration = Duration::from_secs(600);
 
-/// The rewritten files that were deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Erased {
     pub files: u64,
@@ -96,11 +95,9 @@ impl Cache {
 }
 
 impl Rewriter {
-    /// Deletes the copies of a source table for all its shares, which ends their URLs. The next query rewrites what the table
-    /// has then. Copies of earlier releases don't say which table they belong to, so all of them go too.
-    ///
-    /// # Errors
-    /// The store is unavailable; some copies may remain.
+    /// Deletes the copies of a source table for all its shares, which ends their URLs. The next
+    /// query rewrites what the table has then. Copies of earlier releases don't say which table
+    /// they belong to, so all of them go too. After an error, some copies may remain.
     pub fn erase_copies<'a>(
         &'a self,
         source: &'a TableSource,

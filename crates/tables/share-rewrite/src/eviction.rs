@@ -28,7 +28,6 @@ const CANDIDATES_MAX: usize = 100_000;
 /// Objects of one page of a listing, and of one deletion.
 pub(crate) const PAGE: u16 = 1_000;
 
-/// What this node knows of the cache's size.
 #[derive(Default)]
 pub(crate) struct Usage(Mutex<Option<Estimate>>);
 

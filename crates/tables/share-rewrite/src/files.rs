@@ -17,7 +17,6 @@ enum Files {
     Listed(ListingCursor),
 }
 
-/// What [`SourceFiles`] yields.
 pub enum SourceItem {
     /// Files, and the position of each if they are of a listing.
     Files(Box<SourceBatch>, Vec<Position>),
@@ -92,10 +91,7 @@ impl SourceFiles {
         }
     }
 
-    /// What comes next; `None` after the last.
-    ///
-    /// # Errors
-    /// When the table can't be read. What came before is then not all.
+    /// What comes next; `None` after the last. After an error, what came before is incomplete.
     pub fn next<'a>(
         &'a mut self,
         view: &'a TableView,

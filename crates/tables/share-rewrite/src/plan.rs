@@ -272,7 +272,6 @@ impl Plan {
         all
     }
 
-    /// The id of the source table.
     pub(crate) fn table_id(&self) -> &str {
         &self.source_metadata.id
     }

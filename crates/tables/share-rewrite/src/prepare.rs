@@ -58,7 +58,6 @@ struct Preparer {
     prepared: quick_cache::sync::Cache<u64, ()>,
 }
 
-/// A table to prepare.
 struct Work {
     share: Uuid,
     table: ResolvedTable,

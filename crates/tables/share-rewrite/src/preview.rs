@@ -41,7 +41,6 @@ pub struct Preview {
     pub is_complete: bool,
 }
 
-/// Rows as text, up to a limit.
 pub(crate) struct Rows {
     rows: Vec<Vec<Option<String>>>,
     bytes: usize,
@@ -85,9 +84,7 @@ fn cut(text: String) -> String {
 
 impl Rewriter {
     /// Up to `limit` rows of the latest version, with the column list and the filters of `options`.
-    ///
-    /// # Errors
-    /// [`Error::InvalidView`] if the options don't fit the table, or why it can't be read.
+    /// Fails with [`Error::InvalidView`] if the options don't fit the table.
     pub fn preview<'a>(
         self: &'a Arc<Self>,
         source: &'a TableSource,
@@ -111,9 +108,6 @@ impl Rewriter {
     }
 
     /// Up to `limit` rows that a recipient gets now.
-    ///
-    /// # Errors
-    /// As its query.
     pub fn preview_as<'a>(
         self: &'a Arc<Self>,
         table: &'a ResolvedTable,

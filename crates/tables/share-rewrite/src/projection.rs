@@ -11,7 +11,6 @@ use lakeport_table_read::matching::children;
 use lakeport_table_write::arrays::{child_arrays, with_children};
 use std::sync::Arc;
 
-/// What becomes of a column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
     Whole,

@@ -79,7 +79,6 @@ pub struct Rewriter {
     history: History,
 }
 
-/// A shared table, and what is needed to read it.
 pub(crate) struct Context {
     pub(crate) rewriter: Arc<Rewriter>,
     pub(crate) reader: Arc<TableReader>,
@@ -191,11 +190,10 @@ impl Rewriter {
         Ok(())
     }
 
-    /// Checks that a table can be read, and validates the columns and filters of `options` against its latest version.
-    /// Returns the schema binding to store with them, and a report. A binding that `options` has is verified and kept.
-    ///
-    /// # Errors
-    /// [`Error::InvalidView`], or why the table can't be read.
+    /// Checks that a table can be read, and validates the columns and filters of `options` against
+    /// its latest version. Returns the schema binding to store with them, and a report. A binding
+    /// that `options` has is verified and kept. Fails with [`Error::InvalidView`] if the options
+    /// don't fit.
     pub fn check<'a>(
         self: &'a Arc<Self>,
         source: &'a TableSource,

@@ -105,10 +105,8 @@ impl ResolvedTable {
 }
 
 impl Rewriter {
-    /// Binds a table of a share to a recipient, and finds its published version.
-    ///
-    /// # Errors
-    /// [`Error::Parameter`], [`Error::NotPublished`], or why the table can't be read.
+    /// Binds a table of a share to a recipient, and finds its published version. Fails with
+    /// [`Error::Parameter`] or [`Error::NotPublished`] if either is impossible.
     pub fn resolve<'a>(
         &'a self,
         view: &'a ControlView,
@@ -168,9 +166,7 @@ impl Rewriter {
     }
 
     /// The version of a table that is the latest for recipients; `None` if they see every commit.
-    ///
-    /// # Errors
-    /// [`Error::NotPublished`], or why the table can't be read.
+    /// Fails with [`Error::NotPublished`] if the share publishes none.
     pub fn head<'a>(
         &'a self,
         view: &'a ControlView,

@@ -90,7 +90,6 @@ impl SourceFile {
         self.partition_values[at].1.as_deref()
     }
 
-    /// The error for columns that can't be read as the table's.
     pub(crate) fn mismatch(&self, error: &ArrowError) -> Error {
         Error::Unsupported {
             what: format!("'{}' does not fit the table's schema: {error}", self.path),

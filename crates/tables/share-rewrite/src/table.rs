@@ -34,10 +34,8 @@ pub(crate) fn delta_table_ref(bucket: &str, location: &str, options: &TableOptio
 }
 
 impl Rewriter {
-    /// Opens a version of a shared table.
-    ///
-    /// # Errors
-    /// As [`lakeport_table_read::TableReader::open`]. [`Error::NotATable`] also for a table that left the catalog.
+    /// Opens a version of a shared table. Fails with [`Error::NotATable`] also for a table that
+    /// left the catalog.
     pub fn open<'a>(
         self: &'a Arc<Self>,
         table: &'a ResolvedTable,
@@ -89,7 +87,6 @@ impl Rewriter {
         Some(self.source_table(table, self.reader.listed(id)?))
     }
 
-    /// The last version of a shared table.
     pub fn latest_version<'a>(
         &'a self,
         table: &'a ResolvedTable,
@@ -107,9 +104,7 @@ impl Rewriter {
     }
 
     /// The first version of a shared table at or after a time, in milliseconds since the epoch.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchTimestamp`], or as [`Self::open`].
+    /// Fails with [`Error::NoSuchTimestamp`] if there is none.
     pub fn version_from<'a>(
         &'a self,
         table: &'a ResolvedTable,
@@ -307,9 +302,7 @@ impl SourceTable {
         }
     }
 
-    /// What recipients see of it. `changes` is the request, if these are commits.
-    ///
-    /// # Errors
+    /// What recipients see of it. `changes` is the request, if these are commits. Fails with
     /// [`Error::InvalidView`] if a schema change has closed the table at one of the versions.
     pub fn view(&self, changes: Option<ChangesView>) -> BoxFuture<'_, Result<TableView, Error>> {
         let is_delta = matches!(self.table.source, TableSource::Delta { .. });
@@ -323,11 +316,9 @@ impl SourceTable {
         Box::pin(TableView::open(&self.rewriter, &self.table, head, changes))
     }
 
-    /// Its files in any order, for a client who gets no more than its share of the threads. With `is_repeatable`, every
-    /// node gives the files of a snapshot in the same order.
-    ///
-    /// # Errors
-    /// [`Error::Busy`]; later ones come out of the stream.
+    /// Its files in any order, for a client who gets no more than its share of the threads. With
+    /// `is_repeatable`, every node gives the files of a snapshot in the same order. Errors other
+    /// than [`Error::Busy`] come out of the stream.
     pub fn files(
         &self,
         client: Uuid,

@@ -114,7 +114,6 @@ impl TableView {
         (self.source.protocol.union(&commits.protocol), features)
     }
 
-    /// The protocol that recipients get instead of one of the source.
     pub(crate) fn protocol(&self, of_source: TableProtocol) -> TableProtocol {
         if self.is_plain() { self.snapshot().protocol.clone() } else { of_source }
     }

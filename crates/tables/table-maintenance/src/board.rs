@@ -31,7 +31,6 @@ pub(crate) struct Board {
     pub(crate) manual_run: Semaphore,
 }
 
-/// The progress of this node's runs, by run id.
 #[derive(Default)]
 struct LocalRuns(Mutex<HashMap<Uuid, Arc<Progress>>>);
 
@@ -130,7 +129,6 @@ impl Drop for RunGuard {
 pub struct MaintenanceService(Arc<LocalRuns>);
 
 impl MaintenanceService {
-    /// The name under which the service must be registered.
     pub const NAME: &'static str = SERVICE;
 }
 

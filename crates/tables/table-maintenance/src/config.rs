@@ -42,9 +42,6 @@ pub(crate) struct Config {
 
 impl Config {
     /// Resolves the configuration of `table`, or of the warehouse if that is `None`.
-    ///
-    /// # Errors
-    /// Fails if the server's setting can't be read.
     pub(crate) fn of(
         job: Job,
         view: &ControlView,
@@ -93,7 +90,6 @@ impl Config {
         found.map_or(*number.range().start(), |(_, value, _)| *value)
     }
 
-    /// Milliseconds between two runs.
     pub(crate) fn interval_ms(&self) -> u64 {
         self.get(Number::Interval).saturating_mul(60_000)
     }

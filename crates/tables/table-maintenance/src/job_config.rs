@@ -55,10 +55,8 @@ pub(crate) fn read_patch(job: Job, body: &[u8]) -> Result<JobConfig, Error> {
     }
 }
 
-/// Merges `more` into the stored line `own`, and returns the new line.
-///
-/// # Errors
-/// Fails if the stored line is invalid, because its intended values are unknown.
+/// Merges `more` into the stored line `own`, and returns the new line. Fails if the stored line is
+/// invalid, because its intended values are unknown.
 pub(crate) fn merge_into(more: &JobConfig, job: Job, own: Option<&str>) -> Result<String, Error> {
     let mut config = JobConfig::parse(job, own.unwrap_or_default()).map_err(|why| {
         let (setting, job) = (job.setting(), job.name());

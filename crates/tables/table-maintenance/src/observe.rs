@@ -1,6 +1,5 @@
 //! Metrics and log lines of maintenance runs.
 
-/// Counts a finished run.
 pub(crate) fn maintained(job: &'static str, is_done: bool) {
     let result = if is_done { "ok" } else { "failed" };
     metrics::counter!("lakeport_catalog_maintenance_total", "job" => job, "result" => result)

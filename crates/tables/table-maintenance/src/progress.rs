@@ -26,7 +26,6 @@ struct State {
     counts: Counts,
 }
 
-/// A number of files and their total size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Amount {
     pub(crate) files: u64,

@@ -39,7 +39,6 @@ pub struct Maintenance {
     converted: ConvertedCleanup,
 }
 
-/// When a table's next job is due.
 #[derive(Clone, Copy, Debug)]
 struct Next {
     at_ms: u64,
@@ -84,11 +83,8 @@ impl Maintenance {
     }
 
     /// Visits every table once, finishes pending purges, and deletes stale Iceberg metadata of
-    /// Delta tables.
-    ///
-    /// # Errors
-    /// Returns the last error that prevented a table from being visited. A failed run is recorded
-    /// with its table instead.
+    /// Delta tables. Fails with the last error that prevented a table from being visited. A failed
+    /// run is recorded with its table instead.
     pub fn round(&mut self) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move {
             // A restored table lacks its later commits, and the operator may still choose another

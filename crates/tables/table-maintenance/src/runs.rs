@@ -61,7 +61,6 @@ impl Counts {
     }
 }
 
-/// A finished run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Run {
@@ -86,7 +85,6 @@ pub(crate) struct Run {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct StartedRun {
-    /// The run's id.
     pub(crate) run: Uuid,
     /// The node that executes the run and can report its progress; 0 on a single node.
     pub(crate) node: u64,
@@ -114,7 +112,6 @@ impl Runs {
     /// that start with a dot.
     pub(crate) const NAME: &'static str = ".lakeport-maintenance";
 
-    /// Returns the job's last finished run.
     pub(crate) fn last(&self, job: Job) -> Option<&Run> {
         match job {
             Job::Compaction => self.compaction.as_ref(),

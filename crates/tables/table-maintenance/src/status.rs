@@ -100,7 +100,6 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
     Ok(json(&response))
 }
 
-/// Reads the rewrite mode from the query parameters.
 fn mode_of(req: &CatalogRequest, job: Job) -> Result<RewriteMode, Error> {
     let truncates_timestamps = req.flag(TRUNCATE_TIMESTAMPS)?;
     match req.flag(REWRITE_ALL)? {
@@ -120,7 +119,6 @@ fn mode_of(req: &CatalogRequest, job: Job) -> Result<RewriteMode, Error> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct JobStatus {
     pub(crate) running: Option<Running>,
-    /// The last finished run.
     pub(crate) last: Option<Run>,
 }
 
@@ -142,9 +140,6 @@ pub(crate) struct Running {
 impl JobStatus {
     /// Builds the status from freshly read `runs`, and asks the node of an unfinished run for its
     /// progress.
-    ///
-    /// # Errors
-    /// Fails if control state or the run record can't be read.
     pub(crate) async fn of(
         api: &CatalogApi,
         board: &Board,

@@ -51,7 +51,6 @@ pub(crate) struct Sweep<'a> {
     pub(crate) progress: &'a Progress,
 }
 
-/// What a run knows of the table.
 struct TableState<'a> {
     needed: Needed<'a>,
     /// The metadata file up to which `needed` is complete.
@@ -68,7 +67,6 @@ struct TableState<'a> {
     doubtful: (u64, String),
 }
 
-/// What a run has found in one location.
 #[derive(Default)]
 struct Found {
     /// Files whose marks are old enough for deletion.
@@ -127,11 +125,8 @@ impl TableState<'_> {
 
 impl Sweep<'_> {
     /// Marks files, and deletes those that were marked before. Returns a warning if files were kept
-    /// for other tables or are locked.
-    ///
-    /// # Errors
-    /// Fails if the table's references can't be determined, or if a file can't be deleted. The
-    /// remaining files are left for the next run.
+    /// for other tables or are locked. Fails if the table's references can't be determined, or if a
+    /// file can't be deleted. The remaining files are left for the next run.
     pub(crate) async fn run(&self, row: &EntryRow) -> Result<String, Error> {
         let locations = owned_locations(row)?;
         let mut known = TableState {

@@ -36,7 +36,6 @@ impl MaintainedCatalog {
         &self.api
     }
 
-    /// The routes of the catalog and of maintenance.
     pub fn routes(&self) -> Router {
         lakeport_catalog::routes(&self.api, |mounts| mount(mounts, &self.board))
     }

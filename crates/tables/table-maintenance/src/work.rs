@@ -29,10 +29,8 @@ pub(crate) struct Work<'a> {
 
 impl Work<'_> {
     /// Runs the job, and records its start and its result in the table's location. Returns `None`
-    /// if the job is already running.
-    ///
-    /// # Errors
-    /// Fails if the table is gone, the record can't be written, or cluster time is paused.
+    /// if the job is already running. Fails if the table is gone, the record can't be written, or
+    /// cluster time is paused.
     pub(crate) async fn run(&self, job: Job) -> Result<Option<Run>, Error> {
         // Compaction deletes nothing, so it needs no trusted time.
         let trusted = match job {

@@ -23,7 +23,6 @@ const SMALL_FILE_BYTES: u64 = 8 * 1024 * 1024;
 /// From this many small files on it is worth a word.
 const SMALL_FILES_WARNED: u64 = 1_000;
 
-/// What there is to say of a table before it is shared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableReport {
     /// `delta` or `iceberg`
@@ -48,12 +47,10 @@ pub struct TableReport {
 }
 
 impl TableReader {
-    /// Looks whether a table can be read, and by which clients: at its state now and at the paths of
-    /// its files, the newest first. Of a large table only the first files are looked at, and a warning
-    /// says so; memory and, once the table is open, time are bounded.
-    ///
-    /// # Errors
-    /// Why nobody can read it; [`Error::OutsidePath`] for a shallow clone.
+    /// Looks whether a table can be read, and by which clients: at its state now and at the paths
+    /// of its files, the newest first. Of a large table only the first files are looked at, and a
+    /// warning says so; memory and, once the table is open, time are bounded. Fails if no client
+    /// can read it, with [`Error::OutsidePath`] for a shallow clone.
     pub fn check<'a>(
         self: &'a Arc<Self>,
         table: &'a TableRef,

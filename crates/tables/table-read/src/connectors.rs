@@ -92,7 +92,6 @@ fn is_named_by_uuid(key: &str) -> bool {
     id.is_some_and(|id| Uuid::try_parse(id).is_ok_and(|uuid| uuid.to_string() == id))
 }
 
-/// The bucket and the key of a data file.
 fn locate(table: &TableRef, row: &FileRow<'_>) -> Result<(String, String), Error> {
     Ok(match table.in_other_bucket(row.path()) {
         Some((bucket, key)) => (bucket.to_owned(), key),

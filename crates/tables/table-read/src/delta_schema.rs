@@ -212,10 +212,8 @@ impl Field {
         Key::new(&self.physical, self.id)
     }
 
-    /// The field as rewritten files have it: under its logical name, and nullable unless it is a map key.
-    ///
-    /// # Errors
-    /// [`Error::Unsupported`] for an unknown primitive type.
+    /// The field as rewritten files have it: under its logical name, and nullable unless it is a
+    /// map key. Fails with [`Error::Unsupported`] for an unknown primitive type.
     pub fn to_arrow(&self, times: LocalTimes) -> Result<ArrowField, Error> {
         let kind = match &self.kind {
             Kind::Primitive(name) => arrow_type(name, times).ok_or_else(|| Error::Unsupported {

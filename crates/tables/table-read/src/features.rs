@@ -56,7 +56,6 @@ impl fmt::Display for Feature {
 }
 
 impl TableSchema {
-    /// What its columns need.
     pub(crate) fn features(&self) -> Vec<Feature> {
         let is_mapped = self.mapping != ColumnMapping::None && !self.is_mapping_identity;
         let uses = [

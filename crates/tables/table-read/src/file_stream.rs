@@ -79,7 +79,6 @@ impl FileStream {
     }
 }
 
-/// Whether the order of files matters.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
     Any,

@@ -29,7 +29,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Waits are extended by the time that resuming took, up to this.
 const REPLAY_CREDIT_MAX: Duration = Duration::from_secs(10);
 
-/// A result of a scan.
 pub(crate) trait Item: Send + 'static {
     /// Adds what tells it from other results of the same scan.
     fn identify(&self, digest: &mut DefaultHasher);
@@ -48,7 +47,6 @@ impl Item for FileBatch {
     }
 }
 
-/// How far a scan has come.
 #[derive(Clone, Default)]
 struct Position {
     count: u64,

@@ -14,7 +14,6 @@ pub(crate) const LAST_CHECKPOINT: &str = "_last_checkpoint";
 /// Entries in the first page of a listing that usually ends after one or two.
 const SHORT_PAGE: u32 = 4;
 
-/// What a file of the log is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Commit,
@@ -26,7 +25,6 @@ enum Role {
     Compacted,
 }
 
-/// A file of the log.
 pub(crate) struct LogFile {
     pub(crate) facts: ObjectFacts,
     version: u64,
@@ -38,7 +36,6 @@ pub(crate) struct LogFile {
 /// The object identity of a commit, and the revision of its log.
 pub(crate) type Head = (u64, LogRevision);
 
-/// The log folder of a table.
 #[derive(Clone)]
 pub(crate) struct LogFolder {
     store: ReadOnlyStore,

@@ -48,19 +48,14 @@ pub const REWRITE_DEADLINE: Duration = crate::limits::REWRITE_DEADLINE;
 /// Time limit for writing the Iceberg metadata of one version of a Delta table.
 pub const SHOW_DEADLINE: Duration = crate::limits::SHOW_DEADLINE;
 
-/// Runs work on a thread of the caller's, and turns a panic of a decoder into an error.
-///
-/// # Errors
-/// The work's own error, or [`Error::InvalidLog`] after a panic.
+/// Runs work on a thread of the caller's, and turns a panic of a decoder into
+/// [`Error::InvalidLog`].
 pub fn guarded<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     kernel::guarded(work)
 }
 
 impl TableSnapshot {
-    /// Passes on all live files of a Delta table. Blocks.
-    ///
-    /// # Errors
-    /// When the log cannot be read, or the first error of `each`.
+    /// Passes on all live files of a Delta table. Blocks. Stops at the first error of `each`.
     pub fn scan_files(
         &self,
         cancel: &Cancel,
@@ -84,10 +79,8 @@ impl TableReader {
         DeleteReader(Arc::clone(&self.deletes))
     }
 
-    /// Runs blocking work on one of the reader's threads. Dropping the call cancels the work.
-    ///
-    /// # Errors
-    /// The work's own error, [`Error::Busy`] if no thread is free, or [`Error::Deadline`].
+    /// Runs blocking work on one of the reader's threads. Dropping the call cancels the work. Fails
+    /// with [`Error::Busy`] if no thread is free, and with [`Error::Deadline`] if time runs out.
     pub async fn run_blocking<T: Send + 'static>(
         &self,
         deadline: Duration,

@@ -59,7 +59,6 @@ pub enum Basis {
     Unknown,
 }
 
-/// The result for one field of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FieldMatch {
     /// The position of the column that it holds.
@@ -71,7 +70,6 @@ pub struct FieldMatch {
     pub basis: Basis,
 }
 
-/// The result for the fields of a struct.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Matches {
     /// For each column, the position of its field.
@@ -123,10 +121,8 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Matches the fields that a file has in this struct.
-    ///
-    /// # Errors
-    /// The two best claims to a column are equal.
+    /// Matches the fields that a file has in this struct. Fails if the two best claims to a column
+    /// are equal.
     pub fn match_fields<'f>(
         &self,
         fields: impl IntoIterator<Item = impl Into<Key<'f>>>,

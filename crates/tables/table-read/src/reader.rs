@@ -34,7 +34,6 @@ pub enum At {
     Timestamp(i64),
 }
 
-/// How much tables may take.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     /// Queries that read logs at once.
@@ -53,7 +52,7 @@ impl Default for Settings {
     }
 }
 
-/// Reads tables. One per process.
+/// One per process.
 pub struct TableReader {
     pub(crate) store: ReadOnlyStore,
     pub(crate) pool: KernelPool,
@@ -105,10 +104,8 @@ impl TableReader {
     }
 
     /// The state of a table. For [`At::Latest`] the end of the log is looked at each time, so every
-    /// commit acknowledged before the call is in it. Dropping the call stops the work.
-    ///
-    /// # Errors
-    /// See [`Error`]. What the log itself is guilty of has the class `InvalidInput`.
+    /// commit acknowledged before the call is in it. Dropping the call stops the work. Faults of
+    /// the log itself have the class `InvalidInput`.
     pub fn open<'a>(
         &'a self,
         table: &'a TableRef,
@@ -153,10 +150,8 @@ impl TableReader {
         LogFolder::new(&self.store, table)
     }
 
-    /// The first version at or after a time, in milliseconds since the epoch.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchTimestamp`] behind the last commit; otherwise as [`TableReader::open`].
+    /// The first version at or after a time, in milliseconds since the epoch. Fails with
+    /// [`Error::NoSuchTimestamp`] if there is none.
     pub fn version_from<'a>(
         &'a self,
         table: &'a TableRef,
@@ -170,10 +165,8 @@ impl TableReader {
         })
     }
 
-    /// The live files of a snapshot. The scan is suspended while the caller pauses, and holds no thread then.
-    ///
-    /// # Errors
-    /// [`Error::Busy`]; later ones come out of the stream.
+    /// The live files of a snapshot. The scan is suspended while the caller pauses, and holds no
+    /// thread then. Errors other than [`Error::Busy`] come out of the stream.
     pub fn files<'a>(
         self: &'a Arc<Self>,
         snapshot: &'a Arc<TableSnapshot>,

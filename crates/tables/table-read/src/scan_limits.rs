@@ -55,7 +55,6 @@ impl Slots {
 }
 
 impl Slot {
-    /// What it is one of.
     pub(crate) fn slots(&self) -> Arc<Slots> {
         Arc::clone(&self.slots)
     }

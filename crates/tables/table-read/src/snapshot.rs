@@ -43,7 +43,6 @@ pub struct TableMetadata {
 /// What the files of a snapshot are read from.
 #[derive(Clone)]
 pub(crate) enum Source {
-    /// Delta's log.
     Log(Log),
     /// The manifests of an Iceberg table.
     Iceberg(Arc<IcebergSnapshot>, Arc<IcebergState>),
@@ -180,7 +179,6 @@ impl TableSnapshot {
         }
     }
 
-    /// Under which name it is remembered.
     pub(crate) fn name(&self) -> Name {
         match &self.source {
             Source::Log(_) => Name::Log(self.table.clone()),

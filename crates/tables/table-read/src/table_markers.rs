@@ -17,7 +17,6 @@ pub enum TableKind {
 }
 
 impl TableKind {
-    /// Its name, for messages.
     pub fn name(self) -> &'static str {
         match self {
             Self::Delta => "Delta Lake",

@@ -45,11 +45,9 @@ impl TableRef {
         }
     }
 
-    /// A shared table whose own files recipients get.
-    ///
-    /// # Errors
-    /// [`Error::InvalidView`] if the options [need a view](needs_view). This crate enforces none of them, so such a table
-    /// is opened through `lakeport-share-rewrite`.
+    /// A shared table whose own files recipients get. Fails with [`Error::InvalidView`] if the
+    /// options [need a view](needs_view). This crate enforces none of them, so such a table is
+    /// opened through `lakeport-share-rewrite`.
     pub fn of_shared(bucket: &str, prefix: &str, options: &TableOptions) -> Result<Self, Error> {
         if needs_view(options) {
             let what = "it is shared with a column list, a filter or rewritten files, which this read does not enforce";
@@ -131,19 +129,14 @@ impl TableRef {
     }
 
     /// The key of a file by its path in the log, which is encoded like a URL, once. An absolute
-    /// path must lead into one of the table's locations.
-    ///
-    /// # Errors
-    /// [`Error::OutsidePath`] for what is not in the table, also where it only might not be.
+    /// path must lead into one of the table's locations. Fails with [`Error::OutsidePath`] for what
+    /// is not in the table, also where it only might not be.
     pub fn resolve(&self, path: &str) -> Result<String, Error> {
         self.try_resolve(path).ok_or_else(|| Error::OutsidePath { path: path.to_owned() })
     }
 
-    /// Where the bytes of a deletion vector are.
-    ///
-    /// # Errors
-    /// [`Error::OutsidePath`] as for files, [`Error::InvalidLog`] for a description that makes no
-    /// sense.
+    /// Where the bytes of a deletion vector are. Fails with [`Error::OutsidePath`] as for files,
+    /// and with [`Error::InvalidLog`] for a malformed description.
     pub fn resolve_vector(&self, vector: &DeletionVector<'_>) -> Result<VectorLocation, Error> {
         let path = vector.path_or_inline;
         if vector.is_virtual {

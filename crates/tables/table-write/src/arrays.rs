@@ -17,10 +17,9 @@ pub fn child_arrays(array: &ArrayRef) -> (&[ArrayRef], usize) {
     rows.map_or((&[][..], 0), |rows| (rows.columns(), rows.len()))
 }
 
-/// An array of type `target` with the nulls and offsets of `array`, and `new` in place of its [`child_arrays`].
-///
-/// # Errors
-/// `array` is not nested like `target`, or a child does not fit its field.
+/// An array of type `target` with the nulls and offsets of `array`, and `new` in place of its
+/// [`child_arrays`]. Fails if `array` is not nested like `target`, or a child does not fit its
+/// field.
 pub fn with_children(
     array: &ArrayRef,
     target: &DataType,

@@ -58,11 +58,10 @@ impl FileIo {
         Ok(())
     }
 
-    /// A writer of data files like `example`, which take the encryption of `inputs` alone. The manifests that this one
-    /// writes will hold their bounds, so they inherit from `inputs` too, and from the `manifests` that they replace.
-    ///
-    /// # Errors
-    /// [`StoreError::Refused`] if either could not be written. Nothing is inherited then.
+    /// A writer of data files like `example`, which take the encryption of `inputs` alone. The
+    /// manifests that this one writes will hold their bounds, so they inherit from `inputs` too,
+    /// and from the `manifests` that they replace. Fails with [`StoreError::Refused`] if either
+    /// could not be written, and then nothing is inherited.
     pub async fn for_data(
         &self,
         example: &str,
@@ -84,17 +83,14 @@ impl FileIo {
         })
     }
 
-    /// Reads a manifest or a manifest list.
     pub async fn read(&self, uri: &str) -> Result<Bytes, StoreError> {
         let (bucket, key) = split(uri)?;
         self.inherit(&[uri]).await?;
         self.store.read_all(bucket, key, MANIFEST_BYTES_MAX).await
     }
 
-    /// Creates a file under a new name.
-    ///
-    /// # Errors
-    /// The file must not be committed. An unknown outcome is a plain failure, since nothing refers to the file yet.
+    /// Creates a file under a new name. After an error it must not be committed. An unknown outcome
+    /// is a plain failure, since nothing refers to the file yet.
     pub async fn write(&self, uri: &str, payload: Payload) -> Result<(), StoreError> {
         let (bucket, key) = split(uri)?;
         let payload = payload.derived_from(self.source());

@@ -39,9 +39,6 @@ pub(crate) fn data_type() -> DataType {
 }
 
 /// A variant column, shredded or not, as a struct of the binary fields `metadata` and `value`.
-///
-/// # Errors
-/// The column violates the specification. The message has its `name`.
 pub fn unshred(name: &str, stored: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     let invalid = |why: Invalid| {
         ArrowError::CastError(format!(

@@ -37,7 +37,6 @@ enum Codec {
 }
 
 impl<R: Read> Container<R> {
-    /// Reads the file header.
     pub(crate) fn open(mut input: R) -> Result<Self, FileError> {
         let mut magic = [0; 4];
         input.read_exact(&mut magic)?;

@@ -174,7 +174,6 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Skips a value.
     pub(crate) fn skip(&mut self, node: NodeId) -> Result<(), FileError> {
         self.skip_within(node, 0)
     }

@@ -13,7 +13,6 @@ pub(crate) struct Schema {
     root: NodeId,
 }
 
-/// A type.
 #[derive(Debug)]
 pub(crate) enum Node {
     Null,
@@ -25,7 +24,6 @@ pub(crate) enum Node {
     Bytes {
         is_decimal: bool,
     },
-    /// A fixed number of bytes.
     Fixed {
         len: usize,
         is_decimal: bool,
@@ -37,7 +35,6 @@ pub(crate) enum Node {
     Record(Vec<Field>),
 }
 
-/// A field of a record.
 #[derive(Debug)]
 pub(crate) struct Field {
     /// The Iceberg field id. Names may differ between writers.
@@ -87,7 +84,6 @@ impl Parser {
         self.nodes.len() - 1
     }
 
-    /// Parses a type in `namespace`.
     fn node(&mut self, json: &Json, namespace: &str) -> Result<NodeId, Error> {
         match json {
             Json::String(name) => self.by_name(name, None, namespace),

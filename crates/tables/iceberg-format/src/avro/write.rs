@@ -55,7 +55,6 @@ impl ContainerWriter {
         self.out.len() + self.block.len()
     }
 
-    /// The whole file.
     pub(crate) fn finish(mut self) -> Vec<u8> {
         self.close_block();
         self.out

@@ -30,7 +30,6 @@ pub struct CommitContext<'a> {
     pub new_location: Option<&'a str>,
 }
 
-/// The result of a commit whose requirements hold.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Committed {
     /// The updates change nothing. The response is the current metadata, and no file is written.
@@ -46,18 +45,16 @@ pub struct Change {
     pub json: String,
     /// Whether the current snapshot of `main` changed.
     pub is_data_changed: bool,
-    /// Whether the current schema changed.
     pub is_schema_changed: bool,
     /// Metadata files that left the metadata log, if `write.metadata.delete-after-commit.enabled` is set. Delete them
     /// only once the commit is durable, and only if nothing else needs them.
     pub expired_metadata_files: Vec<String>,
 }
 
-/// Builds the next metadata of a table: checks `requirements` against `current`, then applies `updates` in order.
-/// `current` is `None` if the table does not exist; then only a commit with the requirement `assert-create` creates it.
-///
-/// # Errors
-/// See [`Error`]: its class says whether the client should refresh and retry.
+/// Builds the next metadata of a table: checks `requirements` against `current`, then applies
+/// `updates` in order. `current` is `None` if the table does not exist; then only a commit with the
+/// requirement `assert-create` creates it. The class of an [`Error`] says whether the client should
+/// refresh and retry.
 pub fn commit(
     current: Option<&TableMetadata>,
     requirements: &[TableRequirement],

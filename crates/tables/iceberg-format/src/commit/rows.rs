@@ -10,11 +10,10 @@ use crate::table::TableMetadata;
 const SAME_FOR_TIMESTAMPS: [&str; 4] = ["year", "month", "day", "void"];
 
 impl Draft<'_> {
-    /// Checks that the current schema can read the rows of `main`. Only the end of the commit counts: engines that
-    /// replace a table remove `main` and give old field ids other types, in any order.
-    ///
-    /// # Errors
-    /// This commit makes the rows unreadable. A table that was unreadable before can still be written to and repaired.
+    /// Checks that the current schema can read the rows of `main`. Only the end of the commit
+    /// counts: engines that replace a table remove `main` and give old field ids other types, in
+    /// any order. Fails only if this commit makes the rows unreadable: a table that was unreadable
+    /// before can still be written to and repaired.
     pub(super) fn check_rows(&self) -> Result<(), Error> {
         let table = &self.table;
         let Some(current) = table.schema(table.current_schema_id) else {

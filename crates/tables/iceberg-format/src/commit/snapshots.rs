@@ -144,7 +144,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Removes snapshots. Unknown ids are ignored.
+    /// Unknown ids are ignored.
     pub(super) fn remove_snapshots(&mut self, ids: &[i64]) -> Result<(), Error> {
         for id in ids {
             if self.snapshot_positions.remove(id).is_some() {

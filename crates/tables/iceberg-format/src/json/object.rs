@@ -36,7 +36,7 @@ impl Object {
         field.map(|(_, value)| value)
     }
 
-    /// Sets a field. An existing one keeps its position.
+    /// An existing field keeps its position.
     pub(crate) fn set(&mut self, name: &str, value: Json) {
         match self.get_mut(name) {
             Some(old) => *old = value,
@@ -44,7 +44,6 @@ impl Object {
         }
     }
 
-    /// Keeps only the fields that `keep` wants.
     pub(crate) fn retain(&mut self, keep: impl Fn(&str, &Json) -> bool) {
         self.0.retain(|(name, value)| keep(name, value));
     }

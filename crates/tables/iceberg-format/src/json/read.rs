@@ -4,11 +4,8 @@ use crate::limits::{JSON_DEPTH_MAX, METADATA_BYTES_MAX, REQUEST_BYTES_MAX};
 use std::collections::HashSet;
 
 impl Json {
-    /// Parses a document.
-    ///
-    /// # Errors
-    /// It is not JSON, longer than [`METADATA_BYTES_MAX`] or deeper than [`JSON_DEPTH_MAX`], or an object has a
-    /// duplicate key.
+    /// Fails if the text is not JSON, is longer than [`METADATA_BYTES_MAX`] or deeper than
+    /// [`JSON_DEPTH_MAX`], or has an object with a duplicate key.
     pub fn parse(text: &[u8]) -> Result<Self, Error> {
         let fault = |at, reason| Err(Error::Json { at, reason });
         if text.len() > METADATA_BYTES_MAX {
@@ -35,7 +32,6 @@ impl Json {
         Self::parse_object(body)
     }
 
-    /// Parses a document that is an object.
     pub(crate) fn parse_object(text: &[u8]) -> Result<Object, Error> {
         match Self::parse(text)? {
             Self::Object(object) => Ok(object),

@@ -15,7 +15,6 @@ fn optional(name: &str, kind: &str, id: i32) -> String {
     format!(r#"{{"name":"{name}","type":["null",{kind}],"default":null,"field-id":{id}}}"#)
 }
 
-/// Whether a field has one of these names.
 fn is_one_of(field: &str, names: &[&str]) -> bool {
     let starts = |name: &&str| field.starts_with(&format!(r#"{{"name":"{name}","#));
     names.iter().any(starts)

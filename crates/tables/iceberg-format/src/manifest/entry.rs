@@ -25,7 +25,6 @@ pub enum FileContent {
 }
 
 impl FileContent {
-    /// Its value in a manifest.
     pub(super) fn number(self) -> i64 {
         match self {
             Self::Data => 0,
@@ -111,10 +110,7 @@ impl<'a> DataFile<'a> {
         self.partition.bytes
     }
 
-    /// Its partition tuple.
-    ///
-    /// # Errors
-    /// A value is not of a primitive type.
+    /// Its partition tuple. Fails if a value is not of a primitive type.
     pub fn partition(&self) -> Result<PartitionKey, FileError> {
         let RawPartition { schema, fields, bytes } = self.partition;
         let mut cursor = Cursor::new(schema, bytes);

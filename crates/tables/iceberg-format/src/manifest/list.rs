@@ -82,7 +82,6 @@ impl ManifestFile {
     }
 }
 
-/// Reads a manifest list.
 pub fn read_manifest_list(
     input: impl Read,
     manifests_max: usize,
@@ -193,10 +192,8 @@ fn read_summaries(
 }
 
 impl ListedManifest {
-    /// Assigns `first_row_id`, from `next` on, to the data manifests that have none, and returns the next row id.
-    ///
-    /// # Errors
-    /// Row ids overflow, or a manifest has no row counts.
+    /// Assigns `first_row_id`, from `next` on, to the data manifests that have none, and returns
+    /// the next row id. Fails if row ids overflow, or a manifest has no row counts.
     pub fn give_row_ids(manifests: &mut [Self], mut next: i64) -> Result<i64, FileError> {
         let without = |m: &&mut Self| !m.manifest.has_deletes && m.manifest.first_row_id.is_none();
         for listed in manifests.iter_mut().filter(without) {
@@ -216,9 +213,7 @@ fn uncounted(manifest: &ManifestFile) -> FileError {
 
 impl ManifestList {
     /// Writes the manifest list. `sync` is the Avro sync marker: random, and new for each file.
-    ///
-    /// # Errors
-    /// A manifest has no file counts or no partition spec id.
+    /// Fails if a manifest has no file counts or no partition spec id.
     pub fn write(
         &self,
         manifests: &[ListedManifest],

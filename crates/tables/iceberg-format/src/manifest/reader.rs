@@ -12,7 +12,6 @@ pub struct ManifestReader<R> {
     spec_id: i32,
 }
 
-/// Some entries of a manifest.
 pub struct Entries<'a> {
     cursor: Cursor<'a>,
     schema: &'a Schema,
@@ -63,9 +62,6 @@ impl<R: Read> ManifestReader<R> {
 
     /// The Avro type of its partition tuples, as JSON. With it, a tuple can be copied into another manifest without
     /// decoding: see [`DataFile::raw_partition`].
-    ///
-    /// # Errors
-    /// Its schema has no partition type.
     pub fn partition_type(&self) -> Result<String, FileError> {
         let unknown = || FileError::invalid("its partition type is missing");
         let schema = self.file.metadata.get("avro.schema").ok_or_else(unknown)?;

@@ -9,7 +9,6 @@ pub struct NewDataFile {
     pub n_records: i64,
     /// `file_size_in_bytes`
     pub size: i64,
-    /// Its column metrics.
     pub columns: Vec<ColumnFacts>,
     /// Where its row groups begin.
     pub split_offsets: Vec<i64>,
@@ -20,7 +19,6 @@ pub struct NewDataFile {
 /// The metrics of one column in a data file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ColumnFacts {
-    /// Its field id.
     pub id: i32,
     /// Its entry in `column_sizes`.
     pub size: Option<i64>,

@@ -18,7 +18,6 @@ const V1_BLOCK_BYTES: i64 = 64 * 1024 * 1024;
 pub struct ManifestHead<'a> {
     pub format_version: u8,
     pub has_deletes: bool,
-    /// A schema of the table, as JSON.
     pub schema: &'a str,
     pub schema_id: i32,
     /// The fields of the partition spec, as JSON.
@@ -44,9 +43,6 @@ pub struct ManifestWriter {
 
 impl ManifestWriter {
     /// An empty manifest. `sync` is the Avro sync marker: random, and new for each file.
-    ///
-    /// # Errors
-    /// The partition type is not a valid Avro schema.
     pub fn new(head: &ManifestHead<'_>, sync: [u8; 16]) -> Result<Self, FileError> {
         let partitions = Schema::parse(head.partition_type.as_bytes())
             .map_err(|error| FileError::invalid(format!("invalid partition type: {error}")))?;

@@ -2,7 +2,6 @@ use super::Schema;
 use super::columns::{Column, ColumnType};
 use std::collections::HashMap;
 
-/// The columns of a schema, by id and by name.
 pub(crate) struct ColumnIndex<'a> {
     columns: Vec<Column<'a>>,
     by_id: HashMap<i32, usize>,
@@ -25,7 +24,6 @@ impl<'a> ColumnIndex<'a> {
         self.by_id.get(&id).map(|at| &self.columns[*at])
     }
 
-    /// The id of a column by its full name.
     pub(crate) fn id_of(&self, full_name: &str) -> Option<i32> {
         self.by_name.get(full_name).copied()
     }

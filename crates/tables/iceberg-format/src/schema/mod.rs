@@ -35,7 +35,7 @@ pub struct Schema {
 }
 
 impl Schema {
-    /// Reads a schema. One without a `schema-id`, as in old tables and in requests, gets 0.
+    /// A schema without a `schema-id`, as in old tables and in requests, gets 0.
     pub(crate) fn read(mut json: Object) -> Result<Self, Error> {
         let id = json.find("schema-id")?.unwrap_or(0);
         json.set("schema-id", Json::int(id));

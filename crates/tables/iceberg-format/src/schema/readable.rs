@@ -12,10 +12,8 @@ const PROMOTIONS: &str = "int to long, float to double, decimal to more digits o
 /// The further promotions of format version 3.
 const PROMOTIONS_3: &str = ", date to timestamp or timestamp_ns, unknown to any type";
 
-/// Checks that all rows of `written` can be read with `read`.
-///
-/// # Errors
-/// The first column that can't be read, and why.
+/// Checks that all rows of `written` can be read with `read`. The error names the first column that
+/// can't be read, and why.
 pub fn check_readable(written: &Schema, read: &Schema, format_version: u8) -> Result<(), String> {
     check_types(written, read, format_version)?;
     let (rows, columns) = (ColumnIndex::new(written), read.columns());

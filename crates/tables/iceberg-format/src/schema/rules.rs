@@ -4,11 +4,8 @@ use super::{Schema, types};
 use crate::error::Error;
 use std::collections::{HashMap, HashSet};
 
-/// Checks a schema that a client adds.
-///
-/// # Errors
-/// A type or default that the format version does not have, a duplicate name, or an identifier field that could be
-/// null.
+/// Checks a schema that a client adds. Refuses a type or default that the format version does not
+/// have, a duplicate name, and an identifier field that could be null.
 pub(crate) fn check_new(schema: &Schema, format_version: u8) -> Result<(), Error> {
     let columns = schema.columns();
     let mut names = HashSet::with_capacity(columns.len());
@@ -75,10 +72,8 @@ fn check_identifiers(schema: &Schema) -> Result<(), Error> {
     Ok(())
 }
 
-/// Checks a schema that follows `current` in a table with rows.
-///
-/// # Errors
-/// A field's `initial-default` changes, and with it the rows from before the field was added.
+/// Checks a schema that follows `current` in a table with rows. No field's `initial-default` may
+/// change, since the rows from before the field was added would change with it.
 pub(crate) fn check_defaults(current: &Schema, new: &Schema) -> Result<(), Error> {
     let old_columns = current.columns();
     let old: HashMap<i32, &Column<'_>> = old_columns.iter().map(|c| (c.id, c)).collect();

@@ -45,7 +45,6 @@ pub struct CreateTable {
 /// What a catalog decides about a new table.
 #[derive(Clone, Copy, Debug)]
 pub struct NewTable<'a> {
-    /// Its UUID, never used before.
     pub uuid: Uuid,
     pub location: &'a str,
     pub now: TimestampMs,
@@ -66,10 +65,8 @@ impl CreateTable {
         })
     }
 
-    /// The first metadata of the table. The schema gets fresh field ids, and the partition spec and sort order follow.
-    ///
-    /// # Errors
-    /// Schema, spec and order are inconsistent, or need another format version.
+    /// The first metadata of the table. The schema gets fresh field ids, and the partition spec and
+    /// sort order follow. Fails if they are inconsistent, or need another format version.
     pub fn metadata(&self, new: &NewTable<'_>) -> Result<TableMetadata, Error> {
         let format_version = self.format_version()?;
         let mut schema = self.schema.with_id(0).json().clone();

@@ -25,7 +25,6 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// The newest supported format version.
 pub const FORMAT_VERSION_MAX: u8 = 3;
 
 /// A Lakeport field that other readers ignore. See [`TableMetadata::has_all_schemas`].

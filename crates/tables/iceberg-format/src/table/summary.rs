@@ -5,7 +5,6 @@ use uuid::Uuid;
 /// What a catalog keeps of a table besides its metadata location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableSummary {
-    /// `table-uuid`
     pub uuid: Option<Uuid>,
     pub location: String,
     /// 1, 2 or 3.

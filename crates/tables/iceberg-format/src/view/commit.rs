@@ -5,7 +5,6 @@ use crate::json::check_length;
 use crate::requirement::same_uuid;
 use lakeport_types::TimestampMs;
 
-/// The result of a view commit whose requirements hold.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CommittedView {
     /// The updates change nothing. The response is the current metadata, and no file is written.

@@ -34,9 +34,6 @@ impl CreateView {
     }
 
     /// The first metadata of the view at `location`: one version, with the schema of the request. `uuid` must be new.
-    ///
-    /// # Errors
-    /// The view version is not valid.
     pub fn metadata(
         &self,
         uuid: Uuid,

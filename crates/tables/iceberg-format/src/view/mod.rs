@@ -52,7 +52,6 @@ pub struct VersionLogEntry {
 }
 
 impl ViewMetadata {
-    /// `view-uuid`
     pub fn uuid(&self) -> Uuid {
         self.uuid
     }

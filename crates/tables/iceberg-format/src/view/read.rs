@@ -44,7 +44,6 @@ impl ViewMetadata {
         Ok(view)
     }
 
-    /// Checks what must hold in every view.
     pub(super) fn check(&self) -> Result<(), Error> {
         let mut schemas = HashSet::new();
         if let Some(twice) = self.schemas.iter().find(|s| !schemas.insert(s.id())) {

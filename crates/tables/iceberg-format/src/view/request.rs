@@ -73,10 +73,6 @@ pub struct ViewCommit {
 }
 
 impl ViewCommit {
-    /// Parses the body of a request.
-    ///
-    /// # Errors
-    /// It is malformed, or has an update or requirement that views don't have.
     pub fn parse(body: &[u8]) -> Result<Self, Error> {
         let json = Json::parse_request(body)?;
         let identifier = match json.get("identifier") {

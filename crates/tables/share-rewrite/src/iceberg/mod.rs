@@ -105,10 +105,8 @@ impl IcebergCopies {
         self.names.pin(&self.load)
     }
 
-    /// The URI and the content of its metadata file, after rewriting the files that have no copy yet.
-    ///
-    /// # Errors
-    /// [`Error::Deadline`] while that goes on, or why the table can't be read.
+    /// The URI and the content of its metadata file, after rewriting the files that have no copy
+    /// yet. Fails with [`Error::Deadline`] while that goes on.
     pub fn metadata(&self) -> BoxFuture<'_, Result<(String, Bytes), Error>> {
         Box::pin(async move {
             let listing = self.listing(KEPT).await?;
@@ -197,9 +195,6 @@ impl Rewriter {
     }
 
     /// A file of such a table, for credentials whose grant holds. `None` if they don't open it.
-    ///
-    /// # Errors
-    /// It can no longer be generated, or not now.
     pub fn iceberg_file<'a>(
         self: &'a Arc<Self>,
         view: &'a ControlView,

@@ -4,11 +4,8 @@ use lakeport_catalog::extension::{Error, Location};
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_table_write::Folder;
 
-/// Returns the URL of a table's data or metadata folder. `locations` are those that the table
-/// owns, the current one first.
-///
-/// # Errors
-/// Fails if a table property names a folder outside those locations.
+/// Returns the URL of a table's data or metadata folder. `locations` are those that the table owns,
+/// the current one first. Fails if a table property names a folder outside those locations.
 pub(super) fn owned_folder(
     locations: &[Location],
     table: &TableMetadata,

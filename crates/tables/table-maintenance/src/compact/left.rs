@@ -76,10 +76,8 @@ impl LeftFiles {
         format!("it is outside the table's locations; {remedy}")
     }
 
-    /// Returns the run's warning, which is empty if no file was left.
-    ///
-    /// # Errors
-    /// Returns the first failure that was recorded.
+    /// Returns the run's warning, which is empty if no file was left. Fails with the first failure
+    /// that was recorded.
     pub(super) fn end(self) -> Result<String, Error> {
         if let Some(failure) = self.failure {
             return Err(failure);

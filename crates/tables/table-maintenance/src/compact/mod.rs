@@ -72,7 +72,6 @@ pub(super) struct Compaction<'a> {
     pub(super) progress: &'a Arc<Progress>,
 }
 
-/// The result of one pass.
 #[derive(Default)]
 struct Pass {
     bytes: u64,
@@ -108,11 +107,8 @@ struct Written {
 
 impl Compaction<'_> {
     /// Rewrites the files that the mode selects, and returns a warning that lists those left
-    /// unchanged.
-    ///
-    /// # Errors
-    /// Fails if the table can't be compacted, if some files are damaged, or if all files were to be
-    /// rewritten and some were not. Work that was committed is kept.
+    /// unchanged. Fails if the table can't be compacted, if some files are damaged, or if all files
+    /// were to be rewritten and some were not. Work that was committed is kept.
     pub(super) async fn run(&self) -> Result<String, Error> {
         let (run, mut left) = (self.api.new_uuid().to_string(), LeftFiles::default());
         self.progress.count(compacted(&Attempt::default()));
@@ -334,7 +330,6 @@ impl Compaction<'_> {
     }
 }
 
-/// Totals the files at the `wanted` indexes.
 fn amount(files: &[SurveyedFile], wanted: &[usize]) -> Amount {
     Amount::of(wanted.iter().map(|at| files[*at].size))
 }

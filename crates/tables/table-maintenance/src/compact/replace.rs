@@ -22,7 +22,6 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// A pending commit of rewritten groups.
 pub(super) struct Replace<'a> {
     pub(super) api: &'a CatalogApi,
     pub(super) site: Site<'a>,
@@ -245,7 +244,6 @@ impl Replace<'_> {
         Ok(())
     }
 
-    /// Returns the groups without a conflict.
     fn left(&self, conflicting: &BTreeSet<usize>) -> Vec<&Rewritten> {
         let left = (0..self.groups.len()).filter(|at| !conflicting.contains(at));
         left.map(|at| &self.groups[at]).collect()

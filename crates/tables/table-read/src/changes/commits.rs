@@ -66,11 +66,9 @@ pub(super) struct Commit {
 }
 
 impl TableReader {
-    /// Looks at commits, from the first to the last version, for a client who gets no more than its part of the
-    /// threads. There must be all of these versions.
-    ///
-    /// # Errors
-    /// [`Error::CleanedUp`], [`Error::NoChangeData`], [`Error::TooManyVersions`], or as [`TableReader::open`].
+    /// Looks at commits, from the first to the last version, for a client who gets no more than its
+    /// part of the threads. There must be all of these versions. Fails with [`Error::CleanedUp`],
+    /// [`Error::NoChangeData`] or [`Error::TooManyVersions`] if the range can't be served.
     pub fn commits_for<'a>(
         &'a self,
         table: &'a TableRef,

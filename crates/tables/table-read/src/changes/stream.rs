@@ -21,9 +21,7 @@ pub struct Change {
 
 #[derive(Clone, Debug)]
 pub enum Changed {
-    /// It replaced the protocol.
     Protocol(TableProtocol),
-    /// It replaced the metadata.
     Metadata(Box<TableMetadata>),
     /// It did this with some files.
     Files(FileAction, Box<FileBatch>),
@@ -59,11 +57,9 @@ impl ChangeStream {
 }
 
 impl TableReader {
-    /// What commits did, at the pace of a client, as [`TableReader::files_for`]. Of the first one its protocol and
-    /// metadata are left out: they are in [`Commits::first`].
-    ///
-    /// # Errors
-    /// [`Error::Busy`]; later ones come out of the stream.
+    /// What commits did, at the pace of a client, as [`TableReader::files_for`]. Of the first one
+    /// its protocol and metadata are left out: they are in [`Commits::first`]. Errors other than
+    /// [`Error::Busy`] come out of the stream.
     pub fn changes_for<'a>(
         self: &'a Arc<Self>,
         commits: &'a Arc<Commits>,

@@ -139,10 +139,8 @@ impl<'a> CatalogTable<'a> {
         versions.map(|version| self.state(At::Version(version))).collect()
     }
 
-    /// The first version at or after a time, in milliseconds since the epoch.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchTimestamp`] behind the last one.
+    /// The first version at or after a time, in milliseconds since the epoch. Fails with
+    /// [`Error::NoSuchTimestamp`] if there is none.
     pub fn version_from(&self, timestamp: i64) -> Result<u64, Error> {
         let version = match timestamp.checked_sub(1) {
             Some(before) => self.first_after(before)?,

@@ -53,7 +53,6 @@ impl Affected {
     }
 }
 
-/// What a delete file applies to.
 enum Reach<'a> {
     Path(&'a str),
     Partition(&'a Scope),

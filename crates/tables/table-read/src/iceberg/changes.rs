@@ -62,12 +62,10 @@ enum Kind {
 }
 
 impl TableReader {
-    /// As [`TableReader::commits_for`], for consecutive `versions` of an Iceberg table. `before` is the version that
-    /// precedes them, unless they begin with 0. [`Commits::first`] has the schema of `latest` if that can read them.
-    ///
-    /// # Errors
-    /// [`Error::Expired`] or [`Error::ChangesUnavailable`] for a version whose changes can't be known, or as
-    /// [`TableReader::open_iceberg`].
+    /// As [`TableReader::commits_for`], for consecutive `versions` of an Iceberg table. `before` is
+    /// the version that precedes them, unless they begin with 0. [`Commits::first`] has the schema
+    /// of `latest` if that can read them. Fails with [`Error::Expired`] or
+    /// [`Error::ChangesUnavailable`] for a version whose changes can't be known.
     pub fn iceberg_commits_for(
         &self,
         latest: IcebergState,

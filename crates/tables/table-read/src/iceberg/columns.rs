@@ -18,7 +18,6 @@ use parquet::schema::types::SchemaDescriptor;
 /// Rows that are decoded at once.
 const BATCH_ROWS: usize = 8_192;
 
-/// A column to read.
 pub(crate) struct WantedColumn {
     pub(crate) id: i32,
     /// Its name, where files may lack ids.
@@ -94,7 +93,6 @@ impl ColumnReader {
         self.has_ids
     }
 
-    /// Whether the file has all of the columns.
     pub(crate) fn has_all(&self) -> bool {
         self.paths.iter().all(Option::is_some)
     }
@@ -104,7 +102,6 @@ impl ColumnReader {
         self.types.get(at)?.as_ref()
     }
 
-    /// The next rows.
     pub(crate) fn next(&mut self) -> Option<Result<Columns, Error>> {
         let batch = self.batches.next()?;
         let columns = batch.and_then(|batch| {

@@ -29,9 +29,7 @@ impl DeleteReader {
     }
 
     /// Passes on the keys of equality delete files, in as many parts as the memory limit requires.
-    ///
-    /// # Errors
-    /// When a delete file cannot be read, or the first error of `apply`.
+    /// Stops at the first error of `apply`.
     pub fn keys_in_parts(
         &self,
         files: &Files,

@@ -47,7 +47,6 @@ struct Bounds {
 /// A data file, as far as deletes look at it.
 pub struct DeleteTarget<'a> {
     pub uri: &'a str,
-    /// Its size in bytes.
     pub size: u64,
     /// Its rows, including deleted ones.
     pub n_records: u64,
@@ -56,7 +55,6 @@ pub struct DeleteTarget<'a> {
     pub partition: PartitionKey,
 }
 
-/// The deletes of a snapshot.
 #[derive(Debug, Default)]
 pub struct DeleteIndex {
     pub(super) vectors: HashMap<Box<str>, Arc<DeleteFile>>,
@@ -78,7 +76,6 @@ pub struct Group {
     pub equalities: Vec<Arc<DeleteFile>>,
 }
 
-/// The deletes that apply to a data file.
 #[derive(Debug, Default)]
 pub struct Applicable {
     pub vector: Option<Arc<DeleteFile>>,
@@ -180,11 +177,8 @@ impl DeleteIndex {
         self.n_files * 512
     }
 
-    /// The deletes that apply to a data file.
-    ///
-    /// # Errors
-    /// Its deletion vector is older than the file, or of another partition: then nobody can know what
-    /// is deleted.
+    /// The deletes that apply to a data file. Fails if its deletion vector is older than the file,
+    /// or of another partition: what is deleted is then unknown.
     pub fn of(&self, target: &DeleteTarget<'_>) -> Result<Applicable, Error> {
         let mut found = Applicable::default();
         if self.is_empty() {

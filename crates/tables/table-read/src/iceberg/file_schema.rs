@@ -44,7 +44,6 @@ pub(super) struct FileSchema {
     pub(super) digest: Digest,
 }
 
-/// A data file whose schema is wanted.
 pub(super) struct FileRef {
     /// Differs between any two files, also if one replaced the other at the same key.
     pub(super) identity: Digest,

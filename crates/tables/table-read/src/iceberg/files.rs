@@ -85,9 +85,6 @@ impl Files {
 
     /// The footer of a Parquet file that is listed with `size` bytes, and the object's real size; `None` if it has no
     /// footer there. Of a footer that is longer than `len_max`, only the start is read.
-    ///
-    /// # Errors
-    /// The store's.
     pub async fn footer(
         &self,
         key: &str,
@@ -148,7 +145,6 @@ impl Files {
     }
 }
 
-/// What is wrong with a file of the table.
 pub fn explain(uri: &str, error: FileError) -> Error {
     match error {
         FileError::Read(error) => {
@@ -245,7 +241,6 @@ impl ParquetFile {
         }))
     }
 
-    /// What an error of its reader means.
     pub fn explain(&self, error: &impl fmt::Display) -> Error {
         match self.0.failure.lock().take() {
             Some(error) => explain_store(error),

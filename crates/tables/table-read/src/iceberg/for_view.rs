@@ -45,7 +45,6 @@ pub struct IcebergOrigin {
 }
 
 impl IcebergFacts {
-    /// The schema of the version.
     pub fn schema(&self) -> Result<&Schema, Error> {
         let missing = || Error::invalid_metadata("a schema is missing".to_owned());
         self.table.schema(self.schema_id).ok_or_else(missing)
@@ -82,10 +81,7 @@ impl IcebergOrigin {
 }
 
 impl TableSnapshot {
-    /// `None` for a Delta table.
-    ///
-    /// # Errors
-    /// An Iceberg table was not opened for a view.
+    /// `None` for a Delta table. Fails for an Iceberg table that was not opened for a view.
     pub fn iceberg_facts(&self) -> Result<Option<&IcebergFacts>, Error> {
         let Source::Iceberg(iceberg, _) = &self.source else {
             return Ok(None);

@@ -50,7 +50,6 @@ pub(super) struct Extremes {
     greatest: Sample,
 }
 
-/// A partition value, and a file that has it.
 #[derive(Clone, Debug)]
 pub(super) struct Sample {
     pub(super) value: Box<[u8]>,
@@ -92,9 +91,7 @@ impl InventoryCaches {
 }
 
 impl Inventory {
-    /// Reads the data manifests of a snapshot and the footers of their files.
-    ///
-    /// # Errors
+    /// Reads the data manifests of a snapshot and the footers of their files. Fails with
     /// [`Error::Unsupported`] for a file that can't be shared whatever its columns are.
     pub(super) fn read(
         files: &Files,

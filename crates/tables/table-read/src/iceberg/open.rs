@@ -84,10 +84,8 @@ impl TableReader {
         })
     }
 
-    /// Finds a virtual deletion vector of a table. `state` is that of the version it was listed for.
-    ///
-    /// # Errors
-    /// As [`Self::open_iceberg`]; [`StoreError::NotFound`] for one that is not there.
+    /// Finds a virtual deletion vector of a table. `state` is that of the version it was listed
+    /// for. Fails with [`StoreError::NotFound`] if there is none.
     pub fn open_vector<'a>(
         &'a self,
         state: &'a IcebergState,
@@ -122,10 +120,8 @@ impl TableReader {
         })
     }
 
-    /// Finds a vector that [`VirtualVector::of_delta`] named. Its path must come from a URL that this store signed.
-    ///
-    /// # Errors
-    /// [`StoreError::NotFound`] for one that is not there.
+    /// Finds a vector that [`VirtualVector::of_delta`] named. Its path must come from a URL that
+    /// this store signed. Fails with [`StoreError::NotFound`] if there is none.
     pub fn open_delta_vector<'a>(
         &'a self,
         vector: &'a VirtualVector,
@@ -228,7 +224,6 @@ impl TableReader {
 }
 
 impl IcebergState {
-    /// Where the table's files are.
     pub fn table_ref(&self) -> Result<TableRef, Error> {
         let outside = || Error::OutsidePath { path: self.location.clone() };
         let folder = TableRef::of_uri(&self.location).ok_or_else(outside)?;

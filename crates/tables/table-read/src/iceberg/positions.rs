@@ -12,7 +12,6 @@ use std::collections::HashMap;
 pub(crate) struct Positions(HashMap<Box<str>, DeletedRows>);
 
 impl Positions {
-    /// Reads a whole file.
     pub(crate) fn read(files: &Files, file: &DeleteFile) -> Result<Self, Error> {
         let wanted = [
             WantedColumn { id: 2_147_483_546, name: Some("file_path") },

@@ -4,7 +4,6 @@ use crate::error::Error;
 use lakeport_diagnostics::Code;
 use lakeport_metadata::control::location_remedy_for;
 
-/// Words the remedies for one version of a table.
 #[derive(Default)]
 pub(super) struct Remedies {
     /// `WAREHOUSE/NAMESPACE/TABLE`

@@ -23,7 +23,6 @@ enum Kind {
     Struct(Vec<StatsColumn>),
 }
 
-/// One of the parts that statistics have for each column.
 #[derive(Clone, Copy)]
 enum Part {
     Min,

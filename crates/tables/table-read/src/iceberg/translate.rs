@@ -24,7 +24,6 @@ pub(crate) struct Translated {
     pub(crate) partition_keys: Vec<String>,
 }
 
-/// What is translated.
 #[derive(Clone, Copy)]
 pub(super) struct Translation<'a> {
     pub(crate) table: &'a IcebergMetadata,
@@ -39,8 +38,8 @@ pub(super) struct Translation<'a> {
 }
 
 impl Translation<'_> {
-    /// # Errors
-    /// [`Error::UnreadableColumns`]; or [`Error::Unsupported`] when there are no others.
+    /// Fails with [`Error::UnreadableColumns`], or with [`Error::Unsupported`] if no column is
+    /// readable.
     pub(crate) fn run(&self) -> Result<Translated, Error> {
         let columns = self.schema.columns();
         let mut walk = Walk::new(self, &columns);

@@ -30,7 +30,6 @@ use tokio::sync::Semaphore;
 const INDEXES: usize = 16_384;
 const COLUMNS: usize = 65_536;
 
-/// The indexes of a node.
 pub(crate) struct FileIndexes {
     indexes: Cache<Digest, Arc<FileIndex>, ByMemory>,
     /// By chunk and column.

@@ -48,7 +48,6 @@ impl CancellationToken for Cancel {
     }
 }
 
-/// Cancels when whoever waits is dropped.
 pub(crate) struct CancelOnDrop(pub(crate) Cancel);
 
 impl Drop for CancelOnDrop {

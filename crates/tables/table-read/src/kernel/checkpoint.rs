@@ -36,7 +36,6 @@ pub enum CheckpointError {
     Local(io::Error),
 }
 
-/// Whether there is a checkpoint of this very version.
 pub(crate) fn has_checkpoint(kernel: &KernelSnapshot) -> bool {
     let segment = kernel.log_segment();
     segment.checkpoint_version == Some(segment.end_version)

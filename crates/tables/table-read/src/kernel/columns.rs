@@ -61,7 +61,6 @@ pub struct DeletionVector<'a> {
     pub cardinality: i64,
 }
 
-/// A file of a table as the log describes it.
 #[derive(Clone, Copy)]
 pub struct FileRow<'a> {
     batch: &'a FileBatch,

@@ -22,7 +22,6 @@ const FILE: &str = "_file";
 const MERGED_ROWS: [&str; 3] =
     ["numTargetRowsInserted", "numTargetRowsUpdated", "numTargetRowsDeleted"];
 
-/// What a commit did with a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileAction {
     /// The table has it from then on.

@@ -76,11 +76,9 @@ impl FileShape {
         RecordBatch::try_new(Arc::clone(&self.arrow), columns?)
     }
 
-    /// Passes on the rows of a data file that are not deleted. Returns the footer entry that a file with these rows needs
-    /// for Spark to trust its early dates, if the source has one.
-    ///
-    /// # Errors
-    /// Why the file can't be read, or the first error of `each`.
+    /// Passes on the rows of a data file that are not deleted. Returns the footer entry that a file
+    /// with these rows needs for Spark to trust its early dates, if the source has one. Stops at
+    /// the first error of `each`.
     pub fn read(
         &self,
         file: impl ChunkReader + 'static,

@@ -52,10 +52,8 @@ impl Log {
         write_checkpoint(&*self.engine, &self.kernel, file)
     }
 
-    /// Passes on every `remove` action that the log still holds.
-    ///
-    /// # Errors
-    /// When the log cannot be read, or the first error of `each`.
+    /// Passes on every `remove` action that the log still holds. Stops at the first error of
+    /// `each`.
     pub fn scan_removed(
         &self,
         each: impl FnMut(&RemovedFile<'_>) -> Result<(), Error>,
@@ -64,9 +62,7 @@ impl Log {
     }
 
     /// Passes on the path and commit time of every change data file committed since `since_ms`.
-    ///
-    /// # Errors
-    /// When the log cannot be read, or the first error of `each`.
+    /// Stops at the first error of `each`.
     pub fn scan_change_files(
         &self,
         since_ms: i64,

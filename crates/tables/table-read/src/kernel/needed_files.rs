@@ -40,7 +40,6 @@ pub struct NeededFiles {
     hasher: RandomState,
 }
 
-/// What an object in a table's folder is.
 enum Kind {
     /// A commit or a checkpoint of this version.
     Log(u64),

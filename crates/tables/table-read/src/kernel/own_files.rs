@@ -6,7 +6,6 @@ use crate::iceberg::VirtualVector;
 use arrow::array::{Array, Int32Array, Int64Array, MapBuilder, StringArray, StringBuilder};
 use arrow::buffer::NullBuffer;
 
-/// A file.
 pub(crate) struct OwnFile {
     /// Encoded like a URL; relative to the table, or absolute in a further location.
     pub(crate) path: String,
@@ -19,7 +18,6 @@ pub(crate) struct OwnFile {
     pub(crate) vector: Option<OwnVector>,
 }
 
-/// A deletion vector of such a file.
 pub(crate) struct OwnVector {
     path_or_inline: String,
     /// Only those have one that are fetched.

@@ -34,7 +34,6 @@ fn put_pairs<'a>(out: &mut Vec<u8>, pairs: impl Iterator<Item = (&'a str, Option
 }
 
 impl FileRow<'_> {
-    /// Appends the record of this file.
     pub(crate) fn write_record(&self, out: &mut Vec<u8>) {
         put_text(out, Some(self.path()));
         put_number(out, i64::try_from(self.size()).ok());

@@ -64,7 +64,6 @@ impl<'a> FileRow<'a> {
 }
 
 impl FileBatch {
-    /// A batch of these files.
     pub fn of_view(files: Vec<ViewFile>) -> Result<Self, Error> {
         let mut values = MapBuilder::new(None, StringBuilder::new(), StringBuilder::new());
         let mut own = Vec::with_capacity(files.len());

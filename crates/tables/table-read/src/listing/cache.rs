@@ -22,7 +22,6 @@ const GUARANTEED_PART: usize = 32;
 
 type Build = Shared<BoxFuture<'static, Result<Arc<Listing>, Error>>>;
 
-/// The listings of a node.
 pub(crate) struct Listings {
     bytes_max: usize,
     /// Of all listings: cached, being built, or held by a response.

@@ -42,7 +42,6 @@ pub(super) struct Values {
     pub(super) max: Option<Value>,
 }
 
-/// One file, with its statistics parsed.
 pub(super) struct FileFacts<'a, 'b> {
     row: &'a FileRow<'b>,
     stats: Option<Json>,

@@ -4,7 +4,7 @@ use super::{ColumnRef, Comparison, Literal, LiteralType, Predicate, ValueType};
 use crate::limits::PREDICATE_DEPTH_MAX;
 use serde_json::Value;
 
-/// Parses the tree. A node that is not understood is [`Predicate::Unknown`], and the others still count.
+/// A node that is not understood is [`Predicate::Unknown`], and the others still count.
 pub(super) fn parse(text: &str) -> Predicate {
     let tree = serde_json::from_str(text).ok();
     tree.and_then(|tree| node(&tree, 0)).unwrap_or(Predicate::Unknown)

@@ -67,7 +67,6 @@ pub enum ColumnRef {
     Json(String, ValueType),
 }
 
-/// A parsed hint or filter.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Predicate {
     Compare {

@@ -48,7 +48,6 @@ impl Content {
         Ok(bytes.into())
     }
 
-    /// The bytes as a stream.
     pub(super) fn payload(&self) -> Payload {
         let (content, size) = (self.clone(), self.size());
         let pieces = stream::iter(0..size.div_ceil(PIECE_BYTES)).then(move |n| {

@@ -95,10 +95,8 @@ impl LocalFile {
         })
     }
 
-    /// A new temporary file that holds no file descriptor. The caller removes it.
-    ///
-    /// # Errors
-    /// It exists, or can't be created.
+    /// A new temporary file that holds no file descriptor. The caller removes it. Fails if it
+    /// exists.
     pub fn named(path: PathBuf) -> io::Result<Self> {
         File::create_new(&path)?;
         Ok(Self { path, open: None, temporary: Some(Temporary::new()) })
@@ -117,10 +115,7 @@ impl LocalFile {
         }
     }
 
-    /// Fills `bytes` from `start` on.
-    ///
-    /// # Errors
-    /// The file can't be read, or is shorter.
+    /// Fills `bytes` from `start` on. Fails if the file is shorter.
     pub fn read_exact_at(&self, bytes: &mut [u8], start: u64) -> io::Result<()> {
         match &self.open {
             Some(file) => file.read_exact_at(bytes, start)?,

@@ -86,7 +86,6 @@ pub trait TableStore: Send + Sync + 'static {
         Ok(true)
     }
 
-    /// What an object is.
     async fn head(&self, bucket: &str, key: &str) -> Result<ObjectFacts, StoreError>;
 
     /// An object and the bytes of `range` of it, which is cut at its end; all when there is none.
@@ -100,7 +99,6 @@ pub trait TableStore: Send + Sync + 'static {
     /// Lists one page in one ordered scan.
     async fn list(&self, request: &ListFrom<'_>) -> Result<ListPage, StoreError>;
 
-    /// How an object is encrypted.
     async fn encryption(&self, bucket: &str, key: &str) -> Result<SourceEncryption, StoreError>;
 
     /// How these objects are encrypted. A missing one is left out: whoever reads it reports that.
@@ -137,8 +135,6 @@ pub trait TableStore: Send + Sync + 'static {
     }
 
     /// Writes an object atomically, with the encryption that follows from [`Payload::source`].
-    ///
-    /// # Errors
     /// After [`StoreError::OutcomeUnknown`] the object may exist, or appear later.
     async fn write(
         &self,
@@ -148,16 +144,13 @@ pub trait TableStore: Send + Sync + 'static {
         mode: WriteMode,
     ) -> Result<(), StoreError>;
 
-    /// Deletes up to [`DELETE_KEYS_MAX`] objects. A missing one is no error.
-    ///
-    /// # Errors
-    /// One of them may remain.
+    /// Deletes up to [`DELETE_KEYS_MAX`] objects. A missing one is no error. After an error, some
+    /// may remain.
     async fn delete_all(&self, bucket: &str, keys: &[String]) -> Result<(), StoreError>;
 
-    /// Stores local files that are derived from `source` under new keys, and reports the bytes that are done to `progress`.
-    ///
-    /// # Errors
-    /// As [`TableStore::write`]. If a key exists, the store either fails or replaces the object.
+    /// Stores local files that are derived from `source` under new keys, and reports the bytes that
+    /// are done to `progress`. Fails as [`TableStore::write`] does. If a key exists, the store
+    /// either fails or replaces the object.
     async fn upload(
         &self,
         bucket: &str,
@@ -173,10 +166,7 @@ pub trait TableStore: Send + Sync + 'static {
         Ok(())
     }
 
-    /// A whole object of at most `limit` bytes.
-    ///
-    /// # Errors
-    /// As [`TableStore::head`], or [`StoreError::TooLarge`].
+    /// A whole object of at most `limit` bytes. A larger one is [`StoreError::TooLarge`].
     async fn read_all(&self, bucket: &str, key: &str, limit: u64) -> Result<Bytes, StoreError> {
         let (_, _, body) = self.read(bucket, key, None).await?;
         Payload::stream(body).collect(key, limit).await

@@ -15,7 +15,6 @@ pub struct Payload {
 }
 
 impl Payload {
-    /// Bytes of unknown length.
     pub fn stream(body: Body) -> Self {
         Self { size: None, body, source: SourceEncryption::default() }
     }

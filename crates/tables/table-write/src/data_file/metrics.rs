@@ -25,7 +25,6 @@ pub(super) enum Mode {
     Full,
 }
 
-/// A leaf column of a table.
 #[derive(Clone, Debug)]
 pub(crate) struct ColumnSpec {
     /// Its path in data files.

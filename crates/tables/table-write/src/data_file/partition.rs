@@ -31,7 +31,6 @@ pub struct Partition {
     pub tuple: Vec<u8>,
 }
 
-/// How new files of a table are partitioned.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Partitioning {
     /// The name and result type of each field.
@@ -60,8 +59,7 @@ fn resolve<'a>(
 }
 
 impl Partitioning {
-    /// # Errors
-    /// A field that can't be computed, or written into manifests.
+    /// Fails for a field that can't be computed, or written into manifests.
     pub(super) fn of_iceberg(spec: &PartitionSpec, columns: &[ColumnSpec]) -> Result<Self, String> {
         let mut this = Self::default();
         for field in spec.fields() {
@@ -83,8 +81,7 @@ impl Partitioning {
         Ok(this)
     }
 
-    /// # Errors
-    /// A column whose values have no text that all readers agree on.
+    /// Fails for a column whose values have no text that all readers agree on.
     pub(super) fn of_delta(all: &[delta_schema::Field], names: &[String]) -> Result<Self, String> {
         let (mut fields, mut sources) = (Vec::new(), Vec::new());
         for name in names {

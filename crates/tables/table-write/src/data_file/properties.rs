@@ -166,7 +166,6 @@ fn with_level<N: FromStr, L: Default, E>(
     level.ok_or_else(|| invalid(name, value, &format!("a level of the codec ({range})")))
 }
 
-/// The error for a property whose value is not one of the expected ones.
 pub(super) fn invalid(name: &str, value: &str, expected: &str) -> WriteError {
     WriteError::Unsupported(format!("table property {name} is '{value}'; set it to {expected}"))
 }

@@ -116,10 +116,8 @@ impl WriteSpec {
         Ok(Self { properties, row_group_bytes, columns, ..Self::plain(parquet) })
     }
 
-    /// For an Iceberg table, in whose new files the columns have their current names.
-    ///
-    /// # Errors
-    /// A property that can't be followed, here and below.
+    /// For an Iceberg table, in whose new files the columns have their current names. Fails for a
+    /// property that can't be followed.
     pub fn iceberg(table: &TableMetadata) -> Result<Self, WriteError> {
         Self::iceberg_with_names(table, &|column| Some(column.name.to_owned()))
     }
@@ -146,7 +144,6 @@ impl WriteSpec {
         })
     }
 
-    /// For a Delta table.
     pub fn delta(table: &DeltaMetadata) -> Result<Self, WriteError> {
         let fields = TableSchema::parse(table)
             .and_then(|schema| delta_schema::parse(&table.schema_string, schema.mapping))
@@ -256,10 +253,8 @@ impl WriteSpec {
         partitioning.map_err(|why| WriteError::Unsupported(why.clone()))
     }
 
-    /// Whether new rows are split into partitions.
-    ///
-    /// # Errors
-    /// They can't be, here and below.
+    /// Whether new rows are split into partitions. Fails if the table's partitioning can't be
+    /// applied.
     pub fn is_partitioned(&self) -> Result<bool, WriteError> {
         Ok(!self.partitioning()?.fields.is_empty())
     }

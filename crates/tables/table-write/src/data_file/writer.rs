@@ -123,7 +123,6 @@ impl<W: Write + Send> FileWriter<W> {
     }
 }
 
-/// A complete data file.
 #[derive(Debug)]
 pub struct WrittenFile<W> {
     /// What its bytes were written to.

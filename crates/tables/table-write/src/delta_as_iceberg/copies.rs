@@ -112,7 +112,6 @@ fn data_file((path, size, metrics): (String, u64, String)) -> Result<NewDataFile
     })
 }
 
-/// The metadata of the table.
 pub struct CopiedTable {
     /// As JSON.
     pub metadata: String,

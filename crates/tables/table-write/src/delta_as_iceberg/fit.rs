@@ -33,10 +33,8 @@ pub(super) struct Fit {
     pub(super) measured: HashMap<Vec<String>, (i32, SimpleType)>,
 }
 
-/// Compares a file with the columns of its table.
-///
-/// # Errors
-/// [`Error::Unsupported`] if rows would come out changed.
+/// Compares a file with the columns of its table. Fails with [`Error::Unsupported`] if rows would
+/// come out changed.
 pub(super) fn check(columns: &[Field], mapping: ColumnMapping, root: &Type) -> Result<Fit, Error> {
     let mut check = Check {
         is_mapped_by_id: mapping == ColumnMapping::Id,
@@ -47,11 +45,8 @@ pub(super) fn check(columns: &[Field], mapping: ColumnMapping, root: &Type) -> R
     Ok(check.fit)
 }
 
-/// Refuses a file whose embedded Arrow schema has other field ids than its Parquet schema. Clients that are built on
-/// Arrow use the former.
-///
-/// # Errors
-/// [`Error::Unsupported`] if they differ.
+/// Refuses a file whose embedded Arrow schema has other field ids than its Parquet schema. Clients
+/// that are built on Arrow use the former. Fails with [`Error::Unsupported`] if they differ.
 pub(super) fn check_note(file: &FileMetaData) -> Result<(), Error> {
     let schema = |key_values| {
         let schema = parquet_to_arrow_schema(file.schema_descr(), key_values);
@@ -80,7 +75,6 @@ struct Check {
     fit: Fit,
 }
 
-/// How the values of a column are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stored {
     /// As Iceberg would store them.

@@ -11,7 +11,6 @@ pub(super) const AT_ONCE: usize = 16;
 /// Longest footer: a thousand columns in a hundred row groups. [`AT_ONCE`] of them are in memory together.
 const FOOTER_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// A data file, by its key and its size.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DataFile<'a> {
     pub(super) key: &'a str,

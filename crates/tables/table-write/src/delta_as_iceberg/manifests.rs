@@ -16,7 +16,6 @@ pub(super) const SEQUENCE_NUMBER: i64 = 1;
 /// How names of manifests end whose files have vague times: the next version that takes them over has to know it.
 const VAGUE: &str = "-vague.avro";
 
-/// Manifests that are being written.
 pub(super) struct Manifests<'a> {
     files: &'a Files,
     table: &'a ConvertedTable,
@@ -27,7 +26,6 @@ pub(super) struct Manifests<'a> {
     totals: Totals,
 }
 
-/// What is in them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Totals {
     pub(super) files: u64,

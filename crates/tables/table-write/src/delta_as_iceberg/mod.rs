@@ -57,7 +57,6 @@ pub struct ConvertedTable {
 /// What readers call a data file, by its key; `None` if there is no such name.
 pub type NameOfFile = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
-/// Where a table is written down.
 #[derive(Clone)]
 pub struct ShowOptions {
     /// The folder for this and all that is written down of other versions, as a URI. It lies in that of the table.
@@ -72,7 +71,6 @@ pub struct ShowOptions {
     pub store: Arc<FileIo>,
 }
 
-/// A table that was written down.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConvertedFiles {
     /// The metadata of an Iceberg table.
@@ -188,11 +186,9 @@ impl fmt::Debug for ShowOptions {
     }
 }
 
-/// Writes Iceberg metadata for a version of a Delta table. `table` is [`ConvertedTable::of`] that version. Dropping the call
-/// stops the work; nothing references what was written by then.
-///
-/// # Errors
-/// See [`Error`]. [`Error::Unsupported`] if a reader would find other rows than those of the table.
+/// Writes Iceberg metadata for a version of a Delta table. `table` is [`ConvertedTable::of`] that
+/// version. Dropping the call stops the work; nothing references what was written by then. Fails
+/// with [`Error::Unsupported`] if a reader would find other rows than those of the table.
 pub fn write_iceberg_metadata<'a>(
     reader: &'a TableReader,
     snapshot: &Arc<TableSnapshot>,

@@ -19,8 +19,7 @@ pub(super) struct Partitions {
 }
 
 impl Partitions {
-    /// # Errors
-    /// [`Error::Unsupported`] for columns whose values can't be in a partition.
+    /// Fails with [`Error::Unsupported`] for columns whose values can't be in a partition.
     pub(super) fn of(snapshot: &TableSnapshot, columns: &[Field]) -> Result<Self, Error> {
         let mut this = Self { fields: Vec::new(), columns: Vec::new() };
         for (id, name) in (FIRST_ID..).zip(&snapshot.metadata.partition_columns) {
@@ -42,7 +41,6 @@ impl Partitions {
         }
     }
 
-    /// The fields of the partition spec.
     pub(super) fn spec_fields(&self) -> Value {
         let fields = self.fields.iter().zip(&self.columns);
         let fields = fields.map(|(field, (column, _))| {
@@ -54,7 +52,6 @@ impl Partitions {
         fields.collect()
     }
 
-    /// The Avro type of partition tuples.
     pub(super) fn avro_type(&self) -> String {
         IdentityField::partition_type(&self.fields).unwrap_or_default()
     }

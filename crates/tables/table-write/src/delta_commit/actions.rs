@@ -54,7 +54,6 @@ pub(crate) struct Change {
     pub(crate) added: Vec<AddFile>,
 }
 
-/// What a commit does.
 pub(crate) enum Operation {
     /// Creates the table with this `protocol` and `metaData`.
     Create { protocol: Value, metadata: Value },
@@ -69,7 +68,6 @@ pub(crate) enum Operation {
 }
 
 impl Change {
-    /// Only adds files.
     pub(crate) fn adding(added: Vec<AddFile>) -> Self {
         Self { added, ..Self::default() }
     }

@@ -29,7 +29,7 @@ use std::sync::Arc;
 const RESENDS_MAX: u32 = 10;
 const IN_COMMIT_TIMESTAMPS: &str = "delta.enableInCommitTimestamps";
 
-/// A failed commit. Except after [`CommitError::Unknown`], the table is unchanged.
+/// Except after [`CommitError::Unknown`], the table is unchanged.
 #[derive(Debug)]
 pub(crate) enum CommitError {
     /// The log can't be read, or the store rejected the entry.
@@ -48,7 +48,6 @@ impl From<Error> for CommitError {
     }
 }
 
-/// The result of a commit.
 #[derive(Debug, Default)]
 pub(crate) struct Committed {
     /// `None` if no change was left.

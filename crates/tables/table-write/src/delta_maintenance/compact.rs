@@ -17,7 +17,6 @@ const FILES_OF_ENTRY: usize = 20_000;
 /// Bytes of them: what has to be done again when something goes wrong.
 const BYTES_OF_ENTRY: u64 = 32 << 30;
 
-/// What became of a plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Compacted {
     /// The last version that was made; `None` if none was.
@@ -44,10 +43,8 @@ pub struct SkippedFile {
 }
 
 impl DeltaMaintenance {
-    /// Looks for files to be put together up to this size, and for such with deleted rows.
-    ///
-    /// # Errors
-    /// [`MaintenanceError::Refused`] for a table that would not be kept right.
+    /// Looks for files to be put together up to this size, and for such with deleted rows. Fails
+    /// with [`MaintenanceError::Refused`] for a table that a rewrite would not preserve.
     pub async fn plan_compaction(
         &self,
         target_bytes: u64,
@@ -68,12 +65,10 @@ impl DeltaMaintenance {
         Ok(CompactionPlan { groups: planner.groups(), snapshot, target_bytes, is_partial })
     }
 
-    /// Does what was planned. The table has the same rows after each entry, and the files that were done
-    /// stay so when a later one fails. `seen` is told the bytes of old files, as they are done.
-    ///
-    /// # Errors
-    /// [`MaintenanceError::Unknown`] when an entry may have been written; [`MaintenanceError::Overtaken`] when
-    /// others changed more than rows.
+    /// Does what was planned. The table has the same rows after each entry, and the files that were
+    /// done stay so when a later one fails. `seen` is told the bytes of old files, as they are
+    /// done. Fails with [`MaintenanceError::Unknown`] if an entry may have been written, and with
+    /// [`MaintenanceError::Overtaken`] if others changed more than rows.
     pub async fn compact(
         &self,
         plan: CompactionPlan,

@@ -51,10 +51,8 @@ const STEP_DEADLINE: Duration = Duration::from_secs(3600);
 /// The time of maintenance (docs/internals/adr/0020-guarded-time.md). Its wall clock dates commits
 /// and records, and never decides that something has expired.
 pub trait GuardedClock: Clock {
-    /// The time by which files and tombstones expire. It may be early, but must not be late.
-    ///
-    /// # Errors
-    /// Why the clock is in doubt, with a remedy.
+    /// The time by which files and tombstones expire. It may be early, but must not be late. The
+    /// error says why the clock is in doubt, with a remedy.
     fn guarded_time(&self) -> Result<TimestampMs, String>;
 }
 

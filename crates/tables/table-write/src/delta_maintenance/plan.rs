@@ -92,7 +92,6 @@ impl Planner {
         Self { target_bytes, ..Self::default() }
     }
 
-    /// Looks at a live file.
     pub(super) fn add(&mut self, row: &FileRow<'_>) {
         let is_large = row.size() >= self.target_bytes / 100 * LARGE_PERCENT;
         if is_large && row.deletion_vector().is_none() {

@@ -33,7 +33,6 @@ pub(super) struct Rewrite {
     pub(super) output: LocalFile,
 }
 
-/// What became of the old files.
 pub(super) struct Outcome {
     /// Those whose rows are in the new file. Empty if a single file without deleted rows was left.
     pub(super) rewritten: Vec<OldFile>,

@@ -81,10 +81,8 @@ impl ScheduledRun {
 }
 
 impl DeltaMaintenance {
-    /// Compacts the table and writes a checkpoint, one file at a time, and records both the start and the result.
-    ///
-    /// # Errors
-    /// Only that the record can't be written. Other failures are in the result.
+    /// Compacts the table and writes a checkpoint, one file at a time, and records both the start
+    /// and the result. Fails only if the record can't be written. Other failures are in the result.
     pub async fn run_scheduled(mut self) -> Result<ScheduledRun, StoreError> {
         self.files_at_once = 1;
         let mut run = ScheduledRun { started_ms: self.clock.wall().0, ..ScheduledRun::default() };

@@ -64,7 +64,6 @@ pub struct GarbageFile {
     pub size: u64,
 }
 
-/// A line of the list.
 #[derive(Serialize, Deserialize)]
 struct Found {
     file: GarbageFile,
@@ -116,12 +115,10 @@ impl DeltaMaintenance {
         retention_of(&snapshot)
     }
 
-    /// Looks for files that no version of the last `retention` needs. Nothing is deleted. Files that no version names
-    /// at all are among them when they are older than `commit_time` too: it should be [`COMMIT_TIME`], and may be less
-    /// only while nobody writes to the table.
-    ///
-    /// # Errors
-    /// [`MaintenanceError::Refused`] when it can't be known which files are needed.
+    /// Looks for files that no version of the last `retention` needs. Nothing is deleted. Files
+    /// that no version names at all are among them when they are older than `commit_time` too: it
+    /// should be [`COMMIT_TIME`], and may be less only while nobody writes to the table. Fails with
+    /// [`MaintenanceError::Refused`] if it can't be known which files are needed.
     pub async fn find_garbage(
         &self,
         retention: Duration,
@@ -198,9 +195,6 @@ impl DeltaMaintenance {
 
     /// Deletes what was found. Should the table have got a version since, what that needs stays. `seen`
     /// is told the bytes of deleted files. Returns how many files went, and their bytes.
-    ///
-    /// # Errors
-    /// Why the rest is still there.
     pub async fn delete(
         &self,
         garbage: &Garbage,

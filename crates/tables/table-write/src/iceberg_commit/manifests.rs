@@ -81,11 +81,9 @@ impl SnapshotBuilder {
         Ok(())
     }
 
-    /// Removes the files of a manifest that `is_removed` selects. A manifest without counts in its list is rewritten in
-    /// any case, since the new list needs them. Blocks.
-    ///
-    /// # Errors
-    /// The manifest is invalid, or names an encrypted file.
+    /// Removes the files of a manifest that `is_removed` selects. A manifest without counts in its
+    /// list is rewritten in any case, since the new list needs them. Blocks. Fails if the manifest
+    /// is invalid, or names an encrypted file.
     pub fn remove(
         &mut self,
         listed: &ListedManifest,
@@ -134,11 +132,9 @@ impl SnapshotBuilder {
         Ok(())
     }
 
-    /// Adds files to the partition of the removed data file `old`. Their rows keep the data sequence number
-    /// `sequence_number`, so that later deletes apply to them.
-    ///
-    /// # Errors
-    /// That file was not removed.
+    /// Adds files to the partition of the removed data file `old`. Their rows keep the data
+    /// sequence number `sequence_number`, so that later deletes apply to them. Fails if `old` was
+    /// not removed.
     pub fn replace(
         &mut self,
         old: &str,

@@ -25,7 +25,6 @@ pub enum SnapshotError {
     Manifest(#[from] FileError),
 }
 
-/// A folder for new files of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Folder {
     Data,

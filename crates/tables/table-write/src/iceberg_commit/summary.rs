@@ -18,7 +18,6 @@ pub enum SnapshotOperation {
     Overwrite,
 }
 
-/// The files that a snapshot adds and removes.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     /// By their names in the summary.

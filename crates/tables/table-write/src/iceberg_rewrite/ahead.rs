@@ -14,7 +14,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Kilobytes of rows that may wait to be written: enough to do while the next file is fetched.
 const WAITING_KB_MAX: u32 = 32 * 1024;
 
-/// Rows on their way.
 pub(super) struct Rows {
     /// The file that they are from, by its index in the survey.
     pub(super) at: usize,
@@ -23,7 +22,6 @@ pub(super) struct Rows {
     _room: OwnedSemaphorePermit,
 }
 
-/// What became of files that were to be read.
 pub(super) struct Read {
     /// Those whose rows were all handed on, by their indexes in the survey.
     pub(super) old: Vec<usize>,
@@ -43,11 +41,9 @@ impl<'a> Reader<'a> {
         Self { inputs, rows, room: Arc::new(Semaphore::new(WAITING_KB_MAX as usize)) }
     }
 
-    /// Reads one file after the other, without the rows that are deleted. Nothing is read of a single file that has
-    /// nothing to win.
-    ///
-    /// # Errors
-    /// Rows that were handed on are of no use then.
+    /// Reads one file after the other, without the rows that are deleted. Nothing is read of a
+    /// single file that has nothing to win. After an error, the rows that were handed on are of no
+    /// use.
     pub(super) fn run(self, wanted: &[(usize, DeletedRows)]) -> Result<Read, Fault> {
         let inputs = self.inputs;
         let mut left = Vec::new();

@@ -18,9 +18,6 @@ struct ByValue {
 }
 
 /// What is deleted of each file; `wanted` are their indexes in the survey. An entry is an error if that can't be determined.
-///
-/// # Errors
-/// Nothing is known now.
 pub(super) fn deleted_rows(
     inputs: &Inputs<'_>,
     wanted: &[usize],

@@ -1,6 +1,5 @@
 use lakeport_table_read::{Error, StoreError};
 
-/// Why new files were not written.
 pub(super) struct Fault {
     /// The file whose rows can't be had, by its index in the survey, if it is the fault of one.
     pub(super) at: Option<usize>,

@@ -18,7 +18,6 @@ use std::sync::Arc;
 /// Field ids above this one are reserved for metadata columns such as `_row_id`.
 const TABLE_ID_MAX: i32 = 2_147_483_447;
 
-/// The columns of a file.
 pub(super) struct Identified {
     /// As in the file. Each struct field has its id in the table, or none if it is discarded.
     pub(super) fields: Fields,
@@ -57,8 +56,8 @@ struct Identifier<'a> {
     by_name: HashSet<i32>,
 }
 
-/// # Errors
-/// [`Error::Unsupported`] names a column that can't be accounted for, and the remedy.
+/// Fails with [`Error::Unsupported`], which names a column that can't be accounted for and the
+/// remedy.
 pub(super) fn identify(
     fields: &Fields,
     columns: &TableColumns,

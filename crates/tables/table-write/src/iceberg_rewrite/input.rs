@@ -78,10 +78,8 @@ pub(super) struct InputRows<'a> {
 }
 
 impl<'a> Inputs<'a> {
-    /// Nothing is read yet.
-    ///
-    /// # Errors
-    /// [`Error::Unsupported`] when new files can't have the columns of the table.
+    /// Nothing is read yet. Fails with [`Error::Unsupported`] if new files can't have the columns
+    /// of the table.
     pub(super) fn new(files: &'a Files, survey: &'a Survey) -> Result<Self, Error> {
         let schema = survey.table.current_schema();
         let target = Target::new(schema, survey.table.format_version() >= 3, &survey.names)?;
@@ -115,11 +113,9 @@ impl<'a> Inputs<'a> {
         }
     }
 
-    /// Reads the end of a file, which is named by its index in the survey; of a small one all, so that its rows are
-    /// here too.
-    ///
-    /// # Errors
-    /// [`Error::Unsupported`] when its rows can't be had as they are.
+    /// Reads the end of a file, which is named by its index in the survey; of a small one all, so
+    /// that its rows are here too. Fails with [`Error::Unsupported`] if its rows can't be read
+    /// unchanged.
     pub(super) fn open(&self, at: usize) -> Result<Input<'_>, Error> {
         let file = &self.survey.files[at];
         let windows = match file.size <= WHOLE_BYTES {
@@ -182,10 +178,8 @@ impl<'a> Inputs<'a> {
         read_as_micros(metadata, reader_options(), &as_micros).map_err(|e| parquet.explain(&e))
     }
 
-    /// Finds rows of a file that are deleted by their values.
-    ///
-    /// # Errors
-    /// [`Error::Unsupported`] when the columns that are compared can't be found in it.
+    /// Finds rows of a file that are deleted by their values. Fails with [`Error::Unsupported`] if
+    /// the compared columns can't be found in it.
     pub(super) fn deleted_by_value(
         &self,
         target: &DeleteTarget<'_>,

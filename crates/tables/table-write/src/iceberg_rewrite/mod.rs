@@ -44,11 +44,9 @@ use lakeport_table_read::low_level::{Cancel, REWRITE_DEADLINE, SURVEY_DEADLINE};
 use lakeport_table_read::{Error, TableReader, TableRef};
 use std::sync::Arc;
 
-/// Inspects all files of a table's `main` branch; `None` if it has none. Files outside `locations` are skipped. Dropping
-/// the call stops the work.
-///
-/// # Errors
-/// See [`Error`]. [`Error::Unsupported`] for a table that must be left alone.
+/// Inspects all files of a table's `main` branch; `None` if it has none. Files outside `locations`
+/// are skipped. Dropping the call stops the work. Fails with [`Error::Unsupported`] for a table
+/// that must be left alone.
 pub fn survey_files<'a>(
     reader: &'a TableReader,
     locations: &TableRef,
@@ -63,12 +61,11 @@ pub fn survey_files<'a>(
     Box::pin(reader.run_blocking(SURVEY_DEADLINE, look))
 }
 
-/// Rewrites files of one partition; `wanted` are their positions in the survey. Files that can't be read without a change
-/// of their rows are left alone, and do not block the others; so is a single file with nothing to gain. Dropping the call
-/// stops the work; files that are complete by then stay.
-///
-/// # Errors
-/// As [`survey_files`]. [`lakeport_table_read::StoreError::Refused`] if the new files could not be as protected as the old.
+/// Rewrites files of one partition; `wanted` are their positions in the survey. Files that can't be
+/// read without a change of their rows are left alone, and do not block the others; so is a single
+/// file with nothing to gain. Dropping the call stops the work; files that are complete by then
+/// stay. Fails as [`survey_files`] does, and with [`lakeport_table_read::StoreError::Refused`] if
+/// the new files could not be as protected as the old.
 pub fn rewrite_files<'a>(
     reader: &'a TableReader,
     locations: &TableRef,

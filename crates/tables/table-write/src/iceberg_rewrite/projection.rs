@@ -37,7 +37,6 @@ pub(super) struct Lacking<'a> {
     pub(super) columns: &'a TableColumns,
 }
 
-/// A column of the table, at any depth.
 struct Part {
     field: FieldRef,
     /// Its dotted name, for messages.
@@ -72,8 +71,7 @@ struct Planner<'a> {
 }
 
 impl Projection {
-    /// # Errors
-    /// [`Error::Unsupported`] when the file's types don't fit the table's.
+    /// Fails with [`Error::Unsupported`] if the file's types don't fit the table's.
     pub(super) fn new(
         target: &Schema,
         file: &Identified,
@@ -97,10 +95,8 @@ impl Projection {
         Ok(Self { parts, roots, is_outdated: planner.is_outdated })
     }
 
-    /// The columns of the table, for some rows of the file.
-    ///
-    /// # Errors
-    /// [`Error::Unsupported`] when a value would change.
+    /// The columns of the table, for some rows of the file. Fails with [`Error::Unsupported`] if a
+    /// value would change.
     pub(super) fn read(&self, columns: &[ArrayRef], n_rows: usize) -> Result<Vec<ArrayRef>, Error> {
         let read = |part: &Part| {
             let column = part.read(columns, n_rows)?;

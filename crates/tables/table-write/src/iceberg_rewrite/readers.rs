@@ -56,7 +56,6 @@ impl<'a> ParquetReader<'a> {
         Ok(Self { metadata: metadata.map_err(|error| parquet.explain(&error))?, files, file })
     }
 
-    /// Its top-level columns.
     pub fn columns(&self) -> &Fields {
         self.metadata.schema().fields()
     }
@@ -104,10 +103,8 @@ impl<'a> ParquetReader<'a> {
         writer.finish_with(&parquet, chunks).map_err(|error| parquet.explain(&error))
     }
 
-    /// Passes on the top-level columns at these positions. A filter comes with the positions of its own.
-    ///
-    /// # Errors
-    /// The file can't be read, or the first error of `each`.
+    /// Passes on the top-level columns at these positions. A filter comes with the positions of its
+    /// own. Stops at the first error of `each`.
     pub fn read(
         self,
         roots: &[usize],
@@ -185,9 +182,6 @@ impl IcebergReader {
     }
 
     /// The columns that a file stores, with their field ids. `None` if it lacks a value that only metadata has.
-    ///
-    /// # Errors
-    /// The file can't be read as the table's.
     pub fn complete_columns(
         &self,
         files: &Files,
@@ -199,10 +193,8 @@ impl IcebergReader {
         inputs.complete_columns(&survey.files[0])
     }
 
-    /// Passes on the rows of a file. A filter comes with the field ids of its columns.
-    ///
-    /// # Errors
-    /// The file can't be read as the table's, or the first error of `each`.
+    /// Passes on the rows of a file. A filter comes with the field ids of its columns. Stops at the
+    /// first error of `each`.
     pub fn read(
         &self,
         files: &Files,

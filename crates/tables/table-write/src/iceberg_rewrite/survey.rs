@@ -47,7 +47,6 @@ pub struct Survey {
     pub(super) others: Oldest,
 }
 
-/// Why a data file can't be read here.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SkipReason {
     /// It is outside the table's locations.
@@ -56,7 +55,6 @@ pub enum SkipReason {
     Encrypted,
 }
 
-/// Files that are skipped for the same reason.
 #[derive(Clone, Debug)]
 pub struct Skipped {
     /// The URI of one of them.

@@ -20,7 +20,6 @@ const LINEAGE: [(&str, i32); 2] =
 /// Bytes of a UUID.
 const UUID_BYTES: i32 = 16;
 
-/// What new files look like.
 pub(super) struct Target {
     /// Each column with its id. The last two are those of [`LINEAGE`], if there are any.
     pub(super) schema: SchemaRef,
@@ -29,10 +28,9 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// For the columns of a schema. Those in `names` get the name given there instead of their current one.
-    ///
-    /// # Errors
-    /// [`Error::Unsupported`] for a column whose values can't be written as they are.
+    /// For the columns of a schema. Those in `names` get the name given there instead of their
+    /// current one. Fails with [`Error::Unsupported`] for a column whose values can't be written as
+    /// they are.
     pub(super) fn new(
         schema: &Schema,
         has_lineage: bool,

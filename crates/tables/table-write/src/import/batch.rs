@@ -27,13 +27,11 @@ use uuid::Uuid;
 /// Most rows that are read at a time.
 pub(crate) const BATCH_ROWS: usize = 8_192;
 
-/// Rows of a file, with the file's column names.
 pub(crate) struct Batch {
     pub(crate) n_rows: usize,
     pub(crate) columns: Vec<(String, ArrayRef)>,
 }
 
-/// Receives the batches of a file.
 pub(crate) type Sink<'a> = &'a mut dyn FnMut(Batch) -> Result<(), ImportError>;
 
 /// The table's columns, and how text is read into each.

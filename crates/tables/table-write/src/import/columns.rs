@@ -21,7 +21,6 @@ pub(crate) struct Column {
     pub(crate) kind: Kind,
 }
 
-/// The type of a column.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Kind {
     /// Only nulls were seen. It takes the type that another file has, or else text.
@@ -244,9 +243,6 @@ pub(crate) fn type_name(data_type: &DataType) -> String {
 }
 
 /// The columns of a Parquet file. UUIDs are [`Kind::Fixed`] here, since Arrow's types do not tell them from other bytes.
-///
-/// # Errors
-/// A type or a name that tables cannot have.
 pub(super) fn columns(schema: &Schema) -> Result<Vec<Column>, Problem> {
     let mut unsupported = Vec::new();
     let columns = fields(schema.fields(), "", &mut unsupported);
@@ -316,8 +312,7 @@ fn kind(data_type: &DataType, path: &str, unsupported: &mut Vec<String>) -> Opti
     None
 }
 
-/// # Errors
-/// A name is empty or occurs twice.
+/// Refuses a name that is empty or occurs twice.
 pub(super) fn check_names(columns: &[Column]) -> Result<(), Problem> {
     let mut seen = HashSet::new();
     for Column { name, kind } in columns {

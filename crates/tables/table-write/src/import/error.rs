@@ -2,7 +2,7 @@
 
 use std::io;
 
-/// A failed import. Except after [`ImportError::OutcomeUnknown`], no rows were committed.
+/// Except after [`ImportError::OutcomeUnknown`], no rows were committed.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     /// The options are invalid, or do not fit the files.

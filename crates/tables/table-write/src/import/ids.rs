@@ -38,14 +38,12 @@ const STRUCT: u8 = 12;
 /// Real metadata are five deep.
 const DEPTH_MAX: usize = 32;
 
-/// What a part of the schema is to say.
 #[derive(Clone, Copy, Debug, Default)]
 struct Mark {
     id: Option<i32>,
     is_uuid: bool,
 }
 
-/// A new end for a file.
 #[derive(Debug)]
 struct End {
     /// Where it begins. All before stays.

@@ -44,7 +44,6 @@ pub(crate) enum InputFormat {
     Xlsx,
 }
 
-/// A file to import.
 #[derive(Debug)]
 pub(crate) struct Input {
     /// The copy of a stream or an object is encrypted, so the bytes must not be read by its path.
@@ -73,8 +72,7 @@ impl Input {
         extension(&self.name)
     }
 
-    /// # Errors
-    /// The file was changed since it was found, so what was learned about it may be wrong.
+    /// Fails if the file was changed since it was found: what was learned about it may be wrong.
     pub(super) fn check_unchanged(&self) -> Result<(), ImportError> {
         let now = std::fs::metadata(self.file.path()).map_err(local(self.file.path()))?;
         if (now.len(), now.modified().ok()) == (self.size, self.modified) {
@@ -94,8 +92,7 @@ pub fn is_pattern(word: &str) -> bool {
 }
 
 impl Finder<'_> {
-    /// # Errors
-    /// An argument names nothing that can be imported.
+    /// Fails if an argument names nothing that can be imported.
     pub(super) fn find(&self, words: &[String]) -> Result<Vec<Input>, ImportError> {
         let mut inputs = Vec::new();
         for word in words {

@@ -23,9 +23,6 @@ pub(super) fn invalid(cause: impl fmt::Display, remedy: impl Into<String>) -> Im
 
 impl PartitionBy {
     /// Parses the values of the option, each a comma-separated list.
-    ///
-    /// # Errors
-    /// A term is malformed or redundant.
     pub(super) fn parse(words: &[String]) -> Result<Self, ImportError> {
         let mut terms: Vec<Term> = Vec::new();
         for word in words {

@@ -36,7 +36,6 @@ pub(super) struct DataFile {
 /// The specification of an existing table once it has these columns.
 pub(super) type SpecFor = Box<dyn Fn(&[Column]) -> Result<WriteSpec, ImportError> + Send>;
 
-/// What to read, and how.
 pub(super) struct Preparation {
     /// Files, folders and patterns.
     pub(super) inputs: Vec<String>,
@@ -80,8 +79,7 @@ pub(super) struct Prepared {
 }
 
 impl Preparation {
-    /// # Errors
-    /// The first file that cannot be imported, and why.
+    /// Stops at the first file that cannot be imported.
     pub(super) fn run(mut self) -> Result<Prepared, ImportError> {
         let (notes, mut prepared) = (Notes::default(), Prepared::default());
         let done = self.fill(&mut prepared, &notes);

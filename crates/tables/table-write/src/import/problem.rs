@@ -32,7 +32,6 @@ impl Problem {
         self
     }
 
-    /// The error for this problem in the named file.
     pub(crate) fn in_file(self, name: &str) -> ImportError {
         self.at(name).into()
     }

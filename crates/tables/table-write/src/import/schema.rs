@@ -15,7 +15,6 @@ use std::sync::Arc;
 /// Most column names that a message lists.
 const NAMES_LISTED: usize = 8;
 
-/// The columns of the table.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Target {
     pub(super) columns: Vec<Column>,

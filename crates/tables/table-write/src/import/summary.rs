@@ -7,7 +7,6 @@ use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use uuid::Uuid;
 
-/// The result of an import or a dry run.
 #[derive(Debug)]
 pub struct Summary {
     pub columns: Vec<SchemaColumn>,
@@ -28,7 +27,6 @@ pub struct SchemaColumn {
     pub type_name: String,
 }
 
-/// What was uploaded and committed.
 #[derive(Debug)]
 pub struct Imported {
     /// Data files.

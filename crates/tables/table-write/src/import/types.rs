@@ -12,10 +12,6 @@ use std::collections::BTreeMap;
 pub(super) struct Types(BTreeMap<String, (String, Kind)>);
 
 impl Types {
-    /// Parses the values of `--type`.
-    ///
-    /// # Errors
-    /// A value is malformed, or repeats a column.
     pub(super) fn parse(words: &[String]) -> Result<Self, ImportError> {
         let mut types = BTreeMap::new();
         for word in words {

@@ -54,8 +54,7 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// # Errors
-    /// [`Error::Unsupported`], with a file, a column and the remedy.
+    /// A refusal is [`Error::Unsupported`], with a file, a column and the remedy.
     pub(super) fn choose<'a>(
         context: &'a Context<'a>,
         groups: impl Iterator<Item = &'a FileGroup>,

@@ -38,8 +38,7 @@ pub(super) struct Names {
     pub(super) warning: Option<String>,
 }
 
-/// # Errors
-/// Some file lacks field ids, and the files disagree about a name.
+/// Fails if some file lacks field ids, and the files disagree about a name.
 pub(super) fn choose(
     context: &Context<'_>,
     columns: &Columns<'_>,

@@ -28,8 +28,8 @@ struct PartitionColumn {
 }
 
 impl PartitionColumns {
-    /// # Errors
-    /// A file lacks a column whose value is not null, and partition values can't supply it.
+    /// Fails if a file lacks a column whose value is not null, and partition values can't supply
+    /// it.
     pub(super) fn choose(
         context: &Context<'_>,
         columns: &Columns<'_>,
@@ -118,8 +118,7 @@ impl PartitionColumns {
 }
 
 impl PartitionColumn {
-    /// # Errors
-    /// Why the column can't be a partition column.
+    /// The error says why the column can't be a partition column.
     fn new(
         fallbacks: &Fallbacks,
         columns: &Columns<'_>,
@@ -171,10 +170,8 @@ fn text_of(kind: SimpleType, partition_value: &[u8]) -> Option<String> {
     Constant::of_partition(kind, partition_value)?.partition_value()
 }
 
-/// Says so if some files lack a column whose value in them is not null.
-///
-/// # Errors
-/// The table itself does not say what the value is.
+/// Says so if some files lack a column whose value in them is not null. Fails if the table itself
+/// does not say what the value is.
 fn missing_value(
     fallbacks: &Fallbacks,
     columns: &Columns<'_>,

@@ -88,8 +88,7 @@ pub(super) struct Resolved<'a> {
 }
 
 impl<'a> Resolved<'a> {
-    /// # Errors
-    /// The files have a column in a form that recipients misread under any Delta metadata.
+    /// Fails if the files have a column in a form that recipients misread under any Delta metadata.
     pub(super) fn new(
         context: &Context<'_>,
         columns: &Columns<'_>,

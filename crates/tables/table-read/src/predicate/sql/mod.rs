@@ -23,15 +23,13 @@ enum Dialect {
     Filter,
 }
 
-/// Parses a hint. What is not understood is [`Predicate::Unknown`].
+/// What is not understood is [`Predicate::Unknown`].
 pub(super) fn parse_hint(text: &str) -> Predicate {
     parser::parse(text, Dialect::Hint).unwrap_or(Predicate::Unknown)
 }
 
-/// Parses a row or partition filter. No part of the result is [`Predicate::Unknown`].
-///
-/// # Errors
-/// What is wrong with the text, for the table's owner.
+/// Parses a row or partition filter. No part of the result is [`Predicate::Unknown`]. The error is
+/// for the table's owner.
 pub fn parse_filter(text: &str) -> Result<Predicate, String> {
     if text.len() > FILTER_BYTES_MAX {
         return Err(format!("it is longer than {FILTER_BYTES_MAX} bytes"));

@@ -21,8 +21,7 @@ pub(in crate::iceberg_rewrite) struct SortKeys {
 }
 
 impl SortKeys {
-    /// # Errors
-    /// [`Error::Unsupported`] for a key that can't be computed.
+    /// Fails with [`Error::Unsupported`] for a key that can't be computed.
     pub(in crate::iceberg_rewrite) fn of(
         order: &SortOrder,
         schema: &Schema,

@@ -52,7 +52,6 @@ impl<'a> Sorter<'a> {
         }
     }
 
-    /// Forgets all rows.
     pub(super) fn clear(&mut self) {
         self.buffer.clear();
         self.n_bytes = 0;

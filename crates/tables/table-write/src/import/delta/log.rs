@@ -30,9 +30,6 @@ pub(crate) fn check_columns(columns: &[Column], notes: &Notes) -> Result<(), Imp
 }
 
 /// The schema of a table with these columns.
-///
-/// # Errors
-/// A name or type that Delta tables cannot have.
 pub(super) fn schema(columns: &[Column]) -> Result<Value, ImportError> {
     let fields = columns.iter().map(|column| {
         let name = &column.name;
@@ -53,9 +50,6 @@ pub(super) fn schema(columns: &[Column]) -> Result<Value, ImportError> {
 }
 
 /// The metadata of a new table, without its id and time.
-///
-/// # Errors
-/// As [`schema`], or a partition field that Delta tables cannot have.
 pub(super) fn new_metadata(
     columns: &[Column],
     by: &PartitionBy,
@@ -113,9 +107,8 @@ pub(super) fn action(table: &TableMetadata) -> Value {
 }
 
 /// The metadata of a table that gets `columns`: its own, followed at each level by the new ones.
-///
-/// # Errors
-/// As [`schema`], or a type that needs a newer protocol. An upgrade would lock out readers, so it is left to an engine.
+/// Refuses a type that needs a newer protocol: an upgrade would lock out readers, so it is left to
+/// an engine.
 pub(super) fn extended(
     table: &TableMetadata,
     protocol: &TableProtocol,

@@ -25,7 +25,6 @@ use tokio::runtime::{Builder, Runtime};
 /// Threads that read the log, and those of their runtime.
 const LOG_THREADS: usize = 2;
 
-/// A Delta table and its store.
 pub(super) struct Table<'a> {
     pub(super) name: &'a str,
     pub(super) folder: &'a TableRef,

@@ -17,8 +17,7 @@ const COLUMN_RULES: [(&str, &str); 4] = [
     ("__CHAR_VARCHAR_TYPE_STRING", "has a length limit"),
 ];
 
-/// # Errors
-/// Why rows cannot be appended to the table.
+/// The error says why rows cannot be appended to the table.
 pub(super) fn target(table: &TableSnapshot) -> Result<Target, String> {
     let mut features = table.protocol.writer_features.iter().flatten();
     let is_known = |feature: &str| feature == CLUSTERING || COMMON_FEATURES.contains(&feature);

@@ -104,10 +104,7 @@ impl Evolution {
         Self { fields, updates }
     }
 
-    /// The table as the catalog will change it.
-    ///
-    /// # Errors
-    /// Why the catalog would refuse.
+    /// The table as the catalog will change it. The error says why the catalog would refuse.
     pub(super) fn apply(&self, table: &TableMetadata) -> Result<TableMetadata, String> {
         if self.updates.is_empty() {
             return Ok(table.clone());

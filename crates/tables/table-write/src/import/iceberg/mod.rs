@@ -14,7 +14,6 @@ use lakeport_table_read::TableStore;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// An Iceberg table, its catalog and its store.
 pub(super) struct Table<'a> {
     pub(super) name: &'a str,
     pub(super) catalog: &'a dyn CatalogClient,

@@ -31,7 +31,6 @@ pub(crate) struct CsvFile {
     pub(crate) n_rows: u64,
 }
 
-/// What a pass needs besides the file's layout.
 #[derive(Clone, Copy)]
 struct Pass<'a> {
     input: &'a Input,

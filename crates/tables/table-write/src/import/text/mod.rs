@@ -67,14 +67,12 @@ pub struct TextOptions {
     pub stored: Choices,
 }
 
-/// One value of a file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cell<'a> {
     pub(crate) text: &'a str,
     pub(crate) origin: Origin,
 }
 
-/// How a value was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// A CSV field without quotes.

@@ -15,7 +15,6 @@ const MISSES_MAX: u64 = 200;
 /// The years 2000 to 2039 in the days that spreadsheets count.
 const SERIAL_DATES: Range<u32> = 36_526..51_136;
 
-/// Where a value stands.
 #[derive(Clone, Copy)]
 pub(super) struct Position<'a> {
     pub(super) file: &'a Arc<str>,
@@ -111,7 +110,6 @@ impl fmt::Display for Example {
     }
 }
 
-/// A value with its position.
 #[derive(Clone, Copy)]
 struct Seen<'a> {
     text: &'a str,

@@ -28,10 +28,8 @@ pub(super) enum Policy {
 }
 
 impl Case<'_> {
-    /// How to read the values as `kind`, and what to store for later imports.
-    ///
-    /// # Errors
-    /// The values can be read in two ways, or would lose information.
+    /// How to read the values as `kind`, and what to store for later imports. Fails if the values
+    /// can be read in two ways, or would lose information.
     pub(super) fn reading(
         self,
         kind: &Kind,

@@ -135,10 +135,8 @@ impl<'a> Inference<'a> {
         }
     }
 
-    /// Checks the values of text files and folder names against the table's columns, and decides how they are read.
-    ///
-    /// # Errors
-    /// Values can be read in two ways, or would lose information.
+    /// Checks the values of text files and folder names against the table's columns, and decides
+    /// how they are read. Fails if they can be read in two ways, or would lose information.
     pub(in crate::import) fn resolve(
         &self,
         columns: &[Column],

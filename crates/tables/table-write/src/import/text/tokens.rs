@@ -17,7 +17,6 @@ pub enum Escape {
     Backslash,
 }
 
-/// How fields are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Dialect {
     pub(super) delimiter: u8,

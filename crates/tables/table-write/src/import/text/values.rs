@@ -17,7 +17,6 @@ use chrono::Utc;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// A column under construction.
 pub(crate) struct Values<'a> {
     data_type: &'a DataType,
     reading: Reading,
@@ -70,8 +69,7 @@ impl<'a> Values<'a> {
         }
     }
 
-    /// # Errors
-    /// The value does not fit the type.
+    /// Fails if the value does not fit the type.
     pub(crate) fn push(&mut self, cell: Cell<'_>) -> Result<(), Problem> {
         let text = cell.text.trim();
         let is_missing = match self.builder {

@@ -276,7 +276,6 @@ pub(super) fn format_options(example: &Example) -> String {
     }
 }
 
-/// Text with its first letter in upper case.
 pub(super) fn sentence(text: &str) -> String {
     let mut chars = text.chars();
     let first = chars.next().map(|c| c.to_ascii_uppercase());

@@ -28,7 +28,6 @@ type Workbook = Xlsx<<LocalFile as ChunkReader>::T>;
 /// Row and column, from 0.
 type CellPosition = (u32, u32);
 
-/// Cells of one kind that the user is told about.
 #[derive(Default)]
 struct Cells {
     count: u64,
