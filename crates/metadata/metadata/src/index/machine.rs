@@ -49,16 +49,6 @@ impl IndexMachine {
         answer.ok_or_else(|| ApplyError::corrupt_message("index answer"))
     }
 
-    /// Applies a decoded command; see [`StateMachine::apply`].
-    pub fn apply_command(
-        &self,
-        rows: &mut Overlay<'_>,
-        ctx: ApplyContext,
-        command: index::command::Kind,
-    ) -> Result<index::outcome::Kind, ApplyError> {
-        self.apply_timed(rows, ctx, command, None)
-    }
-
     fn apply_timed(
         &self,
         rows: &mut Overlay<'_>,
