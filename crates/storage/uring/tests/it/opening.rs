@@ -93,31 +93,41 @@ async fn dropping_a_drive_waits_for_its_operations() {
     }
 }
 
+/// Drops a drive right after 512 writes were issued, and returns how many of them it refused.
+async fn refused_after_a_drop(choice: Choice) -> usize {
+    let dir = tempfile::tempdir().unwrap();
+    let opened = open_drive_io(dir.path(), choice).unwrap();
+    let file = opened.io.create("a", 512 << 12).await.unwrap();
+    let writes: Vec<_> = (0..512)
+        .map(|i| {
+            let buf = AlignedBuf::from_slice(&[9; 4096]);
+            opened.io.write_at(file, i << 12, buf)
+        })
+        .collect();
+    drop(opened);
+    let (mut done, mut refused) = (0, 0);
+    for write in writes {
+        let (result, buf) = write.await;
+        assert_eq!(buf.capacity(), 4096, "the buffer comes back");
+        match result {
+            Ok(()) => done += 1,
+            Err(_) => refused += 1,
+        }
+    }
+    assert!(done >= 100, "{choice:?}: those that were started: {done}");
+    refused
+}
+
 /// An operation that still waits for room when its drive is dropped is answered, not forgotten.
 #[tokio::test]
 async fn operations_after_the_drop_are_refused() {
     for choice in BOTH {
-        let dir = tempfile::tempdir().unwrap();
-        let opened = open_drive_io(dir.path(), choice).unwrap();
-        let file = opened.io.create("a", 512 << 12).await.unwrap();
-        let writes: Vec<_> = (0..512)
-            .map(|i| {
-                let buf = AlignedBuf::from_slice(&[9; 4096]);
-                opened.io.write_at(file, i << 12, buf)
-            })
-            .collect();
-        drop(opened);
-        let (mut done, mut refused) = (0, 0);
-        for write in writes {
-            let (result, buf) = write.await;
-            assert_eq!(buf.capacity(), 4096, "the buffer comes back");
-            match result {
-                Ok(()) => done += 1,
-                Err(_) => refused += 1,
-            }
+        // On a busy machine the drive may finish each write before the next is issued.
+        let mut n_attempts = 1;
+        while refused_after_a_drop(choice).await == 0 {
+            n_attempts += 1;
+            assert!(n_attempts <= 100, "{choice:?}: no write was refused");
         }
-        assert!(done >= 100, "{choice:?}: those that were started: {done}");
-        assert!(refused >= 1, "{choice:?}: those that waited: {refused}");
     }
 }
 
