@@ -23,10 +23,7 @@ pub enum ClientError {
     NoSuchAlias(String),
     /// Something asked for by name that an answer does not have.
     #[error("there is no {what} '{name}'")]
-    NotFound {
-        what: &'static str,
-        name: String,
-    },
+    NotFound { what: &'static str, name: String },
     #[error("{what}: not supported in this version")]
     NotImplemented {
         /// What is asked for.
@@ -34,16 +31,10 @@ pub enum ClientError {
     },
     /// A file or stream of this machine.
     #[error("{what}: {source}")]
-    Local {
-        what: String,
-        source: std::io::Error,
-    },
+    Local { what: String, source: std::io::Error },
     /// A local file that can't be understood.
     #[error("{path}: {message}")]
-    Malformed {
-        path: String,
-        message: String,
-    },
+    Malformed { path: String, message: String },
     /// The server was not reached, or a request that changes nothing got no answer.
     #[error("{url} can't be reached: {cause}")]
     Network { url: String, cause: String },

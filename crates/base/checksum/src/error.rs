@@ -9,16 +9,10 @@ pub enum Error {
         block: u64,
     },
     #[error("shard {shard} came with {hashes} hashes for {blocks} blocks")]
-    BlockCount {
-        shard: ShardId,
-        hashes: usize,
-        blocks: usize,
-    },
+    BlockCount { shard: ShardId, hashes: usize, blocks: usize },
     /// A text from a client is not the base64 or hexadecimal form of such a checksum.
     #[error("not a valid {algorithm} checksum")]
-    InvalidText {
-        algorithm: &'static str,
-    },
+    InvalidText { algorithm: &'static str },
 }
 
 impl HasClass for Error {

@@ -3,24 +3,16 @@ use lakeport_types::{ErrorClass, HasClass};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("the policy has {bytes} bytes; the limit is {max}")]
-    TooLarge {
-        bytes: usize,
-        max: usize,
-    },
+    TooLarge { bytes: usize, max: usize },
     #[error("the policy can't be parsed: {reason}")]
     Malformed {
         /// What the parser says, with line and column.
         reason: String,
     },
     #[error("policy version {found:?} is not supported: use \"2012-10-17\"")]
-    Version {
-        found: String,
-    },
+    Version { found: String },
     #[error("the policy has {found} statements; 1 to {max} are allowed")]
-    Statements {
-        found: usize,
-        max: usize,
-    },
+    Statements { found: usize, max: usize },
     #[error("statement {statement}: {reason}")]
     Statement {
         /// Its place in the document, from 1.

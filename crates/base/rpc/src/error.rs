@@ -4,22 +4,13 @@ use tonic::{Code, Status};
 pub enum Error {
     /// There is no connection: the peer has not seen the call.
     #[error("{peer} can't be reached: {reason}")]
-    Unreachable {
-        peer: String,
-        reason: String,
-    },
+    Unreachable { peer: String, reason: String },
     /// The peer took the call and did nothing of it.
     #[error("{peer} refused: {reason}")]
-    Refused {
-        peer: String,
-        reason: String,
-    },
+    Refused { peer: String, reason: String },
     /// The call was sent. Whether the peer has acted on it, or will, is not known.
     #[error("{peer} did not respond: {reason}")]
-    Lost {
-        peer: String,
-        reason: String,
-    },
+    Lost { peer: String, reason: String },
 }
 
 impl Error {

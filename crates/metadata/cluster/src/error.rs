@@ -18,10 +18,7 @@ pub enum Error {
     Kv(#[from] lakeport_kv::Error),
     /// A row of the Raft log or its marks is damaged.
     #[error("{plane}: {source}. Restore an intact copy of the metadata, or remove this node")]
-    Damaged {
-        plane: Plane,
-        source: FormatError,
-    },
+    Damaged { plane: Plane, source: FormatError },
     #[error("the node's identity record is corrupt: {0}")]
     IdentityDamaged(FormatError),
     /// Entries are missing inside the log: this node must not vote.
@@ -56,20 +53,12 @@ pub enum Error {
     GuardForeign { path: PathBuf, cluster: ClusterId, node: NodeId },
     /// Guard directories were given, and none can be used.
     #[error("no Raft vote file is usable: {reason}")]
-    GuardUnusable {
-        reason: String,
-    },
+    GuardUnusable { reason: String },
     #[error("{n} Raft groups on one node exceed the limit of {max}")]
-    TooManyGroups {
-        n: usize,
-        max: usize,
-    },
+    TooManyGroups { n: usize, max: usize },
     /// openraft refused to start or has stopped.
     #[error("{plane}: raft: {reason}")]
-    Raft {
-        plane: Plane,
-        reason: String,
-    },
+    Raft { plane: Plane, reason: String },
     /// The groups did not become ready in time.
     #[error("not ready after {waited_ms} ms: {source}")]
     StartTimeout {

@@ -25,7 +25,10 @@ pub enum Op {
         value: Bytes,
     },
     /// Removes a key, if there.
-    Delete { family: Family, key: Bytes },
+    Delete {
+        family: Family,
+        key: Bytes,
+    },
     /// Removes the keys of a half-open range.
     DeleteRange {
         family: Family,

@@ -4,15 +4,10 @@ use lakeport_types::{ErrorClass, HasClass};
 pub enum Error {
     /// The store was opened without this family: a mistake of the program.
     #[error("column family {family} is not open in this store")]
-    UnknownFamily {
-        family: &'static str,
-    },
+    UnknownFamily { family: &'static str },
     /// A batch over [`crate::MAX_BATCH_BYTES`]. Nothing was changed.
     #[error("a batch of {bytes} bytes exceeds the limit of {limit}")]
-    BatchTooLarge {
-        bytes: usize,
-        limit: usize,
-    },
+    BatchTooLarge { bytes: usize, limit: usize },
     /// Too little space is left on the file system. Nothing was changed, and writes go on once
     /// there is space.
     #[error("{store}: out of space: {free_bytes} bytes are free, {floor_bytes} are required")]
@@ -39,38 +34,21 @@ pub enum Error {
     },
     /// Bytes are not what was written.
     #[error("{store} is corrupt: {reason}")]
-    Corrupt {
-        store: String,
-        reason: String,
-    },
+    Corrupt { store: String, reason: String },
     /// A read failed without proof of damage.
     #[error("{store}: a read failed: {reason}")]
-    ReadFailed {
-        store: String,
-        reason: String,
-    },
+    ReadFailed { store: String, reason: String },
     #[error("{store} is in use by another process or store")]
-    InUse {
-        store: String,
-    },
+    InUse { store: String },
     /// None of the directories of a mirror holds a copy, and bootstrap one was not allowed.
     #[error("no metadata copy found in {places}")]
     NotFormatted { places: String },
     /// Copies of different sets were given to one mirror. None was changed.
     #[error("{store} belongs to set {set}, {other_store} to set {other_set}")]
-    ForeignCopy {
-        store: String,
-        set: String,
-        other_store: String,
-        other_set: String,
-    },
+    ForeignCopy { store: String, set: String, other_store: String, other_set: String },
     /// Two copies went on without each other. None was changed; an operator must say which counts.
     #[error("{store} and {other_store} have diverged since generation {generation}")]
-    Parted {
-        store: String,
-        other_store: String,
-        generation: u64,
-    },
+    Parted { store: String, other_store: String, generation: u64 },
     /// The copies that are there are older than one that is not, or it can't be told.
     #[error("the current metadata copy (generation {generation}) is missing: {reason}")]
     CurrentCopyMissing {
@@ -81,10 +59,7 @@ pub enum Error {
     },
     /// The store can't be opened.
     #[error("{store} can't be opened: {reason}")]
-    Open {
-        store: String,
-        reason: String,
-    },
+    Open { store: String, reason: String },
 }
 
 impl Error {

@@ -118,9 +118,7 @@ pub enum MetadataError {
     /// The drives that hold the metadata have no space for the command. Nothing was proposed. Commands
     /// that remove something are still taken when others no longer are.
     #[error("the metadata store has no space for a command to {plane}")]
-    OutOfSpace {
-        plane: Plane,
-    },
+    OutOfSpace { plane: Plane },
     /// The command is larger than one log entry may be. Nothing was proposed.
     #[error(
         "a command of {bytes} bytes exceeds the log entry limit of {plane} ({bytes_max} bytes)"
@@ -137,9 +135,7 @@ pub enum MetadataError {
     )]
     ReadOnly,
     #[error("metadata group {plane} does not exist")]
-    NoSuchGroup {
-        plane: Plane,
-    },
+    NoSuchGroup { plane: Plane },
     /// This node's copy of the group has stopped for good; the node has to be restarted.
     #[error("{plane} has stopped on this node: {reason}")]
     Fatal {
@@ -149,10 +145,7 @@ pub enum MetadataError {
     },
     /// Stored rows or an answer do not decode.
     #[error("corrupt metadata in {plane}: {what}")]
-    Corrupt {
-        plane: Plane,
-        what: String,
-    },
+    Corrupt { plane: Plane, what: String },
 }
 
 impl HasClass for MetadataError {

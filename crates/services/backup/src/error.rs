@@ -12,23 +12,13 @@ pub enum Error {
     #[error("{0}")]
     NotFound(String),
     #[error("backup {backup} needs the key with ID {needed}, but this key has ID {given}")]
-    WrongKey {
-        backup: String,
-        needed: String,
-        given: String,
-    },
+    WrongKey { backup: String, needed: String, given: String },
     /// A file is missing, truncated, modified or out of place.
     #[error("backup {backup} is damaged: {what}")]
-    Damaged {
-        backup: String,
-        what: String,
-    },
+    Damaged { backup: String, what: String },
     /// A precondition does not hold. Nothing was changed.
     #[error("{message}")]
-    Refused {
-        message: String,
-        remedy: String,
-    },
+    Refused { message: String, remedy: String },
     #[error("{0}")]
     Failed(String),
 }

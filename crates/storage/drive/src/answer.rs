@@ -15,28 +15,18 @@ pub enum Answer {
     Deleted,
     /// The shard is here, and what is asked for is damaged.
     #[error("the shard is damaged: {damage}")]
-    Corrupt {
-        damage: Damage,
-    },
+    Corrupt { damage: Damage },
     /// The answer is unknown: the drive is starting, or its map can't be read. Never to be taken
     /// for absent.
     #[error("the shard's state is unknown: {reason}")]
-    Unknown {
-        reason: String,
-    },
+    Unknown { reason: String },
     /// The drive, or this operation on it, failed. Never to be taken for absent.
     #[error("the drive failed: {reason}")]
-    Failed {
-        reason: String,
-    },
+    Failed { reason: String },
     /// The blocks asked for lie outside the shard, or are more than a read may have. The shard is
     /// here.
     #[error("{n_blocks} blocks from {first_block} are not in a shard of {shard_len} bytes")]
-    OutOfBounds {
-        first_block: u64,
-        n_blocks: u32,
-        shard_len: u64,
-    },
+    OutOfBounds { first_block: u64, n_blocks: u32, shard_len: u64 },
 }
 
 impl Answer {

@@ -7,29 +7,17 @@ pub enum Error {
     Unformatted,
     /// A valid superblock is here.
     #[error("the drive is already formatted: drive {drive} of cluster {cluster}")]
-    AlreadyFormatted {
-        cluster: ClusterId,
-        drive: DriveId,
-    },
+    AlreadyFormatted { cluster: ClusterId, drive: DriveId },
     /// Segments without a superblock: nothing here may be overwritten, nothing can be read.
     #[error("both superblocks are corrupt or missing, but the drive has {n_segments} segments")]
-    SuperblockLost {
-        n_segments: usize,
-    },
+    SuperblockLost { n_segments: usize },
     #[error("drive format version {found} is not supported by this release")]
-    UnknownVersion {
-        found: u32,
-    },
+    UnknownVersion { found: u32 },
     /// The drive of another cluster, or another drive than expected.
     #[error("this is drive {drive} of cluster {cluster}, not the one expected")]
-    Foreign {
-        cluster: ClusterId,
-        drive: DriveId,
-    },
+    Foreign { cluster: ClusterId, drive: DriveId },
     #[error("drive settings: {rule}")]
-    BadSettings {
-        rule: &'static str,
-    },
+    BadSettings { rule: &'static str },
     /// The drive is still starting. Nothing was changed.
     #[error("the drive is starting")]
     NotReady,
@@ -44,16 +32,10 @@ pub enum Error {
     },
     /// A failure on the way: the change may or may not be found after the next start.
     #[error("outcome unknown: {reason}")]
-    OutcomeUnknown {
-        reason: String,
-    },
+    OutcomeUnknown { reason: String },
     /// The drive knows a later epoch of the placement group. Nothing was changed.
     #[error("stale write: placement group {group} is at epoch {known}, not {given}")]
-    StaleEpoch {
-        group: PlacementGroupId,
-        known: u64,
-        given: u64,
-    },
+    StaleEpoch { group: PlacementGroupId, known: u64, given: u64 },
     /// The space left is kept for others: healing, deletes, maintenance.
     #[error("the drive is full; its remaining space is reserved for repair and deletes")]
     OutOfSpace,
@@ -67,10 +49,7 @@ pub enum Error {
     Deleted,
     /// A device operation failed. For a write: the shard is not on the drive.
     #[error("{operation} failed: {reason}")]
-    Io {
-        operation: &'static str,
-        reason: String,
-    },
+    Io { operation: &'static str, reason: String },
     #[error("extent map: {0}")]
     Map(#[from] lakeport_kv::Error),
     /// A row of the extent map, or a table on the drive, contradicts itself.

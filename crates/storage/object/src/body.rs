@@ -15,9 +15,7 @@ pub enum BodyError {
     #[error("the client stopped sending")]
     Idle,
     #[error("the body is malformed: {what}")]
-    Malformed {
-        what: String,
-    },
+    Malformed { what: String },
     #[error("the file is larger than the policy's content-length-range allows")]
     TooLarge,
     #[error("the file is smaller than the policy's content-length-range allows")]
@@ -34,10 +32,7 @@ pub enum BodyError {
     Unconfirmed,
     /// The bytes come from this store itself (a copy), and can't be read.
     #[error("the source can't be read: {what}")]
-    Source {
-        what: String,
-        class: ErrorClass,
-    },
+    Source { what: String, class: ErrorClass },
 }
 
 impl HasClass for BodyError {

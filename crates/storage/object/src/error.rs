@@ -13,10 +13,7 @@ pub enum Error {
         bucket: String,
     },
     #[error("bucket '{bucket}' already exists")]
-    BucketExists {
-        bucket: String,
-        owner: String,
-    },
+    BucketExists { bucket: String, owner: String },
     /// The bucket still holds versions or uploads.
     #[error("bucket '{bucket}' is not empty")]
     BucketNotEmpty { bucket: String },
@@ -44,13 +41,9 @@ pub enum Error {
     },
     /// The range lies behind the end of the object.
     #[error("the range can't be satisfied: the object has {size} bytes")]
-    RangeNotSatisfiable {
-        size: u64,
-    },
+    RangeNotSatisfiable { size: u64 },
     #[error("the object has no part {number}")]
-    NoSuchPart {
-        number: u32,
-    },
+    NoSuchPart { number: u32 },
     /// Parts named by the caller that can't make an object.
     #[error("invalid part list: {0}")]
     Parts(PartsProblem),
@@ -68,17 +61,13 @@ pub enum Error {
     },
     /// The bytes are not those the caller has a checksum of; nothing was stored.
     #[error("the {algorithm} of the body does not match the declared value")]
-    DigestMismatch {
-        algorithm: &'static str,
-    },
+    DigestMismatch { algorithm: &'static str },
     /// The body could not be read to its end; nothing was stored.
     #[error(transparent)]
     Body(#[from] BodyError),
     /// The request can't succeed as it stands.
     #[error("{what}")]
-    InvalidRequest {
-        what: &'static str,
-    },
+    InvalidRequest { what: &'static str },
     /// What was to be copied was replaced or deleted meanwhile; nothing was changed.
     #[error("the source was replaced or deleted during the copy")]
     SourceGone,
@@ -86,22 +75,16 @@ pub enum Error {
     StaleRevision,
     /// The change may or may not have happened, or may still happen.
     #[error("the outcome is unknown: {what}")]
-    OutcomeUnknown {
-        what: String,
-    },
+    OutcomeUnknown { what: String },
     /// Not now; nothing was changed.
     #[error("unavailable: {what}")]
-    Unavailable {
-        what: String,
-    },
+    Unavailable { what: String },
     /// A limit of this node is reached; nothing was changed.
     #[error("too busy: {limit}")]
     Busy { limit: &'static str },
     /// Object Lock protects the version; nothing was changed.
     #[error("the object version is protected by Object Lock: {why}")]
-    Locked {
-        why: String,
-    },
+    Locked { why: String },
     /// Object Lock would be combined with another versioning state; nothing was changed.
     #[error("Object Lock needs versioning: enable versioning first, and do not suspend it")]
     LockNeedsVersioning,
@@ -120,9 +103,7 @@ pub enum Error {
     OutOfSpace,
     /// More shards are lost or damaged than can be made up for, or a record makes no sense.
     #[error("data is damaged: {what}")]
-    Corrupt {
-        what: String,
-    },
+    Corrupt { what: String },
     #[error("internal error: {what}")]
     Internal { what: String },
 }

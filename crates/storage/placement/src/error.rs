@@ -30,9 +30,7 @@ pub enum Error {
     #[error("drive {0} is listed twice")]
     DuplicateDrive(DriveId),
     #[error("{requested} placement groups exceed the limit of {max}", max = crate::MAX_GROUPS)]
-    TooManyGroups {
-        requested: u32,
-    },
+    TooManyGroups { requested: u32 },
 }
 
 impl HasClass for Error {

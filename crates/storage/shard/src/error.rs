@@ -6,22 +6,13 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("drive {drive} can't be reached from this node")]
-    NoSuchDrive {
-        drive: DriveId,
-    },
+    NoSuchDrive { drive: DriveId },
     /// The drive has as much to do as it may have.
     #[error("drive {drive} is busy: {limit} requests are open")]
-    Busy {
-        drive: DriveId,
-        limit: usize,
-    },
+    Busy { drive: DriveId, limit: usize },
     /// No answer in time; the drive may still finish the work.
     #[error("drive {drive} did not finish {operation} within {after:?}")]
-    Deadline {
-        drive: DriveId,
-        operation: &'static str,
-        after: Duration,
-    },
+    Deadline { drive: DriveId, operation: &'static str, after: Duration },
     /// The drive knows a later epoch of the placement group.
     #[error("stale write: drive {drive} is at epoch {seen} of the placement group")]
     StaleEpoch {
@@ -34,10 +25,7 @@ pub enum Error {
     Full { drive: DriveId },
     /// The drive failed, or is not ready.
     #[error("drive {drive} is unavailable: {reason}")]
-    Failed {
-        drive: DriveId,
-        reason: String,
-    },
+    Failed { drive: DriveId, reason: String },
     /// The writer broke the rules of [`crate::ShardWrite`].
     #[error("misuse of a shard writer: {rule}")]
     Misuse { rule: &'static str },

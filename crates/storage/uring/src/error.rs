@@ -6,10 +6,7 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("can't use the drive directory {}: {source}", path.display())]
-    Directory {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Directory { path: PathBuf, source: io::Error },
     #[error("{} is not a directory", path.display())]
     NotADirectory { path: PathBuf },
     /// Another process, or another part of this one, holds the drive.
@@ -21,13 +18,9 @@ pub enum Error {
     },
     /// io_uring was demanded and can't be had.
     #[error("E-DRIVE-001: io_uring can't be used: {reason}")]
-    NoUring {
-        reason: NoUring,
-    },
+    NoUring { reason: NoUring },
     #[error("can't start the drive's I/O threads: {source}")]
-    Threads {
-        source: io::Error,
-    },
+    Threads { source: io::Error },
 }
 
 impl HasClass for Error {

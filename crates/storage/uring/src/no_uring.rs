@@ -28,9 +28,7 @@ pub enum NoUring {
     #[error("this kernel has no io_uring")]
     NotInKernel,
     #[error("this kernel's io_uring is too old: it can't {operation}")]
-    TooOld {
-        operation: &'static str,
-    },
+    TooOld { operation: &'static str },
     /// Old kernels count rings as locked memory.
     #[error(
         "the kernel gives no memory for the ring; the limit on locked memory (ulimit -l, \
@@ -45,9 +43,7 @@ pub enum NoUring {
     #[error("the file system refuses direct I/O, and io_uring through the page cache is slow")]
     NotDirect,
     #[error("{source}")]
-    Other {
-        source: io::Error,
-    },
+    Other { source: io::Error },
 }
 
 /// A ring of 256 entries takes about 36 KiB (64 bytes for each submission, 16 for each of twice as

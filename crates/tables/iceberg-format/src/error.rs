@@ -42,10 +42,7 @@ pub enum Error {
     },
     /// A well-formed update that this table or view must not take.
     #[error("{action}: {reason}")]
-    Refused {
-        action: &'static str,
-        reason: String,
-    },
+    Refused { action: &'static str, reason: String },
     /// A requirement does not hold. The message is that of the reference implementation, which some clients match.
     #[error("Requirement failed: {reason}")]
     RequirementFailed {
@@ -54,10 +51,7 @@ pub enum Error {
     },
     /// The requirements hold, but the update was made for an older state of the table.
     #[error("Cannot commit {action}, which was made for an older state of the table: {reason}")]
-    Stale {
-        action: &'static str,
-        reason: String,
-    },
+    Stale { action: &'static str, reason: String },
     #[error("Requirement failed: table already exists")]
     AlreadyExists,
     #[error("Table does not exist")]

@@ -8,9 +8,7 @@ pub enum FileError {
     Read(#[from] io::Error),
     /// It violates its format.
     #[error("{what}")]
-    Invalid {
-        what: String,
-    },
+    Invalid { what: String },
     /// It may be valid, but uses a feature that is not supported.
     #[error("{what} is not supported")]
     Unsupported { what: String },

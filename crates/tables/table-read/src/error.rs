@@ -11,18 +11,12 @@ pub enum Error {
     },
     /// The version is not there: never was, or its log was cleaned up.
     #[error("version {version} is not available; the latest is {latest}")]
-    NoSuchVersion {
-        version: u64,
-        latest: u64,
-    },
+    NoSuchVersion { version: u64, latest: u64 },
     /// The commit was cleaned up, as writers do after some weeks.
     #[error(
         "version {version} is no longer in the table's log; the earliest available version is {earliest}"
     )]
-    CleanedUp {
-        version: u64,
-        earliest: u64,
-    },
+    CleanedUp { version: u64, earliest: u64 },
     /// Writers did not write down which rows they changed.
     #[error(
         "change data was not recorded for version {version}: delta.enableChangeDataFeed was not enabled then"
@@ -33,15 +27,10 @@ pub enum Error {
     },
     /// More commits than one query goes through.
     #[error("versions {start} to {end} are too many for one query: request fewer at once")]
-    TooManyVersions {
-        start: u64,
-        end: u64,
-    },
+    TooManyVersions { start: u64, end: u64 },
     /// What the version was made of is gone.
     #[error("version {version} is no longer available: its snapshot has expired")]
-    Expired {
-        version: u64,
-    },
+    Expired { version: u64 },
     /// The changes of a version of an Iceberg table can't be served. The text names no path, column or value.
     #[error("the changes of version {version} are not available: {why}")]
     ChangesUnavailable {
@@ -65,9 +54,7 @@ pub enum Error {
     Inaccessible { what: String },
     /// An Iceberg table has columns that recipients can't read. It can be shared without them.
     #[error("recipients can't read {columns}")]
-    UnreadableColumns {
-        columns: String,
-    },
+    UnreadableColumns { columns: String },
     /// The columns or a filter of a shared table don't fit its schema. The text is for the owner only.
     #[error("{what}")]
     InvalidView {
@@ -91,14 +78,10 @@ pub enum Error {
     },
     /// The log breaks the rules of its format.
     #[error("the table's log is invalid: {what}")]
-    InvalidLog {
-        what: String,
-    },
+    InvalidLog { what: String },
     /// The metadata of an Iceberg table, or what belongs to it, breaks the rules of its format.
     #[error("the table's metadata is invalid: {what}")]
-    InvalidMetadata {
-        what: String,
-    },
+    InvalidMetadata { what: String },
     /// A file that the log names lies outside of the table.
     #[error("the table references a file outside of its own folder: '{path}'")]
     OutsidePath {

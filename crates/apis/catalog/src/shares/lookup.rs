@@ -20,10 +20,7 @@ pub(super) struct FoundTable {
 }
 
 pub(super) enum Source {
-    Iceberg {
-        warehouse: Warehouse,
-        row: Box<EntryRow>,
-    },
+    Iceberg { warehouse: Warehouse, row: Box<EntryRow> },
     Delta(DeltaTable),
 }
 

@@ -29,10 +29,7 @@ pub enum AuthError {
     Rejected(&'static str),
     /// A valid credential of a recipient that may not use it now, or from there.
     #[error("{}", why.message(recipient))]
-    Restricted {
-        recipient: Box<RecipientInfo>,
-        why: Restriction,
-    },
+    Restricted { recipient: Box<RecipientInfo>, why: Restriction },
     #[error("the permission for this request was revoked")]
     Withdrawn,
     #[error("the identity provider that issued the token can't be reached")]

@@ -16,7 +16,10 @@ pub enum Resource {
     Server,
     Bucket(String),
     /// An object, or all below a prefix when a listing names one.
-    Object { bucket: String, key: String },
+    Object {
+        bucket: String,
+        key: String,
+    },
     /// Every object whose key begins with a prefix, whether or not it exists yet. It is allowed only if all of them are, and
     /// a Deny that overlaps it wins.
     Folder {

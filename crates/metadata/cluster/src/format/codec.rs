@@ -13,30 +13,16 @@ const HEADER_LEN: usize = 5;
 pub enum FormatError {
     /// Not even a header and a checksum.
     #[error("{what} is truncated ({len} bytes)")]
-    TooShort {
-        what: &'static str,
-        len: usize,
-    },
+    TooShort { what: &'static str, len: usize },
     #[error("not a valid {what}")]
-    Magic {
-        what: &'static str,
-    },
+    Magic { what: &'static str },
     #[error("checksum mismatch in {what}")]
-    Checksum {
-        what: &'static str,
-    },
+    Checksum { what: &'static str },
     #[error("{what} has format version {found}, but this release supports up to {known}")]
-    Version {
-        what: &'static str,
-        found: u8,
-        known: u8,
-    },
+    Version { what: &'static str, found: u8, known: u8 },
     /// Whole, but a field makes no sense.
     #[error("invalid {field} in {what}")]
-    Malformed {
-        what: &'static str,
-        field: &'static str,
-    },
+    Malformed { what: &'static str, field: &'static str },
 }
 
 pub(crate) struct Encoder {

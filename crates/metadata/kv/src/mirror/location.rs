@@ -5,15 +5,23 @@ use std::sync::Arc;
 /// The contents of a mirror's location.
 pub enum Look {
     /// The location is missing, for example because its drive is not mounted.
-    Absent { reason: String },
+    Absent {
+        reason: String,
+    },
     /// Another process has the location open.
-    Busy { reason: String },
+    Busy {
+        reason: String,
+    },
     /// The location exists and has never held a completed store.
     Blank,
     /// The store was created for another purpose. It was left unchanged.
-    Foreign { reason: String },
+    Foreign {
+        reason: String,
+    },
     Store(Arc<dyn Kv>),
-    Damaged { reason: String },
+    Damaged {
+        reason: String,
+    },
 }
 
 /// A location that can hold a witness file.

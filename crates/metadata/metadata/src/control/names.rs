@@ -15,13 +15,9 @@ pub(crate) const SIGNING_KEY_PREFIX: &str = "LPSHARE";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameProblem {
     #[error("has fewer than {min} characters")]
-    TooShort {
-        min: usize,
-    },
+    TooShort { min: usize },
     #[error("has more than {max} characters")]
-    TooLong {
-        max: usize,
-    },
+    TooLong { max: usize },
     #[error("must not contain {0:?}")]
     Character(char),
     #[error("is reserved for the store itself")]

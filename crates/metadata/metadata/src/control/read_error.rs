@@ -7,10 +7,7 @@ pub enum ReadError {
     #[error("failed to read cluster metadata: {0}")]
     Kv(#[from] lakeport_kv::Error),
     #[error("corrupt {what} in the cluster metadata")]
-    Corrupt {
-        what: &'static str,
-        key: Vec<u8>,
-    },
+    Corrupt { what: &'static str, key: Vec<u8> },
 }
 
 impl HasClass for ReadError {

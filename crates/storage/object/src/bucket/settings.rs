@@ -37,7 +37,10 @@ pub enum SettingsChange {
     /// All tags again; none removes them.
     Tags(Vec<(String, String)>),
     /// A sub-resource again; `None` removes it.
-    Document { name: String, body: Option<Bytes> },
+    Document {
+        name: String,
+        body: Option<Bytes>,
+    },
     /// Enables Object Lock for ever, with this default retention.
     ObjectLock(index::LockConfiguration),
     /// A quota in bytes; 0 removes it.

@@ -26,9 +26,16 @@ const REMEMBERED: usize = 10_000;
 pub(crate) enum Gathered {
     Nothing,
     /// Few enough to stand in the line of the file.
-    Inline { text: Arc<str>, len: usize, n_rows: u64 },
+    Inline {
+        text: Arc<str>,
+        len: usize,
+        n_rows: u64,
+    },
     /// A record to be fetched.
-    Record { record: Bytes, n_rows: u64 },
+    Record {
+        record: Bytes,
+        n_rows: u64,
+    },
 }
 
 /// Delete files, vectors and footers that were read or made before. Files never change, so what is remembered

@@ -11,9 +11,7 @@ pub enum MaintenanceError {
     Table(#[from] Error),
     /// It has something that would not be kept right.
     #[error("{what}")]
-    Refused {
-        what: String,
-    },
+    Refused { what: String },
     /// A file of it can't be used.
     #[error("file '{path}' of the table: {what}")]
     File {
@@ -22,24 +20,16 @@ pub enum MaintenanceError {
         what: String,
     },
     #[error("conflict with another writer: {what}")]
-    Overtaken {
-        what: String,
-    },
+    Overtaken { what: String },
     /// The entry that changes the table may have been written or not.
     #[error("it is not known whether version {version} was written: {what}")]
-    Unknown {
-        version: u64,
-        what: String,
-    },
+    Unknown { version: u64, what: String },
     /// The time is not trusted, so nothing may expire.
     #[error("{why}")]
     ClockInDoubt { why: String },
     /// A file of this machine.
     #[error("{path}: {source}")]
-    Local {
-        path: String,
-        source: io::Error,
-    },
+    Local { path: String, source: io::Error },
 }
 
 impl MaintenanceError {

@@ -7,10 +7,7 @@ use std::io;
 pub enum ImportError {
     /// The options are invalid, or do not fit the files.
     #[error("{message}")]
-    Usage {
-        message: String,
-        remedy: String,
-    },
+    Usage { message: String, remedy: String },
     /// An input file cannot be imported.
     #[error("{message}")]
     InvalidFile {
@@ -41,10 +38,7 @@ pub enum ImportError {
     AppendOnly { table: String },
     /// Other writers changed the table.
     #[error("nothing was appended to or replaced in table '{table}': {reason}")]
-    Conflict {
-        table: String,
-        reason: String,
-    },
+    Conflict { table: String, reason: String },
     /// The commit may or may not have taken effect.
     #[error("{message}")]
     OutcomeUnknown {
