@@ -19,7 +19,7 @@ pub(crate) const EPOCH: u64 = 1_700_000_000_000;
 const WAREHOUSE: u128 = 0x1a;
 
 fn data() -> Value {
-    let packed = std::fs::read("../table-read/tests/data/iceberg.json.gz").unwrap();
+    let packed = std::fs::read("../../tables/table-read/tests/data/iceberg.json.gz").unwrap();
     let mut text = String::new();
     let mut unpacked = flate2::read::GzDecoder::new(&packed[..]);
     unpacked.read_to_string(&mut text).unwrap();
