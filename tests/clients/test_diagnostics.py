@@ -116,5 +116,5 @@ def test_the_console_gets_the_codes_of_s3_the_catalog_and_an_import(store):
     result = imported(table=f"{owner.name}/days")
     assert ("ImportOptionSuggested", "date-format") in options_in(result, result["warnings"] + result["notes"])
     error = imported(table=f"{owner.name}/days")["error"]
-    texts = [error["message"], error["remedy"], *error["warnings"]]
+    texts = [error["message"], error["remedy"], *error["earlierWarnings"]]
     assert {("ImportOptionSuggested", "append"), ("ImportOption", "overwrite")} <= options_in(error, texts)

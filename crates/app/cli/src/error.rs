@@ -238,7 +238,8 @@ impl ClientError {
             error["diagnostics"] = json!(self.diagnostics());
         }
         if let Self::Import { warnings, .. } = self {
-            error["warnings"] = json!(warnings);
+            // Not `warnings`: programs recognise a result by that field.
+            error["earlierWarnings"] = json!(warnings);
         }
         json!({ "status": "error", "error": error })
     }

@@ -29,7 +29,7 @@ async function run(source, parameters, status, signal) {
   progress(0);
   const request = await sendFile("POST", `/import?${parameters}`, source.object ? null : source, { progress, signal }).finally(() => fill(status));
   const { error, ...result } = JSON.parse(request.responseText);
-  const [{ warnings = [], notes = [], diagnostics }, page] = [error ?? result, { labels: LABELS, fileName: source.name }];
+  const [{ earlierWarnings = [], warnings = earlierWarnings, notes = [], diagnostics }, page] = [error ?? result, { labels: LABELS, fileName: source.name }];
   const worded = (text) => inClicks(text, diagnostics, page);
   const shown = [warnings.map((text) => notice("warn", worded(text))), notes.map((text) => h("p.muted", null, worded(text)))];
   if (error) throw Object.assign(new ApiError(worded(error.message), { remedy: worded(error.remedy) }), { notes: shown });
