@@ -126,13 +126,14 @@ test-build: setup
 	@$(call FAST,build) $(ALL_TARGETS)
 
 # Each starts its own servers, so several run at once. The longest come first, so that all workers end together.
-CI_SUITES := ci-rust ci-clients-1 ci-faults ci-clients-2 ci-model ci-releases ci-demo ci-tools
+CI_SUITES := ci-rust ci-faults ci-clients-2 ci-clients-1 ci-releases ci-model ci-demo ci-tools
 # One per CPU, up to 6. With more than that, servers miss their deadlines for drives and peers.
 CI_JOBS ?= $(shell n=$$(nproc); echo $$((n > 6 ? 6 : n)))
 FIRST_HALF := $(sort $(wildcard $(SUITES)/test_[a-i]*.py))
 .PHONY: $(CI_SUITES)
+# The Rust tests use every CPU, so they yield to the servers of the fault tests, which mostly wait.
 ci-rust:
-	@$(call FAST,test) $(ALL_TARGETS) --no-fail-fast -- --quiet $(UNIT_SKIP)
+	@nice -n 5 env $(call FAST,test) $(ALL_TARGETS) --no-fail-fast -- --quiet $(UNIT_SKIP)
 ci-clients-1:
 	@$(PYTEST) --ci $(FIRST_HALF)
 ci-clients-2:
@@ -141,6 +142,7 @@ ci-faults:
 	@$(PYTEST) --ci tests/faults
 ci-model:
 	@$(PYTEST) --ci tests/model
+	@$(PYTHON) -m model --seeds 3,4
 ci-releases:
 	@$(PYTEST) tests/compat
 	@$(PYTHON) deploy/reference.py --check

@@ -73,6 +73,7 @@ def owner(own_store):
     return Owner(own_store())
 
 
+@pytest.mark.ci
 def test_apply_export_and_prune(owner):
     planned = owner.apply(FILE, "--dry-run")
     assert "create grant sales to acme" in planned and owner.state() == ([], [])

@@ -84,6 +84,7 @@ def user(cli, tmp_path):
         cli.run("admin", "policy", "delete", "it", name)
 
 
+@pytest.mark.ci
 def test_who_read_this_table(cli, profile):
     assert len(delta_sharing.load_as_pandas(profile.table("other"))) == 3
     listed = files(profile)
@@ -116,6 +117,7 @@ def test_who_read_this_table(cli, profile):
         assert secret not in everything
 
 
+@pytest.mark.ci
 def test_reads_through_the_iceberg_endpoint(cli, profile):
     uri = json.loads(profile.path.read_text())["icebergEndpoint"]
     catalog = load_catalog("shared", type="rest", uri=uri, warehouse=profile.share, token=profile.token)
@@ -138,6 +140,7 @@ def test_an_abandoned_download_counts_what_was_sent(cli, s3, profile, bucket):
     assert read["outcome"] == "aborted" and read["bytes"] < size / 2
 
 
+@pytest.mark.ci
 def test_changes_logins_and_denials(cli, user, bucket, profile, shared):
     name, key, secret = user({"Effect": "Allow", "Action": "s3:ListAllMyBuckets", "Resource": "*"})
     sts = boto3.client("sts", endpoint_url=ENDPOINT, aws_access_key_id=key, aws_secret_access_key=secret, region_name="us-east-1")
@@ -175,6 +178,7 @@ def test_changes_logins_and_denials(cli, user, bucket, profile, shared):
     assert (denied["tokenId"], denied["httpStatus"]) == (profile.token_id, 404)
 
 
+@pytest.mark.ci
 def test_text_of_clients_stays_text(cli, profile):
     table = 'x"}\n{"id":"\x1b[2J'
     url = profile.url(f"shares/{profile.share}/schemas/s/tables/{requests.utils.quote(table, safe='')}/version")

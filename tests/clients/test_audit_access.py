@@ -61,6 +61,7 @@ def recipient(cli):
     cli.run("recipient", "remove", f"it/{name}")
 
 
+@pytest.mark.ci
 def test_records_have_the_access_before_and_after(cli, share, orders, bucket):  # noqa: F811
     share.create(f"t:{orders}", "--columns", "name", "--row-filter", FILTER)
     share.update("--columns", "name,ssn")
@@ -77,6 +78,7 @@ def test_records_have_the_access_before_and_after(cli, share, orders, bucket):  
     assert 'columns=["name"]->["name","ssn"]' in cli("admin", "audit", "search", "it", "--share", share.name)
 
 
+@pytest.mark.ci
 def test_a_share_says_what_it_widens(cli, share, orders):  # noqa: F811
     assert "(columns name; all rows)" in share.create(f"t:{orders}", "--columns", "name", "--history", "off")
     for options, expected in [
@@ -95,6 +97,7 @@ def test_a_share_says_what_it_widens(cli, share, orders):  # noqa: F811
         assert expected in said and bool(said) == bool(expected), options
 
 
+@pytest.mark.ci
 def test_a_recipient_says_what_it_widens(cli, share, orders, recipient):  # noqa: F811
     share.create(f"t:{orders}")
     for verb, options, expected in [
@@ -114,6 +117,7 @@ def test_a_recipient_says_what_it_widens(cli, share, orders, recipient):  # noqa
     assert ["after" in grant for grant in changes(cli, "grant", "--recipient", recipient)] == [True, False]
 
 
+@pytest.mark.ci
 def test_apply_records_each_share_and_says_what_it_widens(cli, share, orders, bucket, recipient, tmp_path):  # noqa: F811
     share.create(f"t:{orders}", "--row-filter", FILTER, "--history", "off")
     cli("recipient", "suspend", f"it/{recipient}")
@@ -137,6 +141,7 @@ def test_apply_records_each_share_and_says_what_it_widens(cli, share, orders, bu
     assert len([step for step in steps if step.get("share") == share.name]) > 1, "the list of volumes continues"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("blank", ["allowedAddresses:", "allowedAddresses: [~]", "limits:", "limits: {concurrency: null}", "suspended:"])
 def test_apply_refuses_a_key_without_a_value(cli, recipient, tmp_path, blank):
     (tmp_path / "file").write_text(f"recipients:\n  - name: {recipient}\n    {blank}\n")
@@ -177,6 +182,7 @@ def test_readers_of_a_renamed_iceberg_table(cli, share, warehouse, namespace):  
     assert {change["after"]["source"] for change in found if "after" in change} == {f"{warehouse}/{ns}/t", f"{warehouse}/{ns}/u"}
 
 
+@pytest.mark.ci
 def test_a_removed_token_is_recorded_with_its_recipient(cli, recipient):
     profile = cli.json("recipient", "token", "create", f"it/{recipient}")[0]["profile"]
     cli("recipient", "remove", f"it/{recipient}")

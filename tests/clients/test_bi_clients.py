@@ -87,6 +87,7 @@ def test_delta_layouts(s3, bucket, share, shape, rows, readers, response_format)
     assert check(share, put_table(s3, bucket, **shape), rows, readers) == response_format
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("storage", ["own file", "shared file", "inline", "filtered"])
 def test_delta_deletion_vectors(s3, bucket, share, storage):  # noqa: F811
     vector = delta_fixture.put_vector(s3, bucket, "t", [0])
@@ -120,6 +121,7 @@ def test_iceberg_tables(s3, warehouse, namespace, share, change):  # noqa: F811
     check(share, f"t:iceberg:{warehouse}:{name}:t", ids(1) if change == "delete" else ids(1, 2), MODELS if change == "added files" else [])
 
 
+@pytest.mark.ci
 def test_both_see_every_table(s3, bucket, share):  # noqa: F811
     share.create(put_table(s3, bucket, paths=[]))
     names = [f"a{n:03}" for n in range(510)]

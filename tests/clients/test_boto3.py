@@ -29,6 +29,7 @@ def code(error):
 SIZES = [0, 1, 4095, 16 * 1024, 16 * 1024 + 1, 65536, 65537, 200_000, MIB, MIB + 1, 5 * MIB + 12345, 17 * MIB + 1]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("size", SIZES)
 def test_round_trip(s3, bucket, size):
     body = os.urandom(size)
@@ -42,6 +43,7 @@ def test_round_trip(s3, bucket, size):
     assert head["LastModified"] == got["LastModified"]
 
 
+@pytest.mark.ci
 def test_an_empty_object_before_others(bucket):
     """The client asks whether it may send even nothing, and took the answer's status for that of the next write."""
     s3 = make_client(max_pool_connections=1, read_timeout=10)
@@ -54,6 +56,7 @@ def test_an_empty_object_before_others(bucket):
     assert code(refused) == ("PreconditionFailed", 412)
 
 
+@pytest.mark.ci
 def test_ranges(s3, bucket):
     body = os.urandom(9 * MIB + 77)
     s3.put_object(Bucket=bucket, Key="k", Body=body)
@@ -74,6 +77,7 @@ def test_ranges(s3, bucket):
     assert code(e) == ("InvalidRange", 416)
 
 
+@pytest.mark.ci
 def test_headers_and_overrides(s3, bucket):
     s3.put_object(
         Bucket=bucket, Key="k", Body=b"x", CacheControl="no-store", ContentDisposition="inline",
@@ -87,6 +91,7 @@ def test_headers_and_overrides(s3, bucket):
     assert (got["ContentType"], got["CacheControl"]) == ("a/b", "private")
 
 
+@pytest.mark.ci
 def test_racing_creates_have_one_winner(bucket):
     outcomes = []
 
@@ -104,6 +109,7 @@ def test_racing_creates_have_one_winner(bucket):
     assert make_client().get_object(Bucket=bucket, Key="k")["Body"].read() == str(outcomes[0]).encode() * 50_000
 
 
+@pytest.mark.ci
 def test_delete(s3, bucket):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x" * 100_000)
     s3.delete_object(Bucket=bucket, Key="k")
@@ -129,6 +135,7 @@ def listing(s3, bucket, **args):
     return keys, prefixes
 
 
+@pytest.mark.ci
 def test_listing(s3, bucket):
     keys = ["a", "a/", "a//b", "a/b", "a/b/c", "a/c", "ab", "b/x/1", "b/x/2", "b/y", "ä/ö", "z z+%&"]
     for key in keys:
@@ -154,6 +161,7 @@ def test_listing(s3, bucket):
     assert s3.list_objects_v2(Bucket=bucket, FetchOwner=True)["Contents"][0]["Owner"]["ID"]
 
 
+@pytest.mark.ci
 def test_odd_keys(s3, bucket):
     keys = ["../x", "/x", "./x", "x//y", "x/../y", "é\u0301", "e\u0301\u00e9", "\U0001F600", "k" * 1024, "a?b#c", "tab\there"]
     for key in keys:
@@ -168,6 +176,7 @@ def test_odd_keys(s3, bucket):
     assert code(e) == ("KeyTooLongError", 400)
 
 
+@pytest.mark.ci
 def test_copy(s3, bucket):
     body = os.urandom(3 * MIB)
     s3.put_object(Bucket=bucket, Key="a b", Body=body, Metadata={"m": "1"}, ContentType="t/t", Tagging="x=1")
@@ -188,6 +197,7 @@ def test_copy(s3, bucket):
     assert code(e) == ("NoSuchKey", 404)
 
 
+@pytest.mark.ci
 def test_multipart(s3, bucket):
     parts = [os.urandom(5 * MIB), os.urandom(6 * MIB + 3), os.urandom(1234)]
     upload = s3.create_multipart_upload(Bucket=bucket, Key="m", Metadata={"k": "v"})["UploadId"]
@@ -214,6 +224,7 @@ def test_multipart(s3, bucket):
     assert part["Body"].read() == parts[1] and part["PartsCount"] == 3
 
 
+@pytest.mark.ci
 def test_multipart_errors(s3, bucket):
     upload = s3.create_multipart_upload(Bucket=bucket, Key="m")["UploadId"]
     small = s3.upload_part(Bucket=bucket, Key="m", UploadId=upload, PartNumber=1, Body=b"x")["ETag"]
@@ -239,6 +250,7 @@ def test_multipart_errors(s3, bucket):
     assert code(e) == ("NoSuchUpload", 404)
 
 
+@pytest.mark.ci
 def test_upload_part_copy(s3, bucket):
     body = os.urandom(12 * MIB)
     s3.put_object(Bucket=bucket, Key="src", Body=body)
@@ -262,6 +274,7 @@ def test_upload_part_copy(s3, bucket):
     assert s3.get_object(Bucket=bucket, Key="n")["Body"].read() == body + b"newer"
 
 
+@pytest.mark.ci
 def test_transfer_manager(s3, bucket):
     body = os.urandom(40 * MIB + 11)
     s3.upload_fileobj(io.BytesIO(body), bucket, "big")
@@ -450,6 +463,7 @@ def test_buckets(s3):
         assert 400 <= code(e)[1] < 500
 
 
+@pytest.mark.ci
 def test_wrong_credentials(bucket):
     for access, secret, expected in [("minioadmin", "wrong", "SignatureDoesNotMatch"), ("nobody", "x", "InvalidAccessKeyId")]:
         with pytest.raises(ClientError) as e:

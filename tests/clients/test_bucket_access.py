@@ -13,6 +13,8 @@ from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY, make_client
 from governance import keys, refusal
 from harness.store import wait_for
 
+pytestmark = pytest.mark.ci
+
 make_user = test_policies.make_user
 DENIED = (403, "AccessDenied")
 NOTHING = {"Effect": "Allow", "Action": "s3:ListAllMyBuckets", "Resource": "*"}

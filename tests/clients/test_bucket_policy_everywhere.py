@@ -11,6 +11,8 @@ from test_bucket_access import set_policy
 from test_policies import allow
 from test_table_locations import Table, keys_of
 
+pytestmark = pytest.mark.ci
+
 make_user = test_policies.make_user
 
 

@@ -6,6 +6,8 @@ import random
 import pytest
 from test_mc import Mc
 
+pytestmark = pytest.mark.ci
+
 FIELDS = "bytes", "objects", "versions", "deleteMarkers"
 
 

@@ -55,12 +55,14 @@ def refused(call, *expected):
     assert (error["Error"]["Code"], error["ResponseMetadata"]["HTTPStatusCode"]) == expected
 
 
+@pytest.mark.ci
 def test_the_algorithms_of_this_suite():
     check = b"123456789"
     assert DIGESTS["CRC32C"](check).hex() == "e3069283"
     assert DIGESTS["CRC64NVME"](check).hex() == "ae8b14860a799888"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("algorithm", DIGESTS)
 def test_given(s3, bucket, algorithm):
     body, field = os.urandom(70_000), f"Checksum{algorithm}"
@@ -81,6 +83,7 @@ def test_given(s3, bucket, algorithm):
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 1
 
 
+@pytest.mark.ci
 def test_computed_when_none_is_given(s3, bucket):
     # S3 itself adds CRC64NVME to an object that came without a checksum.
     assert signed("PUT", f"/{bucket}/k", b"hello").status_code == 200
@@ -88,6 +91,7 @@ def test_computed_when_none_is_given(s3, bucket):
     assert head["ChecksumCRC64NVME"] == digest("CRC64NVME", b"hello")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_signed", [True, False])
 @pytest.mark.parametrize("algorithm", DIGESTS)
 def test_trailing(s3, bucket, algorithm, is_signed):
@@ -173,6 +177,7 @@ def test_kinds_that_do_not_go(s3, bucket):
             Bucket=bucket, Key="m", ChecksumAlgorithm=algorithm, ChecksumType=kind), "InvalidRequest", 400)
 
 
+@pytest.mark.ci
 def test_a_copy_takes_or_gets_a_checksum(s3, bucket):
     body = os.urandom(30_000)
     s3.put_object(Bucket=bucket, Key="k", Body=body, ChecksumSHA1=digest("SHA1", body))

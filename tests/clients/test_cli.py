@@ -15,6 +15,7 @@ def table(bucket, storage_options):
     return f"orders:delta:{bucket}:tpch/orders"
 
 
+@pytest.mark.ci
 def test_life_of_a_share(cli, table, bucket):
     cli("table", "share", "create", "it/life", "tpch", table, "--description", "d")
     try:
@@ -40,6 +41,7 @@ def test_life_of_a_share(cli, table, bucket):
     assert cli.run("table", "share", "info", "it/life").returncode == 5
 
 
+@pytest.mark.ci
 def test_errors_name_the_remedy(cli, table, bucket):
     for args, status in [
         (("table", "share", "create", "it/x", "s", "no-spec"), 2),
@@ -56,6 +58,7 @@ def test_errors_name_the_remedy(cli, table, bucket):
         assert line["error"]["remedy"] and line["error"]["remedy"] in done.stderr, (args, line)
 
 
+@pytest.mark.ci
 def test_profile_pipes(cli, table):
     cli("table", "share", "create", "it/pipe", "s", table)
     try:
@@ -71,6 +74,7 @@ def test_profile_pipes(cli, table):
         cli("table", "share", "remove", "it/pipe")
 
 
+@pytest.mark.ci
 def test_help_and_completion(cli):
     assert "share" in cli("table", "--help") and "lakeport" in cli("completion", "bash")
 
@@ -86,6 +90,7 @@ def normal(text):
     return re.sub(r"\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d[+-]\d\d:\d\d", "LOCAL", text)
 
 
+@pytest.mark.ci
 def test_what_info_prints_line_by_line(cli, table, bucket):
     """Scripts and eyes know the form of `mc table share info`."""
     cli("table", "share", "create", "it/test", "tpch", table)
@@ -115,6 +120,7 @@ Schemas:
         cli("table", "share", "remove", "it/test")
 
 
+@pytest.mark.ci
 def test_what_token_create_prints_line_by_line(cli, table):
     cli("table", "share", "create", "it/test", "tpch", table)
     try:
@@ -145,6 +151,7 @@ Description: test token
         cli("table", "share", "remove", "it/test")
 
 
+@pytest.mark.ci
 def test_exit_codes_and_streams(cli):
     for args, code in [
         (("table", "tag", "list", "it/lake"), 7),
@@ -165,6 +172,7 @@ def test_exit_codes_and_streams(cli):
     assert refused.returncode == 3, refused
 
 
+@pytest.mark.ci
 def test_two_administrators_do_not_overwrite_each_other(cli):
     cli("admin", "user", "create", "it", "race", "--policy", "readonly")
     try:

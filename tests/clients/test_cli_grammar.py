@@ -2,9 +2,11 @@
 
 import delta_sharing
 import pyarrow as pa
+import pytest
 from harness.rule_owner import Owner
 
 
+@pytest.mark.ci
 def test_paths_verbs_and_profile_files(own_store, tmp_path):
     store = own_store(n_drives=1)
     owner = Owner(store, pa.table({"id": [1, 2]}))

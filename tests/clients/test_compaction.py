@@ -141,6 +141,7 @@ def test_rows_stay(lake, shared, engine, cli, story):
     assert catalog.load_table(f"n.{name}").current_snapshot() == after, "there is nothing left to do"
 
 
+@pytest.mark.ci
 def test_deletes_of_adopted_files(lake, cli):
     """Nothing but their names says what is deleted of them."""
     warehouse, catalog = lake
@@ -153,6 +154,7 @@ def test_deletes_of_adopted_files(lake, cli):
     assert sorted(table.scan().to_arrow()["id"].to_pylist()) == [0, 1, 11]
 
 
+@pytest.mark.ci
 def test_engines_go_on(lake, engine, cli):
     """They change what was written here as if it were their own."""
     warehouse, catalog = lake
@@ -174,6 +176,7 @@ def test_engines_go_on(lake, engine, cli):
     )
 
 
+@pytest.mark.ci
 def test_rows_have_an_identity(lake, engine, cli):
     """Those of a table that just got format version 3 are given one, and are as old as they were."""
     warehouse, catalog = lake

@@ -73,6 +73,7 @@ def nested_rows(nesting, k, **fields):
     return pa.table({"k": [k], "c": pa.array([value(fields)], kind(pa.struct([(name, pa.string()) for name in fields])))})
 
 
+@pytest.mark.ci
 def test_a_name_in_another_case_takes_a_decision(new, engine):
     t = new(K, ("userid", pa.string()))
     adopt(t.table, [put(t.table, pa.table({"k": [k], "userId": [f"u{k}"]})) for k in (1, 2)])
@@ -96,6 +97,7 @@ def test_rewrite_all_matches_names_in_another_case(new, nesting):
     assert t.stored() == [nested_rows(nesting, k, userid=f"u{k}").to_pylist()[0] for k in (1, 2)]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("nesting", NESTINGS)
 def test_an_unknown_column_is_never_dropped_unasked(new, nesting):
     t = new(*nested_rows(nesting, 0, a="").schema)
@@ -255,6 +257,7 @@ def test_initial_defaults_are_written_down(new, s3):
     assert row == {"l": [{"a": 1, "b": "x"}], "day": datetime(2024, 2, 29), "point": {"x": 7}}
 
 
+@pytest.mark.ci
 def test_equality_deletes_after_a_key_changed_type(new, engine):
     """The commit is that of CREATE OR REPLACE TABLE: a column that keeps its name keeps its id."""
     t = new(K)
@@ -277,6 +280,7 @@ def test_equality_deletes_find_a_key_in_another_case(new):
     assert t.stored() == [{"k": 2, "userid": "b"}]
 
 
+@pytest.mark.ci
 def test_rewrite_all_writes_current_names_and_ids(new):
     t = new(K, ("old", pa.string()))
     adopt(t.table, [put(t.table, pa.table({"k": [1], "old": ["x"]}))])

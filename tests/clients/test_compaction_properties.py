@@ -71,6 +71,7 @@ def test_compression_level(new):
     assert stored.file_size_in_bytes > 5 * packed.file_size_in_bytes
 
 
+@pytest.mark.ci
 def test_row_groups_bloom_filters_and_column_options(new, tmp_path):
     t, file = only_file(new, {
         "write.parquet.row-group-size-bytes": "40000",
@@ -131,6 +132,7 @@ def test_paths(new, properties, pattern):
     assert re.fullmatch(pattern, path.removeprefix(f"{t.table.location()}/")), path
 
 
+@pytest.mark.ci
 def test_sort_order(new):
     chance, start = random.Random(2), datetime(2024, 1, 1)
     rows = pa.table({

@@ -8,6 +8,8 @@ from botocore.exceptions import ClientError
 
 from s3_raw import signed
 
+pytestmark = pytest.mark.ci
+
 HOUR = datetime.timedelta(hours=1)
 
 

@@ -21,6 +21,7 @@ def read(profile, table):
     return delta_sharing.load_as_pandas(f"{profile}#{table}").sort_values("id").to_dict("list")
 
 
+@pytest.mark.ci
 def test_from_an_empty_store_to_a_profile_by_clicks(console_store, tab, tmp_path):
     store = console_store()
     write_deltalake(tmp_path / "orders", ORDERS, partition_by=["region"])
@@ -253,6 +254,7 @@ def test_ten_thousand_tables_by_keyboard(console_store, tab):
     ui.see("can't be read")
 
 
+@pytest.mark.ci
 def test_requests_need_the_cookie_the_token_and_the_origin(console_store):
     store = console_store(n_drives=1)
     url, key = f"{store.console}/api", {"accessKey": store.user, "secretKey": store.password}

@@ -9,6 +9,7 @@ from urllib.parse import parse_qs, urlsplit
 
 import pyarrow as pa
 import pyarrow.parquet as pq
+import pytest
 import requests
 from deltalake import DeltaTable, write_deltalake
 from harness.browser import expect, signed_in
@@ -34,6 +35,7 @@ def children(store):
     return found
 
 
+@pytest.mark.ci
 def test_an_import_has_the_users_permissions_and_its_limits(console_store):
     store = console_store(n_drives=1)
     s3, url = store.s3(), f"{store.console}/api/import"
@@ -230,6 +232,7 @@ def test_bucket_rules_objects_groups_and_protection(console_store, own_store, ta
     store.cli("admin", "backup", "verify", "it", "--key-file", str(key))
 
 
+@pytest.mark.ci
 def test_a_download_link_is_for_one_object_and_ends_with_its_creator(console_store):
     store, key = console_store(n_drives=1), "mine/a+b %2F?é.html"
     s3 = store.s3()
@@ -260,6 +263,7 @@ def test_a_download_link_is_for_one_object_and_ends_with_its_creator(console_sto
     wait_for(lambda: requests.get(url).status_code in (400, 403), "the link ends")
 
 
+@pytest.mark.ci
 def test_remedies_name_what_to_click(console_store, tab):
     store = console_store(n_drives=1)
     owner = Owner(store, pa.table({"id": [1], "tenant": ["a"]})).share("--row-filter", "tenant = current_recipient('tenant')")

@@ -13,6 +13,8 @@ from botocore.exceptions import ClientError
 from deltalake import DeltaTable, write_deltalake
 from harness import delta_fixture
 
+pytestmark = pytest.mark.ci
+
 LOG = "t/_delta_log/{:020}.{}"
 
 

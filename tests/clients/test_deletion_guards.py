@@ -46,6 +46,7 @@ def put_parquet(store, bucket, key):
     return f"s3://{bucket}/{key}"
 
 
+@pytest.mark.ci
 def test_delta_tables_expire_only_by_a_rule_that_says_so(store):
     s3 = store.s3()
     s3.create_bucket(Bucket="raw")
@@ -108,6 +109,7 @@ def test_an_object_whose_tag_is_removed_during_a_run_stays(store):
     assert keys(s3, "lake") == ["k7"]
 
 
+@pytest.mark.ci
 def test_a_purge_over_the_quota_reports_what_object_lock_keeps(store):
     s3, catalog = store.s3(), catalog_of(store, "lake")
     s3.put_bucket_versioning(Bucket="lake", VersioningConfiguration={"Status": "Enabled"})

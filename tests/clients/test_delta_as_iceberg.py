@@ -92,11 +92,13 @@ def table(bucket, storage_options, shared):
     return write
 
 
+@pytest.mark.ci
 def test_columns_of_every_kind(table):
     wider = rows(10).append_column("new", pa.array(["n", None, "m"]))
     table("sales/t", rows(0), wider, schema_mode="merge").check()
 
 
+@pytest.mark.ci
 def test_partitions(table):
     shared = table("sales/t", rows(0), rows(10), partition_by=["region", "year", "day", "price", "at"])
     shared.check()
@@ -108,10 +110,12 @@ def test_partitions(table):
             assert sorted(found["id"].to_pylist()) == expected
 
 
+@pytest.mark.ci
 def test_a_folder_with_an_odd_name(table):
     table("sales 1/größe +", rows(0)).check()
 
 
+@pytest.mark.ci
 def test_versions(table, s3, bucket):
     def manifests():
         listed = s3.list_objects_v2(Bucket=bucket, Prefix="sales/t/.lakeport-shared/")["Contents"]
@@ -130,6 +134,7 @@ def test_versions(table, s3, bucket):
     assert shared.duckdb("SELECT id FROM shared.s.t ORDER BY id")["id"].to_pylist() == [0, 2, 10, 11, 12]
 
 
+@pytest.mark.ci
 def test_credentials_open_its_files_alone(table, s3, bucket):
     s3.put_object(Bucket=bucket, Key="sales/t/notes.parquet", Body=b"x")
     shared = table("sales/t", rows(0))
@@ -173,6 +178,7 @@ def test_deleted_rows_are_refused_until_they_are_gone(table, s3, bucket, cli):
     assert sorted(shared.duckdb("FROM shared.s.t")["value"].to_pylist()) == left
 
 
+@pytest.mark.ci
 def test_ids_of_another_table_are_refused(table):
     """Rows that come from an Iceberg table bring its ids along, and clients would take one column for the other."""
     plain = pa.table({"id": [1], "a": ["x"], "b": ["y"]})

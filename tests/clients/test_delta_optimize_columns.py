@@ -8,6 +8,8 @@ import pyarrow.parquet as pq
 import pytest
 from deltalake import DeltaTable, write_deltalake
 
+pytestmark = pytest.mark.ci
+
 ROWS = pa.table({"k": [1], "userid": ["u"], "l": [[{"a": 1}]], "at": pa.array([1], pa.timestamp("us", "UTC"))})
 
 

@@ -52,6 +52,7 @@ def orders(bucket, storage_options):
     return table
 
 
+@pytest.mark.ci
 def test_optimize(cli, orders, shared):
     before = orders.open().to_pyarrow_table()
     (plan,) = cli.json("table", "optimize", orders.word, "--dry-run")
@@ -121,6 +122,7 @@ def test_writers_in_between(cli, orders):
     assert orders.ids() == list(range(80)) + written
 
 
+@pytest.mark.ci
 def test_checkpoint(cli, s3, orders, shared):
     cli("table", "optimize", orders.word)
     (made,) = cli.json("table", "checkpoint", orders.word)
@@ -134,6 +136,7 @@ def test_checkpoint(cli, s3, orders, shared):
     assert sorted(frame["id"]) == list(range(80))
 
 
+@pytest.mark.ci
 def test_vacuum(cli, s3, orders):
     old = keys(s3, orders)
     # A job is about to commit it.
@@ -166,6 +169,7 @@ def test_vacuum(cli, s3, orders):
     assert orders.ids() == list(range(80))
 
 
+@pytest.mark.ci
 def test_vacuum_takes_old_changes_along(cli, s3, bucket, storage_options):
     """What the change data feed wrote down belongs to its version, and is nobody's that is about to commit it."""
     table = Table(bucket, "feed", storage_options)

@@ -3,8 +3,11 @@
 import threading
 
 import pyarrow as pa
+import pytest
 from deltalake import DeltaTable, write_deltalake
 from deltalake.exceptions import CommitFailedError
+
+pytestmark = pytest.mark.ci
 
 
 def test_write_and_read(bucket, storage_options):

@@ -102,10 +102,12 @@ def set_key(store, path, key, check=True):
     return store.cli("table", "encrypt", "set", "SSE-KMS", "--sse-kms-key-id", key, f"it/{path}", check=check)
 
 
+@pytest.mark.ci
 def test_plaintext_that_an_earlier_release_left_is_removed_at_the_start(store):
     assert list((store.home / "tmp").glob(".tmpAb12Cd")) == []
 
 
+@pytest.mark.ci
 def test_delta_commands_keep_the_key(store):
     bucket = delta_table(store, "a", "a")
     deny(store, bucket, {"StringNotEquals": {KEY_ID: "a"}})
@@ -117,6 +119,7 @@ def test_delta_commands_keep_the_key(store):
     assert sorted(rows["id"].to_pylist()) == [1, 1, 7]
 
 
+@pytest.mark.ci
 def test_an_overwrite_keeps_the_key_and_a_table_takes_that_of_its_input(store):
     bucket = delta_table(store, "a")
     overwrite = ["table", "import", str(store.home / "rows.csv"), f"it/{bucket}/t", "--format", "delta", "--overwrite"]
@@ -126,6 +129,7 @@ def test_an_overwrite_keeps_the_key_and_a_table_takes_that_of_its_input(store):
     assert written(store, bucket, lambda: store.cli(*create)) == {"b"}
 
 
+@pytest.mark.ci
 def test_several_keys_are_refused_until_one_is_chosen(store):
     bucket = delta_table(store, "a", "b")
     refused = store.cli("table", "optimize", f"it/{bucket}/t", check=False)
@@ -135,6 +139,7 @@ def test_several_keys_are_refused_until_one_is_chosen(store):
     assert written(store, bucket, lambda: store.cli("table", "optimize", f"it/{bucket}/t", "--kms-key", "b")) == {"b"}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("key", "conditions", "expected"),
     [

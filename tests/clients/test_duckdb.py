@@ -8,6 +8,8 @@ from deltalake import write_deltalake
 from harness import duck
 from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture
 def db():

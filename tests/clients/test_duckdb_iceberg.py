@@ -5,6 +5,8 @@ import pytest
 from harness import duck
 from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture
 def db(warehouse):

@@ -42,6 +42,7 @@ def in_parts(s3, at, parts, mode):
     return s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": listed})
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("mode", MODES)
 def test_every_size_and_range_reads_back(s3, bucket, mode):
     key = CUSTOMER if mode == "c" else {}
@@ -63,6 +64,7 @@ def test_every_size_and_range_reads_back(s3, bucket, mode):
     assert s3.get_object(Bucket=bucket, Key="parts", PartNumber=2, **key)["Body"].read() == parts[1]
 
 
+@pytest.mark.ci
 def test_a_wrong_request_reads_and_changes_nothing(s3, bucket):
     at = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**at, Body=b"x", **CUSTOMER)
@@ -78,6 +80,7 @@ def test_a_wrong_request_reads_and_changes_nothing(s3, bucket):
     assert s3.get_object(**at, **CUSTOMER)["Body"].read() == b"x" and keys(s3, bucket) == ["k"]
 
 
+@pytest.mark.ci
 def test_no_drive_has_plaintext_and_recipients_notice_nothing(own_store):
     store = own_store()
     s3 = store.s3()
@@ -334,6 +337,7 @@ def test_vault_tokens_are_renewed_and_a_role_logs_in_again(own_store, vault, tmp
     wait_for(lambda: is_readable(with_role, "lake") and "KMS" not in reasons(with_role), "the new secret ID is used")
 
 
+@pytest.mark.ci
 @pytest.mark.needs("vault")
 def test_a_key_that_vault_has_lost_is_not_created_again(own_store, vault):
     _, url, token = vault

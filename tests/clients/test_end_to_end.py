@@ -228,6 +228,7 @@ def test_pandas_reads_before_during_and_after_compaction(sales):
     check_pandas(sales)
 
 
+@pytest.mark.ci
 def test_refreshed_urls_name_the_files_from_before_compaction(sales):
     def files(lines):
         return {line["file"]["id"]: line["file"]["deltaSingleAction"]["add"]["path"] for line in lines if "file" in line}

@@ -48,6 +48,7 @@ def delivered(store, receiver):
     return receiver.records
 
 
+@pytest.mark.ci
 def test_each_change_is_an_event_by_the_rules_at_its_commit(store, receiver):
     s3, key = store.s3(), {"Bucket": "bucket", "Key": 'in/a b+é"%.csv'}
     s3.put_object(**key)
@@ -117,6 +118,7 @@ def test_what_overflows_is_counted(store, receiver):
     assert webhook(store)["dropped"] == 8
 
 
+@pytest.mark.ci
 def test_tables_and_shares(store, receiver, tmp_path):
     store.cli("admin", "webhook", "add", "it", "jobs", receiver.url, "--tables", "--shares")
     rows = pa.table({"id": [1]})

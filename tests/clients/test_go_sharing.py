@@ -9,6 +9,8 @@ import pyarrow as pa
 import pytest
 from deltalake import write_deltalake
 
+pytestmark = pytest.mark.release_only("needs the Go connector")
+
 PROGRAM = Path(os.environ.get("LAKEPORT_CLIENTS", Path.home() / ".cache/lakeport-clients"), "bin/go-sharing")
 
 

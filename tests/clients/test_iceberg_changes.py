@@ -113,6 +113,7 @@ def test_delete_files(followed, warehouse, cli):
     assert net(followed.feed(use_delta_format=False)) == followed.differences()
 
 
+@pytest.mark.ci
 def test_deletes_from_a_small_file_are_exact(followed):
     followed.table.append(rows(range(10)))
     followed.committed()
@@ -121,6 +122,7 @@ def test_deletes_from_a_small_file_are_exact(followed):
     assert followed.feed(2, use_delta_format=True) == Counter([(2, "delete", 3, "x3"), (3, "delete", 7, "x7")])
 
 
+@pytest.mark.ci
 def test_changes_have_the_latest_schema(followed, cli):
     """A column that was dropped and added again is null in the files of earlier versions, also in removed ones."""
     table = followed.table
@@ -134,6 +136,7 @@ def test_changes_have_the_latest_schema(followed, cli):
     assert followed.feed(use_delta_format=True) == Counter([(1, "insert", 1, None), (4, "delete", 1, None), (4, "insert", 2, "x2")])
 
 
+@pytest.mark.ci
 def test_expired_snapshots(followed):
     for n in range(3):
         followed.table.append(rows([n]))

@@ -66,12 +66,14 @@ def read(loaded, url):
         return error.response["Error"]["Code"]
 
 
+@pytest.mark.ci
 def test_both_read_the_catalog(clickhouse, table):
     lake = attach(clickhouse, "_iceberg", table.warehouse, f"catalog_credential = '{ACCESS_KEY}:{SECRET_KEY}'")
     assert clickhouse(f"SELECT id FROM {lake}.`n.{table.name}`") == [[1]]
     assert by_datafusion(table.load()) == {"id": [1]}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("history", ["on", "off"])
 def test_both_follow_a_shared_iceberg_table(clickhouse, cli, shared, table, history):
     profile = shared(table.spec)

@@ -20,6 +20,8 @@ from pyiceberg.catalog import load_catalog
 from pyiceberg.io.pyarrow import schema_to_pyarrow
 from pyiceberg.types import DoubleType, FloatType, IntegerType, ListType, LongType, MapType, StringType, StructType
 
+pytestmark = pytest.mark.release_only("test_iceberg_shared.py covers the feature")
+
 N_STEPS = 12
 # Names come back, and a name keeps to one family of types, because a name mapping hands old files to the new column.
 NAMES = {"a": IntegerType(), "b": IntegerType(), "b 2": IntegerType(), "c": StringType(), "d": StringType(), "e": FloatType()}

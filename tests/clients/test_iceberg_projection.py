@@ -100,6 +100,7 @@ def assert_mapped(url, expected):
 # ---- names
 
 
+@pytest.mark.ci
 def test_dropped_column_stays_dropped_after_its_schemas_are_removed(lake):
     table = lake.create(k=pa.int64(), salary=pa.int64())
     table.append(pa.table({"k": [1], "salary": [90_000]}))
@@ -112,6 +113,7 @@ def test_dropped_column_stays_dropped_after_its_schemas_are_removed(lake):
     assert read(url, jsonPredicateHints=hint("isNull", "salary", "long")) == [{"k": 1, "salary": None}]
 
 
+@pytest.mark.ci
 def test_rename_in_version_1_metadata_with_one_schema(lake):
     table = lake.create(properties={"format-version": "1"}, k=pa.int64(), before=pa.string())
     table.append(pa.table({"k": [1], "before": ["x"]}))
@@ -128,6 +130,7 @@ def test_renames_inside_lists_and_maps_of_added_files(lake):
     assert_mapped(lake.share(table), [{"k": 1, "items": [{"sku": "a", "amount": 3}], "prices": [["eur", {"price": 1}]]}])
 
 
+@pytest.mark.ci
 def test_files_that_spell_a_column_in_another_case(lake):
     table = lake.create(k=pa.int64(), userid=pa.string())
     adopt(table, [put(table, pa.table({"k": [1], "userId": ["u1"]}))])
@@ -221,6 +224,7 @@ PARTITIONS = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("has_ids", [False, True])
 def test_hive_partitions_are_shared_without_a_rewrite(lake, has_ids):
     table = lake.create(PARTITIONS, k=pa.int64(), **{name: kind for name, (kind, _, _) in PARTITIONS.items()})
@@ -447,6 +451,7 @@ def test_parquet_format_is_chosen_while_only_it_works(lake):
     assert read(lake.share(table)) == expected
 
 
+@pytest.mark.ci
 def test_int96_timestamps(lake, cli):
     at = datetime(2026, 1, 2, 3, 4, 5, 6, UTC)
     table = lake.create(k=pa.int64(), at=pa.timestamp("us", "UTC"))

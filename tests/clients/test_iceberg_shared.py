@@ -282,6 +282,7 @@ def test_histories_by_chance(lake, shared, seed):
     check(lake, shared, name, Wanderer(lake[1], name, seed).versions(12))
 
 
+@pytest.mark.ci
 def test_what_is_committed_is_seen(lake, shared):
     warehouse, catalog = lake
     table = catalog.create_table("n.growing", Schema(ID))
@@ -291,6 +292,7 @@ def test_what_is_committed_is_seen(lake, shared):
         assert sorted(delta_sharing.load_as_pandas(profile.table("growing"))["id"]) == list(range(n + 1))
 
 
+@pytest.mark.ci
 def test_clients_that_know_parquet_only(lake, shared):
     """They read what is plain, and are told what they would have to know for the rest."""
     warehouse, catalog = lake
@@ -329,6 +331,7 @@ def engine(lake):
         yield connection
 
 
+@pytest.mark.ci
 def test_deleted_rows(lake, shared, engine):
     """Many of one file, which the client fetches, and few of another, which stand in the answer."""
     warehouse, catalog = lake
@@ -381,6 +384,7 @@ def joined(tables):
         return connection.execute(JOIN).fetchall()
 
 
+@pytest.mark.ci
 def test_join_of_both_formats(lake, shared, bucket, storage_options):
     """One table is Delta and one is Iceberg, and the same lines read both."""
     warehouse, catalog = lake

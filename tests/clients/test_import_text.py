@@ -93,6 +93,7 @@ SAME_JSON = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name, content", [
     *(pytest.param("a.csv", content, id=key) for key, content in SAME_TABLE.items()),
     *(pytest.param("a.jsonl", content, id=f"json-{key}") for key, content in SAME_JSON.items()),
@@ -104,6 +105,7 @@ def test_saved_differently_gives_the_same_table(plan, name, content):
     assert (found.get("types"), found.get("preview")) == (TYPES, VALUES), found
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("content, name, types, rows", [
     ('id,note\n1,"say \\"hi\\", now"\n', "a.csv", "long string", [["1", 'say "hi", now']]),
     ('id,path\n1,"C:\\dir\\"\n', "a.csv", "long string", [["1", "C:\\dir\\"]]),
@@ -130,6 +132,7 @@ def test_values_are_kept(plan, content, name, types, rows):
     assert (" ".join(found["types"].values()), found["preview"]) == (types, rows), found
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("header, names", [
     (",id,name", ["column0", "id", "name"]),
     ("id,ID,id_1", ["id", "ID_2", "id_1"]),
@@ -140,6 +143,7 @@ def test_column_names(plan, header, names):
 
 
 # The file; what the message must name; the option that it offers; the last row with that option.
+@pytest.mark.ci
 @pytest.mark.parametrize("content, named, option, last_row", [
     ('id,note\n1,"12 inch\n2,b\n3,c\n', "line 2, column 'note'", "--quote none", ["3", "c"]),
     ('id,note\n1,"12 inch\n2,b\n3,5"\n', "line 2, column 'note'", "--quote none", ["3", '5"']),
@@ -190,6 +194,7 @@ def test_a_late_value_decides_too(plan):
     assert (found["rows"], found["types"]) == (12_001, {"id": "long", "n": "double", "t": "string"})
 
 
+@pytest.mark.ci
 def test_standard_input():
     done = subprocess.run([BINARY, "table", "import", "-", "--dry-run", "--json"], input=CLEAN.encode(), capture_output=True)
     assert json.loads(done.stdout)["preview"] == VALUES

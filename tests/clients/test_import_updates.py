@@ -75,6 +75,7 @@ def test_partitioning_that_a_table_cannot_have_creates_nothing(table, tmp_path):
     table.refuses(5, path, "--append")
 
 
+@pytest.mark.ci
 def test_an_overwrite_removes_delete_files(iceberg, db, tmp_path):
     db.execute(f"CREATE TABLE lake.{iceberg.name} AS SELECT range AS id FROM range(10)")
     db.execute(f"DELETE FROM lake.{iceberg.name} WHERE id < 3")
@@ -113,6 +114,7 @@ def test_an_overwrite_when_the_commit_is_disturbed(table, relay, cli, tmp_path):
         assert [(row["id"], row[f"c{n}"]) for row in table.rows()] == [(n, "x")]
 
 
+@pytest.mark.ci
 def test_new_columns_and_fields(table, tmp_path):
     table.imports(written(tmp_path / "a.jsonl", '{"id": 1, "at": {"x": 1}}'))
     column = written(tmp_path / "b.jsonl", '{"id": 2, "at": {"x": 2}, "zip": "01234"}')
@@ -143,6 +145,7 @@ def test_a_new_column_does_not_revive_a_dropped_one(iceberg, tmp_path):
     assert iceberg.load().schema().find_type("v") == StringType()
 
 
+@pytest.mark.ci
 def test_objects_prefixes_and_patterns(table, s3, bucket, tmp_path):
     pq.write_table(pa.table({"id": [3]}), body := io.BytesIO())
     for key, content in {

@@ -21,6 +21,7 @@ def warnings(table, *words):
     return " ".join(json.loads(table.imports(*words, "--json", "--quiet").stdout.splitlines()[-1])["warnings"])
 
 
+@pytest.mark.ci
 def test_append_checks_values_like_a_first_import(delta, tmp_path):
     path = tmp_path / "a.csv"
     delta.imports(written(path, "id,n,x,f,ok,at\n1,2,1.5,1.5,true,2024-01-01 10:00\n"), "--type", "f=float", "--type", "at=timestamp")
@@ -46,6 +47,7 @@ def test_append_checks_values_like_a_first_import(delta, tmp_path):
     assert [row["n"] for row in delta.rows()] == [2, 1234]
 
 
+@pytest.mark.ci
 def test_append_reuses_the_first_imports_choices(table, tmp_path):
     path, header = tmp_path / "a.tsv", "id\tprice\tday\tfee\tcity\n"
     path.write_bytes((header + "1\t1.250,50\t25/12/2024\t$5\tŁódź\n").encode("cp1250"))
@@ -62,6 +64,7 @@ def test_append_reuses_the_first_imports_choices(table, tmp_path):
     assert found.count("which is a guess") == 2, found
 
 
+@pytest.mark.ci
 def test_append_reports_a_reused_layout(delta, tmp_path):
     path = written(tmp_path / "a.csv", "1,a\nend,of file\n")
     delta.imports(path, "--columns", "id,name", "--skip-footer", "1")
@@ -70,6 +73,7 @@ def test_append_reports_a_reused_layout(delta, tmp_path):
     assert [row["name"] for row in delta.rows()] == ["a", "b", "c"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "content, named, option, n_rows",
     [
@@ -92,6 +96,7 @@ def test_a_guess_is_a_warning_until_an_option_settles_it(plan, content, named, o
     assert (settled["warnings"], settled["rows"]) == ([], n_rows)
 
 
+@pytest.mark.ci
 def test_a_total_above_footnotes_is_no_row(plan):
     found = plan("city,n\nA,10\nB,20\nTotal,30\nSource: survey,\nProvisional\n")
     assert found["preview"] == [["A", "10"], ["B", "20"]] and "2 notes" in found["warnings"][0]
@@ -118,6 +123,7 @@ def test_periods_and_durations_keep_their_meaning(plan):
     assert "plain integer" in plan(nested, name="a.parquet")["warnings"][0]
 
 
+@pytest.mark.ci
 def test_float16_with_a_signalling_nan(plan, tmp_path):
     halves = pa.array(np.array([0x3E00, 0x7C01], dtype="uint16").view("float16"))
     assert plan(parquet(tmp_path / "b.parquet", v=halves).read_bytes(), name="a.parquet")["preview"] == [["1.5"], ["NaN"]]
@@ -152,6 +158,7 @@ def workbook(**sheets):
     return out.getvalue()
 
 
+@pytest.mark.ci
 def test_a_sheet_gets_the_checks_of_a_csv_file(plan):
     day = datetime.datetime(2024, 3, 5)
     rows = [

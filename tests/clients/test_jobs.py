@@ -81,6 +81,7 @@ def test_every_frequent_job_survives_a_panic(own_store):
     store.wait_drive(store.drives[0], "down")
 
 
+@pytest.mark.ci
 def test_the_process_exits_when_a_job_cannot_be_restarted(tmp_path):
     store = Store(tmp_path, env={"LAKEPORT_PANIC_JOBS": "audit-writer"})
     try:

@@ -5,6 +5,8 @@ import pytest
 from botocore.exceptions import ClientError
 from governance import catalog_of
 
+pytestmark = pytest.mark.ci
+
 KEYS = ["a", "b/1", "b/2", "b/3/x", "c", "d/1", "e/1", "f"]
 
 

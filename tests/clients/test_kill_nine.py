@@ -8,6 +8,8 @@ from botocore.exceptions import ClientError, ConnectionClosedError, EndpointConn
 
 import kill_nine
 
+pytestmark = pytest.mark.ci
+
 LOST_REQUESTS = 0.03
 
 

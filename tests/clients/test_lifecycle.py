@@ -35,6 +35,7 @@ def dry_run(store, *options):
     return {item["key"]: item.get("sparedFor") or item["action"] for item in found}
 
 
+@pytest.mark.ci
 def test_filters_and_dry_run(store):
     s3 = store.s3()
     for key, size, tags in [
@@ -81,6 +82,7 @@ def test_versions_markers_and_locks(store):
     wait_for(lambda: store.cli_json("admin", "lifecycle", "status", "it/locked")[0]["last"]["spared"] == spared, "it is reported")
 
 
+@pytest.mark.ci
 def test_files_of_tables_are_spared(store):
     s3, rows = store.s3(), pa.table({"id": [1, 2]})
     store.cli("table", "warehouse", "create", "it/lake", "--upgrade-existing")
@@ -134,6 +136,7 @@ def test_a_run_is_throttled_and_continues_after_a_kill(store):
     assert keys(s3, "lake") == []
 
 
+@pytest.mark.ci
 def test_header_and_refusals(s3, bucket):
     rule = EVERYTHING | {"Expiration": {"Days": 30}}
     set_rules(s3, rule, bucket=bucket)

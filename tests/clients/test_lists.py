@@ -27,6 +27,7 @@ def names(page):
     return [o["Key"] for o in page.get("Contents", [])], [p["Prefix"] for p in page.get("CommonPrefixes", [])]
 
 
+@pytest.mark.ci
 def test_delimiters_of_several_characters(s3, filled):
     for call in (s3.list_objects, s3.list_objects_v2):
         page = call(Bucket=filled, Delimiter="--")
@@ -37,6 +38,7 @@ def test_delimiters_of_several_characters(s3, filled):
         assert names(empty_one) == (ordered(KEYS), []) and "Delimiter" not in empty_one
 
 
+@pytest.mark.ci
 def test_v2_pages(s3, filled):
     for size in range(1, len(KEYS) + 1):
         seen, token, pages = ([], []), {}, 0
@@ -53,6 +55,7 @@ def test_v2_pages(s3, filled):
         assert pages == -(-7 // size)
 
 
+@pytest.mark.ci
 def test_v2_start_after(s3, filled):
     page = s3.list_objects_v2(Bucket=filled, StartAfter="a--b--c")
     assert names(page)[0] == [k for k in ordered(KEYS) if k.encode() > b"a--b--c"] and page["StartAfter"] == "a--b--c"
@@ -67,6 +70,7 @@ def test_v2_start_after(s3, filled):
     assert page["ContinuationToken"] == first["NextContinuationToken"]
 
 
+@pytest.mark.ci
 def test_owners(s3, filled):
     assert "Owner" not in s3.list_objects_v2(Bucket=filled)["Contents"][0]
     owner = {"ID": "root", "DisplayName": "root"}
@@ -74,6 +78,7 @@ def test_owners(s3, filled):
     assert s3.list_objects(Bucket=filled)["Contents"][0]["Owner"] == owner
 
 
+@pytest.mark.ci
 def test_v1_markers(s3, filled):
     seen, marker = [], ""
     while True:
@@ -89,6 +94,7 @@ def test_v1_markers(s3, filled):
     assert names(s3.list_objects(Bucket=filled, Delimiter="--", Marker="a--"))[1] == ["c--"]
 
 
+@pytest.mark.ci
 def test_encoding(filled):
     get = lambda query: signed("GET", f"/{filled}?{query}").text
     for query in ("encoding-type=url", "list-type=2&encoding-type=url"):
@@ -102,6 +108,7 @@ def test_encoding(filled):
     assert "<EncodingType>" not in get("list-type=2")
 
 
+@pytest.mark.ci
 def test_parameters_that_make_no_sense(filled):
     for query in ("max-keys=-1", "max-keys=x", "max-keys=99999999999999999999", "encoding-type=base64",
                   "list-type=2&continuation-token=nonsense", "list-type=2&max-keys=-5",
@@ -128,6 +135,7 @@ def test_more_than_a_thousand(s3, bucket):
     s3.delete_objects(Bucket=bucket, Delete={"Objects": too_many["Objects"][:1_000], "Quiet": True})
 
 
+@pytest.mark.ci
 def test_versions(s3, bucket):
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     made = []
@@ -161,6 +169,7 @@ def test_versions(s3, bucket):
     assert entries(s3.list_object_versions(Bucket=bucket, KeyMarker="d/x", VersionIdMarker=made[5][1])) == made[6:]
 
 
+@pytest.mark.ci
 def test_uploads_and_parts(s3, bucket):
     keys = ["a", "a", "d/x", "d/y", "z"]
     made = [(key, s3.create_multipart_upload(Bucket=bucket, Key=key)["UploadId"]) for key in keys]
@@ -189,6 +198,7 @@ def test_uploads_and_parts(s3, bucket):
         assert e.value.response["Error"]["Code"] == "InvalidArgument"
 
 
+@pytest.mark.ci
 def test_buckets(s3):
     tag = uuid.uuid4().hex[:8]
     made = [f"list-{tag}-{n}" for n in range(5)]

@@ -14,7 +14,7 @@ from harness.programs import PROGRAMS
 from s3_raw import signed
 
 MC = PROGRAMS / "mc"
-pytestmark = pytest.mark.needs("mc")
+pytestmark = [pytest.mark.ci, pytest.mark.needs("mc")]
 # More than one part of 16 MiB.
 LARGE = random.Random(1).randbytes(17 << 20)
 

@@ -30,6 +30,7 @@ def reads(store, key, secret):
     return requests.get(s3.generate_presigned_url("get_object", {"Bucket": "sales", "Key": "k"})).ok
 
 
+@pytest.mark.ci
 def test_bucket_commands(store, mc, tmp_path):
     mc("mb", "--with-lock", "x/sales")
     mc("encrypt", "set", "sse-s3", "x/sales")

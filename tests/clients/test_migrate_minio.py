@@ -135,6 +135,7 @@ def fill(minio):
     minio.mc("ilm rule add --noncurrent-expire-days 7 --prefix tmp/ --tags a=1 old/history")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("minio", ["eu-central-7"], indirect=True)
 def test_versions_and_settings_arrive_and_follow_changes(minio, store):
     fill(minio)

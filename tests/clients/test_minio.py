@@ -2,10 +2,13 @@
 
 import io
 import os
+import pytest
 
 from minio import Minio
 
 from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY
+
+pytestmark = pytest.mark.ci
 
 
 def test_objects(bucket):

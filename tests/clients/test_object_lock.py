@@ -8,6 +8,8 @@ import requests
 from governance import catalog_of, keys, refusal
 from harness.store import wait_for
 
+pytestmark = pytest.mark.ci
+
 DENIED = (403, "AccessDenied")
 
 

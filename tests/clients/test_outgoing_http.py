@@ -42,6 +42,7 @@ def configure_backups(store, endpoint):
                      "--endpoint", endpoint, "--access-key", store.user, "--secret-file", str(secret), check=False)
 
 
+@pytest.mark.ci
 def test_a_webhook_is_reached_through_a_tunnel_unless_it_is_on_loopback(start, proxy):
     store = start("HTTP_PROXY", "HTTPS_PROXY")
     with contextlib.closing(Receiver()) as far, contextlib.closing(Receiver()) as near:
@@ -70,6 +71,7 @@ def test_a_backup_goes_through_the_proxy_of_its_scheme(start, own_store, proxy, 
     assert_proxied(proxy, store, scheme)
 
 
+@pytest.mark.ci
 def test_an_identity_provider_is_reached_through_its_own_proxy(own_store, proxy, tmp_path):
     provider = Provider()
     provider.issuer, proxy.target = f"https://{HOST}", provider.server.server_port
@@ -87,6 +89,7 @@ def test_an_identity_provider_is_reached_through_its_own_proxy(own_store, proxy,
     assert_proxied(proxy, store)
 
 
+@pytest.mark.ci
 def test_a_backup_location_has_the_address_rule_of_a_webhook(start, proxy):
     # The unspecified address is refused, and would lead only to this test's own proxy.
     store, url = start(), f"http://0.0.0.0:{proxy.port}"

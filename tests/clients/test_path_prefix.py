@@ -13,6 +13,8 @@ from harness.balancer import Balancer
 from harness.store import wait_for
 from pyiceberg.catalog import load_catalog
 
+pytestmark = pytest.mark.ci
+
 MANUAL = Path(__file__).parents[2] / "docs/operations/balancer.md"
 ROWS = pa.table({"id": [1, 2], "region": ["a b", "c%2Fd"]})
 

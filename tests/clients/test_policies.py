@@ -75,6 +75,7 @@ def team(make_user, bucket):
         deny("s3:*", resource=f"{below}secret/*"))
 
 
+@pytest.mark.ci
 def test_one_prefix_of_one_bucket(s3, bucket, team):
     for key in ("team/secret/x", "other/x"):
         s3.put_object(Bucket=bucket, Key=key, Body=b"not for them")
@@ -118,6 +119,7 @@ def test_one_prefix_of_one_bucket(s3, bucket, team):
     assert keys == ["other/x", "team/a", "team/m", "team/secret/x"]
 
 
+@pytest.mark.ci
 def test_deleting_many_asks_about_each_key(s3, bucket, make_user):
     """Who may delete need not be allowed to list, as with S3."""
     keys = ["other/x", "team/a", "team/b"]
@@ -131,6 +133,7 @@ def test_deleting_many_asks_about_each_key(s3, bucket, make_user):
     assert status(lambda: cleaner.s3.list_objects_v2(Bucket=bucket, Prefix="team/")) == 403
 
 
+@pytest.mark.ci
 def test_a_list_of_buckets_has_those_one_may_list(s3, bucket, make_user):
     s3.create_bucket(Bucket=f"{bucket}-2")
     try:
@@ -140,6 +143,7 @@ def test_a_list_of_buckets_has_those_one_may_list(s3, bucket, make_user):
         s3.delete_bucket(Bucket=f"{bucket}-2")
 
 
+@pytest.mark.ci
 def test_administration_is_closed_to_users(cli, team, tmp_path):
     """Also what concerns themselves: or they would give themselves more."""
     it, document = team.name, tmp_path / "all.json"
@@ -154,6 +158,7 @@ def test_administration_is_closed_to_users(cli, team, tmp_path):
     assert cli.json("admin", "user", "get", "it", it)[0]["policies"] == [it]
 
 
+@pytest.mark.ci
 def test_sharing_is_closed_to_users(cli, bucket, team, shared, storage_options):
     write_deltalake(f"s3://{bucket}/team/t", pa.table({"n": [1]}), storage_options=storage_options)
     table, it = f"t:delta:{bucket}:team/t", team.name
@@ -168,6 +173,7 @@ def test_sharing_is_closed_to_users(cli, bucket, team, shared, storage_options):
     assert [t["tokenId"] for t in cli.json("table", "share", "token", "list", f"it/{profile.share}")] == [profile.token_id]
 
 
+@pytest.mark.ci
 def test_who_manages_shares_shares_only_what_they_can_read(cli, bucket, make_user, storage_options):
     for path in ("team/t", "other/t"):
         write_deltalake(f"s3://{bucket}/{path}", pa.table({"n": [1]}), storage_options=storage_options)

@@ -12,6 +12,8 @@ from test_bucket_access import set_policy
 from test_policies import allow
 from test_table_locations import keys_of
 
+pytestmark = pytest.mark.ci
+
 make_user = test_policies.make_user
 KMS_KEY = "s3:x-amz-server-side-encryption-aws-kms-key-id"
 

@@ -5,6 +5,7 @@ import subprocess
 import sys
 
 import pyarrow as pa
+import pytest
 import requests
 from harness import duck
 from harness.browser import expect
@@ -119,6 +120,7 @@ def call(store, token, route, body=None):
                             headers={"Authorization": f"Bearer {token}"}, timeout=60)
 
 
+@pytest.mark.ci
 def test_rotation_needs_the_setting_and_never_extends_access(own_store):
     store = own_store(n_drives=1)
     owner = Owner(store, pa.table({"id": [1]})).share()
@@ -149,6 +151,7 @@ def test_rotation_needs_the_setting_and_never_extends_access(own_store):
     assert call(store, new["bearerToken"], "rotate", {}).status_code == 403
 
 
+@pytest.mark.ci
 def test_comments_samples_and_usage_follow_the_share(own_store):
     store = own_store(n_drives=1)
     owner = Owner(store, pa.table({"id": [1, 2, 3], "part": list("abc")}), "part").share()

@@ -15,6 +15,8 @@ from conftest import ENDPOINT
 from harness.store import wait_for
 from test_web_identity import APPLICATION, Provider, assume
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture
 def provider():

@@ -11,6 +11,8 @@ from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY
 from deltalake import DeltaTable, convert_to_deltalake, write_deltalake
 from pyiceberg.catalog.memory import InMemoryCatalog
 
+pytestmark = pytest.mark.ci
+
 lake = test_iceberg_shared.lake
 
 ROWS = pa.table({"k": [1]})

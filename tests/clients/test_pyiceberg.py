@@ -75,6 +75,7 @@ def rows(table, **scan):
     return dict(zip(found["id"], found["name"]))
 
 
+@pytest.mark.ci
 def test_namespaces(catalog):
     name = f"ä {uuid.uuid4().hex[:8]}/x.y"
     catalog.create_namespace((name,), {"owner": "Ada"})
@@ -94,6 +95,7 @@ def test_namespaces(catalog):
         catalog.load_namespace_properties((name,))
 
 
+@pytest.mark.ci
 def test_write_and_read(catalog, namespace):
     table = catalog.create_table(f"{namespace}.t", ROWS.schema)
     with pytest.raises(TableAlreadyExistsError):
@@ -111,6 +113,7 @@ def test_write_and_read(catalog, namespace):
     assert rows(again, snapshot_id=again.history()[0].snapshot_id) == {1: "a", 2: "b", 3: "c"}
 
 
+@pytest.mark.ci
 def test_partitions_and_evolution(catalog, namespace):
     schema = Schema(NestedField(1, "id", LongType()), NestedField(2, "name", StringType()), NestedField(3, "n", IntegerType()))
     spec = PartitionSpec(PartitionField(source_id=2, field_id=1000, transform=IdentityTransform(), name="name"))
@@ -163,6 +166,7 @@ def test_maintenance(catalog, api, warehouse, namespace):
     assert api("GET", path).json()["configuration"][job]["setBy"]["minSnapshotsToKeep"] == "table"
 
 
+@pytest.mark.ci
 def test_branches_and_tags(catalog, namespace):
     table = catalog.create_table(f"{namespace}.branched", ROWS.schema)
     table.append(ROWS)
@@ -178,6 +182,7 @@ def test_branches_and_tags(catalog, namespace):
     assert set(catalog.load_table(f"{namespace}.branched").refs()) == {"main"}
 
 
+@pytest.mark.ci
 def test_transactions(catalog, namespace):
     table = catalog.create_table(f"{namespace}.t", ROWS.schema)
     with table.transaction() as transaction:
@@ -193,6 +198,7 @@ def test_transactions(catalog, namespace):
     assert len(rows(catalog.load_table(f"{namespace}.as_select"))) == 3
 
 
+@pytest.mark.ci
 def test_two_who_write(catalog, namespace):
     ours = catalog.create_table(f"{namespace}.t", ROWS.schema)
     theirs = catalog.load_table(f"{namespace}.t")
@@ -245,6 +251,7 @@ def test_names_come_and_go(catalog, namespace):
     catalog.purge_table(f"{namespace}.back")
 
 
+@pytest.mark.ci
 def test_views(catalog, namespace):
     query = SQLViewRepresentation(type="sql", sql="SELECT 1 AS id", dialect="spark")
     version = ViewVersion(version_id=1, schema_id=0, timestamp_ms=1, summary={}, representations=[query],
@@ -260,6 +267,7 @@ def test_views(catalog, namespace):
         catalog.load_view(f"{namespace}.v")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("version", ["1", "2", "3"])
 def test_format_versions(catalog, namespace, version):
     table = catalog.create_table(f"{namespace}.v{version}", ROWS.schema, properties={"format-version": version})

@@ -10,6 +10,8 @@ import pytest
 
 from conftest import BINARY, ENDPOINT, empty
 
+pytestmark = pytest.mark.ci
+
 CREATE_TABLE = '''\
 #!/usr/bin/env python3
 """Create a bucket and Delta Lake table in AIStor."""

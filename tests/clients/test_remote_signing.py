@@ -10,6 +10,8 @@ from pyiceberg.catalog import load_catalog
 from pyiceberg.io import fsspec
 from s3fs import S3FileSystem
 
+pytestmark = pytest.mark.ci
+
 URI = f"{ENDPOINT}/_iceberg"
 ROWS = pa.table({"id": [1, 2], "site": ["a b+c", "é=%"]})
 

@@ -196,6 +196,7 @@ def test_revocations_pass_the_data_and_a_silent_standby_refuses_recipients(site)
     assert ask(standby, revoked).status_code == 401
 
 
+@pytest.mark.ci
 def test_promotion_fences_the_primary_and_a_failback_loses_nothing(site):
     first, second = site(), site()
     lake = Lake(first)
@@ -255,6 +256,7 @@ def test_promotion_fences_the_primary_and_a_failback_loses_nothing(site):
     assert comparisons(first) == 0
 
 
+@pytest.mark.ci
 def test_rules_hashes_and_published_versions_are_the_same_after_a_failover(site):
     primary, standby = site(), site()
     add_standby(primary, standby)
@@ -348,6 +350,7 @@ def test_what_was_deleted_stays_deleted_and_closed(site):
     assert requests.get(url, timeout=60).content == b"public"
 
 
+@pytest.mark.ci
 def test_a_wrong_standby_changes_nothing(site, tmp_path):
     primary, used = site(), site()
     used.s3().create_bucket(Bucket="theirs")

@@ -5,6 +5,7 @@ import json
 import secrets
 
 import pyarrow as pa
+import pytest
 import requests
 from deltalake import write_deltalake
 from governance import refusal
@@ -41,6 +42,7 @@ def visible(profile):
     return sorted(f"{table['share']}.{table['name']}" for tables in lists for table in tables["items"])
 
 
+@pytest.mark.ci
 def test_revocations_are_repeated_unless_that_is_turned_off(own_store):
     store = own_store(n_drives=1)
     s3, cli = store.s3(), store.cli

@@ -102,6 +102,7 @@ def scene():
         empty(scene.s3, bucket["Name"])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", IMPLEMENTED)
 def test_implemented_operation(scene, name):
     status, code = scene.call(name)

@@ -8,6 +8,8 @@ import requests
 import test_policies
 from governance import keys, refusal
 
+pytestmark = pytest.mark.ci
+
 make_user = test_policies.make_user
 NO_ACLS = (400, "AccessControlListNotSupported")
 NOT_IMPLEMENTED = (501, "NotImplemented")

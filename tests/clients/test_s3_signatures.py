@@ -19,6 +19,8 @@ from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY, make_client
 
+pytestmark = pytest.mark.ci
+
 ROOT = Credentials(ACCESS_KEY, SECRET_KEY)
 
 

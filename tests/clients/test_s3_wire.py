@@ -19,6 +19,8 @@ from harness.store import wait_for
 from minio import Minio
 from s3_raw import HOST, PORT, signed
 
+pytestmark = pytest.mark.ci
+
 DATA = b"0123456789"
 
 

@@ -6,8 +6,11 @@ import pyarrow.dataset as ds
 import pyarrow.fs
 import pyarrow.parquet as pq
 import s3fs
+import pytest
 
 from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY
+
+pytestmark = pytest.mark.ci
 
 
 def test_s3fs(bucket):

@@ -41,6 +41,7 @@ def download(reader, table):
     return requests.get(reader.lines(table)[0]["url"], timeout=60).content
 
 
+@pytest.mark.ci
 def test_every_client_reads_copied_chunks(store):
     owner, columns = Owner(store, ROWS), ["name", "id", "rate", "day", "yes", "price", "at"]
     owner.iceberg().transaction().set_properties({"write.parquet.compression-codec": "zstd"}).commit_transaction()

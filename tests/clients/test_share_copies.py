@@ -94,6 +94,7 @@ def delete_all(store, bucket, ending=""):
             s3.delete_object(Bucket=bucket, Key=key)
 
 
+@pytest.mark.ci
 def test_a_stream_continues_when_its_table_is_registered_again(store):
     warehouse, catalog, table = iceberg_table(store, [1])
     older = table.metadata_location
@@ -136,6 +137,7 @@ def test_a_delta_table_that_is_written_again_has_no_history_until_its_owner_says
     assert "written again" not in share.cli("info").stderr
 
 
+@pytest.mark.ci
 def test_copies_end_with_their_table_and_are_erased_by_table(store):
     warehouse, catalog, _ = iceberg_table(store, [1], [2])
     bucket = delta_table(store, [1], [2])

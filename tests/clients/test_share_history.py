@@ -81,6 +81,7 @@ def scan(loaded):
     return sorted(name for batch in loaded.scan().to_arrow_batch_reader() for name in batch["name"].to_pylist())
 
 
+@pytest.mark.ci
 def test_turning_history_off_closes_every_route(table, share):  # noqa: F811
     assert "history is on" in share.create(table.spec)
     table.append("second")
@@ -126,6 +127,7 @@ def iso(ms):
     return f"{datetime.fromtimestamp(ms / 1000, UTC):%Y-%m-%dT%H:%M:%S.%f}Z"
 
 
+@pytest.mark.ci
 def test_history_begins_at_the_start_version(table, share):  # noqa: F811
     table.delete("erased")
     share.create(table.spec, "--start-version", "current")
@@ -148,6 +150,7 @@ def test_history_begins_at_the_start_version(table, share):  # noqa: F811
     assert share.read(version=start - 1) == ["erased", "kept"]
 
 
+@pytest.mark.ci
 def test_an_iceberg_read_survives_commits_without_history(table, share):  # noqa: F811
     share.create(table.spec, "--history", "off")
     begun = share.iceberg()

@@ -20,6 +20,8 @@ from harness.gauges import metric
 from harness.store import Store, wait_for
 from pyiceberg.catalog import load_catalog
 
+pytestmark = pytest.mark.ci
+
 N_SMALL, LARGE_BYTES = 2, 600_000
 
 

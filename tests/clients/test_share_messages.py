@@ -6,6 +6,8 @@ import pytest
 from deltalake import write_deltalake
 from sharing_owner import named
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture
 def store(own_store):

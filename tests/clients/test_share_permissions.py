@@ -65,6 +65,7 @@ def test_iceberg_tables_with_all_their_locations(cli, s3, shared, warehouse, mak
         assert outcomes(cli, make_user(MANAGER, *statements), profile, table.spec) == (code, code), statements
 
 
+@pytest.mark.ci
 def test_a_deny_on_part_of_a_table_holds_for_vended_credentials_and_register(cli, s3, warehouse, make_user):  # noqa: F811
     table = Table(s3, warehouse)
     loaded = table.load()
@@ -77,6 +78,7 @@ def test_a_deny_on_part_of_a_table_holds_for_vended_credentials_and_register(cli
     assert done.returncode == 4, done.stderr
 
 
+@pytest.mark.ci
 def test_a_session_policy_limits_the_locations_that_are_added(s3, warehouse):
     table = Table(s3, warehouse)
     root = boto3.Session(ACCESS_KEY, SECRET_KEY, region_name="us-east-1")
@@ -92,6 +94,7 @@ def test_a_session_policy_limits_the_locations_that_are_added(s3, warehouse):
         assert requests.post(url, data=request.body, headers=dict(request.headers), timeout=30).status_code == expected
 
 
+@pytest.mark.ci
 def test_a_table_under_the_uuid_of_a_dropped_one_is_not_shared(cli, s3, shared, warehouse, make_user):  # noqa: F811
     table, other = Table(s3, warehouse), Table(s3, warehouse)
     profile, dropped = shared(table.spec), table.load()

@@ -70,6 +70,7 @@ def test_a_property_on_a_partition_column_copies_nothing(store, flag):
         assert reader.ids(table) == [1, 4, 7]
 
 
+@pytest.mark.ci
 def test_credentials_and_urls_are_for_one_recipient_and_end_with_its_properties(store):
     owner = Owner(store, ROWS).share("--row-filter", BY_TENANT, "--history", "off")
     owner.append(ROWS.slice(0, 2))
@@ -132,6 +133,7 @@ def test_a_window_moves_at_midnight_and_a_read_keeps_its_own(tmp_path):
         store.close()
 
 
+@pytest.mark.ci
 def test_every_engine_gets_masked_columns_and_fields(store):
     owner = Owner(store, PEOPLE, "region")
     owner.delta().alter.set_table_properties({"delta.enableChangeDataFeed": "true"})
@@ -163,6 +165,7 @@ def test_every_engine_gets_masked_columns_and_fields(store):
     assert reader.catalog().list_tables("s") == [("s", "d"), ("s", "i")]
 
 
+@pytest.mark.ci
 def test_hints_see_only_masked_values(store):
     reader = Owner(store, ROWS, "tenant").share(*masks("tenant=constant:z", "note=redact")).recipient()
     for table in TABLES:

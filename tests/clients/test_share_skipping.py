@@ -76,6 +76,7 @@ def test_delta_files_with_deleted_rows(store, tmp_path, writer):
         check(owner, reader, "t", where, ROWS.filter([n not in DELETED for n in range(N)]))
 
 
+@pytest.mark.ci
 def test_iceberg_columns_are_found_by_field_id(store):
     owner = Owner(store, ROWS.slice(1, 1))
     owner.iceberg().transaction().set_properties({"write.parquet.row-group-limit": "3000"}).commit_transaction()

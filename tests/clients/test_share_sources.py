@@ -2,6 +2,7 @@
 
 import uuid
 
+import pytest
 from deltalake import write_deltalake
 from sharing_owner import named, namespace, share  # noqa: F401
 from test_policies import allow, deny, make_user  # noqa: F401
@@ -48,6 +49,7 @@ def test_a_namespace(cli, share, warehouse, namespace):  # noqa: F811
     assert share.tables() == ["b", "spaced"]
 
 
+@pytest.mark.ci
 def test_a_prefix(cli, s3, share, bucket, storage_options):  # noqa: F811
     def create(path):
         write_deltalake(f"s3://{bucket}/{path}", named(path), storage_options=storage_options)

@@ -43,6 +43,7 @@ def refusal(profile, start, end=None):
     return refused.value.response.json()["message"]
 
 
+@pytest.mark.ci
 def test_a_replaced_delta_commit_is_seen_by_plain_and_paged_queries(s3, bucket, shared):
     def commit(version, name, *more):
         put(s3, bucket, f"t/{name}", rows(1))
@@ -71,6 +72,7 @@ def test_a_replaced_delta_commit_is_seen_by_plain_and_paged_queries(s3, bucket, 
     check("a", "c", "d", "y")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("keys", [(3, 4), (3, 4, 5)])
 def test_the_feed_refuses_a_file_that_was_overwritten(s3, warehouse, catalog, shared, cli, keys):
     name = f"landed{len(keys)}"
@@ -96,6 +98,7 @@ def test_the_feed_refuses_a_file_that_was_overwritten(s3, warehouse, catalog, sh
     assert feed(profile, 4) == [(4, "insert", 9)]
 
 
+@pytest.mark.ci
 def test_a_column_with_a_name_of_the_feed(warehouse, catalog, shared, cli):
     content = pa.table({"k": [1], "_change_type": ["update_postimage"]})
     table = catalog.create_table("repairs.reserved", content.schema)

@@ -41,6 +41,7 @@ def hint(op, column, kind, value):
         {"op": "column", "name": column, "valueType": kind}, {"op": "literal", "value": str(value), "valueType": kind}]})
 
 
+@pytest.mark.ci
 def test_lists(shared, numbers):
     profile = shared(numbers)
     client = delta_sharing.SharingClient(str(profile.path))
@@ -55,6 +56,7 @@ def test_lists(shared, numbers):
     assert page.get("items", []) == []
 
 
+@pytest.mark.ci
 def test_pandas(shared, numbers):
     profile = shared(numbers)
     frame = delta_sharing.load_as_pandas(profile.table("numbers"))
@@ -64,6 +66,7 @@ def test_pandas(shared, numbers):
     assert sorted(forced["n"]) == list(range(40))
 
 
+@pytest.mark.ci
 def test_versions(shared, cli, numbers):
     profile = shared(numbers)
     base = profile.url(f"shares/{profile.share}/schemas/s/tables/numbers")
@@ -75,6 +78,7 @@ def test_versions(shared, cli, numbers):
     assert [list(line) for line in lines] == [["protocol"], ["metaData"]]
 
 
+@pytest.mark.ci
 def test_wire(shared, numbers):
     profile = shared(numbers)
     answer, lines = query(profile, "numbers", {})
@@ -94,6 +98,7 @@ def test_wire(shared, numbers):
     assert len(adds) == 4 and all("X-Amz-Signature" in f["deltaSingleAction"]["add"]["path"] for f in adds)
 
 
+@pytest.mark.ci
 def test_pruning(shared, numbers):
     profile = shared(numbers)
     count = lambda **body: len(files(query(profile, "numbers", body)[1]))
@@ -107,6 +112,7 @@ def test_pruning(shared, numbers):
     assert count(predicateHints=["this is no SQL"]) == 4 and count(jsonPredicateHints="{nonsense") == 4
 
 
+@pytest.mark.ci
 def test_bad_requests(shared, numbers):
     profile = shared(numbers)
     for body in ({"version": -1}, {"version": 99}, {"version": 1, "timestamp": "2026-01-01T00:00:00Z"},
@@ -119,6 +125,7 @@ def test_bad_requests(shared, numbers):
     assert raw.status_code == 400 and raw.json()["errorCode"]
 
 
+@pytest.mark.ci
 def test_foreign_and_absent_look_the_same(shared, numbers, bucket):
     mine, other = shared(numbers), shared(numbers)
     answers = []
@@ -131,6 +138,7 @@ def test_foreign_and_absent_look_the_same(shared, numbers, bucket):
         assert answer.status_code == 401
 
 
+@pytest.mark.ci
 def test_deletion_vectors_and_column_mapping(shared, bucket):
     """A table made by hand, as no Python writer makes deletion vectors: see `delta_fixture`."""
     from harness import delta_fixture
@@ -144,6 +152,7 @@ def test_deletion_vectors_and_column_mapping(shared, bucket):
     assert answer.status_code == 400 and "DeletionVectors".lower() in answer.text.lower().replace("deletion vectors", "deletionvectors")
 
 
+@pytest.mark.ci
 def test_revocation_ends_everything(shared, cli, numbers):
     profile = shared(numbers)
     _, lines = query(profile, "numbers", {})
@@ -157,6 +166,7 @@ def test_revocation_ends_everything(shared, cli, numbers):
     assert requests.get(profile.url("shares"), headers=profile.headers()).status_code == 401
 
 
+@pytest.mark.ci
 def test_removed_table_ends_its_urls(shared, cli, numbers):
     profile = shared(numbers)
     url = files(query(profile, "numbers", {})[1])[0]["url"]
@@ -170,6 +180,7 @@ def test_removed_table_ends_its_urls(shared, cli, numbers):
     assert query(profile, "numbers", {})[0].status_code == 404
 
 
+@pytest.mark.ci
 def test_tampered_urls(shared, numbers):
     profile = shared(numbers)
     url = files(query(profile, "numbers", {})[1])[0]["url"]
@@ -200,6 +211,7 @@ def test_urls_as_clients_write_them(shared, numbers):
         assert tail.status_code == 206 and tail.content == whole[-8:]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("use_delta_format", [False, True])
 def test_pandas_of_a_version_and_a_time(shared, bucket, storage_options, use_delta_format):
     now = lambda: datetime.datetime.now(datetime.timezone.utc).isoformat(timespec="milliseconds")
@@ -275,6 +287,7 @@ def test_change_data_feed(shared, bucket, feed, use_delta_format):
         assert e.value.response.status_code == 400, wrong
 
 
+@pytest.mark.ci
 def test_change_data_feed_of_deletion_vectors(shared, bucket):
     """Rows that only a vector tells about: the client makes them of the file before and after."""
     from harness import delta_fixture
@@ -302,6 +315,7 @@ def test_changes_in_odd_partitions(shared, bucket, storage_options):
             (1, "update_postimage", 1, "new", "a b/ä%20"), (1, "update_preimage", 1, "old", "a b/ä%20")]
 
 
+@pytest.mark.ci
 def test_following_a_table(shared, numbers, bucket, storage_options):
     """What Spark's streams ask for, by hand: files that came and went since a version."""
     profile = shared(numbers)
@@ -323,6 +337,7 @@ def test_following_a_table(shared, numbers, bucket, storage_options):
     assert feed.status_code == 400 and "delta.enableChangeDataFeed" in feed.json()["message"]
 
 
+@pytest.mark.ci
 def test_pandas_with_hints(shared, numbers):
     """The client hands on what the server leaves: whole files, and none that can't hold a wanted row."""
     table = shared(numbers).table("numbers")
@@ -337,6 +352,7 @@ def test_pandas_with_hints(shared, numbers):
     assert len(nothing) == 0 and list(nothing.columns) == ["n", "p"]
 
 
+@pytest.mark.ci
 def test_life_of_urls(shared, cli, numbers):
     profile = shared(numbers)
     try:
@@ -362,6 +378,7 @@ def test_wrong_methods_and_paths(shared, numbers):
         assert answer.headers["content-type"] == "application/json; charset=utf-8"
 
 
+@pytest.mark.ci
 def test_expired_token(cli, numbers, tmp_path):
     share = "expiring-share"
     cli("table", "share", "create", f"it/{share}", "s", numbers)

@@ -244,6 +244,7 @@ def test_hints_lose_no_row_and_skip_files(table, request):
 MOMENT = datetime(2026, 1, 1, 0, 0, 0, 123_456, tzinfo=UTC)
 
 
+@pytest.mark.ci
 def test_known_traps(shared, bucket, storage_options):
     """One file for each input that once lost a row, broke the request or skipped nothing."""
     base = {name: column.values[1] for name, column in COLUMNS.items()}

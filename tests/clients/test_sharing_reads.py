@@ -79,11 +79,13 @@ def assert_renewed(profile, *changes):
         assert download(query(profile)) != first
 
 
+@pytest.mark.ci
 def test_urls_of_a_delta_table_are_renewed_after_compaction(delta, shared, cli):
     delta.append(1, 2, 3)
     assert_renewed(shared(delta.spec), lambda: cli("table", "optimize", f"it/{delta.bucket}/t"), lambda: delta.open().delete("id = 2"))
 
 
+@pytest.mark.ci
 def test_urls_of_an_iceberg_table_are_renewed_after_an_overwrite(warehouse, shared):
     catalog = load_catalog("lake", type="rest", uri=f"{ENDPOINT}/_iceberg", warehouse=warehouse, credential=f"{ACCESS_KEY}:{SECRET_KEY}")
     catalog.create_namespace("renewed")
@@ -96,6 +98,7 @@ def test_urls_of_an_iceberg_table_are_renewed_after_an_overwrite(warehouse, shar
     assert_renewed(profile, lambda: table.delete("id = 2"), lambda: table.overwrite(pa.table({"id": [9]})))
 
 
+@pytest.mark.ci
 def test_time_travel_to_a_version_with_deletion_vectors(s3, bucket, shared, cli):
     """The client takes the format from the metadata of the latest version, which has no vector any more."""
     delta_fixture.upload_feed(s3, bucket, "t", deleted=(2, 5))
@@ -105,6 +108,7 @@ def test_time_travel_to_a_version_with_deletion_vectors(s3, bucket, shared, cli)
     assert sorted(delta_sharing.load_as_pandas(table, use_delta_format=False)["value"]) == left
 
 
+@pytest.mark.ci
 def test_deletion_vectors_enabled_by_deltalake(delta, shared):
     """Its protocol then lists `variantType` too, which the client does not."""
     delta.append(1, configuration=FEED)

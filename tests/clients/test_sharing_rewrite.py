@@ -47,6 +47,7 @@ def changes(shared, column, **options):
     return sorted(zip(found["_commit_version"], found["_change_type"], found[column], strict=True))
 
 
+@pytest.mark.ci
 def test_refusal_names_the_option_and_the_option_works(s3, bucket, share):
     left = delta_fixture.upload(s3, bucket, "t")
     shared = share(f"delta:{bucket}:t")
@@ -61,6 +62,7 @@ def test_refusal_names_the_option_and_the_option_works(s3, bucket, share):
     assert requests.get(file["url"], headers={"Range": "bytes=-9"}, timeout=30).content == whole[-9:]
 
 
+@pytest.mark.ci
 def test_feed_and_stream_of_rows_deleted_by_vectors(s3, bucket, share):
     log = Log(s3, bucket, ["deletionVectors"])
     first, other = log.file(pa.table({"n": range(6)})), log.file(pa.table({"n": [6]}))
@@ -125,6 +127,7 @@ def test_times_without_a_zone_become_utc(bucket, storage_options, share, partiti
     assert "timestamp_ntz" not in shared.request("/metadata").text
 
 
+@pytest.mark.ci
 def test_iceberg_renames_defaults_and_deletes(create, share):
     table, source = create(k=pa.int32(), old=pa.string(), gone=pa.string())
     table.append(pa.table({"k": pa.array([1, 2, 3], pa.int32()), "old": list("abc"), "gone": ["MARKER"] * 3}))
@@ -173,6 +176,7 @@ def test_iceberg_tables_that_python_reads_in_neither_format_need_no_option(creat
     assert read(shared.url) == shared.rows() == expected
 
 
+@pytest.mark.ci
 def test_cache_is_out_of_reach_of_s3(s3, cli, bucket, share):
     delta_fixture.upload(s3, bucket, "t")
     [file] = share(f"delta:{bucket}:t", *REWRITE).files()

@@ -59,6 +59,7 @@ def bare_rows(shared):
     return by_key(row for file in files for row in pq.ParquetFile(io.BytesIO(file)).read().to_pylist())
 
 
+@pytest.mark.ci
 def test_delta_files_have_partition_columns_and_added_columns(bucket, storage_options, share, cli):
     uri, day = f"s3://{bucket}/t", date(2026, 1, 2)
     old = [{"k": 1, "region": "a/b c", "day": day}, {"k": 2, "region": None, "day": day}]
@@ -88,6 +89,7 @@ def test_delta_files_have_partition_columns_and_added_columns(bucket, storage_op
     assert "MARKER" not in everything and "region" not in everything
 
 
+@pytest.mark.ci
 def test_iceberg_files_have_identity_partitions_and_added_columns(create, share):
     table, source = create({"k": pa.int64(), "region": pa.string()})
     table.update_spec().add_identity("region").commit()

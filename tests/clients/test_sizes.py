@@ -1,5 +1,9 @@
 """A size means the same wherever it is typed."""
 
+import pytest
+
+pytestmark = pytest.mark.ci
+
 CACHE = "delta_sharing.rewrite_cache_size"
 
 

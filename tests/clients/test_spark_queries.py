@@ -5,6 +5,8 @@ import pytest
 import test_end_to_end
 from deltalake import write_deltalake
 
+pytestmark = pytest.mark.release_only("needs Spark's sharing connector")
+
 spark = test_end_to_end.spark
 DOUBLE = 94.52706955539223
 

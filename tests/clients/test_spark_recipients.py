@@ -5,6 +5,8 @@ import test_end_to_end
 from harness.recipient_tools import saved
 from test_recipients import acme, issue, issuer, make_recipient, shares  # noqa: F401
 
+pytestmark = pytest.mark.release_only("needs Spark's sharing connector")
+
 spark = test_end_to_end.spark
 
 

@@ -16,6 +16,8 @@ from minio.credentials import AssumeRoleProvider
 
 from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY
 
+pytestmark = pytest.mark.ci
+
 ROLE = {"RoleArn": "arn:aws:iam::000000000000:role/any", "RoleSessionName": "interop"}
 
 

@@ -107,6 +107,7 @@ def migrate(cli, lake, source):
     server.server_close()
 
 
+@pytest.mark.ci
 def test_dry_run_migration_and_repeats(s3, lake, source, target, migrate):
     source.create_namespace("sales.é u")
     source.create_namespace("unused", {"location": "s3://elsewhere/unused"})

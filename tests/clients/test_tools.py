@@ -10,6 +10,8 @@ import pytest
 
 from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY
 
+pytestmark = pytest.mark.ci
+
 # The clients see the store under test and nothing of the machine's own cloud settings.
 ENV = {k: v for k, v in os.environ.items() if not k.startswith(("AWS_", "RCLONE_"))} | {
     "AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY, "AWS_DEFAULT_REGION": "us-east-1",

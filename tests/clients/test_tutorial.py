@@ -13,6 +13,8 @@ import pytest
 from conftest import BINARY
 from harness.store import READY_WITHIN_S, free_port, wait_for
 
+pytestmark = pytest.mark.ci
+
 TUTORIAL = Path(__file__).parents[2] / "docs/tutorial/README.md"
 # DuckDB draws it while a question takes long, as on a busy machine.
 PROGRESS = re.compile(r"(?:\n *\d+% ▕.*)+\n")

@@ -32,6 +32,7 @@ def keys(store, table):
     return {item["Key"] for item in store.s3().list_objects_v2(Bucket="lake", Prefix=prefix).get("Contents", [])}
 
 
+@pytest.mark.ci
 def test_a_purged_table_returns_to_its_share_with_its_restrictions(store, tmp_path):
     table = create(store)
     table.append(ROWS)

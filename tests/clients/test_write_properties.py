@@ -374,6 +374,7 @@ def test_writers_follow_the_table(lake, tmp_path, writer, form, case):
     case.check(files, tmp_path) if case.check is bloom_filter else case.check(files)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("form", "name", "value"), [
     (Iceberg, CODEC, "lzo"), (Iceberg, f"{METRICS}column.path", "count"), (Iceberg, "write.format.default", "orc"),
     (Delta, "delta.parquet.compression.codec", "lzo"), (Delta, "delta.dataSkippingNumIndexedCols", "many"),
@@ -385,6 +386,7 @@ def test_append_names_a_property_that_it_cannot_follow(lake, tmp_path, form, nam
     assert done.returncode == 7 and name in done.stderr and table.files() == []
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("form", [Iceberg, Delta])
 def test_a_parquet_file_that_meets_the_properties_is_not_rewritten(lake, tmp_path, form):
     table = form(lake, Case(None, {CODEC: "gzip"}, {"delta.parquet.compression.codec": "gzip"}))
@@ -407,6 +409,7 @@ TYPED = pa.table({
 })
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("fields", [
     {"text": "identity", "flag": "identity", "day": "identity"},
     {"n": "identity", "at": "identity", "price": "identity", "ratio": "identity"},
@@ -457,6 +460,7 @@ def test_empty_text_is_no_partition_of_a_delta_table(lake, tmp_path):
     assert done.returncode == 1 and "'outcome' has empty text" in done.stderr and table.files() == []
 
 
+@pytest.mark.ci
 def test_a_copy_without_properties_has_the_bytes_of_earlier_releases(lake, tmp_path):
     """If this fails, raise FORMAT in share-rewrite's plan.rs: the same cache key must mean the same bytes."""
     [file] = shared_copy(lake, Delta, PLAIN, tmp_path)

@@ -12,6 +12,8 @@ from harness.gauges import metric
 from harness.store import wait_for
 from test_audit_faults import query, share
 
+pytestmark = pytest.mark.release_only("waits a minute for the archive")
+
 
 def search(store, *filters):
     """The IDs of the queries that are found, and the warnings."""

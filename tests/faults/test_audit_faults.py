@@ -14,6 +14,8 @@ from harness.store import wait_for
 from harness.volumes import volumes
 from pyiceberg.catalog import load_catalog
 
+pytestmark = pytest.mark.release_only("clients/test_audit.py covers the feature")
+
 
 def records(store, *filters):
     lines = store.cli_json("admin", "audit", "search", "it", "--limit", "0", *filters)

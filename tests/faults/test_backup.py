@@ -83,6 +83,7 @@ def can_read(store, access_key, secret_key, token=None):
         return False
 
 
+@pytest.mark.ci
 def test_one_node_is_restored(make_store, tmp_path):
     store, folder, key = make_store().start(), tmp_path / "backups", key_file(tmp_path / "key")
     content, table, alice = Content(store, n_small=10).fill(), make_table(store), make_user(store)
@@ -172,6 +173,7 @@ def test_objects_without_shards_are_reported(make_store, tmp_path):
     assert s3.get_object(Bucket=BUCKET, Key="inline")["Body"].read() == b"in the backup"
 
 
+@pytest.mark.ci
 def test_garbage_waits_for_the_confirmation(make_store, tmp_path):
     store, folder, key = make_store(n_drives=1, env=FAST_TIMERS).start(), tmp_path / "backups", key_file(tmp_path / "key")
     s3 = store.s3()

@@ -27,6 +27,7 @@ def test_the_store_is_no_location_under_any_name(make_store, tmp_path):
     refused(store, "BackupRefused", "configure", "it", link / "backups", *key)
 
 
+@pytest.mark.ci
 def test_backups_say_what_they_cover(make_store, tmp_path):
     store, key = make_store(n_drives=1).start(), key_file(tmp_path / "key")
 

@@ -104,6 +104,7 @@ def sent_bytes(node):
     return int(found.get("holder", 0)), int(found.get("other", 0))
 
 
+@pytest.mark.ci
 def test_objects_pass_unchanged(balancer):
     s3 = balancer.s3()
     large = body_of("large", 48 << 20)

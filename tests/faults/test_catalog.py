@@ -6,7 +6,10 @@ import threading
 import time
 
 import requests
+import pytest
 from harness.store import wait_for
+
+pytestmark = pytest.mark.release_only("clients/test_pyiceberg.py covers the feature")
 
 TABLES = "/lake/namespaces/n/tables"
 # No answer, or one that says that nobody knows. A node that starts answers 503.

@@ -80,6 +80,7 @@ def restart(store, clock, days):
     store.start()
 
 
+@pytest.mark.ci
 def test_a_jump_pauses_expiry_until_the_clock_returns_or_is_confirmed(make_store):
     store = make_store()
     clock = MovableClock(store)

@@ -114,6 +114,7 @@ def test_all_nodes_are_killed_at_once_and_return(make_cluster):
         on(content, cluster.nodes[3]).check()
 
 
+@pytest.mark.ci
 def test_a_revoked_token_is_refused_everywhere(make_cluster):
     cluster = make_cluster(n_nodes=3, n_drives=1).start()
     content = Content(cluster.nodes[0], n_small=1).fill()

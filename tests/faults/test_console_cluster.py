@@ -3,11 +3,14 @@
 import socket
 
 import pyarrow as pa
+import pytest
 import requests
 from deltalake import DeltaTable
 from harness.browser import signed_in
 from harness.rule_owner import Owner
 from harness.store import free_port, wait_for
+
+pytestmark = pytest.mark.release_only("clients/test_console_data.py covers the feature")
 
 
 def test_one_session_imports_through_any_node(make_cluster):

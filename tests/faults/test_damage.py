@@ -31,6 +31,7 @@ def test_lost_segments_are_counted_and_repaired(make_store):
     assert store.s3().get_object(Bucket="data", Key="k")["Body"].read() == data
 
 
+@pytest.mark.ci
 def test_folders_on_one_disk_survive_no_disk_failure(make_store):
     store = make_store().start()
     wait_for(lambda: store.health()["can_lose_drives"] == 2, "the tolerance is known")

@@ -41,6 +41,7 @@ def ended(store):
     return status
 
 
+@pytest.mark.ci
 def test_only_tables_with_an_interval_are_maintained(make_store):
     store = make_store().start()
     share(store, "on", "off", "broken")

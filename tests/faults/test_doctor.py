@@ -59,6 +59,7 @@ def tokens(store):
     return len(store.cli_json("table", "share", "token", "list", "it/s"))
 
 
+@pytest.mark.ci
 def test_a_healthy_share_passes_and_keeps_no_token(store):
     before = tokens(store)
     text = store.cli("share", "doctor", "it/s").stdout
@@ -100,6 +101,7 @@ def test_profiles(store):
     assert doctor(store, str(path)) == {}
 
 
+@pytest.mark.ci
 def test_tables_and_their_remedies(store):
     s3 = store.s3()
     delta_fixture.upload(s3, "lake", "vectors")

@@ -120,6 +120,7 @@ def test_writes_go_on_without_one_drive_and_it_catches_up(make_store):
     content.check()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("pair", itertools.combinations(range(4), 2) if LONG else [(0, 2)])
 def test_bit_rot_on_two_drives(make_store, pair):
     store = make_store().start()

@@ -2,6 +2,7 @@
 
 import socket
 
+import pytest
 import requests
 from harness.store import free_port
 
@@ -14,6 +15,7 @@ def test_drives_can_be_named_relative_to_the_current_folder(make_store, monkeypa
     assert (store.home / "d4").is_dir()
 
 
+@pytest.mark.ci
 def test_the_banner_names_endpoints_and_commands_that_work(make_store):
     store = make_store(n_drives=1, args=["--console-address", f":{free_port()}"]).start()
     store.terminate()
@@ -38,6 +40,7 @@ def test_the_banner_has_no_secret(make_store):
     assert "ACCESS_KEY SECRET_KEY" in store.log() and "not-for-the-log" not in store.log()
 
 
+@pytest.mark.ci
 def test_a_first_start_logs_no_warning(make_store):
     store = make_store(args=["--io", "threads", "--console-address", f":{free_port()}"]).start()
     assert [line for line in store.log().splitlines() if " WARN " in line or " ERROR " in line] == []

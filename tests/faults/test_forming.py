@@ -8,6 +8,8 @@ import pytest
 from harness.content import Content
 from harness.store import BINARY, wait_for
 
+pytestmark = pytest.mark.release_only("every test with a cluster bootstraps one")
+
 
 @pytest.mark.parametrize("word", ["http:/127.0.0.1:9000/d1", "127.0.0.1:9000/d1", "http://127.0.0.1:9000"])
 def test_a_mistyped_address_never_becomes_a_store(word, tmp_path):

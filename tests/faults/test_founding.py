@@ -46,6 +46,7 @@ def test_killed_at_random_moments(make_store, meta_dirs, tmp_path):
         store.close()
 
 
+@pytest.mark.ci
 def test_what_a_founding_never_touches(make_store):
     store = make_store()
     store.drives[1].mkdir()

@@ -38,6 +38,7 @@ def start(cluster):
     return cluster.nodes
 
 
+@pytest.mark.ci
 def test_reads_continue_when_a_peer_is_killed_and_returns(make_cluster):
     cluster = make_cluster(n_nodes=4, n_drives=1)
     first, *_, last = start(cluster)

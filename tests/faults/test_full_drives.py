@@ -90,6 +90,7 @@ def control_leader(cluster):
     return next(node for node in cluster.nodes if 'lakeport_raft_is_leader{group="control"} 1' in node.get("/_lakeport/metrics")[1])
 
 
+@pytest.mark.ci
 def test_one_full_drive_costs_only_its_metadata_copy(make_store, memory):
     store = make_store(n_drives=4)
     memory.give_to([store], 256)

@@ -104,6 +104,7 @@ def census(node):
     return job
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("n_nodes", [3, pytest.param(4, marks=pytest.mark.long(205))], ids=["replicated", "erasure-coded"])
 def test_a_node_is_drained_and_leaves(make_cluster, tmp_path, n_nodes):
     cluster = make_cluster(n_nodes=n_nodes, n_drives=1, env=FAST_TIMERS).start()

@@ -69,6 +69,7 @@ def fetch(url, node):
     return len(data), own, others
 
 
+@pytest.mark.ci
 def test_every_url_names_a_holder(cluster):
     """The holder reads the file from its own drives and any other node from the holder's, which the metric tells."""
     def wait_read(url, size, node, is_right, what):

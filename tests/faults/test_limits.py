@@ -244,6 +244,7 @@ def test_idle_clients_time_out_and_slow_ones_do_not(make_store, sockets):
         not_reading.read()
 
 
+@pytest.mark.ci
 def test_budgets_follow_the_memory_and_the_process_is_measured(make_store):
     store = make_store(args=["--table-cache", "100MiB"], env={"LAKEPORT_MEMORY": "2GiB"}).start()
     for name, size in {"memory": 2048, "upload_memory": 256, "metadata_cache": 256, "table_cache": 100}.items():

@@ -58,6 +58,7 @@ def add_drive(store, name):
     return drive
 
 
+@pytest.mark.ci
 def test_a_store_that_grows_from_one_drive_survives_losing_it(make_store):
     store = make_store(n_drives=1).start()
     for name in "d2", "d3", "d4":

@@ -38,6 +38,7 @@ def share(store, *names):
     return [f"{store.home / name}#{name}.s.t" for name in names]
 
 
+@pytest.mark.ci
 @needs_prometheus
 def test_every_rule_has_a_test_and_a_runbook():
     promtool("test", "rules", "alerts_test.yml", cwd=MONITORING)
@@ -50,6 +51,7 @@ def test_every_rule_has_a_test_and_a_runbook():
             assert f"`{name.removesuffix('_bucket')}`" in metrics, name
 
 
+@pytest.mark.ci
 def test_remote_scrapes_need_a_credential_that_can_do_nothing_else(make_store):
     store = make_store(n_drives=1, args=["--trusted-proxies", "127.0.0.1"]).start()
 

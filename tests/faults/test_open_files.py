@@ -9,6 +9,8 @@ from botocore.exceptions import ClientError
 from harness.content import body_of
 from harness.store import BINARY, wait_for
 
+pytestmark = pytest.mark.release_only("the Rust tests of the drive cover the feature")
+
 BUCKET, LIMIT, N_OBJECTS = "files", 128, 32
 
 

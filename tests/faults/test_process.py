@@ -81,6 +81,7 @@ def test_who_is_told_to_stop_twice_stops_at_once(make_store):
     assert "aborting open requests" in store.log()
 
 
+@pytest.mark.ci
 def test_idle_stop_is_quick_and_health_tells(make_store):
     store = make_store().start()
     for prefix in ("/_lakeport", "/minio"):
@@ -110,6 +111,7 @@ def test_metrics_name_what_sharing_takes(make_store):
         assert name in text, name
 
 
+@pytest.mark.ci
 def test_the_api_describes_itself(make_store):
     import botocore.auth
     import botocore.awsrequest

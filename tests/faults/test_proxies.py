@@ -48,6 +48,7 @@ def client(store, **headers):
     return s3
 
 
+@pytest.mark.ci
 def test_policies_judge_the_client(store):
     for said, is_inside in [
         ("203.0.113.7", True),

@@ -70,6 +70,7 @@ def keys_of(s3):
     return [entry["Key"] for entry in s3.list_objects_v2(Bucket=BUCKET).get("Contents", [])]
 
 
+@pytest.mark.ci
 def test_lifecycle_rules_reach_every_range(make_store):
     store = make_store(args=["--index-groups", "3"], env={"LAKEPORT_LIFECYCLE_DAY": "1s"}).start()
     store.cli("admin", "config", "set", "it", "lifecycle.interval", "1s")

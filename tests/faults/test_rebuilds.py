@@ -21,7 +21,7 @@ def actions(store):
     return sorted(record["detail"].split()[0] for record in records if "lakeport:rebuild" in record.values())
 
 
-@pytest.mark.long(30)
+@pytest.mark.ci
 def test_a_drive_is_given_up_once_there_is_a_place_and_no_hold(make_store):
     store = make_store().start()
     assert store.cli_json("admin", "rebuild", "status", "it")[0]["afterSeconds"] == 1800

@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import boto3
 import pyarrow as pa
+import pytest
 import requests
 from botocore.exceptions import ClientError
 from deltalake import write_deltalake
@@ -37,6 +38,7 @@ def file_url(response):
     return next(line["file"]["url"] for line in map(json.loads, response.text.splitlines()) if "file" in line)
 
 
+@pytest.mark.ci
 def test_every_node_agrees(make_cluster):
     nodes = make_cluster(n_nodes=3, n_drives=1).start().nodes
     first, last = nodes[0], nodes[-1]

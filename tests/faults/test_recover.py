@@ -13,6 +13,7 @@ def recover(node, *words):
     return done.stdout
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("until", ["serving", pytest.param("rebuilt", marks=pytest.mark.long(100))])
 def test_half_of_the_nodes_are_lost_at_once(make_cluster, tmp_path, until):
     cluster = make_cluster(n_nodes=4, n_drives=1).start()

@@ -4,6 +4,8 @@ import pytest
 from harness.last_release import RELEASE_4FED1F5, needs_4fed1f5
 from harness.store import BINARY, wait_for
 
+pytestmark = pytest.mark.release_only("test_drives.py covers the feature")
+
 OBJECTS = 40
 
 

@@ -28,6 +28,8 @@ from harness.store import wait_for
 from matrix_tables import BUCKET, WAREHOUSE, WRITERS
 from test_tls import Authority
 
+pytestmark = pytest.mark.release_only("clients/test_sharing.py covers the feature")
+
 GO = Path(os.environ.get("LAKEPORT_CLIENTS", Path.home() / ".cache/lakeport-clients"), "bin/go-sharing")
 NAMES = list(WRITERS) if LONG else ["partitioned", "vectors", "iceberg_evolved"]
 OPTIONS = {"raw": [], "rewritten": ["--rewrite", "on"], "filtered": ["--columns", "id", "--row-filter", "name <> 'näme 4' AND id > 0"]}

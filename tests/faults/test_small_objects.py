@@ -3,6 +3,7 @@
 import re
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from harness.content import body_of
 from harness.store import wait_for, wipe
 
@@ -35,6 +36,7 @@ def assert_readable(s3, bodies):
         assert s3.get_object(Bucket=BUCKET, Key=key, Range="bytes=6000-15000")["Body"].read() == body[6000:15001], key
 
 
+@pytest.mark.ci
 def test_small_objects_take_little_space_and_survive_four_drives(make_store):
     store = make_store(n_drives=12).start()
     s3, bodies, used = store.s3(), {}, 0

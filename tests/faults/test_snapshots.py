@@ -7,6 +7,8 @@ import pytest
 from harness.last_release import OLD, needs_old
 from harness.store import BINARY, wait_for
 
+pytestmark = pytest.mark.release_only("the simulation covers the feature")
+
 
 def n_groups(node, metric, above):
     """Raft groups in which the metric is above that value."""

@@ -44,6 +44,7 @@ def test_a_node_starts_without_an_unreadable_drive_and_takes_it_back(make_store)
     store.wait_drive(drive, "ok")
 
 
+@pytest.mark.ci
 def test_no_store_is_created_beside_an_unreadable_drive(make_store):
     store = make_store(args=["--force-init"])
     for drive in store.drives:

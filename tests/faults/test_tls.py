@@ -47,6 +47,7 @@ def served_serial(store, authority):
             return int(tls.getpeercert()["serialNumber"], 16)
 
 
+@pytest.mark.ci
 def test_every_door_over_https(make_store, tmp_path, monkeypatch):
     authority, certs = Authority(tmp_path / "ca"), tmp_path / "certs"
     first = authority.issue(certs)

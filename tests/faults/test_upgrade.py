@@ -29,6 +29,7 @@ def supported_level(node):
     return min(row["featureLevel"] for row in info(node)["nodes"])
 
 
+@pytest.mark.ci
 def test_mixed_versions_serve_a_load_and_roll_back(make_cluster):
     cluster = make_cluster(n_nodes=3, n_drives=1)
     first, second, last = cluster.nodes

@@ -24,6 +24,7 @@ def vacuum(store, alias, retain):
     return store.cli_json("table", "vacuum", f"{alias}/lake/t", "--retain", retain, "--force", "--yes")[0]["deletedFiles"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("binary", "alias"),
     [

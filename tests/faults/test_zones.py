@@ -30,7 +30,7 @@ def may_stop(node, zone):
     return node.get(f"/_lakeport/health/cluster?maintenance=true&zone={zone}")[0] == 200
 
 
-@pytest.mark.long(30)
+@pytest.mark.ci
 def test_two_racks_survive_the_loss_of_one_once_they_have_a_witness(make_cluster, tmp_path):
     cluster = make_cluster(n_nodes=4, n_drives=1)
     for node, zone in zip(cluster.nodes, "aabb", strict=True):

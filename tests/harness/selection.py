@@ -24,14 +24,18 @@ def pytest_configure(config: pytest.Config) -> None:
         raise pytest.UsageError(f"LAKEPORT_FAULTS is {MODE!r}: set it to long, or unset it")
 
 
+def runs_in_ci(item: pytest.Item) -> bool:
+    return item.get_closest_marker("ci") is not None and item.get_closest_marker("long") is None
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if config.getoption("--ci"):
-        covered = {item.path for item in items if item.get_closest_marker("ci") or item.get_closest_marker("release_only")}
+        covered = {item.path for item in items if runs_in_ci(item) or item.get_closest_marker("release_only")}
         if missing := sorted({item.path.name for item in items if item.path not in covered}):
             raise pytest.UsageError(f"{', '.join(missing)}: mark a test with `ci`, or the module with `release_only(REASON)`")
-        config.hook.pytest_deselected(items=[item for item in items if not item.get_closest_marker("ci")])
-        items[:] = [item for item in items if item.get_closest_marker("ci")]
+        config.hook.pytest_deselected(items=[item for item in items if not runs_in_ci(item)])
+        items[:] = filter(runs_in_ci, items)
     for item in items:
         if item.get_closest_marker("long") and not LONG:
             item.add_marker(pytest.mark.skip(reason="long: runs in `make faults`"), append=False)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.parquet as pq
+import pytest
 from harness.last_release import RELEASE_4FED1F5, needs_4fed1f5
 
 from .markers import decode, new_marker, search
@@ -35,6 +36,7 @@ def test_a_seed_repeats_its_steps():
     assert first == second and len(first.splitlines()) > 15
 
 
+@pytest.mark.ci
 def test_markers_are_found_in_compressed_files():
     marker, file = new_marker(random.Random(1)), io.BytesIO()
     pq.write_table(pa.table({"note": [marker * 20]}), file, compression="gzip", write_statistics=False)
