@@ -101,6 +101,10 @@ pub(crate) fn write_sealing_key(dir: &Path, keys: &SealingKeys) -> Result<()> {
 }
 
 fn replace(dir: &Path, content: &[u8]) -> std::io::Result<()> {
+    // Adding a drive races with `KeyFiles::sync`, and both use the same temporary file. The lock is
+    // on the folder, so that a hung drive holds up no other.
+    let folder = std::fs::File::open(dir)?;
+    folder.lock()?;
     replace_file(&dir.join(FILE), content, 0o600)
 }
 
@@ -160,6 +164,19 @@ impl KeyFiles {
 mod tests {
     use super::*;
     use lakeport_env::SeededRandom;
+
+    #[test]
+    fn concurrent_writers_of_one_folder_all_succeed() {
+        let home = tempfile::tempdir().unwrap();
+        let keys = SealingKeys::generate(&SeededRandom::new(1));
+        std::thread::scope(|threads| {
+            for _ in 0..4 {
+                threads
+                    .spawn(|| (0..10).for_each(|_| write_sealing_key(home.path(), &keys).unwrap()));
+            }
+        });
+        assert_eq!(read_sealing_key(&[home.path().to_owned()]).unwrap().all(), keys.all());
+    }
 
     #[test]
     fn keys_are_found_on_any_drive_and_never_damaged() {
