@@ -140,7 +140,6 @@ def test_an_abandoned_download_counts_what_was_sent(cli, s3, profile, bucket):
     assert read["outcome"] == "aborted" and read["bytes"] < size / 2
 
 
-@pytest.mark.ci
 def test_changes_logins_and_denials(cli, user, bucket, profile, shared):
     name, key, secret = user({"Effect": "Allow", "Action": "s3:ListAllMyBuckets", "Resource": "*"})
     sts = boto3.client("sts", endpoint_url=ENDPOINT, aws_access_key_id=key, aws_secret_access_key=secret, region_name="us-east-1")

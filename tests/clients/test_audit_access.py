@@ -97,7 +97,6 @@ def test_a_share_says_what_it_widens(cli, share, orders):  # noqa: F811
         assert expected in said and bool(said) == bool(expected), options
 
 
-@pytest.mark.ci
 def test_a_recipient_says_what_it_widens(cli, share, orders, recipient):  # noqa: F811
     share.create(f"t:{orders}")
     for verb, options, expected in [
@@ -117,7 +116,6 @@ def test_a_recipient_says_what_it_widens(cli, share, orders, recipient):  # noqa
     assert ["after" in grant for grant in changes(cli, "grant", "--recipient", recipient)] == [True, False]
 
 
-@pytest.mark.ci
 def test_apply_records_each_share_and_says_what_it_widens(cli, share, orders, bucket, recipient, tmp_path):  # noqa: F811
     share.create(f"t:{orders}", "--row-filter", FILTER, "--history", "off")
     cli("recipient", "suspend", f"it/{recipient}")
@@ -141,7 +139,6 @@ def test_apply_records_each_share_and_says_what_it_widens(cli, share, orders, bu
     assert len([step for step in steps if step.get("share") == share.name]) > 1, "the list of volumes continues"
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("blank", ["allowedAddresses:", "allowedAddresses: [~]", "limits:", "limits: {concurrency: null}", "suspended:"])
 def test_apply_refuses_a_key_without_a_value(cli, recipient, tmp_path, blank):
     (tmp_path / "file").write_text(f"recipients:\n  - name: {recipient}\n    {blank}\n")

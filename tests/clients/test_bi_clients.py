@@ -121,7 +121,6 @@ def test_iceberg_tables(s3, warehouse, namespace, share, change):  # noqa: F811
     check(share, f"t:iceberg:{warehouse}:{name}:t", ids(1) if change == "delete" else ids(1, 2), MODELS if change == "added files" else [])
 
 
-@pytest.mark.ci
 def test_both_see_every_table(s3, bucket, share):  # noqa: F811
     share.create(put_table(s3, bucket, paths=[]))
     names = [f"a{n:03}" for n in range(510)]

@@ -91,7 +91,6 @@ def test_headers_and_overrides(s3, bucket):
     assert (got["ContentType"], got["CacheControl"]) == ("a/b", "private")
 
 
-@pytest.mark.ci
 def test_racing_creates_have_one_winner(bucket):
     outcomes = []
 
@@ -135,7 +134,6 @@ def listing(s3, bucket, **args):
     return keys, prefixes
 
 
-@pytest.mark.ci
 def test_listing(s3, bucket):
     keys = ["a", "a/", "a//b", "a/b", "a/b/c", "a/c", "ab", "b/x/1", "b/x/2", "b/y", "ä/ö", "z z+%&"]
     for key in keys:
@@ -161,7 +159,6 @@ def test_listing(s3, bucket):
     assert s3.list_objects_v2(Bucket=bucket, FetchOwner=True)["Contents"][0]["Owner"]["ID"]
 
 
-@pytest.mark.ci
 def test_odd_keys(s3, bucket):
     keys = ["../x", "/x", "./x", "x//y", "x/../y", "é\u0301", "e\u0301\u00e9", "\U0001F600", "k" * 1024, "a?b#c", "tab\there"]
     for key in keys:
@@ -176,7 +173,6 @@ def test_odd_keys(s3, bucket):
     assert code(e) == ("KeyTooLongError", 400)
 
 
-@pytest.mark.ci
 def test_copy(s3, bucket):
     body = os.urandom(3 * MIB)
     s3.put_object(Bucket=bucket, Key="a b", Body=body, Metadata={"m": "1"}, ContentType="t/t", Tagging="x=1")
@@ -197,7 +193,6 @@ def test_copy(s3, bucket):
     assert code(e) == ("NoSuchKey", 404)
 
 
-@pytest.mark.ci
 def test_multipart(s3, bucket):
     parts = [os.urandom(5 * MIB), os.urandom(6 * MIB + 3), os.urandom(1234)]
     upload = s3.create_multipart_upload(Bucket=bucket, Key="m", Metadata={"k": "v"})["UploadId"]
@@ -224,7 +219,6 @@ def test_multipart(s3, bucket):
     assert part["Body"].read() == parts[1] and part["PartsCount"] == 3
 
 
-@pytest.mark.ci
 def test_multipart_errors(s3, bucket):
     upload = s3.create_multipart_upload(Bucket=bucket, Key="m")["UploadId"]
     small = s3.upload_part(Bucket=bucket, Key="m", UploadId=upload, PartNumber=1, Body=b"x")["ETag"]
@@ -250,7 +244,6 @@ def test_multipart_errors(s3, bucket):
     assert code(e) == ("NoSuchUpload", 404)
 
 
-@pytest.mark.ci
 def test_upload_part_copy(s3, bucket):
     body = os.urandom(12 * MIB)
     s3.put_object(Bucket=bucket, Key="src", Body=body)
@@ -274,7 +267,6 @@ def test_upload_part_copy(s3, bucket):
     assert s3.get_object(Bucket=bucket, Key="n")["Body"].read() == body + b"newer"
 
 
-@pytest.mark.ci
 def test_transfer_manager(s3, bucket):
     body = os.urandom(40 * MIB + 11)
     s3.upload_fileobj(io.BytesIO(body), bucket, "big")

@@ -13,8 +13,6 @@ from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY, make_client
 from governance import keys, refusal
 from harness.store import wait_for
 
-pytestmark = pytest.mark.ci
-
 make_user = test_policies.make_user
 DENIED = (403, "AccessDenied")
 NOTHING = {"Effect": "Allow", "Action": "s3:ListAllMyBuckets", "Resource": "*"}
@@ -30,6 +28,7 @@ def explain(cli, *words):
     return found["allowed"], [(s.get("policy"), s["statement"], s["effect"]) for s in found["statements"]]
 
 
+@pytest.mark.ci
 def test_anonymous_access_and_its_blocks(s3, cli, bucket):
     def status(path, method="GET"):
         return requests.request(method, f"{ENDPOINT}/{bucket}{path}").status_code
@@ -64,6 +63,7 @@ def test_anonymous_access_and_its_blocks(s3, cli, bucket):
     wait_for(lambda: status("/public/a") == 403, "the policy is gone with its bucket")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "wrong",
     [
@@ -79,6 +79,7 @@ def test_a_malformed_policy_changes_nothing(s3, bucket, wrong):
     assert refusal(s3.get_bucket_policy, Bucket=bucket) == (404, "NoSuchBucketPolicy")
 
 
+@pytest.mark.ci
 def test_a_deny_binds_everybody_and_parts_inherit_their_upload(s3, bucket):
     at = {"Bucket": bucket, "Key": "k"}
     set_policy(s3, bucket, {"Effect": "Deny", "Action": "s3:PutObject", "Condition": {"Null": {"s3:x-amz-server-side-encryption": "true"}}})
@@ -92,6 +93,7 @@ def test_a_deny_binds_everybody_and_parts_inherit_their_upload(s3, bucket):
     assert s3.get_object(**at)["Body"].read() == b"x"
 
 
+@pytest.mark.ci
 def test_tag_conditions(s3, bucket, make_user):
     user = make_user(
         {
@@ -162,6 +164,7 @@ def test_a_quota_is_exact_under_concurrent_writes(s3, cli, bucket):
     assert put("v", 60_000)
 
 
+@pytest.mark.ci
 def test_cors(s3, bucket):
     def preflight(origin, method="PUT", headers="content-type"):
         asked = {"Origin": origin, "Access-Control-Request-Method": method, "Access-Control-Request-Headers": headers}

@@ -11,8 +11,6 @@ from test_bucket_access import set_policy
 from test_policies import allow
 from test_table_locations import Table, keys_of
 
-pytestmark = pytest.mark.ci
-
 make_user = test_policies.make_user
 
 
@@ -24,6 +22,7 @@ def listing_with_metadata(user, bucket):
     return response.text
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("own", "effect", "visible"), [("s3:*", "Deny", "open"), ("s3:ListBucket", "Allow", "closed")])
 def test_metadata_and_tags_in_a_listing(s3, bucket, make_user, own, effect, visible):
     for key in "open", "closed":
@@ -36,6 +35,7 @@ def test_metadata_and_tags_in_a_listing(s3, bucket, make_user, own, effect, visi
     assert [value for value in values if value in listing] == [f"{visible}-note", f"{visible}-tag"]
 
 
+@pytest.mark.ci
 def test_the_list_of_buckets(s3, bucket, make_user):
     user = make_user(allow("s3:ListAllMyBuckets"))
 

@@ -91,7 +91,6 @@ def test_computed_when_none_is_given(s3, bucket):
     assert head["ChecksumCRC64NVME"] == digest("CRC64NVME", b"hello")
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("is_signed", [True, False])
 @pytest.mark.parametrize("algorithm", DIGESTS)
 def test_trailing(s3, bucket, algorithm, is_signed):

@@ -120,7 +120,6 @@ Schemas:
         cli("table", "share", "remove", "it/test")
 
 
-@pytest.mark.ci
 def test_what_token_create_prints_line_by_line(cli, table):
     cli("table", "share", "create", "it/test", "tpch", table)
     try:
@@ -151,7 +150,6 @@ Description: test token
         cli("table", "share", "remove", "it/test")
 
 
-@pytest.mark.ci
 def test_exit_codes_and_streams(cli):
     for args, code in [
         (("table", "tag", "list", "it/lake"), 7),
@@ -172,7 +170,6 @@ def test_exit_codes_and_streams(cli):
     assert refused.returncode == 3, refused
 
 
-@pytest.mark.ci
 def test_two_administrators_do_not_overwrite_each_other(cli):
     cli("admin", "user", "create", "it", "race", "--policy", "readonly")
     try:

@@ -107,7 +107,6 @@ def test_unusual_keys_from_import_to_vacuum(cli, s3, bucket, small):
     assert done["deletedFiles"] == len(found) and data_files(s3, bucket) == kept
 
 
-@pytest.mark.ci
 def test_catalog_names_with_unusual_characters(cli, warehouse, small):
     namespace = f"it/{warehouse}/50% of ä+b"
     cli("table", "namespace", "create", namespace)
@@ -116,7 +115,6 @@ def test_catalog_names_with_unusual_characters(cli, warehouse, small):
     assert "Rows: 6" in cli("table", "show", f"{namespace}/a #%41")
 
 
-@pytest.mark.ci
 def test_a_multipart_upload_ignores_the_aws_environment(cli, s3, bucket, large, proxy):
     """The folder's name is an error code, which object_store looks for in the response."""
     requests = []
@@ -129,7 +127,6 @@ def test_a_multipart_upload_ignores_the_aws_environment(cli, s3, bucket, large, 
     assert read(s3, bucket, key) == pq.read_table(large) and requests == []
 
 
-@pytest.mark.ci
 def test_a_failed_multipart_upload_is_aborted(cli, s3, bucket, large, proxy):
     proxy.rule = lambda method, path: "deny" if "partNumber=2" in path else None
     done = cli.run("table", "import", large, f"{proxy.alias}/{bucket}/t", "--format", "delta")
@@ -153,7 +150,6 @@ def test_a_commit_without_a_response_is_sent_again_and_applied_once(cli, s3, buc
     assert [key for key in keys(s3, bucket) if key.endswith(".json")] == [f"t/_delta_log/{0:020}.json"]
 
 
-@pytest.mark.ci
 def test_a_download_that_breaks_off_is_resumed(cli, s3, bucket, small, proxy):
     cli("table", "import", small, f"it/{bucket}/t", "--format", "delta")
     cli("table", "import", small, f"it/{bucket}/t", "--format", "delta", "--append")

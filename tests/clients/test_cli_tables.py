@@ -114,7 +114,6 @@ def test_life_of_a_namespace(cli, warehouse):
     fails(cli, 5, "table", "namespace", "info", path)
 
 
-@pytest.mark.ci
 def test_life_of_a_table(cli, namespace, warehouse):
     path, name, _ = namespace
     assert cli("table", "create", f"{path}/t", "--schema", SCHEMA, "--attr", "owner=Ada") == f"Table '{name}.t' created.\n"
@@ -159,7 +158,6 @@ def test_life_of_a_view(cli, namespace, db):
     fails(cli, 5, "table", "view", "exists", f"{path}/v")
 
 
-@pytest.mark.ci
 def test_errors_say_what_to_do(cli, warehouse):
     for args, code, remedy in [
         (("table", "list", "it/nowhere/n"), 5, "table warehouse list"),
@@ -196,7 +194,6 @@ def test_what_engines_need(cli, warehouse, namespace, catalog, db):
     fails(cli, 5, "table", "config", "it/nowhere", "--spark")
 
 
-@pytest.mark.ci
 def test_maintenance(cli, warehouse, namespace):
     path, *_ = namespace
     job = "icebergSnapshotManagement"
@@ -225,7 +222,6 @@ def test_maintenance(cli, warehouse, namespace):
     assert now("it", warehouse)[0] == "disabled"
 
 
-@pytest.mark.ci
 def test_compaction(cli, namespace, catalog):
     path, name, _ = namespace
     of_type = (f"{path}/t", "--type", "icebergCompaction")
@@ -304,7 +300,6 @@ def same_rows(found, expected):
         assert found[name].to_pylist() == expected[name].to_pylist(), name
 
 
-@pytest.mark.ci
 def test_import_into_iceberg(cli, namespace, catalog, db, parquet_files):
     path, name, sql = namespace
     (made,) = cli.json("table", "import", *parquet_files, f"{path}/t")
@@ -327,7 +322,6 @@ def test_import_into_iceberg(cli, namespace, catalog, db, parquet_files):
     assert "already" in fails(cli, 6, "table", "import", parquet_files[0], f"{path}/t")
 
 
-@pytest.mark.ci
 def test_import_into_delta(cli, bucket, storage_options, shared, parquet_files):
     made = cli("table", "import", *parquet_files, f"it/{bucket}/hr/t", "--format", "delta")
     assert made.startswith(f"Table 'it/{bucket}/hr/t' created: 2000 rows in 2 files"), made
@@ -341,7 +335,6 @@ def test_import_into_delta(cli, bucket, storage_options, shared, parquet_files):
     fails(cli, 6, "table", "import", parquet_files[0], f"it/{bucket}/hr/t", "--format", "delta")
 
 
-@pytest.mark.ci
 def test_import_csv(cli, namespace, catalog, bucket, storage_options, tmp_path):
     (tmp_path / "a.csv").write_text(
         'id,zip,price,seen,note\n1,01234,1.5,2026-02-13T10:30:00.25Z,"a, b"\n2,99999,2,2026-02-13,\n')

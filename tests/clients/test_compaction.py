@@ -154,7 +154,6 @@ def test_deletes_of_adopted_files(lake, cli):
     assert sorted(table.scan().to_arrow()["id"].to_pylist()) == [0, 1, 11]
 
 
-@pytest.mark.ci
 def test_engines_go_on(lake, engine, cli):
     """They change what was written here as if it were their own."""
     warehouse, catalog = lake

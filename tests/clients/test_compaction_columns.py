@@ -257,7 +257,6 @@ def test_initial_defaults_are_written_down(new, s3):
     assert row == {"l": [{"a": 1, "b": "x"}], "day": datetime(2024, 2, 29), "point": {"x": 7}}
 
 
-@pytest.mark.ci
 def test_equality_deletes_after_a_key_changed_type(new, engine):
     """The commit is that of CREATE OR REPLACE TABLE: a column that keeps its name keeps its id."""
     t = new(K)
@@ -280,7 +279,6 @@ def test_equality_deletes_find_a_key_in_another_case(new):
     assert t.stored() == [{"k": 2, "userid": "b"}]
 
 
-@pytest.mark.ci
 def test_rewrite_all_writes_current_names_and_ids(new):
     t = new(K, ("old", pa.string()))
     adopt(t.table, [put(t.table, pa.table({"k": [1], "old": ["x"]}))])

@@ -21,7 +21,6 @@ def read(profile, table):
     return delta_sharing.load_as_pandas(f"{profile}#{table}").sort_values("id").to_dict("list")
 
 
-@pytest.mark.ci
 def test_from_an_empty_store_to_a_profile_by_clicks(console_store, tab, tmp_path):
     store = console_store()
     write_deltalake(tmp_path / "orders", ORDERS, partition_by=["region"])
@@ -194,6 +193,7 @@ def test_iceberg_recipients_users_and_cluster(console_store, tab, tmp_path):
     bob.see("Your session has ended")
 
 
+@pytest.mark.ci
 def test_objects_go_up_and_down_unchanged_and_html_never_runs(console_store, tab, tmp_path):
     store = console_store(n_drives=1)
     store.s3().create_bucket(Bucket="files")

@@ -35,7 +35,6 @@ def children(store):
     return found
 
 
-@pytest.mark.ci
 def test_an_import_has_the_users_permissions_and_its_limits(console_store):
     store = console_store(n_drives=1)
     s3, url = store.s3(), f"{store.console}/api/import"
@@ -232,7 +231,6 @@ def test_bucket_rules_objects_groups_and_protection(console_store, own_store, ta
     store.cli("admin", "backup", "verify", "it", "--key-file", str(key))
 
 
-@pytest.mark.ci
 def test_a_download_link_is_for_one_object_and_ends_with_its_creator(console_store):
     store, key = console_store(n_drives=1), "mine/a+b %2F?é.html"
     s3 = store.s3()

@@ -13,8 +13,6 @@ from botocore.exceptions import ClientError
 from deltalake import DeltaTable, write_deltalake
 from harness import delta_fixture
 
-pytestmark = pytest.mark.ci
-
 LOG = "t/_delta_log/{:020}.{}"
 
 
@@ -47,6 +45,7 @@ def kept_by_bulk_delete(s3, bucket):
     return keys(s3, bucket)
 
 
+@pytest.mark.ci
 def test_every_way_to_destroy_a_live_file_is_refused_until_the_remedy_is_run(s3, bucket, cli, protect):
     rows = delta_fixture.upload(s3, bucket, "t")
     live, profile = keys(s3, bucket), protect()
@@ -78,6 +77,7 @@ def test_every_way_to_destroy_a_live_file_is_refused_until_the_remedy_is_run(s3,
     s3.delete_object(Bucket=bucket, Key=key)
 
 
+@pytest.mark.ci
 def test_an_engine_still_writes_vacuums_and_cleans_its_log(s3, bucket, protect, storage_options):
     url, options = f"s3://{bucket}/t", {"storage_options": storage_options}
     write_deltalake(url, pa.table({"n": [0], "p": ["a b"]}), partition_by=["p"], **options,

@@ -109,7 +109,6 @@ def test_an_object_whose_tag_is_removed_during_a_run_stays(store):
     assert keys(s3, "lake") == ["k7"]
 
 
-@pytest.mark.ci
 def test_a_purge_over_the_quota_reports_what_object_lock_keeps(store):
     s3, catalog = store.s3(), catalog_of(store, "lake")
     s3.put_bucket_versioning(Bucket="lake", VersioningConfiguration={"Status": "Enabled"})

@@ -98,7 +98,6 @@ def test_columns_of_every_kind(table):
     table("sales/t", rows(0), wider, schema_mode="merge").check()
 
 
-@pytest.mark.ci
 def test_partitions(table):
     shared = table("sales/t", rows(0), rows(10), partition_by=["region", "year", "day", "price", "at"])
     shared.check()
@@ -115,7 +114,6 @@ def test_a_folder_with_an_odd_name(table):
     table("sales 1/größe +", rows(0)).check()
 
 
-@pytest.mark.ci
 def test_versions(table, s3, bucket):
     def manifests():
         listed = s3.list_objects_v2(Bucket=bucket, Prefix="sales/t/.lakeport-shared/")["Contents"]
@@ -178,7 +176,6 @@ def test_deleted_rows_are_refused_until_they_are_gone(table, s3, bucket, cli):
     assert sorted(shared.duckdb("FROM shared.s.t")["value"].to_pylist()) == left
 
 
-@pytest.mark.ci
 def test_ids_of_another_table_are_refused(table):
     """Rows that come from an Iceberg table bring its ids along, and clients would take one column for the other."""
     plain = pa.table({"id": [1], "a": ["x"], "b": ["y"]})

@@ -8,8 +8,6 @@ import pyarrow.parquet as pq
 import pytest
 from deltalake import DeltaTable, write_deltalake
 
-pytestmark = pytest.mark.ci
-
 ROWS = pa.table({"k": [1], "userid": ["u"], "l": [[{"a": 1}]], "at": pa.array([1], pa.timestamp("us", "UTC"))})
 
 
@@ -22,6 +20,7 @@ def add_file(s3, bucket, rows, version):
     s3.put_object(Bucket=bucket, Key=f"t/_delta_log/{version:020}.json", Body=json.dumps({"add": add}))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("rows", "words"), [
     (ROWS.rename_columns({"userid": "userId"}), "'userId' differs in case"),
     (ROWS.set_column(2, "l", pa.array([[{"A": 1}]])), "'l.A' differs in case"),

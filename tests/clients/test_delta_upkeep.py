@@ -122,7 +122,6 @@ def test_writers_in_between(cli, orders):
     assert orders.ids() == list(range(80)) + written
 
 
-@pytest.mark.ci
 def test_checkpoint(cli, s3, orders, shared):
     cli("table", "optimize", orders.word)
     (made,) = cli.json("table", "checkpoint", orders.word)
@@ -136,7 +135,6 @@ def test_checkpoint(cli, s3, orders, shared):
     assert sorted(frame["id"]) == list(range(80))
 
 
-@pytest.mark.ci
 def test_vacuum(cli, s3, orders):
     old = keys(s3, orders)
     # A job is about to commit it.
@@ -169,7 +167,6 @@ def test_vacuum(cli, s3, orders):
     assert orders.ids() == list(range(80))
 
 
-@pytest.mark.ci
 def test_vacuum_takes_old_changes_along(cli, s3, bucket, storage_options):
     """What the change data feed wrote down belongs to its version, and is nobody's that is about to commit it."""
     table = Table(bucket, "feed", storage_options)

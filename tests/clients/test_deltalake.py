@@ -7,9 +7,8 @@ import pytest
 from deltalake import DeltaTable, write_deltalake
 from deltalake.exceptions import CommitFailedError
 
-pytestmark = pytest.mark.ci
 
-
+@pytest.mark.ci
 def test_write_and_read(bucket, storage_options):
     uri = f"s3://{bucket}/t"
     for n in range(4):

@@ -119,7 +119,6 @@ def test_delta_commands_keep_the_key(store):
     assert sorted(rows["id"].to_pylist()) == [1, 1, 7]
 
 
-@pytest.mark.ci
 def test_an_overwrite_keeps_the_key_and_a_table_takes_that_of_its_input(store):
     bucket = delta_table(store, "a")
     overwrite = ["table", "import", str(store.home / "rows.csv"), f"it/{bucket}/t", "--format", "delta", "--overwrite"]
@@ -129,7 +128,6 @@ def test_an_overwrite_keeps_the_key_and_a_table_takes_that_of_its_input(store):
     assert written(store, bucket, lambda: store.cli(*create)) == {"b"}
 
 
-@pytest.mark.ci
 def test_several_keys_are_refused_until_one_is_chosen(store):
     bucket = delta_table(store, "a", "b")
     refused = store.cli("table", "optimize", f"it/{bucket}/t", check=False)
@@ -139,7 +137,6 @@ def test_several_keys_are_refused_until_one_is_chosen(store):
     assert written(store, bucket, lambda: store.cli("table", "optimize", f"it/{bucket}/t", "--kms-key", "b")) == {"b"}
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     ("key", "conditions", "expected"),
     [
@@ -171,6 +168,7 @@ def test_maintenance_follows_a_bucket_that_moved_to_another_key(store):
     assert "t/_delta_log/_last_checkpoint" in keys(store.s3(), bucket)
 
 
+@pytest.mark.ci
 def test_the_cli_relies_on_a_default_that_may_not_be_overridden(store):
     bucket = delta_table(store, "a", "a")
     set_default(store, bucket, "a")

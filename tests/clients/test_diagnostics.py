@@ -64,7 +64,6 @@ def test_errors_of_the_admin_api_and_the_catalog(store):
     assert codes(error) == {"UndropNameUnavailable": {}} and "--to-name" in error["remedy"]
 
 
-@pytest.mark.ci
 def test_a_recipient_and_the_doctor_get_the_cause_and_nothing_of_the_table(store):
     owner = Owner(store, ROWS).share(*BY_TENANT)
     lacking, reader = owner.recipient(), owner.recipient("with", "tenant=a")

@@ -42,7 +42,6 @@ def in_parts(s3, at, parts, mode):
     return s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": listed})
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("mode", MODES)
 def test_every_size_and_range_reads_back(s3, bucket, mode):
     key = CUSTOMER if mode == "c" else {}
@@ -64,7 +63,6 @@ def test_every_size_and_range_reads_back(s3, bucket, mode):
     assert s3.get_object(Bucket=bucket, Key="parts", PartNumber=2, **key)["Body"].read() == parts[1]
 
 
-@pytest.mark.ci
 def test_a_wrong_request_reads_and_changes_nothing(s3, bucket):
     at = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**at, Body=b"x", **CUSTOMER)

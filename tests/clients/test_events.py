@@ -118,7 +118,6 @@ def test_what_overflows_is_counted(store, receiver):
     assert webhook(store)["dropped"] == 8
 
 
-@pytest.mark.ci
 def test_tables_and_shares(store, receiver, tmp_path):
     store.cli("admin", "webhook", "add", "it", "jobs", receiver.url, "--tables", "--shares")
     rows = pa.table({"id": [1]})

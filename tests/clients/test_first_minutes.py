@@ -96,7 +96,6 @@ def test_wrong_names_change_nothing(cli, s3, bucket, tmp_path):
     assert tree(tmp_path) == {"f": b"kept"} and len(keys(s3, bucket)) == 4
 
 
-@pytest.mark.ci
 def test_buckets_are_made_and_removed(cli, s3, bucket):
     cli("mb", f"it/{bucket}-2")
     cli("mb", "-p", f"it/{bucket}-2")
@@ -105,7 +104,6 @@ def test_buckets_are_made_and_removed(cli, s3, bucket):
     assert f"{bucket}-2" not in cli("ls", "it")
 
 
-@pytest.mark.ci
 def test_the_environment_of_minio(tmp_path):
     for name, text in {"user": "myadmin\n", "password": "\ufeffmy secret 123\r\n", "empty": "\n"}.items():
         (tmp_path / name).write_text(text)

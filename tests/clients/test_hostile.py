@@ -46,7 +46,6 @@ def test_malformed_xml(bucket, body):
     refused(signed("POST", f"/{bucket}/m?uploadId={upload}", body))
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("body", [
     b"<VersioningConfiguration><Status>Maybe</Status></VersioningConfiguration>",
     b"<VersioningConfiguration></VersioningConfiguration>"])
@@ -54,7 +53,6 @@ def test_settings_that_make_no_sense(bucket, body):
     refused(signed("PUT", f"/{bucket}?versioning", body), "MalformedXML")
 
 
-@pytest.mark.ci
 def test_tags_that_make_no_sense(bucket):
     signed("PUT", f"/{bucket}/k", b"x")
     tag = "<Tag><Key>{}</Key><Value>{}</Value></Tag>"
@@ -64,7 +62,6 @@ def test_tags_that_make_no_sense(bucket):
         refused(signed("PUT", f"/{bucket}/k?tagging", f"<Tagging><TagSet>{tags}</TagSet></Tagging>".encode()), "InvalidTag")
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("body", [b"", b"{", b"[]", b"null", b'{"policies": 1}', b'{"unknown": true}', b"\xff", b'{"a":' * 5000])
 def test_malformed_json(body):
     answer = signed("PUT", "/_lakeport/admin/v1/users/hostile", body, {"Content-Type": "application/json"})
@@ -73,14 +70,12 @@ def test_malformed_json(body):
     alive()
 
 
-@pytest.mark.ci
 def test_delete_needs_a_checksum(bucket):
     body = b"<Delete><Object><Key>a</Key></Object></Delete>"
     refused(signed("POST", f"/{bucket}?delete", body), "InvalidRequest")
     refused(signed("POST", f"/{bucket}?delete", body, {"Content-MD5": "AAAAAAAAAAAAAAAAAAAAAA=="}), "BadDigest")
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("headers", [
     {"Content-MD5": "nonsense"}, {"x-amz-checksum-crc32": "nonsense"}, {"x-amz-storage-class": "NOPE"},
     {"x-amz-tagging": "a=1&a=2"}, {"x-amz-meta-big": "x" * 3000},
@@ -94,7 +89,6 @@ def test_bad_headers(bucket, headers):
     alive()
 
 
-@pytest.mark.ci
 def test_range_nonsense(bucket):
     signed("PUT", f"/{bucket}/k", b"hello")
     # What is no range is ignored or refused, never guessed at; several ranges get the whole.
@@ -111,7 +105,6 @@ def test_range_nonsense(bucket):
                        headers={"x-amz-copy-source": f"/{bucket}/k", "x-amz-copy-source-range": value}))
 
 
-@pytest.mark.ci
 def test_a_refused_upload_is_not_asked_for(bucket):
     head = f"PUT /{bucket}/k HTTP/1.1\r\nHost: {HOST}:{PORT}\r\nContent-Length: 123\r\nExpect: 100-continue\r\n\r\n"
     assert raw(head.encode()).startswith(b"HTTP/1.1 403")

@@ -136,7 +136,6 @@ def test_changes_have_the_latest_schema(followed, cli):
     assert followed.feed(use_delta_format=True) == Counter([(1, "insert", 1, None), (4, "delete", 1, None), (4, "insert", 2, "x2")])
 
 
-@pytest.mark.ci
 def test_expired_snapshots(followed):
     for n in range(3):
         followed.table.append(rows([n]))

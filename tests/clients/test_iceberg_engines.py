@@ -73,7 +73,6 @@ def test_both_read_the_catalog(clickhouse, table):
     assert by_datafusion(table.load()) == {"id": [1]}
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("history", ["on", "off"])
 def test_both_follow_a_shared_iceberg_table(clickhouse, cli, shared, table, history):
     profile = shared(table.spec)

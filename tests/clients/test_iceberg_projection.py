@@ -224,7 +224,6 @@ PARTITIONS = {
 }
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("has_ids", [False, True])
 def test_hive_partitions_are_shared_without_a_rewrite(lake, has_ids):
     table = lake.create(PARTITIONS, k=pa.int64(), **{name: kind for name, (kind, _, _) in PARTITIONS.items()})
@@ -451,7 +450,6 @@ def test_parquet_format_is_chosen_while_only_it_works(lake):
     assert read(lake.share(table)) == expected
 
 
-@pytest.mark.ci
 def test_int96_timestamps(lake, cli):
     at = datetime(2026, 1, 2, 3, 4, 5, 6, UTC)
     table = lake.create(k=pa.int64(), at=pa.timestamp("us", "UTC"))

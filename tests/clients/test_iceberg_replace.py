@@ -35,7 +35,6 @@ def test_replace_at_a_new_location(table, keys):
     assert all(task.file.file_path.startswith(f"{new}/data/") for task in replaced.scan().plan_files())
 
 
-@pytest.mark.ci
 def test_only_an_empty_location_of_nobody_else_is_opened(s3, table, keys):
     analyst, root, other = keys(), uuid.uuid4().hex, Table(s3, table.warehouse)
     client, of_other = vended(table.load(*analyst)), vended(other.load(*analyst))

@@ -331,7 +331,6 @@ def engine(lake):
         yield connection
 
 
-@pytest.mark.ci
 def test_deleted_rows(lake, shared, engine):
     """Many of one file, which the client fetches, and few of another, which stand in the answer."""
     warehouse, catalog = lake
@@ -384,7 +383,6 @@ def joined(tables):
         return connection.execute(JOIN).fetchall()
 
 
-@pytest.mark.ci
 def test_join_of_both_formats(lake, shared, bucket, storage_options):
     """One table is Delta and one is Iceberg, and the same lines read both."""
     warehouse, catalog = lake

@@ -70,7 +70,6 @@ def test_pyiceberg(catalog):
         catalog.load_table("s.secrets")
 
 
-@pytest.mark.ci
 def test_what_is_committed_is_seen(catalog, lake):
     table = catalog.load_table("s.customers")
     lake[1].load_table("n.customers").append(pa.table({"id": [9], "name": ["z"]}))
@@ -79,7 +78,6 @@ def test_what_is_committed_is_seen(catalog, lake):
     assert 9 not in ids(table.refresh())
 
 
-@pytest.mark.ci
 def test_duckdb(profile):
     connection = duck.connect()
     connection.execute(f"""ATTACH '{profile.share}' AS shared
@@ -93,7 +91,6 @@ def test_duckdb(profile):
     connection.close()
 
 
-@pytest.mark.ci
 def test_changes_are_refused(profile):
     tables = f"{endpoint(profile)}/v1/shares/{profile.share}/namespaces/s/tables"
     for method, path in (("POST", tables), ("POST", f"{tables}/customers"), ("DELETE", f"{tables}/customers")):

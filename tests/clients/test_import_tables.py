@@ -184,14 +184,12 @@ def test_conversions_that_would_change_a_value(cli, tmp_path):
     assert found["preview"] == [["9007199254740993"], ["0.5"]]
 
 
-@pytest.mark.ci
 def test_csv_from_pandas_with_a_space_in_a_name(table, tmp_path):
     pd.DataFrame({"id": [1, 2], "Order Date": ["2024-03-05", None], "Price (EUR)": [1.5, None]}).to_csv(tmp_path / "a.csv")
     table.imports(tmp_path / "a.csv")
     table.check(oracle(f"FROM '{tmp_path}/a.csv'"))
 
 
-@pytest.mark.ci
 def test_json_lines(table, tmp_path):
     records = [
         {"id": 1, "day": "2024-03-05", "who": {"name": "Zoë", "tags": ["a", None]}, "items": [{"n": 1}, {"n": 2.5}]},
@@ -311,7 +309,6 @@ def test_append_to_partitioned_tables(table, catalog, storage_options, tmp_path)
     assert len(list(table.load().scan().plan_files()) if table.form == "iceberg" else table.load().file_uris()) == 3
 
 
-@pytest.mark.ci
 def test_append_after_schema_evolution(iceberg, tmp_path):
     iceberg.imports(parquet(tmp_path / "a.parquet", id=pa.array([1, 9], pa.int32()), a=["old a", "x"], b=["old b", "x"]))
     table = iceberg.load()

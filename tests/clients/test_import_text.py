@@ -105,7 +105,6 @@ def test_saved_differently_gives_the_same_table(plan, name, content):
     assert (found.get("types"), found.get("preview")) == (TYPES, VALUES), found
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("content, name, types, rows", [
     ('id,note\n1,"say \\"hi\\", now"\n', "a.csv", "long string", [["1", 'say "hi", now']]),
     ('id,path\n1,"C:\\dir\\"\n', "a.csv", "long string", [["1", "C:\\dir\\"]]),
@@ -132,7 +131,6 @@ def test_values_are_kept(plan, content, name, types, rows):
     assert (" ".join(found["types"].values()), found["preview"]) == (types, rows), found
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("header, names", [
     (",id,name", ["column0", "id", "name"]),
     ("id,ID,id_1", ["id", "ID_2", "id_1"]),
@@ -143,7 +141,6 @@ def test_column_names(plan, header, names):
 
 
 # The file; what the message must name; the option that it offers; the last row with that option.
-@pytest.mark.ci
 @pytest.mark.parametrize("content, named, option, last_row", [
     ('id,note\n1,"12 inch\n2,b\n3,c\n', "line 2, column 'note'", "--quote none", ["3", "c"]),
     ('id,note\n1,"12 inch\n2,b\n3,5"\n', "line 2, column 'note'", "--quote none", ["3", '5"']),

@@ -145,7 +145,6 @@ def test_a_new_column_does_not_revive_a_dropped_one(iceberg, tmp_path):
     assert iceberg.load().schema().find_type("v") == StringType()
 
 
-@pytest.mark.ci
 def test_objects_prefixes_and_patterns(table, s3, bucket, tmp_path):
     pq.write_table(pa.table({"id": [3]}), body := io.BytesIO())
     for key, content in {

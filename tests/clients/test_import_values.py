@@ -47,7 +47,6 @@ def test_append_checks_values_like_a_first_import(delta, tmp_path):
     assert [row["n"] for row in delta.rows()] == [2, 1234]
 
 
-@pytest.mark.ci
 def test_append_reuses_the_first_imports_choices(table, tmp_path):
     path, header = tmp_path / "a.tsv", "id\tprice\tday\tfee\tcity\n"
     path.write_bytes((header + "1\t1.250,50\t25/12/2024\t$5\tŁódź\n").encode("cp1250"))
@@ -64,7 +63,6 @@ def test_append_reuses_the_first_imports_choices(table, tmp_path):
     assert found.count("which is a guess") == 2, found
 
 
-@pytest.mark.ci
 def test_append_reports_a_reused_layout(delta, tmp_path):
     path = written(tmp_path / "a.csv", "1,a\nend,of file\n")
     delta.imports(path, "--columns", "id,name", "--skip-footer", "1")
@@ -73,7 +71,6 @@ def test_append_reports_a_reused_layout(delta, tmp_path):
     assert [row["name"] for row in delta.rows()] == ["a", "b", "c"]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     "content, named, option, n_rows",
     [
@@ -102,6 +99,7 @@ def test_a_total_above_footnotes_is_no_row(plan):
     assert found["preview"] == [["A", "10"], ["B", "20"]] and "2 notes" in found["warnings"][0]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("orient", ["columns", "index", "split", "table"])
 def test_a_table_in_one_json_object_is_reported(plan, orient):
     found = plan(pd.DataFrame({"id": [1, 2], "name": ["a", "b"]}).to_json(orient=orient), name="a.json")
@@ -123,7 +121,6 @@ def test_periods_and_durations_keep_their_meaning(plan):
     assert "plain integer" in plan(nested, name="a.parquet")["warnings"][0]
 
 
-@pytest.mark.ci
 def test_float16_with_a_signalling_nan(plan, tmp_path):
     halves = pa.array(np.array([0x3E00, 0x7C01], dtype="uint16").view("float16"))
     assert plan(parquet(tmp_path / "b.parquet", v=halves).read_bytes(), name="a.parquet")["preview"] == [["1.5"], ["NaN"]]
@@ -158,7 +155,6 @@ def workbook(**sheets):
     return out.getvalue()
 
 
-@pytest.mark.ci
 def test_a_sheet_gets_the_checks_of_a_csv_file(plan):
     day = datetime.datetime(2024, 3, 5)
     rows = [

@@ -104,7 +104,6 @@ def test_s3_presigned_urls_sessions_and_bucket_policies(cli, s3, bucket, owner, 
     assert readable() == {""}
 
 
-@pytest.mark.ci
 def test_the_owner_limits_the_key(cli, bucket, user, new_key):
     s3 = make_client(*new_key(user, allow("*")))
     s3.put_object(Bucket=bucket, Key="a")
@@ -138,7 +137,6 @@ def test_catalog_tokens_vended_credentials_and_remote_signing(cli, warehouse, ow
     assert cli.run("share", "create", "limited/leak", "s", f"t:uniform:{warehouse}:{owner}:t").returncode == 4
 
 
-@pytest.mark.ci
 def test_a_key_cannot_gain_permissions(cli, user, new_key, policy):
     everything = policy(allow("*"))
     for owner in user, "root":

@@ -5,8 +5,6 @@ import pytest
 from botocore.exceptions import ClientError
 from governance import catalog_of
 
-pytestmark = pytest.mark.ci
-
 KEYS = ["a", "b/1", "b/2", "b/3/x", "c", "d/1", "e/1", "f"]
 
 
@@ -29,6 +27,7 @@ def code_of(call, **request):
     return refused.value.response["Error"]["Code"]
 
 
+@pytest.mark.ci
 def test_a_split_bucket_behaves_as_one(own_store):
     store = own_store(args=["--index-groups", "3"])
     s3 = store.s3()

@@ -82,7 +82,6 @@ def test_versions_markers_and_locks(store):
     wait_for(lambda: store.cli_json("admin", "lifecycle", "status", "it/locked")[0]["last"]["spared"] == spared, "it is reported")
 
 
-@pytest.mark.ci
 def test_files_of_tables_are_spared(store):
     s3, rows = store.s3(), pa.table({"id": [1, 2]})
     store.cli("table", "warehouse", "create", "it/lake", "--upgrade-existing")

@@ -135,7 +135,6 @@ def test_more_than_a_thousand(s3, bucket):
     s3.delete_objects(Bucket=bucket, Delete={"Objects": too_many["Objects"][:1_000], "Quiet": True})
 
 
-@pytest.mark.ci
 def test_versions(s3, bucket):
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     made = []
@@ -198,7 +197,6 @@ def test_uploads_and_parts(s3, bucket):
         assert e.value.response["Error"]["Code"] == "InvalidArgument"
 
 
-@pytest.mark.ci
 def test_buckets(s3):
     tag = uuid.uuid4().hex[:8]
     made = [f"list-{tag}-{n}" for n in range(5)]

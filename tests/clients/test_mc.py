@@ -14,7 +14,7 @@ from harness.programs import PROGRAMS
 from s3_raw import signed
 
 MC = PROGRAMS / "mc"
-pytestmark = [pytest.mark.ci, pytest.mark.needs("mc")]
+pytestmark = pytest.mark.needs("mc")
 # More than one part of 16 MiB.
 LARGE = random.Random(1).randbytes(17 << 20)
 
@@ -59,6 +59,7 @@ def files(folder):
     return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("alias", ["x", "old"])
 def test_pipe(mc, bucket, alias):
     for body in (b"hi\n", b""):
@@ -77,6 +78,7 @@ def test_checksum_in_parts(mc, s3, bucket, tmp_path, option, field, suffix):
     assert got["Body"].read() == LARGE and got[field].endswith(suffix)
 
 
+@pytest.mark.ci
 def test_undo_restores_deleted_objects(mc, deleted):
     listed = [(e["key"], e["versionOrdinal"], e.get("isDeleteMarker", False)) for e in mc.json("ls", "--versions", deleted)]
     assert listed == [(key, n, n == 3) for key in "ab" for n in (3, 2, 1)]
@@ -92,6 +94,7 @@ def test_rewind_leaves_out_what_was_deleted_then(mc, s3, bucket, deleted, tmp_pa
     assert files(tmp_path) == {"c": b"c"}
 
 
+@pytest.mark.ci
 def test_find_by_tag_and_metadata(mc, s3, bucket):
     for key in "ab":
         s3.put_object(Bucket=bucket, Key=key, Tagging=f"team={key}", Metadata={"made-by": key}, ContentType=f"text/{key}")

@@ -8,8 +8,6 @@ import requests
 from governance import catalog_of, keys, refusal
 from harness.store import wait_for
 
-pytestmark = pytest.mark.ci
-
 DENIED = (403, "AccessDenied")
 
 
@@ -24,6 +22,7 @@ def store(own_store):
     return store
 
 
+@pytest.mark.ci
 def test_retention_and_legal_hold(store):
     s3 = store.s3()
 

@@ -71,7 +71,6 @@ def test_a_backup_goes_through_the_proxy_of_its_scheme(start, own_store, proxy, 
     assert_proxied(proxy, store, scheme)
 
 
-@pytest.mark.ci
 def test_an_identity_provider_is_reached_through_its_own_proxy(own_store, proxy, tmp_path):
     provider = Provider()
     provider.issuer, proxy.target = f"https://{HOST}", provider.server.server_port
@@ -89,7 +88,6 @@ def test_an_identity_provider_is_reached_through_its_own_proxy(own_store, proxy,
     assert_proxied(proxy, store)
 
 
-@pytest.mark.ci
 def test_a_backup_location_has_the_address_rule_of_a_webhook(start, proxy):
     # The unspecified address is refused, and would lead only to this test's own proxy.
     store, url = start(), f"http://0.0.0.0:{proxy.port}"

@@ -13,8 +13,6 @@ from harness.balancer import Balancer
 from harness.store import wait_for
 from pyiceberg.catalog import load_catalog
 
-pytestmark = pytest.mark.ci
-
 MANUAL = Path(__file__).parents[2] / "docs/operations/balancer.md"
 ROWS = pa.table({"id": [1, 2], "region": ["a b", "c%2Fd"]})
 
@@ -43,6 +41,7 @@ def published(own_store, tmp_path):
     proxy.close()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("source", ["header", "setting"])
 def test_recipients_read_below_a_path(published, tmp_path, source):
     store, public = published

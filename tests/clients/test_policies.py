@@ -143,7 +143,6 @@ def test_a_list_of_buckets_has_those_one_may_list(s3, bucket, make_user):
         s3.delete_bucket(Bucket=f"{bucket}-2")
 
 
-@pytest.mark.ci
 def test_administration_is_closed_to_users(cli, team, tmp_path):
     """Also what concerns themselves: or they would give themselves more."""
     it, document = team.name, tmp_path / "all.json"
@@ -158,7 +157,6 @@ def test_administration_is_closed_to_users(cli, team, tmp_path):
     assert cli.json("admin", "user", "get", "it", it)[0]["policies"] == [it]
 
 
-@pytest.mark.ci
 def test_sharing_is_closed_to_users(cli, bucket, team, shared, storage_options):
     write_deltalake(f"s3://{bucket}/team/t", pa.table({"n": [1]}), storage_options=storage_options)
     table, it = f"t:delta:{bucket}:team/t", team.name
@@ -173,7 +171,6 @@ def test_sharing_is_closed_to_users(cli, bucket, team, shared, storage_options):
     assert [t["tokenId"] for t in cli.json("table", "share", "token", "list", f"it/{profile.share}")] == [profile.token_id]
 
 
-@pytest.mark.ci
 def test_who_manages_shares_shares_only_what_they_can_read(cli, bucket, make_user, storage_options):
     for path in ("team/t", "other/t"):
         write_deltalake(f"s3://{bucket}/{path}", pa.table({"n": [1]}), storage_options=storage_options)
@@ -207,6 +204,7 @@ def test_a_disabled_user_is_refused(cli, s3, bucket, make_user):
     assert e.value.response["Error"]["Code"] == "InvalidAccessKeyId"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("fields", "action"), [({"ID": "app"}, "s3:DeleteBucket"), ({}, "s3:ForceDeleteBucket")])
 def test_a_policy_as_minio_exports_it_is_accepted(cli, tmp_path, fields, action):
     (tmp_path / "p.json").write_text(json.dumps(fields | {"Statement": [deny(action)]}))

@@ -12,8 +12,6 @@ from test_bucket_access import set_policy
 from test_policies import allow
 from test_table_locations import keys_of
 
-pytestmark = pytest.mark.ci
-
 make_user = test_policies.make_user
 KMS_KEY = "s3:x-amz-server-side-encryption-aws-kms-key-id"
 
@@ -35,6 +33,7 @@ def copy(user, bucket, source):
     return requests.put(request.url, headers=dict(request.headers), timeout=30).status_code
 
 
+@pytest.mark.ci
 def test_the_null_version_is_the_object(s3, bucket, make_user):
     user, at = make_user(allow("s3:*")), {"Bucket": bucket, "Key": "k"}
     s3.put_object(**at, Body=b"x")
@@ -48,6 +47,7 @@ def test_the_null_version_is_the_object(s3, bucket, make_user):
     assert s3.get_object(**at)["Body"].read() == b"x"
 
 
+@pytest.mark.ci
 def test_spellings_of_a_copy_source(s3, bucket, make_user):
     user = make_user(allow("s3:*"))
     for key in "private/a b.csv", "public/c":
@@ -66,6 +66,7 @@ def test_spellings_of_a_copy_source(s3, bucket, make_user):
         assert {copy(user, bucket, source) for source in (f"{bucket}/public/c", f"/{bucket}/public%2Fc")} == {200}, pattern
 
 
+@pytest.mark.ci
 def test_spellings_of_a_kms_key(s3, bucket):
     names = ["payroll", "alias/payroll", "arn:aws:kms:payroll", "arn:aws:kms:eu-west-1:1:key/payroll"]
     for written in names:
@@ -74,6 +75,7 @@ def test_spellings_of_a_kms_key(s3, bucket):
             assert status(s3.put_object, Bucket=bucket, Key="k", ServerSideEncryption="aws:kms", SSEKMSKeyId=name) == 403
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "statement",
     [deny("s3:PutObjectTagging"), deny("s3:PutObject", {"StringEquals": {"s3:RequestObjectTag/class": "public"}})],

@@ -151,7 +151,6 @@ def test_rotation_needs_the_setting_and_never_extends_access(own_store):
     assert call(store, new["bearerToken"], "rotate", {}).status_code == 403
 
 
-@pytest.mark.ci
 def test_comments_samples_and_usage_follow_the_share(own_store):
     store = own_store(n_drives=1)
     owner = Owner(store, pa.table({"id": [1, 2, 3], "part": list("abc")}), "part").share()

@@ -15,8 +15,6 @@ from conftest import ENDPOINT
 from harness.store import wait_for
 from test_web_identity import APPLICATION, Provider, assume
 
-pytestmark = pytest.mark.ci
-
 
 @pytest.fixture
 def provider():
@@ -51,6 +49,7 @@ def error_of(call):
     return None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("claim", "granted", "refused"), [
     ("groups", {"groups": ["/readwrite"]}, {"groups": ["/sales/readwrite"]}),
     ("resource_access.lake.example.net.roles", {"resource_access": {"lake.example.net": {"roles": ["readwrite"]}}},
@@ -82,6 +81,7 @@ def test_groups_grant_only_what_is_mapped_and_only_while_it_is(cli, provider, ad
     assert shown["groupPolicies"] == {"/guests": ["readonly"], "/ops": ["readwrite"]}
 
 
+@pytest.mark.ci
 def test_stored_keys_need_no_provider(cli, provider, add, tmp_path):
     provider.issuer = "https://localhost:1/cluster"
     old, new = provider.keys

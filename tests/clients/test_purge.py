@@ -11,8 +11,6 @@ from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY
 from deltalake import DeltaTable, convert_to_deltalake, write_deltalake
 from pyiceberg.catalog.memory import InMemoryCatalog
 
-pytestmark = pytest.mark.ci
-
 lake = test_iceberg_shared.lake
 
 ROWS = pa.table({"k": [1]})
@@ -62,6 +60,7 @@ def folder(lake, s3):
     return Folder(lake, s3)
 
 
+@pytest.mark.ci
 def test_a_registered_table_loses_only_what_it_names(folder, storage_options):
     folder.put("raw/2024.csv", "data/loose.parquet", "metadata/notes.avro")
     write_deltalake(f"{folder.url}/returns", ROWS, storage_options=storage_options)
@@ -76,6 +75,7 @@ def test_a_registered_table_loses_only_what_it_names(folder, storage_options):
     assert folder.purge() == others
 
 
+@pytest.mark.ci
 def test_a_created_table_loses_its_leftovers_too(folder, storage_options):
     table = folder.create()
     table.append(ROWS)

@@ -95,7 +95,6 @@ def test_namespaces(catalog):
         catalog.load_namespace_properties((name,))
 
 
-@pytest.mark.ci
 def test_write_and_read(catalog, namespace):
     table = catalog.create_table(f"{namespace}.t", ROWS.schema)
     with pytest.raises(TableAlreadyExistsError):
@@ -182,7 +181,6 @@ def test_branches_and_tags(catalog, namespace):
     assert set(catalog.load_table(f"{namespace}.branched").refs()) == {"main"}
 
 
-@pytest.mark.ci
 def test_transactions(catalog, namespace):
     table = catalog.create_table(f"{namespace}.t", ROWS.schema)
     with table.transaction() as transaction:
@@ -251,7 +249,6 @@ def test_names_come_and_go(catalog, namespace):
     catalog.purge_table(f"{namespace}.back")
 
 
-@pytest.mark.ci
 def test_views(catalog, namespace):
     query = SQLViewRepresentation(type="sql", sql="SELECT 1 AS id", dialect="spark")
     version = ViewVersion(version_id=1, schema_id=0, timestamp_ms=1, summary={}, representations=[query],
@@ -267,7 +264,6 @@ def test_views(catalog, namespace):
         catalog.load_view(f"{namespace}.v")
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("version", ["1", "2", "3"])
 def test_format_versions(catalog, namespace, version):
     table = catalog.create_table(f"{namespace}.v{version}", ROWS.schema, properties={"format-version": version})

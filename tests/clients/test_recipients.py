@@ -132,7 +132,6 @@ def test_restrictions_reach_everything_that_was_issued(cli, acme, shares, issue,
     wait_for(lambda: statuses() == [401, 401, 403, 400], "the token is refused", within=5)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["bearer", "oauth"])
 def test_rotation_keeps_the_old_secret_for_the_overlap(cli, acme, shares, issue, kind):
     old_id, old = issue(acme, kind, "--expires", "90d", "--max-concurrency", "7")
@@ -153,7 +152,6 @@ def test_rotation_keeps_the_old_secret_for_the_overlap(cli, acme, shares, issue,
     assert [(token["expired"], token["limits"]) for token in tokens] == [(expired, {"concurrency": 7}) for expired in (False, True, False)]
 
 
-@pytest.mark.ci
 def test_the_token_endpoint_refuses_what_is_not_a_client_secret(cli, acme, make_recipient, shares, issue):
     profile, other, plain = issue(acme, "oauth")[1], issue(make_recipient(), "oauth")[1], issue(acme)[1]
     for wrong in [{"clientSecret": other["clientSecret"]}, {"clientSecret": plain["bearerToken"]}, {"clientId": other["clientId"]}]:
@@ -172,7 +170,6 @@ def test_the_token_endpoint_refuses_what_is_not_a_client_secret(cli, acme, make_
     assert "suspended" in exchange(profile).json()["error_description"]
 
 
-@pytest.mark.ci
 def test_federation_checks_issuer_signature_audience_and_subject(cli, acme, make_recipient, shares, issue, issuer):
     profile = issue(acme, "oidc")[1]
 
@@ -203,7 +200,6 @@ def test_federation_checks_issuer_signature_audience_and_subject(cli, acme, make
     assert "another recipient" in cli.run("recipient", "token", "create", acme, *shadowed).stderr
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["bearer", "oauth"])
 def test_an_activation_link_works_once(cli, make_recipient, shares, kind):
     recipient = make_recipient("--share", shares[0], prefix="<b>&co")

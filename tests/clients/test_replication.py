@@ -196,7 +196,6 @@ def test_revocations_pass_the_data_and_a_silent_standby_refuses_recipients(site)
     assert ask(standby, revoked).status_code == 401
 
 
-@pytest.mark.ci
 def test_promotion_fences_the_primary_and_a_failback_loses_nothing(site):
     first, second = site(), site()
     lake = Lake(first)
@@ -350,7 +349,6 @@ def test_what_was_deleted_stays_deleted_and_closed(site):
     assert requests.get(url, timeout=60).content == b"public"
 
 
-@pytest.mark.ci
 def test_a_wrong_standby_changes_nothing(site, tmp_path):
     primary, used = site(), site()
     used.s3().create_bucket(Bucket="theirs")

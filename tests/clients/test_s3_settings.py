@@ -8,8 +8,6 @@ import requests
 import test_policies
 from governance import keys, refusal
 
-pytestmark = pytest.mark.ci
-
 make_user = test_policies.make_user
 NO_ACLS = (400, "AccessControlListNotSupported")
 NOT_IMPLEMENTED = (501, "NotImplemented")
@@ -25,6 +23,7 @@ def ownership(value):
     return {"Rules": [{"ObjectOwnership": value}]}
 
 
+@pytest.mark.ci
 def test_lifecycle_rules(s3, bucket):
     sizes = {"ObjectSizeGreaterThan": 0, "ObjectSizeLessThan": 20}
     filters = [{}, {"Prefix": ""}, {"Prefix": " a/"}, {"Tag": TAGS[0]}, {"ObjectSizeGreaterThan": 5}, {"ObjectSizeLessThan": 5},
@@ -44,6 +43,7 @@ def test_lifecycle_rules(s3, bucket):
     assert refusal(s3.put_bucket_lifecycle_configuration, **arguments, **{SIZE: "1K"}) == (400, "InvalidArgument")
 
 
+@pytest.mark.ci
 def test_encryption_rules(s3, bucket):
     def put(rule):
         s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration={"Rules": [rule]})
@@ -66,6 +66,7 @@ def test_encryption_rules(s3, bucket):
     s3.put_object(**customer, Body=b"after")
 
 
+@pytest.mark.ci
 def test_object_settings(s3, bucket):
     kms = {"ServerSideEncryption": "aws:kms", "BucketKeyEnabled": True}
     headers = {"ContentEncoding": "identity,br", "CacheControl": "no-cache,  max-age=1", "Metadata": {"a": "1"}}
@@ -82,6 +83,7 @@ def test_object_settings(s3, bucket):
     assert "BucketKeyEnabled" not in s3.head_object(Bucket=bucket, Key="source")
 
 
+@pytest.mark.ci
 def test_ownership_controls(s3, bucket, make_user):
     user = make_user({"Effect": "Allow", "Action": "s3:PutObject", "Resource": f"arn:aws:s3:::{bucket}/*"})
 
@@ -111,6 +113,7 @@ def test_ownership_controls(s3, bucket, make_user):
     s3.put_bucket_acl(Bucket=bucket, ACL="private")
 
 
+@pytest.mark.ci
 def test_ownership_of_a_new_bucket(s3, bucket, make_user):
     new = {"Bucket": f"{bucket}-2", "ObjectOwnership": "BucketOwnerEnforced"}
     denied = make_user({"Effect": "Allow", "Action": "s3:CreateBucket", "Resource": "*"},
@@ -144,6 +147,7 @@ def test_missing_features_read_as_off(s3, bucket, make_user):
         assert content(get(**at)) == off
 
 
+@pytest.mark.ci
 def test_store_wide_cors(s3, cli, bucket):
     def allowed(origin, path=f"/{bucket}/k", method="PUT"):
         asked = {"Origin": origin, "Access-Control-Request-Method": method, "Access-Control-Request-Headers": "authorization"}
@@ -181,6 +185,7 @@ def post(s3, bucket, *conditions, key="k", body=b"x", kind=None, fields=None):
     return requests.post(form["url"], data=form["fields"], files={"file": ("name", body, kind)}).status_code
 
 
+@pytest.mark.ci
 def test_form_with_a_fractional_size_limit(s3, bucket):
     statuses = [post(s3, bucket, ["content-length-range", 1.5, 3.9], body=b"x" * size) for size in (1, 2, 3, 4)]
     assert statuses == [400, 204, 204, 400]

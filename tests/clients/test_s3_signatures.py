@@ -19,8 +19,6 @@ from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY, make_client
 
-pytestmark = pytest.mark.ci
-
 ROOT = Credentials(ACCESS_KEY, SECRET_KEY)
 
 
@@ -60,6 +58,7 @@ def user(cli, bucket, tmp_path):
     return name, Credentials(key["accessKey"], key["secretKey"])
 
 
+@pytest.mark.ci
 def test_default_presigned_urls_of_boto3(s3, bucket):
     at = {"Bucket": bucket, "Key": "a b+ü=/c"}
     put = s3.generate_presigned_url("put_object", at | {"ContentType": "text/x", "Metadata": {"by": "me"}, "Tagging": "a=1"})
@@ -77,12 +76,14 @@ def test_default_presigned_urls_of_boto3(s3, bucket):
     assert late.status_code == 403 and "expired" in late.text
 
 
+@pytest.mark.ci
 def test_v2_with_a_bucket_in_the_host(s3, bucket):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     query = urlsplit(s3.generate_presigned_url("get_object", {"Bucket": bucket, "Key": "k"})).query
     assert requests.get(f"{ENDPOINT}/k?{query}", headers={"Host": f"{bucket}.lake.test"}).content == b"x"
 
 
+@pytest.mark.ci
 def test_a_v2_url_allows_only_what_was_signed(s3, bucket):
     s3.put_object(Bucket=bucket, Key="other", Body=b"other")
     s3.put_object(Bucket=bucket, Key="k", Body=b"old")
@@ -107,6 +108,7 @@ def test_a_v2_url_allows_only_what_was_signed(s3, bucket):
     assert merged != version and requests.get(merged).status_code == 400
 
 
+@pytest.mark.ci
 def test_v2_in_the_header(s3, bucket, monkeypatch):
     v2, at = make_client(signature_version="s3"), {"Bucket": bucket, "Key": "k"}
     upload = at | {"UploadId": v2.create_multipart_upload(**at, Metadata={"a": "1  2"})["UploadId"]}
@@ -120,6 +122,7 @@ def test_v2_in_the_header(s3, bucket, monkeypatch):
     assert code(v2.list_buckets) == "RequestTimeTooSkewed"
 
 
+@pytest.mark.ci
 def test_v2_follows_policies_sessions_and_revocation(s3, cli, bucket, user):
     name, credentials = user
     for key in ("k", "other"):
@@ -163,6 +166,7 @@ def test_any_region_signs(bucket, region):
         assert requests.get(request.url, headers=dict(request.headers)).status_code == 200
 
 
+@pytest.mark.ci
 def test_headers_in_a_signed_query(s3, bucket):
     at, path = {"Bucket": bucket, "Key": "k"}, f"{bucket}/k"
     query = {"X-Amz-Meta-Owner": "a b", "x-amz-tagging": "team=a%20b", "x-amz-storage-class": "REDUCED_REDUNDANCY", "Content-Type": "a/b"}

@@ -19,8 +19,6 @@ from harness.store import wait_for
 from minio import Minio
 from s3_raw import HOST, PORT, signed
 
-pytestmark = pytest.mark.ci
-
 DATA = b"0123456789"
 
 
@@ -41,6 +39,7 @@ def b64(digest):
     return base64.b64encode(digest).decode()
 
 
+@pytest.mark.ci
 def test_versions_and_delete_markers_are_in_one_order(s3, bucket):
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     expected = []
@@ -60,6 +59,7 @@ def test_versions_and_delete_markers_are_in_one_order(s3, bucket):
     assert (version["ChecksumAlgorithm"], version["ChecksumType"]) == (["CRC32"], "FULL_OBJECT")
 
 
+@pytest.mark.ci
 def test_listing_with_metadata(s3, bucket):
     s3.put_object(Bucket=bucket, Key="k", ContentType="a/b", Metadata={"my-note": "<x>"}, Tagging="team=a%26b")
     minio = Minio(f"{HOST}:{PORT}", access_key=ACCESS_KEY, secret_key=SECRET_KEY, secure=False)
@@ -70,6 +70,7 @@ def test_listing_with_metadata(s3, bucket):
     assert "UserTags" not in signed("GET", f"/{bucket}").text
 
 
+@pytest.mark.ci
 def test_composite_checksum_without_its_part_count(s3, at):
     upload = at | {"UploadId": s3.create_multipart_upload(**at, ChecksumAlgorithm="CRC32")["UploadId"]}
     part = s3.upload_part(**upload, PartNumber=1, Body=b"hi", ChecksumAlgorithm="CRC32")
@@ -82,6 +83,7 @@ def test_composite_checksum_without_its_part_count(s3, at):
         assert (done["ChecksumCRC32"], done["Location"]) == (f"{composite}-1", f"{ENDPOINT}/{at['Bucket']}/k")
 
 
+@pytest.mark.ci
 def test_uploads_are_listed_oldest_first_and_aborted_on_condition(s3, at):
     ids = [s3.create_multipart_upload(**at)["UploadId"] for _ in range(10)]
     pages = s3.get_paginator("list_multipart_uploads").paginate(Bucket=at["Bucket"], PaginationConfig={"PageSize": 3})
@@ -95,6 +97,7 @@ def test_uploads_are_listed_oldest_first_and_aborted_on_condition(s3, at):
         assert signed("POST", f"/{at['Bucket']}/{key}?uploads", headers={"If-None-Match": "*"}).status_code == status
 
 
+@pytest.mark.ci
 def test_new_bucket_with_tags_in_any_region(s3):
     name, tags = f"tagged-{uuid.uuid4().hex[:12]}", [{"Key": "team", "Value": "a&b"}]
     configuration = {"LocationConstraint": "eu-west-1", "Tags": tags}
@@ -108,6 +111,7 @@ def test_new_bucket_with_tags_in_any_region(s3):
     assert code(s3.head_bucket, Bucket=name) == "404"
 
 
+@pytest.mark.ci
 def test_non_ascii_headers(s3, at):
     name, path = 'attachment; filename="résumé.pdf"', f"/{at['Bucket']}/k"
     s3.put_object(**at, ContentDisposition=name)
@@ -122,6 +126,7 @@ def test_non_ascii_headers(s3, at):
     assert s3.get_object_tagging(**at)["TagSet"] == [{"Key": "city", "Value": "Köln"}]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("sent", "stored"), [
     ("0", "Thu, 01 Jan 1970 00:00:00 GMT"), ("2030-01-02T03:04:05Z", "Wed, 02 Jan 2030 03:04:05 GMT"),
     ("Wed, 2 Jan 2030 03:04:05 GMT", "Wed, 02 Jan 2030 03:04:05 GMT")])
@@ -130,6 +135,7 @@ def test_expires(bucket, sent, stored):
     assert signed("HEAD", f"/{bucket}/k").headers["Expires"] == stored
 
 
+@pytest.mark.ci
 def test_conditions_and_ranges(s3, at):
     path, head = f"/{at['Bucket']}/k", s3.head_object(**at)
     modified = head["ResponseMetadata"]["HTTPHeaders"]["last-modified"]
@@ -149,6 +155,7 @@ def test_conditions_and_ranges(s3, at):
         assert s3.head_object(**at, **partial)["ResponseMetadata"]["HTTPStatusCode"] == 206
 
 
+@pytest.mark.ci
 def test_a_copy_takes_a_redirect_and_keeps_its_metadata(s3, at):
     s3.put_object(**at, Metadata={"a": "1"})
     s3.copy_object(**at, CopySource=at, WebsiteRedirectLocation="/new")
@@ -156,6 +163,7 @@ def test_a_copy_takes_a_redirect_and_keeps_its_metadata(s3, at):
     assert (head["WebsiteRedirectLocation"], head["Metadata"]) == ("/new", {"a": "1"})
 
 
+@pytest.mark.ci
 def test_keys_in_xml(s3, bucket):
     for key in ("Icon\r", "a<b", "\x01", "😀"):
         s3.put_object(Bucket=bucket, Key=key)

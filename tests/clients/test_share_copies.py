@@ -137,7 +137,6 @@ def test_a_delta_table_that_is_written_again_has_no_history_until_its_owner_says
     assert "written again" not in share.cli("info").stderr
 
 
-@pytest.mark.ci
 def test_copies_end_with_their_table_and_are_erased_by_table(store):
     warehouse, catalog, _ = iceberg_table(store, [1], [2])
     bucket = delta_table(store, [1], [2])

@@ -127,7 +127,6 @@ def iso(ms):
     return f"{datetime.fromtimestamp(ms / 1000, UTC):%Y-%m-%dT%H:%M:%S.%f}Z"
 
 
-@pytest.mark.ci
 def test_history_begins_at_the_start_version(table, share):  # noqa: F811
     table.delete("erased")
     share.create(table.spec, "--start-version", "current")
@@ -150,7 +149,6 @@ def test_history_begins_at_the_start_version(table, share):  # noqa: F811
     assert share.read(version=start - 1) == ["erased", "kept"]
 
 
-@pytest.mark.ci
 def test_an_iceberg_read_survives_commits_without_history(table, share):  # noqa: F811
     share.create(table.spec, "--history", "off")
     begun = share.iceberg()

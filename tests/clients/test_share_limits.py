@@ -20,8 +20,6 @@ from harness.gauges import metric
 from harness.store import Store, wait_for
 from pyiceberg.catalog import load_catalog
 
-pytestmark = pytest.mark.ci
-
 N_SMALL, LARGE_BYTES = 2, 600_000
 
 
@@ -73,6 +71,7 @@ def refusals(store):
     return metric(store, "lakeport_sharing_rate_limited_total")
 
 
+@pytest.mark.ci
 def test_a_token_over_its_rate_is_refused_in_each_protocol_until_the_limit_is_raised(store):
     token, other = Token(store, "--max-requests-per-second", "1"), Token(store)
     refused = token.first_refusal()
@@ -86,6 +85,7 @@ def test_a_token_over_its_rate_is_refused_in_each_protocol_until_the_limit_is_ra
     assert [token.shares().status_code for _ in range(10)] == [200] * 10
 
 
+@pytest.mark.ci
 def test_the_tokens_of_a_recipient_share_its_concurrency(store):
     store.cli("recipient", "create", "it/acme", "--share", "s")
     first, second = Token(store, recipient="acme"), Token(store, recipient="acme")
@@ -98,6 +98,7 @@ def test_the_tokens_of_a_recipient_share_its_concurrency(store):
     assert [second.shares().status_code for _ in range(20)] == [200] * 20
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("scope", ["token", "recipient", "global"])
 def test_settings_apply_to_existing_tokens(store, scope):
     token, name = Token(store), f"delta_sharing.limit.{scope}.requests"

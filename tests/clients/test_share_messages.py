@@ -6,8 +6,6 @@ import pytest
 from deltalake import write_deltalake
 from sharing_owner import named
 
-pytestmark = pytest.mark.ci
-
 
 @pytest.fixture
 def store(own_store):
@@ -18,6 +16,7 @@ def store(own_store):
     return store
 
 
+@pytest.mark.ci
 def test_an_invalid_filter_is_an_invalid_argument(store):
     for option, value in [("--row-filter", "name ="), ("--partition-filter", "name = 'a'"), ("--columns", "missing")]:
         done = store.cli("share", "update", "it/sales", option, value, check=False)

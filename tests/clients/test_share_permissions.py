@@ -94,7 +94,6 @@ def test_a_session_policy_limits_the_locations_that_are_added(s3, warehouse):
         assert requests.post(url, data=request.body, headers=dict(request.headers), timeout=30).status_code == expected
 
 
-@pytest.mark.ci
 def test_a_table_under_the_uuid_of_a_dropped_one_is_not_shared(cli, s3, shared, warehouse, make_user):  # noqa: F811
     table, other = Table(s3, warehouse), Table(s3, warehouse)
     profile, dropped = shared(table.spec), table.load()

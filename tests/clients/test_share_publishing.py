@@ -116,7 +116,6 @@ def test_a_rebuilt_table_waits_for_the_next_publication(store):
     assert reader.rows("i") == [{"id": 2, "note": "xxxxxxnnnnn"}]
 
 
-@pytest.mark.ci
 def test_what_would_open_unpublished_versions_is_refused(store):
     owner = Owner(store, rows(1)).share()
     assert "--publish manual" in store.cli("share", "publish", owner.path, check=False).stderr
@@ -147,7 +146,6 @@ def test_branches_and_tags(store, options):
     assert reader.ids("i") == [1]
 
 
-@pytest.mark.ci
 def test_a_delay(store):
     owner = Owner(store, rows(1)).share("--publish", "delay:1h")
     reader = owner.recipient()

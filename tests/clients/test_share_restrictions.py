@@ -138,7 +138,6 @@ def test_no_relative_of_a_restricted_table_is_discovered(owner, schema, restrict
     assert discovered() == {"open"}
 
 
-@pytest.mark.ci
 def test_a_table_that_leaves_a_filtered_namespace_is_not_discovered_whole(owner):
     owner.create("t")
     owner.catalog.create_namespace(f"{owner.ns}x")
@@ -225,7 +224,6 @@ def test_a_delta_table_that_is_shared_by_name_keeps_its_start_version(owner):
     assert "since version 1" in owner.share.ask("tables/t/query", {"version": 0}).text
 
 
-@pytest.mark.ci
 def test_a_later_bucket_of_the_same_name_is_not_shared(owner):
     owner.write("t")
     spec = f"delta:{owner.bucket}:t"
@@ -249,7 +247,6 @@ def test_a_later_bucket_of_the_same_name_is_not_shared(owner):
     assert owner.ids() == ["a2", "o2"]
 
 
-@pytest.mark.ci
 def test_directory_access_does_not_open_a_filtered_table(owner):
     for path in "p/outer", "p/outer/inner", "p/beside":
         owner.write(path)

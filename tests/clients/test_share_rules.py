@@ -133,7 +133,6 @@ def test_a_window_moves_at_midnight_and_a_read_keeps_its_own(tmp_path):
         store.close()
 
 
-@pytest.mark.ci
 def test_every_engine_gets_masked_columns_and_fields(store):
     owner = Owner(store, PEOPLE, "region")
     owner.delta().alter.set_table_properties({"delta.enableChangeDataFeed": "true"})
@@ -165,7 +164,6 @@ def test_every_engine_gets_masked_columns_and_fields(store):
     assert reader.catalog().list_tables("s") == [("s", "d"), ("s", "i")]
 
 
-@pytest.mark.ci
 def test_hints_see_only_masked_values(store):
     reader = Owner(store, ROWS, "tenant").share(*masks("tenant=constant:z", "note=redact")).recipient()
     for table in TABLES:

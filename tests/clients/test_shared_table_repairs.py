@@ -72,7 +72,6 @@ def test_a_replaced_delta_commit_is_seen_by_plain_and_paged_queries(s3, bucket, 
     check("a", "c", "d", "y")
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("keys", [(3, 4), (3, 4, 5)])
 def test_the_feed_refuses_a_file_that_was_overwritten(s3, warehouse, catalog, shared, cli, keys):
     name = f"landed{len(keys)}"

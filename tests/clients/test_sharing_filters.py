@@ -96,7 +96,6 @@ def test_no_route_of_a_delta_table_has_withheld_values(write, share):
     assert (metadata["numFiles"], metadata["size"], json.loads(file["stats"])["numRecords"]) == (1, file["size"], 2)
 
 
-@pytest.mark.ci
 def test_no_route_of_an_iceberg_table_has_withheld_values(create, share):
     table, source = create(PEOPLE, "site")
     table.delete("id = 4 or id = 777001")
@@ -128,7 +127,6 @@ def test_hints_and_pages_reveal_nothing(write, share):
     assert sorted(pages[:2]) == [[id_] for id_ in ids()] and pages[2:] in ([], [[]])
 
 
-@pytest.mark.ci
 def test_a_restriction_ends_earlier_urls_and_tokens(write, share):
     shared = share(write(PEOPLE)[1])
     for options in [("--columns", "id,name,tier"), PART]:
@@ -199,7 +197,6 @@ def test_filters_equal_duckdb(write, share):
         assert [row["k"] for row in read(shared.url, use_delta_format=False)] == expected, condition
 
 
-@pytest.mark.ci
 def test_partition_filters_copy_nothing(write, create, share):
     rows = pa.table({"id": [1, 777_001, 777_002], "name": ["ann", "MARKER", "MARKER"], "site": ["eu", "MARKER site", None]})
     for _, source in write(rows, partition_by=["site"]), create(rows, "site"):

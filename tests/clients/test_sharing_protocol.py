@@ -80,7 +80,6 @@ def test_pages_stay_on_their_version(write, bucket, shared):
     assert values(line["file"] for page in found for line in page) == list(range(5))
 
 
-@pytest.mark.ci
 def test_pages_of_changes(write, bucket, shared):
     write(range(3), configuration={"delta.enableChangeDataFeed": "true"})
     write(range(3, 6)).delete("k = 1")
@@ -97,7 +96,6 @@ def test_pages_of_changes(write, bucket, shared):
         assert unsigned(line for page in found for line in page) == unsigned(whole)
 
 
-@pytest.mark.ci
 def test_page_tokens_are_bound_to_their_request(write, bucket, shared):
     write(range(3))
     profile, other = shared(f"t:delta:{bucket}:t", f"u:delta:{bucket}:t"), shared(f"t:delta:{bucket}:t")
@@ -115,6 +113,7 @@ def test_page_tokens_are_bound_to_their_request(write, bucket, shared):
         assert refused.status_code == 400 and cause in refused.json()["message"], refused.text
 
 
+@pytest.mark.ci
 def test_asynchronous_query(write, bucket, shared):
     write(range(4))
     profile = shared(f"t:delta:{bucket}:t")

@@ -85,7 +85,6 @@ def test_urls_of_a_delta_table_are_renewed_after_compaction(delta, shared, cli):
     assert_renewed(shared(delta.spec), lambda: cli("table", "optimize", f"it/{delta.bucket}/t"), lambda: delta.open().delete("id = 2"))
 
 
-@pytest.mark.ci
 def test_urls_of_an_iceberg_table_are_renewed_after_an_overwrite(warehouse, shared):
     catalog = load_catalog("lake", type="rest", uri=f"{ENDPOINT}/_iceberg", warehouse=warehouse, credential=f"{ACCESS_KEY}:{SECRET_KEY}")
     catalog.create_namespace("renewed")
@@ -108,7 +107,6 @@ def test_time_travel_to_a_version_with_deletion_vectors(s3, bucket, shared, cli)
     assert sorted(delta_sharing.load_as_pandas(table, use_delta_format=False)["value"]) == left
 
 
-@pytest.mark.ci
 def test_deletion_vectors_enabled_by_deltalake(delta, shared):
     """Its protocol then lists `variantType` too, which the client does not."""
     delta.append(1, configuration=FEED)

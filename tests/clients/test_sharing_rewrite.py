@@ -62,7 +62,6 @@ def test_refusal_names_the_option_and_the_option_works(s3, bucket, share):
     assert requests.get(file["url"], headers={"Range": "bytes=-9"}, timeout=30).content == whole[-9:]
 
 
-@pytest.mark.ci
 def test_feed_and_stream_of_rows_deleted_by_vectors(s3, bucket, share):
     log = Log(s3, bucket, ["deletionVectors"])
     first, other = log.file(pa.table({"n": range(6)})), log.file(pa.table({"n": [6]}))
@@ -127,7 +126,6 @@ def test_times_without_a_zone_become_utc(bucket, storage_options, share, partiti
     assert "timestamp_ntz" not in shared.request("/metadata").text
 
 
-@pytest.mark.ci
 def test_iceberg_renames_defaults_and_deletes(create, share):
     table, source = create(k=pa.int32(), old=pa.string(), gone=pa.string())
     table.append(pa.table({"k": pa.array([1, 2, 3], pa.int32()), "old": list("abc"), "gone": ["MARKER"] * 3}))

@@ -89,7 +89,6 @@ def test_delta_files_have_partition_columns_and_added_columns(bucket, storage_op
     assert "MARKER" not in everything and "region" not in everything
 
 
-@pytest.mark.ci
 def test_iceberg_files_have_identity_partitions_and_added_columns(create, share):
     table, source = create({"k": pa.int64(), "region": pa.string()})
     table.update_spec().add_identity("region").commit()

@@ -145,7 +145,6 @@ def test_vended_credentials_read_an_added_location_until_it_is_removed(cli, tabl
     until(lambda: [table.get(client, key) for client in clients] == [403, 403])
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("key", ["landing-{}/a b.parquet", "{}.parquet"])
 def test_a_share_names_the_command_and_ends_with_the_location(cli, shared, table, key):
     key = key.format(table.name)
@@ -204,7 +203,6 @@ def test_a_table_that_moved_stays_readable_shared_and_protected(cli, s3, shared,
     assert ids(table.load(*analyst)) == shared_ids(profile) == [1, 2]
 
 
-@pytest.mark.ci
 def test_the_url_of_a_deleted_file_says_what_to_do(s3, shared, bucket, storage_options):
     write_deltalake(f"s3://{bucket}/t", rows(1), storage_options=storage_options)
     profile = shared(f"t:delta:{bucket}:t")

@@ -10,8 +10,6 @@ import pytest
 
 from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY
 
-pytestmark = pytest.mark.ci
-
 # The clients see the store under test and nothing of the machine's own cloud settings.
 ENV = {k: v for k, v in os.environ.items() if not k.startswith(("AWS_", "RCLONE_"))} | {
     "AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY, "AWS_DEFAULT_REGION": "us-east-1",
@@ -43,6 +41,7 @@ def same(left: Path, right: Path):
     assert all((left / n).read_bytes() == (right / n).read_bytes() for n in names)
 
 
+@pytest.mark.ci
 def test_awscli(bucket, tree, tmp_path):
     aws = str(Path(sys.executable).parent / "aws")
     run(aws, "s3", "sync", str(tree), f"s3://{bucket}/t")

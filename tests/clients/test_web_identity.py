@@ -171,13 +171,11 @@ def test_a_token_opens_what_its_policy_allows(s3, bucket, provider, policy, kind
     assert code(lambda: mine.put_object(Bucket=bucket, Key="t/a", Body=b"y")) == "AccessDenied"
 
 
-@pytest.mark.ci
 def test_credentials_end_with_the_token(provider, policy):
     made = assume(provider.token(policy, exp=int(time.time()) + 300), DurationSeconds=3600)["Credentials"]
     assert 290 < made["Expiration"].timestamp() - time.time() < 301
 
 
-@pytest.mark.ci
 def test_tokens_that_are_refused(provider, policy):
     rsa_key, now = provider.keys[0], int(time.time())
     refused = lambda token: code(lambda: assume(token))
@@ -217,7 +215,6 @@ def test_new_keys_are_found(provider, policy):
             time.sleep(0.1)
 
 
-@pytest.mark.ci
 def test_disabling_a_provider_ends_what_it_gave(cli, s3, bucket, provider, policy):
     s3.put_object(Bucket=bucket, Key="t/a", Body=b"x")
     token = provider.token(policy)
@@ -231,7 +228,6 @@ def test_disabling_a_provider_ends_what_it_gave(cli, s3, bucket, provider, polic
     assume(token)
 
 
-@pytest.mark.ci
 def test_a_role_gives_the_same_to_all(cli, s3, bucket, policy, provider):
     s3.put_object(Bucket=bucket, Key="t/a", Body=b"x")
     updated = cli.json("admin", "idp", "openid", "update", "it", provider.name, f"role_policy={policy}", "subjects=*")[0]
@@ -241,7 +237,6 @@ def test_a_role_gives_the_same_to_all(cli, s3, bucket, policy, provider):
     assert code(lambda: assume(provider.token(policy), RoleArn=other)) == "AccessDenied"
 
 
-@pytest.mark.ci
 def test_a_token_gives_only_policies_that_are_allowed(cli, s3, bucket, provider, policy):
     s3.put_object(Bucket=bucket, Key="t/a", Body=b"x")
     # A group that somebody made for themselves.
@@ -280,6 +275,7 @@ def test_minio(s3, bucket, provider, policy):
     assert mine.get_object(bucket, "t/a").read() == b"x"
 
 
+@pytest.mark.ci
 def test_the_catalog_takes_the_token_itself(provider):
     def status(token):
         headers = {"Authorization": f"Bearer {token}"}

@@ -409,7 +409,6 @@ TYPED = pa.table({
 })
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("fields", [
     {"text": "identity", "flag": "identity", "day": "identity"},
     {"n": "identity", "at": "identity", "price": "identity", "ratio": "identity"},

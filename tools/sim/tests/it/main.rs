@@ -20,9 +20,10 @@ fn one_seed_is_one_run() {
     }
 }
 
+/// `make release-check` runs 500 seeds.
 #[test]
 fn many_seeds_break_nothing() {
-    let (is_fine, stdout) = simulate(&["--seeds", "1..201"]);
+    let (is_fine, stdout) = simulate(&["--seeds", "1..41"]);
     assert!(is_fine, "{stdout}");
 }
 
