@@ -1,4 +1,5 @@
 use super::TableMetadata;
+use crate::Snapshot;
 use crate::json::Object;
 use crate::refs::{MAIN, SnapshotRef};
 use std::collections::{HashMap, HashSet};
@@ -36,6 +37,30 @@ impl TableMetadata {
         table.metadata_log.clear();
         table.other = Object::default();
         table
+    }
+
+    /// The snapshots that lead from the rows of `before` to `after`, oldest first, and the parent of
+    /// the first. That is `before`, or an ancestor from which only `replace` snapshots lead to it.
+    /// Returns `None` if `after` is not known to descend from either.
+    pub fn snapshots_between(
+        &self,
+        before: Option<i64>,
+        after: Option<i64>,
+    ) -> Option<(Option<i64>, Vec<&Snapshot>)> {
+        let (mut same_rows, mut next) = (HashSet::new(), before);
+        while same_rows.insert(next) {
+            let snapshot = next.and_then(|id| self.snapshot(id));
+            let compaction = snapshot.filter(|snapshot| snapshot.operation() == Some("replace"));
+            next = compaction.and_then(|snapshot| snapshot.parent_id).or(next);
+        }
+        let (mut between, mut next) = (Vec::new(), after);
+        while !same_rows.contains(&next) {
+            let snapshot = self.snapshot(next?).filter(|_| between.len() < self.snapshots.len())?;
+            between.push(snapshot);
+            next = snapshot.parent_id;
+        }
+        between.reverse();
+        Some((next, between))
     }
 
     /// Ids of the snapshots that `main` has had, expired ones included, and of their ancestors: a commit may add

@@ -1,7 +1,8 @@
 //! The changes of an Iceberg table: the differences between the snapshots of consecutive versions.
 //!
 //! A file that came is added and one that went is removed. A file whose deletes changed is removed with its old vector
-//! and added with its new one, as in a Delta log. Snapshots with the operation `replace` change no row and are skipped.
+//! and added with its new one, as in a Delta log. Snapshots with the operation `replace` change no row and are skipped,
+//! also when a rollback or a branch swap undoes them.
 //! All files of a range are described by one schema, in one layout that fits them all: the table's latest schema, unless
 //! the table has since been replaced with one that can't read them.
 
@@ -14,7 +15,7 @@ use super::remedy::Remedies;
 use super::scan::{Part, scan_part};
 use super::state::{
     IcebergSnapshot, IcebergState, OtherFiles, key_columns_of, load_with, manifests_of,
-    read_metadata, without_partitions,
+    without_partitions,
 };
 use crate::changes::{Change, Changed, ChangesOf, Commits};
 use crate::error::Error;
@@ -81,7 +82,7 @@ impl TableReader {
             let remedies = Remedies { table: latest.name.clone(), is_past: false };
             let look = move |cancel: &Cancel| {
                 let files = files.until(cancel);
-                let table = read_metadata(&files, &latest.metadata_location)?;
+                let table = latest.read_metadata(&files)?;
                 let mut changes = IcebergChanges::plan(&table, before.as_ref(), &versions)?;
                 let earlier = versions.iter().rev().chain(&before);
                 let candidates = (&latest, earlier.collect());
@@ -108,7 +109,7 @@ impl TableReader {
             };
             let files = self.files_in(table_ref);
             let look = move |cancel: &Cancel| {
-                let table = read_metadata(&files.until(cancel), &latest.metadata_location)?;
+                let table = latest.read_metadata(&files.until(cancel))?;
                 let is_known = |pair: &&[IcebergState]| {
                     let has_snapshot =
                         pair[1].snapshot_id.is_none_or(|id| table.snapshot(id).is_some());
@@ -134,6 +135,10 @@ impl TableReader {
     }
 }
 
+fn has_deletes(snapshot: &Snapshot) -> bool {
+    snapshot.summary("total-delete-files") != Some("0")
+}
+
 /// Adds the steps from one snapshot to that of a version.
 fn add_steps(
     steps: &mut Vec<Step>,
@@ -146,8 +151,19 @@ fn add_steps(
         let found = id.map(|id| table.snapshot(id).cloned());
         found.map(|found| found.ok_or(Error::Expired { version })).transpose()
     };
+    // One commit may hold several snapshots: an overwrite is often a delete and an append.
+    let path = table.snapshots_between(before, state.snapshot_id);
+    // The vectors of removed files are served from the previous version, which lacks those of a
+    // snapshot that it has compacted.
+    let path = path.filter(|(base, chain)| {
+        *base == before
+            || chain.iter().all(|one| matches!(one.operation(), Some("append" | "replace")))
+            || base.and_then(|id| table.snapshot(id)).is_some_and(|base| !has_deletes(base))
+    });
+    let base = path.as_ref().map_or(before, |(base, _)| *base);
     let mut add = |from: Option<Snapshot>, after, kind| {
-        let is_first = from.as_ref().map(|snapshot| snapshot.id) == before;
+        let from_id = from.as_ref().map(|snapshot| snapshot.id);
+        let is_first = from_id == before || from_id == base;
         let earlier = previous.filter(|_| is_first).unwrap_or(state);
         steps.push(Step {
             version,
@@ -158,28 +174,18 @@ fn add_steps(
             schema_ids: [earlier.schema_id, state.schema_id],
         });
     };
-    // One commit may hold several snapshots: an overwrite is often a delete and an append.
-    let (mut chain, mut next) = (Vec::new(), state.snapshot_id);
-    while next != before && chain.len() <= table.snapshots().len() {
-        let Some(snapshot) = next.and_then(|id| table.snapshot(id)) else {
-            break;
-        };
-        chain.push(snapshot);
-        next = snapshot.parent_id;
-    }
-    if next != before {
+    let Some((_, chain)) = path else {
         add(find(before)?, find(state.snapshot_id)?, Kind::Jump);
         return Ok(());
-    }
-    chain.reverse();
+    };
     let is_compaction = |snapshot: &Snapshot| snapshot.operation() == Some("replace");
-    let has_deletes = |snapshot: &&Snapshot| snapshot.summary("total-delete-files") != Some("0");
     let is_mixed = chain.windows(2).any(|w| is_compaction(w[0]) != is_compaction(w[1]));
     // Vectors are served by version, so those of a snapshot within a commit can't be.
-    let needs_versions =
-        is_mixed && chain.iter().chain(&before.and_then(|id| table.snapshot(id))).any(has_deletes);
+    let needs_versions = is_mixed
+        && chain.iter().copied().chain(base.and_then(|id| table.snapshot(id))).any(has_deletes);
     if before.is_none() || needs_versions {
-        add(find(before)?, find(state.snapshot_id)?, Kind::Forward);
+        let kind = if base == before { Kind::Forward } else { Kind::Jump };
+        add(find(before)?, find(state.snapshot_id)?, kind);
         return Ok(());
     }
     for run in chain.chunk_by(|a, b| is_compaction(a) == is_compaction(b)) {

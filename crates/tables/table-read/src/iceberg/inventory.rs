@@ -3,6 +3,7 @@
 //! A table has few such groups, however many files it has. Manifests never change, so the groups of each
 //! are cached, and a new snapshot costs only its new manifests.
 
+use super::duplicates::{PathCache, path_hash};
 use super::file_schema::{CACHED_FILES, Digest, FileRef, FileSchema, SchemaCache, digest};
 use super::files::{Files, explain};
 use super::remedy::Remedies;
@@ -70,6 +71,7 @@ pub(super) struct Inventory {
 pub(crate) struct InventoryCaches {
     schemas: SchemaCache,
     manifests: Cache<Digest, Arc<Inventory>, ByMemory>,
+    pub(super) paths: PathCache,
 }
 
 #[derive(Clone)]
@@ -85,6 +87,7 @@ impl InventoryCaches {
     pub(super) fn new(manifest_bytes: u64) -> Self {
         Self {
             schemas: SchemaCache::default(),
+            paths: PathCache::new(),
             manifests: Cache::with_weighter(CACHED_MANIFESTS, manifest_bytes, ByMemory),
         }
     }
@@ -103,6 +106,7 @@ impl Inventory {
         let mut reader = Reader {
             files,
             schemas: &caches.schemas,
+            paths: &caches.paths,
             remedies,
             is_sampling: counts.fold(0, u64::saturating_add) > EVERY_FOOTER_MAX,
             samples: HashMap::new(),
@@ -227,6 +231,7 @@ pub(super) fn for_each_listed(
 struct Reader<'a> {
     files: &'a Files,
     schemas: &'a SchemaCache,
+    paths: &'a PathCache,
     remedies: &'a Remedies,
     is_sampling: bool,
     /// The schema of the first file of each commit, by [`Pending::commit`].
@@ -251,11 +256,13 @@ impl Reader<'_> {
         let mut reader = ManifestReader::open(body, manifest).map_err(explain)?;
         let spec_id = reader.spec_id();
         let (mut inventory, mut pending) = (Inventory::default(), Vec::new());
+        let mut paths = Vec::new();
         while let Some(entries) = reader.next_block().map_err(explain)? {
             for entry in entries {
                 let entry = entry.map_err(explain)?;
                 if is_listed(&entry) {
                     pending.push(self.pending(&entry)?);
+                    paths.push(path_hash(&entry));
                 }
                 if pending.len() == PENDING_MAX {
                     self.settle(std::mem::take(&mut pending), spec_id, &mut inventory)?;
@@ -263,6 +270,7 @@ impl Reader<'_> {
             }
         }
         self.settle(pending, spec_id, &mut inventory)?;
+        self.paths.insert(manifest, paths);
         Ok(inventory)
     }
 

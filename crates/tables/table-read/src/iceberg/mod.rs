@@ -15,6 +15,7 @@ mod columns;
 mod constant;
 pub(crate) mod delete_reader;
 pub(crate) mod deletes;
+mod duplicates;
 pub(crate) mod equality;
 pub(crate) mod fallbacks;
 mod file_schema;
