@@ -142,7 +142,9 @@ def test_history_begins_at_the_start_version(table, share):  # noqa: F811
     assert share.ask("tables/t/query", {"startingVersion": start}).status_code == 400
     changes = delta_sharing.load_table_changes_as_pandas(share.url(), starting_version=start + 1, ending_version=start + 1)
     assert list(changes["name"]) == ["later"]
-    assert len(share.iceberg().snapshots()) == 1
+    loaded = share.iceberg()
+    for snapshot in loaded.snapshots():
+        assert sorted(loaded.scan(snapshot_id=snapshot.snapshot_id).to_arrow()["name"].to_pylist()) == ["kept", "later"]
 
     assert "latest version" in share.refusal("--start-version", "99")
     share.update("--start-version", "0")

@@ -49,8 +49,8 @@ pub use json::{Json, Object};
 pub use limits::{JSON_DEPTH_MAX, METADATA_BYTES_MAX, REQUEST_BYTES_MAX};
 pub use manifest::{
     ColumnFacts, DataFile, DeletedAs, Entries, Entry, EntryStatus, FieldSummary, FileContent,
-    IdentityField, ListedManifest, ManifestCounts, ManifestFile, ManifestHead, ManifestList,
-    ManifestReader, ManifestWriter, NewDataFile, PartitionKey, read_listed_manifests,
+    IdentityField, ListedManifest, ManifestCopier, ManifestCounts, ManifestFile, ManifestHead,
+    ManifestList, ManifestReader, ManifestWriter, NewDataFile, PartitionKey, read_listed_manifests,
     read_manifest_list,
 };
 pub use partition::{PartitionField, PartitionSpec};

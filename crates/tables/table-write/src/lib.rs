@@ -31,8 +31,8 @@ pub use data_file::{
     FileStats, FileWriter, Partition, PartitionedWriter, WriteError, WriteSpec, WrittenFile,
 };
 pub use delta_as_iceberg::{
-    ConvertedFiles, ConvertedTable, CopiedTable, CopyLayout, NameOfFile, ShowOptions,
-    write_iceberg_metadata,
+    AddedManifests, ConvertedFiles, ConvertedTable, CopiedTable, CopyLayout, NameOfFile,
+    ShowOptions, write_iceberg_metadata,
 };
 pub use delta_maintenance::{
     COMMIT_TIME, Checkpointed, Compacted, CompactionPlan, DeltaMaintenance, Garbage, GarbageFile,

@@ -4,11 +4,13 @@
 //! for deleted files, with their paths and column bounds, and credentials for the table's location
 //! would open those files. So recipients get copies of such manifests without the deleted entries,
 //! and their credentials open only the files of the snapshot that they were issued for and of the
-//! latest ones. Format: `docs/internals/formats/current-snapshots.md`.
+//! latest ones. Streams read only the files that a snapshot added, so the copies add all of them.
+//! Format: `docs/internals/formats/current-snapshots.md`.
 
 use super::delta::{DeltaTable, State, generated_version};
 use super::generated::no_such_file;
-use super::metadata_file;
+use super::restricted::explain;
+use super::{chain, metadata_file, published};
 use crate::api::{CatalogApi, Warehouse};
 use crate::error::{Error, Kind};
 use crate::files::Eraser;
@@ -21,25 +23,29 @@ use lakeport_gateway::{
     split_generated,
 };
 use lakeport_iceberg_format::{
-    Entry, EntryStatus, FileError, Json, ListedManifest, ManifestFile, ManifestHead, ManifestList,
-    ManifestReader, ManifestWriter, Snapshot, TableMetadata, read_listed_manifests,
+    Entry, EntryStatus, ListedManifest, ManifestCopier, ManifestList, Snapshot, TableMetadata,
+    read_listed_manifests,
 };
-use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{ControlView, SHARE_HISTORY, SharedTable, TableSource};
 use lakeport_object::{
-    BucketHandle, Exemption, GetRequest, ListObjects, ObjectInfo, PutRequest, SourceEncryption,
-    body_of,
+    BucketHandle, Exemption, GetRequest, ListObjects, ObjectInfo, PutRequest, ReadView,
+    SourceEncryption, body_of,
 };
+use lakeport_share_rewrite::SnapshotChain;
 use lakeport_table_read::At;
 use lakeport_types::{ErrorClass, HasClass, ObjectKey};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The folder of the copies, in the table's location.
 const FOLDER: &str = ".lakeport-current";
+/// The suffix of the folders of [`Form::AllAdded`].
+const ADDED: &str = "-added";
 /// The name of a copied manifest list.
 const LIST: &str = "list.avro";
 /// The most files in one snapshot. At 8 bytes each they fill a quarter of the cache.
@@ -54,12 +60,21 @@ const KEPT: Duration = SESSION_TTL.saturating_add(Duration::from_hours(2));
 
 /// What recipients may read of one snapshot.
 pub(crate) struct Served {
-    /// The folder of the manifest copies. `copies` has their names, and is empty if no manifest has
-    /// deleted entries.
+    /// The folder of the manifest copies. `copies` has the names that they may have.
     folder: Location,
     copies: Vec<String>,
     /// Fingerprints of all keys, sorted.
     files: Vec<u64>,
+    has_delete_files: bool,
+}
+
+/// Which manifests are copied, and how.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    /// Those with deleted entries. Nodes below [`SHARE_HISTORY`] know only this form.
+    WithoutDeleted,
+    /// All data manifests too, for a new snapshot that adds every file.
+    AllAdded,
 }
 
 #[derive(Clone)]
@@ -84,34 +99,49 @@ fn site<'a>(api: &'a CatalogApi, bucket: &'a BucketHandle, location: &'a Locatio
 }
 
 /// If the list has no counts, the manifest may have deleted entries and is copied too.
-fn needs_copy(listed: &ListedManifest) -> bool {
-    listed.counts.is_none_or(|counts| counts.files[2] != 0)
+fn needs_copy(listed: &ListedManifest, form: Form) -> bool {
+    (form == Form::AllAdded && !listed.manifest.has_deletes)
+        || listed.counts.is_none_or(|counts| counts.files[2] != 0)
 }
 
-fn folder_of(location: &Location, list: &str) -> Result<Location, Error> {
-    location.join(&format!("{FOLDER}/{:016x}", fingerprint(list.as_bytes())))
+fn folder_of(location: &Location, list: &str, form: Form) -> Result<Location, Error> {
+    let suffix = if form == Form::AllAdded { ADDED } else { "" };
+    location.join(&format!("{FOLDER}/{:016x}{suffix}", fingerprint(list.as_bytes())))
 }
 
 fn copy_name(index: usize) -> String {
     format!("{index}.avro")
 }
 
+/// Reads a manifest or a list, which the table's writers may have deleted since it was published.
+async fn read_source(site: Site<'_>, uri: &str) -> Result<Bytes, Error> {
+    let bucket = &site.bucket.with_view(ReadView::WITH_RETAINED);
+    Site { bucket, ..site }.read_manifest(uri).await
+}
+
 async fn manifests(site: Site<'_>, list: &str) -> Result<Vec<ListedManifest>, Error> {
-    let bytes = site.read_manifest(list).await?;
+    let bytes = read_source(site, list).await?;
     on_own_thread(list, move || read_listed_manifests(&*bytes, MANIFESTS_MAX)).await
 }
 
 /// Returns the files that recipients can reach from a manifest list.
-async fn served(api: &CatalogApi, site: Site<'_>, list: &str) -> Result<Arc<Served>, Error> {
-    let folder = folder_of(site.location, list)?;
+async fn served(
+    api: &CatalogApi,
+    site: Site<'_>,
+    list: &str,
+    form: Form,
+) -> Result<Arc<Served>, Error> {
+    let folder = folder_of(site.location, list, form)?;
     let key = folder.url();
     let read = async move {
         let permit = api.conversions.acquire().await;
         let _permit = permit.map_err(|_| Error::new(Kind::NotNow, "the node is stopping"))?;
-        let bucket = site.location.bucket();
-        let (mut copies, mut files) = (Vec::new(), Vec::new());
+        let retained = site.bucket.with_view(ReadView::WITH_RETAINED);
+        let (site, bucket) = (Site { bucket: &retained, ..site }, site.location.bucket());
+        let (mut copies, mut files, mut has_delete_files) = (Vec::new(), Vec::new(), false);
         for (index, listed) in manifests(site, list).await?.into_iter().enumerate() {
-            match needs_copy(&listed) {
+            has_delete_files |= listed.manifest.has_deletes && !listed.manifest.is_empty();
+            match needs_copy(&listed, form) {
                 true => copies.push(copy_name(index)),
                 false => files.extend(key_in(bucket, &listed.manifest.path).map(name_of)),
             }
@@ -131,14 +161,14 @@ async fn served(api: &CatalogApi, site: Site<'_>, list: &str) -> Result<Arc<Serv
                 ));
             }
         }
-        match copies.is_empty() {
+        match copies.is_empty() && form == Form::WithoutDeleted {
             true => files.extend(key_in(bucket, list).map(name_of)),
             false => copies.push(LIST.to_owned()),
         }
         files.extend(copies.iter().map(|name| name_of(&format!("{}/{name}", folder.key()))));
         files.sort_unstable();
         files.shrink_to_fit();
-        Ok(Arc::new(Served { folder, copies, files }))
+        Ok(Arc::new(Served { folder, copies, files, has_delete_files }))
     };
     api.served.get_or_insert_async(&key, Box::pin(read)).await
 }
@@ -167,20 +197,49 @@ pub(super) async fn metadata(
     };
     let (bucket, location) = (api.bucket(warehouse).await?, Location::parse(table.location())?);
     let site = site(api, &bucket, &location);
-    let served = match served(api, site, list).await {
+    let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
+    let form = if view.has_level(SHARE_HISTORY)? { Form::AllAdded } else { Form::WithoutDeleted };
+    let served = match served(api, site, list, form).await {
         Err(error) if error.kind == Kind::Forbidden => return Err(error),
         // The metadata of a damaged snapshot is still served, but its credentials open no files.
         read => if_readable(read)?,
     };
     if let Some(served) = served.filter(|served| !served.copies.is_empty()) {
-        let copies = Copies { site, table, snapshot, list };
+        let copies = Copies { site, table, snapshot, list, form };
         let folder = match Box::pin(copies.store(api, &served)).await? {
             true => served.folder.clone(),
             false => copies.generated_folder()?,
         };
         json["snapshots"][0]["manifest-list"] = format!("{}/{LIST}", folder.url()).into();
+        if form == Form::AllAdded {
+            make_first_snapshot(&mut json, copies.snapshot_id(), served.has_delete_files);
+        }
     }
     Ok(json.to_string())
+}
+
+/// Turns the only snapshot of a table's metadata into its first one.
+fn make_first_snapshot(table: &mut Value, id: i64, has_delete_files: bool) {
+    for path in [
+        "/current-snapshot-id",
+        "/refs/main/snapshot-id",
+        "/snapshot-log/0/snapshot-id",
+        "/snapshots/0/snapshot-id",
+    ] {
+        if let Some(field) = table.pointer_mut(path) {
+            *field = id.into();
+        }
+    }
+    let snapshot = &mut table["snapshots"][0];
+    let mut summary = snapshot["summary"].as_object().cloned().unwrap_or_default();
+    summary.retain(|name, _| name.starts_with("total-"));
+    // Streams apply no delete files to an append, and would return deleted rows.
+    let operation = if has_delete_files { "overwrite" } else { "append" };
+    summary.insert("operation".to_owned(), json!(operation));
+    snapshot["summary"] = summary.into();
+    if let Some(fields) = snapshot.as_object_mut() {
+        fields.retain(|name, _| name != "parent-snapshot-id");
+    }
 }
 
 /// The manifest copies of one snapshot. Every node produces the same bytes, so nodes can write them
@@ -190,13 +249,36 @@ struct Copies<'a> {
     table: &'a TableMetadata,
     snapshot: &'a Snapshot,
     list: &'a str,
+    form: Form,
 }
 
 impl Copies<'_> {
+    /// A stream's position in the table's own snapshot means nothing in one that adds other files,
+    /// so that has another id.
+    fn snapshot_id(&self) -> i64 {
+        match self.form {
+            Form::WithoutDeleted => self.snapshot.id,
+            Form::AllAdded => (fingerprint(self.list.as_bytes()) >> 1).cast_signed(),
+        }
+    }
+
+    async fn are_stored(&self, served: &Served) -> Result<bool, Error> {
+        let (stored, list) = (objects(self.site, &served.folder).await?, served.folder.join(LIST)?);
+        if stored.len() >= served.copies.len() {
+            return Ok(true);
+        }
+        if !stored.iter().any(|object| object.key == list.key()) {
+            return Ok(false);
+        }
+        // Only the list knows how many copies are left after merging.
+        let (listed, folder) = (manifests(self.site, &list.url()).await?, served.folder.url());
+        Ok(stored.len() > listed.iter().filter(|m| m.manifest.path.starts_with(&folder)).count())
+    }
+
     /// Writes the copies unless they exist, and returns whether they are stored.
     async fn store(&self, api: &CatalogApi, served: &Served) -> Result<bool, Error> {
         let (site, folder) = (self.site, &served.folder);
-        if objects(site, folder).await?.len() >= served.copies.len() {
+        if self.are_stored(served).await? {
             return Ok(true);
         }
         if api.generated.is_paused(site.location) {
@@ -204,7 +286,7 @@ impl Copies<'_> {
         }
         let written = async {
             let bytes = self.manifest_list(folder, true).await?;
-            put(site, &folder.join(LIST)?, bytes, self.list).await
+            put(site, &folder.join(LIST)?, bytes, &[self.list]).await
         };
         if let Err(error) = written.await {
             api.generated.pause(site.location, &error);
@@ -222,7 +304,7 @@ impl Copies<'_> {
     /// version and schema ID, on which their bytes also depend.
     fn generated_folder(&self) -> Result<Location, Error> {
         let (format, schema) = (self.table.format_version(), self.table.current_schema().id());
-        let folder = folder_of(self.site.location, self.list)?;
+        let folder = folder_of(self.site.location, self.list, self.form)?;
         folder.join(&format!("{GENERATED_FOLDER}/v{format}-{schema}"))
     }
 
@@ -234,10 +316,10 @@ impl Copies<'_> {
         if name == LIST {
             return self.manifest_list(&folder, false).await;
         }
-        let mut all = manifests(self.site, self.list).await?.into_iter().enumerate();
-        let found = all.find(|(index, listed)| copy_name(*index) == name && needs_copy(listed));
-        let (_, listed) = found.ok_or_else(no_such_file)?;
-        Ok(self.manifest(&listed, &folder.join(name)?).await?.0)
+        let all = manifests(self.site, self.list).await?;
+        let is_named = |at: &usize| copy_name(*at) == name && needs_copy(&all[*at], self.form);
+        let first = (0..all.len()).find(is_named).ok_or_else(no_such_file)?;
+        Ok(self.manifest(&all, first).await?.0)
     }
 
     fn sync(&self) -> [u8; 16] {
@@ -246,37 +328,60 @@ impl Copies<'_> {
         sync
     }
 
+    /// Copies the manifest `first`, and those after it that fit into the same copy. Also returns
+    /// how many these are.
     async fn manifest(
         &self,
-        listed: &ListedManifest,
-        location: &Location,
-    ) -> Result<(Vec<u8>, ListedManifest), Error> {
-        let (manifest, path, sync) = (listed.manifest.clone(), location.url(), self.sync());
-        let bytes = self.site.read_manifest(&manifest.path).await?;
-        let head = Head::of(self.table, self.snapshot);
-        let copy = move || head.without_deleted(&bytes, &manifest, path, sync);
-        on_own_thread(&listed.manifest.path, copy).await
+        all: &[ListedManifest],
+        first: usize,
+    ) -> Result<(Vec<u8>, ListedManifest, usize), Error> {
+        let adds_files = self.form == Form::AllAdded;
+        // Where delete files apply, each manifest keeps its own sequence number.
+        let merges = adds_files && !all.iter().any(|listed| listed.manifest.has_deletes);
+        let mut copier =
+            ManifestCopier::new(self.table, self.snapshot_id(), adds_files, self.sync());
+        let mut n_copied = 0;
+        for listed in all[first..].iter().take(if merges { usize::MAX } else { 1 }) {
+            let (path, listed) = (&listed.manifest.path, listed.clone());
+            let bytes = read_source(self.site, path).await?;
+            let copy = move || copier.copy(&*bytes, &listed, None).map(|fits| (copier, fits));
+            let fits;
+            (copier, fits) = on_own_thread(path, copy).await?;
+            if !fits {
+                break;
+            }
+            n_copied += 1;
+        }
+        let (bytes, listed) = copier.finish().ok_or_else(no_such_file)?;
+        Ok((bytes, listed, n_copied))
     }
 
     /// Builds the manifest list for the copies in `folder`. It contains their lengths, so all of
     /// them are generated. With `stores` they are also written.
     async fn manifest_list(&self, folder: &Location, stores: bool) -> Result<Vec<u8>, Error> {
-        let mut all = manifests(self.site, self.list).await?;
-        for (index, listed) in all.iter_mut().enumerate() {
-            if !needs_copy(listed) {
+        let originals = manifests(self.site, self.list).await?;
+        let (mut all, mut index) = (Vec::new(), 0);
+        while let Some(listed) = originals.get(index) {
+            if !needs_copy(listed, self.form) {
+                all.push(listed.clone());
+                index += 1;
                 continue;
             }
             let location = folder.join(&copy_name(index))?;
-            let (bytes, copied) = self.manifest(listed, &location).await?;
+            let (bytes, mut copied, n_copied) = self.manifest(&originals, index).await?;
             if stores {
-                put(self.site, &location, bytes, &listed.manifest.path).await?;
+                let sources = &originals[index..index + n_copied];
+                let sources: Vec<&str> = sources.iter().map(|m| &*m.manifest.path).collect();
+                put(self.site, &location, bytes, &sources).await?;
             }
-            *listed = copied;
+            copied.manifest.path = location.url();
+            all.push(copied);
+            index += n_copied;
         }
         let head = ManifestList {
             format_version: self.table.format_version(),
-            snapshot_id: self.snapshot.id,
-            parent_id: self.snapshot.parent_id,
+            snapshot_id: self.snapshot_id(),
+            parent_id: self.snapshot.parent_id.filter(|_| self.form == Form::WithoutDeleted),
             sequence_number: self.snapshot.sequence_number,
         };
         let sync = self.sync();
@@ -284,81 +389,23 @@ impl Copies<'_> {
     }
 }
 
-/// The table metadata that the header of a manifest needs.
-struct Head {
-    format_version: u8,
-    snapshot_id: i64,
-    schema_id: i32,
-    schema: String,
-    /// The fields of each partition spec.
-    specs: BTreeMap<i32, String>,
-}
-
-impl Head {
-    fn of(table: &TableMetadata, snapshot: &Snapshot) -> Self {
-        let specs = table.partition_specs().iter().map(|spec| {
-            let fields = spec.json().get("fields");
-            (spec.id(), fields.map_or_else(|| "[]".to_owned(), Json::to_string))
-        });
-        Self {
-            format_version: table.format_version(),
-            snapshot_id: snapshot.id,
-            schema_id: table.current_schema().id(),
-            schema: Json::Object(table.current_schema().json().clone()).to_string(),
-            specs: specs.collect(),
-        }
-    }
-
-    fn without_deleted(
-        &self,
-        bytes: &[u8],
-        manifest: &ManifestFile,
-        path: String,
-        sync: [u8; 16],
-    ) -> Result<(Vec<u8>, ListedManifest), FileError> {
-        let mut reader = ManifestReader::open(bytes, manifest)?;
-        let spec_id = reader.spec_id();
-        let spec_fields = self.specs.get(&spec_id).ok_or_else(|| FileError::Invalid {
-            what: format!("the table has no partition spec {spec_id}"),
-        })?;
-        let head = ManifestHead {
-            format_version: self.format_version,
-            has_deletes: manifest.has_deletes,
-            schema: &self.schema,
-            schema_id: self.schema_id,
-            spec_fields,
-            spec_id,
-            partition_type: &reader.partition_type()?,
-            snapshot_id: manifest.added_snapshot_id.unwrap_or(self.snapshot_id),
-        };
-        let mut writer = ManifestWriter::new(&head, sync)?;
-        while let Some(entries) = reader.next_block()? {
-            for entry in entries {
-                let entry = entry?;
-                if entry.status != EntryStatus::Deleted {
-                    writer.keep(&entry);
-                }
-            }
-        }
-        let (bytes, mut listed) = writer.finish(path, manifest.sequence_number);
-        listed.manifest.first_row_id = manifest.first_row_id;
-        Ok((bytes, listed))
-    }
-}
-
-/// Writes a copy with the encryption of its original, if the bucket's policy allows that.
+/// Writes a copy with the encryption of its originals, if the bucket's policy allows that.
 async fn put(
     site: Site<'_>,
     location: &Location,
     bytes: Vec<u8>,
-    original: &str,
+    originals: &[&str],
 ) -> Result<(), Error> {
     let key = |key: &str| ObjectKey::new(key).map_err(|error| Error::invalid(error.to_string()));
     let failed = |error: lakeport_object::Error| Error::of_file(&error, &location.url());
     let (engine, bucket) = (site.engine, site.bucket);
-    let original = key(key_in(site.location.bucket(), original).unwrap_or_default())?;
-    let original = engine.head(&GetRequest::new(bucket, original)).await;
-    let source = SourceEncryption::of(original.map_err(failed)?.info.encryption.as_ref());
+    let retained = bucket.with_view(ReadView::WITH_RETAINED);
+    let mut source = SourceEncryption::default();
+    for original in originals {
+        let original = key(key_in(site.location.bucket(), original).unwrap_or_default())?;
+        let original = engine.head(&GetRequest::new(&retained, original)).await;
+        source.merge(SourceEncryption::of(original.map_err(failed)?.info.encryption.as_ref()));
+    }
     let size = Some(bytes.len() as u64);
     let mut request = PutRequest::new(bucket, key(location.key())?, site.owner, size);
     request.meta.encryption = engine.server_encryption(bucket, location.key(), &source).await?;
@@ -415,8 +462,18 @@ fn lists_since(table: &TableMetadata, pin: i64) -> Vec<&str> {
 }
 
 async fn has_file(api: &CatalogApi, site: Site<'_>, list: &str, key: &str) -> Result<bool, Error> {
-    let served = if_readable(served(api, site, list).await)?;
-    Ok(served.is_some_and(|served| served.files.binary_search(&name_of(key)).is_ok()))
+    // A table that was loaded before the feature level rose has the earlier form.
+    for form in [Form::AllAdded, Form::WithoutDeleted] {
+        let served = if_readable(served(api, site, list, form).await)?;
+        if served.is_some_and(|served| served.files.binary_search(&name_of(key)).is_ok()) {
+            return Ok(true);
+        }
+        // Both forms have the same data files.
+        if key.ends_with(".parquet") {
+            break;
+        }
+    }
+    Ok(false)
 }
 
 impl CatalogApi {
@@ -428,12 +485,12 @@ impl CatalogApi {
         key: &str,
     ) -> Result<bool, Error> {
         match &table.source {
-            TableSource::Uniform(source) => {
-                let Some((warehouse, row)) = view.shared_entry(source)? else {
+            TableSource::Uniform(_) => {
+                let Some((warehouse, row)) = view.entry_for_recipients(table)? else {
                     return Ok(false);
                 };
                 let warehouse = Warehouse::of(warehouse)?;
-                let loaded = self.table(&warehouse, &row).await?;
+                let loaded = published::table(self, view, table, (&warehouse, &row)).await?;
                 let (bucket, location) =
                     (self.bucket(&warehouse).await?, Location::parse(loaded.metadata.location())?);
                 // A generated copy is allowed like the stored one.
@@ -442,7 +499,7 @@ impl CatalogApi {
                 });
                 let key = stored.as_deref().unwrap_or(key);
                 let (metadata, pin) = (&loaded.metadata, pin.cast_signed());
-                let lists = match super::published::state(self, view, table, At::Latest).await? {
+                let lists = match published::state(self, view, table, At::Latest).await? {
                     Some(state) => {
                         let ids = [pin].into_iter().chain(state.snapshot_id);
                         ids.filter_map(|id| metadata.snapshot(id)?.manifest_list()).collect()
@@ -505,31 +562,33 @@ impl CatalogApi {
     async fn generated_file(
         &self,
         view: &ControlView,
-        table: &SharedTable,
+        (grant, table): (&Grant, &SharedTable),
         key: &str,
     ) -> Result<Bytes, Error> {
-        let source = match &table.source {
-            TableSource::Uniform(source) => source,
-            TableSource::Delta { bucket, location } => {
-                let delta = DeltaTable { bucket: bucket.clone(), location: location.clone() };
-                let version = generated_version(key).ok_or_else(no_such_file)?;
-                let state = State::of(self, &delta, table).await?;
-                let conversion = state.conversion(self, version).await?;
-                return conversion.file(key).ok_or_else(no_such_file);
-            }
-        };
-        let (warehouse, row) = view.shared_entry(source)?.ok_or_else(no_such_file)?;
+        if let Some(name) = SnapshotChain::name_in(key) {
+            let chain = chain::of_grant(self, view, (grant, table), At::Latest).await?;
+            return chain.ok_or_else(no_such_file)?.file(name).await.map_err(explain);
+        }
+        if let TableSource::Delta { bucket, location } = &table.source {
+            let delta = DeltaTable { bucket: bucket.clone(), location: location.clone() };
+            let version = generated_version(key).ok_or_else(no_such_file)?;
+            let state = State::of(self, &delta, table).await?;
+            let conversion = state.conversion(self, version).await?;
+            return conversion.file(key).ok_or_else(no_such_file);
+        }
+        let (warehouse, row) = view.entry_for_recipients(table)?.ok_or_else(no_such_file)?;
         let warehouse = Warehouse::of(warehouse)?;
-        let loaded = self.table(&warehouse, &row).await?;
+        let loaded = published::table(self, view, table, (&warehouse, &row)).await?;
         let (table, bucket) = (&loaded.metadata, self.bucket(&warehouse).await?);
         let location = Location::parse(table.location())?;
         let (folder, _) = split_generated(key).ok_or_else(no_such_file)?;
+        let form = if folder.ends_with(ADDED) { Form::AllAdded } else { Form::WithoutDeleted };
         let found = table.snapshots().iter().find_map(|snapshot| {
             let list = snapshot.manifest_list()?;
-            (folder_of(&location, list).ok()?.key() == folder).then_some((snapshot, list))
+            (folder_of(&location, list, form).ok()?.key() == folder).then_some((snapshot, list))
         });
         let (snapshot, list) = found.ok_or_else(no_such_file)?;
-        let copies = Copies { site: site(self, &bucket, &location), table, snapshot, list };
+        let copies = Copies { site: site(self, &bucket, &location), table, snapshot, list, form };
         let permit = self.conversions.acquire().await;
         let _permit = permit.map_err(|_| Error::new(Kind::NotNow, "the node is stopping"))?;
         Ok(copies.generate(key).await?.into())
@@ -542,11 +601,24 @@ impl CurrentFiles for CatalogApi {
         &self,
         view: &ControlView,
         table: &SharedTable,
-        pin: u64,
+        grant: &Grant,
         key: &str,
     ) -> Option<bool> {
-        let found = if_readable(Box::pin(self.is_current(view, table, pin, key)).await);
-        found.ok().map(|found| found == Some(true))
+        // No object is read for such a key, and only the recipient's own chain generates it.
+        if SnapshotChain::name_in(key).is_some() {
+            return Some(SnapshotChain::is_generated(view, table));
+        }
+        let is_current = Box::pin(self.is_current(view, table, grant.commit_order, key)).await;
+        if if_readable(is_current).ok()? == Some(true) {
+            return Some(true);
+        }
+        let is_in_chain = async {
+            match chain::of_grant(self, view, (grant, table), At::Latest).await? {
+                Some(chain) => chain.has_data_file(key).await.map_err(explain),
+                None => Ok(false),
+            }
+        };
+        Some(if_readable(is_in_chain.await).ok()? == Some(true))
     }
 
     async fn generate(
@@ -568,8 +640,8 @@ impl CurrentFiles for CatalogApi {
             return found?.ok_or(ErrorClass::Forbidden);
         }
         let bytes = match is_generated_metadata(key) {
-            true => Box::pin(metadata_file::generate(self, view, table, key)).await,
-            false => Box::pin(self.generated_file(view, table, key)).await,
+            true => Box::pin(metadata_file::generate(self, view, (grant, table), key)).await,
+            false => Box::pin(self.generated_file(view, (grant, table), key)).await,
         };
         if is_generated_metadata(key)
             && let Ok(json) = &bytes
@@ -594,8 +666,9 @@ mod tests {
     #[test]
     fn golden() {
         let location = Location::parse("s3://lake/t").unwrap();
-        let folder = folder_of(&location, "s3://lake/t/metadata/snap-1.avro").unwrap();
+        let folder = |form| folder_of(&location, "s3://lake/t/metadata/snap-1.avro", form).unwrap();
         let expected = include_str!("../../tests/data/v1/current-snapshot.txt");
-        assert_eq!(folder.url(), expected.trim_end());
+        assert_eq!(folder(Form::WithoutDeleted).url(), expected.trim_end());
+        assert_eq!(folder(Form::AllAdded).url(), format!("{}-added", expected.trim_end()));
     }
 }

@@ -3,7 +3,7 @@
 use super::delta::{DeltaTable, State, is_duckdb};
 use super::lookup::{FoundTable, Source, has_history};
 use super::metadata_file::{MetadataFile, for_recipients};
-use super::{published, restricted};
+use super::{chain, published, restricted};
 use crate::access::{Access, config, etag_suffix_with_credentials, renewal};
 use crate::error::{Error, Kind};
 use crate::files::again_if_gone;
@@ -12,6 +12,7 @@ use crate::tables::answer::{self, TableResponse, tag};
 use crate::tables::validated::file_of;
 use crate::tables::{count_report, unchanged, wanted_snapshots};
 use axum::response::Response;
+use bytes::Bytes;
 use http::StatusCode;
 use lakeport_gateway::audit;
 use lakeport_metadata::control::{ControlView, TableLocations};
@@ -51,20 +52,33 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     }
     let access =
         access(req, &view, &found, (pin_of(row, state.as_ref()), found.locations()?)).await?;
-    let loaded = req.api.table(warehouse, row).await;
+    let loaded = published::table(&req.api, &view, &found.table, (warehouse, row)).await;
     let mut loaded = loaded.map_err(unnamed)?;
     if let Some(state) = &state {
         loaded = published::metadata(&loaded, state)?;
     }
     let (history, only_refs) = (has_history(&found.table), snapshots == "refs");
     let json = for_recipients(&req.api, warehouse, &loaded, history, only_refs).await?;
+    let json = with_chain(req, &view, (&found, version), json).await?;
     let generated = MetadataFile { api: &req.api, shared: &found.table, version };
     Ok(answer::table(&TableResponse {
         file: Some(&generated.url(loaded.metadata.location(), file)),
-        json: json.as_bytes(),
+        json: &json,
         access,
         tag: Some(tag),
     }))
+}
+
+/// Adds the caller's chain of snapshots to the metadata of a table without restrictions.
+async fn with_chain(
+    req: &CatalogRequest,
+    view: &ControlView,
+    (found, version): (&FoundTable, u64),
+    json: String,
+) -> Result<Bytes, Error> {
+    let reader = (found.share, req.recipient()?.recipient_id);
+    let chain = chain::open(&req.api, view, reader, (&found.table, At::Version(version)));
+    chain::extend(Box::pin(chain).await?, json.into()).await
 }
 
 async fn load_copies(
@@ -77,13 +91,15 @@ async fn load_copies(
     let access =
         access(req, view, found, (copies.pin(), TableLocations::single(copies.location()))).await?;
     let (file, json) = copies.metadata().await.map_err(restricted::explain)?;
+    let chain = copies.chain(view, found.share).await.map_err(restricted::explain)?;
+    let json = chain::extend(chain, json).await?;
     let tag = tag(&file, "all", &etag_suffix_with_credentials(req));
     Ok(unchanged(req, &tag).unwrap_or_else(|| {
         answer::table(&TableResponse { file: Some(&file), json: &json, access, tag: Some(tag) })
     }))
 }
 
-/// Loads a Delta table. It has a single snapshot, so the `snapshots` parameter has no effect.
+/// Loads a Delta table. The `snapshots` parameter has no effect.
 async fn load_delta(
     req: &CatalogRequest,
     view: &ControlView,
@@ -105,12 +121,8 @@ async fn load_delta(
     let record = state.record(&req.api).await?;
     let file = generated.url(&table.converted_folder()?.url(), &record.identity());
     let json = record.metadata_for(is_duckdb)?.to_string();
-    Ok(answer::table(&TableResponse {
-        file: Some(&file),
-        json: json.as_bytes(),
-        access,
-        tag: Some(tag),
-    }))
+    let json = with_chain(req, view, (found, generated.version), json).await?;
+    Ok(answer::table(&TableResponse { file: Some(&file), json: &json, access, tag: Some(tag) }))
 }
 
 /// `HEAD …/tables/{table}`

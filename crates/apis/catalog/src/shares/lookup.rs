@@ -92,17 +92,12 @@ impl CatalogRequest {
             );
             return Err(Error::new(Kind::Forbidden, message));
         }
-        let source = match &table.source {
-            TableSource::Uniform(source) => source,
-            TableSource::Delta { bucket, location } => {
-                let source = Source::Delta(DeltaTable {
-                    bucket: bucket.clone(),
-                    location: location.clone(),
-                });
-                return Ok(FoundTable { share, table, source });
-            }
-        };
-        let Some((warehouse, row)) = view.shared_entry(source)? else {
+        if let TableSource::Delta { bucket, location } = &table.source {
+            let source =
+                Source::Delta(DeltaTable { bucket: bucket.clone(), location: location.clone() });
+            return Ok(FoundTable { share, table, source });
+        }
+        let Some((warehouse, row)) = view.entry_for_recipients(&table)? else {
             let message = format!(
                 "Table does not exist: {schema}.{name} was removed by its provider. Ask the provider to share it again"
             );
@@ -126,8 +121,7 @@ impl FoundTable {
     }
 }
 
-/// Whether the table's whole history is shared. A table that is shared from a start version exposes
-/// only its current state, because snapshots don't record their version numbers.
+/// Whether the table's whole history is shared. Otherwise recipients get none of its own snapshots.
 pub(super) fn has_history(table: &SharedTable) -> bool {
     table.has_all_versions()
 }

@@ -9,13 +9,13 @@
 use super::delta::{DeltaTable, Record, State};
 use super::generated::no_such_file;
 use super::lookup::has_history;
-use super::{current, published};
+use super::{chain, current, published, restricted};
 use crate::api::{CatalogApi, Warehouse, id_of};
 use crate::error::{Error, Kind};
 use crate::files::Loaded;
 use crate::tables::validated::file_of;
 use bytes::Bytes;
-use lakeport_gateway::{GENERATED_FOLDER, split_generated};
+use lakeport_gateway::{GENERATED_FOLDER, Grant, split_generated};
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
 use lakeport_table_read::At;
@@ -56,16 +56,13 @@ impl MetadataFile<'_> {
 
     async fn generate(&self, view: &ControlView, name: &str) -> Result<String, Error> {
         let (api, shared) = (self.api, self.shared);
-        let source = match &shared.source {
-            TableSource::Uniform(source) => source,
-            TableSource::Delta { bucket, location } => {
-                let table = DeltaTable { bucket: bucket.clone(), location: location.clone() };
-                return self.of_delta(&table, name).await;
-            }
-        };
-        let (warehouse, row) = view.shared_entry(source)?.ok_or_else(no_such_file)?;
+        if let TableSource::Delta { bucket, location } = &shared.source {
+            let table = DeltaTable { bucket: bucket.clone(), location: location.clone() };
+            return self.of_delta(&table, name).await;
+        }
+        let (warehouse, row) = view.entry_for_recipients(shared)?.ok_or_else(no_such_file)?;
         let warehouse = Warehouse::of(warehouse)?;
-        let mut loaded = api.table(&warehouse, &row).await?;
+        let mut loaded = published::table(api, view, shared, (&warehouse, &row)).await?;
         if let Some(state) = published::state(api, view, shared, At::Version(self.version)).await? {
             if self.name(&published::identity(&state)) != name {
                 return Err(no_such_file());
@@ -103,7 +100,7 @@ impl MetadataFile<'_> {
 pub(super) async fn generate(
     api: &CatalogApi,
     view: &ControlView,
-    shared: &SharedTable,
+    (grant, shared): (&Grant, &SharedTable),
     key: &str,
 ) -> Result<Bytes, Error> {
     let (_, name) = split_generated(key).ok_or_else(no_such_file)?;
@@ -112,7 +109,11 @@ pub(super) async fn generate(
     if id.as_u64_pair().0 != file.hash("") {
         return Err(no_such_file());
     }
-    Ok(file.generate(view, name).await?.into())
+    let json = file.generate(view, name).await?;
+    match chain::of_grant(api, view, (grant, shared), At::Version(version)).await? {
+        Some(chain) => chain.add_to_file(json.as_bytes()).map_err(restricted::explain),
+        None => Ok(json.into()),
+    }
 }
 
 /// Whether a client would read wrong rows with this metadata. iceberg-rust 0.10 returns nulls for

@@ -5,11 +5,12 @@
 //! filtered by [`lakeport_iceberg_format::TableMetadata::for_readers`], with read-only credentials
 //! for the table's files. They learn nothing about the rest of the warehouse.
 //!
-//! Delta tables are served too, without history ([`delta`]). One that Iceberg clients would read
+//! Delta tables are served too ([`delta`]). One that Iceberg clients would read
 //! incorrectly is refused with the reason.
 //!
 //! **Invariant:** A recipient can't distinguish what does not exist from what is not granted.
 
+mod chain;
 pub(crate) mod current;
 mod delta;
 pub(crate) mod generated;

@@ -4,6 +4,7 @@
 //! inheritance are applied here, so callers see no difference between format versions 1 to 3.
 
 mod avro_schemas;
+mod copier;
 mod entry;
 mod identity;
 mod list;
@@ -12,6 +13,7 @@ mod reader;
 mod write;
 mod writer;
 
+pub use copier::ManifestCopier;
 pub use entry::{DataFile, DeletedAs, Entry, EntryStatus, FileContent};
 pub use identity::IdentityField;
 pub use list::{

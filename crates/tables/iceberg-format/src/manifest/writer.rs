@@ -85,9 +85,18 @@ impl ManifestWriter {
 
     /// Writes an entry with status `EXISTING`.
     pub fn keep(&mut self, entry: &Entry<'_>) {
+        self.carry_over(entry, EntryStatus::Existing, entry.snapshot_id);
+    }
+
+    /// Writes an entry as `ADDED` by this manifest's snapshot, with its own sequence numbers.
+    pub fn add_again(&mut self, entry: &Entry<'_>) {
+        self.carry_over(entry, EntryStatus::Added, self.listed.added_snapshot_id);
+    }
+
+    fn carry_over(&mut self, entry: &Entry<'_>, status: EntryStatus, snapshot_id: Option<i64>) {
         let head = EntryFields {
-            status: EntryStatus::Existing,
-            snapshot_id: entry.snapshot_id,
+            status,
+            snapshot_id,
             sequence_number: Some(entry.sequence_number),
             file_sequence_number: Some(entry.file_sequence_number),
         };

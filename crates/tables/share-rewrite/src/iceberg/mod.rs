@@ -1,8 +1,14 @@
-//! A restricted table for Iceberg clients: one snapshot of the recipient's copies.
+//! Shared tables for Iceberg clients: the current snapshot of a restricted table's copies, and the
+//! snapshots that streams follow ([`chain`]).
 //!
-//! Its manifests are never stored. A node generates them from the cache's entries, and keeps them in memory.
+//! Their manifests are never stored. A node generates them from the cache's entries, and keeps them in memory.
 
+mod appends;
+mod chain;
+mod links;
 mod names;
+
+pub use chain::SnapshotChain;
 
 use crate::downloads::{Granted, gone};
 use crate::files::SourceItem;
@@ -12,14 +18,15 @@ use crate::rules::ResolvedTable;
 use crate::table::SourceTable;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use lakeport_gateway::{Attributes, GeneratedFile, Grant};
+use lakeport_gateway::{Attributes, GeneratedFile, Grant, is_generated_metadata};
+use lakeport_iceberg_format::ListedManifest;
 use lakeport_metadata::control::{ControlView, SharedTable};
-use lakeport_table_read::{At, Error, ListingId, StoreError};
+use lakeport_table_read::{At, Error, FileRow, ListingId, StoreError};
 use lakeport_table_write::CopiedTable;
 use names::{Load, Names};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -45,7 +52,46 @@ struct Listing {
     metadata_name: String,
     /// The path of each copy, by its name. It has the entry if the cache lacks that.
     copies: HashMap<String, String>,
+    path_bytes: usize,
+    /// For an append of a chain: its manifests, and the hashed keys of its files unless they are copies.
+    manifests: Vec<ListedManifest>,
+    own_files: HashSet<blake3::Hash>,
     made: Instant,
+}
+
+impl Listing {
+    fn new() -> Self {
+        Self {
+            generated: HashMap::new(),
+            metadata_name: String::new(),
+            copies: HashMap::new(),
+            path_bytes: 0,
+            manifests: Vec::new(),
+            own_files: HashSet::new(),
+            made: Instant::now(),
+        }
+    }
+
+    /// Returns the copy's URI, size and metrics.
+    fn add_copy(
+        &mut self,
+        row: &FileRow<'_>,
+        uri_of: impl Fn(&str) -> String,
+    ) -> Result<(String, u64, String), Error> {
+        let path = row.rewritten_path().ok_or_else(|| internal("a file was not copied"))?;
+        let name = path.split('/').next().unwrap_or(path);
+        self.path_bytes += path.len();
+        self.copies.insert(name.to_owned(), path.to_owned());
+        Ok((uri_of(name), row.size(), row.stats().unwrap_or_default().to_owned()))
+    }
+}
+
+fn check_size(listing_bytes: usize) -> Result<(), Error> {
+    if listing_bytes > LISTING_BYTES_MAX {
+        let what = "it has too many files for Iceberg clients; compact it, or use Delta Sharing";
+        return Err(Error::Unsupported { what: what.to_owned() });
+    }
+    Ok(())
 }
 
 #[derive(Clone)]
@@ -53,8 +99,8 @@ struct ByBytes;
 
 impl Weighter<ListingId, Arc<Listing>> for ByBytes {
     fn weight(&self, _: &ListingId, listing: &Arc<Listing>) -> u64 {
-        let copies = listing.copies.values().map(|path| 200 + path.len());
-        copies.chain(listing.generated.values().map(Bytes::len)).sum::<usize>() as u64
+        let names = listing.path_bytes + 200 * listing.copies.len() + 64 * listing.own_files.len();
+        (1_024 + names + listing.generated.values().map(Bytes::len).sum::<usize>()) as u64
     }
 }
 
@@ -83,6 +129,7 @@ impl Listings {
 #[derive(Clone)]
 pub struct IcebergCopies {
     rewriter: Arc<Rewriter>,
+    table: Arc<ResolvedTable>,
     source: SourceTable,
     recipient: Uuid,
     names: Names,
@@ -116,44 +163,38 @@ impl IcebergCopies {
     }
 
     async fn listing(&self, age_max: Duration) -> Result<Arc<Listing>, Error> {
-        let (listings, id) =
-            (&self.rewriter.listings, self.source.listing_id(&self.names.uri(&self.load, "")));
-        match listings.cache.get(&id) {
-            Some(known) if known.made.elapsed() < age_max => return Ok(known),
-            Some(_) => drop(listings.cache.remove(&id)),
-            None => {}
-        }
-        let waiting = Arc::clone(&listings.waiting).try_acquire_owned();
-        let (this, waiting) = (self.clone(), waiting.map_err(|_| Error::Busy)?);
-        let task = tokio::spawn(async move {
-            let (_waiting, cache) = (waiting, &this.rewriter.listings.cache);
-            cache.get_or_insert_async(&id, Box::pin(this.list())).await
-        });
-        timeout(TIMEOUT, task).await.map_err(|_| Error::Deadline)?.map_err(internal)?
+        let id = self.source.listing_id(&self.names.uri(&self.load, ""));
+        self.rewriter.cached_listing(id, age_max, || Box::pin(self.clone().list())).await
     }
 
-    async fn list(&self) -> Result<Arc<Listing>, Error> {
-        let _permit = self.rewriter.listings.running.acquire().await.map_err(internal)?;
+    /// The path of a copy that this version lists, or its append in `chain`.
+    async fn path_of(
+        &self,
+        chain: Option<&SnapshotChain>,
+        name: &str,
+        age_max: Duration,
+    ) -> Result<Option<String>, Error> {
+        let path = self.listing(age_max).await?.copies.get(name).cloned();
+        match chain.and_then(|chain| Some((chain, chain.appends().pop()?))) {
+            Some((chain, append)) if path.is_none() => {
+                Ok(chain.listing(append, age_max).await?.copies.get(name).cloned())
+            }
+            _ => Ok(path),
+        }
+    }
+
+    async fn list(self) -> Result<Listing, Error> {
         let view = self.source.view(None).await?;
         let mut sources = self.source.files(self.recipient, false).await?;
-        let (mut files, mut copies, mut bytes) = (Vec::new(), HashMap::new(), 0);
+        let (mut files, mut listing, mut bytes) = (Vec::new(), Listing::new(), 0);
         while let Some(SourceItem::Files(batch, _)) = sources.next(&view).await? {
             let all = (0..batch.n_files()).collect();
             for row in view.files(*batch, all).await?.0.rows() {
-                let path = row.rewritten_path().ok_or_else(|| internal("a file was not copied"))?;
-                let name = path.split('/').next().unwrap_or(path);
-                let (uri, metrics) =
-                    (self.names.uri(&self.load, name), row.stats().unwrap_or_default());
-                bytes += uri.len() + path.len() + metrics.len();
-                files.push((uri, row.size(), metrics.to_owned()));
-                copies.insert(name.to_owned(), path.to_owned());
+                let file = listing.add_copy(&row, |name| self.names.uri(&self.load, name))?;
+                bytes += file.0.len() + file.2.len();
+                files.push(file);
             }
-            if bytes > LISTING_BYTES_MAX {
-                let what =
-                    "it has too many files for Iceberg clients; compact it, or use Delta Sharing"
-                        .to_owned();
-                return Err(Error::Unsupported { what });
-            }
+            check_size(bytes + listing.path_bytes)?;
         }
         let (names, load) = (self.names.clone(), self.load.clone());
         let write = move |_: &_| {
@@ -166,11 +207,37 @@ impl IcebergCopies {
         // Engines parse this name.
         let metadata_name = format!("00000-{id}.metadata.json");
         generated.insert(metadata_name.clone(), metadata.into());
-        Ok(Arc::new(Listing { generated, metadata_name, copies, made: Instant::now() }))
+        Ok(Listing { generated, metadata_name, ..listing })
     }
 }
 
 impl Rewriter {
+    /// Returns a listing that is younger than `age_max`, or else makes it with `list`.
+    async fn cached_listing(
+        self: &Arc<Self>,
+        id: ListingId,
+        age_max: Duration,
+        list: impl FnOnce() -> BoxFuture<'static, Result<Listing, Error>>,
+    ) -> Result<Arc<Listing>, Error> {
+        match self.listings.cache.get(&id) {
+            Some(known) if known.made.elapsed() < age_max => return Ok(known),
+            Some(_) => drop(self.listings.cache.remove(&id)),
+            None => {}
+        }
+        let waiting = Arc::clone(&self.listings.waiting).try_acquire_owned();
+        let (this, waiting, list) = (Arc::clone(self), waiting.map_err(|_| Error::Busy)?, list());
+        let task = tokio::spawn(async move {
+            let (_waiting, listings) = (waiting, &this.listings);
+            let list = async {
+                let _permit = listings.running.acquire().await.map_err(internal)?;
+                let listing = list.await?;
+                Ok(Arc::new(Listing { made: Instant::now(), ..listing }))
+            };
+            listings.cache.get_or_insert_async(&id, list).await
+        });
+        timeout(TIMEOUT, task).await.map_err(|_| Error::Deadline)?.map_err(internal)?
+    }
+
     /// Opens a version of a restricted table for Iceberg clients.
     pub fn open_for_iceberg(
         self: &Arc<Self>,
@@ -190,7 +257,14 @@ impl Rewriter {
                 return Err(Error::Parameter { name: "claims".to_owned(), problem });
             }
             let names = Names::new(self.cache.gateway.sealer(), &table, (recipient, table.epoch));
-            Ok(IcebergCopies { rewriter: Arc::clone(self), source, recipient, names, load })
+            Ok(IcebergCopies {
+                rewriter: Arc::clone(self),
+                table: Arc::new(table),
+                source,
+                recipient,
+                names,
+                load,
+            })
         })
     }
 
@@ -218,24 +292,37 @@ impl Rewriter {
             };
             let claims = claims.into_iter().map(|(name, values)| (name, values.into())).collect();
             let attributes = &Attributes { properties: recipient.properties, epoch, claims };
-            // Without history, credentials open an earlier version's files only as far as their own has them too.
-            let is_shared = version >= pinned || table.has_all_versions();
-            let at = At::Version(if is_shared { version } else { pinned });
-            let listing = |age_max| async move {
+            let open = |version| async move {
                 let table = self.resolve(view, (grant.share_id, table.clone()), attributes).await?;
                 let table = table.on_day(day).ok_or_else(|| gone(key))?;
-                self.open_for_iceberg(table, id, at).await?.listing(age_max).await
+                self.open_for_iceberg(table, id, At::Version(version)).await
             };
+            // Without history, credentials open an earlier version's files only as far as their own has them too.
+            let is_shared = version >= pinned
+                || table.has_all_versions()
+                || (SnapshotChain::is_generated(view, table) && version >= table.start_version);
+            let version = if is_shared { version } else { pinned };
+            if name.starts_with(chain::PREFIX) {
+                let chain = open(version).await?.chain(view, grant.share_id).await?;
+                let chain = chain.ok_or_else(|| gone(key))?;
+                return Ok(Some(GeneratedFile::Metadata(chain.file(name).await?)));
+            }
             let Some((_, etag)) =
                 name.strip_suffix(".parquet").and_then(|name| name.split_once('-'))
             else {
-                let found = listing(KEPT).await?.generated.get(name).cloned();
+                let copies = open(version).await?;
+                let mut found = copies.listing(KEPT).await?.generated.get(name).cloned();
+                if let Some(json) = found.as_mut().filter(|_| is_generated_metadata(key))
+                    && let Some(chain) = copies.chain(view, grant.share_id).await?
+                {
+                    *json = chain.add_to_file(json)?;
+                }
                 return match found {
                     None if is_shared => Err(gone(key)),
                     found => Ok(found.map(GeneratedFile::Metadata)),
                 };
             };
-            if !is_shared && !listing(KEPT).await?.copies.contains_key(name) {
+            if !is_shared && open(version).await?.path_of(None, name, KEPT).await?.is_none() {
                 return Ok(None);
             }
             let granted = Granted {
@@ -248,7 +335,9 @@ impl Rewriter {
             // Its entry was not stored, so that a listing has it, or was erased, so that a new listing writes it.
             for age_max in [KEPT, Duration::ZERO] {
                 if let Err(Error::Store(StoreError::NotFound { .. })) = file {
-                    let path = listing(age_max).await?.copies.get(name).cloned();
+                    let copies = open(version).await?;
+                    let chain = copies.chain(view, grant.share_id).await?;
+                    let path = copies.path_of(chain.as_ref(), name, age_max).await?;
                     file = self.download(granted.clone(), &path.ok_or_else(|| gone(key))?).await;
                 }
             }

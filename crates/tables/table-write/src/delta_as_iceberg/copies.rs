@@ -1,9 +1,9 @@
 //! An unpartitioned Iceberg table of the copies that a recipient gets. The same input gives the same bytes.
 
-use super::ConvertedTable;
 use super::columns::{columns_of, iceberg_type};
-use super::manifests::{MANIFEST_BYTES, SEQUENCE_NUMBER, Totals};
+use super::manifests::Totals;
 use super::metadata::metadata;
+use super::{AddedManifests, ConvertedTable};
 use crate::{FileStats, WriteSpec};
 use arrow::datatypes::{DataType, Field as ArrowField, FieldRef, Fields, Schema};
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use lakeport_table_read::low_level::explain;
 use lakeport_table_read::matching::children;
 use lakeport_table_read::{Error, TableMetadata, TableSnapshot};
 use parquet::arrow::{ArrowSchemaConverter, PARQUET_FIELD_ID_META_KEY};
+use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::SchemaDescriptor;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -26,7 +27,7 @@ pub struct CopyLayout {
 }
 
 /// What a manifest says of a copy. Format: `docs/internals/formats/rewrite-cache.md`.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Metrics {
     num_records: i64,
@@ -60,12 +61,24 @@ fn with_ids(column: &Field, field: &ArrowField) -> FieldRef {
     Arc::new(field.clone().with_data_type(kind).with_metadata(HashMap::from([id])))
 }
 
+fn descriptor_of(columns: &[Field]) -> Result<SchemaDescriptor, Error> {
+    let fields = columns.iter().map(|c| Ok(with_ids(c, &c.to_arrow(LocalTimes::Kept)?)));
+    let schema = Schema::new(fields.collect::<Result<Fields, Error>>()?);
+    ArrowSchemaConverter::new().convert(&schema).map_err(internal)
+}
+
 impl CopyLayout {
+    /// A copy without rows, and its metrics.
+    pub fn empty_file(metadata: &TableMetadata) -> Result<(Vec<u8>, String), Error> {
+        let schema = descriptor_of(&columns_of(metadata)?.0)?.root_schema_ptr();
+        let writer = SerializedFileWriter::new(Vec::new(), schema, Arc::default());
+        let bytes = writer.and_then(SerializedFileWriter::into_inner).map_err(internal)?;
+        Ok((bytes, serde_json::json!(Metrics::default()).to_string()))
+    }
+
     /// For copies with the schema of `metadata`, which has neither partitions nor column mapping.
     pub fn new(metadata: &TableMetadata, spec: &WriteSpec) -> Result<Self, Error> {
         let (columns, _) = columns_of(metadata)?;
-        let fields = columns.iter().map(|c| Ok(with_ids(c, &c.to_arrow(LocalTimes::Kept)?)));
-        let schema = Schema::new(fields.collect::<Result<Fields, Error>>()?);
         let leaf = |path: &[String]| {
             let (mut level, mut found) = (&columns[..], None);
             for name in path {
@@ -74,10 +87,7 @@ impl CopyLayout {
             }
             found?.id.zip(iceberg_type(found?))
         };
-        Ok(Self {
-            descriptor: ArrowSchemaConverter::new().convert(&schema).map_err(internal)?,
-            spec: spec.clone().with_field_ids(leaf),
-        })
+        Ok(Self { descriptor: descriptor_of(&columns)?, spec: spec.clone().with_field_ids(leaf) })
     }
 
     /// The metrics of a file, for [`CopiedTable::new`].
@@ -96,7 +106,9 @@ impl CopyLayout {
     }
 }
 
-fn data_file((path, size, metrics): (String, u64, String)) -> Result<NewDataFile, Error> {
+pub(super) fn data_file(
+    (path, size, metrics): (String, u64, String),
+) -> Result<NewDataFile, Error> {
     let metrics: Metrics = serde_json::from_str(&metrics).map_err(internal)?;
     let facts = |ColumnMetrics(id, [size, n_values, n_nulls, n_nans], bounds)| {
         let [lower_bound, upper_bound] = bounds.map(|bound| hex::decode(bound?).ok());
@@ -144,20 +156,15 @@ impl CopiedTable {
             manifests.insert(name.clone(), Bytes::from(bytes));
             uri_of(&name)
         };
-        let mut files = files.into_iter().map(data_file).peekable();
-        while files.peek().is_some() {
-            let mut writer = table.manifest(sync)?;
-            for file in files.by_ref() {
-                let file = file?;
-                totals.files += 1;
-                totals.rows += file.n_records.unsigned_abs();
-                totals.bytes += file.size.unsigned_abs();
-                writer.add(&file, &[], None);
-                if writer.len() >= MANIFEST_BYTES {
-                    break;
-                }
-            }
-            let (bytes, mut manifest) = writer.finish(String::new(), SEQUENCE_NUMBER);
+        let mut added = AddedManifests::of(table.clone(), sync);
+        for file in files {
+            let file = data_file(file)?;
+            totals.files += 1;
+            totals.rows += file.n_records.unsigned_abs();
+            totals.bytes += file.size.unsigned_abs();
+            added.add(&file, &[])?;
+        }
+        for (bytes, mut manifest) in added.finish() {
             manifest.manifest.path = keep(bytes);
             listed.push(manifest);
         }

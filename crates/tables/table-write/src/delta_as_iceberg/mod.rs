@@ -8,6 +8,7 @@
 //! All of it runs on one of the threads that also read tables for recipients. Memory holds the names of files as numbers
 //! of 16 bytes, two manifests, and the ends of some files.
 
+mod added;
 mod columns;
 mod copies;
 mod fit;
@@ -18,12 +19,13 @@ mod partitions;
 mod write;
 
 use crate::FileIo;
+pub use added::AddedManifests;
 use columns::{columns_of, field_json, mapping_json};
 pub use copies::{CopiedTable, CopyLayout};
 use futures::future::BoxFuture;
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::low_level::{Cancel, SHOW_DEADLINE};
-use lakeport_table_read::{ColumnMapping, Error, TableReader, TableSnapshot};
+use lakeport_table_read::{ColumnMapping, Error, TableMetadata, TableReader, TableSnapshot};
 use partitions::Partitions;
 use serde_json::Value;
 use std::fmt;
@@ -47,6 +49,9 @@ pub struct ConvertedTable {
     last_column_id: i32,
     partitions: Partitions,
     snapshot_id: i64,
+    /// See [`Self::adding_all`].
+    adds_all: bool,
+    is_reproducible: bool,
     /// These are JSON.
     schema: String,
     spec_fields: String,
@@ -106,6 +111,8 @@ impl ConvertedTable {
             last_column_id,
             // Ids are not negative.
             snapshot_id: (number(&head) >> 1).cast_signed(),
+            adds_all: false,
+            is_reproducible: false,
             partition_type: partitions.avro_type(),
             columns,
             partitions,
@@ -146,7 +153,32 @@ impl ConvertedTable {
     #[must_use]
     pub fn reproducible(self) -> Self {
         let head = digest(&[&self.layout, &format!("{} {}", self.version, self.timestamp)]);
-        Self { snapshot_id: (number(&head) >> 1).cast_signed(), head, ..self }
+        let head = if self.adds_all { digest(&[&head]) } else { head };
+        Self {
+            snapshot_id: (number(&head) >> 1).cast_signed(),
+            head,
+            is_reproducible: true,
+            ..self
+        }
+    }
+
+    /// Makes the snapshot add all of its files, also those that an earlier conversion had, and makes
+    /// its id stand for their order. Streams read only added files, and remember a position in them.
+    #[must_use]
+    pub fn adding_all(self) -> Self {
+        Self { head: digest(&[&self.head]), adds_all: true, ..self }
+    }
+
+    /// Whether manifests that were generated for `earlier` are valid for `later`: all columns keep
+    /// their field ids and types, and the partitioning is the same.
+    pub fn is_compatible(earlier: &TableMetadata, later: &TableMetadata) -> Result<bool, Error> {
+        let fields = |metadata| {
+            let (columns, _) = columns_of(metadata)?;
+            let fields = columns.iter().map(|column| (field_json(column), mapping_json(column)));
+            Ok::<Vec<_>, Error>(fields.collect())
+        };
+        Ok(earlier.partition_columns == later.partition_columns
+            && fields(later)?.starts_with(&fields(earlier)?))
     }
 
     /// Names what is written down of it, and the folder for that: the same on every node, and never the same for anything
@@ -192,9 +224,14 @@ impl fmt::Debug for ShowOptions {
 pub fn write_iceberg_metadata<'a>(
     reader: &'a TableReader,
     snapshot: &Arc<TableSnapshot>,
-    table: ConvertedTable,
+    mut table: ConvertedTable,
     options: ShowOptions,
 ) -> BoxFuture<'a, Result<ConvertedFiles, Error>> {
+    if table.adds_all && !table.is_reproducible {
+        // The order of its files depends on which earlier conversion is reused.
+        let id = digest(&[&table.head, &options.id.to_string()]);
+        table.snapshot_id = (number(&id) >> 1).cast_signed();
+    }
     let (files, snapshot) = (reader.files_in(snapshot.table.clone()), Arc::clone(snapshot));
     let show = move |cancel: &Cancel| {
         write::show(&files.until(cancel), &snapshot, &table, &options, cancel)

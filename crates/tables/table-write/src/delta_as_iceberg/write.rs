@@ -4,8 +4,9 @@ use super::fit::{check, check_note};
 use super::footer::{AT_ONCE, DataFile, read_footers};
 use super::manifests::{Manifests, see_earlier};
 use super::metadata::metadata;
-use super::{ConvertedFiles, ConvertedTable, ShowOptions};
+use super::{ConvertedFiles, ConvertedTable, NameOfFile, ShowOptions};
 use crate::data_file::{ColumnSpec, FileStats};
+use lakeport_iceberg_format::NewDataFile;
 use lakeport_table_read::low_level::{Cancel, Files, explain_store};
 use lakeport_table_read::{Error, FileBatch, FileRow, TableSnapshot};
 use std::collections::HashSet;
@@ -15,6 +16,9 @@ type FileHash = [u8; 16];
 
 /// Files of an earlier version that are known again, in some 60 MB. Others are read again.
 const KNOWN_MAX: usize = 2_000_000;
+
+/// Files that are sorted in memory. Their manifests must fit there too, which is the lower limit.
+const SORTED_MAX: usize = 500_000;
 
 /// Writes a table down: see [`super::write_iceberg_metadata`].
 pub(super) fn show(
@@ -31,8 +35,11 @@ pub(super) fn show(
         manifests: Manifests::new(files, table, options),
         known: known(files, options),
         kept: HashSet::new(),
+        new: Vec::new(),
     };
     snapshot.scan_files(cancel, |batch| walk.add(batch))?;
+    walk.new.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+    walk.add_new()?;
     if let Some(earlier) = options.earlier.as_deref().filter(|_| !walk.kept.is_empty()) {
         see_earlier(files, earlier, |entry, is_vague| {
             let file = &entry.file;
@@ -92,66 +99,91 @@ struct Walk<'a> {
     known: HashSet<FileHash>,
     /// What is to be taken over from it.
     kept: HashSet<FileHash>,
+    /// Files whose footers have yet to be read.
+    new: Vec<NewFile>,
 }
 
 /// A file that no earlier version had.
-struct NewFile {
+pub(super) struct NewFile {
     key: String,
     uri: String,
     size: u64,
-    partition: Vec<u8>,
+    pub(super) partition: Vec<u8>,
 }
 
-impl Walk<'_> {
-    fn add(&mut self, batch: &FileBatch) -> Result<(), Error> {
-        let mut new = Vec::new();
-        for row in batch.rows() {
-            new.extend(self.look(&row)?);
-        }
-        for new in new.chunks(AT_ONCE) {
-            self.add_new(new)?;
-        }
-        Ok(())
-    }
-
-    /// Returns a file if it has to be read.
-    fn look(&mut self, row: &FileRow<'_>) -> Result<Option<NewFile>, Error> {
+impl NewFile {
+    pub(super) fn of(
+        files: &Files,
+        table: &ConvertedTable,
+        name_of: &NameOfFile,
+        row: &FileRow<'_>,
+    ) -> Result<Self, Error> {
         if row.deletion_vector().is_some() {
             return Err(Error::Unsupported {
                 what: "some of its rows are deleted by deletion vectors".to_owned(),
             });
         }
-        let (key, size) = (self.files.table.resolve(row.path())?, row.size());
-        let uri = (self.options.name_of)(&key).ok_or_else(|| Error::Unsupported {
+        let (key, size) = (files.table.resolve(row.path())?, row.size());
+        let uri = name_of(&key).ok_or_else(|| Error::Unsupported {
             what: "the names of some files are too long".to_owned(),
         })?;
-        let hash = hash(&uri, size);
-        if self.known.contains(&hash) {
-            self.kept.insert(hash);
-            return Ok(None);
+        Ok(Self { partition: table.partitions.of_file(row)?, key, uri, size })
+    }
+}
+
+/// Reads the footers of up to [`AT_ONCE`] files. Returns the manifest entry of each, and whether it
+/// has vague times.
+pub(super) fn describe(
+    files: &Files,
+    table: &ConvertedTable,
+    new: &[NewFile],
+) -> Result<Vec<(NewDataFile, bool)>, Error> {
+    let wanted = new.iter().map(|file| DataFile { key: &file.key, size: file.size });
+    let footers = read_footers(files, &wanted.collect::<Vec<_>>())?;
+    let described = new.iter().zip(&footers).map(|(file, footer)| {
+        let root = footer.file_metadata().schema_descr().root_schema();
+        let fit = check(&table.columns, table.mapping, root)?;
+        check_note(footer.file_metadata())?;
+        let columns: Vec<_> = fit.measured.into_iter().map(ColumnSpec::converted).collect();
+        let facts = FileStats::of(footer).to_iceberg(file.uri.clone(), file.size, &columns);
+        Ok((facts, fit.has_vague_times))
+    });
+    described.collect()
+}
+
+impl Walk<'_> {
+    fn add(&mut self, batch: &FileBatch) -> Result<(), Error> {
+        for row in batch.rows() {
+            let file = NewFile::of(self.files, self.table, &self.options.name_of, &row)?;
+            let hash = hash(&file.uri, file.size);
+            if self.known.contains(&hash) {
+                self.kept.insert(hash);
+            } else {
+                self.new.push(file);
+            }
         }
-        Ok(Some(NewFile { partition: self.table.partitions.of_file(row)?, key, uri, size }))
+        // A checkpoint changes the order of the log's files, but not a reproducible snapshot id.
+        let is_sorted = self.table.adds_all && self.table.is_reproducible;
+        if is_sorted && self.new.len() > SORTED_MAX {
+            let what = format!("it has more than {SORTED_MAX} files, and is converted in memory");
+            return Err(Error::Unsupported { what });
+        }
+        if is_sorted { Ok(()) } else { self.add_new() }
     }
 
-    fn add_new(&mut self, new: &[NewFile]) -> Result<(), Error> {
-        let wanted = new.iter().map(|file| DataFile { key: &file.key, size: file.size });
-        let wanted: Vec<DataFile<'_>> = wanted.collect();
-        let footers = read_footers(self.files, &wanted)?;
-        // Manifests have the bounds of these files, so they take their encryption.
-        let bucket = &self.files.table.bucket;
-        let uris = new.iter().map(|file| format!("s3://{bucket}/{}", file.key));
-        let uris: Vec<String> = uris.collect();
-        let uris: Vec<&str> = uris.iter().map(String::as_str).collect();
-        let inherited = self.files.wait(self.options.store.inherit(&uris));
-        inherited.map_err(explain_store)?;
-        for (file, footer) in new.iter().zip(&footers) {
-            let root = footer.file_metadata().schema_descr().root_schema();
-            let fit = check(&self.table.columns, self.table.mapping, root)?;
-            check_note(footer.file_metadata())?;
-            let measured = fit.measured.into_iter();
-            let columns: Vec<_> = measured.map(ColumnSpec::converted).collect();
-            let facts = FileStats::of(footer).to_iceberg(file.uri.clone(), file.size, &columns);
-            self.manifests.add(&facts, &file.partition, fit.has_vague_times)?;
+    fn add_new(&mut self) -> Result<(), Error> {
+        for new in std::mem::take(&mut self.new).chunks(AT_ONCE) {
+            let described = describe(self.files, self.table, new)?;
+            // Manifests have the bounds of these files, so they take their encryption.
+            let bucket = &self.files.table.bucket;
+            let uris = new.iter().map(|file| format!("s3://{bucket}/{}", file.key));
+            let uris: Vec<String> = uris.collect();
+            let uris: Vec<&str> = uris.iter().map(String::as_str).collect();
+            let inherited = self.files.wait(self.options.store.inherit(&uris));
+            inherited.map_err(explain_store)?;
+            for (file, (facts, is_vague)) in new.iter().zip(described) {
+                self.manifests.add(&facts, &file.partition, is_vague)?;
+            }
         }
         Ok(())
     }

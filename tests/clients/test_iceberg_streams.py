@@ -1,0 +1,265 @@
+"""Incremental readers at the Iceberg endpoint, and Iceberg histories that are not a line of distinct files."""
+
+import datetime as dt
+from concurrent.futures import ThreadPoolExecutor
+
+import delta_sharing
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from deltalake import write_deltalake
+from harness import iceberg_tables
+from harness.movable_clock import pass_midnight, workers_with_clocks
+from harness.rule_owner import TABLES, Owner
+from harness.rule_readers import data_files, status_of, vended
+from harness.store import Store
+from pyiceberg.manifest import ManifestEntryStatus
+from pyiceberg.table.snapshots import ancestors_of
+from pyiceberg.types import StringType
+
+KINDS = {"start": ["--start-version", "current"], "manual": ["--publish", "manual"], "filtered": ["--row-filter", "id > 0"]}
+
+
+def rows(*numbers, part="a"):
+    return pa.table({"id": numbers, "part": [part] * len(numbers), "note": ["text"] * len(numbers)})
+
+
+def ids(scan):
+    return sorted(scan.to_arrow()["id"].to_pylist())
+
+
+def maintain(owner, *options):
+    owner.store.cli("table", "maintenance", "run", f"{owner.path}/n/i", *(options or ["--type", "icebergCompaction"]))
+
+
+def compact_and_clean(owner):
+    owner.delta().optimize.compact()
+    assert owner.delta().vacuum(retention_hours=0, enforce_retention_duration=False, dry_run=False)
+    maintain(owner)
+    iceberg_tables.remove_history(owner.iceberg())
+
+
+class ExpiredError(Exception):
+    pass
+
+
+class Stream:
+    """Keeps Spark's checkpoint: a snapshot id, and a position in the files that this snapshot added."""
+
+    def __init__(self, reader, name):
+        self.reader, self.name, self.offset, self.ids = reader, name, None, []
+
+    def read(self, n_files=1_000):
+        table = self.reader.iceberg(self.name)
+        chain = [snapshot.snapshot_id for snapshot in ancestors_of(table.current_snapshot(), table.metadata)][::-1]
+        start, position = self.offset or (chain[0], 0)
+        if start not in chain:
+            raise ExpiredError
+        for snapshot_id in chain[chain.index(start):]:
+            snapshot = table.snapshot_by_id(snapshot_id)
+            if snapshot.summary.operation.value == "replace":
+                continue
+            assert snapshot.summary.operation.value == "append"
+            manifests = [manifest for manifest in snapshot.manifests(table.io) if manifest.added_snapshot_id == snapshot_id]
+            entries = [entry for manifest in manifests for entry in manifest.fetch_manifest_entry(table.io)]
+            assert all((entry.status, entry.snapshot_id) == (ManifestEntryStatus.ADDED, snapshot_id) for entry in entries)
+            batch = entries[position:position + n_files]
+            for entry in batch:
+                with table.io.new_input(entry.data_file.file_path).open() as file:
+                    self.ids += pq.read_table(file)["id"].to_pylist()
+            self.offset, n_files, position = (snapshot_id, position + len(batch)), n_files - len(batch), 0
+            if not n_files:
+                break
+        return sorted(self.ids)
+
+
+@pytest.mark.ci
+def test_the_only_snapshot_adds_all_files(store):
+    owner = Owner(store, rows(1, 2))
+    reader = owner.share("--history", "off").recipient()
+    earlier = {name: reader.iceberg(name).current_snapshot().snapshot_id for name in TABLES}
+    owner.append(rows(3))
+    owner.append(rows(4))
+    owner.delete("id = 2")
+    for name in TABLES:
+        table = reader.iceberg(name)
+        assert [snapshot.parent_snapshot_id for snapshot in table.snapshots()] == [None]
+        assert ids(table.incremental_append_scan()) == Stream(reader, name).read() == [1, 3, 4]
+        with pytest.raises(ValueError, match="ancestor"):
+            ids(table.incremental_append_scan(from_snapshot_id_exclusive=earlier[name]))
+
+
+@pytest.mark.parametrize("options", [["--history", "off"], KINDS["start"]])
+def test_a_snapshot_with_delete_files_is_no_append(store, options):
+    owner = Owner(store, rows(1, 2))
+    iceberg_tables.delete_by_value(owner.iceberg(), pa.table({"id": [1, 3]}), 1)
+    owner.append(rows(3))
+    reader = owner.share(*options).recipient()
+    assert [snapshot.summary.operation.value for snapshot in reader.iceberg("i").snapshots()] == ["overwrite"]
+    assert [row["id"] for row in reader.duckdb("i")] == [2, 3]
+    maintain(owner, "--rewrite-all")
+    assert Stream(reader, "i").read() == [2, 3]
+
+
+@pytest.mark.parametrize("kind", ["start", "manual", pytest.param("filtered", marks=pytest.mark.ci)])
+def test_a_stream_goes_on_through_maintenance_and_a_restart(own_store, kind):
+    owner = Owner(own_store(), rows(1))
+    owner.append(rows(2))
+    owner.append(rows(3))
+    reader = owner.share(*KINDS[kind]).recipient()
+    streams = [Stream(reader, name) for name in TABLES]
+    assert [len(stream.read(1)) for stream in streams] == [1, 1]
+    earlier = {name: reader.iceberg(name).current_snapshot().snapshot_id for name in TABLES}
+    owner.append(rows(4))
+    compact_and_clean(owner)
+    owner.append(rows(5))
+    if kind == "manual":
+        assert [Stream(reader, name).read() for name in TABLES] == [[1, 2, 3]] * 2
+        owner.store.cli("share", "publish", owner.path)
+    if kind == "filtered":
+        owner.update("--mask", "note=null")
+    owner.store.restart()
+    for stream in streams:
+        table = reader.iceberg(stream.name)
+        assert stream.read() == ids(table.incremental_append_scan()) == ids(table.scan()) == [1, 2, 3, 4, 5]
+        assert ids(table.incremental_append_scan(from_snapshot_id_exclusive=earlier[stream.name])) == [4, 5]
+        assert ids(table.scan(snapshot_id=earlier[stream.name])) == [1, 2, 3]
+        assert set(table.incremental_append_scan().to_arrow()["note"].to_pylist()) == {None if kind == "filtered" else "text"}
+
+
+@pytest.mark.parametrize("kind", ["start", "filtered"])
+def test_a_new_column_continues_a_chain_and_a_delete_ends_it(store, kind):
+    owner = Owner(store, rows(1, 2))
+    reader = owner.share(*KINDS[kind]).recipient()
+    streams = [Stream(reader, name) for name in TABLES]
+    assert [stream.read() for stream in streams] == [[1, 2]] * 2
+    wider = rows(3).append_column("more", [["x"]])
+    write_deltalake(owner.delta(), wider, mode="append", schema_mode="merge")
+    owner.iceberg().update_schema().add_column("more", StringType()).commit()
+    owner.iceberg().append(wider)
+    assert [stream.read() for stream in streams] == [[1, 2, 3]] * 2
+    owner.delete("id = 1")
+    for stream in streams:
+        with pytest.raises(ExpiredError):
+            stream.read()
+        assert Stream(reader, stream.name).read() == [2, 3]
+
+
+def test_a_tenant_streams_past_the_deletes_of_others_but_not_past_a_new_filter(store):
+    owner = Owner(store, rows(1), "part")
+    owner.append(rows(2, 3, part="b"))
+    reader = owner.share("--partition-filter", "part = 'a'").recipient()
+    streams = [Stream(reader, name) for name in TABLES]
+    assert [stream.read() for stream in streams] == [[1]] * 2
+    owner.delete("id = 2")
+    owner.append(rows(4))
+    assert [stream.read() for stream in streams] == [[1, 4]] * 2
+    owner.update("--partition-filter", "part = 'b'")
+    for stream in streams:
+        with pytest.raises(ExpiredError):
+            stream.read()
+        assert Stream(reader, stream.name).read() == [3]
+
+
+def test_a_first_stream_gets_all_rows_after_scans_and_a_vacuum(store):
+    owner = Owner(store, rows(1))
+    reader = owner.share(*KINDS["start"]).recipient()
+    assert [reader.ids(name) for name in TABLES] == [[1]] * 2
+    owner.append(rows(2))
+    compact_and_clean(owner)
+    assert [Stream(reader, name).read() for name in TABLES] == [[1, 2]] * 2
+
+
+@pytest.mark.parametrize("kind", ["start", "filtered"])
+@pytest.mark.parametrize("closing", [["--start-version", "current"], ["--start-version", "0", "--history", "off"]])
+def test_a_chain_opens_no_withheld_version(store, kind, closing):
+    owner = Owner(store, rows(1, 2))
+    reader, old = owner.share(*KINDS[kind]).recipient(), {}
+    for name in TABLES:
+        table = reader.iceberg(name)
+        first = table.snapshots()[0]
+        old[name] = [first.manifest_list, first.manifests(table.io)[0].manifest_path, *data_files(table)]
+    owner.delete("id = 1")
+    owner.update(*closing)
+    for name in TABLES:
+        s3 = vended(reader.iceberg(name))
+        assert {status_of(s3, uri) for uri in old[name]} <= {403, 404}
+
+
+def test_concurrent_streams_of_one_recipient_share_a_chain(store):
+    owner = Owner(store, rows(1))
+    reader = owner.share(*KINDS["start"]).recipient()
+    streams = [Stream(reader, name) for name in TABLES * 3]
+
+    def follow(stream):
+        while not writer.done():
+            stream.read()
+        return stream.read()
+
+    with ThreadPoolExecutor(7) as pool:
+        writer = pool.submit(lambda: [owner.append(rows(n)) for n in range(2, 9)])
+        assert list(pool.map(follow, streams)) == [list(range(1, 9))] * 6
+
+
+def stream_past_midnight(folder):
+    store, today = Store(folder, n_drives=1), dt.datetime.now(dt.UTC).date()
+    try:
+        dated = pa.table({"id": range(12), "day": [today + dt.timedelta(days=n % 2) for n in range(12)], "part": list("abcdefghijkl")})
+        reader = Owner(store.start(), dated, "part").share("--row-filter", "day >= current_date").recipient()
+        streams = [Stream(reader, name) for name in TABLES]
+        before = [stream.read(7) for stream in streams]
+        pass_midnight()
+        for stream, known in zip(streams, before, strict=True):
+            assert stream.read() == sorted({*known, *range(1, 12, 2)})
+            assert ids(reader.iceberg(stream.name).incremental_append_scan()) == list(range(1, 12, 2))
+    finally:
+        store.close()
+
+
+def test_positions_hold_at_midnight(tmp_path, monkeypatch):
+    for name in "LD_PRELOAD", "CLOCK_OFFSET_FILE":
+        monkeypatch.setenv(name, "")
+    with workers_with_clocks(1, tmp_path) as workers:
+        workers.submit(stream_past_midnight, tmp_path).result()
+
+
+def changes(reader, version, **options):
+    found = delta_sharing.load_table_changes_as_pandas(reader.url("i"), starting_version=version, **options)
+    return sorted(found[["_change_type", "id"]].to_numpy().tolist())
+
+
+@pytest.mark.parametrize("options", [[], KINDS["filtered"]])
+def test_a_branch_swap_that_undoes_a_compaction_changes_only_its_own_rows(store, options):
+    owner = Owner(store, rows(1))
+    owner.append(rows(2))
+    reader, table = owner.share(*options).recipient(), owner.iceberg()
+    table.manage_snapshots().create_branch(table.current_snapshot().snapshot_id, "staging").commit()
+    for change, expected in [
+        (lambda: table.append(rows(3), branch="staging"), [["insert", 3]]),
+        (lambda: None, []),
+        (lambda: table.delete("id = 1", branch="staging"), [["delete", 1]]),
+    ]:
+        maintain(owner)
+        assert table.refresh().current_snapshot().summary.operation.value == "replace"
+        change()
+        head = table.refs()["staging"].snapshot_id
+        iceberg_tables.commit(table, {"action": "set-snapshot-ref", "ref-name": "main", "type": "branch", "snapshot-id": head})
+        version = int(reader.ask("i", "version").headers["delta-table-version"])
+        assert changes(reader, version) == expected
+        assert sum(len(reader.lines("i", kind, startingVersion=version)) for kind in ("add", "remove")) == len(expected)
+
+
+@pytest.mark.parametrize("options", [[], KINDS["filtered"]])
+@pytest.mark.parametrize("commits", [[1, 1], [2]])
+def test_a_file_that_was_committed_twice_is_never_read_once(store, options, commits):
+    owner = Owner(store, rows(1))
+    reader, table = owner.share(*options).recipient(), owner.iceberg()
+    file = iceberg_tables.put(table, iceberg_tables.with_ids(rows(2), 1, 2, 3))
+    for n_times in commits:
+        iceberg_tables.adopt(table, [file] * n_times, mapping=False)
+    assert [row["id"] for row in reader.pandas("i", use_delta_format=False)] == ids(reader.iceberg("i").scan()) == [1, 2, 2]
+    assert changes(reader, 2) == changes(reader, 2, use_delta_format=True) == [["insert", 2]] * 2
+    refusal = reader.ask("i", capabilities="responseformat=delta")
+    assert refusal.status_code == 400 and "--rewrite-all" in refusal.text
+    maintain(owner, "--rewrite-all")
+    assert reader.ids("i") == [1, 2, 2]
