@@ -58,6 +58,13 @@ settings! {
         parse: |text| parse::duration_or_off(text, "1m", "366d"),
     }
 
+    SHARING_HISTORY_WINDOW: Duration {
+        name: "delta_sharing.history_window",
+        default: "30d",
+        help: "How long a stream or a reader of changes can pause and still continue, whatever writers delete, 1s to 366d",
+        parse: |text| parse::duration(text, "1s", "366d"),
+    }
+
     ENCRYPTION_DEFAULT: DefaultEncryption {
         name: "encryption.default",
         default: "off",

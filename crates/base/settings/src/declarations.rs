@@ -10,7 +10,7 @@ use std::time::Duration;
 
 pub use lakeport_settings_core::{
     CLOCK_MAX_DOWNTIME, ENCRYPTION_DEFAULT, FEATURE_LEVEL_HOLD, MULTIPART_EXPIRY, RANGES_AUTO,
-    RANGES_SPLIT_OBJECTS, RANGES_SPLIT_WRITES, REBALANCE, STANDBY_TIMEOUT,
+    RANGES_SPLIT_OBJECTS, RANGES_SPLIT_WRITES, REBALANCE, SHARING_HISTORY_WINDOW, STANDBY_TIMEOUT,
 };
 
 settings! {
@@ -22,6 +22,8 @@ settings! {
         unset: None,
         stored: |endpoint, _| endpoint,
     }
+
+    SHARING_HISTORY_WINDOW,
 
     // Clients such as Spark assume an hour, and renew URLs with less than 15 minutes left. With less than a minute a URL
     // expires before a large file is read; a presigned URL can't state more than seven days.

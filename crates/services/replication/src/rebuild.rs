@@ -99,7 +99,7 @@ impl Replication {
         standby.call(session, Call::Save(Box::new(before))).await?;
         // Revocations reach the copy of a paused primary too.
         copy_rows(&archive, &standby, Lane::Access).await?;
-        self.become_primary(self.view().await?.site()?).await.map(drop)
+        self.become_primary(self.view().await?.site()?, false).await.map(drop)
     }
 }
 

@@ -197,17 +197,23 @@ impl Replication {
                     ));
                 }
             }
-            let warnings = match is_complete {
+            let mut warnings = match is_complete {
                 true => losses(&view, &site, standby.heard_ms)?,
                 false if site.has_own_writes => Vec::new(),
                 false => vec!["The standby was incomplete: check its tables.".to_owned()],
             };
-            Ok(api::RoleChanged { epoch: self.become_primary(site).await?, warnings })
+            if view.counters().n_shared_tables > 0 {
+                warnings.push(
+                    "Recipients may have read commits that this store lacks, so they must start their streams again with new checkpoints."
+                        .to_owned(),
+                );
+            }
+            Ok(api::RoleChanged { epoch: self.become_primary(site, false).await?, warnings })
         })
     }
 
-    /// Returns the new epoch.
-    pub(crate) async fn become_primary(&self, site: SiteRow) -> Result<u64> {
+    /// Returns the new epoch. `is_current` says that the store has all that its primary had.
+    pub(crate) async fn become_primary(&self, site: SiteRow, is_current: bool) -> Result<u64> {
         let own = self.logs.heads(&self.view().await?).await?.last_order();
         let (epoch, order_floor) = (
             site.epoch + 1,
@@ -215,7 +221,7 @@ impl Replication {
         );
         let site =
             SiteRow { role: SiteRole::Primary.into(), order_floor, ..as_standby(&site, epoch) };
-        self.set_site(site, false, vec![removal(REBUILD)]).await?;
+        self.set_site(site, is_current, vec![removal(REBUILD)]).await?;
         tracing::info!(epoch, "this store is the primary now");
         Ok(epoch)
     }
@@ -321,7 +327,7 @@ impl Replication {
         if let Err(error) = self.mark_current(&id, &config, &former).await {
             tracing::warn!(%error, "the former primary does not respond, so listings will be compared");
         }
-        self.become_primary(site).await.map(drop)
+        self.become_primary(site, true).await.map(drop)
     }
 
     /// Both sites are read-only and equal now, so the former primary needs no comparison.

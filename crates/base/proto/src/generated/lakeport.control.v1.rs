@@ -298,6 +298,9 @@ pub struct Counters {
     /// present once something reads the change log; feature level 12
     #[prost(message, optional, tag = "300")]
     pub log: ::core::option::Option<ControlLog>,
+    /// feature level 14, once there is a share
+    #[prost(message, optional, tag = "400")]
+    pub share_history: ::core::option::Option<ShareHistory>,
     /// present while the store is read-only; feature level 12
     #[prost(message, optional, tag = "301")]
     pub standby: ::core::option::Option<Standby>,
@@ -1020,6 +1023,9 @@ pub struct TableOptions {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// feature level 14: withheld from every version that has them
+    #[prost(string, repeated, tag = "400")]
+    pub excluded_columns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// What a share remembers of a table's renames and replacements. Feature level 11.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1037,6 +1043,25 @@ pub struct Lineage {
     /// it replaced another table, whose version numbers recipients may hold
     #[prost(bool, tag = "4")]
     pub is_successor: bool,
+    /// feature level 14
+    #[prost(message, optional, tag = "400")]
+    pub pending: ::core::option::Option<PendingSuccessor>,
+}
+/// A table that has taken the name of a delayed one, and replaces it once the delay has passed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PendingSuccessor {
+    /// the id in its metadata
+    #[prost(string, tag = "1")]
+    pub table_id: ::prost::alloc::string::String,
+    /// its latest version when it was found
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// on the clock of delays
+    #[prost(int64, tag = "3")]
+    pub found_ms: i64,
+    /// Iceberg: that of its entry
+    #[prost(uint64, tag = "4")]
+    pub created_revision: u64,
 }
 /// A bucket as it was when a table was shared. Feature level 11.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1151,6 +1176,9 @@ pub struct TableRow {
     pub publishing: ::core::option::Option<Publishing>,
     #[prost(message, optional, tag = "341")]
     pub published: ::core::option::Option<PublishedVersion>,
+    /// feature level 14, filled in by apply
+    #[prost(message, optional, tag = "400")]
+    pub timeline: ::core::option::Option<Timeline>,
     #[prost(oneof = "table_row::Source", tags = "4, 5")]
     pub source: ::core::option::Option<table_row::Source>,
 }
@@ -1421,6 +1449,9 @@ pub struct DroppedTableRow {
     /// as in the UndropTerms of that command
     #[prost(bytes = "bytes", tag = "190")]
     pub purge_key: ::prost::bytes::Bytes,
+    /// with stays_published: as it was dropped; its versions then keep their metadata locations
+    #[prost(message, optional, tag = "400")]
+    pub entry: ::core::option::Option<EntryRow>,
 }
 /// A dropped table that can be undropped, until a ReleaseTable removes this row. Feature level 11.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1472,7 +1503,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 300"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 400, 300"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -1636,6 +1667,9 @@ pub mod command {
         /// feature level 11
         #[prost(message, tag = "260")]
         SetNodeZone(super::SetNodeZone),
+        /// feature level 14
+        #[prost(message, tag = "400")]
+        History(super::HistoryCommand),
         /// feature level 12
         #[prost(message, tag = "300")]
         Site(super::SiteCommand),
@@ -2231,6 +2265,12 @@ pub struct UpdateShare {
     pub owner: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "342")]
     pub publish: ::core::option::Option<Publish>,
+    /// Feature level 14, with `publishing`: the latest version of each table under the old mode, keyed as in Publish.
+    #[prost(btree_map = "string, uint64", tag = "400")]
+    pub visible: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 /// Publishes these versions of a share's Delta tables, and the latest ones of all its Iceberg tables.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2519,6 +2559,9 @@ pub struct RemoveEntry {
     /// feature level 11, tables only; absent: it can't be undropped
     #[prost(message, optional, tag = "190")]
     pub undrop: ::core::option::Option<UndropTerms>,
+    /// feature level 14: shares that hold commits back go on serving the table
+    #[prost(bool, tag = "400")]
+    pub stays_published: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UndropTerms {
@@ -2755,7 +2798,7 @@ pub mod site_command {
 pub struct SetSite {
     #[prost(message, optional, tag = "1")]
     pub row: ::core::option::Option<SiteRow>,
-    /// of a new standby: it has everything, and may serve recipients
+    /// it has everything: a new standby may serve recipients, and streams go on at a new primary
     #[prost(bool, tag = "2")]
     pub is_current: bool,
     #[prost(message, repeated, tag = "3")]
@@ -2808,6 +2851,215 @@ pub struct AddReplicaBucket {
     pub session: u64,
     #[prost(message, optional, tag = "2")]
     pub bucket: ::core::option::Option<BucketRow>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShareHistory {
+    /// the key of the hashes that order restricted files; it never changes
+    #[prost(fixed64, tag = "1")]
+    pub order_key_low: u64,
+    #[prost(fixed64, tag = "2")]
+    pub order_key_high: u64,
+    /// when the store began to keep it
+    #[prost(uint64, tag = "3")]
+    pub since_ms: u64,
+    #[prost(uint64, tag = "4")]
+    pub since_revision: u64,
+    /// of the last RecordRead
+    #[prost(uint64, tag = "5")]
+    pub revision: u64,
+    /// The last restore or promotion that may have lost commits; 0: none.
+    #[prost(uint64, tag = "6")]
+    pub fork_revision: u64,
+    #[prost(uint64, tag = "7")]
+    pub fork_ms: u64,
+    /// versions that were committed by then mean the same to everybody
+    #[prost(uint64, tag = "8")]
+    pub common_ms: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Timeline {
+    /// revision since which its version numbers mean the same; 0: since before level 14
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// the first without a PublicationRow
+    #[prost(uint64, tag = "2")]
+    pub next_version: u64,
+    /// no such version was visible before
+    #[prost(uint64, tag = "3")]
+    pub since_ms: u64,
+    /// a delay does not hide the commits up to this time
+    #[prost(uint64, tag = "4")]
+    pub visible_until_ms: u64,
+    /// the latest version when that time was last raised for a reader
+    #[prost(uint64, optional, tag = "5")]
+    pub visible_version: ::core::option::Option<u64>,
+    /// to recipients who follow the table
+    #[prost(message, repeated, tag = "6")]
+    pub promises: ::prost::alloc::vec::Vec<Promise>,
+    /// how long these last, by the setting at the last read
+    #[prost(uint64, tag = "7")]
+    pub kept_ms: u64,
+    /// of versions that were held back
+    #[prost(message, repeated, tag = "8")]
+    pub releases: ::prost::alloc::vec::Vec<Promise>,
+}
+/// This version and all later ones stay readable for some time after `renewed_ms`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Promise {
+    #[prost(uint64, tag = "1")]
+    pub first_version: u64,
+    #[prost(uint64, tag = "2")]
+    pub made_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub renewed_ms: u64,
+}
+/// Each of these versions became visible `delay_ms` after its commit, but between the two times.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PublicationRow {
+    #[prost(uint64, tag = "1")]
+    pub first_version: u64,
+    #[prost(uint64, tag = "2")]
+    pub last_version: u64,
+    #[prost(uint64, tag = "3")]
+    pub earliest_ms: u64,
+    #[prost(uint64, tag = "4")]
+    pub latest_ms: u64,
+    #[prost(uint64, tag = "5")]
+    pub delay_ms: u64,
+}
+/// What one recipient was told about one table.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReaderRow {
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    #[prost(uint64, tag = "2")]
+    pub updated_ms: u64,
+    /// the id in the metadata of the table that `scopes` are about
+    #[prost(string, tag = "3")]
+    pub source_id: ::prost::alloc::string::String,
+    /// oldest first
+    #[prost(message, repeated, tag = "4")]
+    pub scopes: ::prost::alloc::vec::Vec<ListingScope>,
+    /// how often its streams were made to start over
+    #[prost(uint64, tag = "5")]
+    pub n_resets: u64,
+    /// it has read the table again since this fork
+    #[prost(uint64, tag = "6")]
+    pub fork_revision: u64,
+    #[prost(message, repeated, tag = "7")]
+    pub leases: ::prost::alloc::vec::Vec<DayLease>,
+    /// For a table that was shared before level 14:
+    ///
+    /// earlier ones may have been listed in the order of that time
+    #[prost(uint64, optional, tag = "8")]
+    pub first_ordered_version: ::core::option::Option<u64>,
+    /// its stream does not depend on that order
+    #[prost(bool, tag = "9")]
+    pub is_migrated: bool,
+    #[prost(message, optional, tag = "10")]
+    pub chain: ::core::option::Option<IcebergChain>,
+}
+/// The versions that the Iceberg endpoint has shown as snapshots, oldest first.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct IcebergChain {
+    #[prost(fixed64, tag = "1")]
+    pub identity: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub links: ::prost::alloc::vec::Vec<ChainLink>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChainLink {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    #[prost(int64, tag = "2")]
+    pub timestamp_ms: i64,
+    #[prost(bool, tag = "3")]
+    pub adds_rows: bool,
+}
+/// The rules under which a stream has listed versions.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListingScope {
+    #[prost(string, tag = "1")]
+    pub partition_filter: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub row_filter: ::prost::alloc::string::String,
+    /// JSON: the recipient's values for the filters
+    #[prost(string, tag = "3")]
+    pub properties: ::prost::alloc::string::String,
+    /// whether files are ordered by keyed hashes
+    #[prost(bool, tag = "4")]
+    pub is_keyed: bool,
+    #[prost(uint64, tag = "5")]
+    pub last_version: u64,
+}
+/// A query that is repeated before `until_ms` keeps its `current_date`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DayLease {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub request: ::prost::bytes::Bytes,
+    #[prost(sint32, tag = "2")]
+    pub day: i32,
+    #[prost(uint64, tag = "3")]
+    pub until_ms: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HistoryCommand {
+    #[prost(oneof = "history_command::Kind", tags = "1, 2, 3")]
+    pub kind: ::core::option::Option<history_command::Kind>,
+}
+/// Nested message and enum types in `HistoryCommand`.
+pub mod history_command {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(message, tag = "1")]
+        Read(super::RecordRead),
+        #[prost(message, tag = "2")]
+        Reader(super::PutReader),
+        #[prost(message, tag = "3")]
+        Forget(super::ForgetHistory),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordRead {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub table_id: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// by the guarded clock
+    #[prost(uint64, tag = "3")]
+    pub now_ms: u64,
+    #[prost(uint64, tag = "4")]
+    pub window_ms: u64,
+    /// a new promise
+    #[prost(uint64, optional, tag = "5")]
+    pub first_version: ::core::option::Option<u64>,
+    /// the last promise
+    #[prost(bool, tag = "6")]
+    pub renews: bool,
+    /// of a delayed table at `now_ms`
+    #[prost(uint64, optional, tag = "7")]
+    pub visible_version: ::core::option::Option<u64>,
+}
+/// Refused unless the row has the stored revision.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PutReader {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub recipient_id: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub share_id: ::prost::bytes::Bytes,
+    #[prost(string, tag = "3")]
+    pub schema: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub table: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "5")]
+    pub row: ::core::option::Option<ReaderRow>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForgetHistory {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(uint64, tag = "2")]
+    pub before_ms: u64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

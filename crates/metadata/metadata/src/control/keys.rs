@@ -37,6 +37,9 @@ pub(crate) const TABLE: u8 = 0x53;
 pub(crate) const TABLE_ID: u8 = 0x54;
 pub(crate) const VOLUME: u8 = 0x55;
 pub(crate) const VOLUME_ID: u8 = 0x56;
+pub(crate) const PUBLICATION: u8 = 0x57;
+pub(crate) const READER: u8 = 0x58;
+pub(crate) const SHARED_ENTRY: u8 = 0x59;
 pub(crate) const RECIPIENT: u8 = 0x60;
 pub(crate) const RECIPIENT_NAME: u8 = 0x61;
 pub(crate) const GRANT: u8 = 0x62;
@@ -94,6 +97,22 @@ pub(crate) fn uuid(tag: u8, id: Uuid) -> Vec<u8> {
 
 pub(crate) fn uuid_pair(tag: u8, first: Uuid, second: Uuid) -> Vec<u8> {
     join(tag, &[first.as_bytes(), second.as_bytes()])
+}
+
+/// The UUID after the tag of a key, and the rest.
+pub(crate) fn split_uuid(key: &[u8]) -> (Uuid, &[u8]) {
+    let split = key.get(1..).and_then(<[u8]>::split_first_chunk);
+    split.map_or((Uuid::nil(), &[]), |(id, rest)| (Uuid::from_bytes(*id), rest))
+}
+
+/// Begins the keys of a shared table's publications, which end with their last version.
+pub(crate) fn publications(table_id: &[u8], epoch: u64) -> Vec<u8> {
+    join(PUBLICATION, &[table_id, &epoch.to_be_bytes()])
+}
+
+/// It has the table's name, since a stream does not notice that a table was removed and added again.
+pub(crate) fn reader(recipient: Uuid, share: Uuid, schema: &str, name: &str) -> Vec<u8> {
+    join(READER, &[recipient.as_bytes(), &table(share, schema, name)])
 }
 
 pub(crate) fn name(tag: u8, name: &str) -> Vec<u8> {

@@ -10,7 +10,7 @@ use lakeport_proto::control::{
 };
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 13;
+pub const FEATURE_LEVEL: u32 = 14;
 /// Shares refer to catalog tables by UUID instead of by name.
 pub const SHARED_BY_UUID: u32 = 4;
 /// A node may hold more positions of a closed placement group than the group's limit per node (s),
@@ -55,6 +55,9 @@ pub const REPLICATION: u32 = 12;
 /// Sharing supports masks, recipient properties, share owners, publishing, and copies for Iceberg
 /// clients.
 pub const SHARING_RULES: u32 = 13;
+/// Shared tables record their publications and reads, deleted objects can be retained, and columns
+/// can be excluded.
+pub const SHARE_HISTORY: u32 = 14;
 
 /// Returns the feature level that the cluster must have reached before `command` may be proposed.
 /// Below that level, a node of an older version could stop at the command, or ignore fields that it
@@ -73,6 +76,7 @@ pub fn level_of(command: &Kind) -> u32 {
 /// An older node would ignore an option that it does not know, and serve what the option withholds.
 fn level_of_options(options: &TableOptions) -> u32 {
     let TableOptions {
+        excluded_columns,
         masks,
         by_name,
         self_contained,
@@ -89,7 +93,9 @@ fn level_of_options(options: &TableOptions) -> u32 {
         maintenance_interval_secs: _,
         start_was_current: _,
     } = options;
-    if !masks.is_empty() {
+    if !excluded_columns.is_empty() || lineage.iter().any(|lineage| lineage.pending.is_some()) {
+        SHARE_HISTORY
+    } else if !masks.is_empty() {
         SHARING_RULES
     } else if *by_name || *self_contained || lineage.is_some() || numbering.is_some() {
         PROTECTION
@@ -121,6 +127,7 @@ fn level_without_options(command: &Kind) -> u32 {
         _ if has_sharing_rules(command) => SHARING_RULES,
         Kind::PutMasterKey(_) => PROTECTION,
         Kind::SetClock(_) => PROTECTION,
+        Kind::History(_) => SHARE_HISTORY,
         Kind::Site(_) => REPLICATION,
         Kind::ChangeRanges(_) => PROTECTION,
         Kind::BeginCreateBucket(begin)
@@ -186,6 +193,7 @@ fn level_of_entries(changes: &[EntryChange]) -> u32 {
         Some(entry_change::Change::Locations(_)) => TABLE_LOCATIONS,
         Some(entry_change::Change::KmsKey(_)) => PROTECTION,
         Some(entry_change::Change::Undrop(_) | entry_change::Change::Release(_)) => PROTECTION,
+        Some(entry_change::Change::Remove(remove)) if remove.stays_published => SHARE_HISTORY,
         Some(entry_change::Change::Remove(remove)) if remove.undrop.is_some() => PROTECTION,
         Some(entry_change::Change::Restore(_)) => SHARES_END_WITH_TABLE,
         _ => 3,

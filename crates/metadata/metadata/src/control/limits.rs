@@ -143,6 +143,12 @@ pub const DELTA_VERSIONS_PER_TABLE_MAX: u64 = 10_000;
 /// Versions that are known of all tables, some 200 bytes each. While there are more, a table that
 /// gets a new one keeps only [`DELTA_VERSIONS_PER_TABLE_MIN`].
 pub const DELTA_VERSIONS_MAX: u64 = 10_000_000;
+/// Versions that are known of a table while a share has promised them. A drop deletes all in one batch.
+pub const PROMISED_VERSIONS_MAX: u64 = 100_000;
+/// Promises of each kind in the row of a shared table. Those that are made in quick succession are merged.
+pub const PROMISES_MAX: usize = 24;
+/// What one recipient was told about one table: at least the largest filters with their properties, twice.
+pub const READER_BYTES_MAX: usize = 512 << 10;
 /// Versions that a table keeps whatever the others have.
 pub const DELTA_VERSIONS_PER_TABLE_MIN: u64 = 10;
 /// Old versions that go when one comes: more than one, so that a table comes down to what it may keep.

@@ -33,18 +33,18 @@ pub use lakeport_restrictions::{Aspect, Filters, Restrictions};
 pub use level::{
     BUCKET_GOVERNANCE, CLOSED_GROUPS_COLOCATED, FEATURE_LEVEL, INDEX_GROUPS_ADDED, NODES_REJOIN,
     OBJECTS_RESTRIPED, PLACEMENT_FENCES, PROTECTION, REBUILD_BY_LOCALITY, RECIPIENT_SETTINGS,
-    REPLICATION, SEALING_KEY_ROTATED, SHARED_BY_UUID, SHARES_END_WITH_TABLE, SHARING_OPTIONS,
-    SHARING_RULES, SMALL_CELLS, TABLE_LOCATIONS, level_of,
+    REPLICATION, SEALING_KEY_ROTATED, SHARE_HISTORY, SHARED_BY_UUID, SHARES_END_WITH_TABLE,
+    SHARING_OPTIONS, SHARING_RULES, SMALL_CELLS, TABLE_LOCATIONS, level_of,
 };
 pub use location_remedy::{location_remedy, location_remedy_for, table_path};
-pub use machine::ControlMachine;
+pub use machine::{ControlMachine, fork_history};
 pub use model::GIVEN_UP_AUTOMATICALLY;
 pub use model::{
     AccessKey, Bucket, ClusterInfo, ClusterMap, Drive, Federation, Group, IcebergSource,
     IdentityProvider, IndexGroup, LastUse, MetadataCopies, Node, PlacementGroup, PolicyDocument,
-    Pool, Position, Properties, Publishing, RateLimits, Recipient, RemovedToken, RowShapeError,
-    Schema, SealedSecret, Setting, SettingEntry, Share, SharedTable, SharedTableRef, SigningKey,
-    TableSource, Token, TokenKind, User, Volume, properties_row,
+    Pool, Position, Properties, Publications, Publishing, RateLimits, Recipient, RemovedToken,
+    RowShapeError, Schema, SealedSecret, Setting, SettingEntry, Share, SharedTable, SharedTableRef,
+    SigningKey, TableSource, Token, TokenKind, User, Volume, properties_row,
 };
 pub use names::{
     NameProblem, check_access_key_id, check_catalog_name, check_identity_name, check_setting_key,
@@ -54,5 +54,8 @@ pub use offline::OfflineControl;
 pub use read_error::ReadError;
 pub use restore::{ClusterRows, RESTORE_SETTING};
 pub use table_locations::{AddedLocation, LocationKind, TableLocations};
-pub use view::{ControlCache, ControlView, FIRST_SEALING_KEY, folder_contains, folders_overlap};
+pub use view::{
+    ControlCache, ControlView, FIRST_SEALING_KEY, PROMISE_RENEWALS, Promised, folder_contains,
+    folders_overlap,
+};
 pub use zones::WITNESS_POOL;

@@ -35,6 +35,7 @@ mod site;
 mod staged_tables;
 mod table_locations;
 mod table_versions;
+mod timelines;
 mod tokens;
 mod warehouses;
 mod world;

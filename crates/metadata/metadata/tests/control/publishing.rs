@@ -22,12 +22,12 @@ fn world() -> World {
     world
 }
 
-fn set(mode: &str) -> Kind {
+pub(crate) fn set(mode: &str) -> Kind {
     let publishing = Some(mode.parse::<Publishing>().unwrap().into());
     Kind::UpdateShare(UpdateShare { share_id: id(1), publishing, ..UpdateShare::default() })
 }
 
-fn publish(version: u64) -> Kind {
+pub(crate) fn publish(version: u64) -> Kind {
     let delta = [(
         uuid(11).simple().to_string(),
         PublishedVersion { version, ..PublishedVersion::default() },

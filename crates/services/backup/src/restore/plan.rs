@@ -130,6 +130,7 @@ impl Plan {
         counters.map_revision = counters.revision;
         counters.settings_revision = counters.revision;
         counters.keys_revision = counters.revision;
+        lakeport_metadata::control::fork_history(&mut counters, self.rows.counters.last_stamp_ms);
         self.rows.counters = counters;
     }
 

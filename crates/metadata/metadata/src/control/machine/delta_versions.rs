@@ -4,13 +4,14 @@
 use super::change::{Change, Stop, refuse};
 use super::check;
 use super::entry_edit::check_location;
+use super::history::{is_promised, is_shared};
 use super::nodes::feature_level;
 use crate::control::keys as key;
 use crate::control::level::{PROTECTION, SHARING_RULES};
 use crate::control::limits::{
     DELTA_TIMESTAMP_MS_MAX, DELTA_VERSIONS_DROPPED_MAX, DELTA_VERSIONS_MAX,
     DELTA_VERSIONS_PER_TABLE_MAX, DELTA_VERSIONS_PER_TABLE_MIN, DROPPED_TABLE_BYTES_MAX,
-    DROPPED_VERSIONS_MAX,
+    DROPPED_VERSIONS_MAX, PROMISED_VERSIONS_MAX,
 };
 use crate::control::rows::{corrupt, scan};
 use bytes::Bytes;
@@ -111,12 +112,18 @@ pub(super) fn next(
     let last: Option<DeltaVersionRow> = change.lookup("table version", &last_key)?;
     let last = last.ok_or_else(|| corrupt("table version", &last_key))?;
     let mut row = version_of(change, facts)?;
+    // A recipient who asks for the changes since a time must get this one, however long its writer took to commit it.
+    if is_shared(change, uuid)? {
+        row.timestamp_ms = change.now_ms();
+    }
     row.timestamp_ms = after(Some(last.timestamp_ms), row.timestamp_ms);
     table.delta_version += 1;
     put(change, warehouse, uuid, table.delta_version, &row);
     let n_kept = n_kept(change);
     for _ in 0..DELTA_VERSIONS_DROPPED_MAX {
-        if table.delta_version - table.first_delta_version < n_kept {
+        if table.delta_version - table.first_delta_version < n_kept
+            || is_oldest_promised(change, (warehouse, uuid), table)?
+        {
             break;
         }
         delete(change, warehouse, uuid, table.first_delta_version);
@@ -125,13 +132,29 @@ pub(super) fn next(
     Ok(())
 }
 
+fn is_oldest_promised(
+    change: &Change<'_>,
+    (warehouse, uuid): (Uuid, Uuid),
+    table: &EntryRow,
+) -> Result<bool, Stop> {
+    let oldest = table.first_delta_version;
+    if table.delta_version - oldest >= PROMISED_VERSIONS_MAX
+        || change.counters.n_delta_versions > 2 * DELTA_VERSIONS_MAX
+    {
+        return Ok(false);
+    }
+    let next_key = key::delta_version(warehouse, uuid, oldest + 1);
+    let next: DeltaVersionRow = change.lookup("table version", &next_key)?.unwrap_or_default();
+    is_promised(change, uuid, (oldest, next.committed_ms.max(next.timestamp_ms)))
+}
+
 /// Deletes the versions of a table that is dropped, and keeps the last ones for its return.
 pub(super) fn end(
     change: &mut Change<'_>,
     (warehouse, name): Warehouse<'_>,
     uuid: Uuid,
     table: &EntryRow,
-    purge_key: Bytes,
+    (purge_key, stays_published): (Bytes, bool),
 ) -> Result<(), Stop> {
     let is_kept = feature_level(change)? >= PROTECTION;
     let mut versions = Vec::new();
@@ -139,10 +162,11 @@ pub(super) fn end(
         if is_kept && table.delta_version - number < DROPPED_VERSIONS_MAX {
             let version_key = key::delta_version(warehouse, uuid, number);
             let row: Option<DeltaVersionRow> = change.lookup("table version", &version_key)?;
-            versions.push(DeltaVersionRow {
-                metadata_location: String::new(),
-                ..row.ok_or_else(|| corrupt("table version", &version_key))?
-            });
+            let mut row = row.ok_or_else(|| corrupt("table version", &version_key))?;
+            if !stays_published {
+                row.metadata_location.clear();
+            }
+            versions.push(row);
         }
         delete(change, warehouse, uuid, number);
     }
@@ -155,6 +179,7 @@ pub(super) fn end(
         revision: change.revise_no_area(),
         versions,
         purge_key,
+        entry: stays_published.then(|| table.clone()),
     };
     change.counters.last_drop_revision = row.revision;
     change.counters.dropped_table_bytes += bytes_of(&dropped_key, &row);

@@ -15,6 +15,7 @@ mod entry_edit;
 mod entry_locations;
 mod events;
 mod groups;
+mod history;
 mod identity_providers;
 mod index_groups;
 mod initialize;
@@ -43,6 +44,8 @@ mod users;
 mod votes;
 mod warehouses;
 mod zones;
+
+pub use history::fork_history;
 
 use super::keys as key;
 use super::level::level_of;
@@ -175,6 +178,7 @@ fn dispatch(change: &mut Change<'_>, kind: Kind) -> Applied {
         Kind::SetNodeState(c) => nodes::set_node_state(change, &c),
         Kind::RaiseFeatureLevel(c) => nodes::raise_feature_level(change, &c),
         Kind::SetClock(c) => clock::set_clock(change, c),
+        Kind::History(c) => history::apply(change, c),
         Kind::Site(c) => site::apply(change, c),
         Kind::AddDrive(c) => drives::add_drive(change, c),
         Kind::SetDriveState(c) => drives::set_drive_state(change, c),

@@ -129,6 +129,7 @@ pub(super) fn raise_feature_level(change: &mut Change<'_>, command: &RaiseFeatur
     }
     row.feature_level = command.feature_level;
     change.put(&key, &row);
+    super::history::begin(change)?;
     Ok(done(revision))
 }
 

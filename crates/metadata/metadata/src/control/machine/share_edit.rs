@@ -1,10 +1,11 @@
 //! The schemas, tables and volumes of one share while a command edits them.
 
 mod publishing;
+mod timeline;
 
 use super::change::{Change, Stop, refuse};
 use super::nodes::feature_level;
-use super::{bound_tables, check};
+use super::{bound_tables, check, history};
 use crate::control::keys as key;
 use crate::control::level::PROTECTION;
 use crate::control::limits::{
@@ -15,9 +16,9 @@ use crate::control::names::{check_shared_name, fold_name};
 use crate::control::rows::{decode, scan};
 use bytes::Bytes;
 use lakeport_proto::control::{
-    AlterTable, BoundBucket, BucketRow, NewSchema, NewTable, PublishedVersion, Reason, SchemaRow,
-    SetSchemaSource, ShareRow, TableIdRow, TableName, TableOptions, TableRow, UniformSource,
-    VolumeRow, new_table, table_row,
+    AlterTable, BoundBucket, BucketRow, NewSchema, NewTable, Reason, SchemaRow, SetSchemaSource,
+    ShareRow, TableIdRow, TableName, TableOptions, TableRow, UniformSource, VolumeRow, new_table,
+    table_row,
 };
 use lakeport_types::BucketName;
 use prost::Message;
@@ -31,8 +32,8 @@ pub(super) struct ShareEdit<'c, 'a> {
     revision: u64,
     /// Folded names of schemas that lost a table and may have to go.
     lost_tables: BTreeSet<String>,
-    /// Of removed tables, by id. One that this command adds again stays published.
-    published: BTreeMap<Bytes, PublishedVersion>,
+    /// By id. One that this command adds again stays published.
+    removed: BTreeMap<Bytes, TableRow>,
 }
 
 impl<'c, 'a> ShareEdit<'c, 'a> {
@@ -48,7 +49,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
             share,
             revision,
             lost_tables: BTreeSet::new(),
-            published: BTreeMap::new(),
+            removed: BTreeMap::new(),
         }
     }
 
@@ -194,7 +195,8 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
                 bound.bucket_id = whole.bucket_id;
             }
         }
-        let row = TableRow {
+        let old = self.removed.remove(&new.table_id);
+        let mut row = TableRow {
             buckets,
             table_id: Bytes::copy_from_slice(table_id.as_bytes()),
             schema: schema.name,
@@ -208,8 +210,11 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
             options: new.options,
             discovered: new.discovered,
             publishing: self.share.publishing.clone(),
-            published: self.published.remove(&new.table_id),
+            published: old.as_ref().and_then(|old| old.published.clone()),
+            timeline: None,
         };
+        row.timeline = self.timeline_after(old.as_ref(), &row);
+        history::link(self.change, &row, true);
         self.put_table(&table_key, &row);
         Ok(())
     }
@@ -231,6 +236,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         check::description(&alter.description)?;
         let (table_key, mut row) = self.get_table(&alter.schema, &alter.table)?;
         check_options(alter.options.as_ref())?;
+        let old = row.clone();
         // Older nodes apply commands without options too, and always change the generation.
         let shares_the_same = alter.options.is_some()
             && (row.history, row.start_version) == (alter.history, alter.start_version)
@@ -251,6 +257,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
             }
         }
         row.options = alter.options.or(row.options);
+        row.timeline = self.timeline_after(Some(&old), &row);
         self.put_table(&table_key, &row);
         Ok(())
     }
@@ -311,9 +318,8 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
     }
 
     fn delete_table(&mut self, table_key: &[u8], row: &TableRow) {
-        if let Some(published) = &row.published {
-            self.published.insert(row.table_id.clone(), published.clone());
-        }
+        self.removed.insert(row.table_id.clone(), row.clone());
+        history::link(self.change, row, false);
         self.change.shrink(|c| &mut c.n_shared_tables);
         self.share.n_tables -= 1;
         self.change.delete(&key::hash(key::TABLE_ID, &row.table_id));

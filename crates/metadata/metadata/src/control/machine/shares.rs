@@ -1,7 +1,7 @@
 use super::change::{Applied, Area, Change, Stop, check_basis, done, refuse};
-use super::check;
 use super::recipients::{delete_recipient, get_recipient};
 use super::share_edit::ShareEdit;
+use super::{check, history};
 use crate::control::keys as key;
 use crate::control::limits::SHARES_MAX;
 use crate::control::names::{check_share_name, fold_name};
@@ -45,6 +45,7 @@ pub(super) fn create_share(change: &mut Change<'_>, command: CreateShare) -> App
         owner: command.owner,
         ..ShareRow::default()
     };
+    history::begin(change)?;
     change.put_raw(&name_key, id.as_bytes());
     let mut edit = ShareEdit::new(change, id, &mut share, revision);
     for schema in command.schemas {
@@ -116,7 +117,7 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
         edit.alter_table(table)?;
     }
     if let Some(publishing) = command.publishing {
-        edit.set_publishing(publishing)?;
+        edit.set_publishing(publishing, &command.visible)?;
     }
     if let Some(publish) = command.publish {
         edit.publish(publish)?;
@@ -146,6 +147,7 @@ fn remove_tables(change: &mut Change<'_>, share: Uuid) -> Result<(), Stop> {
         change.shrink(|c| &mut c.n_shared_tables);
         change.delete(&key::hash(key::TABLE_ID, &row.table_id));
         change.delete(&table_key);
+        history::link(change, &row, false);
     }
     let volumes = key::uuid(key::VOLUME, share);
     for (volume_key, value) in scan(change.rows(), &volumes, None, usize::MAX)? {

@@ -1,7 +1,7 @@
 //! The store's role in replication, and the rows that a standby receives.
 
 use super::change::{Applied, Area, Change, Stop, done, refuse};
-use super::{buckets, change_log, check, sealing, secrets};
+use super::{buckets, change_log, check, history, sealing, secrets};
 use crate::control::keys as key;
 use crate::control::replicated::{PROMOTION_GAP, lane_of};
 use crate::control::rows::{decode, scan};
@@ -84,6 +84,10 @@ fn set(change: &mut Change<'_>, site: &mut SiteRow, c: SetSite) -> Result<u64, S
             data_revision: wanted.revision,
         }),
     };
+    history::begin(change)?;
+    if (site.role(), wanted.role()) == (SiteRole::Standby, SiteRole::Primary) && !c.is_current {
+        history::fork_history(&mut change.counters, wanted.since_ms);
+    }
     for secret in c.secrets {
         secrets::put_sealed_secret(change, secret)?;
     }
@@ -211,6 +215,7 @@ fn take_counters(own: &mut Counters, primary: &Counters, lane: Lane) {
             n_shared_tables: primary.n_shared_tables,
             n_recipients: primary.n_recipients,
             n_tokens: primary.n_tokens,
+            share_history: primary.share_history,
             ..*own
         },
         Lane::Catalog => Counters {

@@ -5,6 +5,7 @@ mod given_up;
 mod identity;
 mod identity_provider;
 mod map;
+mod publications;
 mod publishing;
 mod secrets;
 mod shape;
@@ -19,6 +20,8 @@ pub use map::{
     ClusterInfo, ClusterMap, Drive, IndexGroup, MetadataCopies, Node, PlacementGroup, Pool,
     Position,
 };
+pub use publications::Publications;
+pub(crate) use publications::unrecorded;
 pub use publishing::Publishing;
 pub use secrets::{SealedSecret, Setting, SettingEntry, SigningKey};
 pub use shape::RowShapeError;

@@ -3,7 +3,7 @@ use super::shape::{RowShapeError, uuid, uuid_or_none};
 use bytes::Bytes;
 use lakeport_proto::control::{
     BoundBucket, PublishedVersion, SchemaRow, SchemaSource, ShareRow, TableIdRow, TableOptions,
-    TableRow, UniformSource, VolumeRow, table_row,
+    TableRow, Timeline, UniformSource, VolumeRow, table_row,
 };
 use lakeport_restrictions::Restrictions;
 use lakeport_types::TimestampMs;
@@ -135,6 +135,8 @@ pub struct SharedTable {
     pub publishing: Publishing,
     /// With [`Publishing::Manual`], the version that recipients see.
     pub published: Option<PublishedVersion>,
+    /// What its recipients were told.
+    pub timeline: Timeline,
 }
 
 impl SharedTable {
@@ -155,6 +157,7 @@ impl SharedTable {
             description: _,
             discovered: _,
             buckets: _,
+            timeline: _,
         } = self;
         Restrictions {
             publishing: publishing.text().map(Cow::Owned),
@@ -310,6 +313,7 @@ impl TryFrom<TableRow> for SharedTable {
             buckets,
             publishing,
             published,
+            timeline,
         } = row;
         let what = "shared table";
         let source = match source {
@@ -341,6 +345,7 @@ impl TryFrom<TableRow> for SharedTable {
             buckets,
             publishing: publishing.into(),
             published,
+            timeline: timeline.unwrap_or_default(),
         })
     }
 }

@@ -5,6 +5,7 @@ mod backup;
 mod buckets;
 mod cache;
 mod catalog;
+mod history;
 mod identity;
 mod keys;
 mod kms_keys;
@@ -20,6 +21,8 @@ mod tokens;
 mod volumes;
 
 pub use cache::ControlCache;
+pub(crate) use history::PUBLISHED_CHANGES_MS;
+pub use history::{PROMISE_RENEWALS, Promised};
 pub use sealing::FIRST_SEALING_KEY;
 pub use share_guards::{folder_contains, folders_overlap};
 

@@ -10,12 +10,19 @@ use lakeport_proto::control::{
     DeltaVersionRow, Publish, PublishedVersion, Publishing, Reason, TableRow, UniformSource,
     table_row,
 };
+use std::collections::BTreeMap;
+
+/// The key of a table in the maps of a command.
+fn key_of(row: &TableRow) -> Result<String, Stop> {
+    Ok(check::id("table", &row.table_id)?.simple().to_string())
+}
 
 impl ShareEdit<'_, '_> {
     /// Another mode ends all URLs and credentials, which may open what is no longer published.
     pub(in crate::control::machine) fn set_publishing(
         &mut self,
         publishing: Publishing,
+        visible: &BTreeMap<String, u64>,
     ) -> Result<(), Stop> {
         let publishing = Some(publishing).filter(|p| p.mode.is_some());
         if publishing == self.share.publishing {
@@ -23,6 +30,7 @@ impl ShareEdit<'_, '_> {
         }
         self.share.publishing = publishing;
         self.change_tables(|edit, row| {
+            edit.end_mode(row, visible.get(&key_of(row)?).copied())?;
             row.publishing.clone_from(&edit.share.publishing);
             (row.published, row.generation) = (None, edit.revision);
             Ok(())
@@ -39,11 +47,13 @@ impl ShareEdit<'_, '_> {
             return Err(refuse(Reason::WrongState, "the share is not published manually"));
         }
         self.change_tables(|edit, row| {
-            let id = check::id("table", &row.table_id)?.simple().to_string();
             let version = match &row.source {
                 Some(table_row::Source::Uniform(source)) => edit.latest_of(source)?,
-                _ => publish.delta.remove(&id),
+                _ => publish.delta.remove(&key_of(row)?),
             };
+            if let Some(version) = &version {
+                edit.record_publication(row, version);
+            }
             row.published = version.map(|version| PublishedVersion {
                 revision: edit.revision,
                 previous_version: row.published.as_ref().unwrap_or(&version).version,
@@ -54,7 +64,10 @@ impl ShareEdit<'_, '_> {
         })
     }
 
-    fn latest_of(&self, source: &UniformSource) -> Result<Option<PublishedVersion>, Stop> {
+    pub(super) fn latest_of(
+        &self,
+        source: &UniformSource,
+    ) -> Result<Option<PublishedVersion>, Stop> {
         let Some((warehouse, entry)) = bound_tables::find(self.change, source)? else {
             return Ok(None);
         };
@@ -66,7 +79,7 @@ impl ShareEdit<'_, '_> {
 
     fn change_tables(
         &mut self,
-        mut change: impl FnMut(&Self, &mut TableRow) -> Result<(), Stop>,
+        mut change: impl FnMut(&mut Self, &mut TableRow) -> Result<(), Stop>,
     ) -> Result<(), Stop> {
         let prefix = key::uuid(key::TABLE, self.share_id);
         for (table_key, value) in scan(self.change.rows(), &prefix, None, usize::MAX)? {

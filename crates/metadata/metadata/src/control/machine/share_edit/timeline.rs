@@ -1,0 +1,134 @@
+//! Records when the versions of a shared table became visible.
+
+use super::ShareEdit;
+use crate::control::keys as key;
+use crate::control::machine::change::Stop;
+use crate::control::machine::history::promise;
+use crate::control::model::unrecorded;
+use crate::control::view::PUBLISHED_CHANGES_MS;
+use lakeport_proto::control::publishing::Mode;
+use lakeport_proto::control::{PublicationRow, PublishedVersion, TableRow, Timeline, table_row};
+
+/// Whether a version number means the same in both.
+fn is_same_table(old: &TableRow, new: &TableRow) -> bool {
+    let log_id = |row: &TableRow| {
+        let options = row.options.as_ref()?;
+        let numbered = options.numbering.iter().map(|numbering| &numbering.table_id);
+        let named = options.lineage.iter().map(|lineage| &lineage.table_id);
+        numbered.chain(named).find(|id| !id.is_empty()).cloned()
+    };
+    match (&old.source, &new.source) {
+        (Some(table_row::Source::Uniform(a)), Some(table_row::Source::Uniform(b))) => {
+            a.table_uuid == b.table_uuid
+        }
+        (a, b) => a == b && log_id(old).zip(log_id(new)).is_none_or(|(a, b)| a == b),
+    }
+}
+
+impl ShareEdit<'_, '_> {
+    fn new_timeline(&self) -> Option<Timeline> {
+        let history = self.change.counters.share_history;
+        history.map(|_| Timeline { epoch: self.revision, ..Timeline::default() })
+    }
+
+    /// The timeline of a table that is added or altered: its old one, unless its versions are those of another table.
+    pub(super) fn timeline_after(
+        &self,
+        old: Option<&TableRow>,
+        new: &TableRow,
+    ) -> Option<Timeline> {
+        match old.filter(|old| is_same_table(old, new)) {
+            Some(old) => old.timeline.clone(),
+            None => self.new_timeline(),
+        }
+    }
+
+    /// Records what the table's publishing mode has shown, before it gets another. `visible` is its latest version so far.
+    pub(super) fn end_mode(
+        &mut self,
+        row: &mut TableRow,
+        mut visible: Option<u64>,
+    ) -> Result<(), Stop> {
+        let is_new = row.timeline.as_ref().is_some_and(|timeline| timeline.epoch == self.revision);
+        let was_read = row.timeline.as_ref().is_some_and(|timeline| !timeline.promises.is_empty());
+        let may_be_known = !is_new && (was_read || self.share.n_grants > 0);
+        if self.change.counters.share_history.is_none() || !may_be_known {
+            return Ok(());
+        }
+        let now_ms = self.change.now_ms();
+        self.record_earlier(row);
+        let delay_ms = match row.publishing.as_ref().and_then(|p| p.mode.as_ref()) {
+            None => Some(0),
+            Some(Mode::DelaySecs(secs)) => Some(secs * 1_000),
+            Some(Mode::Manual(_) | Mode::Reference(_)) => None,
+        };
+        if let (Some(0), Some(table_row::Source::Uniform(source))) = (delay_ms, &row.source) {
+            visible = self.latest_of(source)?.map(|latest| latest.version);
+        }
+        let earliest_ms = row.timeline.get_or_insert_default().since_ms;
+        if let Some((delay_ms, last_version)) = delay_ms.zip(visible) {
+            let shown = PublicationRow {
+                first_version: 0,
+                last_version,
+                earliest_ms,
+                latest_ms: now_ms,
+                delay_ms,
+            };
+            self.append(row, shown);
+        }
+        let pinned_ms = row.published.as_ref().map_or(0, |published| published.published_ms);
+        let until_ms = delay_ms.map_or(pinned_ms, |delay_ms| now_ms.saturating_sub(delay_ms));
+        let timeline = row.timeline.get_or_insert_default();
+        timeline.visible_until_ms = timeline.visible_until_ms.max(until_ms);
+        if let Some(last) = timeline.next_version.checked_sub(1) {
+            timeline.since_ms = now_ms;
+            if delay_ms != Some(0) {
+                promise(&mut timeline.releases, last, now_ms, PUBLISHED_CHANGES_MS);
+            }
+        }
+        Ok(())
+    }
+
+    /// Records a manual publication, before it replaces the table's last one.
+    pub(super) fn record_publication(&mut self, row: &mut TableRow, new: &PublishedVersion) {
+        if self.change.counters.share_history.is_none() {
+            return;
+        }
+        if row.published.as_ref().is_some_and(|old| old.table_id != new.table_id) {
+            row.timeline = self.new_timeline();
+        }
+        self.record_earlier(row);
+        let now_ms = self.change.now_ms();
+        let timeline = row.timeline.get_or_insert_default();
+        let mut shown =
+            PublicationRow { last_version: new.version, latest_ms: now_ms, ..Default::default() };
+        // Nobody can have read a table before its first publication, so those versions keep their commit times.
+        if let Some(last) = timeline.next_version.checked_sub(1).filter(|last| *last < new.version)
+        {
+            shown.earliest_ms = now_ms;
+            promise(&mut timeline.releases, last, now_ms, PUBLISHED_CHANGES_MS);
+        }
+        self.append(row, shown);
+    }
+
+    /// Records the publication that a table had before the store kept timelines.
+    fn record_earlier(&mut self, row: &mut TableRow) {
+        if row.timeline.as_ref().is_none_or(|timeline| timeline.epoch == 0) {
+            for shown in row.published.as_ref().map(unrecorded).unwrap_or_default() {
+                self.append(row, shown);
+            }
+        }
+    }
+
+    /// Gives these times to the versions up to `shown.last_version` that have none yet.
+    fn append(&mut self, row: &mut TableRow, mut shown: PublicationRow) {
+        let timeline = row.timeline.get_or_insert_default();
+        if shown.last_version >= timeline.next_version {
+            shown.first_version = timeline.next_version;
+            timeline.next_version = shown.last_version + 1;
+            let mut row_key = key::publications(&row.table_id, timeline.epoch);
+            row_key.extend(shown.last_version.to_be_bytes());
+            self.change.put(&row_key, &shown);
+        }
+    }
+}

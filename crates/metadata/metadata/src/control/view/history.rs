@@ -1,0 +1,188 @@
+//! What the recipients of shared tables were told, and which versions must therefore stay readable.
+
+use super::ControlView;
+use crate::control::keys as key;
+use crate::control::rows::{decode, lookup, scan};
+use crate::control::{Publications, Publishing, ReadError, SharedTable};
+use bytes::Bytes;
+use lakeport_proto::control::{PublicationRow, ReaderRow, ShareHistory};
+use lakeport_settings_core::SHARING_HISTORY_WINDOW;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+use uuid::Uuid;
+
+const DAY_MS: u64 = 86_400_000;
+/// How long the changes of a held-back version stay readable after its publication: Delta's default retention.
+pub(crate) const PUBLISHED_CHANGES_MS: u64 = 7 * DAY_MS;
+/// How long reads of a superseded version can go on where history is not shared.
+const SUPERSEDED_MS: u64 = DAY_MS;
+/// A promise is recorded again this many times within the window, and so lasts that much longer.
+pub const PROMISE_RENEWALS: u64 = 16;
+const PAGE: usize = 256;
+
+/// The versions of a shared table that stay readable whatever its writers delete. The changes of a version also need the one
+/// before it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Promised {
+    /// This version and all later ones.
+    pub from_version: Option<u64>,
+    /// The last version that was committed by this time, in milliseconds since the epoch, and all later ones.
+    pub from_time: Option<i64>,
+    /// Single versions.
+    pub versions: Vec<u64>,
+}
+
+impl Promised {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl ControlView {
+    /// `None` until the store, or the primary of a standby, has a share at [`crate::control::SHARE_HISTORY`].
+    pub fn share_history(&self) -> Option<ShareHistory> {
+        self.counters().share_history
+    }
+
+    /// Revision of the last recorded promise.
+    pub fn history_revision(&self) -> u64 {
+        self.share_history().unwrap_or_default().revision
+    }
+
+    pub fn history_window_ms(&self) -> u64 {
+        SHARING_HISTORY_WINDOW.get(self).as_secs() * 1_000
+    }
+
+    /// The time of the last commit that a table with this delay publishes. It never decreases.
+    pub fn published_until(&self, table: &SharedTable, delay: Duration) -> i64 {
+        self.delayed_until(delay).max(table.timeline.visible_until_ms.cast_signed())
+    }
+
+    /// The result shrinks as time passes, without a new revision.
+    pub fn promised(&self, table: &SharedTable) -> Result<Promised, ReadError> {
+        let (now_ms, window_ms) = (self.clock().running_time().0, self.history_window_ms());
+        let grace_ms =
+            window_ms.min(if table.history { PUBLISHED_CHANGES_MS } else { SUPERSEDED_MS });
+        let kept_ms = window_ms + window_ms / PROMISE_RENEWALS;
+        let reads =
+            table.timeline.promises.iter().filter(|read| read.renewed_ms + kept_ms > now_ms);
+        let mut firsts: Vec<u64> = reads.map(|read| read.first_version).collect();
+        let mut promised = Promised::default();
+        if let Publishing::Delayed(delay) = table.publishing {
+            promised.from_time = Some(self.delayed_until(delay) - grace_ms.cast_signed());
+        }
+        if let Some(published) = &table.published {
+            promised.versions.push(published.version);
+            if published.published_ms + grace_ms > now_ms
+                && published.previous_version < published.version
+            {
+                promised.versions.push(published.previous_version);
+            }
+        }
+        if table.history {
+            firsts.extend(&promised.versions);
+            let releases = table.timeline.releases.iter();
+            let recent = releases.filter(|release| release.renewed_ms + grace_ms > now_ms);
+            firsts.extend(recent.map(|release| release.first_version));
+            promised.from_version =
+                firsts.into_iter().min().map(|first| first.max(table.start_version));
+        }
+        Ok(promised)
+    }
+
+    /// When these versions of a table became visible.
+    pub fn publications(
+        &self,
+        table: &SharedTable,
+        versions: RangeInclusive<u64>,
+    ) -> Result<Publications, ReadError> {
+        let prefix = key::publications(table.id.as_bytes(), table.timeline.epoch);
+        let end = table.timeline.next_version.min(versions.end().saturating_add(1));
+        let (mut rows, mut next) = (Vec::<PublicationRow>::new(), *versions.start());
+        while next < end {
+            let after = next.checked_sub(1).map(u64::to_be_bytes);
+            let after = after.as_ref().map(<[u8; 8]>::as_slice);
+            let page =
+                self.list::<PublicationRow, PublicationRow>("publication", &prefix, after, PAGE)?;
+            next = page.last().map_or(end, |row| row.last_version + 1);
+            rows.extend(page.into_iter().filter(|row| row.first_version < end));
+        }
+        Ok(Publications::new(table, rows))
+    }
+
+    /// What the streams of a recipient were told about the table with this name. The tokens of a share count as one
+    /// recipient, with the nil id.
+    pub fn reader(
+        &self,
+        share: Uuid,
+        table: &SharedTable,
+        recipient: Uuid,
+    ) -> Result<ReaderRow, ReadError> {
+        let row_key = key::reader(recipient, share, &table.schema, &table.name);
+        Ok(lookup(self.rows(), "reader", &row_key)?.unwrap_or_default())
+    }
+
+    /// The keys of up to `max` publications and readers that are older than `before_ms` and no longer needed.
+    pub fn expired_history(&self, before_ms: u64, max: usize) -> Result<Vec<Bytes>, ReadError> {
+        let mut expired = Vec::new();
+        for tag in [key::PUBLICATION, key::READER] {
+            let mut after = Bytes::new();
+            while expired.len() < max {
+                let page = scan(self.rows(), &[tag], Some(&after), PAGE.min(max - expired.len()))?;
+                let Some((last, _)) = page.last() else {
+                    break;
+                };
+                after = last.slice(1..);
+                for (row_key, value) in page {
+                    let is_expired = match tag {
+                        key::READER => self.is_reader_expired(&row_key, value, before_ms)?,
+                        _ => self.is_publication_expired(&row_key, value, before_ms)?,
+                    };
+                    expired.extend(is_expired.then_some(row_key));
+                }
+            }
+        }
+        Ok(expired)
+    }
+
+    /// A reader lasts as long as its table and its recipient, because a stream can return at any time.
+    fn is_reader_expired(
+        &self,
+        row_key: &[u8],
+        value: Bytes,
+        before_ms: u64,
+    ) -> Result<bool, ReadError> {
+        if decode::<ReaderRow>("reader", row_key, value)?.updated_ms >= before_ms {
+            return Ok(false);
+        }
+        let (recipient, table_key) = key::split_uuid(row_key);
+        Ok(self.raw_row(table_key)?.is_none()
+            || !recipient.is_nil() && self.recipient(recipient)?.is_none())
+    }
+
+    /// The last publication before the window stays, since it says what was visible when the window begins.
+    fn is_publication_expired(
+        &self,
+        row_key: &[u8],
+        value: Bytes,
+        before_ms: u64,
+    ) -> Result<bool, ReadError> {
+        let row: PublicationRow = decode("publication", row_key, value)?;
+        if row.latest_ms >= before_ms {
+            return Ok(false);
+        }
+        let (id, _) = key::split_uuid(row_key);
+        let Some(found) = self.table_by_id(id)? else {
+            return Ok(true);
+        };
+        let table = self.table(found.share, &found.schema, &found.name)?;
+        let prefix =
+            key::publications(id.as_bytes(), table.map_or(0, |table| table.timeline.epoch));
+        let Some(rest) = row_key.strip_prefix(&prefix[..]) else {
+            return Ok(true);
+        };
+        let next =
+            self.list::<PublicationRow, PublicationRow>("publication", &prefix, Some(rest), 1)?;
+        Ok(next.first().is_some_and(|next| next.latest_ms < before_ms))
+    }
+}
