@@ -5,7 +5,8 @@
 //! one version of a table the view has a plan (`plan`): which columns and rows recipients get. Each source file is then
 //! listed as it is, left out, or replaced by a rewritten copy (`copies`). Copies are objects of a hidden bucket (`cache`),
 //! named by a keyed hash of all that determines their bytes. They end with their source (`erasure`). While the cache can't
-//! be written, each node makes them in memory (`unstored`).
+//! be written, each node makes them in memory (`unstored`). What recipients were told is recorded (`reads`), so that they can
+//! continue (`continuity`) in lists whose order lasts (`slots`).
 //!
 //! **Invariants:** whatever can't be evaluated exactly is refused. A view's metadata, paths, sizes and statistics are
 //! made only of what it shares. A URL yields the bytes that it was issued for, or an error.
@@ -14,6 +15,7 @@ mod binding;
 mod cache;
 mod changes;
 mod columns;
+mod continuity;
 mod convert;
 mod copies;
 mod decoded;
@@ -27,32 +29,41 @@ mod iceberg;
 mod mask;
 mod numbering;
 mod output;
+mod placeholder;
 mod plan;
 mod prepare;
 mod preview;
 mod projection;
+mod reads;
+mod retention;
 mod rewriter;
 mod rules;
 mod schema;
+mod slots;
 mod source;
 mod table;
 #[cfg(test)]
 mod tests;
+mod times;
 mod unchanged;
 mod unstored;
 mod view;
 
 pub use binding::bound_table;
+pub use continuity::StreamLineage;
 pub use erasure::Erased;
 pub use files::{SourceBatch, SourceFiles, SourceItem};
 pub use filter::parameters;
-pub use iceberg::IcebergCopies;
+pub use iceberg::{IcebergCopies, SnapshotChain};
 pub use mask::Mask;
 pub use preview::Preview;
+pub use reads::Reader;
+pub use retention::iceberg_sources;
 pub use rewriter::Rewriter;
 pub use rules::{ResolvedTable, has_hash_mask};
+pub use slots::Label;
 pub use table::SourceTable;
-pub use view::{ChangesView, TableView};
+pub use view::{ChangesView, ListedFiles, TableView};
 
 use lakeport_table_read::Error;
 

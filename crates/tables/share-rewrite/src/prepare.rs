@@ -179,7 +179,7 @@ impl Preparer {
         }
         let nodes = nodes_up(&view)?;
         let rules = rewriter.rules(&view, (share, &table), Arguments::default()).await?;
-        let table = ResolvedTable { table, rules, epoch: 0 };
+        let table = ResolvedTable { table, rules, epoch: 0, stream: None };
         let snapshot = rewriter.published_snapshot(&table, At::Latest).await?;
         Ok(Some(Work { share, table, snapshot, arguments, nodes }))
     }

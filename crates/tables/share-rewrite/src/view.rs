@@ -3,14 +3,16 @@
 use crate::changes::{Pairs, survey};
 use crate::copies::Job;
 use crate::files::SourceBatch;
+use crate::placeholder::Placeholder;
 use crate::plan::Plan;
 use crate::rewriter::{Context, Rewriter};
 use crate::rules::ResolvedTable;
+use crate::slots::{Label, Slots};
 use crate::source::SourceFile;
 use crate::unchanged::Unchanged;
 use crate::{binding, internal};
 use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use lakeport_metadata::control::Restrictions;
 use lakeport_table_read::delta_schema::LocalTimes;
 use lakeport_table_read::low_level::{VectorContent, ViewFile, ViewVector};
@@ -39,6 +41,17 @@ pub struct ChangesView {
     pub client: Uuid,
 }
 
+/// Some rows of a batch of a recipient's files.
+pub struct ListedFiles {
+    pub batch: FileBatch,
+    pub rows: Vec<usize>,
+    /// Of each row of the batch. Empty if ids are the plain hashes of the listed paths.
+    pub labels: Vec<Label>,
+}
+
+/// A file for recipients, and what identifies its bytes unless it is the source file.
+type Mapped = (ViewFile, Option<String>);
+
 /// A table as its recipients see it.
 #[derive(Clone)]
 pub struct TableView {
@@ -47,6 +60,7 @@ pub struct TableView {
     commits: Option<Arc<Commits>>,
     /// `None` if recipients get the source as it is.
     mapping: Option<Arc<TableMapping>>,
+    slots: Option<Arc<Slots>>,
 }
 
 impl TableView {
@@ -66,6 +80,7 @@ impl TableView {
             reader: Arc::clone(&rewriter.reader),
             source: Arc::clone(head),
             commits: changes.map(|(commits, _)| Arc::clone(commits)),
+            slots: None,
             mapping,
         })
     }
@@ -75,7 +90,24 @@ impl TableView {
         self.mapping.is_none()
     }
 
-    fn is_plain(&self) -> bool {
+    pub(crate) fn source(&self) -> &Arc<TableSnapshot> {
+        &self.source
+    }
+
+    pub(crate) fn has_commits(&self) -> bool {
+        self.commits.is_some()
+    }
+
+    pub(crate) fn set_slots(&mut self, slots: Slots) {
+        self.slots = (!self.is_identity() || !slots.are_plain()).then(|| Arc::new(slots));
+    }
+
+    /// As [`TableReader::check_distinct_files`].
+    pub fn check_distinct_files(&self) -> BoxFuture<'_, Result<(), Error>> {
+        self.reader.check_distinct_files(&self.source)
+    }
+
+    pub(crate) fn is_plain(&self) -> bool {
         self.mapping.as_ref().is_some_and(|m| m.head.is_plain)
     }
 
@@ -162,16 +194,36 @@ impl TableView {
         batch: SourceBatch,
         rows: Vec<usize>,
     ) -> BoxFuture<'static, Result<(FileBatch, Vec<usize>), Error>> {
+        self.list(batch, rows).map_ok(|listed| (listed.batch, listed.rows)).boxed()
+    }
+
+    /// The same with their labels, and with a placeholder in each of a stream's slots that has no rows.
+    pub fn list(
+        &self,
+        batch: SourceBatch,
+        rows: Vec<usize>,
+    ) -> BoxFuture<'static, Result<ListedFiles, Error>> {
         let mapping = self.mapping.clone();
+        let slots = self.slots.clone().filter(|slots| batch.version >= slots.first_version);
         Box::pin(async move {
-            let Some(mapping) = mapping else {
-                return Ok((batch.files, rows));
-            };
-            let (action, chosen) =
-                (batch.commit.map(|(_, action)| action), batch.files.take(&rows)?);
-            let files = mapping.files(batch.version, action, chosen).await?;
-            let rows = (0..files.len()).collect();
-            Ok((files, rows))
+            if mapping.is_none() && slots.is_none() {
+                return Ok(ListedFiles { batch: batch.files, rows, labels: Vec::new() });
+            }
+            let commit = (batch.version, batch.commit.map(|(_, action)| action));
+            let (mut batch, mut labels) = (batch.files.take(&rows)?, Vec::new());
+            if let Some(mapping) = mapping {
+                let mut files = Arc::clone(&mapping).files(commit, batch.clone()).await?;
+                if let Some(slots) = slots {
+                    labels = mapping.fill_slots(&slots, commit, &batch, &mut files)?;
+                }
+                batch = FileBatch::of_view(
+                    files.into_iter().flatten().map(|(file, _)| file).collect(),
+                )?;
+            } else if let Some(slots) = slots {
+                let label = |row| slots.label(commit, &row)?.ok_or_else(lacks_slot);
+                labels = batch.rows().map(label).collect::<Result<_, _>>()?;
+            }
+            Ok(ListedFiles { rows: (0..batch.len()).collect(), batch, labels })
         })
     }
 
@@ -187,6 +239,10 @@ impl TableView {
             Ok(totals)
         })
     }
+}
+
+fn lacks_slot() -> Error {
+    internal("a file that passes the filters has no slot")
 }
 
 /// The view of a table whose recipients don't get it as it is.
@@ -304,13 +360,13 @@ impl TableMapping {
         (version, action): (u64, Option<FileAction>),
         batch: Arc<FileBatch>,
         at: usize,
-    ) -> Result<Option<ViewFile>, Error> {
+    ) -> Result<Option<Mapped>, Error> {
         let (plan, row) = (self.plan_of(version), batch.row(at));
         let Some((file, all_pass)) = self.candidate(version, action, &row)? else {
             return Ok(None);
         };
         if !plan.is_plain {
-            return self.as_it_is(file, &row).map(Some);
+            return self.as_it_is(file, &row).map(|file| Some((file, None)));
         }
         if self.unchanged.contains((&self.context, plan), (version, action), &file).await? {
             return Ok(None);
@@ -327,13 +383,13 @@ impl TableMapping {
             if all_pass && self.context.is_plain(plan, &file, logged).await? {
                 file.locate(&self.context.table)?;
                 let stats = row.stats().unwrap_or_default().to_owned();
-                return Ok(Some((file.path.clone(), row.size(), stats)));
+                return Ok(Some((file.path.clone(), row.size(), stats, None)));
             }
             let job = Job::new(&self.context, plan, file.clone()).await?;
             let (entry, is_stored) = job.entry().await?;
             let name = self.context.rewriter.url_name(&job.id, &entry, is_stored)?;
             let path = ViewFile::rewritten_path(&name);
-            Ok((entry.size > 0).then_some((path, entry.size, entry.stats)))
+            Ok((entry.size > 0).then_some((path, entry.size, entry.stats, Some(entry.etag))))
         };
         let found = match found.await {
             Err(Error::Store(StoreError::NotFound { key })) => {
@@ -345,17 +401,55 @@ impl TableMapping {
                 }
                 // A stream only has to learn that something was removed.
                 let name = self.context.hash(&[file.path.as_bytes()]).to_hex();
-                Some((ViewFile::rewritten_path(&name), 0, String::new()))
+                Some((ViewFile::rewritten_path(&name), 0, String::new(), Some(String::new())))
             }
             found => found?,
         };
-        Ok(found.map(|found| {
-            (listed.path, listed.size, listed.stats) = found;
+        Ok(found.map(|(path, size, stats, content)| {
+            (listed.path, listed.size, listed.stats) = (path, size, stats);
             if matches!(action, Some(FileAction::Remove | FileAction::Cdc)) {
                 listed.stats.clear();
             }
-            listed
+            (listed, content)
         }))
+    }
+
+    /// Adds the placeholders to the files that a batch was mapped to, and returns the labels of all.
+    fn fill_slots(
+        &self,
+        slots: &Slots,
+        (version, action): (u64, Option<FileAction>),
+        batch: &FileBatch,
+        files: &mut [Option<Mapped>],
+    ) -> Result<Vec<Label>, Error> {
+        // Only a stream of the change data feed counts removed files. Others stop at them.
+        let is_counted =
+            slots.is_for_stream && (self.reads_removed || action != Some(FileAction::Remove));
+        let (plan, is_change_data) = (self.plan_of(version), action == Some(FileAction::Cdc));
+        let placeholder = (is_counted && files.iter().any(Option::is_none))
+            .then(|| Placeholder::new(plan, &self.context.options, is_change_data))
+            .transpose()?;
+        let mut labels = Vec::new();
+        for (row, file) in batch.rows().zip(files).filter(|(_, file)| is_counted || file.is_some())
+        {
+            let mut label = match slots.label((version, action), &row)? {
+                Some(label) => label,
+                None if file.is_some() => return Err(lacks_slot()),
+                None => continue,
+            };
+            if let (None, Some(placeholder)) = (&file, &placeholder) {
+                *file = Some(placeholder.in_slot(&label, action));
+            }
+            if let Some((_, Some(content))) = file {
+                // The two sides of a pair have one path, and their order must not depend on their bytes.
+                if self.pairs.opposite(version, action, row.path()).is_some() {
+                    label.id.push(if action == Some(FileAction::Add) { '0' } else { '1' });
+                }
+                label.add_content(content);
+            }
+            labels.push(label);
+        }
+        Ok(labels)
     }
 
     fn source_pruning(&self, sql_hints: &[String], json_hints: Option<&str>) -> Pruning {
@@ -381,10 +475,9 @@ impl TableMapping {
 
     async fn files(
         self: Arc<Self>,
-        version: u64,
-        action: Option<FileAction>,
+        (version, action): (u64, Option<FileAction>),
         batch: FileBatch,
-    ) -> Result<FileBatch, Error> {
+    ) -> Result<Vec<Option<Mapped>>, Error> {
         let (n_files, batch) = (batch.len(), Arc::new(batch));
         let at_once = self.context.rewriter.files_at_once();
         let file = move |at| {
@@ -394,8 +487,7 @@ impl TableMapping {
         let files = stream::iter(0..n_files).map(file).buffered(at_once);
         // In a task of its own: a client that stops reading must not keep a permit that others wait for.
         let task = AbortOnDropHandle::new(tokio::spawn(files.try_collect::<Vec<_>>()));
-        let files = task.await.map_err(internal)??;
-        FileBatch::of_view(files.into_iter().flatten().collect())
+        task.await.map_err(internal)?
     }
 
     async fn count(self: Arc<Self>) -> Result<Totals, Error> {
@@ -427,9 +519,11 @@ impl TableMapping {
         };
         let mut totals = Totals::default();
         for batch in small {
-            let listed = Arc::clone(&self).files(version, None, batch).await?;
-            totals.n_files += listed.len() as u64;
-            totals.bytes += listed.rows().map(|row| row.size()).sum::<u64>();
+            for (file, _) in Arc::clone(&self).files((version, None), batch).await?.iter().flatten()
+            {
+                totals.n_files += 1;
+                totals.bytes += file.size;
+            }
         }
         Ok(totals)
     }

@@ -21,6 +21,9 @@ pub(crate) struct Arguments {
     /// Whether there is no recipient, and the filters are only validated. Their parameters then have no values.
     #[serde(skip)]
     pub(crate) lacks_recipient: bool,
+    /// Whether conditions on the date or on claims are left out. Such a filter must never select rows.
+    #[serde(skip)]
+    pub(crate) skips_variables: bool,
 }
 
 fn is_parameter(literal: &Literal) -> bool {
@@ -97,6 +100,11 @@ impl Arguments {
 
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    pub(super) fn skips(&self, condition: &Predicate) -> bool {
+        self.skips_variables
+            && parameters_of(condition).iter().any(|p| p.written_as != LiteralType::Property)
     }
 
     /// Replaces the parameters of a predicate, and adds the values of each to `used`.

@@ -70,6 +70,9 @@ pub(crate) fn parse(
             pending.extend(all.into_iter().rev());
             continue;
         }
+        if values.skips(&predicate) {
+            continue;
+        }
         let mut arguments = Vec::new();
         values.substitute(&mut predicate, fields, &mut arguments)?;
         let (expr, mut columns) = (bind::bind(&predicate, fields).map_err(invalid)?, Vec::new());

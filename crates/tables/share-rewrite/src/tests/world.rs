@@ -210,6 +210,7 @@ impl World {
             buckets: Vec::new(),
             publishing: Default::default(),
             published: None,
+            timeline: Default::default(),
             source,
             options,
         }

@@ -1,0 +1,168 @@
+//! Records in control state what recipients are about to be told. A standby records nothing, and uses its primary's records.
+
+use crate::rewriter::Rewriter;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{ControlView, PROMISE_RENEWALS, SharedTable};
+use lakeport_proto::control::history_command::Kind;
+use lakeport_proto::control::{
+    ForgetHistory, HistoryCommand, PutReader, ReaderRow, Reason, RecordRead, command, outcome,
+};
+use lakeport_table_read::{Error, StoreError};
+use uuid::Uuid;
+
+/// Attempts to change a row that other queries of the same recipient change too.
+const UPDATES_MAX: usize = 16;
+/// Keys in one command, of at most 600 bytes each.
+const FORGOTTEN_AT_ONCE: usize = 1_000;
+
+/// Who reads a shared table.
+#[derive(Clone, Copy, Debug)]
+pub struct Reader {
+    pub share: Uuid,
+    pub recipient: Uuid,
+    /// Whether the recipient outlives its tokens.
+    pub is_named: bool,
+}
+
+impl Reader {
+    /// Whose row has the state of its streams. A stream may continue with another token of its share.
+    pub(crate) fn of_streams(self) -> Self {
+        Self { recipient: if self.is_named { self.recipient } else { Uuid::nil() }, ..self }
+    }
+
+    pub(crate) fn row(self, view: &ControlView, table: &SharedTable) -> Result<ReaderRow, Error> {
+        Ok(view.reader(self.share, table, self.recipient)?)
+    }
+}
+
+fn unavailable(error: impl std::fmt::Display) -> Error {
+    StoreError::Unavailable { what: format!("the share's history: {error}") }.into()
+}
+
+fn is_recording(view: &ControlView) -> bool {
+    view.share_history().is_some() && !view.is_read_only()
+}
+
+fn read_of(view: &ControlView, table: &SharedTable) -> RecordRead {
+    RecordRead {
+        table_id: Bytes::copy_from_slice(table.id.as_bytes()),
+        epoch: table.timeline.epoch,
+        now_ms: view.clock().running_time().0,
+        window_ms: view.history_window_ms(),
+        ..RecordRead::default()
+    }
+}
+
+fn is_recent(read: &RecordRead, time_ms: u64) -> bool {
+    time_ms + read.window_ms / PROMISE_RENEWALS > read.now_ms
+}
+
+impl Rewriter {
+    pub(crate) async fn history_view(&self) -> Result<ControlView, Error> {
+        self.cache.gateway.metadata().control(Freshness::Linearizable).await.map_err(unavailable)
+    }
+
+    /// Returns `false` if another command came first.
+    async fn record(&self, view: &ControlView, kind: Kind) -> Result<bool, Error> {
+        if !is_recording(view) {
+            return Ok(true);
+        }
+        let command = command::Kind::History(HistoryCommand { kind: Some(kind) });
+        match self.cache.gateway.metadata().propose_control(command).await.map_err(unavailable)? {
+            outcome::Kind::Refused(refused) => match refused.reason() {
+                Reason::StaleRevision => Ok(false),
+                Reason::ReadOnly => Ok(true),
+                _ => Err(unavailable(refused.detail)),
+            },
+            _ => Ok(true),
+        }
+    }
+
+    /// Promises that the versions from `first` on stay readable for the history window.
+    pub fn record_read<'a>(
+        &'a self,
+        view: &'a ControlView,
+        table: &'a SharedTable,
+        first: u64,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let read = RecordRead { first_version: Some(first), ..read_of(view, table) };
+            let mut promises = table.timeline.promises.iter();
+            if promises.any(|old| old.first_version <= first && is_recent(&read, old.made_ms)) {
+                return Ok(());
+            }
+            self.record(view, Kind::Read(read)).await.map(drop)
+        })
+    }
+
+    /// Extends the last promise for a stream that waits for a commit, because it lists its last batch again when it restarts.
+    pub(crate) async fn renew_promise(
+        &self,
+        view: &ControlView,
+        table: &SharedTable,
+    ) -> Result<(), Error> {
+        let read = RecordRead { renews: true, ..read_of(view, table) };
+        if table.timeline.promises.last().is_none_or(|last| is_recent(&read, last.renewed_ms)) {
+            return Ok(());
+        }
+        self.record(view, Kind::Read(read)).await.map(drop)
+    }
+
+    /// Records that a delayed table has shown a version, so that no clock takes it back.
+    pub(crate) async fn record_visible(
+        &self,
+        view: &ControlView,
+        table: &SharedTable,
+        version: u64,
+    ) -> Result<(), Error> {
+        if table.timeline.visible_version == Some(version) {
+            return Ok(());
+        }
+        let read = RecordRead { visible_version: Some(version), ..read_of(view, table) };
+        self.record(view, Kind::Read(read)).await.map(drop)
+    }
+
+    /// Changes a reader's row atomically, and returns it with the result of `edit`. An unchanged row is not written.
+    pub async fn update_reader<T>(
+        &self,
+        table: &SharedTable,
+        reader: Reader,
+        edit: impl Fn(&mut ReaderRow) -> T,
+    ) -> Result<(ReaderRow, T), Error> {
+        for _ in 0..UPDATES_MAX {
+            let view = self.history_view().await?;
+            let old = reader.row(&view, table)?;
+            let mut row = old.clone();
+            let result = edit(&mut row);
+            let put = || PutReader {
+                recipient_id: Bytes::copy_from_slice(reader.recipient.as_bytes()),
+                share_id: Bytes::copy_from_slice(reader.share.as_bytes()),
+                schema: table.schema.clone(),
+                table: table.name.clone(),
+                row: Some(row.clone()),
+            };
+            if row == old || self.record(&view, Kind::Reader(put())).await? {
+                return Ok((row, result));
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    /// Removes the records that have left the history window.
+    pub(crate) async fn forget_history(&self) -> Result<(), Error> {
+        loop {
+            let view = self.history_view().await?;
+            let Some(now) = view.cluster_time().ok().filter(|_| is_recording(&view)) else {
+                return Ok(());
+            };
+            let before_ms = now.0.saturating_sub(view.history_window_ms());
+            let keys = view.expired_history(before_ms, FORGOTTEN_AT_ONCE)?;
+            if keys.is_empty() {
+                return Ok(());
+            }
+            self.record(&view, Kind::Forget(ForgetHistory { keys, before_ms })).await?;
+        }
+    }
+}
