@@ -3,9 +3,11 @@ use crate::error::Error;
 use crate::query::{Submitted, recipient_of};
 use lakeport_gateway::{Caller, Gateway, Resource};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, Lineage, Share, SharedTable, TableSource, Volume};
+use lakeport_metadata::control::{
+    ControlView, Lineage, Publishing, SHARE_HISTORY, Share, SharedTable, TableSource, Volume,
+};
 use lakeport_object::Engine;
-use lakeport_share_rewrite::{ResolvedTable, Rewriter, SourceTable};
+use lakeport_share_rewrite::{Reader, ResolvedTable, Rewriter, SourceTable};
 use lakeport_table_read::{At, Error as TableError};
 use lakeport_types::NodeId;
 use quick_cache::sync::Cache;
@@ -49,10 +51,12 @@ pub(crate) struct FoundShare {
 }
 
 /// A table that the caller may read.
+#[derive(Clone)]
 pub(crate) struct FoundTable {
     pub(crate) view: ControlView,
     pub(crate) share: Share,
     pub(crate) table: ResolvedTable,
+    pub(crate) reader: Reader,
 }
 
 impl SharingApi {
@@ -156,15 +160,23 @@ impl SharingApi {
                 TableSource::Uniform(source)
                     if table.options.by_name
                         && table.published.is_none()
+                        && !(matches!(table.publishing, Publishing::Delayed(_))
+                            && view.has_level(SHARE_HISTORY)?)
                         && view.successor(source)?.is_some() => {}
                 _ => {
+                    let recipient = recipient_of(caller)?;
+                    let reader = Reader {
+                        share: share.id,
+                        recipient: recipient.recipient_id,
+                        is_named: recipient.recipient_name.is_some(),
+                    };
                     let resolved = self.tables.resolve(
                         &view,
                         (share.id, table.clone()),
-                        &recipient_of(caller)?.attributes,
+                        &recipient.attributes,
                     );
                     let table = resolved.await.map_err(|error| Error::of_table(&table, error))?;
-                    return Ok(FoundTable { view, share, table });
+                    return Ok(FoundTable { view, share, table, reader });
                 }
             }
             drop(view);
@@ -192,7 +204,9 @@ impl SharingApi {
 
     /// A table at one of its states. Recipients are given its view.
     pub(crate) async fn open(&self, table: &ResolvedTable, at: At) -> Result<SourceTable, Error> {
-        let opened = self.tables.open(table, at).await;
+        let opened =
+            async { self.tables.open(table, self.tables.published_at(table, at).await?).await }
+                .await;
         let opened = opened.map_err(|error| Error::of_table(table, error))?;
         // A Delta table is found by its path, so its successor is there before the share has taken it over.
         let is_delta = matches!(table.source, TableSource::Delta { .. });
@@ -235,13 +249,13 @@ impl SharingApi {
         version.map_err(|error| Error::of_table(table, error))
     }
 
-    /// The first version of a table at or after a time, in milliseconds since the epoch.
+    /// The first version of a table that was published at or after a time, in milliseconds since the epoch.
     pub(crate) async fn version_from(
         &self,
         table: &ResolvedTable,
         timestamp: i64,
     ) -> Result<u64, Error> {
-        let version = self.tables.version_from(table, timestamp).await;
+        let version = self.tables.published_from(table, timestamp).await;
         version.map_err(|error| Error::of_table(table, error))
     }
 }
@@ -257,6 +271,10 @@ impl FoundShare {
 }
 
 impl FoundTable {
+    pub(crate) fn for_history(&self) -> (&ControlView, &ResolvedTable, Reader) {
+        (&self.view, &self.table, self.reader)
+    }
+
     /// The table for a read that began on a day, which its rolling window keeps.
     pub(crate) fn on_day(&self, day: Option<i32>) -> Result<ResolvedTable, Error> {
         let moved = || {

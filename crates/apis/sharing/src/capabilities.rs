@@ -50,6 +50,10 @@ pub(crate) struct Capabilities {
     pub(crate) is_power_bi: bool,
     /// Whether it is Tableau's connector, which reads the files alone.
     pub(crate) is_tableau: bool,
+    /// Whether it is Spark's connector, which needs a table's size, and renews the URLs of a version by repeating its query.
+    pub(crate) is_spark: bool,
+    /// Whether it is Spark's streaming source, whose checkpoint has a position in a version's files.
+    pub(crate) is_stream: bool,
     /// Echoed when asked for; there is one scheme of ids for all.
     pub(crate) file_id_hash: Option<&'static str>,
 }
@@ -61,6 +65,8 @@ impl Capabilities {
             is_python: has_agent(headers, "Delta-Sharing-Python/"),
             is_power_bi: has_agent(headers, POWER_BI),
             is_tableau: has_agent(headers, "Delta-Sharing-Tableau"),
+            is_spark: has_agent(headers, "Delta-Sharing-Spark"),
+            is_stream: has_agent(headers, "Delta-Sharing-SparkStructuredStreaming"),
             ..Self::default()
         };
         let mut formats: Option<Vec<String>> = None;

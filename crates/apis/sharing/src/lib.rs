@@ -14,8 +14,8 @@
 //! broken off.
 
 mod api;
-mod bare_files;
 mod capabilities;
+mod clients;
 mod directories;
 mod error;
 mod gate;

@@ -146,8 +146,7 @@ async fn serve(
     let (headers, query) = (&parts.headers, parts.uri.query());
     let name = names.table.as_str();
     let table = || async move {
-        let found = api.table(caller, share, schema, name).await;
-        found.map(|found| found.for_client(headers))
+        api.table(caller, share, schema, name).await?.for_client(api, headers).await
     };
     let response = match endpoint {
         Endpoint::Shares => lists::shares(api, caller, &parts).await,

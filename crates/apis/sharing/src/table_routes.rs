@@ -109,7 +109,7 @@ pub(crate) async fn metadata(
         Ok(Err(error)) => tracing::warn!(%error, "metadata is sent without the table's size"),
         Err(_) => tracing::warn!("the scan timed out; metadata is sent without the table's size"),
     }
-    let facts = TableFacts::of(&snapshot, at, format);
+    let facts = TableFacts::of(&snapshot, at, format, &capabilities);
     let lines = head_lines(&snapshot, facts, &capabilities, format, &found.table)?;
     Ok(ndjson(snapshot.version, &capabilities, format, false).map(|()| Body::from(lines)))
 }

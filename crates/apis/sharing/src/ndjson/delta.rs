@@ -1,8 +1,9 @@
 //! The newer format: actions of the log itself, with URLs for paths.
 
-use super::line::{FileLines, TableFacts, stable_id};
+use super::line::{FileLines, TableFacts, file_id, stable_id};
 use super::{json, relay};
 use crate::error::Error;
+use lakeport_share_rewrite::Label;
 use lakeport_table_read::{
     DeletionVector, FileAction, FileRow, TableMetadata, TableProtocol, TableRef, VectorLocation,
 };
@@ -44,12 +45,12 @@ pub(super) fn file(
     lines: &FileLines,
     table: &TableRef,
     action: Option<FileAction>,
-    row: &FileRow<'_>,
+    (row, label): (&FileRow<'_>, Option<&Label>),
 ) -> Result<(), Error> {
     let action = action.unwrap_or(FileAction::Add);
     let vector = row.deletion_vector();
     out.extend_from_slice(b"{\"file\":{\"id\":");
-    stable_id(out, &[row.stable_path().as_bytes()]);
+    file_id(out, row, label);
     if let Some(vector) = &vector {
         out.extend_from_slice(b",\"deletionVectorFileId\":");
         let offset = vector.offset.unwrap_or(-1).to_le_bytes();
@@ -74,7 +75,7 @@ pub(super) fn file(
     json::string_map(out, row.partition_values());
     out.extend_from_slice(b",\"size\":");
     json::number(out, row.size());
-    write_change(out, action, row.modification_time());
+    write_change(out, action, label.map_or(row.modification_time(), |label| label.modified));
     if let Some(stats) = row.stats() {
         out.extend_from_slice(b",\"stats\":");
         json::string(out, stats);

@@ -4,7 +4,8 @@ use crate::directories::Access;
 use crate::error::Error;
 use crate::gate::protocol_for;
 use crate::query::FileSigner;
-use lakeport_metadata::control::{SharedTable, TableSource};
+use lakeport_metadata::control::{Publications, TableSource};
+use lakeport_share_rewrite::{Label, ResolvedTable, StreamLineage};
 use lakeport_table_read::{
     At, FileAction, FileRow, TableMetadata, TableProtocol, TableRef, TableSnapshot,
 };
@@ -16,6 +17,14 @@ use serde_json::{Map, Value};
 pub(crate) struct Versioned {
     pub(crate) version: u64,
     pub(crate) timestamp: Option<i64>,
+}
+
+impl Versioned {
+    /// With the time of its publication instead of its commit.
+    pub(crate) fn published(self, publications: &Publications) -> Self {
+        let timestamp = self.timestamp.map(|time| publications.time_of(self.version, time));
+        Self { timestamp, ..self }
+    }
 }
 
 /// The optional numbers of a `metaData` line.
@@ -32,11 +41,17 @@ impl TableFacts {
         Self { version, size: None, n_files: None }
     }
 
-    /// With the table's size if that is known. Spark's planner needs one in the delta format, even a placeholder.
-    pub(crate) fn of(snapshot: &TableSnapshot, at: At, format: Format) -> Self {
+    /// With the table's size if that is known. Spark's planner needs one, even a placeholder: without it, it fails in the
+    /// delta format, and lists all files in the other.
+    pub(crate) fn of(
+        snapshot: &TableSnapshot,
+        at: At,
+        format: Format,
+        client: &Capabilities,
+    ) -> Self {
         let totals = snapshot.known_totals();
         let known = totals.filter(|totals| !totals.is_unknown());
-        let sized = known.or(totals.filter(|_| format == Format::Delta));
+        let sized = known.or(totals.filter(|_| format == Format::Delta || client.is_spark));
         Self {
             version: (at != At::Latest).then_some(snapshot.version),
             size: sized.map(|totals| totals.bytes),
@@ -57,7 +72,7 @@ pub(crate) fn head_lines(
     facts: TableFacts,
     capabilities: &Capabilities,
     format: Format,
-    table: &SharedTable,
+    table: &ResolvedTable,
 ) -> Result<Vec<u8>, Error> {
     let lines = StateLines::of(format, table);
     let mut out = Vec::new();
@@ -68,7 +83,6 @@ pub(crate) fn head_lines(
 }
 
 /// Writes the lines that say what a table is.
-#[derive(Clone, Debug)]
 pub(crate) struct StateLines {
     pub(crate) format: Format,
     /// Whether the table is shared with its history.
@@ -77,13 +91,15 @@ pub(crate) struct StateLines {
     is_iceberg: bool,
     /// `location` and `accessModes` of a table with directory access. Without them clients assume URLs.
     access: Map<String, Value>,
+    lineage: StreamLineage,
 }
 
 impl StateLines {
-    pub(crate) fn of(format: Format, table: &SharedTable) -> Self {
+    pub(crate) fn of(format: Format, table: &ResolvedTable) -> Self {
         let access = Some(Access::of(table)).filter(|access| access.location.is_some());
         Self {
             format,
+            lineage: table.stream_lineage(),
             with_history: table.history,
             is_iceberg: matches!(table.source, TableSource::Uniform(_)),
             access: match serde_json::to_value(access) {
@@ -113,6 +129,9 @@ impl StateLines {
         metadata: &TableMetadata,
         facts: TableFacts,
     ) -> Result<(), Error> {
+        let renamed =
+            self.lineage.table_id(&metadata.id).map(|id| TableMetadata { id, ..metadata.clone() });
+        let metadata = renamed.as_ref().unwrap_or(metadata);
         match self.format {
             Format::Parquet => {
                 let has_feed = self.is_iceberg || metadata.is_on("delta.enableChangeDataFeed");
@@ -167,11 +186,11 @@ impl FileLines {
         out: &mut Vec<u8>,
         table: &TableRef,
         action: Option<FileAction>,
-        row: &FileRow<'_>,
+        file: (&FileRow<'_>, Option<&Label>),
     ) -> Result<(), Error> {
         match self.format {
-            Format::Parquet => parquet::file(out, self, table, action, row),
-            Format::Delta => delta::file(out, self, table, action, row),
+            Format::Parquet => parquet::file(out, self, table, action, file),
+            Format::Delta => delta::file(out, self, table, action, file),
         }
     }
 
@@ -204,6 +223,13 @@ impl FileLines {
         }
         out.extend_from_slice(b",\"expirationTimestamp\":");
         json::number(out, self.urls.expiry_ms());
+    }
+}
+
+pub(super) fn file_id(out: &mut Vec<u8>, row: &FileRow<'_>, label: Option<&Label>) {
+    match label {
+        Some(label) => json::string(out, &label.id),
+        None => stable_id(out, &[row.stable_path().as_bytes()]),
     }
 }
 

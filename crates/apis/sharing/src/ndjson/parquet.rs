@@ -1,9 +1,10 @@
 //! The older format: plain Parquet files, for every client.
 
 use super::json;
-use super::line::{FileLines, TableFacts, stable_id};
+use super::line::{FileLines, TableFacts, file_id};
 use crate::error::Error;
 use crate::gate::needs_delta_format;
+use lakeport_share_rewrite::Label;
 use lakeport_table_read::delta_schema::retain_metadata;
 use lakeport_table_read::{Feature, FileAction, FileRow, TableMetadata, TableRef};
 use serde_json::{Map, Value};
@@ -55,7 +56,7 @@ pub(super) fn file(
     lines: &FileLines,
     table: &TableRef,
     action: Option<FileAction>,
-    row: &FileRow<'_>,
+    (row, label): (&FileRow<'_>, Option<&Label>),
 ) -> Result<(), Error> {
     if row.deletion_vector().is_some() {
         return Err(needs_delta_format(&[Feature::DeletionVectors]));
@@ -69,7 +70,7 @@ pub(super) fn file(
     out.push(b'"');
     lines.url(out, table, row)?;
     out.extend_from_slice(b"\",\"id\":");
-    stable_id(out, &[row.stable_path().as_bytes()]);
+    file_id(out, row, label);
     out.extend_from_slice(b",\"partitionValues\":");
     json::string_map(out, row.partition_values());
     out.extend_from_slice(b",\"size\":");

@@ -56,7 +56,6 @@ impl Read<'_> {
     /// Pins the query and starts to list its files. A query whose hints don't fit into an id is answered at once, which
     /// the protocol allows.
     pub(super) async fn submit(mut self) -> Result<Outcome, Error> {
-        self.check_history()?;
         let signer = self.signer(KEY_PURPOSE);
         let key = self.request.idempotency_key.as_deref();
         let key = key.map_or(0, |key| digest(key.as_bytes()));
@@ -128,8 +127,9 @@ pub(super) async fn poll(
         ..submitted.request
     };
     let read = Read::of_query(api, caller, found, capabilities, request)?;
+    let found = &*read.as_before().await?;
+    let read = Read { found, ..read };
     if read.request.page_token.is_none() {
-        read.check_history()?;
         let (subject, pin) = read.open(Some(&submitted.pin)).await?;
         let listing = read.list(&subject, &pin, Position::default());
         match tokio::time::timeout(POLL_WAIT, listing).await {

@@ -68,7 +68,8 @@ fn with_error_line(
     chunks.map(move |chunk| {
         let error = match chunk {
             Ok(chunk) => {
-                is_in_line = chunk.last().map_or(is_in_line, |last| *last != b'\n');
+                let last = chunk.iter().rfind(|byte| **byte != b' ');
+                is_in_line = last.map_or(is_in_line, |last| *last != b'\n');
                 return Ok(chunk);
             }
             Err(error) => error,

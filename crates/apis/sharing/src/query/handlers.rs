@@ -34,15 +34,12 @@ pub(crate) async fn files(
     body: Body,
 ) -> Result<Outcome, Error> {
     let capabilities = Capabilities::parse(&request.headers)?;
+    let mut is_async = false;
     let read = match route {
         FilesRoute::Query => {
             let request = QueryRequest::parse(&read_body(body, BODY_MAX).await?)?;
-            let is_async = capabilities.async_query && request.page_token.is_none();
-            let read = Read::of_query(api, caller, found, capabilities, request)?;
-            if is_async && are_understood(&found.view)? {
-                return Box::pin(read.submit()).await;
-            }
-            read
+            is_async = capabilities.async_query && request.page_token.is_none();
+            Read::of_query(api, caller, found, capabilities, request)?
         }
         FilesRoute::Poll => {
             let requested = match &read_body(body, BODY_MAX).await?[..] {
@@ -61,6 +58,11 @@ pub(crate) async fn files(
             read
         }
     };
+    let found = &*read.as_before().await?;
+    let read = Read { found, ..read };
+    if is_async && are_understood(&found.view)? {
+        return Box::pin(read.submit()).await;
+    }
     Ok(Outcome::Files(read.prepare(None).await?))
 }
 

@@ -23,6 +23,7 @@ use lakeport_share_rewrite::{SourceFiles, SourceTable, TableView};
 use lakeport_table_read::{At, Error as TableError, Position};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Instant;
 use uuid::Uuid;
@@ -52,7 +53,7 @@ impl Pin {
 /// A request that has been parsed, for a table that the caller may read.
 pub(super) struct Read<'a> {
     pub(super) api: &'a Arc<SharingApi>,
-    caller: &'a Caller,
+    pub(super) caller: &'a Caller,
     pub(super) found: &'a FoundTable,
     pub(super) client: Uuid,
     pub(super) capabilities: Capabilities,
@@ -133,7 +134,7 @@ impl<'a> Read<'a> {
     }
 
     /// Refuses what the table's history is needed for, unless that is shared.
-    pub(super) fn check_history(&self) -> Result<(), Error> {
+    fn check_history(&self) -> Result<(), Error> {
         if self.changes.is_some() {
             return self.found.need_history("a change data query");
         }
@@ -197,7 +198,9 @@ impl<'a> Read<'a> {
         // How the files of an Iceberg table are described depends on its options.
         let shared = &self.found.table;
         let options = self.is_iceberg().then_some((shared.id, shared.generation));
-        let listing = snapshot.listing_id(&format!("{commits:?} {wanted:?} {options:?}"));
+        let partitions = if shared.needs_partitions() { " with partitions" } else { "" };
+        let listing =
+            snapshot.listing_id(&format!("{commits:?} {wanted:?} {options:?}{partitions}"));
         Pin { table, commits, listing: u128::from_be_bytes(listing) }
     }
 
@@ -243,9 +246,12 @@ impl<'a> Read<'a> {
         let view = subject.view(None).await.map_err(|error| found.explain(error))?;
         let format = api.format_for(&capabilities, &view).await?;
         Box::pin(check_files(&capabilities, format, found, &view)).await?;
+        if format == Format::Delta {
+            view.check_distinct_files().await.map_err(|error| found.explain(error))?;
+        }
         let facts = match page {
             Some(page) => page.facts,
-            None => TableFacts::of(view.snapshot(), self.request.at(), format),
+            None => TableFacts::of(view.snapshot(), self.request.at(), format, &capabilities),
         };
         Ok(Head {
             lines: head_lines(view.snapshot(), facts, &capabilities, format, &found.table)?,
@@ -292,7 +298,7 @@ impl<'a> Read<'a> {
     /// The size of a small table is known once its first files have been read.
     fn add_totals(&self, head: &mut Head) -> Result<(), Error> {
         let (snapshot, table) = (head.view.snapshot(), &self.found.table);
-        let facts = TableFacts::of(snapshot, self.request.at(), head.format);
+        let facts = TableFacts::of(snapshot, self.request.at(), head.format, &self.capabilities);
         if facts != head.facts {
             head.lines = head_lines(snapshot, facts, &self.capabilities, head.format, table)?;
             head.facts = facts;
@@ -333,10 +339,27 @@ impl<'a> Read<'a> {
         }))
     }
 
+    /// The version or the time that the request begins at.
+    fn start(&self) -> At {
+        self.changes.as_ref().map_or(self.request.at(), |changes| changes.start)
+    }
+
+    /// Checks that the versions are shared, and returns the table as Spark's earlier queries of the same versions saw it.
+    pub(super) async fn as_before(&self) -> Result<Cow<'a, FoundTable>, Error> {
+        self.check_history()?;
+        if !self.capabilities.is_spark || self.start() == At::Latest {
+            return Ok(Cow::Borrowed(self.found));
+        }
+        let mut found = self.found.clone();
+        found.table.list_from(if let At::Version(first) = self.start() { first } else { 0 });
+        let table = (&mut found.table, found.reader);
+        self.api.tables.keep_day(&found.view, table, self.digest()).await?;
+        Ok(Cow::Owned(found))
+    }
+
     /// Reads as far as the first files. `pin` is that of an asynchronous query.
     pub(super) fn prepare(self, pin: Option<Pin>) -> BoxFuture<'a, Result<Prepared, Error>> {
         Box::pin(async move {
-            self.check_history()?;
             let token = self.page_token()?;
             let token = token.as_ref();
             let pin = token.map(|token| token.pin).or(pin);
@@ -355,12 +378,23 @@ impl<'a> Read<'a> {
 
     async fn stream(&self, opened: Opened, token: Option<&PageToken>) -> Result<Prepared, Error> {
         let page = self.page(&opened, token)?;
-        let Opened { pin, head, files } = opened;
+        let Opened { pin, mut head, files } = opened;
         let (api, found, request) = (self.api, self.found, &self.request);
+        let (first, last) = (pin.first_version(), pin.last_version());
+        let is_named = self.start() != At::Latest;
+        let recorded = api.tables.record_listing(
+            found.for_history(),
+            &mut head.view,
+            ((first, last), is_named),
+        );
+        recorded.await.map_err(|error| found.explain(error))?;
+        let publications = found.view.publications(&found.table, first..=last)?;
         let (format, snapshot) = (head.format, Arc::clone(head.view.snapshot()));
         let urls = api.urls_for(self.caller, found, &snapshot.table, pin.last_version());
-        let versioned = (request.at() != At::Latest)
-            .then_some(Versioned { version: snapshot.version, timestamp: snapshot.timestamp });
+        let versioned = (request.at() != At::Latest).then_some(
+            Versioned { version: snapshot.version, timestamp: snapshot.timestamp }
+                .published(&publications),
+        );
         let lines = FileLines {
             urls: urls.await?,
             misreads_pairs: self.capabilities.is_python && head.has_changed_vectors,
@@ -377,8 +411,12 @@ impl<'a> Read<'a> {
             state: StateLines::of(format, &found.table),
             with_metadata: changes.with_metadata,
             with_protocols: changes.with_protocols,
+            publications,
         });
-        lines.wants_end = echo_end || request.include_refresh_token || request.max_files.is_some();
+        lines.wants_end = echo_end
+            || request.include_refresh_token
+            || request.max_files.is_some()
+            || token.is_some();
         lines.refresh_token = (request.include_refresh_token && token.is_none())
             .then(|| api.refresh_token(found, self.client, &pin.table));
         let first = lines.next(FILES_OF_FIRST_CHUNK).await?;

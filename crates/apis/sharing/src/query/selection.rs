@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::ndjson::Versioned;
 use futures::future::BoxFuture;
 use lakeport_metadata::control::SharedTable;
-use lakeport_share_rewrite::{SourceBatch, SourceFiles, SourceItem, TableView};
+use lakeport_share_rewrite::{Label, ListedFiles, SourceBatch, SourceFiles, SourceItem, TableView};
 use lakeport_table_read::{
     Change, Error as TableError, FileAction, FileBatch, FileRow, Position, Pruning,
 };
@@ -31,11 +31,16 @@ pub(super) struct Chosen {
     pub(super) commit: Option<(Versioned, FileAction)>,
     batch: FileBatch,
     rows: Vec<usize>,
+    labels: Vec<Label>,
 }
 
 impl Chosen {
     pub(super) fn rows(&self) -> impl Iterator<Item = FileRow<'_>> {
         self.rows.iter().map(|row| self.batch.row(*row))
+    }
+
+    pub(super) fn labels(&self) -> impl Iterator<Item = Option<&Label>> {
+        self.rows.iter().map(|row| self.labels.get(*row))
     }
 }
 
@@ -246,8 +251,8 @@ async fn through_view(view: TableView, sources: Vec<Sources>) -> Result<Vec<Chos
             let (version, timestamp) = (batch.version, Some(timestamp));
             (Versioned { version, timestamp }, action)
         });
-        let (batch, rows) = view.files(batch, rows).await?;
-        chosen.push(Chosen { commit, batch, rows });
+        let ListedFiles { batch, rows, labels } = view.list(batch, rows).await?;
+        chosen.push(Chosen { commit, batch, rows, labels });
     }
     Ok(chosen)
 }

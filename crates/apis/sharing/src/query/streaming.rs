@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::ndjson::{EndStreamAction, FileLines, StateLines, TableFacts};
 use async_trait::async_trait;
 use lakeport_gateway::Grant;
+use lakeport_metadata::control::Publications;
 use lakeport_table_read::{Change, Changed, FileRow, TableRef, VectorLocation};
 use std::sync::Arc;
 
@@ -23,6 +24,7 @@ pub(super) struct History {
     pub(super) state: StateLines,
     pub(super) with_metadata: bool,
     pub(super) with_protocols: bool,
+    pub(super) publications: Publications,
 }
 
 /// A response under way.
@@ -61,10 +63,12 @@ impl Lines for Streaming {
             }
             return Ok((!out.is_empty()).then_some(out));
         }
-        // Spaces keep the connection alive while files are rewritten. They must trail a line, because clients fail on
-        // a blank one, so the last line break is held back.
+        // Spaces keep the connection alive while files are rewritten. Clients fail on a blank line, and Spark compares the
+        // first lines of pages as text. So spaces begin the next line if one is certain, and otherwise trail the last.
         if !self.selection.view.is_identity() {
-            self.start.extend(out.pop());
+            if !self.wants_end {
+                self.start.extend(out.pop());
+            }
             out.extend(is_waiting.then_some(b' '));
         }
         Ok(Some(out))
@@ -104,12 +108,12 @@ impl Streaming {
         }
         out.reserve(chosen.iter().flat_map(Chosen::rows).count() * LINE_BYTES);
         for files in chosen {
-            if let Some((versioned, _)) = files.commit {
-                self.lines.versioned = Some(versioned);
+            if let (Some((versioned, _)), Some(history)) = (files.commit, &self.history) {
+                self.lines.versioned = Some(versioned.published(&history.publications));
             }
             let action = files.commit.map(|(_, action)| action);
-            for row in files.rows() {
-                self.lines.write(out, &snapshot.table, action, &row)?;
+            for (row, label) in files.rows().zip(files.labels()) {
+                self.lines.write(out, &snapshot.table, action, (&row, label))?;
                 self.n_files += 1;
             }
         }

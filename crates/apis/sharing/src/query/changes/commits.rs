@@ -20,7 +20,12 @@ impl Read<'_> {
         // In this order: what is found for a time is never behind the last version.
         let start = match request.start {
             At::Version(version) => Some(version),
-            At::Timestamp(time) => Some(api.version_from(table, time).await?),
+            At::Timestamp(time) => match api.tables.published_from(table, time).await {
+                Err(error @ TableError::NoSuchTimestamp { .. }) => {
+                    return self.nothing_yet(error).await;
+                }
+                found => Some(found.map_err(|error| self.found.explain(error))?),
+            },
             At::Latest => None,
         };
         let latest = api.open(table, At::Latest).await?;
@@ -32,9 +37,13 @@ impl Read<'_> {
             At::Latest => latest.version(),
         };
         self.found.check_start(start)?;
+        // A recipient who asks by time may have read another commit under the number that is found now.
+        let known = start.checked_sub(u64::from(!matches!(request.start, At::Timestamp(_))));
+        let checked = api.tables.check_fork(self.found.for_history(), (start, known));
+        checked.await.map_err(|error| self.found.explain(error))?;
         if start > latest.version() {
             let (version, latest) = (start, latest.version());
-            return Err(TableError::NoSuchVersion { version, latest }.into());
+            return self.nothing_yet(TableError::NoSuchVersion { version, latest }).await;
         }
         if end < start {
             return Err(Error::parameter(format!(
@@ -43,6 +52,14 @@ impl Read<'_> {
         }
         let end = end.min(latest.version());
         Ok((latest, (start, end)))
+    }
+
+    /// Refuses changes that don't exist yet. The client will ask again, so they are promised to it.
+    async fn nothing_yet<T>(&self, refusal: TableError) -> Result<T, Error> {
+        let (view, table, _) = self.found.for_history();
+        let latest = self.api.latest_version(table).await?;
+        self.api.tables.record_read(view, table, latest).await?;
+        Err(refusal.into())
     }
 
     /// Refuses the changes of the first shared version if it removed rows: these belong to the version before it.
