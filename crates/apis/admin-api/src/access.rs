@@ -59,6 +59,9 @@ pub struct Access {
     /// The only columns that are shared.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<String>,
+    /// Columns that are not shared.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excluded_columns: Vec<String>,
     /// Masks by column.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub masks: BTreeMap<String, String>,

@@ -25,7 +25,7 @@ const MAY_BE_BLANK: [&str; 10] = [
 ];
 
 /// Keys that must not be empty in any request, not even as `[]`. The validation of table options refuses them.
-const NEVER_EMPTY: [&str; 3] = ["columns", "partitionFilter", "rowFilter"];
+const NEVER_EMPTY: [&str; 4] = ["columns", "excludeColumns", "partitionFilter", "rowFilter"];
 
 /// Deserialises from any YAML or JSON document in which no blank key or list item could widen access.
 #[derive(Clone, Copy, Debug)]

@@ -10,6 +10,7 @@ impl Access {
     pub fn restrictions(&self) -> Restrictions<'_> {
         let Self {
             columns,
+            excluded_columns,
             masks,
             row_filter,
             partition_filter,
@@ -47,6 +48,7 @@ impl Access {
         Restrictions {
             filters: Filters {
                 columns,
+                excluded_columns,
                 masks,
                 row_filter: row_filter.as_deref().map(Text::Digest),
                 partition_filter: partition_filter.as_deref().map(Text::Digest),
@@ -67,7 +69,7 @@ impl Access {
 impl From<Restrictions<'_>> for Access {
     fn from(restrictions: Restrictions<'_>) -> Self {
         let Restrictions {
-            filters: Filters { columns, masks, row_filter, partition_filter },
+            filters: Filters { columns, excluded_columns, masks, row_filter, partition_filter },
             binding,
             rewrites_files,
             history_from,
@@ -80,6 +82,7 @@ impl From<Restrictions<'_>> for Access {
         } = restrictions;
         Self {
             columns: columns.to_vec(),
+            excluded_columns: excluded_columns.to_vec(),
             masks: masks.clone(),
             row_filter: row_filter.map(Text::digest),
             partition_filter: partition_filter.map(Text::digest),
@@ -119,11 +122,13 @@ impl TableOptionsView {
             start_version,
             masks,
             columns,
+            exclude_columns,
             row_filter,
             partition_filter,
             rewrite,
             self_contained,
             // These withhold nothing.
+            absent_columns: _,
             by_name: _,
             allowed_locations: _,
             directory_access: _,
@@ -148,6 +153,11 @@ impl TableOptionsView {
             // An empty map leaves the masks as they are.
             filter("masks", "--mask", masks.as_ref().map(|_| false)),
             filter("columns", "--columns", columns.as_ref().map(Vec::is_empty)),
+            filter(
+                "excludeColumns",
+                "--exclude-columns",
+                exclude_columns.as_ref().map(Vec::is_empty),
+            ),
             filter("rowFilter", "--row-filter", row_filter.as_ref().map(String::is_empty)),
             filter(
                 "partitionFilter",
@@ -173,6 +183,7 @@ mod tests {
             "partitionFilter": "sha256:2", "binding": "sha256:3", "rewrite": true, "history": true,
             "startVersion": 4, "publish": "manual", "publishedVersion": 5, "exclude": ["t*"],
             "directoryAccess": true, "byName": true, "allowedLocations": ["s3://b/x"],
+            "excludedColumns": ["b"],
         }))
         .unwrap();
         assert_eq!(Access::from(access.restrictions()), access);
@@ -183,6 +194,7 @@ mod tests {
         let values = json!({
             "history": false, "startVersion": 1, "masks": { "a": "null" }, "columns": ["a"],
             "rowFilter": "a", "partitionFilter": "a", "rewrite": true, "selfContained": true,
+            "excludeColumns": ["b"],
         });
         for key in TableOptionsView::default().restricting().iter().map(|option| option.key) {
             let options: TableOptionsView = from_value(json!({ key: values[key] })).unwrap();

@@ -32,6 +32,12 @@ pub struct TableOptionsView {
     /// The only columns to share, nested fields by their dotted names; empty for all.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub columns: Option<Vec<String>>,
+    /// Columns not to share, nested fields by their dotted names; empty for none.
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub exclude_columns: Option<Vec<String>>,
+    /// Masked or excluded columns that the table may lack when its options are set. Other unknown names are refused.
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub absent_columns: Option<Vec<String>>,
     /// Masks by column: `null`, `constant:VALUE`, `redact`, `first:N`, `last:N`, `hash`, `month` or `year`. In an update
     /// other columns keep theirs, and `off` removes one.
     #[serde(deserialize_with = "present_map", skip_serializing_if = "Option::is_none")]
@@ -60,7 +66,7 @@ pub struct TableOptionsView {
 macro_rules! combine {
     ($a:expr, $b:expr, |$x:ident, $y:ident| $value:expr) => {
         combine!($a, $b, $x, $y, $value; history start_version by_name rewrite self_contained columns masks row_filter
-            partition_filter allowed_locations directory_access delete_protection maintenance)
+            exclude_columns absent_columns partition_filter allowed_locations directory_access delete_protection maintenance)
     };
     ($a:expr, $b:expr, $x:ident, $y:ident, $value:expr; $($field:ident)+) => {
         TableOptionsView {

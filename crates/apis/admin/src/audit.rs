@@ -367,6 +367,7 @@ fn terms(has_history: bool, start_version: u64, options: Option<&TableOptions>) 
         (true, format!("history {}", if has_history { "on" } else { "off" })),
         (start_version > 0, format!("from version {start_version}")),
         (has(|o| !o.columns.is_empty()), "column subset".to_owned()),
+        (has(|o| !o.excluded_columns.is_empty()), "excluded columns".to_owned()),
         (has(|o| !o.masks.is_empty()), "masks".to_owned()),
         (has(|o| !o.row_filter.is_empty()), "row filter".to_owned()),
         (has(|o| !o.partition_filter.is_empty()), "partition filter".to_owned()),

@@ -193,14 +193,15 @@ pub(crate) async fn may_list(caller: &Caller, bucket: &str, key: &str) -> Result
     }
 }
 
-/// The locations of a table of the catalog, unless the caller is denied the table itself. A dropped table has none.
+/// The locations of a table of the catalog, unless the caller is denied the table itself. A dropped table has none,
+/// unless a share still publishes it.
 async fn iceberg_files(
     caller: &Caller,
     view: &ControlView,
     name: &str,
     source: &IcebergSource,
 ) -> Result<Vec<Resource>, AdminError> {
-    let Some((warehouse, entry)) = view.shared_entry(source)? else {
+    let Some((warehouse, entry)) = view.published_entry(source)? else {
         return Ok(Vec::new());
     };
     let locations = TableLocations::of(&entry);

@@ -1,18 +1,18 @@
 //! Finds and reads a table before it is shared: a wrong name is reported to the person who typed it.
 
-use crate::error::AdminError;
+use crate::error::{AdminError, of_storage};
 use crate::recipients::bytes_of;
 use crate::shares::terms::Terms;
 use crate::table_clients::clients;
 use lakeport_admin_api::{TableCheckView, TableRef as RequestedTable, name_warning};
 use lakeport_diagnostics::Code;
 use lakeport_metadata::control::{
-    ControlView, IcebergSource, SHARED_BY_UUID, TableOptions, TableSource,
+    ControlView, IcebergSource, SHARED_BY_UUID, SharedTable, TableOptions, TableSource,
 };
 use lakeport_proto::control::{DeltaSource, NewTable, new_table};
 use lakeport_share_rewrite::{Rewriter, bound_table};
 use lakeport_table_read::{
-    At, CatalogTable, Error, IcebergState, Readability, TableReader, TableRef, TableReport,
+    At, CatalogTable, Error, Head, IcebergState, Readability, TableReader, TableRef, TableReport,
     TableSnapshot,
 };
 use lakeport_types::{ErrorClass, HasClass};
@@ -28,6 +28,8 @@ pub(crate) struct Source {
     pub(crate) table_ref: TableRef,
     /// The latest version of an Iceberg table.
     state: Option<Box<IcebergState>>,
+    /// Its published version, if only its share still has it.
+    pub(crate) retained: Option<Arc<Head>>,
 }
 
 pub(crate) fn requested(table: &RequestedTable) -> Result<TableSource, AdminError> {
@@ -85,7 +87,34 @@ impl Source {
                 (table_ref, Some(Box::new(state)))
             }
         };
-        Ok(Self { schema: schema.to_owned(), name: name.to_owned(), table, table_ref, state })
+        Ok(Self {
+            schema: schema.to_owned(),
+            name: name.to_owned(),
+            table,
+            table_ref,
+            state,
+            retained: None,
+        })
+    }
+
+    /// The table behind a shared one.
+    pub(crate) async fn of_shared(
+        rewriter: &Arc<Rewriter>,
+        view: &ControlView,
+        shared: &SharedTable,
+    ) -> Result<Self, AdminError> {
+        let (schema, name, table) =
+            (shared.schema.clone(), shared.name.clone(), shared.source.clone());
+        let retained = rewriter.retained_head(view, shared).await.map_err(of_storage)?;
+        let (TableSource::Uniform(source), Some(head)) = (&table, &retained) else {
+            return Ok(Self { retained, ..Self::find(view, &schema, &name, table)? });
+        };
+        let absent = || Error::NotATable { table: source.to_string() };
+        let state = CatalogTable::find_published(view, source)
+            .and_then(|found| found.ok_or_else(absent)?.with_head(Some(head)).state(At::Latest))
+            .map_err(of_storage)?;
+        let table_ref = state.table_ref().map_err(of_storage)?;
+        Ok(Self { schema, name, table, table_ref, state: Some(Box::new(state)), retained })
     }
 
     /// Opens the latest version and looks at its files as a query would, and says for whom it is readable. Validates
@@ -96,7 +125,7 @@ impl Source {
         share: &str,
         options: &mut TableOptions,
     ) -> Result<TableCheckView, AdminError> {
-        let checked = rewriter.check(&self.table, options).await;
+        let checked = rewriter.check_at((&self.table, options, self.retained.as_ref())).await;
         let (binding, mut report) = match checked {
             Ok(checked) => checked,
             Err(error) => (String::new(), self.for_iceberg_clients(&error, options)?),

@@ -142,7 +142,9 @@ async fn preview(
     caller: Caller,
     body: Body<TableView>,
 ) -> Result<Json<TablePreview>, AdminError> {
-    let (source, options) = readable(&admin, &caller, &body.parse()?).await?;
+    let given = body.parse()?;
+    let (source, options) = readable(&admin, &caller, &given).await?;
+    let options = (options, given.options.absent_columns.as_deref().unwrap_or_default());
     let preview = admin.rewriter.preview(&source.table, options, None, PREVIEW_ROWS);
     let preview = preview.await.map_err(|error| source.unreadable(&error))?;
     Ok(Json(preview_view(preview)))
@@ -157,7 +159,9 @@ async fn preview_as(
     caller
         .authorize_also(Action::DeltaSharingGetRecipient, &Resource::NamedRecipient(name.clone()))
         .await?;
-    let (source, options) = readable(&admin, &caller, &body.parse()?).await?;
+    let given = body.parse()?;
+    let (source, options) = readable(&admin, &caller, &given).await?;
+    let options = (options, given.options.absent_columns.as_deref().unwrap_or_default());
     let recipient = crate::recipients::find(&admin.control(Freshness::Linearizable).await?, &name)?;
     let attributes = Attributes { properties: recipient.properties, ..Attributes::default() };
     match admin.rewriter.preview(&source.table, options, Some(&attributes), PREVIEW_ROWS).await {

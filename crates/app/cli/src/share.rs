@@ -73,7 +73,8 @@ enum Verb {
         before_help = "Examples:\n  lakeport table share info here/analytics-share"
     )]
     Info(ShareArg),
-    /// Delete the rewritten copies of a table now; the next query rewrites what it needs
+    /// Delete the rewritten copies of a table now, and its deleted files that shares retain; the
+    /// next query rewrites what it needs
     EraseCopies(copies::EraseArgs),
     /// List shares
     #[command(

@@ -96,6 +96,8 @@ fn option_fields(options: &TableOptionsView) -> Fields {
         ("Rewrite", switch(options.rewrite)),
         ("Self-contained", switch(options.self_contained)),
         ("Columns", list(&options.columns)),
+        ("Excluded columns", list(&options.exclude_columns)),
+        ("May be absent", list(&options.absent_columns)),
         (
             "Masks",
             list(

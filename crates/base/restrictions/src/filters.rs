@@ -12,6 +12,7 @@ const NULL_MASK: &str = "null";
 pub struct Filters<'a> {
     /// The only columns that are shared; empty for all.
     pub columns: &'a [String],
+    pub excluded_columns: &'a [String],
     /// By column.
     pub masks: &'a BTreeMap<String, String>,
     pub row_filter: Option<Text<'a>>,
@@ -27,9 +28,9 @@ struct Withheld {
 
 impl Filters<'_> {
     fn withheld(&self) -> Withheld {
-        let Self { columns, masks, row_filter, partition_filter } = self;
+        let Self { columns, excluded_columns, masks, row_filter, partition_filter } = self;
         Withheld {
-            columns: !columns.is_empty() || !masks.is_empty(),
+            columns: !columns.is_empty() || !excluded_columns.is_empty() || !masks.is_empty(),
             rows_within_files: row_filter.is_some(),
             whole_files: partition_filter.is_some(),
         }
@@ -52,7 +53,7 @@ impl Filters<'_> {
 
     /// Describes the columns, values and rows that these filters may give and `old` withholds.
     pub(crate) fn widenings(&self, old: &Filters<'_>) -> Vec<String> {
-        let Self { columns, masks, row_filter, partition_filter } = self;
+        let Self { columns, excluded_columns, masks, row_filter, partition_filter } = self;
         let mut lines = Vec::new();
         match (old.columns.is_empty(), columns.is_empty()) {
             (false, true) => {
@@ -64,6 +65,8 @@ impl Filters<'_> {
             ),
             (true, _) => {}
         }
+        let included = added(excluded_columns, old.excluded_columns);
+        lines.extend(included.map(|names| format!("no longer excludes the columns {names}")));
         lines.extend(wider_filter("row filter", old.row_filter, *row_filter));
         lines.extend(wider_filter("partition filter", old.partition_filter, *partition_filter));
         for (column, was) in old.masks {

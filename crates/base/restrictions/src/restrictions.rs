@@ -41,6 +41,7 @@ impl<'a> Restrictions<'a> {
     pub fn of(options: &'a TableOptions) -> Self {
         let TableOptions {
             columns,
+            excluded_columns,
             masks,
             row_filter,
             partition_filter,
@@ -59,6 +60,7 @@ impl<'a> Restrictions<'a> {
         } = options;
         let filters = Filters {
             columns,
+            excluded_columns,
             masks,
             row_filter: Text::unless_empty(row_filter),
             partition_filter: Text::unless_empty(partition_filter),
@@ -123,7 +125,7 @@ impl<'a> Restrictions<'a> {
         self.withholds_stored_files() || self.withholds_versions() || !exclude.is_empty()
     }
 
-    /// Whether there is a column list, a mask or a filter.
+    /// Whether there is a column list, an excluded column, a mask or a filter.
     pub fn withholds_columns_or_rows(&self) -> bool {
         self.filters.withholds_columns() || self.filters.withholds_rows()
     }

@@ -23,7 +23,8 @@ fn aspects(new: &Restrictions<'_>, old: &Restrictions<'_>) -> Vec<Aspect> {
 fn each_option_is_classified() {
     use Aspect::{ByName, ColumnsOrRows, DirectoryAccess, Locations, StoredFiles};
     // The option, what removing it widens, and what setting it widens.
-    let cases: [(TableOptions, &[Aspect], &[Aspect]); 14] = [
+    let cases: [(TableOptions, &[Aspect], &[Aspect]); 15] = [
+        (options(|o| o.excluded_columns = vec!["a".into()]), &[ColumnsOrRows, StoredFiles], &[]),
         (options(|o| o.columns = vec!["a".into()]), &[ColumnsOrRows, StoredFiles], &[]),
         (masked("null"), &[ColumnsOrRows, StoredFiles], &[]),
         (options(|o| o.row_filter = "a".into()), &[ColumnsOrRows, StoredFiles], &[]),

@@ -1,17 +1,23 @@
 //! Ties a column list and filters to the columns that they named when they were set.
 //!
 //! Names alone would expose data: after two columns swap names, a filter would test the wrong one. The binding records
-//! each named column's identity and type, and a version where one differs is closed.
+//! each named column's identity and type, and a version where one differs is closed. Masked and excluded columns may come
+//! and go (`hidden`).
 
+mod hidden;
+
+use crate::cache::unavailable;
 use crate::changes::plans_of;
 use crate::filter::{fields_on, name_of};
 use crate::internal;
 use crate::plan::Plan;
-use crate::rewriter::Rewriter;
+use crate::rewriter::{Candidate, Rewriter};
 use crate::rules::Rules;
 use futures::future::BoxFuture;
+use hidden::Hidden;
 use lakeport_diagnostics::Code;
-use lakeport_metadata::control::{Restrictions, TableOptions, TableSource};
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{Restrictions, SHARE_HISTORY, TableOptions, TableSource};
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::{At, ChangesOf, Error, TableReader, TableSnapshot};
 use quick_cache::sync::Cache;
@@ -36,29 +42,44 @@ struct Binding {
     version: u64,
     /// By dotted name.
     columns: BTreeMap<String, String>,
+    /// Without it, masked columns are among `columns`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    hidden: Option<Hidden>,
 }
 
 pub(crate) fn is_needed(options: &TableOptions) -> bool {
     Restrictions::of(options).withholds_columns_or_rows()
 }
 
-/// The binding for a plan's schema; empty if none is needed.
-pub(crate) fn create(plan: &Plan, options: &TableOptions) -> Result<String, Error> {
-    if !is_needed(options) {
-        return Ok(String::new());
-    }
+/// The binding for a plan's schema.
+fn create(plan: &Plan, hidden: Option<Hidden>) -> Result<String, Error> {
     let binding = Binding {
         format: FORMAT,
         table: plan.table_id().to_owned(),
         version: plan.version,
-        columns: digests(plan),
+        columns: digests(plan, hidden.is_none()),
+        hidden,
     };
     serde_json::to_string(&binding).map_err(internal)
 }
 
+/// Refuses a masked or excluded column that a version lacks, unless it is among `allowed`: it may be a typing error.
+pub(crate) fn refuse_absent(plan: &Plan, allowed: &[String]) -> Result<(), Error> {
+    let Some(name) = plan.projection.absent().find(|name| !allowed.contains(name)) else {
+        return Ok(());
+    };
+    Err(Error::InvalidView {
+        what: format!(
+            "invalid mask or exclusion of column '{name}': the table has no such column. If it was dropped or will be \
+             added, and no other column has its values, also pass `--absent-columns {name}`"
+        ),
+    })
+}
+
 /// The columns that the options name, by dotted name. A column `a.b` and a field b of a struct a have the same one.
-fn named_columns(plan: &Plan) -> BTreeMap<String, Vec<Vec<usize>>> {
-    let listed = plan.projection.named.iter().cloned();
+fn named_columns(plan: &Plan, with_hidden: bool) -> BTreeMap<String, Vec<Vec<usize>>> {
+    let hidden = plan.projection.hidden.values().flatten().filter(|_| with_hidden);
+    let listed = plan.projection.listed.iter().chain(hidden).cloned();
     let filtered = plan.conditions.iter().flat_map(|c| c.columns.clone());
     let mut named: BTreeMap<String, Vec<Vec<usize>>> = BTreeMap::new();
     for path in listed.chain(filtered) {
@@ -70,9 +91,9 @@ fn named_columns(plan: &Plan) -> BTreeMap<String, Vec<Vec<usize>>> {
     named
 }
 
-fn digests(plan: &Plan) -> BTreeMap<String, String> {
+fn digests(plan: &Plan, with_hidden: bool) -> BTreeMap<String, String> {
     let digest = |path: &Vec<usize>| digest(plan, path, plan.partitions.contains(&path[0]));
-    let named = named_columns(plan).into_iter();
+    let named = named_columns(plan, with_hidden).into_iter();
     named.map(|(name, paths)| (name, paths.iter().map(digest).collect())).collect()
 }
 
@@ -153,7 +174,18 @@ fn compare(plan: &Plan, binding: &Binding) -> Result<Option<String>, Error> {
     if binding.table != plan.table_id() {
         return Err(closed(plan.version, "another table has replaced it"));
     }
-    let (now, mut unmatched) = (named_columns(plan), None);
+    let (now, mut unmatched) = (named_columns(plan, binding.hidden.is_none()), None);
+    if let Some(hidden) = &binding.hidden {
+        let (bound, given) = (&hidden.columns, &plan.projection.hidden);
+        hidden
+            .verify(plan, |name| bound.contains_key(name))
+            .map_err(|why| closed(plan.version, &why))?;
+        let mut names = bound.keys().chain(given.keys());
+        unmatched =
+            names.find(|name| bound.contains_key(*name) != given.contains_key(*name)).cloned();
+    } else if let Some(name) = plan.projection.absent().next() {
+        return Err(changed(plan.version, name));
+    }
     for name in binding.columns.keys().chain(now.keys()) {
         match binding.columns.get(name).zip(now.get(name)) {
             Some((bound, paths)) if is_same(plan, paths, bound) => {}
@@ -170,25 +202,102 @@ pub fn bound_table(binding: &str) -> Option<String> {
 }
 
 impl Rewriter {
+    /// The masked and the excluded columns that a table lacked when it got a binding.
+    pub fn absent_columns(binding: &str) -> Vec<String> {
+        let hidden = parse(binding, 0).ok().and_then(|binding| binding.hidden);
+        hidden.map(|hidden| hidden.absent).unwrap_or_default()
+    }
+
+    /// Binds `options` to the latest version of a table. That may lack a masked or excluded column only if it is among
+    /// `absent`, or was dropped since the binding `earlier` or the version `published`.
+    pub fn bind<'a>(
+        self: &'a Arc<Self>,
+        (source, options, head): Candidate<'a>,
+        (earlier, published): (&'a str, Option<u64>),
+        absent: &'a [String],
+    ) -> BoxFuture<'a, Result<String, Error>> {
+        Box::pin(async move {
+            if !is_needed(options) {
+                return Ok(String::new());
+            }
+            let rules = &Rules { head: head.cloned(), ..self.rules_of_owner(options)? };
+            let plan_at = |at: At| async move {
+                Plan::unbound(&self.open_source((source, rules), at).await?.1, rules)
+            };
+            let plan = plan_at(At::Latest).await?;
+            plan.check_partition_filter()?;
+            let (mut others, mut versions) = (Vec::new(), Vec::from_iter(published));
+            if let Some(earlier) = parse(earlier, 0).ok().filter(|b| b.table == plan.table_id()) {
+                versions.extend(earlier.hidden.is_none().then_some(earlier.version));
+                others.extend(earlier.hidden);
+            }
+            for version in versions {
+                if plan.projection.absent().next().is_some()
+                    && let Ok(other) = plan_at(At::Version(version)).await
+                {
+                    let mut hidden = Hidden::new(&other, &[]);
+                    hidden.columns.retain(|_, fields| !fields.is_empty());
+                    others.push(hidden);
+                }
+            }
+            self.bind_plan(&plan, &others, absent.to_vec()).await
+        })
+    }
+
+    /// `others` are of other versions of the table.
+    async fn bind_plan(
+        &self,
+        plan: &Plan,
+        others: &[Hidden],
+        mut allowed: Vec<String>,
+    ) -> Result<String, Error> {
+        if plan.projection.hidden.is_empty() {
+            return create(plan, None);
+        }
+        let view = self.cache.gateway.metadata().control(Freshness::Confirmed).await;
+        if !view.map_err(unavailable)?.has_level(SHARE_HISTORY)? {
+            return refuse_absent(plan, &[]).and_then(|()| create(plan, None));
+        }
+        let hidden = Hidden::new(plan, others);
+        for earlier in others.iter().chain([&hidden]) {
+            hidden.refuse_renamed(plan, earlier).map_err(|what| Error::InvalidView { what })?;
+        }
+        for name in plan.projection.absent() {
+            if others.iter().any(|other| other.verify(plan, |one| one == name).is_ok()) {
+                allowed.push(name.clone());
+            }
+        }
+        refuse_absent(plan, &allowed)?;
+        create(plan, Some(hidden))
+    }
+
     /// Binds `options` to the latest version of a table that had the binding `earlier`, perhaps
     /// with other options, or none. Fails with [`Error::InvalidView`] if a column that both name is
-    /// no longer the same.
+    /// no longer the same. Without `earlier`, the binding in `options` is that of a predecessor:
+    /// the table may lack the masked and excluded columns that this lacked, if it has the same others.
     pub fn carry_binding<'a>(
         self: &'a Arc<Self>,
-        source: &'a TableSource,
-        options: &'a TableOptions,
+        (source, options, head): Candidate<'a>,
         earlier: &'a str,
     ) -> BoxFuture<'a, Result<String, Error>> {
         Box::pin(async move {
             if !is_needed(options) {
                 return Ok(String::new());
             }
-            let mut options = self.rules_of_owner(options)?;
+            let predecessor =
+                parse(&options.schema_binding, 0).ok().and_then(|binding| binding.hidden);
+            let mut options = Rules { head: head.cloned(), ..self.rules_of_owner(options)? };
             earlier.clone_into(&mut options.options.schema_binding);
             let (context, snapshot) = self.open_source((source, &options), At::Latest).await?;
             let plan = Plan::unbound(&snapshot, &options)?;
-            if earlier.is_empty() || compare(&plan, &parse(earlier, plan.version)?)?.is_some() {
-                return create(&plan, &options);
+            if earlier.is_empty() {
+                let alike = predecessor.filter(|hidden| hidden.has_names_of(&plan));
+                let absent = alike.map(|hidden| hidden.absent).unwrap_or_default();
+                return self.bind_plan(&plan, &[], absent).await;
+            }
+            let bound = parse(earlier, plan.version)?;
+            if compare(&plan, &bound)?.is_some() {
+                return self.bind_plan(&plan, bound.hidden.as_slice(), Vec::new()).await;
             }
             context.plan(&snapshot).await?;
             Ok(earlier.to_owned())
@@ -243,7 +352,11 @@ impl History {
         if !is_needed(options) || plan.iceberg.is_some() || has_own_names {
             return Ok(());
         }
-        let bound = parse(&options.schema_binding, plan.version)?.version;
+        let Binding { version: bound, columns, hidden, .. } =
+            parse(&options.schema_binding, plan.version)?;
+        if columns.is_empty() && hidden.is_some() {
+            return Ok(());
+        }
         let overwrites = source.log()?.overwrites();
         let key = format!("{}\0{}\0{overwrites}", source.table, options.schema_binding);
         let key = blake3::hash(key.as_bytes());

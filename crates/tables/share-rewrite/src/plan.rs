@@ -65,6 +65,7 @@ pub(crate) struct Plan {
     pub(crate) is_mapped: bool,
     pub(crate) times: LocalTimes,
     pub(crate) iceberg: Option<IcebergReader>,
+    pub(crate) iceberg_table: Option<Arc<lakeport_iceberg_format::TableMetadata>>,
     /// How rewritten files are encoded, and which statistics they are listed with.
     pub(crate) spec: WriteSpec,
     /// As the source has it.
@@ -153,6 +154,7 @@ impl Plan {
                 false => LocalTimes::Kept,
             },
             iceberg: None,
+            iceberg_table: facts.map(|facts| Arc::clone(&facts.table)),
             spec: WriteSpec::shared_copy(metadata, &fields, facts),
             read: Vec::new(),
             source_metadata: metadata.clone(),
@@ -227,15 +229,20 @@ impl Plan {
             self.layout = Some(CopyLayout::new(&self.metadata(rules)?, &self.spec)?);
         }
         self.rewrites_all |= is_projected || rules.is_for_iceberg;
+        // A dropped column may still be in a file, or in its path or statistics.
+        self.rewrites_all |= self.projection.absent().next().is_some();
         if is_projected || is_reference || rules.is_for_iceberg {
             // Every filter must be in the fingerprint, or tables would get each other's copies.
             // Those of rows are in it already.
-            let Filters { columns, masks, row_filter: _, partition_filter: _ } =
+            let Filters { columns, excluded_columns, masks, row_filter: _, partition_filter: _ } =
                 Restrictions::of(rules).filters;
             let more = json!([columns, masks, is_reference, rules.is_for_iceberg]);
             let mut hasher = blake3::Hasher::new();
             hasher.update(self.fingerprint.as_bytes()).update(more.to_string().as_bytes());
             hasher.update(self.mask_key.as_ref().map_or(&[], |key| &key.expose()[..]));
+            if !excluded_columns.is_empty() {
+                hasher.update(json!(excluded_columns).to_string().as_bytes());
+            }
             self.fingerprint = hasher.finalize();
         }
         Ok(())

@@ -84,11 +84,12 @@ fn cut(text: String) -> String {
 
 impl Rewriter {
     /// Up to `limit` rows of the latest version, with the column list and the filters of `options`.
-    /// Fails with [`Error::InvalidView`] if the options don't fit the table.
+    /// Fails with [`Error::InvalidView`] if the options don't fit the table, which may lack only the
+    /// masked and excluded columns in `absent`.
     pub fn preview<'a>(
         self: &'a Arc<Self>,
         source: &'a TableSource,
-        options: TableOptions,
+        (options, absent): (TableOptions, &'a [String]),
         recipient: Option<&'a Attributes>,
         limit: usize,
     ) -> BoxFuture<'a, Result<Preview, Error>> {
@@ -97,6 +98,7 @@ impl Rewriter {
             rules.arguments = Arguments::new(&rules.options, recipient, self.today())?;
             let (context, snapshot) = self.open_source((source, &rules), At::Latest).await?;
             let mut plan = Plan::unbound(&snapshot, &rules)?;
+            crate::binding::refuse_absent(&plan, absent)?;
             if rules.arguments.lacks_recipient {
                 let advice = Code::RowsDependOnRecipient.advice();
                 let what = format!("its rows depend on the recipient: see them {advice}");

@@ -1,4 +1,4 @@
-//! The column list and the masks: which columns and nested fields recipients get, and with which values.
+//! The column list, exclusions and masks: which columns and nested fields recipients get, and with which values.
 
 use crate::filter::{ColumnPath, fields_on};
 use crate::mask::Mask;
@@ -9,6 +9,7 @@ use lakeport_metadata::control::TableOptions;
 use lakeport_table_read::delta_schema::{Field, Kind, find};
 use lakeport_table_read::matching::children;
 use lakeport_table_write::arrays::{child_arrays, with_children};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,8 +27,52 @@ pub(crate) struct Projection {
     /// Of each top-level column of the source: its shape, and itself as recipients get it.
     pub(crate) shapes: Vec<Shape>,
     pub(crate) fields: Vec<Field>,
-    /// The columns that the options name.
-    pub(crate) named: Vec<ColumnPath>,
+    /// The columns of the column list.
+    pub(crate) listed: Vec<ColumnPath>,
+    /// The masked and the excluded columns, by their names in the options; `None` if the schema lacks one.
+    pub(crate) hidden: BTreeMap<String, Option<ColumnPath>>,
+}
+
+/// The fields without fields of their own, with their dotted names. A variant is one.
+pub(crate) fn leaves(fields: &[Field]) -> Vec<(ColumnPath, String)> {
+    let mut all = Vec::new();
+    for (at, field) in fields.iter().enumerate() {
+        if field.children().is_empty() || field.is("variant") {
+            all.push((vec![at], field.name.clone()));
+            continue;
+        }
+        for (path, name) in leaves(field.children()) {
+            all.push(([vec![at], path].concat(), format!("{}.{name}", field.name)));
+        }
+    }
+    all
+}
+
+/// Whether a dotted name is that of a column or of a field in it, ignoring case.
+pub(crate) fn is_within(name: &str, column: &str) -> bool {
+    let name = name.to_lowercase();
+    let rest = name.strip_prefix(&column.to_lowercase());
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
+/// The column that a mask or an exclusion names; `None` if the schema has no values under that name.
+fn hidden_path(fields: &[Field], name: &str) -> Result<Option<ColumnPath>, String> {
+    match &paths_of(fields, name)[..] {
+        [path] => return Ok(Some(path.clone())),
+        [] => {}
+        _ => return Err("a column and a nested field have this name; rename one".to_owned()),
+    }
+    let outer = name.rmatch_indices('.').find_map(|(dot, _)| paths_of(fields, &name[..dot]).pop());
+    if outer.is_some_and(|path| !fields_on(fields, &path)[path.len() - 1].is("struct")) {
+        return Err(
+            "only the fields of a struct, a list's `element` and a map's `value` can be named"
+                .to_owned(),
+        );
+    }
+    match leaves(fields).iter().any(|(_, leaf)| is_within(leaf, name)) {
+        true => Err("several columns have this name, ignoring case".to_owned()),
+        false => Ok(None),
+    }
 }
 
 /// All columns with a dotted name. Names may have dots themselves, so there can be several; the outermost comes first.
@@ -66,15 +111,38 @@ fn listed(fields: &[Field], names: &[String]) -> Result<Vec<ColumnPath>, String>
 struct Named {
     listed: Vec<ColumnPath>,
     masks: Vec<(ColumnPath, Mask)>,
+    excluded: Vec<ColumnPath>,
+    hidden: BTreeMap<String, Option<ColumnPath>>,
 }
 
 impl Named {
+    fn hide(&mut self, fields: &[Field], name: &str) -> Result<Option<ColumnPath>, String> {
+        let path = hidden_path(fields, name)?;
+        self.hidden.insert(name.to_owned(), path.clone());
+        Ok(path)
+    }
+
+    fn exclude(&mut self, fields: &[Field], name: &str) -> Result<(), String> {
+        let Some(path) = self.hide(fields, name)? else {
+            return Ok(());
+        };
+        if path.len() > 1 && !fields_on(fields, &path)[path.len() - 2].is("struct") {
+            return Err("exclude the whole list or map instead".to_owned());
+        }
+        self.excluded.push(path);
+        Ok(())
+    }
+
+    /// Those of the fields directly below a path that are not excluded.
+    fn remaining(&self, path: &[usize], mut fields: Vec<usize>) -> Vec<usize> {
+        fields.retain(|at| !self.excluded.iter().any(|own| own.split_last() == Some((at, path))));
+        fields
+    }
+
     fn add_mask(&mut self, fields: &[Field], name: &str, mask: &str) -> Result<(), String> {
         let mask: Mask = mask.parse()?;
-        let path = match &paths_of(fields, name)[..] {
-            [path] => path.clone(),
-            [] => return Err("the table has no such column that can be masked".to_owned()),
-            _ => return Err("a column and a nested field have this name; rename one".to_owned()),
+        let Some(path) = self.hide(fields, name)? else {
+            return Ok(());
         };
         if self.masks.iter().any(|(other, _)| overlap(other, &path)) {
             return Err("it has another mask, or is part of a column that has one".to_owned());
@@ -99,13 +167,22 @@ impl Named {
     fn project(&self, field: &mut Field, path: &[usize]) -> Result<Shape, String> {
         let (listed, mut shape) = (self.listed_in(path), Shape::Whole);
         let mask = self.masks.iter().find(|(own, _)| own.starts_with(path));
-        if listed.is_some() || mask.is_some_and(|(own, _)| own != path) {
+        let has_excluded = self.excluded.iter().any(|own| own.starts_with(path))
+            && !self.excluded.iter().any(|own| own == path);
+        if listed.is_some() || has_excluded || mask.is_some_and(|(own, _)| own != path) {
             let listed = listed.filter(|_| field.is("struct"));
             let mut parts = Vec::new();
-            for at in listed.unwrap_or_else(|| (0..field.children().len()).collect()) {
+            let all = listed.unwrap_or_else(|| (0..field.children().len()).collect());
+            for at in self.remaining(path, all) {
                 parts.push((
                     at,
                     self.project(&mut field.children_mut()[at], &[path, &[at]].concat())?,
+                ));
+            }
+            if parts.is_empty() && has_excluded {
+                return Err(format!(
+                    "all fields of '{}' are excluded; exclude it as a whole",
+                    field.name
                 ));
             }
             if let Kind::Struct(inner) = &mut field.kind {
@@ -126,24 +203,42 @@ impl Projection {
     pub(crate) fn new(source: &[Field], options: &TableOptions) -> Result<Self, String> {
         let listed = listed(source, &options.columns)
             .map_err(|why| format!("invalid column list: {why}"))?;
-        let mut named = Named { listed, masks: Vec::new() };
+        let mut named =
+            Named { listed, masks: Vec::new(), excluded: Vec::new(), hidden: BTreeMap::new() };
+        for name in &options.excluded_columns {
+            named
+                .exclude(source, name)
+                .map_err(|why| format!("invalid exclusion of column '{name}': {why}"))?;
+        }
         for (name, mask) in &options.masks {
             named
                 .add_mask(source, name, mask)
                 .map_err(|why| format!("invalid mask of column '{name}': {why}"))?;
         }
+        let shared = named.listed_in(&[]).unwrap_or_else(|| (0..source.len()).collect());
+        let shared = named.remaining(&[], shared);
+        if shared.is_empty() && !named.excluded.is_empty() {
+            return Err("all columns are excluded; share at least one".to_owned());
+        }
         let mut fields = source.to_vec();
         let shapes = fields.iter_mut().enumerate().map(|(at, field)| named.project(field, &[at]));
         Ok(Self {
             shapes: shapes.collect::<Result<_, _>>()?,
-            shared: named.listed_in(&[]).unwrap_or_else(|| (0..source.len()).collect()),
-            named: named
-                .listed
-                .into_iter()
-                .chain(named.masks.into_iter().map(|(path, _)| path))
-                .collect(),
+            shared,
+            listed: named.listed,
+            hidden: named.hidden,
             fields,
         })
+    }
+
+    /// The masked and the excluded columns that the schema lacks.
+    pub(crate) fn absent(&self) -> impl Iterator<Item = &String> {
+        self.hidden.iter().filter(|(_, path)| path.is_none()).map(|(name, _)| name)
+    }
+
+    /// Whether recipients get the stored values of a leaf field.
+    pub(crate) fn is_plain(&self, leaf: &[usize]) -> bool {
+        self.shared.contains(&leaf[0]) && self.shapes[leaf[0]].is_plain(&leaf[1..])
     }
 
     /// Whether recipients get a top-level column as it is stored, if they get it.
@@ -153,6 +248,16 @@ impl Projection {
 }
 
 impl Shape {
+    fn is_plain(&self, leaf: &[usize]) -> bool {
+        match self {
+            Self::Whole => true,
+            Self::Masked(_) => false,
+            Self::Parts(parts) => parts
+                .iter()
+                .any(|(at, shape)| leaf.first() == Some(at) && shape.is_plain(&leaf[1..])),
+        }
+    }
+
     /// `key` is that of hash masks.
     pub(crate) fn apply(
         &self,

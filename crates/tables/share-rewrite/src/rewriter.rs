@@ -1,6 +1,6 @@
 //! The state of a node, the validation of a table's options, and the periodic eviction.
 
-use crate::binding::{self, History};
+use crate::binding::History;
 use crate::cache::Cache;
 use crate::delegate::{Cluster, NODES_PER_QUERY};
 use crate::eviction::Usage;
@@ -12,10 +12,10 @@ use crate::table::delta_table_ref;
 use crate::unchanged::Digest;
 use crate::unstored::Unstored;
 use futures::future::BoxFuture;
-use lakeport_gateway::Gateway;
+use lakeport_gateway::{Attributes, Gateway};
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{PROTECTION, TableOptions, TableSource};
+use lakeport_metadata::control::{ControlView, PROTECTION, SharedTable, TableOptions, TableSource};
 use lakeport_object::Engine;
 use lakeport_table_read::{
     At, CatalogTable, Error, Head, IcebergState, TableReader, TableRef, TableReport, TableSnapshot,
@@ -58,6 +58,9 @@ struct Progress {
 /// A table and the options that it is shared with.
 pub(crate) type Shared<'a> = (&'a TableSource, &'a Rules);
 
+/// A table, options to try on it, and the version to take for its latest, if that is not the live one.
+pub(crate) type Candidate<'a> = (&'a TableSource, &'a TableOptions, Option<&'a Arc<Head>>);
+
 /// Opens, filters and rewrites shared tables. One per process.
 pub struct Rewriter {
     pub(crate) reader: Arc<TableReader>,
@@ -76,6 +79,7 @@ pub struct Rewriter {
     /// Branches and tags, by the table's latest state and their names.
     pub(crate) references: quick_cache::sync::Cache<(IcebergState, String), Option<Arc<Head>>>,
     pub(crate) listings: Listings,
+    pub(crate) retention: crate::retention::Retention,
     history: History,
 }
 
@@ -115,6 +119,7 @@ impl Rewriter {
             digests: quick_cache::sync::Cache::new(FOOTERS_REMEMBERED),
             references: quick_cache::sync::Cache::new(REFERENCES_REMEMBERED),
             listings: Listings::new(),
+            retention: crate::retention::Retention::new(),
             history: History::new(),
         })
     }
@@ -199,16 +204,23 @@ impl Rewriter {
         source: &'a TableSource,
         options: &'a TableOptions,
     ) -> BoxFuture<'a, Result<(String, TableReport), Error>> {
+        self.check_at((source, options, None))
+    }
+
+    /// As [`Self::check`], for a version that the live table need not have.
+    pub fn check_at<'a>(
+        self: &'a Arc<Self>,
+        table: Candidate<'a>,
+    ) -> BoxFuture<'a, Result<(String, TableReport), Error>> {
         Box::pin(async move {
+            let (source, options, head) = table;
             let (reader, mut binding) = (&self.reader, options.schema_binding.clone());
-            let report = if needs_view(options) {
-                let options = &self.rules_of_owner(options)?;
+            let report = if needs_view(options) || head.is_some() {
+                let options = &Rules { head: head.cloned(), ..self.rules_of_owner(options)? };
                 let (context, snapshot) = self.open_source((source, options), At::Latest).await?;
                 let plan = if binding.is_empty() {
-                    let plan = Plan::unbound(&snapshot, options)?;
-                    plan.check_partition_filter()?;
-                    binding = binding::create(&plan, options)?;
-                    plan
+                    binding = self.bind(table, ("", None), &[]).await?;
+                    Plan::unbound(&snapshot, options)?
                 } else {
                     context.plan(&snapshot).await?
                 };
@@ -221,6 +233,64 @@ impl Rewriter {
                 reader.check_iceberg(&state).await?
             };
             Ok((binding, report))
+        })
+    }
+
+    /// The published version of a table that only its share still has: one that was dropped, or a Delta table that is
+    /// shared by name and was written again.
+    pub fn retained_head<'a>(
+        self: &'a Arc<Self>,
+        view: &'a ControlView,
+        table: &'a SharedTable,
+    ) -> BoxFuture<'a, Result<Option<Arc<Head>>, Error>> {
+        Box::pin(async move {
+            let is_retained = match (&table.source, &table.options.lineage) {
+                _ if !table.is_held_back() => false,
+                (TableSource::Uniform(source), _) => {
+                    view.shared_entry(source)?.is_none()
+                        && view.entry_for_recipients(table)?.is_some()
+                }
+                (source, Some(lineage)) if table.options.by_name => {
+                    let live = self.identify(source, &table.options).await;
+                    !live.is_ok_and(|(id, _)| id == lineage.table_id)
+                }
+                _ => false,
+            };
+            if !is_retained {
+                return Ok(None);
+            }
+            let is_iceberg = matches!(table.source, TableSource::Uniform(_));
+            match self.head(view, table).await {
+                Err(Error::NotPublished { .. } | Error::NotATable { .. }) => Ok(None),
+                head => Ok(head?.filter(|head| is_iceberg || !head.table_id.is_empty())),
+            }
+        })
+    }
+
+    /// Verifies the options of a shared table against the version that is the latest for its recipients. Fails with
+    /// [`Error::InvalidView`] if that is closed.
+    pub fn check_published<'a>(
+        self: &'a Arc<Self>,
+        view: &'a ControlView,
+        table: &'a SharedTable,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if !table.restrictions().withholds_columns_or_rows() {
+                return Ok(());
+            }
+            // The owner has no properties, and the key of hash masks may not exist yet.
+            let (mut bare, nobody) = (table.clone(), Attributes::default());
+            bare.options.masks.clear();
+            bare.options.row_filter.clear();
+            bare.options.partition_filter.clear();
+            let mut resolved = self.resolve(view, (uuid::Uuid::nil(), bare), &nobody).await?;
+            let Rules { options, arguments, mask_key, .. } = self.rules_of_owner(&table.options)?;
+            resolved.rules = Rules { options, arguments, mask_key, ..resolved.rules };
+            let snapshot = self.published_snapshot(&resolved, At::Latest).await?;
+            self.context((&table.source, &resolved.rules), &snapshot)
+                .plan(&snapshot)
+                .await
+                .map(drop)
         })
     }
 

@@ -109,6 +109,7 @@ fn newly_shared(object: &Object, new: &Access) -> String {
             false => "all rows".to_owned(),
         },
     ];
+    terms.extend(new.excluded_columns.iter().map(|column| format!("{column} excluded")));
     terms.extend(new.masks.keys().map(|column| format!("{column} masked")));
     if new.history == Some(true) {
         terms.push(format!("history from version {}", new.start_version.unwrap_or(0)));

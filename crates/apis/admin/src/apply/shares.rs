@@ -251,6 +251,7 @@ impl SchemaPlan<'_, '_> {
             if change.is_empty() {
                 return Ok(());
             }
+            change.absent_columns.clone_from(&wanted.options.absent_columns);
             change.history = Some(terms.history);
             self.edit.alter_table(old, &change).await?
         } else {
@@ -306,7 +307,9 @@ impl SchemaPlan<'_, '_> {
         if source::source_location(old) != source::source_location(&new) {
             return self.edit.add_source(schema, new).await;
         }
-        let change = Terms::of_source(&new).change_from(&Terms::of_source(old));
+        let mut change = Terms::of_source(&new).change_from(&Terms::of_source(old));
+        change.absent_columns =
+            wanted.options.absent_columns.clone().filter(|_| !change.is_empty());
         let new = SchemaSource { bucket_id: old.bucket_id, ..new };
         self.edit.alter_source(schema, (old, new), &change).await
     }

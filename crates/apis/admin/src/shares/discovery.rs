@@ -61,6 +61,9 @@ const REMOVALS_MAX: usize = 128;
 const SKIPPED_MAX: usize = 100;
 const REASON_CHARS_MAX: usize = 400;
 
+const NO_LOG: &str =
+    "it has no _delta_log folder: if tables are nested in it, share it as a prefix of its own";
+
 /// Who makes these changes, in the audit log. No user can have this name.
 const AUDIT_PRINCIPAL: &str = "lakeport:discovery";
 
@@ -167,12 +170,7 @@ impl ShareDiscovery {
             return Ok(true);
         };
         let tables = view.tables(share.id, None, usize::MAX)?;
-        let mut withheld = Withheld::of(&view, &tables, &source)?;
-        for other in view.schemas(share.id, None, usize::MAX)? {
-            if let Some(of_other) = &other.source {
-                withheld.add_source(&tables, &source, (&other.name, of_other));
-            }
-        }
+        let withheld = Withheld::in_share(&view, (share.id, &tables), &source)?;
         let mut round = Round {
             withheld,
             former: source.former.clone(),
@@ -329,9 +327,18 @@ impl ShareDiscovery {
             }
         }
         options.numbering = super::history::remembered(&round.former, name);
+        if !former.is_empty()
+            && let Ok((id, _)) = rewriter.identify(&table.table, options).await
+            && let Some(earlier) = former.get(&id)
+            && let Ok(bound) =
+                rewriter.bind((&table.table, options, None), (earlier, None), &[]).await
+        {
+            // A table that returns may have dropped a masked column.
+            options.schema_binding = bound;
+        }
         table.check(rewriter, "", options).await?;
         if let Some(earlier) = bound_table(&options.schema_binding).and_then(|id| former.get(&id)) {
-            let carried = rewriter.carry_binding(&table.table, options, earlier).await;
+            let carried = rewriter.carry_binding((&table.table, options, None), earlier).await;
             options.schema_binding = carried.map_err(|error| match error {
                 TableError::InvalidView { .. } => AdminError::invalid(
                     "a listed or filtered column was renamed, replaced or given another type since it was last shared: \
@@ -380,7 +387,7 @@ impl ShareDiscovery {
             let location = format!("{prefix}{name}");
             let table = match self.has_log(&bucket, &format!("{location}/")).await? {
                 true => Ok(TableSource::Delta { bucket: source.bucket.clone(), location }),
-                false => Err("it has no _delta_log folder: if tables are nested in it, share it as a prefix of its own".to_owned()),
+                false => Err(NO_LOG.to_owned()),
             };
             found.insert(name, table);
         }
@@ -589,16 +596,16 @@ impl Round<'_> {
                     table.name
                 ));
             }
+            let is_kept = self.awaits_successor(&table, name.as_deref(), candidates)?;
+            let name = if is_kept { Some(table.name.clone()) } else { name };
             let name = name.filter(|name| !table.discovered || *name == table.name);
             let is_there = name.is_some_and(|name| match candidates.get(&name) {
                 // It stays a candidate, so that this round also reports why it is removed.
                 Some(Err(_)) if table.discovered => false,
                 _ => candidates.remove(&name).is_some_and(|found| found.is_ok()),
             });
-            if table.discovered && !is_there {
-                leaving.push(super::history::to_remember(&table));
-                leaving.push(lineage::name_holder(&table));
-                leaving.push(table.options.schema_binding);
+            if table.discovered && !is_there && !is_kept {
+                leaving.extend(traces_of(&table));
                 if self.command.remove_tables.len() < REMOVALS_MAX {
                     let (schema, table) = (table.schema, table.name);
                     self.command.remove_tables.push(TableName { schema, table });
@@ -612,6 +619,32 @@ impl Round<'_> {
         Ok(taken)
     }
 
+    /// Whether a discovered table stays until its successor, or its end, is published.
+    /// `name` is the one that it has in the source.
+    fn awaits_successor(
+        &self,
+        table: &SharedTable,
+        name: Option<&str>,
+        candidates: &Candidates,
+    ) -> Result<bool, AdminError> {
+        if !table.discovered || !successors::is_held(self.view, table)? {
+            return Ok(false);
+        }
+        let is_withheld =
+            |name: &str| matches!(candidates.get(name), Some(Err(why)) if why != NO_LOG);
+        let is_dropped = match &table.source {
+            TableSource::Uniform(source) => {
+                self.view.shared_entry(source)?.is_none()
+                    && self.view.dropped_entry(source)?.is_some()
+            }
+            TableSource::Delta { .. } => false,
+        };
+        Ok((name.is_some() || is_dropped)
+            && self.view.lost_bucket(table)?.is_none()
+            && !is_withheld(&table.name)
+            && !name.is_some_and(is_withheld))
+    }
+
     fn skip(&mut self, name: &str, reason: &str) {
         let cut = |text: &str| text.chars().take(REASON_CHARS_MAX).collect::<String>();
         let bytes: usize = self.skipped.iter().map(Message::encoded_len).sum();
@@ -620,6 +653,12 @@ impl Round<'_> {
             self.skipped.push(SkippedTable { name: cut(name), reason: cut(reason) });
         }
     }
+}
+
+/// What a source remembers of a table that leaves it.
+fn traces_of(table: &SharedTable) -> Vec<String> {
+    let numbers = [super::history::to_remember(table), lineage::name_holder(table)];
+    numbers.into_iter().chain(lineage::to_remember(table)).collect()
 }
 
 fn iceberg_tables(view: &ControlView, source: &SchemaSource) -> Result<Candidates, AdminError> {

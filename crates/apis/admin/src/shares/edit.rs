@@ -1,6 +1,7 @@
 //! Builds one command that creates or changes a share. Each step checks permissions and reads the tables that it
 //! concerns; nothing changes before [`Edit::commit`].
 
+mod published;
 mod rebinding;
 mod rules;
 
@@ -16,15 +17,16 @@ use crate::share_access::{
     may_read_table, may_write,
 };
 use crate::table_check::{Source, new_row, requested};
-use lakeport_admin_api::{StartVersion, TableCheckView, TableOptionsView, TableRef};
+use lakeport_admin_api::{TableCheckView, TableOptionsView, TableRef};
 use lakeport_gateway::Caller;
 use lakeport_metadata::control::limits::{
     COMMAND_BYTES_MAX, DESCRIPTION_BYTES_MAX, SCHEMAS_PER_SHARE_MAX, TABLES_PER_SHARE_MAX,
     VOLUMES_PER_SHARE_MAX,
 };
 use lakeport_metadata::control::{
-    ControlView, Restrictions, SHARING_RULES, SchemaSource, Share, SharedTable, TableOptions,
-    TableSource, basis_revision, check_share_name, check_shared_name, fold_name, level_of,
+    ControlView, Restrictions, SHARE_HISTORY, SHARING_RULES, SchemaSource, Share, SharedTable,
+    TableOptions, TableSource, basis_revision, check_share_name, check_shared_name, fold_name,
+    level_of,
 };
 use lakeport_proto::control::{
     AlterTable, CreateShare, NewSchema, SetSchemaSource, TableName, UpdateShare, VolumeRow, command,
@@ -63,6 +65,8 @@ pub(crate) struct Edit<'a> {
     /// Folded names of the schemas whose source has all its filters set again.
     confirmed: BTreeSet<String>,
     sampling_left: Duration,
+    /// Further warnings.
+    cautions: Vec<String>,
 }
 
 #[derive(Default)]
@@ -120,6 +124,7 @@ impl<'a> Edit<'a> {
             left_closed: Vec::new(),
             confirmed: BTreeSet::new(),
             sampling_left: SAMPLING_MAX,
+            cautions: Vec::new(),
         }
     }
 
@@ -201,7 +206,7 @@ impl<'a> Edit<'a> {
         let source = Source::find(self.view, schema, name, table)?;
         self.authorize(&full_name, &source.table, &Terms::default(), &terms).await?;
         may_list(self.caller, &source.table_ref.bucket, &source.table_ref.prefix).await?;
-        let mut check = self.read(&source, options, &mut terms).await?;
+        let mut check = Box::pin(self.read((&source, None), options, &mut terms)).await?;
         self.sample(&source.table, &terms, &mut check).await;
         self.checks.push(check);
         if let Some(old) = self.view.table(self.id, schema, name)?
@@ -213,6 +218,11 @@ impl<'a> Edit<'a> {
             terms.options.lineage = Some(lineage::inherited(self.view, &old)?);
         }
         source.identify(&self.admin.rewriter, &mut terms.options).await?;
+        if let Some(old) = self.view.table(self.id, schema, name)?
+            && options.start_version.is_none()
+        {
+            self.end_streams_if_other(&old, &source.table, &mut terms)?;
+        }
         self.displace(schema, name)?;
         if let Some(whole) = self.view.schema(self.id, schema)?.and_then(|schema| schema.source)
             && let Some(discovered_as) = name_in(self.view, &whole, &source.table)?
@@ -260,6 +270,33 @@ impl<'a> Edit<'a> {
         Ok(terms)
     }
 
+    /// Marks a table as a successor if recipients may hold version numbers of another one under its name.
+    fn end_streams_if_other(
+        &mut self,
+        old: &SharedTable,
+        source: &TableSource,
+        terms: &mut Terms,
+    ) -> Result<(), AdminError> {
+        let was_successor = old.options.lineage.as_ref().is_some_and(|l| l.is_successor);
+        let is_other = match lineage::known_id(&old.source, &old.options) {
+            Some(id) => Some(id) != lineage::known_id(source, &terms.options),
+            None => old.source != *source,
+        };
+        if (is_other || was_successor)
+            && old.history
+            && terms.history
+            && self.view.has_level(SHARE_HISTORY)?
+        {
+            terms.options.lineage.get_or_insert_default().is_successor = true;
+            let (schema, name) = (&old.schema, &old.name);
+            self.cautions.push(format!(
+                "{schema}.{name}: it replaces a table with other version numbers, so streams and change feeds are \
+                 refused. Have recipients reload it, and then pass `--table {schema}/{name} --start-version 0`"
+            ));
+        }
+        Ok(())
+    }
+
     /// A table with the name that it has in the catalog now.
     fn renamed(&self, mut table: TableSource) -> Result<TableSource, AdminError> {
         if let TableSource::Uniform(source) = &mut table
@@ -276,7 +313,8 @@ impl<'a> Edit<'a> {
         if self.sampling_left.is_zero() || !Restrictions::of(options).filters.withholds_rows() {
             return;
         }
-        let first = self.admin.rewriter.preview(table, options.clone(), None, 1);
+        let absent = terms.view().absent_columns.unwrap_or_default();
+        let first = self.admin.rewriter.preview(table, (options.clone(), &absent), None, 1);
         if let Ok(Ok(first)) = tokio::time::timeout(self.sampling_left, first).await
             && first.is_complete
         {
@@ -307,6 +345,9 @@ impl<'a> Edit<'a> {
         let find = || Source::find(self.view, &table.schema, &table.name, table.source.clone());
         if new.options.by_name && !old.options.by_name && is_delta(&table.source) {
             find()?.identify(&self.admin.rewriter, &mut new.options).await?;
+            if change.start_version.is_none() {
+                self.end_streams_if_other(table, &table.source, &mut new)?;
+            }
         }
         let adds_location = new
             .options
@@ -321,12 +362,12 @@ impl<'a> Edit<'a> {
         if !is_read {
             return Ok((new, None));
         }
-        let source = find()?;
+        let source = Source::of_shared(&self.admin.rewriter, self.view, table).await?;
         let is_closed = self.stays_closed((&name, &source), (&old, &mut new), (change, addressed));
         if is_closed.await? {
             return Ok((new, None));
         }
-        let check = self.read(&source, change, &mut new).await?;
+        let check = Box::pin(self.read((&source, Some(table)), change, &mut new)).await?;
         Ok((new, Some(check)))
     }
 
@@ -357,30 +398,6 @@ impl<'a> Edit<'a> {
             may_write(self.caller, (bucket, location), &old.options, &new.options).await?;
         }
         Ok(())
-    }
-
-    /// Reads a table, binds the filters of `terms`, and resolves the start version of `change`.
-    async fn read(
-        &self,
-        source: &Source,
-        change: &TableOptionsView,
-        terms: &mut Terms,
-    ) -> Result<TableCheckView, AdminError> {
-        let check = source.check(&self.admin.rewriter, &self.name, &mut terms.options).await?;
-        let about = format!("table '{}'", check.table);
-        match change.start_version {
-            Some(StartVersion::Current) => terms.start_version = check.version,
-            Some(StartVersion::Number(start)) if start > check.version => {
-                let message =
-                    format!("start version {start} is after its latest version, {}", check.version);
-                return Err(AdminError::invalid(message)
-                    .about(&about)
-                    .with_remedy("give an existing version, or `current`"));
-            }
-            _ => {}
-        }
-        terms.validate(is_delta(&source.table)).map_err(|error| error.about(&about))?;
-        Ok(check)
     }
 
     pub(crate) async fn add_volume(
@@ -615,7 +632,7 @@ impl<'a> Edit<'a> {
         let mut report = self.report();
         if self.options().any(|options| options.by_name) {
             // What fails is tried again in the background.
-            let _ = Box::pin(self.admin.discovery.follow(self.id, false)).await;
+            let _ = Box::pin(self.admin.discovery.follow(self.id)).await;
         }
         for set in self.command.set_sources.iter().filter(|set| set.source.is_some()) {
             report.notes.extend(self.admin.discover(self.id, &set.schema).await.unwrap_or_else(
@@ -666,6 +683,7 @@ impl<'a> Edit<'a> {
         ];
         let warnings = warnings.iter().filter(|(names, _)| !names.is_empty());
         let warnings = warnings.map(|(names, what)| format!("{}: {what}", some_of(names)));
+        let warnings = warnings.chain(self.cautions.iter().cloned());
         Report { checks: self.checks.clone(), notes: notes.collect(), warnings: warnings.collect() }
     }
 }

@@ -4,10 +4,11 @@
 
 use super::discovery::CANDIDATES_MAX;
 use super::source::{is_delta, name_in, source_location};
+use super::terms::Terms;
 use crate::error::AdminError;
 use lakeport_metadata::control::{
     ControlView, IcebergSource, Lineage, PROTECTION, Restrictions, SchemaSource, SharedTable,
-    TableSource, fold_name, limits::SCHEMA_SOURCE_BYTES_MAX,
+    TableOptions, TableSource, fold_name, limits::SCHEMA_SOURCE_BYTES_MAX,
 };
 use lakeport_proto::control::{EntryKind, EntryRow};
 use lakeport_share_rewrite::bound_table;
@@ -107,12 +108,30 @@ pub(super) fn set_former(view: &ControlView, source: &mut SchemaSource, mut form
 
 /// The id in the metadata of the table behind a shared one, as far as its row has it.
 pub(super) fn own_id(table: &SharedTable) -> Option<String> {
-    if let TableSource::Uniform(source) = &table.source {
+    bound_id(&table.source, &table.options)
+}
+
+fn bound_id(source: &TableSource, options: &TableOptions) -> Option<String> {
+    if let TableSource::Uniform(source) = source {
         return source.uuid.map(|uuid| uuid.to_string());
     }
-    let followed = table.options.lineage.as_ref().map(|l| l.table_id.clone());
+    let followed = options.lineage.as_ref().map(|l| l.table_id.clone());
     let followed = followed.filter(|id| !id.is_empty());
-    followed.or_else(|| bound_table(&table.options.schema_binding))
+    followed.or_else(|| bound_table(&options.schema_binding))
+}
+
+/// As [`own_id`], or else the id that a Delta table had when it was shared.
+pub(super) fn known_id(source: &TableSource, options: &TableOptions) -> Option<String> {
+    bound_id(source, options).or_else(|| Some(options.numbering.as_ref()?.table_id.clone()))
+}
+
+/// A table that leaves a source as a known table, if anything of it was withheld.
+pub(super) fn to_remember(table: &SharedTable) -> Option<String> {
+    if !table.options.schema_binding.is_empty() {
+        return Some(table.options.schema_binding.clone());
+    }
+    let is_restricted = table.discovered && !Terms::of_table(table).shares_everything();
+    known_id(&table.source, &table.options).filter(|_| is_restricted)
 }
 
 /// What a source remembers of a table that leaves it, if recipients may hold its version numbers and only its id tells it
@@ -261,22 +280,36 @@ impl Withheld {
         Ok(withheld)
     }
 
-    /// Adds the present and former tables of another source of the share, if that filters them more: one of them could be
+    /// The same with the tables of the share's other sources.
+    pub(super) fn in_share(
+        view: &ControlView,
+        (share, tables): (Uuid, &[SharedTable]),
+        source: &SchemaSource,
+    ) -> Result<Self, AdminError> {
+        let mut withheld = Self::of(view, tables, source)?;
+        for other in view.schemas(share, None, usize::MAX)? {
+            if let Some(of_other) = &other.source {
+                withheld.add_source(tables, source, (&other.name, of_other));
+            }
+        }
+        Ok(withheld)
+    }
+
+    /// Adds the present and former tables of another source of the share, if that restricts them more: one of them could be
     /// moved here.
-    pub(super) fn add_source(
+    fn add_source(
         &mut self,
         tables: &[SharedTable],
         source: &SchemaSource,
         (schema, other): (&str, &SchemaSource),
     ) {
-        // History is not compared: a source remembers only those former tables that had filters.
-        let filtered = Restrictions::of_source(other).with_history(true, 0);
         let is_elsewhere =
             other.bucket == source.bucket && source_location(other) != source_location(source);
-        if is_elsewhere && Restrictions::of_source(source).bypasses(&filtered) {
+        if is_elsewhere && Restrictions::of_source(source).bypasses(&Restrictions::of_source(other))
+        {
             let present = tables.iter().filter(|t| t.discovered && t.schema == schema);
-            let former = other.former.iter().filter_map(|one| bound_table(one));
-            for id in present.filter_map(own_id).chain(former) {
+            let former = other.former.iter().map(|one| id_of(one));
+            for id in present.filter_map(|t| known_id(&t.source, &t.options)).chain(former) {
                 self.ids.entry(id).or_insert_with(|| format!("{schema}.*"));
             }
         }

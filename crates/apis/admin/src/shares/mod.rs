@@ -164,7 +164,7 @@ async fn sync(
     authorize_on_share(&caller, &name).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     let share = find(&view, &name)?;
-    let report = admin.sync_share(&view, &share, false).await?;
+    let report = admin.sync_share(&view, &share).await?;
     admin.changed_share(&view, &name, report).await
 }
 
@@ -213,15 +213,10 @@ impl Admin {
     }
 
     /// Takes over successors and new tables of sources now.
-    async fn sync_share(
-        &self,
-        view: &ControlView,
-        share: &Share,
-        is_publishing: bool,
-    ) -> Result<Report, AdminError> {
+    async fn sync_share(&self, view: &ControlView, share: &Share) -> Result<Report, AdminError> {
         let mut report = Report::default();
         for _ in 0..ATTEMPTS_MAX {
-            match Box::pin(self.discovery.follow(share.id, is_publishing)).await {
+            match Box::pin(self.discovery.follow(share.id)).await {
                 Ok(false) => continue,
                 Ok(true) => {}
                 Err(error) => report.warnings.push(error.body().message.clone()),

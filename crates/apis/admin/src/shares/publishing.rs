@@ -1,7 +1,7 @@
 //! Shares that don't publish every commit at once.
 
 use super::view::some_of;
-use super::{ATTEMPTS_MAX, find, source};
+use super::{ATTEMPTS_MAX, exposure, find, source};
 use crate::condition::retry_if_stale;
 use crate::error::{AdminError, of_storage};
 use crate::recipients::bytes_of;
@@ -13,8 +13,11 @@ use lakeport_admin_api::ShareView;
 use lakeport_diagnostics::Code;
 use lakeport_gateway::Caller;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, Publishing, Share, TableSource, basis_revision};
+use lakeport_metadata::control::{
+    ControlView, Publishing, Share, SharedTable, TableSource, basis_revision,
+};
 use lakeport_proto::control::{Publish, PublishedVersion, UpdateShare, command};
+use lakeport_table_read::Error as TableError;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -38,7 +41,7 @@ pub(super) async fn publish(
         )));
     }
     may_read_share(&caller, &view, &share).await?;
-    let report = admin.sync_share(&view, &share, true).await?;
+    let report = admin.sync_share(&view, &share).await?;
     admin.publish(&caller, &name).await?;
     admin.changed_share(&view, &name, report).await
 }
@@ -92,12 +95,22 @@ impl Admin {
             let view = self.control(Freshness::Linearizable).await?;
             let share = find(&view, name)?;
             may_read_share(caller, &view, &share).await?;
-            let update = UpdateShare {
+            let mut update = UpdateShare {
                 share_id: bytes_of(share.id),
                 based_on: basis_revision(share.revision),
-                publish: Some(self.latest_versions(&view, share.id).await?),
                 ..UpdateShare::default()
             };
+            // Successors come in the same command, so a refusal leaves their predecessors published.
+            for table in view.tables(share.id, None, usize::MAX)? {
+                let replaced =
+                    Box::pin(self.discovery.replace(&view, (share.id, &table), &mut update));
+                replaced.await.map_err(|error| error.about("nothing was published"))?;
+            }
+            let (replacing, now) =
+                (command::Kind::UpdateShare(update.clone()), self.gateway.clock().wall());
+            let after = exposure::preview(&view, &replacing, now)?;
+            update.publish =
+                Some(self.latest_versions(after.as_ref().unwrap_or(&view), share.id).await?);
             self.propose(command::Kind::UpdateShare(update), name).await.map(drop)
         };
         retry_if_stale(ATTEMPTS_MAX, attempt).await
@@ -123,8 +136,24 @@ impl Admin {
             if view.lost_bucket(&table)?.is_some() {
                 continue;
             }
-            if table.restrictions().withholds_columns_or_rows() {
-                self.rewriter.check(&table.source, &table.options).await.map_err(refuse)?;
+            if table.restrictions().withholds_columns_or_rows()
+                && let Err(error) = self.rewriter.check(&table.source, &table.options).await
+            {
+                // A successor that this command would add has no options of its own to repair.
+                let now = self.control(Freshness::Linearizable).await?;
+                if matches!(error, TableError::InvalidView { .. })
+                    && now.table_by_id(table.id)?.is_none()
+                {
+                    let message = format!(
+                        "nothing was published: the table that replaces '{schema}.{name}' does not fit its columns, \
+                         masks or filters"
+                    );
+                    return Err(AdminError::invalid(message).with_remedy(format!(
+                        "rebuild it with the same columns, or pass `--remove {schema}/{name}` and `--add` with options \
+                         that fit to `lakeport share update`, and publish again"
+                    )));
+                }
+                return Err(refuse(error));
             }
             if let TableSource::Delta { .. } = table.source {
                 let (table_id, version) =
@@ -137,7 +166,27 @@ impl Admin {
         Ok(publish)
     }
 
-    /// Adds the published versions, and a warning for the tables that have none.
+    async fn published_warning(
+        &self,
+        view: &ControlView,
+        table: &SharedTable,
+        version: u64,
+    ) -> Option<String> {
+        if table.start_version > version && !matches!(table.publishing, Publishing::Reference(_)) {
+            let why = "recipients can't read it until its start version is published, or you pass `--start-version current`";
+            return Some(why.to_owned());
+        }
+        if let Err(error @ TableError::InvalidView { .. }) =
+            self.rewriter.check_published(view, table).await
+        {
+            return Some(format!("recipients can't read the published version: {error}"));
+        }
+        table.options.lineage.as_ref()?.pending.as_ref().map(|_| {
+            "it was rebuilt or dropped, and recipients keep the earlier table until the delay has passed".to_owned()
+        })
+    }
+
+    /// Adds the published versions, and a warning for the tables that have none that recipients can read.
     pub(super) async fn describe_published(
         &self,
         view: &ControlView,
@@ -149,11 +198,12 @@ impl Admin {
         }
         let (deadline, mut missing) =
             (Instant::now() + READING_MAX, BTreeMap::<String, Vec<String>>::new());
+        let mut published = Vec::new();
         for table in view.tables(share.id, None, usize::MAX)? {
             let name = format!("{}.{}", table.schema, table.name);
             let why = match timeout_at(deadline, self.rewriter.head(view, &table)).await {
                 Ok(Ok(head)) => {
-                    response.published_versions.extend(head.map(|head| (name, head.version)));
+                    published.extend(head.map(|head| (name, head.version, table)));
                     continue;
                 }
                 _ if table.awaits_publishing() => format!(
@@ -164,6 +214,14 @@ impl Admin {
                 Err(_) => break,
             };
             missing.entry(why).or_default().push(name);
+        }
+        for (name, version, table) in published {
+            response.published_versions.insert(name.clone(), version);
+            if let Ok(Some(why)) =
+                timeout_at(deadline, self.published_warning(view, &table, version)).await
+            {
+                missing.entry(why).or_default().push(name);
+            }
         }
         response
             .warnings

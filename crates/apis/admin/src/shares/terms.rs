@@ -5,7 +5,7 @@ use lakeport_admin_api::{StartVersion, TableOptionsView};
 use lakeport_diagnostics::Code;
 use lakeport_metadata::control::{Restrictions, SchemaSource, SharedTable, TableOptions, limits};
 use lakeport_settings::parse::{duration_or_off, interval_text};
-use lakeport_share_rewrite::Mask;
+use lakeport_share_rewrite::{Mask, Rewriter};
 use lakeport_types::BucketName;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -86,6 +86,7 @@ impl Terms {
             lineage.is_successor &= change.start_version.is_none();
             if !options.by_name {
                 lineage.table_id.clear();
+                lineage.pending = None;
             }
         }
         options.rewrite = change.rewrite.unwrap_or(options.rewrite);
@@ -94,6 +95,9 @@ impl Terms {
         options.delete_protection = change.delete_protection.unwrap_or(options.delete_protection);
         if let Some(columns) = &change.columns {
             options.columns = column_list(columns)?;
+        }
+        if let Some(columns) = &change.exclude_columns {
+            options.excluded_columns = column_list(columns)?;
         }
         if let Some(masks) = &change.masks {
             change_masks(&mut options.masks, masks)?;
@@ -160,10 +164,11 @@ impl Terms {
         }
         if options.directory_access && !self.shares_everything() {
             let message = "directory access opens every file of the table, so it needs history on, and no start \
-                           version, column list, mask, filter or rewrite";
+                           version, column list, excluded column, mask, filter or rewrite";
             return Err(AdminError::invalid(message).with_remedy(
                 "pass `--directory-access off`, or share the whole table with `--history on --start-version 0 \
-                 --rewrite off --self-contained off --all-columns --row-filter \"\" --partition-filter \"\"`",
+                 --rewrite off --self-contained off --all-columns --exclude-columns \"\" \
+                 --row-filter \"\" --partition-filter \"\"`",
             ));
         }
         Ok(())
@@ -186,6 +191,8 @@ impl Terms {
             rewrite: Some(options.rewrite),
             self_contained: Some(options.self_contained),
             columns: Some(options.columns),
+            exclude_columns: Some(options.excluded_columns),
+            absent_columns: None,
             masks: Some(options.masks),
             row_filter: Some(options.row_filter),
             partition_filter: Some(options.partition_filter),
@@ -211,6 +218,8 @@ impl Terms {
     pub(crate) fn view(&self) -> TableOptionsView {
         TableOptionsView {
             history: Some(self.history),
+            absent_columns: Some(Rewriter::absent_columns(&self.options.schema_binding))
+                .filter(|names| !names.is_empty()),
             ..self.all().without(&Self::default().all())
         }
     }

@@ -10,6 +10,7 @@ use lakeport_admin_api::{
 use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_metadata::control::{ControlView, Schema, Share, SharedTable, TableSource};
 use lakeport_share_rewrite::Rewriter;
+use lakeport_table_read::Error as TableError;
 use lakeport_types::{ErrorClass, HasClass};
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +69,7 @@ pub(crate) fn table_view(view: &ControlView, table: &SharedTable) -> Result<Tabl
     let source = match table.source.clone() {
         TableSource::Delta { bucket, location } => TableRef::Delta { bucket, location },
         TableSource::Uniform(mut source) => {
-            match view.shared_entry(&source)? {
+            match view.entry_for_recipients(table)? {
                 Some(_) if table.options.by_name => {}
                 Some((_, entry)) => (source.namespace, source.table) = (entry.levels, entry.name),
                 None => removed = true,
@@ -119,7 +120,7 @@ pub(super) fn some_of(names: &[String]) -> String {
     }
 }
 
-/// Marks the tables whose schema no longer fits their columns or filters.
+/// Marks the tables whose published or latest schema no longer fits their columns or filters.
 pub(super) async fn mark_closed(
     rewriter: &Arc<Rewriter>,
     view: &ControlView,
@@ -137,9 +138,17 @@ pub(super) async fn mark_closed(
             else {
                 continue;
             };
-            match tokio::time::timeout_at(deadline, rewriter.check(&table.source, &table.options))
-                .await
-            {
+            let check = async {
+                if table.is_held_back()
+                    && let Err(error @ TableError::InvalidView { .. }) =
+                        rewriter.check_published(view, &table).await
+                {
+                    return Err(error);
+                }
+                let retained = rewriter.retained_head(view, &table).await?;
+                rewriter.check_at((&table.source, &table.options, retained.as_ref())).await
+            };
+            match tokio::time::timeout_at(deadline, check).await {
                 Ok(Err(error)) if error.class() == ErrorClass::InvalidInput => {
                     table_view.closed = Some(error.to_string())
                 }

@@ -56,7 +56,9 @@ export function rulesEditor(chosen, old = {}) {
       // A text area changes line endings, which is no change of the filter.
       return text?.replaceAll("\r", "") === old[name]?.replaceAll("\r", "") ? old[name] : text;
     };
-    return { columns: listed, masks: masks.size ? Object.fromEntries(masks) : undefined, rowFilter: filter("rowFilter"), partitionFilter: filter("partitionFilter") };
+    const excluded = element.querySelector("[name=excludeColumns]").value.split("\n").filter((name) => name.trim());
+    return { columns: listed, excludeColumns: excluded.length ? excluded : undefined,
+      masks: masks.size ? Object.fromEntries(masks) : undefined, rowFilter: filter("rowFilter"), partitionFilter: filter("partitionFilter") };
   }
 
   const preview = live(async (signal) => {
@@ -74,15 +76,18 @@ export function rulesEditor(chosen, old = {}) {
     fill(total, `${(listed ?? schema).length} selected; the table has ${plural(schema.length, "column")}`);
     const [recipient, rules] = [viewer.querySelector("select").value, read()];
     if (!recipient && /current_recipient\s*\(/i.test(`${rules.rowFilter} ${rules.partitionFilter}`)) return muted("The rows depend on the recipient. Choose one under Preview as.");
+    // Stored masks and exclusions outlive their columns.
+    rules.absentColumns = [...Object.keys(old.masks ?? {}), ...(old.excludeColumns ?? [])];
     const rows = await admin("POST", recipient ? path`/recipients/${recipient}/preview` : "/tables/preview", { ...given, options: { ...given.options, ...rules } });
     return [other && muted(`The rules apply to every selected table. This is ${table.name}.`), rowGrid(rows, { pageSize: 7 }),
       [...masks.values()].includes("hash") && muted("Recipients get other hashes, because each share has its own key.")];
   });
   const update = (event) => element.open && event?.target.type !== "search" && preview.update();
-  const element = h("details", { open: Boolean(listed || masks.size || old.rowFilter || old.partitionFilter), ontoggle: update, oninput: update },
+  const element = h("details", { open: Boolean(listed || old.excludeColumns || masks.size || old.rowFilter || old.partitionFilter), ontoggle: update, oninput: update },
     h("summary", null, "Share only some columns or rows"),
     h("div.stack.beside-preview", null,
       h("div.stack.tight", null, all, list, h("div.row.toolbar", null, total, clear),
+        textarea("Excluded", "excludeColumns", { rows: 1, value: old.excludeColumns?.join("\n"), placeholder: "None", hint: "Columns that are never shared, one per line." }),
         textarea("Row filter", "rowFilter", { rows: 2, value: old.rowFilter, placeholder: "None", hint: "SQL, such as region = 'emea' or region = current_recipient('region')." }),
         textarea("Partition filter", "partitionFilter", { rows: 1, value: old.partitionFilter, placeholder: "None", hint: "On partition columns; no file is rewritten." })),
       stack(viewer, preview)));

@@ -106,9 +106,9 @@ export function editOptions(share, schema, table, diagnostics) {
   const reopen = table.closed && [notice("warn", inClicks(table.closed, diagnostics)), checkbox("Open the table again", "reopen", { hint: "Check the columns and filters in the preview first." })];
   form(`Options of ${schema}.${table.name}`, [reopen, optionFields(rules, old), ofDelta], "Save", async (data) => {
     const wanted = { ...optionsOf(data, rules), ...(ofDelta && { maintenance: data.get("maintenance").trim() || undefined, deleteProtection: data.has("deleteProtection") }) };
-    const unset = { history: false, rewrite: false, selfContained: false, columns: [], masks: {}, rowFilter: "", partitionFilter: "", maintenance: "off", deleteProtection: false };
+    const unset = { history: false, rewrite: false, selfContained: false, columns: [], excludeColumns: [], masks: {}, rowFilter: "", partitionFilter: "", maintenance: "off", deleteProtection: false };
     // Only what was changed is sent: setting a filter again would open a table that a schema change has closed.
-    const isSent = ([name, value]) => JSON.stringify(value) !== JSON.stringify(old[name] ?? unset[name]) || (data.has("reopen") && /columns|Filter/.test(name));
+    const isSent = ([name, value]) => JSON.stringify(value) !== JSON.stringify(old[name] ?? unset[name]) || (data.has("reopen") && /[cC]olumns|Filter/.test(name));
     const options = Object.fromEntries(Object.entries(wanted).map(([name, value]) => [name, value ?? unset[name]]).filter(isSent));
     if (old.masks && (options.masks || data.has("reopen"))) options.masks = { ...Object.fromEntries(Object.keys(old.masks).map((name) => [name, "off"])), ...wanted.masks };
     if (Object.keys(options).length) await admin("PATCH", path`/shares/${share}`, { alter: [{ schema, name: table.name, options }] });

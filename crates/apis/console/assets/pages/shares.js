@@ -38,7 +38,8 @@ function terms({ options = {}, closed, removed, discovered }) {
       options.byName && badge("by name"),
       options.deleteProtection && badge("delete protection"),
       discovered && badge("discovered")),
-    [closed, options.columns && `Columns: ${options.columns.join(", ")}`, options.masks && `Masks: ${Object.entries(options.masks).map((mask) => mask.join("=")).join(", ")}`,
+    [closed, options.columns && `Columns: ${options.columns.join(", ")}`, options.excludeColumns && `Excluded columns: ${options.excludeColumns.join(", ")}`,
+      options.masks && `Masks: ${Object.entries(options.masks).map((mask) => mask.join("=")).join(", ")}`,
       options.rowFilter && `Rows: ${options.rowFilter}`, options.partitionFilter && `Partitions: ${options.partitionFilter}`]
       .map((text) => text && h("p.muted", null, text)),
   ];

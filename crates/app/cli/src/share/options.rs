@@ -12,7 +12,7 @@ pub(crate) struct OptionArgs {
     /// initially on; off for a whole namespace or prefix)
     #[arg(long, value_name = "on|off", value_parser = switch(), hide_possible_values = true)]
     history: Option<bool>,
-    /// First version that recipients can read; "current" is the table's latest version, 0 removes the limit
+    /// First version that recipients can read; "current" is their latest version, 0 removes the limit
     #[arg(long, value_name = "N|current")]
     start_version: Option<StartVersion>,
     /// Follow the table's name or path: share a table that replaces it, with the same filters (default: off)
@@ -31,6 +31,12 @@ pub(crate) struct OptionArgs {
     /// Remove the column list
     #[arg(long, conflicts_with = "columns")]
     all_columns: bool,
+    /// Share all columns but these (replaces the list; "" removes it)
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    exclude_columns: Vec<String>,
+    /// Accept these names in --mask and --exclude-columns although the table has no such columns now
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    absent_columns: Vec<String>,
     /// Mask a column with null, constant:VALUE, redact, first:N, last:N, hash, month or year; off removes its mask
     /// (repeatable; other columns keep theirs)
     #[arg(long, value_name = "COLUMN=MASK", value_parser = crate::target::parse_pair)]
@@ -64,6 +70,15 @@ fn switch() -> impl TypedValueParser<Value = bool> {
     PossibleValuesParser::new(["on", "off"]).map(|text| text == "on")
 }
 
+/// The names that a flag was given; none for `""`.
+fn names(given: &[String]) -> Option<Vec<String>> {
+    match given {
+        [] => None,
+        [only] if only.is_empty() => Some(Vec::new()),
+        _ => Some(given.iter().map(|name| name.trim().to_owned()).collect()),
+    }
+}
+
 impl OptionArgs {
     /// A new table has no filter to remove, so an empty one is more likely an unset shell variable.
     pub(crate) fn refuse_empty_filters(&self) -> Result<(), ClientError> {
@@ -74,6 +89,10 @@ impl OptionArgs {
                 let remedy = "give it a condition, or omit it to share all rows";
                 return Err(ClientError::usage(format!("{flag} is empty"), remedy));
             }
+        }
+        if self.exclude_columns == [""] {
+            let remedy = "name a column, or omit it to share all columns";
+            return Err(ClientError::usage("--exclude-columns is empty".to_owned(), remedy));
         }
         Ok(())
     }
@@ -89,6 +108,8 @@ impl OptionArgs {
             rewrite: self.rewrite,
             self_contained: self.self_contained,
             columns: (self.all_columns || !self.columns.is_empty()).then(|| columns.collect()),
+            exclude_columns: names(&self.exclude_columns),
+            absent_columns: names(&self.absent_columns),
             masks: (!self.mask.is_empty()).then(|| self.mask.iter().cloned().collect()),
             row_filter: self.row_filter.clone(),
             partition_filter: self.partition_filter.clone(),

@@ -4,6 +4,7 @@ use super::lifetime::refuse_writes;
 use super::tables::{Cell, Column, Shape, Table};
 use super::world::{BUCKET, World};
 use super::{Dice, Received, Restriction};
+use crate::plan::Plan;
 use crate::{ChangesView, SourceItem};
 use lakeport_metadata::control::{Publishing, SharedTable, TableOptions};
 use lakeport_proto::control::PublishedVersion;
@@ -82,6 +83,48 @@ async fn masks_hide_exactly_their_fields() {
         assert_markers(&received, &table, &visible, seed);
     }
     assert!(n_hidden > 50 && n_nested > 10, "{n_hidden} {n_nested}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hidden_column_may_be_absent_but_not_renamed() {
+    let (world, mut n_mapped) = (World::new().await, [0, 0]);
+    for seed in 600..640 {
+        let table = Table::random(&Dice::new(seed));
+        if table.columns.len() < table.n_partitions + 2 {
+            continue;
+        }
+        world.create(&table);
+        let (at, mut options) = (table.columns.len() - 1, TableOptions::default());
+        let name = table.columns[at].name.clone();
+        match seed % 2 {
+            0 => options.excluded_columns.push(name),
+            _ => options.masks = [(name, "null".to_owned())].into(),
+        }
+        let shared = world.share(&table, options).await;
+        let received = Received::at(&world, &table, &shared, At::Latest).await.markers();
+        let rows = table.files.iter().flat_map(|file| &file.rows);
+        assert!(
+            rows.flat_map(|row| row[at].markers()).all(|one| !received.contains(&one)),
+            "seed {seed}"
+        );
+
+        let (rules, mut metadata) =
+            (world.rules(&shared.options), world.source(&table).await.0.metadata.clone());
+        let mut schema: serde_json::Value = serde_json::from_str(&metadata.schema_string).unwrap();
+        schema["fields"][at]["name"] = json!("renamed");
+        metadata.schema_string = schema.to_string();
+        assert!(
+            matches!(Plan::of_delta(1, &metadata, &rules), Err(Error::InvalidView { .. })),
+            "seed {seed}"
+        );
+
+        schema["fields"].as_array_mut().unwrap().pop();
+        metadata.schema_string = schema.to_string();
+        let dropped = Plan::of_delta(1, &metadata, &rules).unwrap();
+        assert!(dropped.rewrites_all, "seed {seed}");
+        n_mapped[usize::from(dropped.is_mapped)] += 1;
+    }
+    assert!(n_mapped.iter().all(|n| *n > 2), "{n_mapped:?}");
 }
 
 /// Another node serves the URLs, with a cache that is full, emptied or unwritable.

@@ -1,21 +1,27 @@
 //! Replaces a table that is shared by name once another table has taken its name or path.
 //!
-//! The successor is a new row with a new id, so no URL, token or credential of its predecessor opens it.
+//! The successor is a new row with a new id, so no URL, token or credential of its predecessor opens it. A pinned table is
+//! replaced by the command that publishes its successor, and a delayed one once the delay has passed.
 
 use super::{READING_MAX, REMOVALS_MAX, ShareDiscovery, next_rest};
 use crate::error::AdminError;
-use crate::shares::lineage;
+use crate::shares::lineage::{self, Withheld};
 use crate::shares::terms::Terms;
 use crate::table_check::new_row;
 use lakeport_jobs::Failure;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::limits::COMMAND_BYTES_MAX;
-use lakeport_metadata::control::{ControlView, IcebergSource, SharedTable, TableSource};
-use lakeport_proto::control::{NewTable, TableName, UpdateShare};
-use lakeport_table_read::Error as TableError;
+use lakeport_metadata::control::{
+    ControlView, IcebergSource, Publishing, SHARE_HISTORY, SharedTable, TableSource,
+};
+use lakeport_proto::control::{
+    AlterTable, EntryRow, NewTable, PendingSuccessor, SetSchemaSource, TableName, UpdateShare,
+};
+use lakeport_table_read::{Error as TableError, Head};
 use lakeport_types::{ErrorClass, HasClass};
 use prost::Message;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -34,7 +40,8 @@ pub(super) struct Followed {
 struct Watched {
     /// Of the share.
     revision: u64,
-    has_delta: bool,
+    /// Whether it has a Delta table or a pending successor, which no change of the catalog announces.
+    is_polled: bool,
     has_iceberg: bool,
     /// That of the catalog at the last round that left nothing to do.
     catalog_revision: Option<u64>,
@@ -42,9 +49,147 @@ struct Watched {
     rest: Duration,
 }
 
-/// Discovery itself replaces the Iceberg tables of a source.
-fn is_followed(table: &SharedTable) -> bool {
-    table.options.by_name && (is_delta(table) || !table.discovered)
+/// A table that has taken the place of a shared one. An empty id says that no table has the name.
+struct Successor {
+    source: TableSource,
+    found: PendingSuccessor,
+}
+
+impl Successor {
+    fn of_entry(shared: &IcebergSource, entry: &EntryRow) -> Self {
+        let uuid = Some(Uuid::from_slice(&entry.uuid).unwrap_or_default());
+        Self {
+            source: TableSource::Uniform(IcebergSource {
+                uuid,
+                shared_revision: u64::MAX,
+                ..shared.clone()
+            }),
+            found: PendingSuccessor {
+                table_id: lineage::id_of_entry(entry),
+                version: entry.delta_version,
+                created_revision: entry.created_revision,
+                found_ms: 0,
+            },
+        }
+    }
+}
+
+/// Whether recipients keep a table until its successor is published.
+pub(super) fn is_held(view: &ControlView, table: &SharedTable) -> Result<bool, AdminError> {
+    Ok(table.options.by_name
+        && (is_pinned(table) || matches!(table.publishing, Publishing::Delayed(_)))
+        && view.has_level(SHARE_HISTORY)?)
+}
+
+fn is_pinned(table: &SharedTable) -> bool {
+    table.publishing == Publishing::Manual && table.published.is_some()
+}
+
+/// Discovery itself replaces the other Iceberg tables of a source.
+fn is_followed(view: &ControlView, table: &SharedTable) -> Result<bool, AdminError> {
+    Ok(table.options.by_name
+        && (is_delta(table)
+            || !table.discovered
+            || pending(table).is_some()
+            || is_held(view, table)?))
+}
+
+fn pending(table: &SharedTable) -> Option<&PendingSuccessor> {
+    table.options.lineage.as_ref()?.pending.as_ref()
+}
+
+/// Whether the successor of a discovered table would bypass a restriction of the share.
+fn is_withheld(
+    view: &ControlView,
+    share: Uuid,
+    table: &SharedTable,
+    id: &str,
+) -> Result<bool, AdminError> {
+    let source = view.schema(share, &table.schema)?.and_then(|schema| schema.source);
+    let Some(source) = source.filter(|_| table.discovered) else {
+        return Ok(false);
+    };
+    let tables = view.tables(share, None, usize::MAX)?;
+    Ok(Withheld::in_share(view, (share, &tables), &source)?.reason(&table.name, Some(id)).is_some())
+}
+
+/// Has a source remember a discovered table that leaves it without a successor.
+fn remember(
+    view: &ControlView,
+    (share, table): (Uuid, &SharedTable),
+    command: &mut UpdateShare,
+) -> Result<(), AdminError> {
+    let source = match command.set_sources.pop_if(|set| set.schema == table.schema) {
+        Some(set) => set.source,
+        None => view.schema(share, &table.schema)?.and_then(|schema| schema.source),
+    };
+    if let Some(mut source) = source {
+        let mut former = source.former.clone();
+        lineage::remember(&mut former, super::traces_of(table));
+        lineage::set_former(view, &mut source, former);
+        command
+            .set_sources
+            .push(SetSchemaSource { schema: table.schema.clone(), source: Some(source) });
+    }
+    Ok(())
+}
+
+/// Chooses what replaces a delayed table now, given the table that has its name. Otherwise `command` records which
+/// successor waits. That one keeps its turn while it exists, or a table that is rebuilt often would never advance.
+fn after_delay(
+    view: &ControlView,
+    (table, delay): (&SharedTable, Duration),
+    holder: Option<Successor>,
+    command: &mut UpdateShare,
+) -> Result<Option<Successor>, AdminError> {
+    if let Some(found) = pending(table)
+        && let Some(source) = pending_source(view, table, found, holder.as_ref())?
+    {
+        let is_due = found.found_ms <= view.delayed_until(delay);
+        return Ok(is_due.then(|| Successor { source, found: found.clone() }));
+    }
+    let found_ms = view.delayed_until(Duration::ZERO);
+    let holder = holder.filter(|holder| table.discovered || !holder.found.table_id.is_empty());
+    set_pending(table, holder.map(|holder| PendingSuccessor { found_ms, ..holder.found }), command);
+    Ok(None)
+}
+
+fn set_pending(table: &SharedTable, next: Option<PendingSuccessor>, command: &mut UpdateShare) {
+    if next.as_ref() != pending(table) {
+        let mut options = table.options.clone();
+        options.lineage.get_or_insert_default().pending = next;
+        command.alter_tables.push(AlterTable {
+            schema: table.schema.clone(),
+            table: table.name.clone(),
+            history: table.history,
+            start_version: table.start_version,
+            description: table.description.clone(),
+            options: Some(options),
+        });
+    }
+}
+
+/// Where a pending successor is; `None` if it is gone, or the shared table has its name again.
+fn pending_source(
+    view: &ControlView,
+    table: &SharedTable,
+    pending: &PendingSuccessor,
+    holder: Option<&Successor>,
+) -> Result<Option<TableSource>, AdminError> {
+    if pending.table_id.is_empty() {
+        let is_vacant = holder.is_some_and(|holder| holder.found.table_id.is_empty());
+        return Ok(is_vacant.then(|| table.source.clone()));
+    }
+    let TableSource::Uniform(shared) = &table.source else {
+        return Ok(holder.map(|_| table.source.clone()));
+    };
+    if holder.is_none() {
+        return Ok(None);
+    }
+    let uuid = Some(Uuid::parse_str(&pending.table_id).unwrap_or_default());
+    let source =
+        IcebergSource { uuid, shared_revision: pending.created_revision, ..shared.clone() };
+    Ok(view.published_entry(&source)?.map(|_| TableSource::Uniform(source)))
 }
 
 fn is_delta(table: &SharedTable) -> bool {
@@ -69,10 +214,12 @@ impl Followed {
                 Some(known) => *known,
                 None => {
                     let mut tables = view.tables(share.id, None, usize::MAX)?;
-                    tables.retain(is_followed);
+                    tables.retain(|table| table.options.by_name);
                     Watched {
                         revision: share.revision,
-                        has_delta: tables.iter().any(is_delta),
+                        is_polled: tables
+                            .iter()
+                            .any(|table| is_delta(table) || pending(table).is_some()),
                         has_iceberg: !tables.iter().all(is_delta),
                         catalog_revision: None,
                         due: Instant::now(),
@@ -98,10 +245,10 @@ impl ShareDiscovery {
         for (share, watched) in &mut followed.shares {
             let began = Instant::now();
             let has_changed = watched.has_iceberg && watched.catalog_revision != catalog_revision;
-            if !has_changed && (!watched.has_delta || began < watched.due) {
+            if !has_changed && (!watched.is_polled || began < watched.due) {
                 continue;
             }
-            let outcome = self.follow(*share, false).await;
+            let outcome = self.follow(*share).await;
             watched.rest = next_rest(watched.rest, began.elapsed());
             let mut rest = watched.rest;
             if let Err(error) = &outcome {
@@ -109,8 +256,8 @@ impl ShareDiscovery {
                 rest = rest.max(RETRY_AFTER);
             }
             watched.due = began + rest;
-            // A share with Delta tables is due again anyway.
-            let is_done = outcome.unwrap_or(watched.has_delta);
+            // A share that is polled is due again anyway.
+            let is_done = outcome.unwrap_or(watched.is_polled);
             watched.catalog_revision = catalog_revision.filter(|_| is_done);
         }
         Ok(())
@@ -118,11 +265,7 @@ impl ShareDiscovery {
 
     /// Replaces the tables of a share that have a successor. `false` if another round has more to do. A table that
     /// was published by hand stays until its share is published again.
-    pub(crate) async fn follow(
-        &self,
-        share: Uuid,
-        is_publishing: bool,
-    ) -> Result<bool, AdminError> {
+    pub(crate) async fn follow(&self, share: Uuid) -> Result<bool, AdminError> {
         let metadata = self.gateway.metadata();
         let view = metadata.control(Freshness::Linearizable).await?;
         let Some(share) = view.share_by_id(share)? else {
@@ -131,11 +274,8 @@ impl ShareDiscovery {
         let (mut command, mut is_done) = (UpdateShare::default(), true);
         let (began, mut failure) = (Instant::now(), None);
         let tables = view.tables(share.id, None, usize::MAX)?;
-        for table in tables
-            .into_iter()
-            .filter(|table| is_followed(table) && (is_publishing || table.published.is_none()))
-        {
-            let n_replaced = command.add_tables.len();
+        for table in tables.iter().filter(|table| !is_pinned(table)) {
+            let n_replaced = command.remove_tables.len();
             if n_replaced >= REMOVALS_MAX
                 || command.encoded_len() > COMMAND_BYTES_MAX / 4
                 || (n_replaced > 0 && began.elapsed() > READING_MAX)
@@ -143,64 +283,113 @@ impl ShareDiscovery {
                 is_done = false;
                 break;
             }
-            match self.successor(&view, &table).await {
-                Ok(Some(successor)) => {
-                    let (schema, table) = (table.schema, table.name);
-                    command.remove_tables.push(TableName { schema, table });
-                    command.add_tables.push(successor);
-                }
-                Ok(None) => {}
-                // It must not hold up the other tables.
-                Err(error) => failure = Some(error),
+            // A failure must not hold up the other tables.
+            if let Err(error) = self.replace(&view, (share.id, table), &mut command).await {
+                failure = Some(error);
             }
         }
         let is_committed = self.commit(&view, &share, "*", command).await?;
         failure.map_or(Ok(is_committed && is_done), Err)
     }
 
-    /// The table that has taken the place of a shared one, with the id in its metadata and its latest version.
+    /// Adds the replacement of a table to a command, if it has a successor whose turn has come.
+    pub(crate) async fn replace(
+        &self,
+        view: &ControlView,
+        (share, table): (Uuid, &SharedTable),
+        command: &mut UpdateShare,
+    ) -> Result<(), AdminError> {
+        if !is_followed(view, table)? {
+            return Ok(());
+        }
+        let mut successor = self.find_successor(view, table).await?;
+        let holder = successor.as_ref().map(|holder| holder.found.table_id.clone());
+        if let Publishing::Delayed(delay) = table.publishing
+            && is_held(view, table)?
+        {
+            successor = after_delay(view, (table, delay), successor, command)?;
+        } else if successor.is_none() {
+            set_pending(table, None, command);
+        }
+        let Some(successor) = successor else {
+            return Ok(());
+        };
+        let id = &successor.found.table_id;
+        if id.is_empty() && !(table.discovered && is_held(view, table)?) {
+            return Ok(());
+        }
+        if id.is_empty() || is_withheld(view, share, table, id)? {
+            remember(view, (share, table), command)?;
+        } else {
+            let mut retained = None;
+            if holder.as_ref() != Some(id) {
+                let mut next = SharedTable {
+                    source: successor.source.clone(),
+                    timeline: Default::default(),
+                    ..table.clone()
+                };
+                next.options.lineage.get_or_insert_default().table_id.clone_from(id);
+                retained = self
+                    .rewriter
+                    .retained_head(view, &next)
+                    .await
+                    .map_err(|error| unreadable(table, &error))?;
+                if is_delta(table) && retained.is_none() {
+                    set_pending(table, None, command);
+                    return Ok(());
+                }
+            }
+            command.add_tables.push(self.row_of(view, table, successor, retained.as_ref()).await?);
+        }
+        let (schema, table) = (table.schema.clone(), table.name.clone());
+        command.remove_tables.push(TableName { schema, table });
+        Ok(())
+    }
+
+    /// What has the name or path of a shared table, unless that has it itself.
     async fn find_successor(
         &self,
         view: &ControlView,
         table: &SharedTable,
-    ) -> Result<Option<(TableSource, String, u64)>, AdminError> {
+    ) -> Result<Option<Successor>, AdminError> {
         if view.lost_bucket(table)?.is_some() {
             return Ok(None);
         }
+        let vacancy =
+            || Successor { source: table.source.clone(), found: PendingSuccessor::default() };
         if let TableSource::Uniform(source) = &table.source {
-            return Ok(view.successor(source)?.map(|entry| {
-                let source = TableSource::Uniform(IcebergSource {
-                    uuid: Some(Uuid::from_slice(&entry.uuid).unwrap_or_default()),
-                    shared_revision: u64::MAX,
-                    ..source.clone()
-                });
-                (source, lineage::id_of_entry(&entry), entry.delta_version)
-            }));
+            if view.shared_entry(&IcebergSource { uuid: None, ..source.clone() })?.is_none() {
+                return Ok(Some(vacancy()));
+            }
+            return Ok(view.successor(source)?.map(|entry| Successor::of_entry(source, &entry)));
         }
         match self.rewriter.identify(&table.source, &table.options).await {
             Ok((id, _)) if lineage::own_id(table).as_ref() == Some(&id) => Ok(None),
-            Ok((id, version)) => Ok(Some((table.source.clone(), id, version))),
+            Ok((table_id, version)) => {
+                let found = PendingSuccessor { table_id, version, ..PendingSuccessor::default() };
+                Ok(Some(Successor { source: table.source.clone(), found }))
+            }
             Err(error) if is_temporary(&error) => Err(unreadable(table, &error)),
-            Err(_) => Ok(None),
+            Err(error) => Ok((error.class() == ErrorClass::NotFound).then(vacancy)),
         }
     }
 
-    /// The row that replaces that of a table, if it has a successor.
-    async fn successor(
+    /// The row that replaces that of a table.
+    async fn row_of(
         &self,
         view: &ControlView,
         table: &SharedTable,
-    ) -> Result<Option<NewTable>, AdminError> {
-        let Some((source, id, version)) = self.find_successor(view, table).await? else {
-            return Ok(None);
-        };
+        Successor { source, found }: Successor,
+        retained: Option<&Arc<Head>>,
+    ) -> Result<NewTable, AdminError> {
+        let PendingSuccessor { table_id: id, version, .. } = found;
         let (mut terms, mut lineage) = (Terms::of_table(table), lineage::inherited(view, table)?);
         let options = &mut terms.options;
         if table.restrictions().withholds_columns_or_rows() {
             // A table that returns is bound as it was before.
             let earlier = lineage::bindings(&lineage.relatives).remove(&id);
             let bound = earlier.as_deref().unwrap_or_default();
-            let carried = self.rewriter.carry_binding(&source, options, bound).await;
+            let carried = self.rewriter.carry_binding((&source, options, retained), bound).await;
             match carried {
                 Ok(binding) => options.schema_binding = binding,
                 Err(error) if is_temporary(&error) => return Err(unreadable(table, &error)),
@@ -217,11 +406,11 @@ impl ShareDiscovery {
         (lineage.table_id, lineage.is_successor) = (id, true);
         (options.lineage, options.numbering) = (Some(lineage), None);
         let id = Uuid::from_bytes(self.gateway.random().uuid_bytes());
-        Ok(Some(NewTable {
+        Ok(NewTable {
             description: table.description.clone(),
             discovered: table.discovered,
             ..new_row(id, table.schema.clone(), table.name.clone(), source, &terms)
-        }))
+        })
     }
 }
 

@@ -67,7 +67,8 @@ impl Edit<'_> {
         }
         if kept.is_empty() {
             // It opens if the columns that have changed are no longer named.
-            let carried = rewriter.carry_binding(&source.table, &new.options, binding);
+            let carried = rewriter
+                .carry_binding((&source.table, &new.options, source.retained.as_ref()), binding);
             if let Ok(carried) = carried.await {
                 new.options.schema_binding = carried;
                 return Ok(false);
@@ -88,7 +89,7 @@ impl Edit<'_> {
         for name in &self.command.remove_tables {
             let table = self.view.table(self.id, &name.schema, &name.table)?;
             let bindings = removed.entry(fold_name(&name.schema)).or_default();
-            bindings.extend(table.map(|table| table.options.schema_binding));
+            bindings.extend(table.iter().flat_map(lineage::to_remember));
         }
         for schema in self.view.schemas(self.id, None, usize::MAX)? {
             let (folded, old) = (fold_name(&schema.name), schema.source);

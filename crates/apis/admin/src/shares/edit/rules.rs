@@ -1,14 +1,15 @@
 //! The steps of an edit that concern the whole share: its publishing, its owner, and the key of its masks.
 
 use super::Edit;
+use super::published::is_reference;
 use crate::error::AdminError;
 use crate::share_access::{may_read_share, may_retain};
 use crate::shares::owner;
 use crate::shares::terms::folder_url;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::replicated::MASK_KEY;
-use lakeport_metadata::control::{ControlView, Publishing, basis_absent, fold_name};
-use lakeport_proto::control::{PutSealedSecret, command};
+use lakeport_metadata::control::{ControlView, Publishing, SHARE_HISTORY, basis_absent, fold_name};
+use lakeport_proto::control::{PutSealedSecret, UpdateShare, command};
 use lakeport_share_rewrite::has_hash_mask;
 
 impl Edit<'_> {
@@ -22,8 +23,49 @@ impl Edit<'_> {
         if new != self.existing.clone().map(|share| share.publishing).unwrap_or_default() {
             self.may_read_all().await?;
             self.command.publishing = Some(new.clone().into());
+            self.explain_mode(&new)?;
         }
         Ok(new)
+    }
+
+    /// Says what another publishing mode means for the versions that recipients have.
+    fn explain_mode(&mut self, new: &Publishing) -> Result<(), AdminError> {
+        let Some(share) = &self.existing else {
+            return Ok(());
+        };
+        if is_reference(new) {
+            let warning = "a branch or tag has its own version numbers and no history: streams and change feeds are \
+                           refused while the share follows it";
+            self.cautions.push(warning.to_owned());
+        } else if matches!(new, Publishing::Delayed(_))
+            && share.n_grants > 0
+            && !is_reference(&share.publishing)
+            && self.view.has_level(SHARE_HISTORY)?
+        {
+            let note = "recipients keep the versions that they can read now, and the delay applies to later ones";
+            self.exposed.insert(note.to_owned(), vec!["all tables".to_owned()]);
+        }
+        Ok(())
+    }
+
+    /// Records the latest version that recipients have of each table before the mode changes.
+    async fn record_visible(&mut self) -> Result<(), AdminError> {
+        let rewriter = &self.admin.rewriter;
+        for table in self.view.tables(self.id, None, usize::MAX)? {
+            if self.view.lost_bucket(&table)?.is_some() {
+                continue;
+            }
+            let version = match rewriter.head(self.view, &table).await {
+                Ok(Some(head)) => Ok(head.version),
+                Ok(None) => {
+                    rewriter.identify(&table.source, &table.options).await.map(|found| found.1)
+                }
+                Err(error) => Err(error),
+            };
+            let key = table.id.simple().to_string();
+            self.command.visible.extend(version.ok().map(|version| (key, version)));
+        }
+        Ok(())
     }
 
     /// Makes the caller the share's owner.
@@ -57,12 +99,36 @@ impl Edit<'_> {
             self.authorize_retention(&after).await?;
         }
         if self.pins() && self.existing.is_some() {
+            let after = self.add_successors(after).await?;
             self.command.publish = Some(self.admin.latest_versions(&after, self.id).await?);
         }
         if self.options().any(has_hash_mask) && self.view.sealed_secret(MASK_KEY)?.is_none() {
             self.create_mask_key().await?;
         }
+        if self.command.publishing.is_some() && self.view.has_level(SHARE_HISTORY)? {
+            self.record_visible().await?;
+        }
         Ok(())
+    }
+
+    /// Replaces the tables whose successors were waiting for a delay, and returns the state after that.
+    async fn add_successors(&mut self, after: ControlView) -> Result<ControlView, AdminError> {
+        for table in after.tables(self.id, None, usize::MAX)? {
+            if table.options.lineage.as_ref().is_none_or(|lineage| lineage.pending.is_none()) {
+                continue;
+            }
+            let mut own = UpdateShare::default();
+            Box::pin(self.admin.discovery.replace(&after, (self.id, &table), &mut own)).await?;
+            if !own.add_tables.is_empty() && !self.is_removed(&table.schema, &table.name) {
+                // The successor has the altered options already.
+                self.command
+                    .alter_tables
+                    .retain(|one| one.schema != table.schema || one.table != table.name);
+                self.command.remove_tables.extend(own.remove_tables);
+                self.command.add_tables.extend(own.add_tables);
+            }
+        }
+        Ok(self.preview()?.unwrap_or(after))
     }
 
     /// For the tables and sources whose versions are newly held back.

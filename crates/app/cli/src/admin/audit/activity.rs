@@ -138,7 +138,12 @@ fn reader_cells(reader: &SourceReader) -> Vec<String> {
         match access.columns.is_empty() {
             true => "all".to_owned(),
             false => access.columns.join(","),
-        } + if access.masks.is_empty() { "" } else { " (with masks)" },
+        } + match access.excluded_columns.is_empty() {
+            true => String::new(),
+            false => format!(" except {}", access.excluded_columns.join(",")),
+        }
+        .as_str()
+            + if access.masks.is_empty() { "" } else { " (with masks)" },
         match access.restrictions().filters.withholds_rows() {
             true => "filtered".to_owned(),
             false => "all".to_owned(),

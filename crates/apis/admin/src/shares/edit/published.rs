@@ -1,0 +1,154 @@
+//! Reads a table for an edit: its latest version, and the one that recipients get.
+
+use super::{Edit, is_delta};
+use crate::error::AdminError;
+use crate::shares::terms::Terms;
+use crate::table_check::Source;
+use lakeport_admin_api::{StartVersion, TableCheckView, TableOptionsView};
+use lakeport_metadata::control::{Publishing, SHARE_HISTORY, SharedTable};
+use lakeport_table_read::Error as TableError;
+
+impl Edit<'_> {
+    /// Reads a table, binds the filters of `terms`, and resolves the start version of `change`. `old` is its row so far.
+    pub(super) async fn read(
+        &self,
+        (source, old): (&Source, Option<&SharedTable>),
+        change: &TableOptionsView,
+        terms: &mut Terms,
+    ) -> Result<TableCheckView, AdminError> {
+        let rewriter = &self.admin.rewriter;
+        let held = self.held_back(source, old, terms).await?;
+        // A branch or tag has other version numbers, and no start version.
+        let numbered = held.as_ref().filter(|(table, _)| !is_reference(&table.publishing));
+        let published = numbered.map(|(_, version)| *version);
+        let absent = change.absent_columns.as_deref().unwrap_or_default();
+        if !absent.is_empty() && !self.view.has_level(SHARE_HISTORY)? {
+            let message = format!("absent columns need feature level {SHARE_HISTORY}");
+            return Err(AdminError::needs_upgrade(message));
+        }
+        if terms.options.schema_binding.is_empty() {
+            let earlier = old.map_or("", |old| old.options.schema_binding.as_str());
+            let bound = rewriter
+                .bind(
+                    (&source.table, &terms.options, source.retained.as_ref()),
+                    (earlier, published),
+                    absent,
+                )
+                .await;
+            terms.options.schema_binding = bound.map_err(|error| source.unreadable(&error))?;
+        }
+        let check = source.check(rewriter, &self.name, &mut terms.options).await?;
+        let (about, latest) =
+            (format!("table '{}'", check.table), published.unwrap_or(check.version));
+        match change.start_version {
+            Some(StartVersion::Current) => terms.start_version = latest,
+            Some(StartVersion::Number(start)) if start > latest => {
+                let which = if latest < check.version { "published" } else { "latest" };
+                let message =
+                    format!("start version {start} is after its {which} version, {latest}");
+                return Err(AdminError::invalid(message)
+                    .about(&about)
+                    .with_remedy("give a version that recipients can read, or `current`"));
+            }
+            _ => {}
+        }
+        terms.validate(is_delta(&source.table)).map_err(|error| error.about(&about))?;
+        if let Some((table, _)) = held {
+            self.keep_open(table, old, terms).await.map_err(|error| error.about(&about))?;
+        }
+        Ok(check)
+    }
+
+    /// Refuses options that close the version which recipients read. They pass if the old ones close that or the latest
+    /// version, or else the owner could neither change them nor publish. The share's warnings then name the table. They
+    /// also pass for a discovered table, which a refusal would remove.
+    async fn keep_open(
+        &self,
+        held: SharedTable,
+        old: Option<&SharedTable>,
+        terms: &Terms,
+    ) -> Result<(), AdminError> {
+        let rewriter = &self.admin.rewriter;
+        let new = SharedTable { options: terms.options.clone(), ..held };
+        let error = match rewriter.check_published(self.view, &new).await {
+            Err(error @ TableError::InvalidView { .. }) => error,
+            _ => return Ok(()),
+        };
+        if let Some(old) = old
+            && (old.discovered
+                || rewriter.check(&old.source, &old.options).await.is_err()
+                || rewriter.check_published(self.view, old).await.is_err())
+        {
+            return Ok(());
+        }
+        let text = error.to_string();
+        let why = text.split(". To open it").next().unwrap_or_default();
+        Err(AdminError::invalid(format!("these options don't fit the published version, so that {why}"))
+            .with_remedy("list and filter only columns that it has, and mask or exclude the others until they are published"))
+    }
+
+    /// The table and its latest version for recipients after this edit, if that is held back and exists.
+    async fn held_back(
+        &self,
+        source: &Source,
+        old: Option<&SharedTable>,
+        terms: &Terms,
+    ) -> Result<Option<(SharedTable, u64)>, AdminError> {
+        let was = self.existing.as_ref().map(|share| share.publishing.clone()).unwrap_or_default();
+        let publishing = match &self.command.publishing {
+            Some(new) => Publishing::from(Some(new.clone())),
+            None => was.clone(),
+        };
+        if publishing == Publishing::Immediate || self.pins() {
+            return Ok(None);
+        }
+        let mut modes = vec![publishing.clone()];
+        // A new delay takes no version back that a recipient may know.
+        let has_grants = self.existing.as_ref().is_some_and(|share| share.n_grants > 0);
+        if old.is_some_and(|old| has_grants || !old.timeline.promises.is_empty())
+            && was != publishing
+            && !is_reference(&was)
+            && !is_reference(&publishing)
+            && self.view.has_level(SHARE_HISTORY)?
+        {
+            modes.push(was);
+        }
+        let (table, mut found) =
+            (old.cloned().unwrap_or_else(|| self.unsaved(source, terms)), Vec::new());
+        for publishing in modes {
+            let table = SharedTable { publishing, ..table.clone() };
+            match self.admin.rewriter.head(self.view, &table).await {
+                Ok(Some(head)) => found.push((table, head.version)),
+                Ok(None) => return Ok(None),
+                Err(TableError::NotPublished { .. }) => {}
+                Err(error) => return Err(source.unreadable(&error)),
+            }
+        }
+        Ok(found.into_iter().max_by_key(|(_, version)| *version))
+    }
+
+    /// A table that this edit adds.
+    fn unsaved(&self, source: &Source, terms: &Terms) -> SharedTable {
+        SharedTable {
+            id: self.admin.new_uuid(),
+            schema: String::new(),
+            name: String::new(),
+            source: source.table.clone(),
+            history: terms.history,
+            start_version: 0,
+            generation: 0,
+            added: self.admin.gateway.clock().wall(),
+            description: String::new(),
+            options: terms.options.clone(),
+            discovered: false,
+            buckets: Vec::new(),
+            publishing: Publishing::Immediate,
+            published: None,
+            timeline: Default::default(),
+        }
+    }
+}
+
+pub(super) fn is_reference(publishing: &Publishing) -> bool {
+    matches!(publishing, Publishing::Reference(_))
+}
