@@ -28,7 +28,7 @@ endif
 PACKAGES := ccache clang g++ iproute2 libclang-dev jq openssl python3 rclone
 say = @printf '\n\033[1m== %s\033[0m\n' "$(1)"
 
-.PHONY: help test-build release-check demo-check one-drive releases model-tests advisories dist test-packages test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-venv go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos sim model
+.PHONY: help test-build release-check demo-check one-drive releases model-tests advisories dist test-packages test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams spark-venv go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos sim model
 
 help: ## List the commands
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -213,7 +213,7 @@ upgrade: build venv $(if $(OLD)$(LAKEPORT_OLD_BIN),,last-release) ## Upgrades un
 	@$(if $(OLD),LAKEPORT_OLD_BIN="$(abspath $(OLD))") LAKEPORT_FAULTS=long $(PYTEST) $(UPGRADE_TESTS:%=tests/faults/%)
 
 SPARK_VENV ?= $(HOME)/.cache/lakeport-venv-spark
-interop-spark: spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end ## Apache Spark against the release binary: the next four (Java 17; fetches 700 MB)
+interop-spark: spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams ## Apache Spark against the release binary: the next five (Java 17; fetches 700 MB)
 
 spark-iceberg: build spark-venv ## Spark writes Iceberg tables, and others read them (2 minutes)
 	@"$(SPARK_VENV)/bin/python" tests/clients/spark_iceberg.py --binary "$(BIN)" $(SPARK_ICEBERG)
@@ -226,6 +226,9 @@ spark-sharing: build spark-venv ## Spark reads shares with the Delta Sharing con
 
 spark-end-to-end: build spark-venv clients ## Spark reads migrated Hive tables during compaction and URL refresh; SPARK_JARS=… names local connector jars
 	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $(SUITES)/test_end_to_end.py $(SUITES)/test_spark_queries.py $(SUITES)/test_spark_recipients.py
+
+spark-streams: build spark-venv ## Spark's streams stop inside a version and resume after each kind of event, on one node and on four
+	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" PYTHONDONTWRITEBYTECODE=1 "$(SPARK_VENV)/bin/python" -m model --spark --seeds $(or $(SEEDS),1) --nodes 1,4 $(MODEL)
 
 sharing-matrix: build venv spark-venv balancers ## Table features by sharing clients, behind HAProxy; SPARK_JARS=… names local connector jars
 	@LAKEPORT_FAULTS=long LAKEPORT_BIN="$(BIN)" LAKEPORT_CLIENTS="$(CLIENTS)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider tests/faults/test_sharing_matrix.py
@@ -291,7 +294,7 @@ bench-checks: build venv ## How verify, heal and scrub grow with nodes and throt
 sim: ## The cluster core on one thread, under faults chosen by SEED, or by SEEDS=1..1000
 	@cargo run --release --locked --package lakeport-sim -- $(if $(SEEDS),--seeds $(SEEDS),--seed $(SEED)) $(SIM)
 
-model: build venv ## Random sequences of actions, checked against a model of what is protected: SEEDS=1..500
+model: build venv ## Random sequences of actions, checked against a model of what is protected: SEEDS=1..500; MODEL=--streams for streams
 	@$(PYTHON) -m model --seeds $(or $(SEEDS),1..20) $(MODEL)
 
 TARGETS ?= avro extent footer hints jwt sigv4

@@ -5,10 +5,16 @@ library allocates nothing.
 """
 
 import contextlib
+import ctypes
 import datetime as dt
+import multiprocessing
+import os
 import struct
 import subprocess
+import time
 from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
 from unittest import mock
 
 from harness.store import Store
@@ -25,7 +31,7 @@ SOURCE = r"""
 static const int64_t no_offset = 0;
 static const volatile int64_t *offset_s = &no_offset;
 
-__attribute__((constructor)) static void map_offset(void) {
+__attribute__((constructor)) void map_offset(void) {
     int file = open(getenv("CLOCK_OFFSET_FILE"), O_RDONLY);
     void *mapped = mmap(NULL, sizeof *offset_s, PROT_READ, MAP_SHARED, file, 0);
     if (mapped == MAP_FAILED) abort();
@@ -39,17 +45,46 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
     return 0;
 }
 """
+DAY_S = 86_400
+
+
+def build(folder: Path) -> dict[str, str]:
+    """The environment of a process whose offset is in `clock-offset` there."""
+    file, library = folder / "clock-offset", folder / "clock-offset.so"
+    file.write_bytes(bytes(8))
+    subprocess.run(["cc", "-shared", "-fPIC", "-xc", "-o", library, "-"], input=SOURCE, text=True, check=True)
+    return {"LD_PRELOAD": str(library), "CLOCK_OFFSET_FILE": str(file)}
+
+
+def workers_with_clocks(n_workers: int, folder: Path) -> ProcessPoolExecutor:
+    """Each worker has one clock with all that it starts, so that clients and servers agree after `pass_midnight`."""
+    os.environ |= build(folder)
+    return ProcessPoolExecutor(n_workers, multiprocessing.get_context("spawn"), take_own_clock)
+
+
+def take_own_clock() -> None:
+    os.environ["CLOCK_OFFSET_FILE"] += f"-{os.getpid()}"
+    Path(os.environ["CLOCK_OFFSET_FILE"]).write_bytes(bytes(8))
+    ctypes.CDLL(None).map_offset()
+    # No midnight comes by itself during a test.
+    pass_midnight()
+
+
+def pass_midnight() -> None:
+    """Moves a worker's clock to a minute after the next midnight in UTC."""
+    with open(os.environ["CLOCK_OFFSET_FILE"], "r+b", buffering=0) as file:
+        (offset,) = struct.unpack("q", file.read())
+        os.pwrite(file.fileno(), struct.pack("q", offset + DAY_S - int(time.time()) % DAY_S + 60), 0)
 
 
 class MovableClock:
-    """Create it before the server starts. Needs `cc`."""
+    """Create it before the server starts. Needs `cc`. In one of `workers_with_clocks`, it is the worker's clock, and `move` fails."""
 
     def __init__(self, store: Store) -> None:
         self.store, self.offset = store, dt.timedelta()
-        self.file, library = store.home / "clock-offset", store.home / "clock-offset.so"
-        self.file.write_bytes(bytes(8))
-        subprocess.run(["cc", "-shared", "-fPIC", "-xc", "-o", library, "-"], input=SOURCE, text=True, check=True)
-        store.env |= {"LD_PRELOAD": str(library), "CLOCK_OFFSET_FILE": str(self.file)}
+        self.file = store.home / "clock-offset"
+        if "CLOCK_OFFSET_FILE" not in os.environ:
+            store.env |= build(store.home)
 
     def move(self, days: float = 0, seconds: float = 0) -> None:
         """Sets the offset from the true time, at once."""

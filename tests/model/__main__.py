@@ -14,13 +14,19 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import certifi
+from harness.movable_clock import workers_with_clocks
 
 from .actions import ACTIONS
-from .sequence import Outcome, run_seed
+from .sequence import Outcome, Scenario, run_actions, run_seeds
 from .server import build_preload
+from .streams.events import EVENTS
+from .streams.sequence import NAMES, run_streams
+from .streams.spark import run_spark
 from .violations import KINDS
 
 STEPS = 25
+# With --streams. Few enough that the workers end at about the same time.
+SEEDS_PER_SERVER = 10
 
 
 def seeds(text: str) -> list[int]:
@@ -37,11 +43,28 @@ def arguments() -> argparse.Namespace:
                         help="go on after violations of this kind, to look past a known fault (repeatable)")
     parser.add_argument("--keep", type=Path, metavar="FOLDER", help="keep the drive and log of failed seeds there")
     parser.add_argument("--verbose", action="store_true", help="also print the steps of seeds that pass")
-    return parser.parse_args()
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--streams", action="store_true", help="test consumers that keep checkpoints, instead of protection")
+    mode.add_argument("--spark", action="store_true", help="the same with real Spark, and a fixed sequence of events")
+    parser.add_argument("--only", action="append", default=[], choices=NAMES, metavar="NAME",
+                        help=f"in those modes, leave out the other consumers or events (repeatable): {', '.join(NAMES)}")
+    parser.add_argument("--nodes", type=seeds, default=[1], help="in those modes, the sizes of the store, such as 1,4 (default: 1)")
+    options = parser.parse_args()
+    if not (options.streams or options.spark) and (options.only or options.nodes != [1]):
+        parser.error("--only and --nodes need --streams or --spark")
+    return options
 
 
-def print_outcome(outcome: Outcome, options: argparse.Namespace) -> None:
-    print(f"\nseed {outcome.seed} {'FAILED' if outcome.violations else 'passed'}")
+def scenario(options: argparse.Namespace) -> Scenario:
+    if options.spark:
+        return partial(run_spark, only=frozenset(options.only))
+    if options.streams:
+        return partial(run_streams, n_steps=options.steps, only=frozenset(options.only))
+    return partial(run_actions, n_steps=options.steps)
+
+
+def print_outcome(outcome: Outcome, n_nodes: int, options: argparse.Namespace) -> None:
+    print(f"\nseed {outcome.seed} {'FAILED' if outcome.violations else 'passed'}" + f" on {n_nodes} nodes" * (n_nodes > 1))
     for number, step in enumerate(outcome.steps, 1):
         print(f"{number:4}. {step}")
     for kind in dict.fromkeys(violation.kind for violation in outcome.violations):
@@ -49,15 +72,18 @@ def print_outcome(outcome: Outcome, options: argparse.Namespace) -> None:
         print(f"  {kind}: {first}{f' (and {len(others)} more)' if others else ''}")
     if outcome.violations:
         flags = [f"--steps {options.steps}"] * (options.steps != STEPS) + [f"--ignore {kind}" for kind in options.ignore]
-        print(f"  repeat it with: make model SEEDS={outcome.seed}" + (f" MODEL='{' '.join(flags)}'" if flags else ""))
+        flags += ["--streams"] * options.streams + [f"--only {name}" for name in options.only] + [f"--nodes {n_nodes}"] * (n_nodes > 1)
+        target = "spark-streams" if options.spark else "model"
+        print(f"  repeat it with: make {target} SEEDS={outcome.seed}" + (f" MODEL='{' '.join(flags)}'" if flags else ""))
     if outcome.home:
         print(f"  its drive and log are in {outcome.home}")
     sys.stdout.flush()
 
 
-def print_summary(outcomes: list[Outcome], seconds: float) -> None:
+def print_summary(outcomes: list[Outcome], names: list[str], seconds: float) -> None:
     actions, counts = sum((one.actions for one in outcomes), Counter()), sum((one.counts for one in outcomes), Counter())
-    print("\nactions:", ", ".join(f"{action.name} {actions[action.name]}" for action in ACTIONS))
+    if actions:
+        print("\nactions:", ", ".join(f"{name} {actions[name]}" for name in names))
     print("checks:", ", ".join(f"{count} {name}" for name, count in sorted(counts.items())))
     for kind, meaning in KINDS.items():
         if failed := [str(one.seed) for one in outcomes if any(violation.kind == kind for violation in one.violations)]:
@@ -81,17 +107,26 @@ def main() -> int:
     memory = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
     with TemporaryDirectory(prefix="lakeport-model-") as build, TemporaryDirectory(prefix="lakeport-model-", dir=memory) as work:
         trust_one_certificate(Path(build, "certificates"))
-        os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
+        os.environ |= {"AWS_EC2_METADATA_DISABLED": "true", "PYTHONWARNINGS": "ignore"}
         if options.keep:
             options.keep.mkdir(parents=True, exist_ok=True)
-        run = partial(run_seed, n_steps=options.steps, folder=(options.keep or Path(work)).resolve(), preload=build_preload(Path(build)),
-                      ignored=frozenset(options.ignore), keep=bool(options.keep))
-        with ProcessPoolExecutor(min(options.jobs, len(options.seeds)), multiprocessing.get_context("fork")) as pool:
-            for outcome in pool.map(run, options.seeds):
-                outcomes.append(outcome)
-                if outcome.violations or options.verbose:
-                    print_outcome(outcome, options)
-    print_summary(outcomes, time.monotonic() - began)
+        run = partial(run_seeds, scenario=scenario(options), folder=(options.keep or Path(work)).resolve(),
+                      preload=build_preload(Path(build)), ignored=frozenset(options.ignore), keep=bool(options.keep))
+        size = SEEDS_PER_SERVER if options.streams else 1
+        groups = [(options.seeds[n:n + size], n_nodes) for n_nodes in options.nodes for n in range(0, len(options.seeds), size)]
+        n_workers = 1 if options.spark else min(options.jobs, len(groups))
+        if options.streams or options.spark:
+            pool = workers_with_clocks(n_workers, Path(build))
+        else:
+            pool = ProcessPoolExecutor(n_workers, multiprocessing.get_context("fork"))
+        with pool:
+            for (_, n_nodes), results in zip(groups, pool.map(run, *zip(*groups, strict=True)), strict=True):
+                outcomes += results
+                for outcome in results:
+                    if outcome.violations or options.verbose:
+                        print_outcome(outcome, n_nodes, options)
+    names = [event.__name__ for event in EVENTS] if options.streams else [action.name for action in ACTIONS]
+    print_summary(outcomes, names, time.monotonic() - began)
     return int(any(outcome.violations for outcome in outcomes))
 
 

@@ -9,7 +9,7 @@ from deltalake import DeltaTable, WriterProperties, write_deltalake
 from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.io import FileIO, InputFile, OutputFile
 from pyiceberg.schema import Schema
-from pyiceberg.types import NestedField, StringType, UUIDType
+from pyiceberg.types import DateType, NestedField, StringType, UUIDType
 
 from .data import CUSTOMERS, DELTA, SSE_S3, WAREHOUSE, Row, Table
 from .markers import values
@@ -37,7 +37,7 @@ def arrow(table: Table, rows: list[Row]) -> pa.Table:
         if column == "customer":
             arrays[name] = pa.array([uuid.UUID(CUSTOMERS[str(tenant)]).bytes for tenant in cells], pa.binary(16)).cast(pa.uuid())
         else:
-            arrays[name] = pa.array(cells, pa.string())
+            arrays[name] = pa.array(cells, pa.string()).cast(pa.date32() if column == "day" else pa.string())
     return pa.table(arrays)
 
 
@@ -120,7 +120,8 @@ class Engines:
 
     def stage_iceberg(self, table: Table) -> Any:
         """A transaction that creates the table."""
-        fields = [NestedField(n + 1, name, UUIDType() if name == "customer" else StringType()) for n, name in enumerate(table.columns)]
+        types = {"customer": UUIDType(), "day": DateType()}
+        fields = [NestedField(n + 1, name, types.get(name, StringType())) for n, name in enumerate(table.columns)]
         properties = {"write.parquet.compression-codec": "uncompressed", "commit.retry.num-retries": "0"}
         location = f"s3://{table.bucket.name}/{table.folder}"
         return self.catalog_for(table).create_table_transaction(identifier(table.path), Schema(*fields), location, properties=properties)

@@ -4,13 +4,15 @@ import shutil
 import tempfile
 import traceback
 from collections import Counter
-from contextlib import ExitStack
+from collections.abc import Callable
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from .actions import ACTIONS, Action
-from .data import DELTA, ICEBERG, KMS_KEYS, SSE_S3
+from .data import DATA, DELTA, ICEBERG, KMS_KEYS, SSE_S3, VAULT, WAREHOUSE
 from .invariants import invariants
+from .invariants.storage import listing
 from .server import Server, checked
 from .violations import Violated, Violation
 from .world import REPLICATION, NotApplicable, World
@@ -32,18 +34,50 @@ class Outcome:
     home: Path | None = None
 
 
-def run_seed(seed: int, n_steps: int, folder: Path, preload: Path, ignored: frozenset[str] = frozenset(), keep: bool = False) -> Outcome:
-    """Runs a seed on a new server until it has taken `n_steps`, or one has violated an invariant."""
-    home = Path(tempfile.mkdtemp(prefix=f"seed-{seed}-", dir=folder))
-    server, outcome, cleanup = Server(home, preload), Outcome(seed), ExitStack()
-    cleanup.callback(server.close)
+# Takes the steps of a seed, and counts its actions.
+Scenario = Callable[[World, Counter[str]], None]
+
+
+def run_seeds(seeds: list[int], n_nodes: int, scenario: Scenario, folder: Path, preload: Path, ignored: frozenset[str],
+              keep: bool) -> list[Outcome]:
+    """They share a server, which is emptied in between. The next seed gets a new one after a violation, a standby or a restore."""
+    outcomes: list[Outcome] = []
+    while waiting := seeds[len(outcomes):]:
+        home = Path(tempfile.mkdtemp(prefix=f"seed-{waiting[0]}-", dir=folder))
+        with closing(Server(home, preload, n_nodes)) as server:
+            for seed in waiting:
+                outcomes.append(run_seed(seed, server, scenario, ignored))
+                if outcomes[-1].violations or not server.is_reusable:
+                    break
+        if keep and outcomes[-1].violations:
+            outcomes[-1].home = home
+        else:
+            shutil.rmtree(home)
+    return outcomes
+
+
+def delete_buckets(server: Server) -> None:
+    checked(server.catalog("DELETE", f"/warehouses/{WAREHOUSE}", query={"force": "true", "preserve-bucket": "false"}))
+    for key in listing(server, DATA):
+        checked(server.signed("DELETE", f"/{DATA}/{key}"))
+    for bucket in DATA, VAULT:
+        checked(server.signed("DELETE", f"/{bucket}"))
+
+
+def run_seed(seed: int, server: Server, scenario: Scenario, ignored: frozenset[str]) -> Outcome:
+    """Runs a seed to its end, or until a step has violated an invariant."""
+    home, outcome, cleanup = server.home, Outcome(seed), ExitStack()
     try:
-        if not server.try_start():
+        if server.process:
+            delete_buckets(server)
+        elif not server.try_start():
             raise RuntimeError("the server refuses to start")
         world = World(seed, server, ignored, cleanup)
-        world.invariants = invariants(world)
         outcome.steps, outcome.violations, outcome.counts = world.steps, world.violations, world.counts
-        run_actions(world, n_steps, outcome.actions)
+        scenario(world, outcome.actions)
+        server.is_reusable &= len(world.sites) == 1
+        if any(b"panicked" in log.read_bytes() for log in home.rglob(server.log_file.name)):
+            raise RuntimeError("a server's log has a panic")
     except Violated:
         pass
     except Exception as error:
@@ -54,10 +88,6 @@ def run_seed(seed: int, n_steps: int, folder: Path, preload: Path, ignored: froz
         outcome.violations.append(Violation("aborted", "\n".join([repr(error), *places, *problems[-3:]])))
     finally:
         cleanup.close()
-    if keep and outcome.violations:
-        outcome.home = home
-    else:
-        shutil.rmtree(home)
     return outcome
 
 
@@ -69,7 +99,8 @@ def draw_weights(world: World, actions: list[Action]) -> list[float]:
     return [action.weight * (world.pick([1, 1, 4]) if drawn else action.is_basic) for action, drawn in zip(actions, is_drawn, strict=True)]
 
 
-def run_actions(world: World, n_steps: int, counts: Counter[str]) -> None:
+def run_actions(world: World, counts: Counter[str], n_steps: int) -> None:
+    world.invariants = invariants(world)
     world.formats = world.pick([[DELTA], [ICEBERG], [ICEBERG], [DELTA, ICEBERG]])
     world.encryptions = world.pick([[None], [None], [None, SSE_S3], [None, SSE_S3, *KMS_KEYS], [None, *KMS_KEYS]])
     for name in KMS_KEYS:
@@ -99,8 +130,6 @@ def run_actions(world: World, n_steps: int, counts: Counter[str]) -> None:
         world.epoch += 1
         logs = b"".join(server.log_file.read_bytes() for server in world.sites)
         world.counts["comparisons of listings"] += logs.count(b"comparing listings")
-        if b"panicked" in logs:
-            raise RuntimeError("a server's log has a panic")
 
 
 def perform(world: World, action: Action, counts: Counter[str]) -> None:

@@ -2,7 +2,9 @@
 
 import hashlib
 import hmac
+import itertools
 import json
+import secrets
 import subprocess
 import time
 from collections.abc import Callable
@@ -27,6 +29,12 @@ class Credentials:
     secret: str
     token: str | None = None
 
+    @staticmethod
+    def vended(loaded: Any) -> "Credentials":
+        """Those that came with an Iceberg table."""
+        config = loaded["config"] | next((one["config"] for one in loaded.get("storage-credentials", [])), {})
+        return Credentials(config["s3.access-key-id"], config["s3.secret-access-key"], config["s3.session-token"])
+
 
 def build_preload(folder: Path) -> Path:
     library = folder / "preload.so"
@@ -46,13 +54,13 @@ def eventually(condition: Callable[[], object], within: float = 30) -> bool:
 
 
 class Server(Store):
-    """It has one drive, so that no marker is split between shards."""
+    """It has one drive, so that no marker is split between shards. In a cluster, it starts and stops its `peers` too."""
 
-    def __init__(self, home: Path, preload: Path) -> None:
+    def __init__(self, home: Path, preload: Path, n_nodes: int = 1) -> None:
         self.preload, self.key_file = preload, home / "keys/master.keys"
         self.temporary, self.kept = home / "temporary", home / "temporary-deleted"
         for folder in self.temporary, self.kept:
-            folder.mkdir()
+            folder.mkdir(parents=True)
         self.console = f"127.0.0.1:{free_port()}"
         args = ["--index-groups", "2", "--console-address", self.console, "--memory", "512MiB", "--kms-key-file", str(self.key_file),
                 "--lifecycle-day", f"{LIFECYCLE_DAY_S}s"]
@@ -63,6 +71,31 @@ class Server(Store):
         once_more = urllib3.Retry(connect=0, read=1, redirect=False, allowed_methods=None, respect_retry_after_header=False)
         self.pool = urllib3.HTTPConnectionPool("127.0.0.1", self.port, maxsize=8, retries=once_more, timeout=60)
         self.root = Credentials(self.user, self.password)
+        self.is_reusable = True
+        self.peers = [Server(home / f"node{n + 1}", preload) for n in range(1, n_nodes)]
+        nodes, secret = [self, *self.peers], secrets.token_hex(32)
+        self.turns, self.layout = itertools.cycle(nodes), [str(self.drives[0])]
+        for node in nodes if self.peers else []:
+            node.layout = [f"{one.endpoint}{one.drives[0]}" for one in nodes]
+            node.args += ["--cluster-address", f"127.0.0.1:{free_port()}"]
+            node.env["LAKEPORT_JOIN_SECRET"] = secret
+
+    def command(self) -> list[str]:
+        return ["server", *self.layout, "--address", f"{self.address}:{self.port}", *self.args]
+
+    def any_node(self) -> "Server":
+        return next(self.turns)
+
+    def kill(self) -> None:
+        for node in self, *self.peers:
+            Store.kill(node)
+
+    def terminate(self) -> None:
+        for node in self, *self.peers:
+            Store.terminate(node, 60)
+
+    def confirm_time(self) -> None:
+        checked(self.admin("POST", "/clock/confirm", {"time": self.clock.now().isoformat()}))
 
     @property
     def is_running(self) -> bool:
@@ -72,10 +105,16 @@ class Server(Store):
     def close(self) -> None:
         super().close()
         self.pool.close()
+        for peer in self.peers:
+            peer.close()
 
     def try_start(self) -> bool:
         """False if the server refuses to start."""
-        self.spawn()
+        for node in self, *self.peers:
+            node.spawn()
+        return all(node.comes_up() for node in (self, *self.peers))
+
+    def comes_up(self) -> bool:
         if not eventually(lambda: self.process.poll() is not None or self.get("/_lakeport/health/ready")[0] == 200, READY_WITHIN_S):
             raise TimeoutError("the server neither became ready nor ended")
         return self.process.poll() is None

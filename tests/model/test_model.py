@@ -12,7 +12,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from harness.last_release import RELEASE_4FED1F5, needs_4fed1f5
+from harness.last_release import RELEASE_4FED1F5, built, needs_4fed1f5
 
 from .markers import decode, new_marker, search
 
@@ -52,3 +52,33 @@ def test_faults_of_an_earlier_release_are_found():
     done = run("--seeds", ",".join(map(str, faults)), binary=RELEASE_4FED1F5)
     for seed, kind in faults.items():
         assert re.search(rf"^{kind} .*: seeds .*\b{seed}\b", done.stdout, re.MULTILINE), done.stdout + done.stderr
+
+
+def test_streams_pass_and_stop_inside_versions():
+    done = run("--streams", "--seeds", "1..10")
+    assert done.returncode == 0, done.stdout + done.stderr
+    complete = [rf"complete reads \({kind}\)" for kind in ("parquet", "delta", "iceberg", "poller")]
+    for check in "resumptions inside a version", "empty files read", *complete:
+        assert re.search(rf"\b[1-9]\d* {check}", done.stdout), done.stdout
+
+
+# File ids differ from run to run, so a new order shows only in some of the seeds that can have one.
+STREAM_FAULTS = {
+    "midnight reorders files": ("1..20 --only parquet --only delta --only midnight", "stream-(missed|repeated)-rows"),
+    "a new key reorders files": ("1..10 --only parquet --only delta --only rotate_key", "stream-(missed|repeated)-rows"),
+    "a vacuum ends a stream": ("2 --only parquet --only engine_cleanup", "stream-failed: .* can't be read"),
+    "snapshot expiry ends a stream": ("4 --only parquet --only engine_cleanup", "stream-failed: .* a snapshot has expired"),
+    "a delay takes versions back": ("1 --only parquet --only publish", "stream-failed: .* not published yet"),
+    "times are commit times": ("1..10 --only poller --only publish --ignore stream-failed", "stream-missed-rows"),
+    "a promotion reuses numbers": ("4 --only parquet --only promote", "stream-missed-rows"),
+    "a commit ends an Iceberg stream": ("1 --only iceberg --only append", "stream-failed: .* not among the 1 ancestors"),
+    "a pin fails a writer's cleanup": ("1..5 --only poller --only publish --only engine_cleanup --ignore stream-failed", "command-refused"),
+}
+
+
+@pytest.mark.skipif(not built("566f0a91"), reason="needs the binary of 566f0a91: run `make last-release RELEASE=566f0a91`")
+@pytest.mark.parametrize("fault", STREAM_FAULTS)
+def test_stream_faults_of_an_earlier_release_are_found(fault):
+    selection, violation = STREAM_FAULTS[fault]
+    done = run("--streams", "--steps", "14", "--seeds", *selection.split(), binary=built("566f0a91"))
+    assert re.search(rf"^  {violation}", done.stdout, re.MULTILINE), done.stdout + done.stderr

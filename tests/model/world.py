@@ -22,6 +22,8 @@ PROTECTION = 11
 REPLICATION = 12
 # The one that brought recipient properties, masks, publishing, and restricted tables at the Iceberg endpoint.
 SHARING_RULES = 13
+# The one that gave shared tables a history of their own, and excluded columns.
+SHARE_HISTORY = 14
 
 
 @dataclass(frozen=True)
@@ -69,6 +71,8 @@ class World:
         self.encryptions: list[str | None] = [None]
         # By bucket and key; `invariants.storage` keeps it current.
         self.objects: dict[tuple[str, str], StoredObject] = {}
+        # What consumers have read, by file id.
+        self.downloads: dict[str, bytes] = {}
         # Counts the events after which everything is read again, such as restarts.
         self.epoch = 0
         self.steps: list[str] = []

@@ -10,7 +10,7 @@ from ..invariants.recipient import REVOKED_WITHIN_S
 from ..invariants.routes import Recipient
 from ..markers import search
 from ..server import checked, describe, eventually, succeeded
-from ..world import SHARING_RULES, NotApplicable, World
+from ..world import SHARE_HISTORY, SHARING_RULES, NotApplicable, World
 from . import jobs, operator, replication, writer
 from .registry import action
 
@@ -32,6 +32,8 @@ class Rule:
     mode: str = "immediate"
     # The rows that were live when it was last published, and all that had been written by then.
     published: tuple[list[Row], list[Row]] = ([], [])
+    # Whether no version is published.
+    is_hidden: bool = False
     recipients: dict[str, Recipient] = field(default_factory=dict)
     tenants: dict[str, str | None] = field(default_factory=dict)
 
@@ -72,7 +74,12 @@ class Rule:
                 self.admin("POST", f"/shares/{self.name}/publish")
             else:
                 self.admin("PATCH", f"/shares/{self.name}", {"publish": mode})
-            self.mode, self.published = mode, (table.live_rows(), list(table.rows))
+            # A delay takes no version back.
+            if not mode.startswith("delay") or self.mode == "immediate":
+                self.published = table.live_rows(), list(table.rows)
+            if mode != self.mode:
+                self.is_hidden = mode.startswith("delay") and (world.feature_level < SHARE_HISTORY or self.mode.startswith("ref:"))
+            self.mode = mode
 
     def move_mask(self) -> None:
         other = "note" if self.masked == "ssn" else "ssn"
@@ -112,7 +119,7 @@ class Rule:
         world, columns = self.world, set(self.table.columns) - {self.masked}
         rows = (self.table.live_rows(), self.table.rows) if self.mode == "immediate" else self.published
         for name, recipient in self.recipients.items():
-            recipient.server, tenant = world.server, None if self.mode.startswith("delay") else self.tenants[name]
+            recipient.server, tenant = world.server, None if self.is_hidden else self.tenants[name]
             expected, allowed = (markers_of((row for row in some if row.cells["tenant"] == tenant), columns) for some in rows)
             ask = partial(recipient.ask, "s", "t", is_delta=world.now % 2 == 0)
             latest = [ask("query", {}), recipient.iceberg("s", "t")]

@@ -90,8 +90,7 @@ class Recipient:
         if not result.take(response):
             return result
         loaded = response.json()
-        config = loaded["config"] | next((one["config"] for one in loaded.get("storage-credentials", [])), {})
-        credentials = Credentials(config["s3.access-key-id"], config["s3.secret-access-key"], config["s3.session-token"])
+        credentials = Credentials.vended(loaded)
         self.credentials[result.route] = loaded["metadata"]["location"].split("/")[2], credentials
         result.take(self.server.signed("GET", loaded["metadata-location"].removeprefix("s3:/"), credentials=credentials))
         result.error = None

@@ -1,0 +1,416 @@
+"""What happens between the runs of consumers. Only an event that enters `breaking` may make them fail."""
+
+import datetime as dt
+from collections.abc import Callable
+from typing import Any
+
+from deltalake.exceptions import DeltaError
+from harness.movable_clock import pass_midnight
+from pyiceberg.exceptions import BadRequestError
+from pyiceberg.expressions import EqualTo
+from pyiceberg.types import StringType
+
+from ..actions import jobs, operator, rebuilds, replication
+from ..actions.rules import MASKS
+from ..data import DATA, DELTA, ICEBERG, NAMESPACE, TENANTS, Row
+from ..engines import identifier
+from ..server import Credentials, Server, checked
+from ..world import SHARE_HISTORY, Standby
+from .consumers import SCHEMA, SHARE, SharingStream, Stopped
+from .pipeline import COLUMNS, CONDITIONS, DELAY, Cause, Pipeline, today
+
+Event = Callable[[Pipeline], None]
+# With the share of the seeds that have each, and its weight in those.
+EVENTS: dict[Event, tuple[float, float]] = {}
+# Well within `delta_sharing.history_window`.
+DAYS_MAX = 15
+
+
+def event(rate: float, weight: float = 1) -> Callable[[Event], Event]:
+    def register(perform: Event) -> Event:
+        EVENTS[perform] = rate, weight
+        return perform
+
+    return register
+
+
+@event(1, 3)
+def append(line: Pipeline) -> None:
+    regions, first = line.world.pick([2, 3, 4]), len(line.rows)
+    with line.world.step(f"append rows of {regions} regions, from id {first}"):
+        for table in line.tables.values():
+            line.append(table, regions)
+
+
+@event(0.3)
+def delete_row(line: Pipeline) -> None:
+    world = line.world
+    table = world.pick(line.tables.values())
+    row = world.pick(table.live_rows())
+    with world.step(f"delete the row {row.cells['id']}"):
+        if table.format == DELTA:
+            world.engines.delta(table).delete(f"id = '{row.cells['id']}'")
+        else:
+            world.engines.iceberg(table).delete(EqualTo("id", row.cells["id"]))
+        row.removed_at = world.now
+        line.deletes.add(commit := Row({}))
+        line.pending[commit] = today()
+
+
+@event(0.3)
+def add_column(line: Pipeline) -> None:
+    world = line.world
+    table = world.pick(table for table in line.tables.values() if not any("extra" in row.cells for row in table.rows))
+    with world.step(f"add the column `extra`, with rows from id {len(line.rows)}"):
+        table.columns["extra"] = "extra"
+        if table.format == ICEBERG:
+            world.engines.iceberg(table).update_schema().add_column("extra", StringType()).commit()
+        line.append(table, 2)
+
+
+@event(0.3)
+def set_codec(line: Pipeline) -> None:
+    world, codec = line.world, line.world.pick(["snappy", "gzip", "zstd"])
+    with world.step(f"set the codec to {codec}"):
+        for table in line.tables.values():
+            if table.format == DELTA:
+                world.engines.delta(table).alter.set_table_properties({"delta.parquet.compression.codec": codec}, raise_if_not_exists=False)
+            else:
+                world.engines.iceberg(table).transaction().set_properties({"write.parquet.compression-codec": codec}).commit_transaction()
+
+
+@event(0.4)
+def compact(line: Pipeline) -> None:
+    with line.world.step("compact"):
+        for table in line.tables.values():
+            if table.format == DELTA:
+                line.world.engines.delta(table).optimize.compact()
+            else:
+                checked(jobs.run_job(line.world, table, "icebergCompaction", rewriteAll="true"))
+
+
+def reachable(table: Any) -> set[str]:
+    manifests = {one.manifest_path: one for snapshot in table.snapshots() for one in snapshot.manifests(table.io)}
+    files = {entry.data_file.file_path for one in manifests.values() for entry in one.fetch_manifest_entry(table.io)}
+    return {*files, *manifests, *(snapshot.manifest_list for snapshot in table.snapshots())}
+
+
+@event(0.5)
+def engine_cleanup(line: Pipeline) -> None:
+    """The engines keep nothing but the latest version."""
+    world = line.world
+    compact(line)
+    with world.step("an engine vacuums and cleans up the log, or expires snapshots and deletes their files"):
+        for table in line.tables.values():
+            try:
+                if table.format == DELTA:
+                    loaded = world.engines.delta(table)
+                    loaded.vacuum(retention_hours=0, enforce_retention_duration=False, dry_run=False)
+                    loaded.create_checkpoint()
+                    loaded.cleanup_metadata()
+                else:
+                    before = reachable(loaded := world.engines.iceberg(table))
+                    loaded.maintenance.expire_snapshots().older_than(dt.datetime.now(dt.UTC)).commit()
+                    line.note_expiry(table)
+                    vended = Credentials.vended({"config": loaded.config})
+                    for location in before - reachable(world.engines.iceberg(table)):
+                        world.accepted(world.server.signed("DELETE", location.removeprefix("s3:/"), credentials=vended))
+            except (OSError, DeltaError, BadRequestError) as error:
+                world.report("command-refused", f"the cleanup of {table}: {error}")
+
+
+@event(0.3)
+def store_cleanup(line: Pipeline) -> None:
+    world = line.world
+    compact(line)
+    midnight(line)
+    with world.step("the store vacuums, or expires snapshots and removes unreferenced files"):
+        for table in line.tables.values():
+            if table.format == DELTA:
+                world.server.cli("table", "vacuum", f"it/{DATA}/{table.path}", "--retain", "12h", "--yes")
+            else:
+                for job in "icebergSnapshotManagement", "icebergUnreferencedFileRemoval":
+                    checked(jobs.run_job(world, table, job))
+                line.note_expiry(table)
+
+
+def next_day(line: Pipeline) -> None:
+    world = line.world
+    with world.step("midnight passes"):
+        pass_midnight()
+        for server in world.sites:
+            if server.is_running:
+                server.confirm_time()
+        world.engines.connect()
+
+
+@event(0.6, 2)
+def midnight(line: Pipeline) -> None:
+    line.world.require((today() - line.first_day).days < DAYS_MAX)
+    next_day(line)
+
+
+def draw_options(line: Pipeline) -> list[dict[str, Any]]:
+    """A change of each option that leaves history shared."""
+    world, options, is_recent = line.world, line.options, line.world.feature_level >= SHARE_HISTORY
+    changes: list[dict[str, Any]] = [
+        {"rowFilter": " AND ".join(world.rng.sample(list(CONDITIONS), world.pick([0, 1, 1, 2])))},
+        {"partitionFilter": world.pick(["", *(one for one in CONDITIONS if one.startswith(line.partitioned_by))])},
+        {"masks": {world.pick(["ssn", "note", *["extra"] * is_recent]): world.pick(MASKS)}},
+        *({"masks": {column: "off"}} for column, mask in options.get("masks", {}).items() if mask != "off"),
+        *({name: not options.get(name)} for name in ("rewrite", "selfContained", "byName")),
+    ]
+    if not options.get("excludeColumns"):
+        changes.append({"columns": [] if options.get("columns") else [one for one in COLUMNS if one != "region"]})
+    if is_recent and not options.get("columns"):
+        changes.append({"excludeColumns": world.pick([[], ["ssn"], ["extra"], ["region", "extra"]])})
+    return [change for change in changes if is_consistent(options, change)]
+
+
+def is_consistent(options: dict[str, Any], change: dict[str, Any]) -> bool:
+    """Whether all masks would be of shared columns."""
+    masked = {column for column, mask in (options.get("masks", {}) | change.get("masks", {})).items() if mask != "off"}
+    after = options | change
+    return masked <= set(after.get("columns") or masked) - set(after.get("excludeColumns", []))
+
+
+@event(0.7, 4)
+def edit(line: Pipeline) -> None:
+    changes = draw_options(line)
+    line.alter(**line.world.pick(changes + changes[:2]))
+
+
+@event(0.3)
+def change_property(line: Pipeline) -> None:
+    before, line.tenant = line.selection(), next(one for one in TENANTS if one != line.tenant)
+    with line.world.step(f"set the recipients' tenant to {line.tenant}"):
+        for name in line.recipients:
+            line.admin("PATCH", f"/recipients/{name}", {"properties": {"tenant": line.tenant}})
+        if line.selection() != before:
+            line.end_iceberg_streams(Cause.SELECTION)
+
+
+def set_mode(line: Pipeline, mode: str) -> None:
+    with line.world.step("share publish" if mode == line.mode == "manual" else f"set publish to {mode}"):
+        line.admin("PATCH", f"/shares/{SHARE}", {"publish": mode})
+        if mode == "manual":
+            line.admin("POST", f"/shares/{SHARE}/publish")
+        line.mode, line.pending = mode, line.pending if mode == DELAY else {}
+
+
+@event(0.6, 2)
+def publish(line: Pipeline) -> None:
+    set_mode(line, line.world.pick(["manual", *(mode for mode in ("manual", "immediate", DELAY) if mode != line.mode)]))
+
+
+def release(line: Pipeline) -> None:
+    """Makes all commits visible."""
+    if line.mode == DELAY:
+        next_day(line)
+    elif line.mode == "manual":
+        set_mode(line, "manual")
+
+
+def rotate(line: Pipeline, route: str) -> None:
+    with line.world.step(f"rotate {route}"):
+        line.admin("POST", route, {})
+        line.world.engines.connect()
+
+
+def key_routes(line: Pipeline) -> list[str]:
+    return ["/sealing-key", "/signing-key", *(f"/kms/keys/{name}/rotate" for name in operator.keys_in_use(line.world))]
+
+
+@event(0.4)
+def rotate_key(line: Pipeline) -> None:
+    rotate(line, line.world.pick(["/sealing-key", *key_routes(line)]))
+
+
+@event(0.25, 0.7)
+def restart(line: Pipeline) -> None:
+    operator.restart(line.world)
+
+
+@event(0.3)
+def new_consumer(line: Pipeline) -> None:
+    job = line.world.pick(line.jobs)
+    with line.world.step(f"{job} discards its checkpoint"):
+        line.reload(job)
+
+
+@event(0.3)
+def long_read(line: Pipeline) -> None:
+    world = line.world
+    job = world.pick(job for job in line.jobs if isinstance(job.consumer, SharingStream))
+    with world.step(f"{job} begins a batch"):
+        line.run(job, 0, 2, crashes=True)
+    world.pick([midnight, midnight, rotate_key, set_codec, engine_cleanup])(line)
+    with world.step(f"{job} renews its URLs"):
+        try:
+            job.consumer.renew()
+            world.counts["renewals"] += 1
+        except Stopped as error:
+            world.report("renewal-failed", f"{job}: {error}")
+
+
+def standby(line: Pipeline) -> Server:
+    if not line.world.standby:
+        replication.add_standby(line.world)
+    return replication.standby_of(line.world).server
+
+
+@event(0.12)
+def switchover(line: Pipeline) -> None:
+    world, former, other = line.world, line.world.server, standby(line)
+    with world.step("switch over to the standby"):
+        line.admin("POST", f"{replication.REPLICA}/switchover", {"endpoint": former.endpoint, "name": replication.NAME})
+        world.standby = Standby(former)
+        world.connect(other)
+
+
+def lose_commit(line: Pipeline, cause: Cause, go_back: Callable[[], None]) -> None:
+    """Consumers may read a commit that the store then loses. Later commits can take its number."""
+    world, known = line.world, set(line.rows.values())
+    if world.chance(0.7):
+        append(line)
+        release(line)
+        line.drain()
+    with line.breaking(cause):
+        with world.step(cause):
+            go_back()
+            line.undone |= set(line.rows.values()) - known
+            for table in line.tables.values():
+                table.rows = [row for row in table.rows if row in known]
+        append(line)
+        append(line)
+        release(line)
+
+
+@event(0.08)
+def promote(line: Pipeline) -> None:
+    world, other = line.world, standby(line)
+    with world.step("let the standby catch up, and stop it"):
+        replication.catch_up(world)
+        other.terminate()
+
+    def go_back() -> None:
+        world.server.kill()
+        replication.start(other)
+        other.confirm_time()
+        checked(other.admin("POST", "/replication/promote", {}))
+        world.standby = None
+        world.connect(other)
+
+    lose_commit(line, Cause.PROMOTION, go_back)
+
+
+@event(0.05)
+def restore(line: Pipeline) -> None:
+    world, server = line.world, line.world.server
+    folder, key = server.home / "backups", ["--key-file", str(server.home / "backup.key")]
+    # A delay would take a day, after which garbage collection has outdated the backup.
+    world.require(len(world.sites) == 1 and not server.peers and not folder.exists() and line.mode != DELAY)
+    with world.step("make a backup"):
+        folder.mkdir()
+        (server.home / "backup.key").write_text(world.rng.randbytes(32).hex())
+        server.is_reusable = False
+        server.cli("admin", "backup", "configure", "it", str(folder), *key, "--every", "off")
+        server.cli("admin", "backup", "create", "it")
+
+    def go_back() -> None:
+        server.kill()
+        server.cli("admin", "backup", "restore", str(folder), str(server.drives[0]), *key, "--overwrite-metadata", "--yes")
+        operator.start(world)
+        server.cli("admin", "backup", "confirm", "it", "--yes")
+
+    lose_commit(line, Cause.RESTORE, go_back)
+
+
+@event(0.25, 0.7)
+def rebuild(line: Pipeline) -> None:
+    """Recipients keep the published table until its successor is published."""
+    world, successors = line.world, {}
+    if not line.options.get("byName"):
+        line.alter(byName=True)
+    with world.step(f"replace the table by a new one, with rows from id {len(line.rows)}"):
+        for format, old in line.tables.items():
+            if format == DELTA:
+                rebuilds.delete_folder(world, old)
+                successors[format] = line.build(format, "a", 3)
+            else:
+                successors[format] = line.build(format, "a__dbt_tmp", 3)
+                rebuilds.move(world, old, f"{NAMESPACE}/a__dbt_backup")
+                rebuilds.move(world, successors[format], f"{NAMESPACE}/a")
+                world.engines.catalog.drop_table(identifier(old.path))
+        line.admin("POST", f"/shares/{SHARE}/sync")
+    if line.mode != "immediate":
+        line.drain()
+    with line.breaking(Cause.REPLACED):
+        release(line)
+        line.admin("POST", f"/shares/{SHARE}/sync")
+        line.tables = successors
+    line.alter(startVersion=0)
+
+
+@event(0.15, 0.7)
+def withdraw_access(line: Pipeline) -> None:
+    with line.breaking(Cause.ACCESS):
+        for verb in "revoke", "grant":
+            with line.world.step(f"{verb} the share"):
+                for name in line.recipients:
+                    line.admin("POST", f"/recipients/{name}/{verb}", {"shares": [SHARE]})
+            append(line)
+            line.drain()
+
+
+@event(0.15, 0.7)
+def withdraw_history(line: Pipeline) -> None:
+    name, withdrawn, shared = line.world.pick([("history", False, True), ("startVersion", "current", 0)])
+    with line.breaking(Cause.HISTORY):
+        line.alter(**{name: withdrawn})
+        append(line)
+        line.drain()
+        line.alter(**{name: shared})
+
+
+@event(0.2, 0.7)
+def drop_column(line: Pipeline) -> None:
+    """Its mask stays in force for the earlier versions."""
+    world = line.world
+    world.require(list(line.tables) == [ICEBERG])
+    table = line.tables[ICEBERG]
+    if "extra" not in table.columns:
+        add_column(line)
+    if line.shows("extra"):
+        line.alter(masks={"extra": "redact"})
+    with line.breaking(Cause.SCHEMA):
+        with world.step("drop the column `extra`"):
+            world.engines.iceberg(table).update_schema().delete_column("extra").commit()
+            del table.columns["extra"]
+        compact(line)
+        for _ in range(2):
+            append(line)
+            release(line)
+            line.drain()
+
+
+@event(0.15, 0.7)
+def erase(line: Pipeline) -> None:
+    with line.breaking(Cause.ERASURE):
+        with line.world.step("erase the copies and the retained files"):
+            for name in line.tables:
+                line.admin("DELETE", f"/shares/{SHARE}/schemas/{SCHEMA}/tables/{name}/copies")
+        release(line)
+
+
+@event(0.15, 0.7)
+def publish_ref(line: Pipeline) -> None:
+    world, tag = line.world, f"step{line.world.now}"
+    world.require(list(line.tables) == [ICEBERG])
+    loaded = world.engines.iceberg(line.tables[ICEBERG])
+    loaded.manage_snapshots().create_tag(loaded.current_snapshot().snapshot_id, tag).commit()
+    with line.breaking(Cause.REF):
+        set_mode(line, f"ref:{tag}")
+        append(line)
+        line.drain()
+        set_mode(line, "immediate")

@@ -1,0 +1,279 @@
+"""The model of one share with a table of each format, and of the rows that each consumer is owed."""
+
+import datetime as dt
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Any
+
+from ..data import DATA, DELTA, ICEBERG, MARKED_COLUMNS, NAMESPACE, PREFIX, TENANTS, WAREHOUSE, Row, Table
+from ..engines import arrow
+from ..server import checked
+from ..world import SHARE_HISTORY, World
+from .consumers import SCHEMA, SHARE, Consumer, Record, Stopped
+
+# A day passes only in the step `midnight`, which therefore publishes all that was delayed.
+DELAY = "delay:6h"
+COLUMNS = ["id", "tenant", "day", "region", "note", "ssn"]
+OWN_ROWS, WINDOW = "tenant = current_recipient('tenant')", "day >= current_date - 3"
+# The conditions of filters, as functions of a row's cells, its age in days and the recipient's tenant.
+CONDITIONS: dict[str, Callable[[dict[str, str], int, str], bool]] = {
+    OWN_ROWS: lambda cells, age, tenant: cells["tenant"] == tenant,
+    "tenant = 'acme'": lambda cells, age, tenant: cells["tenant"] == "acme",
+    WINDOW: lambda cells, age, tenant: age <= 3,
+    "day >= current_date - 90": lambda cells, age, tenant: age <= 90,
+    "day < current_date": lambda cells, age, tenant: age > 0,
+    "region <> 'r0'": lambda cells, age, tenant: cells["region"] != "r0",
+    "region <> 'r1'": lambda cells, age, tenant: cells["region"] != "r1",
+}
+
+
+class Cause(StrEnum):
+    """The only reasons for which a consumer may get an error."""
+
+    REPLACED = "table replaced"
+    ACCESS = "access withdrawn"
+    HISTORY = "history withdrawn"
+    SCHEMA = "incompatible schema"
+    ERASURE = "erasure"
+    REF = "switch to or from ref:"
+    RESTORE = "restore"
+    PROMOTION = "promotion without a handover"
+    # These two end a stream only at the Iceberg endpoint.
+    DELETE = "rows deleted"
+    SELECTION = "other rows or columns selected"
+    # No cause, but a known fault: streams of a table that is served with its own snapshots depend on those.
+    OWN_SNAPSHOTS = "known fault: own snapshots"
+
+
+def today() -> dt.date:
+    return dt.datetime.now(dt.UTC).date()
+
+
+@dataclass
+class Job:
+    """A consumer since it last discarded its checkpoint."""
+
+    consumer: Consumer
+    has_started: bool = False
+    has_failed: bool = False
+    # Why its next run may fail.
+    cause: Cause | None = None
+    received: set[Row] = field(default_factory=set)
+    # Rows that were deleted or withheld at some time since its start. It may have passed them then.
+    excused: set[Row] = field(default_factory=set)
+
+    def __str__(self) -> str:
+        return f"the {self.consumer.kind} consumer of the {self.consumer.table} table"
+
+
+class Pipeline:
+    def __init__(self, world: World, partitioned_by: str) -> None:
+        self.world, self.partitioned_by = world, partitioned_by
+        # By format, which is also the shared name.
+        self.tables: dict[str, Table] = {}
+        self.jobs: list[Job] = []
+        self.recipients: list[str] = []
+        # As the admin API names them.
+        self.options: dict[str, Any] = {}
+        self.mode, self.tenant = "immediate", TENANTS[0]
+        self.rows: dict[str, Row] = {}
+        # The rows that are not published yet, with the day of their commit; and those that a promotion or a restore has undone.
+        self.pending: dict[Row, dt.date] = {}
+        self.undone: set[Row] = set()
+        # Each stands in `pending` for a commit that deletes a row.
+        self.deletes: set[Row] = set()
+        self.cause: Cause | None = None
+        # The Iceberg tables that have lost snapshots, and `serves_own_snapshots` after the last step.
+        self.expired: set[Table] = set()
+        self.served_own_snapshots = False
+        self.first_day = today()
+        world.invariants.append(self.observe)
+
+    def admin(self, method: str, path: str, body: Any = None) -> Any:
+        response = checked(self.world.server.admin(method, path, body))
+        return response.json() if response.data else None
+
+    def new_rows(self, table: Table, regions: int) -> list[Row]:
+        rows = []
+        for n in range(regions):
+            for tenant in TENANTS if n % 3 < 2 else [self.world.pick(TENANTS)]:
+                cells = {"id": str(len(self.rows)), "tenant": tenant, "day": str(today() - dt.timedelta(n % 4)), "region": f"r{n}"}
+                cells |= {name: self.world.marker(name, table.encryption) for name in MARKED_COLUMNS if name in table.columns}
+                rows.append(self.rows.setdefault(cells["id"], Row(cells)))
+        table.rows += rows
+        self.pending |= dict.fromkeys(rows, today())
+        return rows
+
+    def build(self, format: str, name: str, regions: int) -> Table:
+        """Within a step. It has two commits, since Spark 3.5 can't stream from version 0 in the delta format."""
+        world = self.world
+        bucket, parent = (DATA, PREFIX) if format == DELTA else (WAREHOUSE, NAMESPACE)
+        table = Table(format, world.buckets[bucket], f"{parent}/{name}", {one: one for one in COLUMNS}, world.encryptions[0])
+        if format == DELTA:
+            properties = {"delta.enableChangeDataFeed": "true", "delta.logRetentionDuration": "interval 1 hours"}
+            world.engines.write_delta(table, self.new_rows(table, regions), partition_by=self.partitioned_by, configuration=properties)
+        else:
+            table.folder = f"table-{world.now}"
+            with world.engines.stage_iceberg(table) as transaction:
+                transaction.update_spec().add_identity(self.partitioned_by).commit()
+                transaction.set_properties({"history.expire.max-snapshot-age-ms": "3600000"})
+                transaction.append(arrow(table, self.new_rows(table, regions)))
+        self.append(table, 2)
+        return table
+
+    def append(self, table: Table, regions: int) -> None:
+        """Within a step."""
+        rows = self.new_rows(table, regions)
+        if table.format == DELTA:
+            self.world.engines.write_delta(table, rows, mode="append", schema_mode="merge")
+        else:
+            self.world.engines.iceberg(table).append(arrow(table, rows))
+
+    def share(self, formats: list[str], regions: int, options: dict[str, Any]) -> None:
+        world, self.options = self.world, options
+        places = {DELTA: {"bucket": DATA, "location": f"{PREFIX}/a"}}
+        with world.step(f"share {formats}, partitioned by {self.partitioned_by}, encryption {world.encryptions[0]}, with {options}"):
+            self.tables = {format: self.build(format, "a", regions) for format in formats}
+            entries = [{"name": format, "sourceType": format, "options": {"history": True} | self.as_request(options)}
+                       | places.get(format, {"warehouse": WAREHOUSE, "namespace": NAMESPACE, "table": "a"}) for format in formats]
+            self.admin("POST", "/shares", {"name": SHARE, "schemas": [{"name": SCHEMA, "tables": entries}]})
+
+    def new_token(self) -> str:
+        """Of a new recipient."""
+        self.recipients.append(name := f"r{len(self.recipients)}")
+        self.admin("POST", "/recipients", {"name": name, "shares": [SHARE], "properties": {"tenant": self.tenant}})
+        return str(self.admin("POST", f"/recipients/{name}/tokens", {})["token"])
+
+    def alter(self, **change: Any) -> None:
+        with self.world.step(f"set {change}"):
+            before, options = self.selection(), self.as_request(change)
+            request = {"alter": [{"schema": SCHEMA, "name": name, "options": options} for name in self.tables]}
+            if self.world.accepted(self.world.server.admin("PATCH", f"/shares/{SHARE}", request)):
+                self.options |= change | {"masks": self.options.get("masks", {}) | change.get("masks", {})}
+            if self.selection() != before:
+                self.end_iceberg_streams(Cause.SELECTION)
+
+    def as_request(self, options: dict[str, Any]) -> dict[str, Any]:
+        is_named = options.get("masks", {}).get("extra", "off") != "off" or "extra" in options.get("excludeColumns", [])
+        return options | ({"absentColumns": ["extra"]} if is_named and self.world.feature_level >= SHARE_HISTORY else {})
+
+    def selection(self) -> tuple[object, bool, object]:
+        """The filters, the columns, and whether the table is restricted at all."""
+        chosen = [self.options.get(name) or None for name in ("rowFilter", "partitionFilter", "columns", "excludeColumns")]
+        is_masked = any(mask != "off" for mask in self.options.get("masks", {}).values())
+        is_restricted = any([*chosen, is_masked, self.options.get("rewrite"), self.options.get("selfContained")])
+        return chosen, is_restricted, OWN_ROWS in str(chosen) and self.tenant
+
+    def serves_own_snapshots(self) -> bool:
+        return ICEBERG in self.tables and self.mode == "immediate" and not self.selection()[1] and not self.options.get("startVersion")
+
+    def note_expiry(self, table: Table) -> None:
+        self.expired.add(table)
+        if self.serves_own_snapshots():
+            self.end_iceberg_streams(Cause.OWN_SNAPSHOTS)
+
+    def end_iceberg_streams(self, cause: Cause) -> None:
+        for job in self.jobs:
+            if job.consumer.kind == "iceberg" and job.has_started:
+                job.cause = job.cause or cause
+
+    def passes(self, row: Row, days_ago: int = 0) -> bool:
+        age = (today() - dt.date.fromisoformat(row.cells["day"])).days - days_ago
+        conditions = [one for name in ("rowFilter", "partitionFilter") for one in self.options.get(name, "").split(" AND ") if one]
+        return all(CONDITIONS[condition](row.cells, age, self.tenant) for condition in conditions)
+
+    def shows(self, column: str) -> bool:
+        is_listed = column in (self.options.get("columns") or [column]) and column not in self.options.get("excludeColumns", [])
+        return is_listed and self.options.get("masks", {}).get(column, "off") == "off"
+
+    def withheld(self) -> set[Row]:
+        return {row for row in self.rows.values() if row.removed_at is not None or not self.passes(row)}
+
+    def observe(self) -> None:
+        """Follows a step."""
+        if self.mode in ("immediate", DELAY):
+            self.pending = {row: day for row, day in self.pending.items() if self.mode == DELAY and day == today()}
+        if self.deletes - self.pending.keys():
+            self.deletes &= self.pending.keys()
+            self.end_iceberg_streams(Cause.DELETE)
+        if self.served_own_snapshots != self.serves_own_snapshots():
+            self.served_own_snapshots ^= True
+            self.end_iceberg_streams(Cause.OWN_SNAPSHOTS)
+        withheld = self.withheld()
+        for job in self.jobs:
+            job.excused = job.excused | withheld if job.has_started else withheld
+
+    def receive(self, job: Job, record: Record) -> None:
+        world, row = self.world, self.rows[record["id"]]
+        world.counts["rows streamed"] += 1
+        what = f"{job} got the row {record['id']} ({row.cells['tenant']}, {row.cells['day']}, {row.cells['region']})"
+        if row in job.received:
+            world.report("stream-repeated-rows", f"{what} again")
+        job.received.add(row)
+        # A read may keep the date on which it began past one midnight.
+        if row in self.pending or not (self.passes(row) or self.passes(row, days_ago=1)):
+            world.report("withheld-row", what + " before its publication" * (row in self.pending))
+        for column, value in row.cells.items():
+            if not self.shows(column):
+                if value in record.values():
+                    world.report("withheld-column", f"{what} with `{column}`")
+            elif column in record or (column in COLUMNS and column != self.partitioned_by):
+                if str(record.get(column)) != value:
+                    world.report("share-differs", f"{what} with {record.get(column)} in `{column}`")
+
+    def run(self, job: Job, batches: int | None = None, files: int = 1000, crashes: bool = False) -> None:
+        """Within a step."""
+        world, table = self.world, self.tables[job.consumer.table]
+        if job.consumer.kind == "iceberg" and not job.has_started and self.serves_own_snapshots() and table in self.expired:
+            world.counts[f"streams begun after expiry ({Cause.OWN_SNAPSHOTS})"] += 1
+            job.excused = set(table.rows)
+        job.has_started, job.has_failed = True, False
+        world.counts["resumptions inside a version"] += job.consumer.is_inside_version()
+        try:
+            for record in job.consumer.run(batches, files, crashes):
+                self.receive(job, record)
+        except Stopped as error:
+            job.has_failed = True
+            if self.cause:
+                world.counts[f"errors ({self.cause})"] += 1
+            elif job.cause:
+                world.counts[f"errors ({job.cause})"] += 1
+                self.run(self.reload(job), batches, files, crashes)
+            else:
+                world.report("stream-failed", f"{job}: {error}")
+            return
+        job.cause = None
+        if batches is None:
+            world.counts[f"complete reads ({job.consumer.kind})"] += 1
+            if missed := set(table.rows) - job.received - job.excused - self.pending.keys():
+                world.report("stream-missed-rows", f"{job} lacks the rows {sorted(int(row.cells['id']) for row in missed)}")
+
+    def drain(self) -> None:
+        with self.world.step("all consumers read to the end"):
+            for job in self.jobs:
+                self.run(job)
+            if failed := [job.consumer.kind for job in self.jobs if job.has_failed]:
+                self.world.note(f"errors for {', '.join(failed)}")
+
+    def reload(self, job: Job) -> Job:
+        """Within a step."""
+        old = job.consumer
+        self.jobs[self.jobs.index(job)] = new = Job(type(old)(self.world, old.kind, old.table, old.token), excused=self.withheld())
+        return new
+
+    @contextmanager
+    def breaking(self, cause: Cause) -> Iterator[None]:
+        """Consumers may fail in its body, and twice afterwards, since a restart lists the last batch. Those that do begin again."""
+        self.cause = cause
+        yield
+        self.drain()
+        self.drain()
+        with self.world.step("the consumers that failed discard their checkpoints"):
+            for job in self.jobs:
+                if job.has_failed:
+                    self.reload(job)
+                elif job.received & self.undone:
+                    self.world.report("stream-kept-lost-rows", f"{job} goes on after a {cause}")
+        self.cause = None
