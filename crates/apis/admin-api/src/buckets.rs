@@ -34,6 +34,12 @@ pub struct BucketUsage {
     pub versions: u64,
     /// Current and noncurrent delete markers.
     pub delete_markers: u64,
+    /// Size of the deleted and overwritten objects that are retained for shares. Only those that are noncurrent versions too are in `bytes`.
+    #[serde(default)]
+    pub retained_bytes: u64,
+    /// Retained objects and delete markers.
+    #[serde(default)]
+    pub retained_objects: u64,
     /// False until a bucket from an earlier release has been counted: the numbers are too low then.
     pub complete: bool,
 }

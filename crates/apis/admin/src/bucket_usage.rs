@@ -45,12 +45,15 @@ async fn usage_of(
     while !usage.is_complete && Instant::now() < deadline && engine.has_level(REPLICATION).await? {
         usage = engine.bucket_usage(bucket).await?;
     }
+    let retained = engine.retained_usage(bucket).await?;
     Ok(api::BucketUsage {
         bucket: bucket.name.to_string(),
         bytes: usage.bytes,
         objects: usage.objects,
         versions: usage.versions,
         delete_markers: usage.delete_markers,
+        retained_bytes: retained.bytes,
+        retained_objects: retained.objects,
         complete: usage.is_complete,
     })
 }

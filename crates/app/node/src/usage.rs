@@ -1,9 +1,10 @@
 //! Counts the buckets of an earlier release, once. From then on the index keeps their usage with every write.
+//! The same job reports the sum of the retained objects.
 
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_lifecycle::Lifecycle;
 use lakeport_metadata::Freshness;
-use lakeport_object::Error;
+use lakeport_object::{Error, Retained};
 use lakeport_types::{BucketId, BucketName};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,6 +41,11 @@ async fn count(
     is_leader: &(dyn Fn() -> bool + Send + Sync),
     counted: &mut Counted,
 ) -> Result<(), Failure> {
+    // Only the leader reports them, so that a sum over the nodes is right.
+    let retained =
+        if is_leader() { store.engine.retained_total().await? } else { Retained::default() };
+    metrics::gauge!("lakeport_retained_bytes").set(retained.bytes as f64);
+    metrics::gauge!("lakeport_retained_objects").set(retained.objects as f64);
     if !is_leader() || !store.engine.has_change_log().await? {
         return Ok(());
     }

@@ -92,6 +92,13 @@ impl index::Counts {
     }
 }
 
+impl std::ops::AddAssign for index::Retained {
+    fn add_assign(&mut self, other: Self) {
+        self.objects = self.objects.saturating_add(other.objects);
+        self.bytes = self.bytes.saturating_add(other.bytes);
+    }
+}
+
 impl index::NotificationRule {
     /// Whether a change of this key is an event for the rule's target.
     pub fn matches(&self, kind: index::ChangeKind, key: &str) -> bool {

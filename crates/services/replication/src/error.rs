@@ -23,6 +23,16 @@ pub struct Error {
 }
 
 impl Error {
+    pub(crate) fn cannot_retain() -> Self {
+        Self::conflict(
+            format!(
+                "the standby is below its source's feature level {}",
+                lakeport_metadata::control::SHARE_HISTORY
+            ),
+            "upgrade all its nodes, and reset its setting feature_level.hold",
+        )
+    }
+
     pub(crate) fn new(code: &str, message: impl Display, remedy: impl Display) -> Self {
         Self {
             code: code.to_owned(),

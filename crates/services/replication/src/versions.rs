@@ -12,8 +12,8 @@ use lakeport_metadata::index::limits::MAX_FOUND_VERSIONS;
 use lakeport_metadata::ranges::RangeMap;
 use lakeport_object::{BodyError, BodyStream, Engine};
 use lakeport_proto::index::{
-    self, FoundVersion, GetBucket, GetVersions, Multipart, ScanVersions, Striped, VersionName,
-    answer, body, query,
+    self, FoundVersion, GetBucket, GetVersions, Multipart, ScanVersions, Striped, VersionClass,
+    VersionName, answer, body, query,
 };
 use lakeport_types::{BucketName, HasClass, IndexGroupId};
 use prost::Message;
@@ -138,6 +138,9 @@ impl Replication {
 
     /// A page of versions, without their records.
     pub(crate) async fn scan(&self, scan: &Scan) -> Result<Response> {
+        if scan.class() == VersionClass::Retained && !self.deps.engine.can_retain().await? {
+            return Ok(Response::default());
+        }
         let from = VersionName::decode(scan.cursor.clone())
             .map_err(|_| Error::invalid("the cursor is not valid"))?;
         let mut retries = MOVE_RETRIES.start();
@@ -179,10 +182,10 @@ impl Replication {
     /// The records of versions, also of those that only the change log retains.
     pub(crate) async fn find(&self, items: &[Item]) -> Result<Vec<FoundVersion>> {
         let mut found = vec![FoundVersion::default(); items.len()];
-        let mut by_bucket: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
+        let mut by_bucket: BTreeMap<(u64, bool), Vec<usize>> = BTreeMap::new();
         for (at, item) in items.iter().enumerate() {
             if !matches!(item.action(), Action::Remove | Action::Replaced) {
-                by_bucket.entry(item.bucket.id).or_default().push(at);
+                by_bucket.entry((item.bucket.id, item.is_retained())).or_default().push(at);
             }
         }
         for wanted in by_bucket.into_values() {
@@ -197,7 +200,10 @@ impl Replication {
         mut wanted: Vec<usize>,
         found: &mut [FoundVersion],
     ) -> Result<()> {
-        let bucket = &items[wanted[0]].bucket;
+        let (bucket, retained) = (&items[wanted[0]].bucket, items[wanted[0]].is_retained());
+        if retained && !self.deps.engine.can_retain().await? {
+            return Ok(());
+        }
         let mut retries = MOVE_RETRIES.start();
         loop {
             let Some(map) = self.ranges(bucket).await? else {
@@ -218,6 +224,7 @@ impl Replication {
                     let ask = GetVersions {
                         bucket_id: map.bucket_id.0,
                         versions: page.iter().map(|at| items[*at].name()).collect(),
+                        retained,
                     };
                     let answer::Kind::FoundVersions(answer) =
                         self.logs.0.query_index(group, query::Kind::GetVersions(ask)).await?
@@ -266,7 +273,7 @@ impl Replication {
         Ok(Loaded { item, bodies })
     }
 
-    /// The digest of each version; an empty one if it is missing or only retained. `items` has their sizes.
+    /// The digest of each version; an empty one if it is missing, or only the change log has it. `items` has their sizes.
     pub(crate) async fn probe(&self, probe: Probe) -> Result<Response> {
         let (found, mut work, mut items) = (self.find(&probe.items).await?, Vec::new(), Vec::new());
         for (mut item, version) in probe.items.into_iter().zip(found) {

@@ -89,6 +89,10 @@ impl Item {
         matches!(self.action(), Action::Put | Action::Repair)
     }
 
+    pub(crate) fn is_retained(&self) -> bool {
+        self.class() == VersionClass::Retained
+    }
+
     /// The bodies that are not in the record, in their order.
     pub(crate) fn writes(&mut self) -> Vec<&mut Striped> {
         if let Some(body::Kind::Striped(write)) =
@@ -132,16 +136,17 @@ pub(crate) struct Bucket {
     pub(crate) listed_ms: u64,
 }
 
-/// The steps of a comparison of listings, in their order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Enumeration)]
+/// The steps of a comparison of listings. [`Pass::next`] has their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 pub(crate) enum Pass {
     CopyData = 0,
     CopyPointers = 1,
     PrunePointers = 2,
     PruneMarkers = 3,
-    /// From here on the log is replayed too.
     CopyMarkers = 4,
     PruneData = 5,
+    CopyRetained = 6,
+    PruneRetained = 7,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -309,6 +314,9 @@ pub(crate) struct Response {
     /// Where the next page begins; empty at the end.
     #[prost(bytes = "bytes", tag = "7")]
     pub(crate) next: Bytes,
+    /// Of a scan or a probe: the store has feature level 14. An earlier release takes retained versions for data.
+    #[prost(bool, tag = "8")]
+    pub(crate) can_retain: bool,
 }
 
 /// The object `site` of a copy in S3.

@@ -6,6 +6,7 @@ use crate::holders::LocationCache;
 use crate::md5_queue::Md5Queue;
 use crate::memory::Budget;
 use crate::ranges::RangeState;
+use crate::retained::RetainPolicy;
 use crate::server_writes::WritePolicy;
 use crate::settings::Settings;
 use lakeport_env::{Clock, Randomness};
@@ -49,6 +50,7 @@ struct Inner {
     ranges: RangeState,
     default_encryption: DefaultCache,
     write_policy: OnceLock<Weak<dyn WritePolicy>>,
+    retain_policy: OnceLock<Weak<dyn RetainPolicy>>,
     location_cache: LocationCache,
     trailers: TrailerCache,
     blocks: Option<BlockCache>,
@@ -94,6 +96,7 @@ impl Engine {
                 ranges: RangeState::default(),
                 default_encryption: DefaultCache::default(),
                 write_policy: OnceLock::new(),
+                retain_policy: OnceLock::new(),
                 location_cache: LocationCache::new(settings.cache_bytes / 2),
                 trailers: TrailerCache::new(settings.cache_bytes / 2),
                 blocks: BlockCache::new(settings.block_cache_bytes),
@@ -116,6 +119,10 @@ impl Engine {
 
     pub(crate) fn write_policy(&self) -> &OnceLock<Weak<dyn WritePolicy>> {
         &self.inner.write_policy
+    }
+
+    pub(crate) fn retain_policy(&self) -> &OnceLock<Weak<dyn RetainPolicy>> {
+        &self.inner.retain_policy
     }
 
     pub(crate) fn settings(&self) -> &Settings {

@@ -39,6 +39,7 @@ pub mod progress;
 mod put;
 mod ranges;
 mod replica;
+mod retained;
 mod server_writes;
 mod settings;
 mod spool;
@@ -67,7 +68,7 @@ pub use heal_notes::{Finding, HealNote, HealNotes};
 pub use lakeport_kms::Error as KmsError;
 pub use lakeport_proto::index::{
     BucketUsage, Encryption, EncryptionMode, Exemption, Expiration, LegalHold, LockConfiguration,
-    ObjectLock, Precondition, RetentionMode, Tag,
+    ObjectLock, Precondition, Retained, RetentionMode, Tag,
 };
 pub use list::{ListObjects, ListVersions, ObjectsPage, VersionsPage};
 pub use multipart::{
@@ -79,6 +80,7 @@ pub use object_meta::ObjectMeta;
 pub use put::{Committed, PutRequest, RetryToken};
 pub use ranges::{RangeSelector, query_by_key};
 pub use replica::StoredBody;
+pub use retained::{ReadView, RetainPolicy, RetainedName, RetainedPage};
 pub use server_writes::{ServerWriteError, WritePolicy};
 pub use settings::Settings;
 pub use spool::Spool;

@@ -18,6 +18,8 @@ pub struct ObjectInfo {
     pub is_latest: bool,
     /// Committed time.
     pub modified: TimestampMs,
+    /// When it was deleted or overwritten, if it is retained.
+    pub removed: Option<TimestampMs>,
     /// Bytes.
     pub size: u64,
     /// Without quotes.
@@ -63,6 +65,7 @@ impl ObjectInfo {
             delete_marker: record.delete_marker,
             is_latest: false,
             modified: TimestampMs(record.modified_ms),
+            removed: (record.removed_ms != 0).then_some(TimestampMs(record.removed_ms)),
             size: record.size,
             n_parts: n_parts(&record),
             etag: record.etag,

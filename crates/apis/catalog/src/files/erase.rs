@@ -205,6 +205,7 @@ mod tests {
             delete_marker: false,
             is_latest: false,
             modified: TimestampMs(1_000),
+            removed: None,
             size: 1,
             etag: "e".to_owned(),
             headers: Vec::new(),

@@ -22,7 +22,7 @@ pub(super) async fn run(args: UsageArgs, context: &Context) -> Result<(), Client
             "some buckets of an earlier release are not counted yet: finish the upgrade, and run this again",
         );
     }
-    let headings = ["BUCKET", "SIZE", "OBJECTS", "VERSIONS", "DELETE MARKERS"];
+    let headings = ["BUCKET", "SIZE", "OBJECTS", "VERSIONS", "DELETE MARKERS", "RETAINED"];
     context.out.list("BucketUsage", &buckets, &headings, |usage| {
         let mut row = vec![usage.bucket.clone()];
         if usage.complete {
@@ -31,7 +31,8 @@ pub(super) async fn run(args: UsageArgs, context: &Context) -> Result<(), Client
                 [usage.objects, usage.versions, usage.delete_markers].map(|n| n.to_string()),
             );
         }
-        row.resize(headings.len(), "-".to_owned());
+        row.resize(headings.len() - 1, "-".to_owned());
+        row.push(human_bytes(usage.retained_bytes));
         row
     })
 }

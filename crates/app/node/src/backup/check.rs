@@ -71,7 +71,10 @@ impl Backups {
                         ),
                     ));
                 }
-                answer::Kind::Bodies(bodies) => {
+                answer::Kind::Bodies(mut bodies) => {
+                    // A retained object is deleted already, and its key and version ID may be those of a healthy one.
+                    bodies.bodies.retain(|body| !body.is_retained);
+                    bodies.encrypted.retain(|body| !body.is_retained);
                     self.check_bodies(current, &bodies, &mut page).await?;
                     bodies.next.to_vec()
                 }

@@ -241,9 +241,12 @@ pub struct ObjectVersion {
     /// 16 bytes: the UUID that it had in another store, and its id here. Feature level 12
     #[prost(bytes = "bytes", tag = "300")]
     pub imported_id: ::prost::bytes::Bytes,
-    /// only in a retained row: `Change.order` of its removal
+    /// only in an unreplicated row: `Change.order` of its removal
     #[prost(uint64, tag = "301")]
     pub removed_order: u64,
+    /// only of a retained version: when it stopped being current. Feature level 14
+    #[prost(uint64, tag = "340")]
+    pub removed_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BucketSettings {
@@ -327,6 +330,7 @@ pub struct BucketRow {
 ///    BucketRow  CreateBucket (again with the same owner and name: the row as it is), SetBucketSettings, CountUsage
 ///    Committed  CommitVersion, CopyVersion, SetTags, SetObjectLock, CommitPart, CopyPart, CompleteUpload
 ///    Deleted    DeleteObject (also of what is not there: `existed` is false)
+///    Retained   ReleaseRetained; DropBucket while it releases retained versions, and has to be repeated
 ///    Done       all others; repeating them is Done again, but AbortUpload (NO_SUCH_UPLOAD)
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Command {
@@ -338,7 +342,7 @@ pub struct Command {
     pub time: ::core::option::Option<ClusterTime>,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 230, 50, 51, 52, 53, 54, 55, 151, 280, 300, 301, 302, 303"
+        tags = "10, 11, 12, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 230, 50, 51, 52, 53, 54, 55, 151, 280, 300, 301, 302, 303, 340"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -425,6 +429,9 @@ pub mod command {
         /// feature level 12
         #[prost(message, tag = "303")]
         ReplicateChange(super::ReplicateChange),
+        /// feature level 14
+        #[prost(message, tag = "340")]
+        ReleaseRetained(super::ReleaseRetained),
     }
 }
 /// The proposer's guarded cluster time.
@@ -616,6 +623,9 @@ pub struct Precondition {
     /// no condition: the change log reports this CommitVersion as a copy
     #[prost(bool, tag = "300")]
     pub is_copy: bool,
+    /// no condition: the version that stops being current is retained. Feature level 14
+    #[prost(bool, tag = "340")]
+    pub retain: bool,
 }
 /// The facts by which a lifecycle rule expires a version. All must still hold when the delete is applied.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -925,7 +935,7 @@ pub struct MoveBody {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Outcome {
-    #[prost(oneof = "outcome::Kind", tags = "1, 2, 3, 4, 5, 150, 280, 10")]
+    #[prost(oneof = "outcome::Kind", tags = "1, 2, 3, 4, 5, 150, 280, 340, 10")]
     pub kind: ::core::option::Option<outcome::Kind>,
 }
 /// Nested message and enum types in `Outcome`.
@@ -947,6 +957,9 @@ pub mod outcome {
         Repaired(super::Repaired),
         #[prost(message, tag = "280")]
         Holds(super::Holds),
+        /// what was released
+        #[prost(message, tag = "340")]
+        Retained(super::Retained),
         /// nothing was changed
         #[prost(message, tag = "10")]
         Refused(super::Refused),
@@ -1004,7 +1017,7 @@ pub struct Refused {
 pub struct Query {
     #[prost(
         oneof = "query::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 230, 10, 11, 12, 13, 15, 280, 300, 301, 302, 303"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 230, 10, 11, 12, 13, 15, 280, 300, 301, 302, 303, 340, 341, 342"
     )]
     pub kind: ::core::option::Option<query::Kind>,
 }
@@ -1058,6 +1071,14 @@ pub mod query {
         /// an upload id; a PartPage with all parts of the set
         #[prost(bytes, tag = "303")]
         AdoptedParts(::prost::bytes::Bytes),
+        /// Feature level 14:
+        #[prost(message, tag = "340")]
+        LookupInView(super::LookupInView),
+        #[prost(message, tag = "341")]
+        ListRetained(super::ListRetained),
+        /// a bucket id, or 0 for all buckets; Retained
+        #[prost(uint64, tag = "342")]
+        RetainedUsage(u64),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1092,6 +1113,9 @@ pub struct ListObjects {
     /// no clamp but the scan budget, which alone bounds max_keys 0
     #[prost(bool, tag = "6")]
     pub internal: bool,
+    /// absent: the current versions. Feature level 14
+    #[prost(message, optional, tag = "340")]
+    pub view: ::core::option::Option<ReadView>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListVersions {
@@ -1245,7 +1269,7 @@ pub struct ListBodies {
 pub struct Answer {
     #[prost(
         oneof = "answer::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 280, 281, 282, 283, 284, 300, 301, 302, 20"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 280, 281, 282, 283, 284, 300, 301, 302, 340, 341, 20"
     )]
     pub kind: ::core::option::Option<answer::Kind>,
 }
@@ -1295,6 +1319,10 @@ pub mod answer {
         FoundVersions(super::FoundVersions),
         #[prost(message, tag = "302")]
         ScannedVersions(super::ScannedVersions),
+        #[prost(message, tag = "340")]
+        RetainedPage(super::RetainedPage),
+        #[prost(message, tag = "341")]
+        Retained(super::Retained),
         /// read at its source: it is not there
         #[prost(message, tag = "20")]
         Missing(super::Missing),
@@ -1470,12 +1498,14 @@ pub struct StoredBody {
     /// if it is a part of a set in another group
     #[prost(message, optional, tag = "280")]
     pub part_set: ::core::option::Option<Multipart>,
+    #[prost(bool, tag = "340")]
+    pub is_retained: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BodyPage {
     #[prost(message, repeated, tag = "1")]
     pub bodies: ::prost::alloc::vec::Vec<StoredBody>,
-    /// versions looked at, delete markers left out
+    /// versions looked at, delete markers and retained ones left out
     #[prost(uint64, tag = "2")]
     pub n_objects: u64,
     /// empty: that was the end
@@ -2243,7 +2273,8 @@ pub struct ReplicateBucket {
     #[prost(message, optional, tag = "2")]
     pub bucket: ::core::option::Option<BucketRow>,
 }
-/// Adds a delete marker, updates the tags, lock and time of a version, or removes one.
+/// Adds a delete marker, updates the tags, lock and time of a version, or removes one. A record with `removed_ms` is that
+/// of a retained version; its update also retains the version if the key still has it.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicateChange {
     #[prost(uint64, tag = "1")]
@@ -2254,7 +2285,7 @@ pub struct ReplicateChange {
     pub key: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "4")]
     pub origin: ::core::option::Option<Origin>,
-    #[prost(oneof = "replicate_change::Kind", tags = "5, 6, 7")]
+    #[prost(oneof = "replicate_change::Kind", tags = "5, 6, 7, 340")]
     pub kind: ::core::option::Option<replicate_change::Kind>,
 }
 /// Nested message and enum types in `ReplicateChange`.
@@ -2267,6 +2298,8 @@ pub mod replicate_change {
         Update(super::ObjectVersion),
         #[prost(uint64, tag = "7")]
         Remove(u64),
+        #[prost(uint64, tag = "340")]
+        Release(u64),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2282,6 +2315,8 @@ pub struct GetVersions {
     pub bucket_id: u64,
     #[prost(message, repeated, tag = "2")]
     pub versions: ::prost::alloc::vec::Vec<VersionName>,
+    #[prost(bool, tag = "340")]
+    pub retained: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FoundVersion {
@@ -2311,6 +2346,64 @@ pub struct ScanVersions {
 pub struct ScannedVersions {
     #[prost(message, repeated, tag = "1")]
     pub versions: ::prost::alloc::vec::Vec<VersionName>,
+    #[prost(message, optional, tag = "2")]
+    pub next: ::core::option::Option<VersionName>,
+}
+/// A sum of retained versions, with delete markers. Also the row of a bucket that has any.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Retained {
+    #[prost(uint64, tag = "1")]
+    pub objects: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseRetained {
+    #[prost(uint64, tag = "1")]
+    pub bucket_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub range_epoch: u64,
+    #[prost(string, tag = "3")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub commit_order: u64,
+}
+/// Selects one object of a key among its current and retained versions.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadView {
+    /// the one that was current then;
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    /// if none was, the newest by then that was removed or hidden after this
+    #[prost(uint64, tag = "2")]
+    pub removed_after_ms: u64,
+    /// this one instead
+    #[prost(uint64, optional, tag = "3")]
+    pub commit_order: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LookupInView {
+    #[prost(uint64, tag = "1")]
+    pub bucket_id: u64,
+    #[prost(string, tag = "2")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub view: ::core::option::Option<ReadView>,
+}
+/// One page, within the owned span that contains its first key. `from` is as in ScanVersions.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRetained {
+    #[prost(uint64, tag = "1")]
+    pub bucket_id: u64,
+    #[prost(string, tag = "2")]
+    pub prefix: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub from: ::core::option::Option<VersionName>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RetainedPage {
+    #[prost(message, repeated, tag = "1")]
+    pub versions: ::prost::alloc::vec::Vec<ListedObject>,
     #[prost(message, optional, tag = "2")]
     pub next: ::core::option::Option<VersionName>,
 }
@@ -2754,6 +2847,9 @@ pub enum ChangeKind {
     LegalHold = 12,
     /// its settings
     Bucket = 13,
+    /// only for replicas, as is the next. Feature level 14
+    Retained = 14,
+    Released = 15,
 }
 impl ChangeKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2776,6 +2872,8 @@ impl ChangeKind {
             Self::Retention => "CHANGE_KIND_RETENTION",
             Self::LegalHold => "CHANGE_KIND_LEGAL_HOLD",
             Self::Bucket => "CHANGE_KIND_BUCKET",
+            Self::Retained => "CHANGE_KIND_RETAINED",
+            Self::Released => "CHANGE_KIND_RELEASED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2795,6 +2893,8 @@ impl ChangeKind {
             "CHANGE_KIND_RETENTION" => Some(Self::Retention),
             "CHANGE_KIND_LEGAL_HOLD" => Some(Self::LegalHold),
             "CHANGE_KIND_BUCKET" => Some(Self::Bucket),
+            "CHANGE_KIND_RETAINED" => Some(Self::Retained),
+            "CHANGE_KIND_RELEASED" => Some(Self::Released),
             _ => None,
         }
     }
@@ -2841,6 +2941,8 @@ pub enum VersionClass {
     Pointer = 1,
     /// it hides a file: after the pointers
     Marker = 2,
+    /// a retained version of any key: before its removal. Feature level 14
+    Retained = 3,
 }
 impl VersionClass {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2852,6 +2954,7 @@ impl VersionClass {
             Self::Data => "VERSION_CLASS_DATA",
             Self::Pointer => "VERSION_CLASS_POINTER",
             Self::Marker => "VERSION_CLASS_MARKER",
+            Self::Retained => "VERSION_CLASS_RETAINED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2860,6 +2963,7 @@ impl VersionClass {
             "VERSION_CLASS_DATA" => Some(Self::Data),
             "VERSION_CLASS_POINTER" => Some(Self::Pointer),
             "VERSION_CLASS_MARKER" => Some(Self::Marker),
+            "VERSION_CLASS_RETAINED" => Some(Self::Retained),
             _ => None,
         }
     }

@@ -74,6 +74,7 @@ pub(crate) fn index_command_grows(command: &index::command::Kind) -> bool {
         | Kind::Role(_)
         | Kind::ReplicateBucket(_)
         | Kind::ReplicateChange(_)
+        | Kind::ReleaseRetained(_)
         | Kind::DropGarbage(_)
         | Kind::QueueOrphans(_) => false,
     }
@@ -102,8 +103,7 @@ pub(crate) fn control_command_grows(command: &control::command::Kind) -> bool {
         // A commit adds to what is known of its table, and its files were refused anyway.
         Kind::ChangeEntries(command) => {
             let adds = |change: &Change| matches!(change, Change::Create(_) | Change::Swap(_));
-            let mut requested = command.changes.iter().filter_map(|c| c.change.as_ref());
-            requested.any(adds)
+            command.changes.iter().filter_map(|c| c.change.as_ref()).any(adds)
         }
         Kind::Initialize(_)
         | Kind::StartIncarnation(_)
@@ -162,6 +162,8 @@ pub(crate) fn control_command_grows(command: &control::command::Kind) -> bool {
         | Kind::UpdateToken(_)
         | Kind::ActivateToken(_)
         | Kind::RecordTokenUses(_)
+        // Recipients read on when the drives are full.
+        | Kind::History(_)
         | Kind::RemoveWarehouse(_)
         | Kind::RemoveNamespace(_) => false,
     }

@@ -14,6 +14,18 @@ pub(super) fn owns(rows: &dyn Rows, bucket_id: u64, key: &str) -> Result<bool, A
     Ok(read(rows, bucket_id)?.is_none_or(|hosted| span_of(&hosted, key.as_bytes()).is_some()))
 }
 
+/// Where the owned span with this key ends, which is empty for no bound; `None` if the key is not owned.
+pub(super) fn end_of_span(
+    rows: &dyn Rows,
+    bucket_id: u64,
+    key: &str,
+) -> Result<Option<String>, ApplyError> {
+    Ok(match read(rows, bucket_id)? {
+        None => Some(String::new()),
+        Some(hosted) => span_of(&hosted, key.as_bytes()).map(|span| span.end.clone()),
+    })
+}
+
 pub(super) fn contains(span: &KeySpan, key: &[u8]) -> bool {
     span.start.as_bytes() <= key && (span.end.is_empty() || key < span.end.as_bytes())
 }

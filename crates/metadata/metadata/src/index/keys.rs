@@ -17,9 +17,11 @@ pub(super) mod table {
     pub(crate) const BUCKET_USAGE: u8 = 0x13;
     pub(crate) const HOSTED: u8 = 0x14;
     pub(crate) const DIRTY: u8 = 0x15;
+    pub(crate) const RETAINED_USAGE: u8 = 0x16;
     pub(crate) const CURRENT: u8 = 0x20;
     pub(crate) const OLDER: u8 = 0x21;
     pub(crate) const NULL_AMONG_OLDER: u8 = 0x22;
+    pub(crate) const RETAINED: u8 = 0x23;
     pub(crate) const UPLOAD: u8 = 0x28;
     pub(crate) const PART: u8 = 0x29;
     pub(crate) const ADOPTED: u8 = 0x2a;
@@ -38,7 +40,7 @@ pub(super) mod table {
     pub(crate) const FORGET: u8 = 0x41;
     pub(crate) const CHANGE: u8 = 0x50;
     pub(crate) const CURSORS: u8 = 0x51;
-    pub(crate) const RETAINED: u8 = 0x52;
+    pub(crate) const UNREPLICATED: u8 = 0x52;
 }
 
 pub(super) const UPLOAD_ID_LEN: usize = 16;
@@ -64,8 +66,11 @@ pub(super) fn change(number: u64) -> Vec<u8> {
     build(table::CHANGE, &[&number.to_be_bytes()])
 }
 
-pub(super) fn retained(bucket_id: u64, key: &str, commit_order: u64) -> Vec<u8> {
-    build(table::RETAINED, &[&bucket_id.to_be_bytes(), &commit_order.to_be_bytes(), key.as_bytes()])
+pub(super) fn unreplicated(bucket_id: u64, key: &str, commit_order: u64) -> Vec<u8> {
+    build(
+        table::UNREPLICATED,
+        &[&bucket_id.to_be_bytes(), &commit_order.to_be_bytes(), key.as_bytes()],
+    )
 }
 
 pub(super) fn incarnation(incarnation: u64) -> Vec<u8> {
@@ -96,7 +101,14 @@ pub(super) fn older(bucket_id: u64, key: &str, commit_order: u64) -> Vec<u8> {
     row
 }
 
-/// Object key and commit order of an older version's row, from what follows table and bucket.
+/// Ordered as older versions are.
+pub(super) fn retained(bucket_id: u64, key: &str, commit_order: u64) -> Vec<u8> {
+    let mut row = older(bucket_id, key, commit_order);
+    row[0] = table::RETAINED;
+    row
+}
+
+/// Object key and commit order of an older or retained version's row, from what follows table and bucket.
 pub(super) fn parse_older(rest: &[u8]) -> Option<(&[u8], u64)> {
     let at = rest.len().checked_sub(9)?;
     let inverted = u64::from_be_bytes(rest[at + 1..].try_into().ok()?);

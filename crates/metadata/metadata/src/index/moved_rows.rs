@@ -1,6 +1,6 @@
 //! The rows that move with a key range, and what they hold.
 //!
-//! These are versions, null pointers, uploads with their parts, and remembered outcomes. A part is stored under its upload
+//! These are versions, also retained ones, null pointers, uploads with their parts, and remembered outcomes. A part is stored under its upload
 //! id alone, so it moves under the key of its upload's row followed by its number. Rows of writes and part sets never move.
 
 use super::keys::{self, BUCKET_HEAD_LEN, UPLOAD_ID_LEN, UploadId, table};
@@ -15,8 +15,14 @@ use prost::Message;
 use std::ops::Bound;
 
 /// Their tables, in key order. All but the last are ordered by bucket and object key.
-pub(super) const TABLES: [u8; 5] =
-    [table::CURRENT, table::OLDER, table::NULL_AMONG_OLDER, table::UPLOAD, table::REMEMBERED];
+pub(super) const TABLES: [u8; 6] = [
+    table::CURRENT,
+    table::OLDER,
+    table::NULL_AMONG_OLDER,
+    table::RETAINED,
+    table::UPLOAD,
+    table::REMEMBERED,
+];
 
 /// What a row is, by the key under which it moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +42,7 @@ impl<'k> RowKind<'k> {
 
     fn parse(key: &'k [u8]) -> Option<Self> {
         match *key.first()? {
-            table::CURRENT | table::OLDER => Some(Self::Version),
+            table::CURRENT | table::OLDER | table::RETAINED => Some(Self::Version),
             table::NULL_AMONG_OLDER => Some(Self::NullPointer),
             table::REMEMBERED => key[1..].try_into().ok().map(Self::Remembered),
             table::UPLOAD => {

@@ -167,6 +167,16 @@ pub(super) fn cursors(rows: &dyn Rows) -> Result<Vec<LogCursor>, ApplyError> {
 }
 
 /// A removed version that replication may still need.
+pub(super) fn unreplicated(
+    rows: &dyn Rows,
+    bucket_id: u64,
+    key: &str,
+    commit_order: u64,
+) -> Result<Option<VersionRow>, ApplyError> {
+    version_at(rows, &keys::unreplicated(bucket_id, key, commit_order))
+}
+
+/// A formerly current version that is kept until it is released.
 pub(super) fn retained(
     rows: &dyn Rows,
     bucket_id: u64,

@@ -324,6 +324,12 @@ fn level_12_commands_leave_the_recorded_rows() {
     }
 }
 
+#[test]
+fn retained_versions_leave_the_recorded_rows() {
+    let tables = assert_history("index-level-14.txt", script::level_14());
+    assert!(tables.contains(&0x16) && tables.contains(&0x23));
+}
+
 /// Compares commands, and the rows that they leave, with a file. Returns the tables of these rows.
 fn assert_history(file: &str, commands: Vec<command::Kind>) -> BTreeSet<u8> {
     let commands: Vec<_> =

@@ -343,3 +343,26 @@ fn replicated_marker() -> Kind {
         kind: Some(replicate_change::Kind::Marker(marker)),
     })
 }
+
+/// Two overwrites that retain, beside a replica, and the release of the first version.
+pub(super) fn level_14() -> Vec<Kind> {
+    let cursor =
+        LogCursor { name: "replica.b".into(), scope: LogScope::All.into(), ..LogCursor::default() };
+    let mut script = incarnations_and_buckets();
+    script.push(Kind::ChangeLog(ChangeLogCommand {
+        kind: Some(change_log_command::Kind::Put(cursor)),
+    }));
+    script.extend((1..=3).map(|n| {
+        Kind::CommitVersion(CommitVersion {
+            precondition: Some(Precondition { retain: true, ..Precondition::default() }),
+            ..put(PLAIN, "k", body::Kind::Striped(striped(n)))
+        })
+    }));
+    script.push(Kind::ReleaseRetained(ReleaseRetained {
+        bucket_id: PLAIN,
+        range_epoch: INITIAL_RANGE_EPOCH,
+        key: "k".into(),
+        commit_order: 1,
+    }));
+    script
+}

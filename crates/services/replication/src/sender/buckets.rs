@@ -10,8 +10,8 @@ use lakeport_proto::index::VersionClass;
 use std::collections::BTreeMap;
 
 /// In the order in which a bucket is emptied.
-pub(crate) const CLASSES: [VersionClass; 3] =
-    [VersionClass::Pointer, VersionClass::Data, VersionClass::Marker];
+pub(crate) const CLASSES: [VersionClass; 4] =
+    [VersionClass::Pointer, VersionClass::Data, VersionClass::Marker, VersionClass::Retained];
 
 impl Session<'_> {
     /// Sends the buckets that the replica lacks. Returns those that it should not have, unless a new one needs their name.

@@ -19,7 +19,26 @@ impl Pass {
             Self::CopyData | Self::PruneData => VersionClass::Data,
             Self::CopyPointers | Self::PrunePointers => VersionClass::Pointer,
             Self::CopyMarkers | Self::PruneMarkers => VersionClass::Marker,
+            Self::CopyRetained | Self::PruneRetained => VersionClass::Retained,
         }
+    }
+
+    fn next(self) -> Option<Self> {
+        Some(match self {
+            Self::CopyData => Self::CopyRetained,
+            Self::CopyRetained => Self::CopyPointers,
+            Self::CopyPointers => Self::PrunePointers,
+            Self::PrunePointers => Self::PruneMarkers,
+            Self::PruneMarkers => Self::CopyMarkers,
+            Self::CopyMarkers => Self::PruneData,
+            Self::PruneData => Self::PruneRetained,
+            Self::PruneRetained => return None,
+        })
+    }
+
+    /// Whether the log is replayed beside it.
+    pub(super) fn has_rounds(self) -> bool {
+        matches!(self, Self::CopyMarkers | Self::PruneData | Self::PruneRetained)
     }
 }
 
@@ -88,6 +107,11 @@ impl Session<'_> {
             Pass::CopyData | Pass::CopyPointers | Pass::CopyMarkers => {
                 self.copy(&scan, &mut at).await?
             }
+            Pass::CopyRetained => {
+                let page = self.node.scan(&scan).await?;
+                self.send_retained(page.items).await?;
+                page.next
+            }
             _ => self.prune(&scan, at.last_order).await?,
         };
         at.bucket = scan.bucket.name;
@@ -105,7 +129,7 @@ impl Session<'_> {
             Box::pin(self.round()).await?;
         }
         self.checkpoint.is_consistent |= at.pass() == Pass::CopyMarkers;
-        let next = Pass::try_from(at.pass + 1).ok();
+        let next = at.pass().next();
         self.checkpoint.comparison = next.map(|pass| Comparison {
             pass: pass.into(),
             bucket: String::new(),
@@ -123,7 +147,19 @@ impl Session<'_> {
             return Ok(page.next);
         }
         at.n_compared += page.items.len() as u64;
-        let probe = Probe { items: page.items, with_data: false };
+        let (missing, different) = self.differences(page.items).await?;
+        self.before_changing(&missing).await?;
+        self.send_as(Action::Repair, missing).await?;
+        self.send_as(Action::Update, different).await?;
+        Ok(page.next)
+    }
+
+    /// The items that the replica lacks, and those that it has with another record.
+    async fn differences(&self, items: Vec<Item>) -> Result<(Vec<Item>, Vec<Item>)> {
+        if items.is_empty() {
+            return Ok((Vec::new(), Vec::new()));
+        }
+        let probe = Probe { items, with_data: false };
         let theirs = self.call(Call::Probe(probe.clone())).await?.digests;
         let ours = self.node.probe(probe).await?;
         let (mut missing, mut different) = (Vec::new(), Vec::new());
@@ -134,10 +170,15 @@ impl Session<'_> {
                 different.push(item);
             }
         }
-        self.before_changing(&missing).await?;
-        self.send_as(Action::Repair, missing).await?;
-        self.send_as(Action::Update, different).await?;
-        Ok(page.next)
+        Ok((missing, different))
+    }
+
+    /// Makes the replica retain these versions. A standby that still has one keeps its own bytes, so few are sent.
+    pub(super) async fn send_retained(&self, items: Vec<Item>) -> Result<()> {
+        let (missing, different) = self.differences(items).await?;
+        self.send_as(Action::Update, [&missing[..], &different[..]].concat()).await?;
+        let (missing, _) = self.differences(missing).await?;
+        self.send_as(Action::Repair, missing).await
     }
 
     /// Removes what this store does not have of one page of the replica. The log has the removals after `last_order`.

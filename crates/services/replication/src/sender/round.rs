@@ -39,6 +39,8 @@ fn classify(change: &Change) -> Option<(Phase, Action, VersionClass)> {
         Kind::PutTags | Kind::DeleteTags | Kind::Retention | Kind::LegalHold => Action::Update,
         Kind::Delete | Kind::Expired => Action::Remove,
         Kind::Replaced => Action::Replaced,
+        Kind::Retained => return Some((Phase::Data, Action::Put, VersionClass::Retained)),
+        Kind::Released => return Some((Phase::Deletes, Action::Remove, VersionClass::Retained)),
         Kind::Bucket | Kind::Unspecified => return None,
     };
     // Only a delete marker has no ETag.
@@ -65,7 +67,7 @@ impl Session<'_> {
         {
             return self.begin_comparison().await;
         }
-        if is_round_due && pass.is_none_or(|pass| pass >= Pass::CopyMarkers) {
+        if is_round_due && pass.is_none_or(Pass::has_rounds) {
             let is_idle = heads.positions() == self.checkpoint.deletes
                 && !self.is_behind(&view)
                 && view.sharing_revision() <= self.checkpoint.revision
@@ -185,7 +187,10 @@ impl Session<'_> {
             if phase == Phase::Pointers {
                 self.send(items, true).await?;
             } else {
-                let (puts, others) = items.into_iter().partition(Item::is_put);
+                let (puts, others): (Vec<_>, _) = items.into_iter().partition(Item::is_put);
+                let (retained, puts) = puts.into_iter().partition(Item::is_retained);
+                // First, since a put may replace the version.
+                self.send_retained(retained).await?;
                 self.send(puts, false).await?;
                 self.send(others, false).await?;
             }
@@ -270,7 +275,7 @@ mod tests {
 
     #[test]
     fn files_go_before_pointers_and_what_hides_them_after() {
-        use ChangeKind::{Delete, Expired, Marker, Put};
+        use ChangeKind::{Delete, Expired, Marker, Put, Released, Retained};
         for (kind, key, phase) in [
             (Put, "t/part.parquet", Phase::Data),
             (Put, "t/_delta_log/_sidecars/a.parquet", Phase::Data),
@@ -286,6 +291,8 @@ mod tests {
             (Marker, "t/metadata/1-a.metadata.json", Phase::Deletes),
             (Marker, "t/part.parquet", Phase::Deletes),
             (Expired, "t/part.parquet", Phase::Deletes),
+            (Retained, "t/_delta_log/1.json", Phase::Data),
+            (Released, "t/_delta_log/1.json", Phase::Deletes),
         ] {
             let etag = if kind == Marker { "" } else { "etag" }.to_owned();
             let change =

@@ -97,6 +97,8 @@ impl Standby<'_> {
 impl Target for Standby<'_> {
     async fn call(&self, session: u64, call: Call) -> Result<Response> {
         let (node, mut response) = (self.node, Response::default());
+        let can_retain =
+            matches!(call, Call::Scan(_) | Call::Probe(_)) && node.deps.engine.can_retain().await?;
         match call {
             Call::Ping(()) => {}
             Call::State(lane) => return self.state(lane).await,
@@ -127,12 +129,12 @@ impl Target for Standby<'_> {
                 self.check_session(session)?;
                 node.deps.engine.delete_replica_bucket(&self.handle(&bucket).await?.name).await?;
             }
-            Call::Scan(scan) => return node.scan(&scan).await,
+            Call::Scan(scan) => response = node.scan(&scan).await?,
             Call::Probe(probe) => response.digests = node.probe(probe).await?.digests,
             Call::TakeOver(request) => Box::pin(node.take_over(self.site.clone(), request)).await?,
             Call::Apply(_) => return Err(Error::malformed("the request")),
         }
-        Ok(response)
+        Ok(Response { can_retain, ..response })
     }
 
     async fn apply(&self, batch: Batch, items: Items) -> Result<()> {

@@ -30,6 +30,10 @@ impl Standby<'_> {
         Loaded { item, mut bodies }: Loaded,
     ) -> Result<()> {
         let action = Action::try_from(item.action).map_err(|_| Error::malformed("an item"))?;
+        let is_retained = item.is_retained();
+        if is_retained && !self.node.deps.engine.can_retain().await? {
+            return Err(Error::cannot_retain());
+        }
         let Item { bucket, key, commit_order, object, parts, .. } = item;
         let origin =
             Some(Origin { session, replaces_null: action == Action::Repair, ..Origin::default() });
@@ -40,6 +44,9 @@ impl Standby<'_> {
             origin,
         };
         let mut object = match (action, object) {
+            (Action::Remove, _) if is_retained => {
+                return write.change(Change::Release(commit_order)).await;
+            }
             (Action::Remove | Action::Replaced, _) => {
                 return write.change(Change::Remove(commit_order)).await;
             }

@@ -189,7 +189,9 @@ impl Archive {
 
     /// The names of the chunks of each body.
     fn chunk_names(&self, item: &mut Item) -> Vec<Vec<String>> {
-        let stem = format!("bodies/{:016x}/{}", item.bucket.id, self.version_name(item));
+        // A retained version has chunks of its own, because those of the version go with its record.
+        let folder = if item.is_retained() { "retained" } else { "bodies" };
+        let stem = format!("{folder}/{:016x}/{}", item.bucket.id, self.version_name(item));
         let chunks = |(body, size): (usize, u64)| {
             (0..size.div_ceil(CHUNK_BYTES as u64))
                 .map(|chunk| format!("{stem}.{body}.{chunk}"))

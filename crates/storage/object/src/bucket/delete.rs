@@ -16,7 +16,7 @@ use lakeport_types::{BucketId, BucketName, IndexGroupId, ObjectKey};
 pub(super) const GIVE_UP_AT_ONCE: usize = 32;
 
 impl Engine {
-    /// Deletes an empty bucket, and with it the uploads that were not completed. Its id is never
+    /// Deletes an empty bucket, with its retained objects and incomplete uploads. Its id is never
     /// used again.
     ///
     /// The bucket is sealed before anything of it goes: a deletion that is refused has changed
@@ -180,7 +180,14 @@ impl Engine {
         group: IndexGroupId,
         command: index::command::Kind,
     ) -> Result<(), Error> {
-        match self.metadata().propose_index(group, command).await? {
+        let outcome = loop {
+            match self.metadata().propose_index(group, command.clone()).await? {
+                // A drop first releases the retained objects, a page at a time.
+                index::outcome::Kind::Retained(_) => crate::progress::advance(),
+                outcome => break outcome,
+            }
+        };
+        match outcome {
             index::outcome::Kind::Done(_) | index::outcome::Kind::Bucket(_) => Ok(()),
             // Dropped before, by a try that did not come to its end, or never made.
             index::outcome::Kind::Refused(refused)

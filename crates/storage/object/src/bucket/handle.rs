@@ -1,5 +1,6 @@
 use super::settings::{BucketSettings, settings_of};
 use crate::limits::{BUCKET_CACHE, BUCKET_CACHE_AGE};
+use crate::retained::ReadView;
 use lakeport_proto::index;
 use lakeport_types::{BucketId, BucketName, IndexGroupId, TimestampMs};
 use parking_lot::Mutex;
@@ -54,9 +55,17 @@ pub struct BucketHandle {
     pub owner: String,
     /// As last seen, at most a second ago.
     pub settings: Arc<BucketSettings>,
+    /// Which objects are read and listed through this handle.
+    pub view: ReadView,
 }
 
 impl BucketHandle {
+    /// The same bucket in another view, for reads and listings.
+    #[must_use]
+    pub fn with_view(&self, view: ReadView) -> Self {
+        Self { view, ..self.clone() }
+    }
+
     pub(crate) fn of(name: BucketName, group: IndexGroupId, row: &index::BucketRow) -> Self {
         let settings = row.settings.as_ref();
         Self {
@@ -68,6 +77,7 @@ impl BucketHandle {
             created: TimestampMs(row.created_ms),
             owner: row.owner.clone(),
             settings: Arc::new(settings_of(row.clone())),
+            view: ReadView::Live,
         }
     }
 }

@@ -12,18 +12,22 @@ use std::time::Duration;
 const HOME_WAIT: Duration = Duration::from_millis(500);
 
 impl Engine {
-    /// The record of a version; of the current one when none is named. Linearizable.
+    /// The record of a version; of the one in the handle's view when none is named. Linearizable.
     pub(crate) async fn lookup(
         &self,
         bucket: &BucketHandle,
         key: &ObjectKey,
         version: Option<&str>,
     ) -> Result<index::ObjectVersion, Error> {
-        let ask = query::Kind::Lookup(index::Lookup {
-            bucket_id: bucket.id.0,
-            key: key.as_str().to_owned(),
-            version_id: version.unwrap_or_default().to_owned(),
-        });
+        let (bucket_id, name) = (bucket.id.0, key.as_str().to_owned());
+        let ask = match self.view_of(bucket).await?.filter(|_| version.is_none()) {
+            None => query::Kind::Lookup(index::Lookup {
+                bucket_id,
+                key: name,
+                version_id: version.unwrap_or_default().to_owned(),
+            }),
+            view => query::Kind::LookupInView(index::LookupInView { bucket_id, key: name, view }),
+        };
         let answer = self.query_key(bucket, key.as_str(), &ask).await;
         if answer.is_err() && Mutant::SilenceIsAbsence.is_on() {
             return Err(Error::NoSuchKey { marker: None });

@@ -9,6 +9,7 @@ use crate::error::Error;
 use crate::get::{GetRequest, RangeSpec};
 use crate::put::{BodySpec, Hold, StoredBytes};
 use crate::ranges::Via;
+use crate::retained::ReadView;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_metadata::ranges;
@@ -170,10 +171,12 @@ impl Engine {
     ) -> Result<(index::Striped, Hold), Error> {
         let key = ObjectKey::new(&body.key)
             .map_err(|_| Error::Corrupt { what: "the index contains an invalid key".to_owned() })?;
+        // Retained null versions of a key have the same ID.
+        let by_order = bucket.with_view(ReadView::CommitOrder(body.commit_order));
         let get = GetRequest {
-            bucket,
+            bucket: &by_order,
             key,
-            version_id: Some(body.version_id.clone()),
+            version_id: (!body.is_retained).then(|| body.version_id.clone()),
             range: Some(RangeSpec::FromTo(body.start, end_of(body).max(body.start + 1) - 1)),
             part_number: None,
             conditions: ReadConditions::default(),

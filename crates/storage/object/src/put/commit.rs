@@ -3,6 +3,7 @@ use crate::bucket::BucketHandle;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::ranges::Via;
+use crate::retained::{removing_key, retaining};
 use crate::stripes::Stripes;
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::index::{
@@ -29,6 +30,12 @@ impl Engine {
         mut hold: Option<Hold>,
         make: impl Fn(u64) -> command::Kind,
     ) -> Result<outcome::Kind, Error> {
+        let key = removing_key(make(bucket.range_epoch));
+        let retains = match key {
+            Some(key) => self.retains(bucket, &key).await?,
+            None => false,
+        };
+        let make = move |epoch| if retains { retaining(make(epoch)) } else { make(epoch) };
         let settled = hold.as_mut().map(|h| (h.write(), h.settle()));
         let mut is_handed_over = false;
         let proposed = self.propose_routed(bucket, via, make, &mut is_handed_over).await;

@@ -312,6 +312,7 @@ fn key_of(command: &command::Kind) -> Option<&str> {
         Kind::AbortUpload(c) => &c.key,
         Kind::CopyPart(c) => &c.key,
         Kind::ReplicateChange(c) => &c.key,
+        Kind::ReleaseRetained(c) => &c.key,
         _ => return None,
     };
     Some(key.as_str())

@@ -35,7 +35,7 @@ fn other_node(world: &World) -> Engine {
     Engine::new(Settings::default(), deps)
 }
 
-async fn begin_move(engine: &Engine, bucket: &BucketHandle, keys: RangeSelector<'_>) {
+pub async fn begin_move(engine: &Engine, bucket: &BucketHandle, keys: RangeSelector<'_>) {
     let map = engine.range_map(bucket).await.unwrap();
     let (start, end) = keys.span(&map);
     let target = IndexGroupId(1 - map.group_of(&start).0);
@@ -44,7 +44,7 @@ async fn begin_move(engine: &Engine, bucket: &BucketHandle, keys: RangeSelector<
 }
 
 /// Moves keys to the other of the two groups, behind the back of the world's engine.
-async fn shift(world: &World, bucket: &BucketHandle, keys: RangeSelector<'_>) {
+pub async fn shift(world: &World, bucket: &BucketHandle, keys: RangeSelector<'_>) {
     let mover = other_node(world);
     begin_move(&mover, bucket, keys).await;
     while mover.advance_move(bucket.name.as_str()).await.unwrap() {}
@@ -56,7 +56,7 @@ async fn split(world: &World, keys: RangeSelector<'_>) {
     world.engine.bucket(&world.bucket.name).await.unwrap();
 }
 
-async fn reclaim(world: &World) {
+pub async fn reclaim(world: &World) {
     for _ in 0..4 {
         world.engine.deliver_releases().await.unwrap();
         world.collect_garbage().await;

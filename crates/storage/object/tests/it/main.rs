@@ -23,6 +23,7 @@ mod lists;
 mod moves;
 mod multipart;
 mod ranges;
+mod retained;
 mod round_trip;
 mod small_cells;
 mod torn_bodies;

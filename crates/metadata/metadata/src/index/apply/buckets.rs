@@ -1,6 +1,6 @@
 //! Buckets: create, seal, drop, settings, and the check that every other command begins with.
 
-use super::{Step, Stop, Tx, change_log, quota, replica};
+use super::{Step, Stop, Tx, change_log, quota, replica, retained};
 use crate::ApplyError;
 use crate::index::hosted;
 use crate::index::keys::{self, table};
@@ -203,6 +203,10 @@ pub(super) fn drop(tx: &mut Tx<'_, '_>, c: &DropBucket) -> Step<Outcome> {
     // Only a closed bucket can have any. Without their rows nobody would ever let go of the parts.
     if any_with_prefix(tx.rows(), &keys::of_bucket(table::UPLOAD, c.bucket_id))? {
         return Err(Stop::refused(Reason::BucketNotEmpty, "abort its uploads first"));
+    }
+    let released = retained::release_page(tx, c.bucket_id)?;
+    if released.objects > 0 {
+        return Ok(Outcome::Retained(released));
     }
     forget_usage(tx, c.bucket_id)?;
     tx.delete(keys::of_bucket(table::BUCKET, c.bucket_id));

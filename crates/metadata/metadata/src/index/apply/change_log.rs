@@ -19,7 +19,7 @@ use lakeport_proto::index::{
 };
 use lakeport_types::BucketName;
 
-/// More than the two rows that a command adds, so that a log shrinks to a lowered limit.
+/// More than the three rows that a command adds, so that a log shrinks to a lowered limit.
 const OVERFLOW_PER_COMMAND: u64 = 8;
 const WHAT: &str = "change log row";
 
@@ -37,6 +37,7 @@ impl Cause {
         let mut principal = String::new();
         let kind = match command {
             Command::CopyVersion(_) => ChangeKind::Copy,
+            Command::ReleaseRetained(_) => ChangeKind::Released,
             Command::CompleteUpload(_) => ChangeKind::Complete,
             Command::SetTags(c) if c.tags.is_empty() => ChangeKind::DeleteTags,
             Command::SetTags(_) => ChangeKind::PutTags,
@@ -68,7 +69,7 @@ impl Cause {
 
 /// What becomes of the bytes of a removed version.
 pub(super) enum Removal {
-    Retained,
+    Unreplicated,
     Final,
 }
 
@@ -124,11 +125,31 @@ pub(super) fn record_removal(
     }
     let removal = ObjectVersion { removed_order: order, ..ObjectVersion::default() };
     let value = [&row.raw()[..], &prost::Message::encode_to_vec(&removal)].concat();
-    tx.put_raw(keys::retained(bucket.id, key, version.commit_order), value);
+    tx.put_raw(keys::unreplicated(bucket.id, key, version.commit_order), value);
     let log = log_mut(tx);
     log.n_retained += 1;
     log.retained_bytes = log.retained_bytes.saturating_add(version.size);
-    Removal::Retained
+    Removal::Unreplicated
+}
+
+/// Logs that a version is retained or released. Only replicas learn of it: it is no event.
+pub(super) fn record_retained(
+    tx: &mut Tx<'_, '_>,
+    bucket: &Bucket,
+    key: &str,
+    version: &ObjectVersion,
+    kind: ChangeKind,
+) {
+    if log(tx).scope() == LogScope::All
+        && let Some(change) = describe(tx, bucket, key, version)
+    {
+        let order = tx.next_order();
+        append(
+            tx,
+            order,
+            Change { kind: kind.into(), rules: Vec::new(), is_undelete: false, ..change },
+        );
+    }
 }
 
 pub(super) fn record_settings(tx: &mut Tx<'_, '_>, bucket: &BucketRow) {
@@ -259,9 +280,9 @@ fn release_through(tx: &mut Tx<'_, '_>, through: u64) -> Step<()> {
             continue;
         }
         if let Some(row) =
-            rows::retained(tx.rows(), change.bucket_id, &change.key, change.commit_order)?
+            rows::unreplicated(tx.rows(), change.bucket_id, &change.key, change.commit_order)?
         {
-            tx.delete(keys::retained(change.bucket_id, &change.key, change.commit_order));
+            tx.delete(keys::unreplicated(change.bucket_id, &change.key, change.commit_order));
             versions::release_body(tx, row.body()?)?;
         }
         let log = log_mut(tx);

@@ -34,6 +34,7 @@ mod releasing;
 mod remembered;
 mod repair_times;
 mod replica;
+mod retained;
 mod set_tags;
 mod shared;
 mod tx;
@@ -51,6 +52,7 @@ use lakeport_proto::index::outcome::Kind as Outcome;
 
 pub(super) fn run(tx: &mut Tx<'_, '_>, command: Command) -> Step<Outcome> {
     tx.cause = change_log::Cause::of(&command);
+    tx.retains = retained::is_asked_by(&command);
     tx.origin = origin::of(tx, &command)?;
     match command {
         Command::OpenIncarnation(c) => incarnations::open(tx, &c),
@@ -84,6 +86,7 @@ pub(super) fn run(tx: &mut Tx<'_, '_>, command: Command) -> Step<Outcome> {
         Command::Role(c) => Ok(replica::set_role(tx, c)),
         Command::ReplicateBucket(c) => replica::bucket(tx, c),
         Command::ReplicateChange(c) => replica::change(tx, c),
+        Command::ReleaseRetained(c) => retained::apply_release(tx, &c),
     }
 }
 

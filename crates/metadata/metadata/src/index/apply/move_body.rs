@@ -6,9 +6,11 @@
 use super::{Step, Stop, Tx, buckets, part_sets, references, validate, versions};
 use crate::index::keys;
 use crate::index::rows;
+use crate::index::version_row::VersionRow;
 use lakeport_proto::index::outcome::Kind as Outcome;
 use lakeport_proto::index::{
-    Body, Done, MoveBody, MoveSharedPart, Part, Reason, Reference, Striped, body, part,
+    Body, Done, MoveBody, MoveSharedPart, ObjectVersion, Part, Reason, Reference, Striped, body,
+    part,
 };
 use lakeport_types::WriteId;
 
@@ -16,23 +18,48 @@ use lakeport_types::WriteId;
 pub(super) fn apply(tx: &mut Tx<'_, '_>, c: MoveBody) -> Step<Outcome> {
     let bucket = buckets::open(tx, c.bucket_id, c.range_epoch, &c.key)?;
     validate::key(&c.key)?;
-    let Some(write) = c.write else {
+    let Some(write) = &c.write else {
         return Err(Stop::invalid("bytes are moved to a write"));
     };
-    let id = validate::striped(tx, &write)?;
-    let found = rows::version_of_order(tx.rows(), bucket.id, &c.key, c.commit_order)?;
-    let Some((slot, row)) = found.filter(|(_, row)| !row.is_delete_marker()) else {
-        return Err(gone());
-    };
-    let mut object = row.full()?;
+    let id = validate::striped(tx, write)?;
+    let live = rows::version_of_order(tx.rows(), bucket.id, &c.key, c.commit_order)?;
+    let retained = rows::retained(tx.rows(), bucket.id, &c.key, c.commit_order)?;
+    let found = [live.map(|(slot, row)| (Some(slot), row)), retained.map(|row| (None, row))];
+    // A retained version may be a noncurrent one as well.
+    let mut outcome = Err(gone());
+    for (slot, row) in found.into_iter().flatten().filter(|(_, row)| !row.is_delete_marker()) {
+        match (move_version(tx, &c, row.full()?, write.clone(), &id), slot) {
+            (Ok(Some(object)), Some(slot)) => {
+                versions::rewrite(tx, bucket.id, &c.key, slot, object)
+            }
+            (Ok(Some(object)), None) => {
+                let row_key = keys::retained(bucket.id, &c.key, c.commit_order);
+                tx.put_raw(row_key, VersionRow::encode(object));
+            }
+            (Ok(None), _) => {}
+            (Err(refusal @ Stop::Refused(_)), _) => {
+                outcome = outcome.or(Err(refusal));
+                continue;
+            }
+            (Err(failure), _) => return Err(failure),
+        }
+        outcome = Ok(Outcome::Done(Done {}));
+    }
+    outcome
+}
+
+/// Returns the record if it has changed.
+fn move_version(
+    tx: &mut Tx<'_, '_>,
+    c: &MoveBody,
+    mut object: ObjectVersion,
+    write: Striped,
+    id: &WriteId,
+) -> Step<Option<ObjectVersion>> {
     match versions::kind(object.body.take())? {
         body::Kind::Striped(held) if c.part_number == 0 => {
-            let kind = match exchange(tx, &held, &c.former_write_id, write, &id)? {
-                Some(write) => body::Kind::Striped(write),
-                None => return Ok(Outcome::Done(Done {})),
-            };
-            object.body = Some(Body { kind: Some(kind) });
-            versions::rewrite(tx, bucket.id, &c.key, slot, object);
+            let kind = exchange(tx, &held, &c.former_write_id, write, id)?.map(body::Kind::Striped);
+            Ok(kind.map(|kind| ObjectVersion { body: Some(Body { kind: Some(kind) }), ..object }))
         }
         body::Kind::Multipart(parts) if c.part_number != 0 => {
             if parts.home.is_some_and(|home| home != tx.home.0) {
@@ -40,10 +67,10 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: MoveBody) -> Step<Outcome> {
             }
             let set = versions::set_of(&parts)?;
             move_part(tx, &set, (c.part_end, c.part_number), &c.former_write_id, write)?;
+            Ok(None)
         }
-        _ => return Err(gone()),
+        _ => Err(gone()),
     }
-    Ok(Outcome::Done(Done {}))
 }
 
 /// As [`apply`], of a part whose versions are in other groups.

@@ -1,6 +1,6 @@
 //! The rows of a range that this group does not own: those that a move brings, and those that it leaves behind.
 
-use super::{Step, Stop, Tx, holds, range_move, ranges, releasing, remembered};
+use super::{Step, Stop, Tx, holds, range_move, ranges, releasing, remembered, retained};
 use crate::ApplyError;
 use crate::index::keys::{self, table};
 use crate::index::limits::MOVE_PAGE_ROWS;
@@ -92,21 +92,36 @@ fn replace(tx: &mut Tx<'_, '_>, row: &MovedRow, transfer: &mut Transfer) -> Step
     if let Some(held) = held_by_row(&before, tx.home)? {
         holds::release(tx, &held)?;
     }
+    match row.key.first() {
+        Some(&table::RETAINED) => {
+            retained::count(tx, &row.key, before.value.as_ref(), row.value.as_ref())?
+        }
+        _ => count(tx, &before, row, transfer)?,
+    }
+    match &row.value {
+        Some(value) => tx.put_raw(stored_key, value.clone()),
+        None => tx.delete(stored_key),
+    }
+    Ok(())
+}
+
+fn count(
+    tx: &mut Tx<'_, '_>,
+    before: &MovedRow,
+    row: &MovedRow,
+    transfer: &mut Transfer,
+) -> Step<()> {
     if let Some(size) = size_of_object(row)? {
         tx.group.n_objects += 1;
         transfer.bytes = transfer.bytes.saturating_add(size);
     }
-    if let Some(size) = size_of_object(&before)? {
+    if let Some(size) = size_of_object(before)? {
         tx.group.n_objects = tx.group.n_objects.saturating_sub(1);
         transfer.bytes = transfer.bytes.saturating_sub(size);
     }
     if let Some(counts) = &mut transfer.counts {
         counts.add(1, counts_of(row)?);
-        counts.add(-1, counts_of(&before)?);
-    }
-    match &row.value {
-        Some(value) => tx.put_raw(stored_key, value.clone()),
-        None => tx.delete(stored_key),
+        counts.add(-1, counts_of(before)?);
     }
     Ok(())
 }

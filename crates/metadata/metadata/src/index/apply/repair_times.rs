@@ -20,10 +20,11 @@ const ROWS_MAX: usize = 2_000;
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The tables that have times, in key order.
-const TABLES: [u8; 7] = [
+const TABLES: [u8; 8] = [
     table::BUCKET,
     table::CURRENT,
     table::OLDER,
+    table::RETAINED,
     table::UPLOAD,
     table::PART,
     table::RELEASED_SET,
@@ -95,6 +96,7 @@ impl Repair {
                 self.found.n_others +=
                     self.message(key, value, |row: &mut Part| &mut row.modified_ms)?;
             }
+            table::RETAINED => self.retained(key, value)?,
             table::RELEASED_SET => self.released_set(key)?,
             table::GARBAGE => self.garbage(tx, key)?,
             _ => self.version(tx, key, value)?,
@@ -133,6 +135,17 @@ impl Repair {
         self.found.n_versions += 1;
         self.found.n_retentions += u64::from(restarted);
         self.put(key.to_vec(), VersionRow::encode(version));
+        Ok(())
+    }
+
+    fn retained(&mut self, key: &[u8], value: Bytes) -> Step<()> {
+        let mut version = VersionRow::parse(value, key)?.full()?;
+        if is_future(version.modified_ms.max(version.removed_ms), self.now) {
+            version.removed_ms = version.removed_ms.min(self.now.0);
+            version.modified_ms = version.modified_ms.min(version.removed_ms);
+            self.found.n_versions += 1;
+            self.put(key.to_vec(), VersionRow::encode(version));
+        }
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 //! more than once.
 
 use super::buckets::{self, Bucket};
-use super::{Step, Stop, Tx, object_lock, quota, validate, versions};
+use super::{Step, Stop, Tx, object_lock, quota, retained, validate, versions};
 use crate::index::hosted;
 use crate::index::keys::{self, table};
 use crate::index::limits::INITIAL_RANGE_EPOCH;
@@ -81,6 +81,12 @@ pub(super) fn change(tx: &mut Tx<'_, '_>, c: ReplicateChange) -> Step<Outcome> {
         Some(Kind::Marker(marker)) if marker.delete_marker && marker.body.is_none() => {
             put(tx, &bucket, &c.key, marker)?;
         }
+        Some(Kind::Update(wanted)) if wanted.removed_ms != 0 => {
+            retained::update_replica(tx, &bucket, &c.key, wanted)?;
+        }
+        Some(Kind::Release(order)) => {
+            retained::release(tx, &bucket, &c.key, order)?;
+        }
         Some(Kind::Update(wanted)) => {
             if let Some((slot, row)) =
                 rows::version_of_order(tx.rows(), bucket.id, &c.key, wanted.commit_order)?
@@ -109,6 +115,10 @@ pub(super) fn put(
 ) -> Step<Committed> {
     let (order, committed) = (object.commit_order, versions::committed(bucket, &object));
     tx.group.last_order = tx.group.last_order.max(order);
+    if object.removed_ms != 0 {
+        retained::put_replica(tx, bucket, key, object)?;
+        return Ok(committed);
+    }
     let mut current = rows::current(tx.rows(), bucket.id, key)?;
     if current.is_none() {
         return versions::put_newest(tx, bucket, key, object, None);

@@ -62,6 +62,8 @@ pub(crate) struct Tx<'t, 'o> {
     pub(super) cause: super::change_log::Cause,
     /// Set if the command's version comes from another store.
     pub(super) origin: Option<Origin>,
+    /// Whether the version that stops being current is retained.
+    pub(super) retains: bool,
     before: GroupRow,
 }
 
@@ -91,6 +93,7 @@ impl<'t, 'o> Tx<'t, 'o> {
             reservation: None,
             cause: super::change_log::Cause::default(),
             origin: None,
+            retains: false,
         })
     }
 

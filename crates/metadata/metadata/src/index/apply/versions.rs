@@ -8,7 +8,7 @@ use super::buckets::Bucket;
 use super::change_log::{self, Removal};
 use super::{
     Step, Stop, Tx, contradiction, holds, object_lock, origin, part_sets, quota, references,
-    replica,
+    replica, retained,
 };
 use crate::ApplyError;
 use crate::index::delta_logs;
@@ -76,6 +76,7 @@ pub(super) fn put(
     object.modified_ms = tx.stamp_ms;
     object.is_null_version = bucket.versioning != Versioning::Enabled;
     object.imported_id = Bytes::new();
+    object.removed_ms = 0;
     match tx.origin.clone() {
         None => object_lock::apply_default(bucket, &mut object),
         Some(origin) => {
@@ -103,6 +104,9 @@ pub(super) fn put_newest(
     object: ObjectVersion,
     current: Option<&VersionRow>,
 ) -> Step<Committed> {
+    if let Some(row) = current {
+        retained::retain(tx, bucket, key, row)?;
+    }
     let was_live = current.is_some_and(|row| !row.is_delete_marker());
     if was_live {
         count_log_change(tx, bucket.id, key, object.delete_marker)?;
@@ -139,7 +143,12 @@ fn count_new(tx: &mut Tx<'_, '_>, bucket: &Bucket, key: &str, object: &ObjectVer
 }
 
 /// Counts that the current object of a key is deleted or replaced, if it is a file of a Delta log.
-fn count_log_change(tx: &mut Tx<'_, '_>, bucket_id: u64, key: &str, is_delete: bool) -> Step<()> {
+pub(super) fn count_log_change(
+    tx: &mut Tx<'_, '_>,
+    bucket_id: u64,
+    key: &str,
+    is_delete: bool,
+) -> Step<()> {
     // Only commands from feature level 11 on have a time.
     let Some(folder) = delta_logs::log_of_file(key).filter(|_| tx.time.is_some()) else {
         return Ok(());
@@ -221,6 +230,7 @@ pub(super) fn remove(
     match slot {
         VersionSlot::Older(order) => remove_older(tx, bucket, key, order, row),
         VersionSlot::Current => {
+            retained::retain(tx, bucket, key, row)?;
             let is_live = promote(tx, bucket.id, key)?;
             tx.cause.is_undelete = is_live && row.is_delete_marker();
             quota::count_current(tx, bucket, key, !row.is_delete_marker(), is_live)?;
@@ -236,6 +246,7 @@ pub(super) fn remove_only(
     key: &str,
     row: &VersionRow,
 ) -> Step<()> {
+    retained::retain(tx, bucket, key, row)?;
     count_log_change(tx, bucket.id, key, true)?;
     tx.delete(keys::current(bucket.id, key));
     quota::count_current(tx, bucket, key, !row.is_delete_marker(), false)?;
@@ -293,7 +304,7 @@ fn release(tx: &mut Tx<'_, '_>, bucket: &Bucket, key: &str, row: &VersionRow) ->
     tx.group.n_objects = tx.group.n_objects.saturating_sub((!version.delete_marker).into());
     quota::count_version(tx, bucket, key, -1, &version)?;
     match change_log::record_removal(tx, bucket, key, &version, row) {
-        Removal::Retained => Ok(()),
+        Removal::Unreplicated => Ok(()),
         Removal::Final => release_body(tx, row.body()?),
     }
 }

@@ -1,6 +1,6 @@
 //! What replication and events read: the change log, and versions by their commit order.
 
-use super::{missing, parts};
+use super::{missing, parts, retained};
 use crate::ApplyError;
 use crate::index::apply::load_group;
 use crate::index::keys::{self, BUCKET_HEAD_LEN, table};
@@ -11,8 +11,8 @@ use crate::index::{class_of, hosted};
 use lakeport_kv::Rows;
 use lakeport_proto::index::answer::Kind as AnswerKind;
 use lakeport_proto::index::{
-    Change, ChangePage, FoundVersion, FoundVersions, GetVersions, PartPage, ReadChanges, Reason,
-    ScanVersions, ScannedVersions, VersionClass, VersionName, body,
+    Change, ChangePage, FoundVersion, FoundVersions, GetVersions, ListRetained, PartPage,
+    ReadChanges, Reason, ScanVersions, ScannedVersions, VersionClass, VersionName, body,
 };
 use lakeport_types::IndexGroupId;
 use prost::Message;
@@ -41,7 +41,7 @@ pub(super) fn read(rows: &dyn Rows, q: ReadChanges) -> Result<AnswerKind, ApplyE
     }))
 }
 
-/// A group that no longer owns a key still has the versions that it retained.
+/// A group that no longer owns a key still has the removed versions that are not replicated yet.
 pub(super) fn get(
     rows: &dyn Rows,
     home: IndexGroupId,
@@ -57,8 +57,11 @@ pub(super) fn get(
             hosted.as_ref().is_none_or(|hosted| hosted::span_of(hosted, key.as_bytes()).is_some());
         let live = rows::version_of_order(rows, q.bucket_id, key, *commit_order)?;
         let row = match live.filter(|_| is_owned) {
+            _ if q.retained => {
+                rows::retained(rows, q.bucket_id, key, *commit_order)?.filter(|_| is_owned)
+            }
             Some((_, row)) => Some(row),
-            None => rows::retained(rows, q.bucket_id, key, *commit_order)?,
+            None => rows::unreplicated(rows, q.bucket_id, key, *commit_order)?,
         };
         let mut object = row.map(|row| row.full()).transpose()?;
         match object.as_mut().and_then(|object| object.body.as_mut()?.kind.as_mut()) {
@@ -89,13 +92,12 @@ pub(super) fn adopted_parts(rows: &dyn Rows, upload_id: &[u8]) -> Result<AnswerK
 
 /// One page, within the owned span that contains its first key.
 pub(super) fn scan(rows: &dyn Rows, q: &ScanVersions) -> Result<AnswerKind, ApplyError> {
+    if q.class() == VersionClass::Retained {
+        return scan_retained(rows, q);
+    }
     let from = q.from.clone().unwrap_or_default();
-    let end = match hosted::read(rows, q.bucket_id)? {
-        None => String::new(),
-        Some(hosted) => match hosted::span_of(&hosted, from.key.as_bytes()) {
-            Some(span) => span.end.clone(),
-            None => return Ok(missing(Reason::StaleRange)),
-        },
+    let Some(end) = hosted::end_of_span(rows, q.bucket_id, &from.key)? else {
+        return Ok(missing(Reason::StaleRange));
     };
     let name = |key: &str, commit_order| VersionName { key: key.to_owned(), commit_order };
     let mut page =
@@ -146,4 +148,20 @@ pub(super) fn scan(rows: &dyn Rows, q: &ScanVersions) -> Result<AnswerKind, Appl
         }
     }
     Ok(AnswerKind::ScannedVersions(page))
+}
+
+fn scan_retained(rows: &dyn Rows, q: &ScanVersions) -> Result<AnswerKind, ApplyError> {
+    let ask = ListRetained { bucket_id: q.bucket_id, prefix: String::new(), from: q.from.clone() };
+    let page = match retained::list(rows, &ask)? {
+        AnswerKind::RetainedPage(page) => page,
+        other => return Ok(other),
+    };
+    let versions = page.versions.into_iter().map(|listed| VersionName {
+        key: listed.key,
+        commit_order: listed.object.unwrap_or_default().commit_order,
+    });
+    Ok(AnswerKind::ScannedVersions(ScannedVersions {
+        versions: versions.collect(),
+        next: page.next,
+    }))
 }

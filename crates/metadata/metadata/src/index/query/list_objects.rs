@@ -1,10 +1,9 @@
-use super::cursor::Cursor;
 use super::grouping::Grouping;
 use super::raw::{RawAnswer, RawListed, RawObjectPage};
+use super::view::Keys;
 use super::{encode, missing};
 use crate::ApplyError;
-use crate::index::keys::table;
-use crate::index::limits::{MAX_INTERNAL_PAGE, MAX_PAGE, SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS};
+use crate::index::limits::{MAX_INTERNAL_PAGE, MAX_PAGE};
 use crate::index::version_row::VersionRow;
 use crate::index::{delta_logs, hosted, rows};
 use bytes::Bytes;
@@ -74,20 +73,17 @@ impl<'q> Page<'q> {
         }
         let from = self.grouping.first_after(self.query.after.as_bytes());
         let (bucket, prefix) = (self.query.bucket_id, self.grouping.prefix);
-        let mut cursor = Cursor::open(rows, table::CURRENT, bucket, prefix, &from)?;
-        let (mut n_rows, mut n_bytes) = (0usize, 0usize);
-        while let Some((key, raw)) = cursor.next()? {
-            n_rows += 1;
-            n_bytes += key.len() + raw.len();
-            let is_spent = n_rows > SCAN_BUDGET_ROWS || n_bytes > SCAN_BUDGET_BYTES;
+        let mut cursor = Keys::open(rows, bucket, prefix, &from, self.query.view)?;
+        while let Some((key, row)) = cursor.next()? {
+            // In a view the versions of the first key alone may spend the budget.
+            let is_spent = cursor.is_spent() && !self.resume.is_empty();
             if is_spent && !(self.resume_is_ambiguous && key.starts_with(&self.resume)) {
                 return Ok(self.end_truncated());
             }
-            let row = VersionRow::parse(raw, &key)?;
-            if row.is_delete_marker() {
+            let Some(row) = row else {
                 self.pass(key);
                 continue;
-            }
+            };
             if self.n_items == self.max_items {
                 return Ok(self.end_truncated());
             }
@@ -106,7 +102,7 @@ impl<'q> Page<'q> {
 
     fn take(
         &mut self,
-        cursor: &mut Cursor<'_>,
+        cursor: &mut Keys<'_>,
         key: Bytes,
         row: &VersionRow,
     ) -> Result<(), ApplyError> {

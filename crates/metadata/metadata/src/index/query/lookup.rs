@@ -1,4 +1,4 @@
-use super::{missing, missing_in};
+use super::{missing, missing_in, view};
 use crate::ApplyError;
 use crate::index::keys;
 use crate::index::rows::{self, read_message};
@@ -6,7 +6,9 @@ use crate::index::version_id::VersionId;
 use crate::index::version_row::VersionRow;
 use lakeport_kv::Rows;
 use lakeport_proto::index::answer::Kind as AnswerKind;
-use lakeport_proto::index::{Lookup, Missing, ObjectVersion, Reason, Reference, Striped, body};
+use lakeport_proto::index::{
+    Lookup, LookupInView, Missing, ObjectVersion, Reason, Reference, Striped, body,
+};
 use lakeport_types::WriteId;
 
 /// One version of a key with its body: the newest, or the one named.
@@ -26,6 +28,16 @@ pub(super) fn run(rows: &dyn Rows, q: &Lookup) -> Result<AnswerKind, ApplyError>
     if row.is_delete_marker() {
         return delete_marker(&row, q);
     }
+    let mut object = row.full()?;
+    refresh_flushed(rows, &mut object)?;
+    Ok(AnswerKind::Object(object))
+}
+
+/// The object of a key that a view selects, with its body.
+pub(super) fn in_view(rows: &dyn Rows, q: &LookupInView) -> Result<AnswerKind, ApplyError> {
+    let Some(row) = view::find(rows, q.bucket_id, &q.key, q.view.unwrap_or_default())? else {
+        return missing_in(rows, q.bucket_id, Reason::NoSuchKey);
+    };
     let mut object = row.full()?;
     refresh_flushed(rows, &mut object)?;
     Ok(AnswerKind::Object(object))

@@ -17,6 +17,8 @@ mod measure;
 mod parts;
 mod ranges;
 mod raw;
+mod retained;
+mod view;
 
 use crate::ApplyError;
 use crate::index::rows;
@@ -39,6 +41,9 @@ pub(super) fn run(
         QueryKind::Range(q) => ranges::run(rows, home, q),
         QueryKind::GetBucket(q) => get_bucket(rows, &q).map(encode),
         QueryKind::Lookup(q) => lookup::run(rows, &q).map(encode),
+        QueryKind::LookupInView(q) => lookup::in_view(rows, &q).map(encode),
+        QueryKind::ListRetained(q) => retained::list(rows, &q).map(encode),
+        QueryKind::RetainedUsage(bucket_id) => retained::usage(rows, bucket_id).map(encode),
         QueryKind::ListObjects(q) => list_objects::run(rows, &q),
         QueryKind::ListVersions(q) => list_versions::run(rows, &q),
         QueryKind::ListUploads(q) => list_uploads::run(rows, &q).map(encode),

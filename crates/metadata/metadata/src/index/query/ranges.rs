@@ -25,6 +25,7 @@ use std::ops::Bound;
 pub(super) fn is_owned(rows: &dyn Rows, query: &QueryKind) -> Result<bool, ApplyError> {
     let (bucket_id, prefix) = match query {
         QueryKind::Lookup(q) => return hosted::owns(rows, q.bucket_id, &q.key),
+        QueryKind::LookupInView(q) => return hosted::owns(rows, q.bucket_id, &q.key),
         QueryKind::GetUpload(q) => return hosted::owns(rows, q.bucket_id, &q.key),
         QueryKind::ListParts(q) => return hosted::owns(rows, q.bucket_id, &q.key),
         QueryKind::LocateObjects(q) => {

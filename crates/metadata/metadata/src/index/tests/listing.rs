@@ -103,6 +103,7 @@ proptest! {
             after: after.clone(),
             max_keys,
             internal: false,
+view: None,
         };
         prop_assert_eq!(all_pages(&g, &q), list(live(), &prefix, delimiter, &after));
         let whole = ListObjects { max_keys: 1_000, internal: true, ..q };

@@ -16,5 +16,6 @@ mod moving;
 mod multipart;
 mod naive_listing;
 mod replication;
+mod retained;
 mod retries;
 mod versioning;

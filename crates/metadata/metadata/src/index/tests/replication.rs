@@ -1,6 +1,7 @@
 //! The change log, and a replica that is built from it.
 
-use super::harness::{BUCKET, Group};
+use super::harness::{BUCKET, Group, move_command};
+use super::retained::release;
 use crate::index::limits::INITIAL_RANGE_EPOCH;
 use lakeport_env::{Randomness, SeededRandom};
 use lakeport_proto::index::answer::Kind as Answer;
@@ -68,9 +69,11 @@ impl Group {
 
     fn record(&self, key: &str, commit_order: u64) -> Option<ObjectVersion> {
         let versions = vec![VersionName { key: key.to_owned(), commit_order }];
-        let Answer::FoundVersions(mut found) =
-            self.query(Query::GetVersions(GetVersions { bucket_id: BUCKET, versions }))
-        else {
+        let Answer::FoundVersions(mut found) = self.query(Query::GetVersions(GetVersions {
+            bucket_id: BUCKET,
+            versions,
+            retained: false,
+        })) else {
             panic!()
         };
         found.versions.remove(0).object
@@ -241,4 +244,56 @@ fn a_standby_obeys_only_its_latest_session_and_keeps_compliance_locks() {
     group.set_read_only(1, true);
     group.refused(remove(99), Reason::StaleSession);
     group.ok(delete);
+}
+
+#[test]
+fn a_release_and_a_replica_each_give_up_their_own_hold() {
+    for is_released_first in [false, true] {
+        let mut primary = Group::primary();
+        let (old, write) = primary.put("k", "old");
+        primary.delete_retaining("k", "");
+        let kinds: Vec<_> = primary.changes().changes.iter().map(Change::kind).collect();
+        assert_eq!(kinds, [ChangeKind::Put, ChangeKind::Retained, ChangeKind::Delete]);
+        for releases in [is_released_first, !is_released_first] {
+            assert_eq!(primary.state(&write), WriteState::Referenced);
+            if releases {
+                primary.ok(release("k", old.commit_order));
+                assert_eq!(primary.changes().changes.last().unwrap().kind(), ChangeKind::Released);
+            } else {
+                primary.change_log(Log::Advance(cursor("replica", LogScope::All, u64::MAX)));
+                primary.change_log(Log::Trim(u64::MAX));
+            }
+        }
+        assert_eq!(primary.state(&write), WriteState::Garbage);
+    }
+}
+
+#[test]
+fn a_standby_retains_its_own_bytes_or_those_that_it_is_sent() {
+    use replicate_change::Kind;
+    let mut primary = Group::primary();
+    let order = primary.put("k", "old").0.commit_order;
+    let live = primary.record("k", order).unwrap();
+    primary.now_ms += 7;
+    primary.delete_retaining("k", "");
+    let retained = ObjectVersion { removed_ms: primary.now_ms, ..live.clone() };
+    for sent in [live, retained.clone()] {
+        let mut standby = Group::new();
+        standby.set_read_only(1, true);
+        for _ in 0..2 {
+            let put = standby.replica_of("k", SESSION, sent.clone());
+            standby.ok(put);
+            standby.ok(change_of("k", SESSION, Kind::Update(retained.clone())));
+        }
+        // Restriping reaches every row that names the bytes.
+        let write = standby.write();
+        standby.ok(move_command(BUCKET, &standby.bodies(BUCKET, 9)[0], write.clone()));
+        standby.ok(change_of("k", SESSION, Kind::Remove(order)));
+        assert_eq!(standby.state(&write), WriteState::Referenced);
+        assert_eq!(standby.etag("k", ""), Err(Reason::NoSuchKey));
+        assert_eq!(standby.retained(), primary.retained());
+        standby.refused(release("k", order), Reason::ReadOnly);
+        standby.ok(change_of("k", SESSION, Kind::Release(order)));
+        assert_eq!((standby.retained(), standby.n_referenced()), (Vec::new(), 0));
+    }
 }

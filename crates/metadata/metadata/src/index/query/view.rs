@@ -1,0 +1,190 @@
+//! The keys of a bucket, each with one object: its current one, or the one that a view selects among its current and
+//! retained versions. Noncurrent ones are in no view, so nothing comes back that was never retained, or is released.
+
+use super::cursor::Cursor;
+use crate::ApplyError;
+use crate::index::keys::{self, table};
+use crate::index::limits::{SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS};
+use crate::index::rows;
+use crate::index::version_row::VersionRow;
+use bytes::Bytes;
+use lakeport_kv::Rows;
+use lakeport_proto::index::ReadView;
+
+/// The object that a view selects of one key.
+pub(super) fn find(
+    rows: &dyn Rows,
+    bucket_id: u64,
+    key: &str,
+    view: ReadView,
+) -> Result<Option<VersionRow>, ApplyError> {
+    let current = rows::current(rows, bucket_id, key)?;
+    if let Some(order) = view.commit_order {
+        let found = match current {
+            Some(row) if row.summary()?.commit_order == order => Some(row),
+            _ => rows::retained(rows, bucket_id, key, order)?,
+        };
+        return Ok(found.filter(is_object));
+    }
+    if view.at_ms == u64::MAX && current.as_ref().is_some_and(is_object) {
+        return Ok(current);
+    }
+    let versions = [key.as_bytes(), &[0]].concat();
+    Past::open(rows, bucket_id, &versions, &[], view)?.select(
+        key.as_bytes(),
+        current,
+        &mut Cost::default(),
+    )
+}
+
+fn is_object(row: &VersionRow) -> bool {
+    !row.is_delete_marker()
+}
+
+/// What a walk has read.
+#[derive(Default)]
+struct Cost {
+    n_rows: usize,
+    n_bytes: usize,
+}
+
+impl Cost {
+    fn take(&mut self, cursor: &mut Cursor<'_>) -> Result<Option<(Bytes, VersionRow)>, ApplyError> {
+        let Some((key, raw)) = cursor.next()? else { return Ok(None) };
+        self.n_rows += 1;
+        self.n_bytes += key.len() + raw.len();
+        let row = VersionRow::parse(raw, &key)?;
+        Ok(Some((key, row)))
+    }
+}
+
+/// Walks the keys with a prefix in order.
+pub(super) struct Keys<'r> {
+    current: Cursor<'r>,
+    past: Option<Past<'r>>,
+    cost: Cost,
+}
+
+impl<'r> Keys<'r> {
+    pub(super) fn open(
+        rows: &'r dyn Rows,
+        bucket_id: u64,
+        prefix: &[u8],
+        from: &[u8],
+        view: Option<ReadView>,
+    ) -> Result<Self, ApplyError> {
+        Ok(Self {
+            current: Cursor::open(rows, table::CURRENT, bucket_id, prefix, from)?,
+            past: view.map(|view| Past::open(rows, bucket_id, prefix, from, view)).transpose()?,
+            cost: Cost::default(),
+        })
+    }
+
+    /// Whether it has read more than one query may.
+    pub(super) fn is_spent(&self) -> bool {
+        self.cost.n_rows > SCAN_BUDGET_ROWS || self.cost.n_bytes > SCAN_BUDGET_BYTES
+    }
+
+    /// The next key, and its object if it has one.
+    pub(super) fn next(&mut self) -> Result<Option<(Bytes, Option<VersionRow>)>, ApplyError> {
+        let Some(past) = &mut self.past else {
+            let next = self.cost.take(&mut self.current)?;
+            return Ok(next.map(|(key, row)| (key, Some(row).filter(is_object))));
+        };
+        let (key, current) = match name_at(&past.retained)? {
+            Some((key, _)) if self.current.peek().is_none_or(|(next, _)| key < next) => {
+                (Bytes::copy_from_slice(key), None)
+            }
+            _ => match self.cost.take(&mut self.current)? {
+                Some((key, row)) => (key, Some(row)),
+                None => return Ok(None),
+            },
+        };
+        let selected = past.select(&key, current, &mut self.cost)?;
+        past.retained.skip_prefix(&[&key[..], &[0]].concat())?;
+        Ok(Some((key, selected)))
+    }
+
+    pub(super) fn skip_prefix(&mut self, prefix: &[u8]) -> Result<(), ApplyError> {
+        self.current.skip_prefix(prefix)?;
+        self.past.as_mut().map_or(Ok(()), |past| past.retained.skip_prefix(prefix))
+    }
+}
+
+/// The key and commit order of the retained row at which a cursor stands.
+fn name_at<'c>(cursor: &'c Cursor<'_>) -> Result<Option<(&'c [u8], u64)>, ApplyError> {
+    let Some((rest, _)) = cursor.peek() else { return Ok(None) };
+    keys::parse_older(rest).map(Some).ok_or_else(|| ApplyError::corrupt_row("version row", rest))
+}
+
+/// The retained versions.
+struct Past<'r> {
+    view: ReadView,
+    retained: Cursor<'r>,
+}
+
+impl<'r> Past<'r> {
+    fn open(
+        rows: &'r dyn Rows,
+        bucket_id: u64,
+        prefix: &[u8],
+        from: &[u8],
+        view: ReadView,
+    ) -> Result<Self, ApplyError> {
+        Ok(Self { view, retained: Cursor::open(rows, table::RETAINED, bucket_id, prefix, from)? })
+    }
+
+    /// Takes the newest version of the key that is left.
+    fn take_newest(
+        &mut self,
+        key: &[u8],
+        current: &mut Option<VersionRow>,
+        cost: &mut Cost,
+    ) -> Result<Option<VersionRow>, ApplyError> {
+        let Some((_, order)) = name_at(&self.retained)?.filter(|name| name.0 == key) else {
+            return Ok(current.take());
+        };
+        if let Some(row) = current.as_ref()
+            && row.summary()?.commit_order >= order
+        {
+            return Ok(current.take());
+        }
+        Ok(cost.take(&mut self.retained)?.map(|(_, row)| row))
+    }
+
+    /// Applies the view to the key at which the cursor stands.
+    fn select(
+        &mut self,
+        key: &[u8],
+        mut current: Option<VersionRow>,
+        cost: &mut Cost,
+    ) -> Result<Option<VersionRow>, ApplyError> {
+        let ReadView { at_ms, removed_after_ms, commit_order } = self.view;
+        // Once a delete marker was found to be current: since when the versions that follow are noncurrent.
+        let mut hidden_ms: Option<u64> = None;
+        let mut removed = None;
+        while let Some(row) = self.take_newest(key, &mut current, cost)? {
+            let version = row.summary()?;
+            if commit_order == Some(version.commit_order) {
+                return Ok(Some(row).filter(is_object));
+            }
+            if commit_order.is_some() || version.modified_ms > at_ms {
+                continue;
+            }
+            let removed_ms = Some(version.removed_ms).filter(|ms| (1..=at_ms).contains(ms));
+            match removed_ms.into_iter().chain(hidden_ms).min() {
+                _ if version.delete_marker => {}
+                None => return Ok(Some(row)),
+                Some(ended_ms) if ended_ms > removed_after_ms => removed = removed.or(Some(row)),
+                Some(_) => {}
+            }
+            if removed_ms.is_none() {
+                hidden_ms = Some(version.modified_ms);
+            }
+            if hidden_ms.is_some_and(|ms| removed.is_some() || ms <= removed_after_ms) {
+                break;
+            }
+        }
+        Ok(removed)
+    }
+}
