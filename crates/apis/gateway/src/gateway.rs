@@ -76,6 +76,7 @@ pub struct Gateway {
     pub(crate) share_labels: ShareLabels,
     pub(crate) file_names: Arc<FileNames>,
     pub(crate) current_files: parking_lot::RwLock<Option<std::sync::Weak<dyn crate::CurrentFiles>>>,
+    pub(crate) retained_files: std::sync::OnceLock<std::sync::Weak<dyn crate::RetainedFiles>>,
     pub(crate) new_locations: parking_lot::RwLock<Option<std::sync::Weak<dyn crate::NewLocations>>>,
 }
 
@@ -112,6 +113,7 @@ impl Gateway {
             token_uses: TokenUses::default(),
             share_labels: ShareLabels::default(),
             current_files: parking_lot::RwLock::default(),
+            retained_files: std::sync::OnceLock::new(),
             new_locations: parking_lot::RwLock::default(),
             clock: deps.clock,
             random: deps.random,

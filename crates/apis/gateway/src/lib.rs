@@ -61,6 +61,7 @@ pub use files::file_url::{
 };
 pub use files::grant::Grant;
 pub use files::prepared_urls::PreparedUrls;
+pub use files::retained_files::RetainedFiles;
 pub use files::virtual_files::{REWRITTEN_FILES, VIRTUAL_VECTORS, VirtualFile, VirtualFiles};
 pub use gateway::{Deps, Gateway, GatewaySettings};
 

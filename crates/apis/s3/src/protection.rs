@@ -1,11 +1,12 @@
-//! Delete protection: the files that the latest or the published version of a shared Delta table needs can't be deleted or overwritten.
+//! Delete protection: the files that the latest version of a shared Delta table needs can't be deleted or overwritten.
+//! Below feature level 14, where the store retains nothing, the same holds for its published version.
 //!
 //! A key outside protected tables costs a lookup in memory. For a key inside, the table's log decides, and if that can't be
 //! read the object stays.
 
 use futures::future::BoxFuture;
 use lakeport_diagnostics::Code;
-use lakeport_metadata::control::{ControlView, Publishing, ReadError, TableSource};
+use lakeport_metadata::control::{ControlView, Publishing, ReadError, SHARE_HISTORY, TableSource};
 use lakeport_metadata::{Freshness, MetadataClient};
 use lakeport_object::{BucketHandle, Engine, GetRequest};
 use lakeport_table_read::low_level::NeededFiles;
@@ -84,17 +85,21 @@ impl std::fmt::Display for SharedAs {
 #[derive(Default)]
 struct Tables {
     revision: u64,
+    /// Whether the store retains the deleted files of published versions.
+    retains: bool,
     buckets: HashMap<String, HashMap<String, Vec<SharedAs>>>,
 }
 
 impl Tables {
     fn read(view: &ControlView) -> Result<Self, ReadError> {
         let mut buckets: HashMap<String, HashMap<String, Vec<SharedAs>>> = HashMap::new();
+        let retains = view.has_level(SHARE_HISTORY)?;
         view.for_each_shared_table(|share, table| {
             let TableSource::Delta { bucket, location } = &table.source else {
                 return;
             };
             let published = match (&table.publishing, &table.published) {
+                _ if retains => None,
                 (Publishing::Delayed(delay), _) => Some(Kept::Delayed(*delay)),
                 (_, Some(published)) => {
                     Some(Kept::Published(published.version, table.needs_later_versions()))
@@ -116,7 +121,7 @@ impl Tables {
             }
         })?;
         let revision = view.sharing_revision();
-        Ok(Self { revision, buckets })
+        Ok(Self { revision, retains, buckets })
     }
 
     /// The folders of the protected tables that may need an object. Tables can be nested.
@@ -237,6 +242,7 @@ impl DeleteProtection {
         let mut known = self.tables.lock();
         if let Some(known) =
             known.as_ref().filter(|known| known.revision >= view.sharing_revision())
+            && (known.retains || !view.has_level(SHARE_HISTORY).unwrap_or(false))
         {
             return Ok(Arc::clone(known));
         }

@@ -148,6 +148,7 @@ impl Service {
             Arc::clone(&gateway),
             budgets.rewrites(),
         );
+        rewriter.retain_promised_files();
         if let Some(links) = &links {
             serve_peers(links, &store, &replacer, &health, &healer);
             rewriter.join(store.node.node(), &links.peers, &links.services);
@@ -304,6 +305,7 @@ impl Service {
         crate::ranges::start(&mut jobs, &self.lifecycle, is_leader.clone());
         self.replication.start(&mut jobs);
         crate::usage::start(&mut jobs, &self.lifecycle, is_leader.clone());
+        self.rewriter.start_releasing(&mut jobs, is_leader.clone());
         self.rewriter.start(&mut jobs, is_leader);
         self.rewriter.start_preparing(&mut jobs, self.store.node.node());
         lakeport_gateway::fold_metrics(&mut jobs);

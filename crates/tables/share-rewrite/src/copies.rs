@@ -14,9 +14,9 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use lakeport_env::Backoff;
 use lakeport_iceberg_format::DeletedRows;
-use lakeport_object::{BodyError, EncryptionTarget, Precondition, Sse};
+use lakeport_object::{BodyError, EncryptionTarget, Precondition, ReadView, Sse};
 use lakeport_table_read::low_level::{Cancel, REWRITE_DEADLINE};
-use lakeport_table_read::{At, Error, StoreError, TableRef, VirtualVector};
+use lakeport_table_read::{At, Error, StoreError, VirtualVector};
 use lakeport_table_write::StoredFile;
 use lakeport_types::{BucketName, ErrorClass, HasClass};
 use std::sync::{Arc, OnceLock};
@@ -95,7 +95,7 @@ impl Context {
             return Ok(known);
         }
         let _permit = self.rewriter.footers.acquire().await.map_err(internal)?;
-        let files = self.reader.files_in(TableRef::new(&*bucket, ""));
+        let files = self.reader.files_in(self.table.whole_bucket(&bucket));
         let size = files.store.head(&bucket, &key).await?.size;
         let (plan, file) = (Arc::clone(plan), file.clone());
         let look = move |cancel: &Cancel| {
@@ -120,10 +120,13 @@ impl Context {
         };
         let object = match is_iceberg {
             true => {
-                let state = self.iceberg_state(at).await?;
+                let mut state = self.iceberg_state(at).await?;
+                if self.table.files_view != ReadView::Live {
+                    state.earlier.get_or_insert_default();
+                }
                 self.reader.open_vector(&state, location).await?
             }
-            false => self.reader.open_delta_vector(location).await?,
+            false => self.reader.open_delta_vector(location, self.table.files_view).await?,
         };
         // The first byte is the version of the file's format.
         let record = self.reader.read_vector(&object, 1..object.size).await?;
@@ -197,7 +200,7 @@ impl Job {
         add: impl Fn(&mut T, &RecordBatch) -> Result<bool, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let reader = Arc::clone(&self.context.reader);
-        let files = reader.files_in(TableRef::new(&*self.bucket, ""));
+        let files = reader.files_in(self.context.table.whole_bucket(&self.bucket));
         let read = move |cancel: &Cancel| {
             let source = Located {
                 plan: &self.plan,
@@ -271,7 +274,7 @@ impl Job {
     }
 
     async fn source_object(&self) -> Result<SourceObject, Error> {
-        let store = self.context.reader.table_store();
+        let store = self.context.reader.table_store().for_files(self.context.table.files_view);
         let encryption = store.encryption(&self.bucket, &self.object.key).await?;
         Ok(SourceObject {
             bucket: self.bucket.clone(),
@@ -284,7 +287,7 @@ impl Job {
     /// The copy is encrypted as if it were written beside its source.
     async fn encryption(&self) -> Result<Option<Sse>, Error> {
         let (engine, key) = (&self.context.rewriter.cache.engine, &self.object.key);
-        let store = self.context.reader.table_store();
+        let store = self.context.reader.table_store().for_files(self.context.table.files_view);
         let source = store.encryption(&self.bucket, key).await?;
         let name = BucketName::new(&self.bucket).map_err(internal)?;
         let target = match engine.bucket(&name).await {
@@ -410,7 +413,7 @@ impl Job {
         let rewrite = async move {
             let (reader, job) = (&self.context.reader, Arc::clone(self));
             let limit = self.context.rewriter.cache.limit().await?;
-            let files = reader.files_in(TableRef::new(&*self.bucket, ""));
+            let files = reader.files_in(self.context.table.whole_bucket(&self.bucket));
             let rewrite = move |cancel: &Cancel| {
                 let source = Located {
                     plan: &job.plan,

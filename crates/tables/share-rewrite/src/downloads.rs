@@ -17,6 +17,7 @@ use futures::stream::BoxStream;
 use lakeport_gateway::{Grant, VirtualFile, VirtualFiles};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
+use lakeport_object::ReadView;
 use lakeport_table_read::{
     At, Body, CatalogTable, Error, StoreError, TableReader, VectorObject, VirtualVector,
     rewrites_files,
@@ -53,15 +54,23 @@ impl VirtualFiles for Downloads {
             VirtualVector::Stored { .. } => At::Latest,
             VirtualVector::Gathered { version, .. } => At::Version(*version),
         };
+        let head = self.0.head(&view, &table).await.map_err(|error| error.class())?;
+        let promised = view.promised(&table).map_err(|error| error.class())?;
         let object = match &table.source {
             TableSource::Delta { .. } if !table.restrictions().withholds_columns_or_rows() => {
                 return Err(ErrorClass::NotFound);
             }
-            TableSource::Delta { .. } => reader.open_delta_vector(&vector).await,
+            TableSource::Delta { .. } => {
+                reader.open_delta_vector(&vector, ReadView::WITH_RETAINED).await
+            }
             source @ TableSource::Uniform(_) => {
-                let head = self.0.head(&view, &table).await.map_err(|error| error.class())?;
                 let state = |found: CatalogTable<'_>| {
-                    found.for_view(&table.options).with_head(head.as_ref()).state(at)
+                    let found = found.for_view(&table.options).with_head(head.as_ref());
+                    let mut state = found.with_promised(&promised).state(at)?;
+                    if at == At::Latest {
+                        state.earlier.get_or_insert_default();
+                    }
+                    Ok(state)
                 };
                 match self.0.in_catalog(source, state).await {
                     Ok(state) => reader.open_vector(&state, &vector).await,
@@ -79,14 +88,20 @@ impl VirtualFiles for Downloads {
         }
         let source = match (&vector, object.location()) {
             (VirtualVector::Gathered { file, .. }, _) => {
-                // Its deletes may be cached, but it ends with its data file.
-                let bucket = table.source.bucket();
-                let facts = reader.table_store().head(bucket, &file.key).await;
-                facts.map_err(|error| error.class())?;
-                (bucket.to_owned(), file.key.clone())
+                (table.source.bucket().to_owned(), file.key.clone())
             }
             (_, location) => location.ok_or(ErrorClass::NotFound)?,
         };
+        // It may be cached or retained, but it ends with its source unless that is promised.
+        let exists = match reader.table_store().head(&source.0, &source.1).await {
+            Err(StoreError::NotFound { .. }) => {
+                self.0.is_promised(&view, &table, (&source.0, &source.1)).await
+            }
+            found => found.map(|_| true).map_err(Error::from),
+        };
+        if !exists.map_err(|error| error.class())? {
+            return Err(ErrorClass::NotFound);
+        }
         let reader = Arc::clone(reader);
         Ok(Box::new(Vector { reader, object, source }))
     }
@@ -118,6 +133,9 @@ impl Rewriter {
         granted: Granted,
         path: &str,
     ) -> Result<Box<dyn VirtualFile>, Error> {
+        if let Some(name) = path.strip_prefix(crate::placeholder::PREFIX) {
+            return Box::pin(self.placeholder(&granted, name)).await;
+        }
         let table = &granted.table;
         let has_copies = granted.is_for_iceberg || rewrites_files(&table.options);
         // A Delta log could name such a path itself.
@@ -151,7 +169,8 @@ impl Rewriter {
             Some(source) => source,
             None => Box::pin(copy.find_source()).await?,
         };
-        match self.has_source(&source).await? {
+        let Granted { view, table, .. } = &copy.granted;
+        match self.has_source(&source, view, std::slice::from_ref(table)).await? {
             true => Ok(Box::new(Download { copy, source })),
             false => Err(gone(path)),
         }

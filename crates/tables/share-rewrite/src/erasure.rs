@@ -8,12 +8,11 @@ use crate::internal;
 use crate::rewriter::Rewriter;
 use futures::future::BoxFuture;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, TableSource};
-use lakeport_object::{DeleteItem, ListObjects, ObjectInfo, ObjectsPage};
+use lakeport_metadata::control::{ControlView, IcebergSource, SharedTable, TableSource};
+use lakeport_object::{DeleteItem, ListObjects, ObjectInfo, ObjectsPage, ReadView};
 use lakeport_table_read::{Error, StoreError};
 use lakeport_types::ObjectKey;
 use std::time::Duration;
-use uuid::Uuid;
 
 /// A file is stored before its entry. One that has none at this age will never be listed.
 const WITHOUT_ENTRY_MAX: Duration = Duration::from_secs(600);
@@ -29,11 +28,15 @@ fn is_dropped(view: &ControlView, folder: &str) -> Result<bool, Error> {
     let Some((warehouse, table)) = iceberg_table_of(folder) else {
         return Ok(false);
     };
-    let Some(warehouse) = view.warehouse(warehouse)? else {
-        return Ok(true);
+    let source = IcebergSource {
+        warehouse: warehouse.to_owned(),
+        namespace: Vec::new(),
+        table: String::new(),
+        uuid: Some(table),
+        leave_out_columns: false,
+        shared_revision: u64::MAX,
     };
-    let warehouse = Uuid::from_slice(&warehouse.warehouse_id).map_err(internal)?;
-    Ok(view.entry_by_uuid(warehouse, table)?.is_none())
+    Ok(view.published_entry(&source)?.is_none())
 }
 
 impl Cache {
@@ -95,7 +98,7 @@ impl Cache {
 }
 
 impl Rewriter {
-    /// Deletes the copies of a source table for all its shares, which ends their URLs. The next
+    /// Deletes the retained files and the copies of a source table for all its shares, which ends their URLs. The next
     /// query rewrites what the table has then. Copies of earlier releases don't say which table
     /// they belong to, so all of them go too. After an error, some copies may remain.
     pub fn erase_copies<'a>(
@@ -103,15 +106,19 @@ impl Rewriter {
         source: &'a TableSource,
     ) -> BoxFuture<'a, Result<Erased, Error>> {
         Box::pin(async move {
+            let retained = self.erase_retained(source).await?;
             self.unstored.clear();
             self.listings.clear();
             let unknown = self.cache.erase("").await?;
             let own = self.cache.erase(&folder_of(source)).await?;
-            Ok(Erased { files: own.files + unknown.files, bytes: own.bytes + unknown.bytes })
+            Ok(Erased {
+                files: own.files + unknown.files + retained.files,
+                bytes: own.bytes + unknown.bytes + retained.bytes,
+            })
         })
     }
 
-    async fn catalog(&self) -> Result<ControlView, Error> {
+    pub(crate) async fn catalog(&self) -> Result<ControlView, Error> {
         let metadata = self.cache.gateway.metadata();
         let view = metadata.control(Freshness::Linearizable).await;
         view.map_err(unavailable)
@@ -146,9 +153,28 @@ impl Rewriter {
         Ok(())
     }
 
-    /// Whether the object that a copy was made of is still there. One that is encrypted must be readable too.
-    pub(crate) async fn has_source(&self, object: &SourceObject) -> Result<bool, Error> {
-        let (store, bucket, key) = (self.reader.table_store(), &object.bucket, &object.key);
+    /// Whether the object that a copy was made of is still there, or is retained for one of these tables.
+    pub(crate) async fn has_source(
+        &self,
+        object: &SourceObject,
+        view: &ControlView,
+        tables: &[SharedTable],
+    ) -> Result<bool, Error> {
+        if self.is_readable(object, ReadView::Live).await? {
+            return Ok(true);
+        }
+        for table in tables {
+            if self.is_promised(view, table, (&object.bucket, &object.key)).await? {
+                return self.is_readable(object, ReadView::CommitOrder(object.identity)).await;
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether a view has the object. The key of an encrypted one must be usable too.
+    async fn is_readable(&self, object: &SourceObject, view: ReadView) -> Result<bool, Error> {
+        let (store, bucket, key) =
+            (self.reader.table_store().with_view(view), &object.bucket, &object.key);
         let facts = match object.is_encrypted {
             true => store.read(bucket, key, Some(0..1)).await.map(|read| read.0),
             false => store.head(bucket, key).await,
@@ -165,11 +191,13 @@ impl Rewriter {
         let cache = &self.cache;
         let mut next = Some(String::new());
         while let Some(page) = cache.page((ENTRIES, ""), &mut next).await? {
+            let view = self.catalog().await?;
             for object in &page.objects {
                 let name = object.key.strip_prefix(ENTRIES).unwrap_or_default();
                 let source = cache.entry(name).await?.and_then(|(entry, _)| entry.object);
                 if let Some(source) = source
-                    && self.has_source(&source).await == Ok(false)
+                    && let tables = self.tables_around(&view, &source.bucket, &source.key)?
+                    && self.has_source(&source, &view, &tables).await == Ok(false)
                 {
                     cache.delete(FILES, name).await?;
                     cache.delete(ENTRIES, name).await?;

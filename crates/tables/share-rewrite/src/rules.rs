@@ -1,5 +1,6 @@
 //! A shared table for one recipient at one time: the values of its filters, the key of its masks, and its published version.
 
+use crate::continuity::Stream;
 use crate::filter::Arguments;
 use crate::internal;
 use crate::mask::Mask;
@@ -8,8 +9,12 @@ use crate::table::delta_table_ref;
 use futures::future::BoxFuture;
 use lakeport_gateway::Attributes;
 use lakeport_metadata::control::replicated::MASK_KEY;
-use lakeport_metadata::control::{ControlView, Publishing, SharedTable, TableOptions, TableSource};
-use lakeport_table_read::{At, CatalogTable, Error, Head, IcebergState, rewrites_files};
+use lakeport_metadata::control::{
+    ControlView, Promised, Publishing, SharedTable, TableOptions, TableSource,
+};
+use lakeport_table_read::{
+    At, CatalogTable, Error, Head, IcebergState, needs_view, rewrites_files,
+};
 use lakeport_types::Secret;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -28,8 +33,12 @@ pub(crate) struct Rules {
     pub(crate) mask_key: Option<Arc<Secret<[u8; 32]>>>,
     /// `None` if recipients see every commit.
     pub(crate) head: Option<Arc<Head>>,
+    /// The versions that are read from retained files where necessary.
+    pub(crate) promised: Promised,
     /// Whether every file is copied, with Iceberg's field ids.
     pub(crate) is_for_iceberg: bool,
+    /// Whether the files of an Iceberg table must name their partitions even without a filter.
+    pub(crate) needs_partitions: bool,
 }
 
 impl Deref for Rules {
@@ -43,7 +52,14 @@ impl Deref for Rules {
 impl Rules {
     /// An Iceberg table as these rules read it.
     pub(crate) fn catalog<'a>(&self, table: CatalogTable<'a>) -> CatalogTable<'a> {
-        table.for_view(self).with_head(self.head.as_ref())
+        let table = match self.needs_partitions && !needs_view(self) {
+            true => table.for_view(&TableOptions {
+                partition_filter: "TRUE".to_owned(),
+                ..TableOptions::default()
+            }),
+            false => table.for_view(self),
+        };
+        table.with_head(self.head.as_ref()).with_promised(&self.promised)
     }
 
     pub(crate) fn for_iceberg(mut self) -> Self {
@@ -64,6 +80,7 @@ pub struct ResolvedTable {
     pub(crate) rules: Rules,
     /// Of the recipient's properties.
     pub(crate) epoch: u32,
+    pub(crate) stream: Option<Stream>,
 }
 
 impl Deref for ResolvedTable {
@@ -116,10 +133,15 @@ impl Rewriter {
         Box::pin(async move {
             let arguments = Arguments::new(&table.options, Some(recipient), self.today())?;
             let rules = self.rules(view, (share, &table), arguments).await?;
+            if let (Publishing::Delayed(_), Some(head)) = (&table.publishing, &rules.head)
+                && view.table(share, &table.schema, &table.name)?.as_ref() == Some(&table)
+            {
+                self.record_visible(view, &table, head.version).await?;
+            }
             if matches!(table.publishing, Publishing::Reference(_)) {
                 (table.history, table.start_version) = (false, 0);
             }
-            Ok(ResolvedTable { table, rules, epoch: recipient.epoch })
+            Ok(ResolvedTable { table, rules, epoch: recipient.epoch, stream: None })
         })
     }
 
@@ -134,9 +156,11 @@ impl Rewriter {
                 .then(|| self.mask_key(view, share))
                 .transpose()?,
             head: self.head(view, table).await?,
+            promised: view.promised(table)?,
             options: table.options.clone(),
             table_id: Some(table.id),
             is_for_iceberg: false,
+            needs_partitions: false,
             arguments,
         })
     }
@@ -173,6 +197,9 @@ impl Rewriter {
         table: &'a SharedTable,
     ) -> BoxFuture<'a, Result<Option<Arc<Head>>, Error>> {
         Box::pin(async move {
+            if let Some(head) = self.delta_head(view, table).await? {
+                return Ok(Some(head));
+            }
             let (head, why) = match &table.publishing {
                 Publishing::Immediate => return Ok(None),
                 Publishing::Manual => (
@@ -180,7 +207,7 @@ impl Rewriter {
                     "its provider has not published the share since it was added",
                 ),
                 Publishing::Delayed(delay) => (
-                    self.committed_by(table, view.delayed_until(*delay))
+                    self.last_by(table, &Rules::default(), view.published_until(table, *delay))
                         .await?
                         .map(Head::at)
                         .map(Arc::new),
@@ -195,11 +222,26 @@ impl Rewriter {
         })
     }
 
-    async fn committed_by(&self, table: &SharedTable, time: i64) -> Result<Option<u64>, Error> {
+    /// The last version that was committed by a time, in milliseconds since the epoch.
+    pub(crate) async fn committed_by(
+        &self,
+        table: &ResolvedTable,
+        time: i64,
+    ) -> Result<Option<u64>, Error> {
+        self.last_by(table, &table.rules, time).await
+    }
+
+    async fn last_by(
+        &self,
+        table: &SharedTable,
+        rules: &Rules,
+        time: i64,
+    ) -> Result<Option<u64>, Error> {
         let TableSource::Delta { bucket, location } = &table.source else {
             return self.in_catalog(&table.source, |found| found.committed_by(time)).await;
         };
-        self.reader.committed_by(&delta_table_ref(bucket, location, &table.options), time).await
+        let log = self.delta_log(delta_table_ref(bucket, location, &table.options), rules).await?;
+        self.reader.committed_by(&log, time).await
     }
 
     async fn reference(

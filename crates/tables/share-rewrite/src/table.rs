@@ -61,7 +61,12 @@ impl Rewriter {
         if table.rules.head.as_ref().is_none_or(|head| head.is_reference) {
             return open(at).await;
         }
-        let head = open(At::Latest).await?;
+        let head = open(At::Latest).await.map_err(|error| match error {
+            Error::CleanedUp { .. } | Error::NoSuchVersion { .. } | Error::Expired { .. } if table.published.is_some() => {
+                Error::NotPublished { why: "its published version was erased; its provider must publish the share again" }
+            }
+            error => error,
+        })?;
         let published = table.published.as_ref().filter(|p| !p.table_id.is_empty());
         if published.is_some_and(|published| published.table_id != head.metadata.id) {
             return Err(Error::NotPublished {
@@ -95,10 +100,15 @@ impl Rewriter {
             let published = table.rules.head.as_ref().map(|head| head.version);
             let TableSource::Delta { bucket, location } = &table.source else {
                 return self
-                    .in_catalog(&table.source, |t| Ok(published.unwrap_or(t.latest())))
+                    .in_catalog(&table.source, |t| {
+                        published.map_or_else(|| Ok(t.state(At::Latest)?.version), Ok)
+                    })
                     .await;
             };
-            let table_ref = delta_table_ref(bucket, location, &table.options);
+            let mut table_ref = delta_table_ref(bucket, location, &table.options);
+            if let Some(head) = &table.rules.head {
+                table_ref = head.locate(table_ref);
+            }
             Ok(published.unwrap_or(self.reader.open(&table_ref, At::Latest).await?.version))
         })
     }
@@ -113,12 +123,17 @@ impl Rewriter {
         Box::pin(async move {
             let found = match &table.source {
                 TableSource::Delta { bucket, location } => {
-                    self.reader
-                        .version_from(&delta_table_ref(bucket, location, &table.options), timestamp)
-                        .await
+                    let live = delta_table_ref(bucket, location, &table.options);
+                    self.delta_version_from(live, &table.rules, timestamp).await
                 }
                 source @ TableSource::Uniform(_) => {
-                    self.in_catalog(source, |found| found.version_from(timestamp)).await
+                    let find = |found: CatalogTable<'_>| match found.is_dropped()
+                        && table.rules.head.is_none()
+                    {
+                        true => Err(Error::NotATable { table: table.name.clone() }),
+                        false => found.version_from(timestamp),
+                    };
+                    self.in_catalog(source, find).await
                 }
             };
             match (found, &table.rules.head) {
@@ -145,12 +160,12 @@ impl Rewriter {
         state: impl Fn(CatalogTable<'_>) -> Result<IcebergState, Error>,
     ) -> Result<Arc<TableSnapshot>, Error> {
         if let TableSource::Delta { bucket, location } = source {
-            let table_ref = delta_table_ref(bucket, location, options);
-            let head = options.head.as_ref().filter(|_| at == At::Latest);
-            return self
-                .reader
-                .open(&table_ref, head.map_or(at, |head| At::Version(head.version)))
-                .await;
+            return Box::pin(self.open_delta(
+                delta_table_ref(bucket, location, options),
+                options,
+                at,
+            ))
+            .await;
         }
         let find = |found: CatalogTable<'_>| Ok((state(found)?, ()));
         let read = |state: IcebergState, ()| -> BoxFuture<'_, _> {
@@ -196,7 +211,7 @@ impl Rewriter {
         let view = view
             .map_err(|error| StoreError::Unavailable { what: format!("the catalog: {error}") })?;
         let absent = || Error::NotATable { table: source.to_string() };
-        look(CatalogTable::find(&view, source)?.ok_or_else(absent)?)
+        look(CatalogTable::find_published(&view, source)?.ok_or_else(absent)?)
     }
 }
 
@@ -246,7 +261,8 @@ impl SourceTable {
     ) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move {
             let commits = self.read_commits(versions, wanted, client).await?;
-            Ok(self.with_subject(Subject::Commits(commits, Arc::clone(self.snapshot()))))
+            let latest = self.snapshot().with_files_of(&commits.first.table);
+            Ok(self.with_subject(Subject::Commits(commits, latest)))
         })
     }
 
@@ -277,23 +293,27 @@ impl SourceTable {
         client: Uuid,
     ) -> Result<Arc<Commits>, Error> {
         let (reader, latest, table) = (&self.rewriter.reader, self.snapshot(), &self.table);
-        if let TableSource::Delta { .. } = table.source {
-            let commits = reader.commits_for(&latest.table, start..=end, wanted, client);
-            return commits.await;
+        if let TableSource::Delta { bucket, location } = &table.source {
+            let live = delta_table_ref(bucket, location, &table.options);
+            let source = self.rewriter.delta_source(live, &table.rules, start).await?;
+            return reader.commits_for(&source, start..=end, wanted, client).await;
         }
         let find = |found: CatalogTable<'_>| {
             let found = table.rules.catalog(found);
-            let state = |version| found.state(At::Version(version));
-            let versions = (start..=end).map(state).collect::<Result<Vec<_>, _>>()?;
-            let before = start.checked_sub(1).map(state).transpose();
-            Ok((state(latest.version)?, (before?, versions)))
+            let (described_by, states) =
+                found.range(latest.version, start.saturating_sub(1)..=end)?;
+            let mut states = states.into_iter();
+            let before = if start > 0 { states.next() } else { None };
+            Ok((described_by, (before, states.collect::<Vec<_>>())))
         };
         let read = |latest, (before, versions)| {
             reader.iceberg_commits_for(latest, before, versions, wanted, client)
         };
         match self.rewriter.read_iceberg(&table.source, find, read).await {
             Err(Error::Expired { .. }) => {
-                let later = |found: CatalogTable<'_>| found.states_from(start.saturating_sub(1));
+                let later = |found: CatalogTable<'_>| {
+                    found.with_promised(&table.rules.promised).states_from(start.saturating_sub(1))
+                };
                 let mut states = self.rewriter.in_catalog(&table.source, later).await?;
                 states.retain(|state| !table.is_held_back() || state.version <= latest.version);
                 Err(reader.explain_expired_changes(start, states).await)

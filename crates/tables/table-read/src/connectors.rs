@@ -191,10 +191,10 @@ impl TableReader {
             tokio::task::yield_now().await;
         }
         drop(files);
-        let reader = Arc::clone(self);
+        let (reader, table) = (Arc::clone(self), snapshot.table.clone());
         let compare = move |cancel: &Cancel| {
             for (_, (bucket, key), size) in oldest.into_sorted_vec() {
-                let files = reader.files_in(TableRef::new(bucket.as_str(), ""));
+                let files = reader.files_in(table.whole_bucket(&bucket));
                 match stored_columns(&files.until(cancel), &key, size) {
                     Some(stored) if has_exactly(&fields, &stored) => {}
                     Some(_) => {

@@ -36,6 +36,7 @@ mod numbering;
 mod predicate;
 mod published;
 mod reader;
+mod retained;
 mod scan_limits;
 mod schema;
 mod snapshot;
@@ -60,6 +61,7 @@ pub use listing::{Listed, ListingCursor, ListingId, Position, Subject};
 pub use predicate::Pruning;
 pub use published::{Head, KEPT_FOR_PUBLISHING};
 pub use reader::{At, Settings, TableReader};
+pub use retained::{EarlierVersions, IcebergFiles, LogLife};
 pub use schema::{Column, ColumnMapping, TableSchema};
 pub use snapshot::{TableMetadata, TableProtocol, TableSnapshot};
 pub use store::{

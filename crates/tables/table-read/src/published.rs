@@ -6,11 +6,16 @@ use crate::iceberg::state::read_metadata;
 use crate::kernel::Cancel;
 use crate::limits::SNAPSHOT_DEADLINE;
 use crate::reader::{At, TableReader};
+use crate::retained::LogLife;
+use crate::snapshot::TableSnapshot;
 use crate::table_ref::TableRef;
 use futures::future::BoxFuture;
 use lakeport_iceberg_format::{Snapshot, TableMetadata};
+use lakeport_object::ReadView;
 use lakeport_proto::control::{DeltaVersionRow, PublishedVersion};
+use lakeport_types::TimestampMs;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Begins the refusal to delete such a file, which a vacuum takes for no failure.
 pub const KEPT_FOR_PUBLISHING: &str = "This object is kept for the published version of table";
@@ -25,9 +30,41 @@ pub struct Head {
     pub is_reference: bool,
     /// Versions of an Iceberg table that the catalog may not have.
     pub(crate) states: BTreeMap<u64, DeltaVersionRow>,
+    /// Of a Delta table: the id in this version's metadata.
+    pub table_id: String,
+    /// Of a Delta table: which of the logs that its folder has had.
+    pub life: LogLife,
+    /// Of a Delta table: this version as it was found.
+    found: Option<Arc<TableSnapshot>>,
+    pub files_view: ReadView,
 }
 
 impl Head {
+    /// A version of a Delta table, with its data files as they were at a time.
+    pub fn of_delta(snapshot: &Arc<TableSnapshot>, life: LogLife, time: TimestampMs) -> Self {
+        Self {
+            table_id: snapshot.metadata.id.clone(),
+            found: Some(Arc::clone(snapshot)),
+            files_view: life.until(time).view(),
+            life,
+            ..Self::at(snapshot.version)
+        }
+    }
+
+    /// The Delta table that has this version, whatever its folder holds now.
+    pub fn locate(&self, mut table: TableRef) -> TableRef {
+        if let Some(found) = &self.found {
+            (table.log_view, table.files_view) = (found.table.log_view, self.files_view);
+        }
+        table
+    }
+
+    /// This version of a Delta table, unless it is the last of its log, which the reader caches.
+    pub fn past_snapshot(&self) -> Option<Arc<TableSnapshot>> {
+        let found = self.found.as_ref().filter(|found| found.units().is_none())?;
+        Some(found.with_files_of(&self.locate(found.table.clone())))
+    }
+
     /// One of the table's own versions.
     pub fn at(version: u64) -> Self {
         Self { version, ..Self::default() }
@@ -60,7 +97,7 @@ impl Head {
         let recent = table.snapshots().iter().rev().take(RECENT_SNAPSHOTS);
         let mut states: BTreeMap<_, _> = recent.map(state).collect();
         states.insert(version, own);
-        Some(Self { version, is_reference: true, states })
+        Some(Self { version, is_reference: true, states, ..Self::default() })
     }
 }
 
@@ -87,14 +124,23 @@ impl TableReader {
         table: &'a TableRef,
         time: i64,
     ) -> BoxFuture<'a, Result<Option<u64>, Error>> {
+        Box::pin(async move { Ok(self.snapshot_by(table, time).await?.map(|found| found.version)) })
+    }
+
+    /// Opens the version that [`Self::committed_by`] finds.
+    pub fn snapshot_by<'a>(
+        &'a self,
+        table: &'a TableRef,
+        time: i64,
+    ) -> BoxFuture<'a, Result<Option<Arc<TableSnapshot>>, Error>> {
         Box::pin(async move {
             let latest = self.open(table, At::Latest).await?;
             if latest.timestamp.is_some_and(|committed| committed <= time) {
-                return Ok(Some(latest.version));
+                return Ok(Some(latest));
             }
             match self.open(table, At::Timestamp(time)).await {
                 Err(Error::NoSuchTimestamp { .. }) => Ok(None),
-                found => Ok(Some(found?.version)),
+                found => found.map(Some),
             }
         })
     }

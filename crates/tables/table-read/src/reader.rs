@@ -112,6 +112,20 @@ impl TableReader {
         at: At,
     ) -> BoxFuture<'a, Result<Arc<TableSnapshot>, Error>> {
         Box::pin(async move {
+            let snapshot = self.open_as_listed(table, at).await?;
+            match self.without_stale_checkpoint(&snapshot).await? {
+                Some(table) => self.open(&table, at).await,
+                None => Ok(snapshot),
+            }
+        })
+    }
+
+    fn open_as_listed<'a>(
+        &'a self,
+        table: &'a TableRef,
+        at: At,
+    ) -> BoxFuture<'a, Result<Arc<TableSnapshot>, Error>> {
+        Box::pin(async move {
             let latest = self.latest(table).await?;
             let version = match at {
                 At::Latest => return Ok(latest),
@@ -147,7 +161,7 @@ impl TableReader {
     }
 
     fn log_of(&self, table: &TableRef) -> LogFolder {
-        LogFolder::new(&self.store, table)
+        LogFolder::new(&self.store.with_view(table.log_view), table)
     }
 
     /// The first version at or after a time, in milliseconds since the epoch. Fails with
@@ -273,7 +287,7 @@ impl TableReader {
         let Some(revision) = self.log_of(table).revision().await? else {
             return Err(Error::NotATable { table: table.to_string() });
         };
-        let engine = build_engine(&self.store, table, &self.executor);
+        let engine = build_engine(&self.store.with_view(table.log_view), table, &self.executor);
         let for_load = Arc::clone(&engine);
         let load = move |cancel: &_| load(&*for_load, None, cancel);
         let loaded = self.pool.run(SNAPSHOT_DEADLINE, load).await?;

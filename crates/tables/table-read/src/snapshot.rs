@@ -161,6 +161,24 @@ impl TableSnapshot {
         })
     }
 
+    /// The same version, whose data files are read with the view of `other`.
+    pub fn with_files_of(self: &Arc<Self>, other: &TableRef) -> Arc<Self> {
+        if self.table.files_view == other.files_view {
+            return Arc::clone(self);
+        }
+        Arc::new(Self {
+            table: self.table.with_views(self.table.log_view, other.files_view),
+            protocol: self.protocol.clone(),
+            metadata: self.metadata.clone(),
+            schema: self.schema.clone(),
+            source: self.source.clone(),
+            indexing: Semaphore::new(0),
+            uses_vectors: self.uses_vectors.clone(),
+            totals: Arc::clone(&self.totals),
+            ..**self
+        })
+    }
+
     /// Sets the totals of a snapshot from [`Self::as_view`], once they are counted.
     pub fn set_view_totals(&self, totals: Totals) {
         if self.is_view {

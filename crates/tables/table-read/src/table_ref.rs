@@ -4,6 +4,7 @@ use crate::kernel::DeletionVector;
 use crate::limits::VECTOR_BYTES_MAX;
 use delta_kernel::actions::deletion_vector::{DeletionVectorDescriptor, DeletionVectorStorageType};
 use lakeport_metadata::control::{Restrictions, TableOptions};
+use lakeport_object::ReadView;
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 use std::fmt;
@@ -33,6 +34,10 @@ pub struct TableRef {
     locations: Vec<String>,
     /// Folders of other buckets that hold files of a shallow clone.
     other_buckets: Vec<TableRef>,
+    /// Which objects its Delta log consists of. Only promised versions are read with another view than the live one.
+    pub log_view: ReadView,
+    /// The same for all its other files.
+    pub files_view: ReadView,
 }
 
 impl TableRef {
@@ -42,7 +47,27 @@ impl TableRef {
             prefix: prefix.trim_matches('/').to_owned(),
             locations: Vec::new(),
             other_buckets: Vec::new(),
+            log_view: ReadView::Live,
+            files_view: ReadView::Live,
         }
+    }
+
+    #[must_use]
+    pub fn with_views(&self, log_view: ReadView, files_view: ReadView) -> Self {
+        Self { log_view, files_view, ..self.clone() }
+    }
+
+    /// All of a bucket, with this table's view of files.
+    #[must_use]
+    pub fn whole_bucket(&self, bucket: &str) -> Self {
+        Self { files_view: self.files_view, ..Self::new(bucket, "") }
+    }
+
+    /// The buckets and prefixes of its folder and of all further locations.
+    pub fn all_locations(&self) -> impl Iterator<Item = (&str, &str)> {
+        let own = [&self.prefix].into_iter().chain(&self.locations);
+        let others = self.other_buckets.iter().map(|folder| (&*folder.bucket, &*folder.prefix));
+        own.map(|prefix| (&*self.bucket, prefix.as_str())).chain(others)
     }
 
     /// A shared table whose own files recipients get. Fails with [`Error::InvalidView`] if the

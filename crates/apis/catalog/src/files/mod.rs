@@ -188,6 +188,15 @@ impl MetadataFiles {
         Ok(loaded)
     }
 
+    /// Returns what [`Self::keep_table`] has cached under this name.
+    pub(crate) fn kept_table(
+        &self,
+        name: &str,
+        revision: u64,
+    ) -> Option<Arc<Loaded<TableMetadata>>> {
+        self.tables.get(&(name.to_owned(), revision))
+    }
+
     /// Caches the table metadata that this node has committed.
     pub(crate) fn keep_table(&self, file: &str, revision: u64, loaded: Arc<Loaded<TableMetadata>>) {
         self.tables.insert((file.to_owned(), revision), loaded);

@@ -2,13 +2,17 @@
 //! table must keep for them.
 
 use super::restricted::explain;
-use crate::api::CatalogApi;
+use crate::api::{CatalogApi, Warehouse, id_of};
 use crate::error::{Error, Kind};
 use crate::files::Loaded;
+use crate::tables::validated::file_of;
 use lakeport_iceberg_format::{TableMetadata, TableUpdate};
-use lakeport_metadata::control::{ControlView, Publishing, SharedTable, TableSource};
+use lakeport_metadata::control::{
+    ControlView, IcebergSource, Publishing, SHARE_HISTORY, SharedTable, TableSource,
+};
 use lakeport_proto::control::{DeltaVersionRow, EntryRow};
-use lakeport_table_read::{At, CatalogTable, Error as TableError, IcebergState};
+use lakeport_share_rewrite::iceberg_sources;
+use lakeport_table_read::{At, CatalogTable, Error as TableError, Head, IcebergState};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +29,55 @@ pub(super) async fn state(
         return Ok(None);
     };
     let head = api.rewriter.head(view, table).await.map_err(explain)?;
-    let found = CatalogTable::find(view, source).map_err(explain)?.ok_or_else(missing)?;
+    let found = CatalogTable::find_published(view, source).map_err(explain)?.ok_or_else(missing)?;
     found.with_head(head.as_ref()).state(at).map(Some).map_err(|_| missing())
+}
+
+/// Loads the latest metadata of a shared table, with the expired snapshots of its promised versions.
+pub(super) async fn table(
+    api: &CatalogApi,
+    view: &ControlView,
+    shared: &SharedTable,
+    (warehouse, row): (&Warehouse, &EntryRow),
+) -> Result<Arc<Loaded<TableMetadata>>, Error> {
+    let promised = view.promised(shared)?;
+    let (TableSource::Uniform(source), false) = (&shared.source, promised.is_empty()) else {
+        return api.table(warehouse, row).await;
+    };
+    let pinned = shared.published.as_ref().map(Head::pinned).map(Arc::new);
+    let found = CatalogTable::find_published(view, source).map_err(explain)?.ok_or_else(missing)?;
+    let found = found.with_head(pinned.as_ref()).with_promised(&promised);
+    let versions = (found.first_promised().map_err(explain)?, &promised.versions);
+    let name = format!("{versions:?} {}", file_of(row));
+    if let Some(loaded) = api.files.kept_table(&name, row.revision) {
+        return Ok(loaded);
+    }
+    let metadata =
+        match api.reader.promised_metadata(found.promised_state().map_err(explain)?).await {
+            // The catalog says what is wrong with the latest file.
+            Err(TableError::InvalidMetadata { .. }) => return api.table(warehouse, row).await,
+            read => read.map_err(explain)?,
+        };
+    let loaded = Arc::new(Loaded::of_table(metadata));
+    api.files.keep_table(&name, row.revision, Arc::clone(&loaded));
+    Ok(loaded)
+}
+
+/// Whether a pinned or delayed share serves a table, or waits to serve it as the successor of another.
+pub(crate) fn outlives_drop(
+    view: &ControlView,
+    warehouse: &str,
+    entry: &EntryRow,
+) -> Result<bool, Error> {
+    let (uuid, mut is_served) = (id_of("entry", &entry.uuid)?, false);
+    view.for_each_held_back_table(|_, table| {
+        let is_it =
+            |source: &IcebergSource| source.warehouse == warehouse && source.uuid == Some(uuid);
+        is_served |= (table.published.is_some()
+            || matches!(table.publishing, Publishing::Delayed(_)))
+            && iceberg_sources(&table).iter().any(is_it);
+    })?;
+    Ok(is_served && view.has_level(SHARE_HISTORY)?)
 }
 
 /// A commit came between two lookups, or the table was registered again without that version.
@@ -138,7 +189,8 @@ impl Published {
         });
     }
 
-    /// Refuses a commit that removes a snapshot or schema which a share needs.
+    /// Refuses a commit that removes a snapshot or schema which a share needs, unless recipients can read it
+    /// from an earlier metadata file.
     pub(crate) fn check(
         view: &ControlView,
         entry: (&str, &EntryRow),
@@ -151,7 +203,12 @@ impl Published {
         {
             return Ok(());
         }
-        let all = Self::of(view, entry, Duration::ZERO)?;
+        let mut all = Self::of(view, entry, Duration::ZERO)?;
+        if view.has_level(SHARE_HISTORY)? {
+            all.snapshots.clear();
+            // The next schema would take such an ID again.
+            all.schemas.retain(|id, _| *id > table.current_schema().id());
+        }
         let needed = updates.iter().find_map(|update| match update {
             TableUpdate::RemoveSnapshots(ids) => ids
                 .iter()

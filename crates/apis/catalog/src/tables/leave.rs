@@ -11,6 +11,7 @@ use crate::files::Loaded;
 use crate::location::Location;
 use crate::request::CatalogRequest;
 use crate::rights::Name;
+use crate::shares::published::outlives_drop;
 use async_trait::async_trait;
 use axum::response::Response;
 use bytes::Bytes;
@@ -146,8 +147,10 @@ impl Request for EntryDrop<'_> {
         let purge_key = purge.map(|once| Bytes::copy_from_slice(once.key().as_bytes()));
         let terms = period_ms
             .map(|period_ms| UndropTerms { period_ms, purge_key: purge_key.unwrap_or_default() });
+        let stays_published =
+            self.purge.is_none() && outlives_drop(view, self.warehouse.name(), &row)?;
         Ok(Plan {
-            changes: removal(row, terms).changes,
+            changes: removal(row, terms, stays_published).changes,
             validated,
             files: record.into_iter().collect(),
         })
@@ -155,11 +158,12 @@ impl Request for EntryDrop<'_> {
 }
 
 /// Plans the removal of exactly this table or view, provided that no commit has followed `row`.
-fn removal(row: EntryRow, undrop: Option<UndropTerms>) -> Plan<EntryRow> {
+fn removal(row: EntryRow, undrop: Option<UndropTerms>, stays_published: bool) -> Plan<EntryRow> {
     let remove = RemoveEntry {
         uuid: row.uuid.clone(),
         expected_metadata_location: file_of(&row).to_owned(),
         undrop,
+        stays_published,
     };
     Plan {
         files: Vec::new(),
@@ -203,7 +207,9 @@ impl Request for Unregistration<'_> {
     /// The metadata is read first, so that a table whose file is lost stays in the catalog.
     async fn validate(&self, view: &ControlView) -> Result<Plan<Self::Validated>, Error> {
         let row = self.req.entry(view, self.warehouse, &self.name, A::DeleteTable);
-        let plan = removal(row.await?, None);
+        let row = row.await?;
+        let stays_published = outlives_drop(view, self.warehouse.name(), &row)?;
+        let plan = removal(row, None, stays_published);
         let loaded = self.req.api.table(self.warehouse, &plan.validated).await?;
         Ok(Plan { files: plan.files, changes: plan.changes, validated: (plan.validated, loaded) })
     }

@@ -179,7 +179,7 @@ async fn empty_namespace(
                 let remove = RemoveEntry {
                     uuid: row.uuid.clone(),
                     expected_metadata_location: String::new(),
-                    undrop: None,
+                    ..RemoveEntry::default()
                 };
                 change(&Name::of(row), Change::Remove(remove))
             });

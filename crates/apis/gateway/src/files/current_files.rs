@@ -41,13 +41,13 @@ pub enum GeneratedFile {
 /// Knows the files of a table's snapshots. The catalog implements it, because it takes reading manifests.
 #[async_trait]
 pub trait CurrentFiles: Send + Sync {
-    /// Whether an object of the table's bucket belongs to the Iceberg snapshot or Delta version `pin`, or to one of the
+    /// Whether an object of the table's bucket belongs to the Iceberg snapshot or Delta version that the grant pins, or to one of the
     /// latest after it. `None` if that can't be found out now.
     async fn contains(
         &self,
         view: &ControlView,
         table: &SharedTable,
-        pin: u64,
+        grant: &Grant,
         key: &str,
     ) -> Option<bool>;
 
@@ -95,7 +95,7 @@ impl Gateway {
         &self,
         view: &ControlView,
         table: &SharedTable,
-        pin: u64,
+        grant: &Grant,
         key: &str,
     ) -> Option<bool> {
         if table.has_all_versions() || table.is_filtered() || is_generated_metadata(key) {
@@ -103,7 +103,7 @@ impl Gateway {
         }
         let files = self.current_files.read().as_ref().and_then(Weak::upgrade);
         match files {
-            Some(files) => files.contains(view, table, pin, key).await,
+            Some(files) => files.contains(view, table, grant, key).await,
             None => Some(false),
         }
     }

@@ -90,11 +90,11 @@ impl DataFiles {
         let mut request = GetRequest::new(&bucket, key);
         request.range = range_of(&parts.headers);
         if parts.method == Method::HEAD {
-            let head = self.engine.head(&request).await?;
+            let head = self.gateway.head_shared(&self.engine, &grant, &request).await?;
             check_version(&grant, &head.info)?;
             return head_response(&head.info, head.range, head.is_partial, Body::empty());
         }
-        let answer = self.engine.get(&request).await?;
+        let answer = self.gateway.get_shared(&self.engine, &grant, &request).await?;
         check_version(&grant, &answer.info)?;
         metrics::counter!("lakeport_sharing_bytes_sent_total", "at" => self.at(parts))
             .increment(answer.range.len());

@@ -8,5 +8,6 @@ pub(crate) mod file_url;
 pub(crate) mod grant;
 pub(crate) mod neighbours;
 pub(crate) mod prepared_urls;
+pub(crate) mod retained_files;
 pub(crate) mod shared_files;
 pub(crate) mod virtual_files;

@@ -22,7 +22,7 @@ use crate::gateway::Gateway;
 use futures::future::BoxFuture;
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, IcebergSource, ReadError, SharedTable, TableSource};
+use lakeport_metadata::control::{ControlView, ReadError, SharedTable, TableSource};
 use lakeport_proto::control::EntryRow;
 use lakeport_types::{ErrorClass, HasClass};
 use uuid::Uuid;
@@ -120,11 +120,12 @@ impl Gateway {
     ) -> Result<(), AuthError> {
         for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
             let view = self.metadata.control(freshness).await?;
-            let Some(TableSource::Uniform(source)) = source_of(&view, grant)? else {
+            let is_iceberg = |table: &SharedTable| matches!(table.source, TableSource::Uniform(_));
+            let Some(table) = table_of(&view, grant)?.filter(is_iceberg) else {
                 // Whether it is still shared is the check of the grant itself.
                 return Ok(());
             };
-            if table_holding(&view, &source, bucket, key)?.is_some() {
+            if table_holding(&view, &table, bucket, key)?.is_some() {
                 return Ok(());
             }
         }
@@ -152,10 +153,7 @@ impl Gateway {
             let unknown = || Denied::unavailable("failed to read table metadata");
             if is_file.map_err(|_| unknown())?
                 && let Some(table) = table_of(&view, grant).map_err(|_| unknown())?
-                && self
-                    .is_in_shared_history(&view, &table, grant.commit_order, key)
-                    .await
-                    .ok_or_else(unknown)?
+                && self.is_in_shared_history(&view, &table, grant, key).await.ok_or_else(unknown)?
             {
                 return Ok(());
             }
@@ -177,23 +175,17 @@ fn is_file_of(
         // No object is read for such a key. The name of a copy is verified when it is served.
         return Ok(bucket == table.source.bucket() && split_generated(key).is_some());
     }
-    let source = match table.map(|table| table.source) {
-        Some(TableSource::Uniform(source)) => source,
-        Some(TableSource::Delta { bucket: own, location }) => {
-            return Ok(own == bucket && is_visible(names, bucket, &location, key));
-        }
-        None => return Ok(false),
+    let Some(table) = table else {
+        return Ok(false);
     };
-    let table = table_holding(view, &source, bucket, key)?;
+    if let TableSource::Delta { bucket: own, location } = &table.source {
+        return Ok(own == bucket && is_visible(names, bucket, location, key));
+    }
+    let table = table_holding(view, &table, bucket, key)?;
     let path = format!("s3://{bucket}/{key}");
     let facts = table.and_then(|table| table.facts);
     let is_for_readers = !is_metadata_file(key) || is_generated_metadata(key);
     Ok(facts.is_some_and(|facts| path != facts.metadata_location) && is_for_readers)
-}
-
-/// Where the table comes from that a grant is for.
-fn source_of(view: &ControlView, grant: &Grant) -> Result<Option<TableSource>, ReadError> {
-    Ok(table_of(view, grant)?.map(|table| table.source))
 }
 
 pub(super) fn table_of(
@@ -212,11 +204,11 @@ pub(super) fn table_of(
 /// The table behind a shared one, if an object is in one of its locations.
 fn table_holding(
     view: &ControlView,
-    source: &IcebergSource,
+    shared: &SharedTable,
     bucket: &str,
     key: &str,
 ) -> Result<Option<EntryRow>, ReadError> {
-    let Some((warehouse, table)) = view.shared_entry(source)? else {
+    let Some((warehouse, table)) = view.entry_for_recipients(shared)? else {
         return Ok(None);
     };
     let Ok(warehouse) = Uuid::from_slice(&warehouse.warehouse_id) else {

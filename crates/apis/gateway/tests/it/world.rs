@@ -223,7 +223,7 @@ impl World {
         let remove = RemoveEntry {
             uuid: warehouse_id(name),
             expected_metadata_location: format!("s3://{warehouse}/{name}/metadata/0.metadata.json"),
-            undrop: None,
+            ..RemoveEntry::default()
         };
         self.change_table(warehouse, name, entry_change::Change::Remove(remove)).await;
     }

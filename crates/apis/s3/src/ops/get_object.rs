@@ -93,8 +93,8 @@ pub(crate) async fn get(
         return Ok(S3Response::new(Box::pin(file.into_get(api)).await?));
     }
     let answer = match joined(&req.headers, "if-range").filter(|_| request.range.is_some()) {
-        Some(validator) => Box::pin(get_if_range(api, request, &validator)).await,
-        None => api.engine.get(&request).await,
+        Some(validator) => Box::pin(get_if_range(api, &s3_caller, request, &validator)).await,
+        None => read(api, &s3_caller, &request).await,
     };
     let answer = answer.map_err(from_engine)?;
     let bucket_and_key = (input.bucket.as_str(), input.key.as_str());
@@ -111,6 +111,18 @@ pub(crate) async fn get(
     output.tag_count = i32::try_from(info.tags.len()).ok().filter(|n| *n > 0);
     let headers = governance(api, &s3_caller, &bucket, info, &req.headers).await?;
     Ok(S3Response::with_headers(output, headers))
+}
+
+/// Recipients of a shared table also read the retained files of its promised versions.
+async fn read(
+    api: &Operations,
+    s3_caller: &S3Caller,
+    request: &GetRequest<'_>,
+) -> Result<GetAnswer, Error> {
+    match &s3_caller.principal {
+        Principal::TableReader(grant) => api.gateway.get_shared(&api.engine, grant, request).await,
+        _ => api.engine.get(request).await,
+    }
 }
 
 /// The headers for an object's encryption, lock and expiration.
@@ -145,6 +157,7 @@ async fn governance(
 /// so that a resumed download never mixes two versions.
 async fn get_if_range(
     api: &Operations,
+    s3_caller: &S3Caller,
     mut request: GetRequest<'_>,
     validator: &str,
 ) -> Result<GetAnswer, Error> {
@@ -152,13 +165,13 @@ async fn get_if_range(
     let is_same = |info: &ObjectInfo| {
         validator.trim_matches('"') == info.etag || date == Some(info.modified.secs())
     };
-    let unsatisfiable = match api.engine.get(&request).await {
+    let unsatisfiable = match read(api, s3_caller, &request).await {
         Ok(answer) if !is_same(&answer.info) => None,
         Err(error @ Error::RangeNotSatisfiable { .. }) => Some(error),
         other => return other,
     };
     request.range = None;
-    let whole = api.engine.get(&request).await?;
+    let whole = read(api, s3_caller, &request).await?;
     match unsatisfiable {
         Some(error) if is_same(&whole.info) => Err(error),
         _ => Ok(whole),
@@ -212,7 +225,11 @@ pub(crate) async fn head(
     {
         return Ok(S3Response::new(file.into_head()));
     }
-    let head = api.engine.head(&request).await.map_err(from_engine)?;
+    let head = match &s3_caller.principal {
+        Principal::TableReader(grant) => api.gateway.head_shared(&api.engine, grant, &request),
+        _ => api.engine.head(&request),
+    };
+    let head = head.await.map_err(from_engine)?;
     check_customer_key(head.info.encryption.as_ref(), request.conditions.customer_key.as_ref())
         .map_err(from_engine)?;
     let info = &head.info;

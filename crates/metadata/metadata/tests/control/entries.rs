@@ -155,7 +155,7 @@ fn what_is_removed_leaves_nothing() {
     let row = world.entries(vec![table("a.t", commit(1, "t", 1))]).remove(0);
     let drop = |uuid: Bytes, n: u32| {
         let expected_metadata_location = pointer("t", n);
-        let remove = RemoveEntry { uuid, expected_metadata_location, undrop: None };
+        let remove = RemoveEntry { uuid, expected_metadata_location, ..Default::default() };
         change(vec![table("a.t", Change::Remove(remove))])
     };
     world.refused(drop(id(1), 0), Reason::PointerMoved);

@@ -1,10 +1,51 @@
 use super::TableMetadata;
 use crate::partition::PartitionSpec;
 use crate::refs::{MAIN, SnapshotRef};
+use crate::snapshot::Snapshot;
 use crate::sort::SortOrder;
 use std::collections::HashSet;
 
 impl TableMetadata {
+    /// The snapshots from `last` back to, but without, its ancestor `before`. `None` if that is no ancestor, or if one of
+    /// them has expired.
+    pub fn ancestors_after(
+        &self,
+        before: Option<i64>,
+        last: Option<i64>,
+    ) -> Option<Vec<&Snapshot>> {
+        let (mut chain, mut next) = (Vec::new(), last);
+        while next != before {
+            let snapshot = self.snapshot(next?).filter(|_| chain.len() < self.snapshots.len())?;
+            chain.push(snapshot);
+            next = snapshot.parent_id;
+        }
+        Some(chain)
+    }
+
+    /// Takes back expired snapshots of an earlier metadata file, and its schemas and partition specs. The result is only
+    /// fit for reading.
+    pub fn restore(&mut self, earlier: &Self, snapshots: &[&Snapshot]) {
+        for snapshot in snapshots {
+            if self.snapshot(snapshot.id).is_none() {
+                let age = |one: &Snapshot| (one.sequence_number, one.timestamp_ms);
+                let at = self.snapshots.partition_point(|other| age(other) < age(snapshot));
+                self.snapshots.insert(at, (*snapshot).clone());
+            }
+        }
+        for schema in &earlier.schemas {
+            if self.schema(schema.id()).is_none() {
+                let at = self.schemas.partition_point(|other| other.id() < schema.id());
+                self.schemas.insert(at, schema.clone());
+            }
+        }
+        for spec in &earlier.specs {
+            if self.specs.iter().all(|other| other.id() != spec.id()) {
+                let at = self.specs.partition_point(|other| other.id() < spec.id());
+                self.specs.insert(at, spec.clone());
+            }
+        }
+    }
+
     /// The table with an earlier snapshot and schema as its current ones, and without later schemas. It is only fit for
     /// [`Self::for_readers`] without history. `None` if either has expired.
     pub fn as_of(&self, snapshot_id: Option<i64>, schema_id: i32) -> Option<Self> {

@@ -68,11 +68,14 @@ async fn a_published_snapshot_stays_until_a_later_one_has_been_published() {
         assert_eq!(expire_after(&mut kept, 48).await, needed);
         kept.sweep().await;
         assert_eq!(kept.remaining(&FILES[..2]).await, [FILES[1]]);
-        let by_an_engine = json!([{"action": "remove-snapshots", "snapshot-ids": [2]}]);
-        assert_eq!(kept.world.commit("t", json!([]), by_an_engine).await.status, 400);
 
         publish(&kept).await;
         assert_eq!(expire_after(&mut kept, 0).await, needed, "reads are in progress");
-        assert_eq!(expire_after(&mut kept, 48).await, [4]);
+        // Recipients then read a snapshot from the metadata file of its version.
+        publish(&kept).await;
+        kept.append(5, &[FILES[3]], "data/0.parquet").await;
+        let by_an_engine = json!([{"action": "remove-snapshots", "snapshot-ids": [4]}]);
+        assert_eq!(kept.world.commit("t", json!([]), by_an_engine).await.status, 200);
+        assert_eq!(expire_after(&mut kept, 48).await, [5]);
     }
 }

@@ -10,6 +10,7 @@ use crate::schema::TableSchema;
 use crate::snapshot::{Log, TableMetadata, TableProtocol, TableSnapshot};
 use crate::table_ref::TableRef;
 use futures::future::BoxFuture;
+use lakeport_object::ReadView;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -177,7 +178,9 @@ impl Look {
 
     /// A checkpoint may be left of a version whose commit was cleaned up.
     fn missing(&self, version: u64, next: u64) -> Error {
-        match version == self.found.first.version {
+        // Retained commits are not released in their order.
+        let first = &self.found.first;
+        match version == first.version || first.table.log_view != ReadView::Live {
             true => Error::CleanedUp { version, earliest: next },
             false => Error::InvalidLog { what: format!("version {version} is missing") },
         }

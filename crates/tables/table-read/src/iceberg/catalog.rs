@@ -6,12 +6,15 @@ use crate::error::Error;
 use crate::limits::COMMITS_MAX;
 use crate::published::Head;
 use crate::reader::At;
+use crate::retained::EarlierVersions;
 use crate::table_ref::{needs_view, rewrites_files};
 use lakeport_metadata::control::{
-    ControlView, IcebergSource, ReadError, SHARING_OPTIONS, TableLocations, TableOptions,
+    ControlView, IcebergSource, Promised, ReadError, SHARING_OPTIONS, TableLocations, TableOptions,
     table_path,
 };
 use lakeport_proto::control::{DeltaVersionRow, EntryRow};
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -25,13 +28,29 @@ pub struct CatalogTable<'a> {
     used: IcebergUse,
     has_column_list: bool,
     head: Option<Arc<Head>>,
+    promised: Promised,
+    /// Its last versions, if it was dropped.
+    dropped: Option<Vec<DeltaVersionRow>>,
 }
 
 impl<'a> CatalogTable<'a> {
     /// Finds the table behind a shared one; `None` when it was removed.
     pub fn find(view: &'a ControlView, shared: &IcebergSource) -> Result<Option<Self>, Error> {
-        let Some((warehouse, entry)) = view.shared_entry(shared)? else {
-            return Ok(None);
+        Ok(Self::find_published(view, shared)?.filter(|found| !found.is_dropped()))
+    }
+
+    /// Also finds a table that was dropped while a pinned or delayed share had it. That has states only
+    /// [with a head](Self::with_head).
+    pub fn find_published(
+        view: &'a ControlView,
+        shared: &IcebergSource,
+    ) -> Result<Option<Self>, Error> {
+        let (warehouse, entry, dropped) = match view.shared_entry(shared)? {
+            Some((warehouse, entry)) => (warehouse, entry, None),
+            None => match view.dropped_entry(shared)? {
+                Some((warehouse, entry, versions)) => (warehouse, entry, Some(versions)),
+                None => return Ok(None),
+            },
         };
         Ok(Some(Self {
             warehouse: id(&warehouse.warehouse_id)?,
@@ -42,7 +61,78 @@ impl<'a> CatalogTable<'a> {
             used: IcebergUse::AsItIs,
             has_column_list: false,
             head: None,
+            promised: Promised::default(),
+            dropped,
         }))
+    }
+
+    pub fn is_dropped(&self) -> bool {
+        self.dropped.is_some()
+    }
+
+    /// Makes the states of these versions outlive the expiry of their snapshots.
+    #[must_use]
+    pub fn with_promised(mut self, promised: &Promised) -> Self {
+        self.promised = promised.clone();
+        self
+    }
+
+    /// The version from which all are promised, including the one that the first changes are relative to.
+    pub fn first_promised(&self) -> Result<Option<u64>, Error> {
+        let by_time = self.promised.from_time.map(|time| self.committed_by(time)).transpose()?;
+        let by_number = self.promised.from_version.map(|first| first.saturating_sub(1));
+        let first = by_time.map(Option::unwrap_or_default).into_iter().chain(by_number).min();
+        Ok(first.map(|first| first.max(self.entry.first_delta_version).min(self.latest())))
+    }
+
+    fn is_promised(&self, version: u64) -> Result<bool, Error> {
+        match &self.head {
+            Some(head) if head.is_reference => Ok(false),
+            Some(head) if head.version == version => Ok(true),
+            _ => Ok(self.promised.versions.contains(&version)
+                || self.first_promised()?.is_some_and(|first| first <= version)),
+        }
+    }
+
+    /// `versions` must ascend. Those that the catalog has forgotten are left out.
+    fn earlier(
+        &self,
+        versions: impl IntoIterator<Item = u64>,
+    ) -> Result<Arc<EarlierVersions>, Error> {
+        let known = |version| match self.row(version) {
+            Err(Error::Expired { .. } | Error::NoSuchVersion { .. }) => None,
+            row => Some(row.map(|row| (version, row))),
+        };
+        let versions: Vec<_> = versions.into_iter().filter_map(known).collect::<Result<_, _>>()?;
+        let first = versions.first().map_or(self.latest(), |(version, _)| *version);
+        let later = (0..u32::BITS).filter_map(|n| known(first + (1 << n)));
+        let later = later.map(|found| found.map(|(_, row)| row.metadata_location));
+        Ok(Arc::new(EarlierVersions { versions, later_files: later.collect::<Result<_, _>>()? }))
+    }
+
+    /// The latest state, whose metadata has the snapshots of all promised versions.
+    pub fn promised_state(&self) -> Result<IcebergState, Error> {
+        let mut versions: BTreeSet<u64> = self.promised.versions.iter().copied().collect();
+        versions.extend(self.first_promised()?.into_iter().flat_map(|first| first..=self.latest()));
+        Ok(IcebergState { earlier: Some(self.earlier(versions)?), ..self.state_of(self.latest())? })
+    }
+
+    /// The state of `latest`, and those of a range whose changes it describes.
+    pub fn range(
+        &self,
+        latest: u64,
+        versions: RangeInclusive<u64>,
+    ) -> Result<(IcebergState, Vec<IcebergState>), Error> {
+        let mut described_by = self.state(At::Version(latest))?;
+        if self.is_promised(*versions.start())? {
+            let beyond = (latest > *versions.end()).then_some(latest);
+            described_by.earlier = Some(self.earlier(versions.clone().chain(beyond))?);
+        }
+        let earlier = &described_by.earlier;
+        let state =
+            |version| Ok(IcebergState { earlier: earlier.clone(), ..self.state_of(version)? });
+        let states = versions.map(state).collect::<Result<_, Error>>()?;
+        Ok((described_by, states))
     }
 
     /// Makes its states fit for a view with these options. They must not be listed without one.
@@ -112,6 +202,15 @@ impl<'a> CatalogTable<'a> {
                     .ok_or_else(too_early)?
             }
         };
+        if self.head.is_none() && self.is_dropped() {
+            return Err(Error::NotATable { table: table_path(&self.entry) });
+        }
+        let is_live = self.head.is_none() && version == self.latest();
+        let earlier = (!is_live && self.is_promised(version)?).then(|| self.earlier([version]));
+        Ok(IcebergState { earlier: earlier.transpose()?, ..self.state_of(version)? })
+    }
+
+    fn state_of(&self, version: u64) -> Result<IcebergState, Error> {
         let row = self.row(version)?;
         let facts = self.entry.facts.clone().unwrap_or_default();
         let locations = TableLocations::of(&self.entry);
@@ -129,6 +228,7 @@ impl<'a> CatalogTable<'a> {
             leaves_out_columns: self.leaves_out_columns,
             used: self.used,
             has_column_list: self.has_column_list,
+            earlier: None,
         })
     }
 
@@ -136,7 +236,10 @@ impl<'a> CatalogTable<'a> {
     pub fn states_from(&self, version: u64) -> Result<Vec<IcebergState>, Error> {
         let first = self.entry.first_delta_version.max(self.latest().saturating_sub(COMMITS_MAX));
         let versions = version.max(first)..=self.latest();
-        versions.map(|version| self.state(At::Version(version))).collect()
+        let earlier = if self.promised.is_empty() { None } else { self.promised_state()?.earlier };
+        let state =
+            |version| Ok(IcebergState { earlier: earlier.clone(), ..self.state_of(version)? });
+        versions.map(state).collect()
     }
 
     /// The first version at or after a time, in milliseconds since the epoch. Fails with
@@ -185,7 +288,13 @@ impl<'a> CatalogTable<'a> {
         if version > latest {
             return Err(Error::NoSuchVersion { version, latest });
         }
-        let row = self.view.delta_version(self.warehouse, self.uuid, version)?;
+        let row = match &self.dropped {
+            Some(rows) => {
+                let age = usize::try_from(latest - version).unwrap_or(usize::MAX);
+                rows.iter().nth_back(age).cloned()
+            }
+            None => self.view.delta_version(self.warehouse, self.uuid, version)?,
+        };
         row.ok_or(Error::Expired { version })
     }
 }

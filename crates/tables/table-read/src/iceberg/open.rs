@@ -16,6 +16,7 @@ use crate::table_ref::TableRef;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
+use lakeport_object::ReadView;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -47,6 +48,7 @@ enum Record {
         bucket: String,
         key: String,
         offset: u64,
+        view: ReadView,
     },
     Gathered(Bytes),
 }
@@ -97,14 +99,19 @@ impl TableReader {
                     let files = self.files_in(state.table_ref()?);
                     let bucket = files.table.bucket.clone();
                     files.key(&format!("s3://{bucket}/{key}"))?;
-                    let facts = self.store.head(&bucket, key).await?;
+                    let facts = files.store.head(&bucket, key).await?;
                     if offset.checked_add(*len).is_none_or(|end| end > facts.size) {
                         return Err(StoreError::Range { size: facts.size }.into());
                     }
                     Ok(VectorObject {
                         size: len + 1,
                         identity: facts.identity,
-                        record: Record::Stored { bucket, key: key.clone(), offset: *offset },
+                        record: Record::Stored {
+                            bucket,
+                            key: key.clone(),
+                            offset: *offset,
+                            view: files.table.files_view,
+                        },
                     })
                 }
                 VirtualVector::Gathered { file, .. } => {
@@ -125,6 +132,7 @@ impl TableReader {
     pub fn open_delta_vector<'a>(
         &'a self,
         vector: &'a VirtualVector,
+        view: ReadView,
     ) -> BoxFuture<'a, Result<VectorObject, Error>> {
         Box::pin(async move {
             let unknown = || StoreError::NotFound { key: vector.to_string() };
@@ -134,7 +142,7 @@ impl TableReader {
             let decoded = hex::decode(key).ok().map(String::from_utf8);
             let decoded = decoded.and_then(Result::ok).ok_or_else(unknown)?;
             let (bucket, key) = decoded.split_once('/').ok_or_else(unknown)?;
-            let facts = self.store.head(bucket, key).await?;
+            let facts = self.store.for_files(view).head(bucket, key).await?;
             if offset.checked_add(*len).is_none_or(|end| end > facts.size) {
                 return Err(StoreError::Range { size: facts.size }.into());
             }
@@ -146,6 +154,7 @@ impl TableReader {
                     bucket: bucket.to_owned(),
                     key: key.to_owned(),
                     offset: *offset,
+                    view,
                 },
             })
         })
@@ -163,9 +172,10 @@ impl TableReader {
             let (start, end) = (range.start.saturating_sub(1), range.end.saturating_sub(1));
             let rest = match &vector.record {
                 _ if start >= end => stream::empty().boxed(),
-                Record::Stored { bucket, key, offset } => {
+                Record::Stored { bucket, key, offset, view } => {
                     let range = offset + start..offset + end;
-                    let (_, _, body) = self.store.read(bucket, key, Some(range)).await?;
+                    let (_, _, body) =
+                        self.store.for_files(*view).read(bucket, key, Some(range)).await?;
                     body
                 }
                 Record::Gathered(record) => {
@@ -215,7 +225,7 @@ impl TableReader {
 
     pub fn files_in(&self, table: TableRef) -> Files {
         Files {
-            store: self.store.clone(),
+            store: self.store.for_files(table.files_view),
             handle: self.handle.clone(),
             cancel: Cancel::default(),
             table,
@@ -226,7 +236,10 @@ impl TableReader {
 impl IcebergState {
     pub fn table_ref(&self) -> Result<TableRef, Error> {
         let outside = || Error::OutsidePath { path: self.location.clone() };
-        let folder = TableRef::of_uri(&self.location).ok_or_else(outside)?;
+        let mut folder = TableRef::of_uri(&self.location).ok_or_else(outside)?;
+        if self.earlier.is_some() {
+            folder.files_view = ReadView::WITH_RETAINED;
+        }
         Ok(folder.with_locations(self.further_locations.iter().cloned()))
     }
 }

@@ -14,6 +14,7 @@ use super::stats::StatsWriter;
 use super::translate::Translation;
 use crate::error::Error;
 use crate::limits::MANIFESTS_MAX;
+use crate::retained::EarlierVersions;
 use crate::schema::TableSchema;
 use crate::snapshot::{TableMetadata, TableProtocol};
 use lakeport_iceberg_format::{
@@ -52,6 +53,8 @@ pub struct IcebergState {
     pub used: IcebergUse,
     /// Whether only named columns are shared, so that unreadable ones don't matter.
     pub has_column_list: bool,
+    /// Set if it is promised to recipients, and so is read from retained files where necessary.
+    pub earlier: Option<Arc<EarlierVersions>>,
 }
 
 /// What is known of a snapshot before its files are looked at.
@@ -132,7 +135,7 @@ pub(super) fn load_with(
     caches: &DeleteCaches,
     other: &OtherFiles,
 ) -> Result<LoadedIceberg, Error> {
-    let table = read_metadata(files, &state.metadata_location)?;
+    let table = state.read_metadata(files)?;
     if table.uuid().is_some_and(|uuid| uuid != state.uuid) {
         let what = "its metadata file belongs to another table".to_owned();
         return Err(Error::invalid_metadata(what));

@@ -6,7 +6,7 @@ use super::commits::{file_column, part, read_commits, structure, text};
 use super::error::explain;
 use super::{Cancel, KernelSnapshot, load, scan_files};
 use crate::error::Error;
-use crate::limits::SNAPSHOT_DEADLINE;
+use crate::limits::{SNAPSHOT_DEADLINE, SURVEY_DEADLINE};
 use crate::reader::{At, TableReader};
 use crate::snapshot::Log;
 use crate::table_ref::{TableRef, VectorLocation};
@@ -84,6 +84,14 @@ impl NeededFiles {
         }
     }
 
+    /// The same for an object of any bucket, since a shallow clone can have files in others.
+    pub fn contains_in(&self, bucket: &str, key: &str) -> bool {
+        match bucket == self.table.bucket {
+            true => self.contains(key),
+            false => self.keys.binary_search(&self.hasher.hash_one((bucket, key))).is_ok(),
+        }
+    }
+
     /// Whether the result for this key can change without a commit, because a checkpoint was written.
     fn depends_on_checkpoint(&self, key: &str) -> bool {
         match kind_of(&self.table, key) {
@@ -101,6 +109,10 @@ impl NeededFiles {
         // Files outside the table's folder are not its own.
         if let Ok(key) = self.table.resolve(path) {
             self.add(&key);
+        }
+        let of_vector = vector.as_ref().and_then(|one| self.table.vector_in_other_bucket(one));
+        for (bucket, key) in self.table.in_other_bucket(path).into_iter().chain(of_vector) {
+            self.keys.push(self.hasher.hash_one((bucket, key.as_str())));
         }
         // Some writers don't escape paths, and then the path is the key.
         if path.contains('%') {
@@ -150,26 +162,33 @@ impl NeededFiles {
         added.map(|()| needed.sorted())
     }
 
-    /// The same with all that the commits up to a later version have added.
-    fn extended(mut self, engine: &dyn Engine, last: u64, cancel: &Cancel) -> Result<Self, Error> {
+    /// The same with all files that these commits name.
+    fn extended(
+        mut self,
+        engine: &dyn Engine,
+        (first, last): (u64, u64),
+        cancel: &Cancel,
+    ) -> Result<Self, Error> {
         let vector = structure([text("storageType"), text("pathOrInlineDv")])?;
         let add = structure([text("path"), StructField::nullable("deletionVector", vector)])?;
         let cdc = StructField::nullable("cdc", structure([text("path")])?);
-        let schema = structure([file_column(), StructField::nullable("add", add), cdc])?;
-        let versions: Vec<u64> = (self.version + 1..=last).collect();
+        let remove = StructField::nullable("remove", add.clone());
+        let schema = structure([file_column(), StructField::nullable("add", add), remove, cdc])?;
+        let versions: Vec<u64> = (first..=last).collect();
         read_commits(engine, &versions, Arc::new(schema), cancel, |_, actions| {
             for path in strings(part(actions, "cdc")?, "path")?.iter().flatten() {
                 self.add_file(path, None)?;
             }
-            let added = part(actions, "add")?;
-            let (paths, vectors) = (strings(added, "path")?, part(added, "deletionVector")?);
-            let (kinds, vector_paths) =
-                (strings(vectors, "storageType")?, strings(vectors, "pathOrInlineDv")?);
-            for row in (0..paths.len()).filter(|row| paths.is_valid(*row)) {
-                let vector = kinds
-                    .is_valid(row)
-                    .then(|| DeletionVector::at(kinds.value(row), vector_paths.value(row)));
-                self.add_file(paths.value(row), vector)?;
+            for files in [part(actions, "add")?, part(actions, "remove")?] {
+                let (paths, vectors) = (strings(files, "path")?, part(files, "deletionVector")?);
+                let (kinds, vector_paths) =
+                    (strings(vectors, "storageType")?, strings(vectors, "pathOrInlineDv")?);
+                for row in (0..paths.len()).filter(|row| paths.is_valid(*row)) {
+                    let vector = kinds
+                        .is_valid(row)
+                        .then(|| DeletionVector::at(kinds.value(row), vector_paths.value(row)));
+                    self.add_file(paths.value(row), vector)?;
+                }
             }
             Ok(true)
         })?;
@@ -224,9 +243,43 @@ impl TableReader {
                     Some(known) => Arc::unwrap_or_clone(known),
                     None => NeededFiles::read(&log, table, Some(version), cancel)?,
                 };
-                first.extended(&*log.engine, last, cancel)
+                let versions = (first.version + 1, last);
+                first.extended(&*log.engine, versions, cancel)
             };
             self.pool.run(SNAPSHOT_DEADLINE, read).await.map(Arc::new)
+        })
+    }
+
+    /// What a version of a Delta table needs. With `last`, also all later versions up to that one, and their changes. Versions
+    /// that were cleaned up are left out, and `None` means that all were.
+    pub fn promised_files<'a>(
+        &'a self,
+        table: &'a TableRef,
+        (first, last): (u64, Option<u64>),
+    ) -> BoxFuture<'a, Result<Option<NeededFiles>, Error>> {
+        Box::pin(async move {
+            let wanted = first;
+            let first = match (self.open(table, At::Version(first)).await, last) {
+                (Err(Error::CleanedUp { .. } | Error::NoSuchVersion { .. }), None) => {
+                    return Ok(None);
+                }
+                (Err(Error::CleanedUp { earliest, .. }), _) => {
+                    self.open(table, At::Version(earliest)).await?
+                }
+                (found, _) => found?,
+            };
+            let has_changes =
+                first.version > wanted && self.find_commit(table, first.version).await?.is_some();
+            let read = move |cancel: &_| {
+                let (log, start) = (first.log()?, first.version + u64::from(!has_changes));
+                let needed =
+                    NeededFiles::read(log, first.table.clone(), Some(first.version), cancel)?;
+                match last {
+                    Some(last) => needed.extended(&*log.engine, (start, last), cancel),
+                    None => Ok(needed),
+                }
+            };
+            self.pool.run(SURVEY_DEADLINE, read).await.map(Some)
         })
     }
 

@@ -3,22 +3,25 @@ use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt};
 use lakeport_object::{
     BodyError, BucketHandle, DeleteItem, EncryptionConflict, Engine, Error, Exemption, GetRequest,
-    ListObjects, ObjectInfo, PutRequest, RangeSpec, ServerWriteError, SourceEncryption,
+    ListObjects, ObjectInfo, PutRequest, RangeSpec, ReadView, ServerWriteError, SourceEncryption,
 };
 use lakeport_types::{BucketName, ErrorClass, HasClass, ObjectKey};
 use std::ops::Range;
+use std::sync::Arc;
 
 /// The object engine of this node as the store of tables: no HTTP to ourselves.
+#[derive(Clone)]
 pub struct EngineTableStore {
     engine: Engine,
     bucket: Option<BucketHandle>,
     owner: Option<String>,
+    view: ReadView,
 }
 
 impl EngineTableStore {
     /// All buckets of an engine. New objects belong to the owner of their bucket.
     pub fn new(engine: Engine) -> Self {
-        Self { engine, bucket: None, owner: None }
+        Self { engine, bucket: None, owner: None, view: ReadView::Live }
     }
 
     /// Reaches only this bucket, and no later one of the same name.
@@ -42,10 +45,11 @@ impl EngineTableStore {
         let not_found = || StoreError::NotFound { key: name.to_owned() };
         if let Some(only) = &self.bucket {
             let is_it = only.name.as_str() == name;
-            return is_it.then(|| only.clone()).ok_or_else(not_found);
+            return is_it.then(|| only.with_view(self.view)).ok_or_else(not_found);
         }
         let bucket = BucketName::new(name).map_err(|_| not_found())?;
-        self.engine.bucket(&bucket).await.map_err(|error| explain(error, name))
+        let found = self.engine.bucket(&bucket).await.map_err(|error| explain(error, name))?;
+        Ok(BucketHandle { view: self.view, ..found })
     }
 }
 
@@ -88,6 +92,10 @@ fn facts(info: ObjectInfo) -> ObjectFacts {
 
 #[async_trait]
 impl TableStore for EngineTableStore {
+    fn with_view(&self, view: ReadView) -> Option<Arc<dyn TableStore>> {
+        Some(Arc::new(Self { view, ..self.clone() }))
+    }
+
     async fn has_write_order(&self, bucket: &str) -> Result<bool, StoreError> {
         Ok(!self.engine.has_ranges(&self.bucket(bucket).await?))
     }

@@ -16,7 +16,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{BoxStream, FuturesUnordered};
-use lakeport_object::{EncryptionConflict, EncryptionTarget, SourceEncryption};
+use lakeport_object::{EncryptionConflict, EncryptionTarget, ReadView, SourceEncryption};
 use lakeport_proto::index::LogRevision;
 use lakeport_types::{ErrorClass, HasClass, TimestampMs};
 use std::ops::Range;
@@ -81,6 +81,11 @@ pub enum WriteMode {
 /// The store as tables see it. Reads are linearizable.
 #[async_trait]
 pub trait TableStore: Send + Sync + 'static {
+    /// The same store for reads that also see retained objects; `None` if it has none.
+    fn with_view(&self, _view: ReadView) -> Option<Arc<dyn TableStore>> {
+        None
+    }
+
     /// Whether the identities of objects at different keys rise in the order in which they were written.
     async fn has_write_order(&self, _bucket: &str) -> Result<bool, StoreError> {
         Ok(true)
@@ -175,19 +180,45 @@ pub trait TableStore: Send + Sync + 'static {
 
 /// The reading methods of a [`TableStore`]. A [`crate::TableReader`] keeps only this, so nothing that has a reader can write.
 #[derive(Clone)]
-pub struct ReadOnlyStore(Arc<dyn TableStore>);
+pub struct ReadOnlyStore {
+    store: Arc<dyn TableStore>,
+    /// Has the files that `store` lacks.
+    later: Option<Arc<dyn TableStore>>,
+}
 
 impl ReadOnlyStore {
     pub fn new(store: Arc<dyn TableStore>) -> Self {
-        Self(store)
+        Self { store, later: None }
+    }
+
+    #[must_use]
+    pub fn with_view(&self, view: ReadView) -> Self {
+        self.store.with_view(view).map_or_else(|| self.clone(), Self::new)
+    }
+
+    /// As [`Self::with_view`], but a key that had no object at the view's time has its later one: a tool that copies a
+    /// table may write the log before the data files.
+    #[must_use]
+    pub fn for_files(&self, view: ReadView) -> Self {
+        let now = TimestampMs(u64::MAX);
+        let later = match view {
+            ReadView::AsOf { at, removed_after } if at < now => {
+                self.store.with_view(ReadView::AsOf { at: now, removed_after })
+            }
+            _ => None,
+        };
+        Self { later, ..self.with_view(view) }
     }
 
     pub async fn head(&self, bucket: &str, key: &str) -> Result<ObjectFacts, StoreError> {
-        self.0.head(bucket, key).await
+        match (self.store.head(bucket, key).await, &self.later) {
+            (Err(StoreError::NotFound { .. }), Some(later)) => later.head(bucket, key).await,
+            (found, _) => found,
+        }
     }
 
     pub async fn has_write_order(&self, bucket: &str) -> Result<bool, StoreError> {
-        self.0.has_write_order(bucket).await
+        self.store.has_write_order(bucket).await
     }
 
     pub async fn encryption(
@@ -195,7 +226,10 @@ impl ReadOnlyStore {
         bucket: &str,
         key: &str,
     ) -> Result<SourceEncryption, StoreError> {
-        self.0.encryption(bucket, key).await
+        match (self.store.encryption(bucket, key).await, &self.later) {
+            (Err(StoreError::NotFound { .. }), Some(later)) => later.encryption(bucket, key).await,
+            (found, _) => found,
+        }
     }
 
     pub async fn encryption_of(
@@ -203,7 +237,11 @@ impl ReadOnlyStore {
         bucket: &str,
         keys: &[String],
     ) -> Result<SourceEncryption, StoreError> {
-        self.0.encryption_of(bucket, keys).await
+        let mut source = self.store.encryption_of(bucket, keys).await?;
+        if let Some(later) = &self.later {
+            source.merge(later.encryption_of(bucket, keys).await?);
+        }
+        Ok(source)
     }
 
     pub async fn read(
@@ -212,15 +250,23 @@ impl ReadOnlyStore {
         key: &str,
         range: Option<Range<u64>>,
     ) -> Result<(ObjectFacts, Range<u64>, Body), StoreError> {
-        self.0.read(bucket, key, range).await
+        match (self.store.read(bucket, key, range.clone()).await, &self.later) {
+            (Err(StoreError::NotFound { .. }), Some(later)) => later.read(bucket, key, range).await,
+            (found, _) => found,
+        }
     }
 
     pub async fn read_all(&self, bucket: &str, key: &str, limit: u64) -> Result<Bytes, StoreError> {
-        self.0.read_all(bucket, key, limit).await
+        match (self.store.read_all(bucket, key, limit).await, &self.later) {
+            (Err(StoreError::NotFound { .. }), Some(later)) => {
+                later.read_all(bucket, key, limit).await
+            }
+            (found, _) => found,
+        }
     }
 
     pub async fn list(&self, request: &ListFrom<'_>) -> Result<ListPage, StoreError> {
-        self.0.list(request).await
+        self.store.list(request).await
     }
 }
 

@@ -7,7 +7,7 @@
 use super::delay::Blockers;
 use super::{Purge, PurgedLocation};
 use crate::api::{CatalogApi, Warehouse};
-use crate::error::Error;
+use crate::error::{Error, Kind};
 use crate::files::Eraser;
 use crate::location::{Location, key_in};
 use crate::table_files::{
@@ -107,6 +107,13 @@ pub(super) async fn erase(
         blockers: Mutex::default(),
     };
     let n_deleted = erasure.run(purge.metadata.as_deref(), table).await?;
+    for location in &locations {
+        let released =
+            api.rewriter.release_unpromised(bucket, &format!("{}/", location.key())).await;
+        released.map_err(|error| {
+            Error::new(Kind::NotNow, format!("retained files may remain: {error}"))
+        })?;
+    }
     let (files, location) = (erasure.n_spared.into_inner(), &purge.location);
     if files > 0 {
         tracing::warn!(files, location, "the purge kept files that another table may use");

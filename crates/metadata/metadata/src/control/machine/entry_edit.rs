@@ -190,7 +190,8 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
         if row.kind() == EntryKind::EntryTable {
             let warehouse = (self.warehouse_id, self.warehouse.name.as_str());
             let purge_key = remove.undrop.as_ref().map(|terms| terms.purge_key.clone());
-            delta_versions::end(self.change, warehouse, uuid, &row, purge_key.unwrap_or_default())?;
+            let terms = (purge_key.unwrap_or_default(), remove.stays_published);
+            delta_versions::end(self.change, warehouse, uuid, &row, terms)?;
             if let Some(terms) = &remove.undrop {
                 retained_tables::retain(self.change, self.warehouse_id, &row, terms)?;
             }

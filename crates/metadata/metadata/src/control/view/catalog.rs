@@ -2,12 +2,12 @@ use super::ControlView;
 use crate::control::keys as key;
 use crate::control::limits::ONCE_KEPT_MS;
 use crate::control::locations;
-use crate::control::model::IcebergSource;
+use crate::control::model::{IcebergSource, Publishing, SharedTable, TableSource};
 use crate::control::read_error::ReadError;
-use crate::control::rows::{corrupt, decode, lookup_uuid, scan};
+use crate::control::rows::{corrupt, decode, lookup, lookup_uuid, scan};
 use crate::control::table_locations::{AddedLocation, LocationKind, TableLocations};
 use lakeport_proto::control::{
-    DeltaVersionRow, EntryKind, EntryRow, NamespaceRow, OnceRow, WarehouseRow,
+    DeltaVersionRow, DroppedTableRow, EntryKind, EntryRow, NamespaceRow, OnceRow, WarehouseRow,
 };
 use lakeport_types::BucketId;
 use std::collections::BTreeSet;
@@ -125,6 +125,52 @@ impl ControlView {
         };
         let entry = entry.filter(is_meant);
         Ok(entry.map(|entry| (warehouse, entry)))
+    }
+
+    /// A table that was dropped without a purge while a pinned or delayed share had it, with its last versions.
+    pub fn dropped_entry(
+        &self,
+        shared: &IcebergSource,
+    ) -> Result<Option<(WarehouseRow, EntryRow, Vec<DeltaVersionRow>)>, ReadError> {
+        let (Some(uuid), Some(warehouse)) = (shared.uuid, self.warehouse(&shared.warehouse)?)
+        else {
+            return Ok(None);
+        };
+        let row_key = key::dropped_table(&shared.warehouse, uuid);
+        let row: Option<DroppedTableRow> = lookup(self.rows(), "dropped table", &row_key)?;
+        let Some(DroppedTableRow { entry: Some(mut entry), versions, .. }) = row else {
+            return Ok(None);
+        };
+        let bucket = self.bucket(&shared.warehouse)?;
+        let is_meant = entry.created_revision <= shared.shared_revision
+            && bucket.is_some_and(|bucket| bucket.id == BucketId(warehouse.bucket_id));
+        entry.first_delta_version = (entry.delta_version + 1).saturating_sub(versions.len() as u64);
+        Ok(is_meant.then_some((warehouse, entry, versions)))
+    }
+
+    /// [`Self::shared_entry`], or else [`Self::dropped_entry`].
+    pub fn published_entry(
+        &self,
+        shared: &IcebergSource,
+    ) -> Result<Option<(WarehouseRow, EntryRow)>, ReadError> {
+        match self.shared_entry(shared)? {
+            None => Ok(self.dropped_entry(shared)?.map(|(warehouse, entry, _)| (warehouse, entry))),
+            found => Ok(found),
+        }
+    }
+
+    /// The Iceberg table that recipients read. Only a pinned or delayed one outlives its drop.
+    pub fn entry_for_recipients(
+        &self,
+        table: &SharedTable,
+    ) -> Result<Option<(WarehouseRow, EntryRow)>, ReadError> {
+        let TableSource::Uniform(source) = &table.source else {
+            return Ok(None);
+        };
+        match table.publishing {
+            Publishing::Manual | Publishing::Delayed(_) => self.published_entry(source),
+            Publishing::Immediate | Publishing::Reference(_) => self.shared_entry(source),
+        }
     }
 
     /// The tables, or the views, directly in a namespace in name order, from behind the name `after`.

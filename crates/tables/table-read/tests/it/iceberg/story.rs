@@ -94,6 +94,7 @@ impl Story {
             leaves_out_columns: self.leaves_out,
             used: Default::default(),
             has_column_list: false,
+            earlier: None,
         }
     }
 

@@ -1,0 +1,266 @@
+//! The files that the promised versions of a shared table need.
+
+use super::delta::during;
+use super::locations::iceberg_sources;
+use super::not_now;
+use crate::rewriter::Rewriter;
+use crate::table::delta_table_ref;
+use async_trait::async_trait;
+use futures::future::BoxFuture;
+use lakeport_gateway::RetainedFiles;
+use lakeport_metadata::control::{ControlView, Promised, SharedTable, TableSource};
+use lakeport_object::{ObjectInfo, ReadView};
+use lakeport_table_read::low_level::NeededFiles;
+use lakeport_table_read::{
+    At, CatalogTable, Error, Head, IcebergFiles, IcebergState, LogLife, ObjectFacts, StoreError,
+    TableRef,
+};
+use lakeport_types::TimestampMs;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long downloads take a file for promised without reading its table again.
+const TRUSTED_FOR: Duration = Duration::from_secs(60);
+
+/// Some promised versions. Equal parts need the same files.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) enum Part {
+    Delta {
+        log: TableRef,
+        life: LogLife,
+        /// As for [`lakeport_table_read::TableReader::promised_files`].
+        versions: (u64, Option<u64>),
+        /// The identity of the last one's commit.
+        commit: Option<u64>,
+    },
+    /// A whole Delta log, without its data files.
+    Log(TableRef, LogLife),
+    Iceberg(IcebergState),
+}
+
+pub(super) enum Needs {
+    Delta(Option<NeededFiles>, LogLife),
+    Log(TableRef, LogLife),
+    Iceberg(IcebergFiles),
+}
+
+impl Needs {
+    fn has_key(&self, bucket: &str, key: &str) -> bool {
+        match self {
+            Self::Delta(files, _) => {
+                files.as_ref().is_some_and(|files| files.contains_in(bucket, key))
+            }
+            Self::Log(table, _) => {
+                table.bucket == bucket && key.starts_with(&table.key("_delta_log/"))
+            }
+            Self::Iceberg(files) => files.contains(key),
+        }
+    }
+
+    pub(super) fn has_object(&self, bucket: &str, object: &ObjectInfo) -> bool {
+        let life = match self {
+            Self::Delta(_, life) | Self::Log(_, life) => *life,
+            Self::Iceberg(_) => LogLife::default(),
+        };
+        object.modified <= life.to
+            && object.removed.is_none_or(|removed| removed > life.from)
+            && self.has_key(bucket, &object.key)
+    }
+}
+
+fn iceberg_parts(
+    view: &ControlView,
+    table: &SharedTable,
+    promised: &Promised,
+) -> Result<Vec<Part>, Error> {
+    let pinned = table.published.as_ref().map(Head::pinned).map(Arc::new);
+    let mut parts = Vec::new();
+    for source in iceberg_sources(table) {
+        let found = CatalogTable::find_published(view, &source)?;
+        if let Some(found) = found.filter(|found| !found.is_dropped() || table.is_held_back()) {
+            parts.push(Part::Iceberg(
+                found.with_head(pinned.as_ref()).with_promised(promised).promised_state()?,
+            ));
+        }
+    }
+    Ok(parts)
+}
+
+impl Rewriter {
+    async fn delta_part(
+        &self,
+        log: TableRef,
+        life: LogLife,
+        versions: (u64, Option<u64>),
+    ) -> Result<Part, Error> {
+        let commit = self.reader.find_commit(&log, versions.1.unwrap_or(versions.0)).await?;
+        Ok(Part::Delta { log, life, versions, commit: commit.map(|commit| commit.identity) })
+    }
+
+    async fn delta_parts(
+        &self,
+        live: &TableRef,
+        head: Option<&Head>,
+        promised: &Promised,
+    ) -> Result<Vec<Part>, Error> {
+        let (logs, mut parts) = (self.logs_of(live).await?, Vec::new());
+        let served = head.map(|head| head.life).or(logs.first().copied()).unwrap_or_default();
+        if let Some(head) = head {
+            let others =
+                promised.versions.iter().copied().filter(|version| *version != head.version);
+            for version in others.chain([head.version]) {
+                parts.push(
+                    self.delta_part(head.locate(live.clone()), served, (version, None)).await?,
+                );
+            }
+        }
+        // A delay publishes every rebuild in its turn, and an owner only the last one.
+        let is_kept = |life: &LogLife| match promised.from_time {
+            Some(time) => life.to >= served.from || life.to.0.cast_signed() >= time,
+            None => life.from == served.from || life.is_last(),
+        };
+        let mut has_earlier = false;
+        for life in logs.into_iter().rev().filter(is_kept) {
+            let log = during(live, life);
+            let last = match self.reader.open(&log, At::Latest).await {
+                Err(Error::NotATable { .. }) => continue,
+                latest => latest?.version,
+            };
+            // Its first commit tells it from the earlier log, and readers expect no gap after that.
+            if std::mem::replace(&mut has_earlier, true) {
+                parts.push(Part::Log(live.clone(), life));
+            }
+            if let Some(first) = self.first_promised(&log, promised).await? {
+                let first = if life.from > served.from { 0 } else { first.min(last) };
+                parts.push(self.delta_part(log, life, (first, Some(last))).await?);
+            }
+        }
+        Ok(parts)
+    }
+
+    /// What a table needs, including all commits that were acknowledged before `view`.
+    pub(super) fn needs<'a>(
+        &'a self,
+        view: &'a ControlView,
+        table: &'a SharedTable,
+    ) -> BoxFuture<'a, Result<Vec<Arc<Needs>>, Error>> {
+        Box::pin(async move {
+            let promised = view.promised(table)?;
+            let parts = match &table.source {
+                _ if promised.is_empty() => Vec::new(),
+                TableSource::Delta { bucket, location } => {
+                    let live = delta_table_ref(bucket, location, &table.options);
+                    let head = match self.delta_head(view, table).await {
+                        Err(Error::NotATable { .. } | Error::NotPublished { .. }) => None,
+                        head => head?,
+                    };
+                    self.delta_parts(&live, head.as_deref(), &promised).await?
+                }
+                TableSource::Uniform(_) => iceberg_parts(view, table, &promised)?,
+            };
+            let mut all = Vec::new();
+            for part in parts {
+                let read = async {
+                    Ok::<_, Error>(Arc::new(match part.clone() {
+                        Part::Delta { log, life, versions, .. } => {
+                            Needs::Delta(self.reader.promised_files(&log, versions).await?, life)
+                        }
+                        Part::Log(table, life) => Needs::Log(table, life),
+                        Part::Iceberg(state) => {
+                            Needs::Iceberg(self.reader.promised_iceberg_files(state).await?)
+                        }
+                    }))
+                };
+                all.push(self.retention.parts.get_or_insert_async(&part, read).await?);
+            }
+            Ok(all)
+        })
+    }
+
+    async fn find_object(
+        &self,
+        view: ReadView,
+        (bucket, key): (&str, &str),
+    ) -> Result<Option<ObjectFacts>, Error> {
+        match self.reader.table_store().for_files(view).head(bucket, key).await {
+            Err(StoreError::NotFound { .. }) => Ok(None),
+            found => Ok(Some(found?)),
+        }
+    }
+
+    /// Whether a promised version of a table has the file at a bucket and key, and the store still has that.
+    pub(crate) async fn is_promised(
+        &self,
+        view: &ControlView,
+        table: &SharedTable,
+        object: (&str, &str),
+    ) -> Result<bool, Error> {
+        if view.promised(table)?.is_empty()
+            || self.find_object(ReadView::WITH_RETAINED, object).await?.is_none()
+        {
+            return Ok(false);
+        }
+        let has_key =
+            |all: &[Arc<Needs>]| all.iter().any(|needs| needs.has_key(object.0, object.1));
+        let (recent, name) = (&self.retention.recent, (table.id, table.data_revision()));
+        if recent.get(&name).is_some_and(|(at, all)| at.elapsed() < TRUSTED_FOR && has_key(&all)) {
+            return Ok(true);
+        }
+        let all = self.needs(view, table).await?;
+        recent.insert(name, (Instant::now(), all.clone()));
+        Ok(has_key(&all))
+    }
+
+    /// Whether an object that was written at a time may have taken the place of a published one.
+    async fn may_replace(
+        &self,
+        table: &SharedTable,
+        object: (&str, &str),
+        written: TimestampMs,
+    ) -> Result<bool, Error> {
+        if !table.is_held_back()
+            || matches!(table.source, TableSource::Uniform(_))
+            || table.published.as_ref().is_some_and(|published| written.0 <= published.published_ms)
+        {
+            return Ok(false);
+        }
+        let before = LogLife::default().until(TimestampMs(written.0.saturating_sub(1)));
+        match self.reader.table_store().with_view(before.view()).head(object.0, object.1).await {
+            Err(StoreError::NotFound { .. }) => Ok(false),
+            found => Ok(found?.modified < written),
+        }
+    }
+}
+
+#[async_trait]
+impl RetainedFiles for Rewriter {
+    async fn promised_object(
+        &self,
+        view: &ControlView,
+        table: &SharedTable,
+        object: (&str, &str),
+        live: Option<TimestampMs>,
+    ) -> Result<Option<u64>, lakeport_object::Error> {
+        let find = async {
+            if let Some(written) = live
+                && !self.may_replace(table, object, written).await?
+            {
+                return Ok(None);
+            }
+            if !self.is_promised(view, table, object).await? {
+                return Ok(None);
+            }
+            let last = self.find_object(ReadView::WITH_RETAINED, object).await?;
+            // Only a name that several files have had is worth reading the log for.
+            if let Some(last) = &last
+                && self.may_replace(table, object, last.modified).await?
+                && let Some(head) = self.delta_head(view, table).await?
+            {
+                return self.find_object(head.files_view, object).await;
+            }
+            Ok(last)
+        };
+        Ok(find.await.map_err(not_now)?.map(|found| found.identity))
+    }
+}

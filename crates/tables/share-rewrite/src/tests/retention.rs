@@ -1,0 +1,148 @@
+//! Which deleted files of a pinned Delta table are retained, served and released.
+
+use super::world::{BUCKET, World};
+use crate::Rewriter;
+use bytes::Bytes;
+use lakeport_metadata::control::{Publishing, SharedTable};
+use lakeport_object::{BucketHandle, CreateBucket, Versioning};
+use lakeport_proto::control::{
+    CreateShare, DeltaSource, NewTable, Publish, PublishedVersion, RemoveShare, UpdateShare,
+    command, new_table, outcome,
+};
+use lakeport_table_read::{EngineTableStore, TableReader, TableStore, WriteMode};
+use lakeport_types::BucketName;
+use serde_json::json;
+use std::sync::Arc;
+use uuid::Uuid;
+
+static ID: Bytes = Bytes::from_static(&[1; 16]);
+const UUID: Uuid = Uuid::from_bytes([1; 16]);
+/// Version N has only the file `t/N`.
+const FILES: [&str; 5] = ["t/0", "t/1", "t/2", "t/3", "t/4"];
+
+struct Pinned {
+    rewriter: Arc<Rewriter>,
+    store: Arc<EngineTableStore>,
+    bucket: BucketHandle,
+}
+
+impl Pinned {
+    /// Publishes version 3, and deletes all data files.
+    async fn new(history: bool) -> Self {
+        let world = World::new().await;
+        let (engine, gateway) = (&world.rewriter.cache.engine, &world.rewriter.cache.gateway);
+        let request = CreateBucket {
+            name: BucketName::new(BUCKET).unwrap(),
+            owner: "root".into(),
+            versioning: Versioning::Unversioned,
+            tags: Vec::new(),
+            object_lock: false,
+        };
+        let bucket = engine.create_bucket(request).await.unwrap();
+        let store = Arc::new(EngineTableStore::new(engine.clone()));
+        let reader =
+            TableReader::new(store.clone(), Default::default(), tokio::runtime::Handle::current());
+        let rewriter = Rewriter::new(reader.unwrap(), engine.clone(), Arc::clone(gateway), 1);
+        rewriter.retain_promised_files();
+        let this = Self { rewriter, store, bucket };
+        this.write_table().await;
+        let source = DeltaSource { bucket: BUCKET.into(), location: "t".into() };
+        let table = NewTable {
+            table_id: ID.clone(),
+            schema: "s".into(),
+            name: "t".into(),
+            source: Some(new_table::Source::Delta(source)),
+            start_version: if history { 3 } else { 0 },
+            history,
+            ..NewTable::default()
+        };
+        let publishing = Some(Publishing::Manual.into());
+        let share = CreateShare {
+            share_id: ID.clone(),
+            name: "pinned".into(),
+            tables: vec![table],
+            publishing,
+            ..CreateShare::default()
+        };
+        this.propose(command::Kind::CreateShare(share)).await;
+        let version =
+            PublishedVersion { version: 3, table_id: "id".into(), ..PublishedVersion::default() };
+        let publish = Some(Publish { delta: [(UUID.simple().to_string(), version)].into() });
+        this.propose(command::Kind::UpdateShare(UpdateShare {
+            share_id: ID.clone(),
+            publish,
+            ..UpdateShare::default()
+        }))
+        .await;
+        this.store.delete_all(BUCKET, &FILES.map(str::to_owned)).await.unwrap();
+        this
+    }
+
+    async fn write_table(&self) {
+        let schema = json!({"type": "struct", "fields": [{"name": "n", "type": "long", "nullable": true, "metadata": {}}]});
+        let protocol = json!({"protocol": {"minReaderVersion": 1, "minWriterVersion": 2}});
+        let metadata = json!({"metaData": {"id": "id", "format": {"provider": "parquet", "options": {}},
+            "schemaString": schema.to_string(), "partitionColumns": [], "configuration": {}}});
+        let mut before = format!("{protocol}\n{metadata}");
+        for (version, key) in FILES.iter().enumerate() {
+            let file = json!({"path": version.to_string(), "partitionValues": {}, "size": 4, "modificationTime": 1, "dataChange": true});
+            self.put(key, "rows".to_owned()).await;
+            self.put(
+                &format!("t/_delta_log/{version:020}.json"),
+                format!("{before}\n{}", json!({"add": file})),
+            )
+            .await;
+            before = json!({"remove": file}).to_string();
+        }
+    }
+
+    async fn put(&self, key: &str, text: String) {
+        self.store.write(BUCKET, key, text.into(), WriteMode::Create).await.unwrap();
+    }
+
+    async fn propose(&self, command: command::Kind) {
+        let outcome =
+            self.rewriter.cache.gateway.metadata().propose_control(command).await.unwrap();
+        assert!(!matches!(outcome, outcome::Kind::Refused(_)), "{outcome:?}");
+    }
+
+    async fn table(&self) -> SharedTable {
+        self.rewriter.catalog().await.unwrap().table(UUID, "s", "t").unwrap().unwrap()
+    }
+
+    async fn left_by_release(&self) -> Vec<String> {
+        self.rewriter.release_unpromised(&self.bucket, "").await.unwrap();
+        let page = self.rewriter.cache.engine.list_retained(&self.bucket, "", None).await.unwrap();
+        page.objects.into_iter().map(|object| object.key).collect()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_promised_files_are_served_and_stay_retained() {
+    for (history, promised) in [(false, &FILES[3..4]), (true, &FILES[2..])] {
+        let pinned = Pinned::new(history).await;
+        let (view, table) = (pinned.rewriter.catalog().await.unwrap(), pinned.table().await);
+        for key in FILES {
+            let is_served = pinned.rewriter.is_promised(&view, &table, (BUCKET, key)).await;
+            assert_eq!(is_served, Ok(promised.contains(&key)), "{key}, history: {history}");
+        }
+        assert_eq!(pinned.left_by_release().await, promised);
+        pinned
+            .propose(command::Kind::RemoveShare(RemoveShare {
+                share_id: ID.clone(),
+                based_on: None,
+            }))
+            .await;
+        assert!(pinned.left_by_release().await.is_empty());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unreadable_table_keeps_its_retained_files_until_they_are_erased() {
+    let pinned = Pinned::new(true).await;
+    pinned.put(&format!("t/_delta_log/{:020}.json", FILES.len()), "{".to_owned()).await;
+    assert_eq!(pinned.left_by_release().await, FILES);
+    let erased = pinned.rewriter.erase_copies(&pinned.table().await.source).await.unwrap();
+    assert_eq!((erased.files, erased.bytes), (5, 20));
+    assert!(pinned.left_by_release().await.is_empty());
+}

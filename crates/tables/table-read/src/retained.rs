@@ -1,0 +1,274 @@
+//! Reads versions that are promised to recipients after their writers have deleted them.
+//!
+//! A Delta log is read through a view of the store that includes retained objects. The snapshots that an Iceberg table has
+//! expired are taken from the metadata files of their versions.
+
+use crate::error::Error;
+use crate::iceberg::IcebergState;
+use crate::iceberg::files::{Files, explain, split_uri};
+use crate::iceberg::state::{manifests_of, read_metadata};
+use crate::kernel::Cancel;
+use crate::limits::{SNAPSHOT_DEADLINE, SURVEY_DEADLINE};
+use crate::reader::TableReader;
+use crate::snapshot::TableSnapshot;
+use crate::store::{ObjectFacts, StoreError};
+use crate::table_ref::TableRef;
+use futures::future::BoxFuture;
+use lakeport_iceberg_format::{ManifestFile, ManifestReader, Snapshot, TableMetadata};
+use lakeport_object::ReadView;
+use lakeport_proto::control::DeltaVersionRow;
+use lakeport_types::TimestampMs;
+use std::collections::HashSet;
+use std::hash::{BuildHasher, RandomState};
+
+/// Files of the promised versions of one Iceberg table. Their hashes take about 150 MB.
+const PROMISED_FILES_MAX: usize = 14_000_000;
+
+/// The time from the first commit of a Delta log until that of the next log in the same folder. Logs have the same file
+/// names, so a view must never span two.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct LogLife {
+    /// Zero if the first commit is gone. It is retained as long as any file of an earlier log.
+    pub from: TimestampMs,
+    pub to: TimestampMs,
+}
+
+impl Default for LogLife {
+    fn default() -> Self {
+        Self { from: TimestampMs(0), to: TimestampMs(u64::MAX) }
+    }
+}
+
+impl LogLife {
+    pub fn is_last(self) -> bool {
+        self.to == Self::default().to
+    }
+
+    #[must_use]
+    pub fn until(self, time: TimestampMs) -> Self {
+        Self { to: self.to.min(time.max(self.from)), ..self }
+    }
+
+    /// Of each key, the last object that existed in this time.
+    pub fn view(self) -> ReadView {
+        ReadView::AsOf { at: self.to, removed_after: self.from }
+    }
+}
+
+/// Where the expired snapshots of some versions of an Iceberg table are found.
+#[derive(Debug, Default, PartialEq, Eq, Hash)]
+pub struct EarlierVersions {
+    /// In ascending order.
+    pub(crate) versions: Vec<(u64, DeltaVersionRow)>,
+    /// Some later metadata files, since a version's own may have been deleted before it was promised.
+    pub(crate) later_files: Vec<String>,
+}
+
+impl EarlierVersions {
+    /// The snapshots that a version's commit has added, or only its last one unless the version before it is wanted too.
+    fn complete<'a>(&self, at: usize, table: &'a TableMetadata) -> Option<Vec<&'a Snapshot>> {
+        let (version, row) = &self.versions[at];
+        table.schema(row.schema_id)?;
+        let Some(id) = row.snapshot_id else {
+            return Some(Vec::new());
+        };
+        let own = table.snapshot(id)?;
+        match self.versions[..at].last() {
+            Some((number, before)) if number + 1 == *version => {
+                table.ancestors_after(before.snapshot_id, Some(id))
+            }
+            _ => Some(vec![own]),
+        }
+    }
+
+    /// As [`Self::complete`], or else the version's own snapshot, as after a rollback.
+    fn available<'a>(&self, at: usize, table: &'a TableMetadata) -> Vec<&'a Snapshot> {
+        let own = || table.snapshot(self.versions[at].1.snapshot_id?);
+        self.complete(at, table).unwrap_or_else(|| own().into_iter().collect())
+    }
+
+    /// The newest go first, because one file usually has the snapshots of many versions before it.
+    fn restore(&self, files: &Files, table: &mut TableMetadata) -> Result<(), Error> {
+        let (mut last, mut later) = (None::<TableMetadata>, self.later_files.iter().rev());
+        for (at, (_, row)) in self.versions.iter().enumerate().rev() {
+            if self.complete(at, table).is_some() {
+                continue;
+            }
+            let mut own = Some(&row.metadata_location);
+            loop {
+                if let Some(last) = &last {
+                    table.restore(last, &self.available(at, last));
+                }
+                let is_enough = self.complete(at, table).is_some()
+                    || own.is_none() && !self.available(at, table).is_empty();
+                let next = if is_enough { None } else { own.take().or_else(|| later.next()) };
+                let Some(file) = next else {
+                    break;
+                };
+                let is_same =
+                    |read: &TableMetadata| read.uuid().is_none() || read.uuid() == table.uuid();
+                last = unless_lost(read_metadata(files, file))?.filter(is_same).or(last);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn unless_lost<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
+    match read {
+        Err(Error::InvalidMetadata { .. } | Error::OutsidePath { .. }) => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+impl IcebergState {
+    /// The table's newest metadata, with the snapshots of [`Self::earlier`] that can still be found.
+    pub(crate) fn read_metadata(&self, files: &Files) -> Result<TableMetadata, Error> {
+        let mut table = read_metadata(files, &self.metadata_location)?;
+        if let Some(earlier) = &self.earlier {
+            earlier.restore(files, &mut table)?;
+        }
+        Ok(table)
+    }
+}
+
+/// The keys of the files that some versions of an Iceberg table need.
+#[derive(Default)]
+pub struct IcebergFiles {
+    keys: HashSet<u64>,
+    hasher: RandomState,
+}
+
+impl IcebergFiles {
+    pub fn contains(&self, key: &str) -> bool {
+        self.keys.contains(&self.hasher.hash_one(key))
+    }
+
+    /// Returns whether it is new.
+    fn add(&mut self, uri: &str) -> bool {
+        split_uri(uri).is_some_and(|(_, key)| self.keys.insert(self.hasher.hash_one(key)))
+    }
+
+    fn add_entries(&mut self, files: &Files, manifest: &ManifestFile) -> Result<(), Error> {
+        let explain = |error| explain(&manifest.path, error);
+        let mut reader =
+            ManifestReader::open(files.open(&manifest.path)?, manifest).map_err(explain)?;
+        while let Some(entries) = reader.next_block().map_err(explain)? {
+            for entry in entries {
+                let entry = entry.map_err(explain)?;
+                if entry.is_live() {
+                    self.add(entry.file.path);
+                }
+            }
+            if self.keys.len() > PROMISED_FILES_MAX {
+                let what =
+                    format!("its promised versions have more than {PROMISED_FILES_MAX} files");
+                return Err(Error::Unsupported { what });
+            }
+        }
+        Ok(())
+    }
+
+    fn read(files: &Files, state: &IcebergState) -> Result<Self, Error> {
+        let (mut all, table) = (Self::default(), state.read_metadata(files)?);
+        let earlier = state.earlier.clone().unwrap_or_default();
+        for file in earlier.later_files.iter().chain([&state.metadata_location]) {
+            all.add(file);
+        }
+        for (at, (_, row)) in earlier.versions.iter().enumerate() {
+            all.add(&row.metadata_location);
+            for snapshot in earlier.available(at, &table) {
+                if snapshot.manifest_list().is_some_and(|list| !all.add(list)) {
+                    continue;
+                }
+                for manifest in unless_lost(manifests_of(files, snapshot))?.unwrap_or_default() {
+                    if all.add(&manifest.path) {
+                        unless_lost(all.add_entries(files, &manifest))?;
+                    }
+                }
+            }
+        }
+        Ok(all)
+    }
+}
+
+impl TableReader {
+    /// The object of a commit, if the table's view of its log has it.
+    pub fn find_commit<'a>(
+        &'a self,
+        table: &'a TableRef,
+        version: u64,
+    ) -> BoxFuture<'a, Result<Option<ObjectFacts>, Error>> {
+        Box::pin(async move {
+            let key = table.key(&format!("_delta_log/{version:020}.json"));
+            match self.store.with_view(table.log_view).head(&table.bucket, &key).await {
+                Err(StoreError::NotFound { .. }) => Ok(None),
+                found => Ok(Some(found?)),
+            }
+        })
+    }
+
+    /// If the commit of a snapshot's checkpoint was deleted and written again, a retained checkpoint may be of the earlier
+    /// one. Returns the table without all that was deleted by then.
+    pub(crate) async fn without_stale_checkpoint(
+        &self,
+        snapshot: &TableSnapshot,
+    ) -> Result<Option<TableRef>, Error> {
+        let table = &snapshot.table;
+        let (ReadView::AsOf { at: to, removed_after: from }, Some(version)) =
+            (table.log_view, snapshot.checkpoint())
+        else {
+            return Ok(None);
+        };
+        let commit = self.find_commit(table, version).await?;
+        let Some(commit) = commit.filter(|commit| commit.modified > from) else {
+            return Ok(None);
+        };
+        let during = |from, to| table.with_views(LogLife { from, to }.view(), table.files_view);
+        let earlier =
+            self.find_commit(&during(from, TimestampMs(commit.modified.0 - 1)), version).await?;
+        Ok(earlier.filter(|earlier| *earlier != commit).map(|_| during(commit.modified, to)))
+    }
+
+    /// The log that the folder had before `next`, or its last one. It may have no files.
+    pub fn log_before<'a>(
+        &'a self,
+        table: &'a TableRef,
+        next: Option<LogLife>,
+    ) -> BoxFuture<'a, Result<LogLife, Error>> {
+        Box::pin(async move {
+            let to = TimestampMs(next.map_or(u64::MAX, |next| next.from.0.saturating_sub(1)));
+            let all = LogLife::default().until(to);
+            let first = self.find_commit(&table.with_views(all.view(), ReadView::Live), 0).await?;
+            // A store that retains nothing ignores the view.
+            let from = first.map(|commit| commit.modified).filter(|from| *from <= to);
+            Ok(LogLife { from: from.unwrap_or(all.from), to })
+        })
+    }
+
+    /// The metadata of a [`crate::CatalogTable::promised_state`].
+    pub fn promised_metadata(
+        &self,
+        state: IcebergState,
+    ) -> BoxFuture<'_, Result<TableMetadata, Error>> {
+        Box::pin(async move {
+            let files = self.files_in(state.table_ref()?);
+            let read = move |cancel: &Cancel| {
+                Ok(state.read_metadata(&files.until(cancel))?.with_uuid(state.uuid))
+            };
+            self.pool.run(SNAPSHOT_DEADLINE, read).await
+        })
+    }
+
+    /// The files of a [`crate::CatalogTable::promised_state`].
+    pub fn promised_iceberg_files(
+        &self,
+        state: IcebergState,
+    ) -> BoxFuture<'_, Result<IcebergFiles, Error>> {
+        Box::pin(async move {
+            let files = self.files_in(state.table_ref()?);
+            let read = move |cancel: &Cancel| IcebergFiles::read(&files.until(cancel), &state);
+            self.pool.run(SURVEY_DEADLINE, read).await
+        })
+    }
+}
