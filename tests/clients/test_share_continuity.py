@@ -135,7 +135,8 @@ def test_a_tenant_has_no_slots_in_other_partitions(store):
 @pytest.mark.parametrize("option", ["--partition-filter", "--row-filter"])
 def test_urls_are_renewed_past_midnight_and_a_position_survives_it(unstarted, option):
     clock = MovableClock(unstarted)
-    owner = Owner(unstarted.start(), rows(ALL), "day" if option == "--partition-filter" else "part").share(option, "day >= current_date - 8")
+    partition = "day" if option == "--partition-filter" else "part"
+    owner = Owner(unstarted.start(), rows(ALL), partition).share(option, "day >= current_date - 8")
     reader, midnight = owner.recipient(), DAY_S - int(time.time()) % DAY_S
 
     def event():

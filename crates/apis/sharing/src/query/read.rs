@@ -247,7 +247,11 @@ impl<'a> Read<'a> {
         let format = api.format_for(&capabilities, &view).await?;
         Box::pin(check_files(&capabilities, format, found, &view)).await?;
         if format == Format::Delta {
-            view.check_distinct_files().await.map_err(|error| found.explain(error))?;
+            view.check_distinct_files().await.map_err(|error| match error {
+                // It names no file, so the recipient of a restricted table can get its remedy too.
+                TableError::Unsupported { .. } => error.into(),
+                other => found.explain(other),
+            })?;
         }
         let facts = match page {
             Some(page) => page.facts,
