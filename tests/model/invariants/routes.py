@@ -83,7 +83,7 @@ class Recipient:
         return result
 
     def iceberg(self, schema: str, name: str) -> Result:
-        """Loads a table at the Iceberg endpoint, and reads every file that its metadata leads to."""
+        """Loads a table at the Iceberg endpoint, and reads every file that its metadata leads to. The rows are the current snapshot's."""
         result = Result(f"{self.share}.{schema}.{name} at the Iceberg endpoint")
         response = self.call("GET", f"/_iceberg-sharing/v1/shares/{self.share}/namespaces/{schema}/tables/{name}",
                              headers={"x-iceberg-access-delegation": "vended-credentials"})
@@ -94,14 +94,17 @@ class Recipient:
         self.credentials[result.route] = loaded["metadata"]["location"].split("/")[2], credentials
         result.take(self.server.signed("GET", loaded["metadata-location"].removeprefix("s3:/"), credentials=credentials))
         result.error = None
-        waiting, seen = set(LOCATION.findall(response.data)), set()
-        while waiting:
-            seen.add(path := waiting.pop())
-            file = self.server.signed("GET", path.decode(), credentials=credentials)
-            if result.take(file) and path.endswith(b".avro"):
-                waiting |= set(LOCATION.findall(uncompressed(file.data))) - seen
-            elif succeeded(file):
-                result.rows += values(file.data)
+        metadata, seen = loaded["metadata"], set[bytes]()
+        current = [one for one in metadata.get("snapshots", []) if one["snapshot-id"] == metadata.get("current-snapshot-id")]
+        for root, is_current in (json.dumps(current).encode(), True), (response.data, False):
+            waiting = set(LOCATION.findall(root)) - seen
+            while waiting:
+                seen.add(path := waiting.pop())
+                file = self.server.signed("GET", path.decode(), credentials=credentials)
+                if result.take(file) and path.endswith(b".avro"):
+                    waiting |= set(LOCATION.findall(uncompressed(file.data))) - seen
+                elif succeeded(file) and is_current:
+                    result.rows += values(file.data)
         return result
 
     def folder(self, path: str, bucket: str) -> Result:

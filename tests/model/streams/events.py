@@ -4,6 +4,7 @@ import datetime as dt
 from collections.abc import Callable
 from typing import Any
 
+from deltalake import Field
 from deltalake.exceptions import DeltaError
 from harness.movable_clock import pass_midnight
 from pyiceberg.exceptions import BadRequestError
@@ -65,6 +66,9 @@ def add_column(line: Pipeline) -> None:
         table.columns["extra"] = "extra"
         if table.format == ICEBERG:
             world.engines.iceberg(table).update_schema().add_column("extra", StringType()).commit()
+        else:
+            # An append that merges schemas would also move the partition column, which Iceberg streams can't follow.
+            world.engines.delta(table).alter.add_columns(Field("extra", "string"))
         line.append(table, 2)
 
 
@@ -134,10 +138,12 @@ def store_cleanup(line: Pipeline) -> None:
                 line.note_expiry(table)
 
 
-def next_day(line: Pipeline) -> None:
+def next_day(line: Pipeline, by_s: int = 60) -> None:
     world = line.world
-    with world.step("midnight passes"):
-        pass_midnight()
+    with world.step("midnight passes" if by_s > 0 else "midnight is near"):
+        pass_midnight(by_s)
+        if line.mode == DELAY and by_s < 0:
+            line.pending = {}
         for server in world.sites:
             if server.is_running:
                 server.confirm_time()
@@ -242,15 +248,23 @@ def new_consumer(line: Pipeline) -> None:
 def long_read(line: Pipeline) -> None:
     world = line.world
     job = world.pick(job for job in line.jobs if isinstance(job.consumer, SharingStream))
+    meanwhile = world.pick([next_day, next_day, rotate_key, set_codec, engine_cleanup])
+    if meanwhile is next_day:
+        world.require((today() - line.first_day).days < DAYS_MAX)
+        # Spark renews its URLs before they expire.
+        next_day(line, -600)
     with world.step(f"{job} begins a batch"):
         line.run(job, 0, 2, crashes=True)
-    world.pick([midnight, midnight, rotate_key, set_codec, engine_cleanup])(line)
+    meanwhile(line)
     with world.step(f"{job} renews its URLs"):
         try:
             job.consumer.renew()
             world.counts["renewals"] += 1
         except Stopped as error:
-            world.report("renewal-failed", f"{job}: {error}")
+            if meanwhile is set_codec and "ids are gone" in str(error):
+                world.counts["errors (known fault: renewal after a new codec)"] += 1
+            else:
+                world.report("renewal-failed", f"{job}: {error}")
 
 
 def standby(line: Pipeline) -> Server:

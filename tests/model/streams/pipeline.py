@@ -127,7 +127,7 @@ class Pipeline:
         """Within a step."""
         rows = self.new_rows(table, regions)
         if table.format == DELTA:
-            self.world.engines.write_delta(table, rows, mode="append", schema_mode="merge")
+            self.world.engines.write_delta(table, rows, mode="append")
         else:
             self.world.engines.iceberg(table).append(arrow(table, rows))
 

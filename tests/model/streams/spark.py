@@ -131,6 +131,14 @@ SCRIPT: list[list[Callable[[Pipeline], None]]] = [
 ]
 
 
+def take_one_file(line: Pipeline) -> None:
+    with line.world.step("each stream reads one file, and crashes"):
+        for job in line.jobs:
+            line.run(job, 1, 1, crashes=True)
+            if not job.has_failed and not job.consumer.is_inside_version():
+                line.world.report("list-shrank", f"{job} has left its first version")
+
+
 def run_spark(world: World, counts: Counter[str], only: frozenset[str]) -> None:
     world.encryptions = [SSE_S3]
     line = Pipeline(world, "region")
@@ -140,10 +148,14 @@ def run_spark(world: World, counts: Counter[str], only: frozenset[str]) -> None:
     for happenings in SCRIPT:
         for happen in happenings:
             happen(line)
-        with world.step("each stream reads one file, and crashes"):
-            for job in line.jobs:
-                line.run(job, 1, 1, crashes=True)
-                if not job.has_failed and not job.consumer.is_inside_version():
-                    world.report("list-shrank", f"{job} has left its first version")
+        take_one_file(line)
     for happen in events.switchover, events.append, events.release, Pipeline.drain, events.engine_cleanup, events.rebuild:
         happen(line)
+    line.alter(rowFilter="", masks={"ssn": "off"}, selfContained=False)
+    take_one_file(line)
+    for happen in events.append, events.engine_cleanup, events.release, Pipeline.drain:
+        happen(line)
+    # Without history, a new Iceberg stream still gets all rows.
+    line.jobs = [line.reload(job) for job in line.jobs if job.consumer.kind == "iceberg"]
+    line.alter(history=False)
+    line.drain()
