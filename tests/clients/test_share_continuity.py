@@ -192,6 +192,17 @@ def test_changes_since_a_time_do_not_skip_commits_that_were_cleaned_up(store):
     assert refused.status_code == 400 and "reload" in refused.text
 
 
+def test_changes_since_a_time_before_a_swap_are_refused(store):
+    owner = Owner(store, rows([0])).share("--by-name", "on")
+    owner.catalog.create_table("n.new", rows([1]).schema).append(rows([1]))
+    since = now()
+    owner.catalog.rename_table("n.i", "n.old")
+    owner.catalog.rename_table("n.new", "n.i")
+    store.cli("share", "sync", owner.path)
+    refused = ask(owner.recipient(), "i", "changes", startingTimestamp=since)
+    assert refused.status_code == 400 and "replaced by another one" in refused.text
+
+
 def test_a_delayed_version_stays_visible_after_a_long_downtime(unstarted):
     clock = MovableClock(unstarted)
     owner = Owner(unstarted.start(), rows([0])).share("--publish", "delay:1s")

@@ -244,6 +244,22 @@ impl SharingApi {
         found.check_start(source.version())
     }
 
+    /// Refuses the changes since a time at which a recipient may have read the table that this one replaced. Its commits can
+    /// all be older than that, so that the recipient would wait for ever.
+    pub(crate) async fn check_same_table(
+        &self,
+        found: &FoundTable,
+        since_ms: i64,
+    ) -> Result<(), Error> {
+        if since_ms <= found.table.added.0.cast_signed() {
+            found.check_continuity(u64::MAX)?;
+        }
+        if found.table.options.numbering.is_some() {
+            found.check_numbering(&self.open(&found.table, At::Latest).await?).await?;
+        }
+        Ok(())
+    }
+
     pub(crate) async fn latest_version(&self, table: &ResolvedTable) -> Result<u64, Error> {
         let version = self.tables.latest_version(table).await;
         version.map_err(|error| Error::of_table(table, error))

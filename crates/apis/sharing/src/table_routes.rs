@@ -56,10 +56,7 @@ pub(crate) async fn version(
         Some(text) => {
             found.need_history("'startingTimestamp'")?;
             let timestamp = parse_timestamp(&text)?;
-            if found.table.options.numbering.is_some() {
-                let latest = api.open(&found.table, At::Latest).await?;
-                found.check_numbering(&latest).await?;
-            }
+            api.check_same_table(found, timestamp).await?;
             api.version_from(&found.table, timestamp).await?
         }
     };

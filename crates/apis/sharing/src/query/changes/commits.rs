@@ -17,6 +17,11 @@ impl Read<'_> {
         request: &ChangesRequest,
     ) -> Result<(SourceTable, (u64, u64)), Error> {
         let (api, table) = (self.api, &self.found.table);
+        match request.start {
+            At::Timestamp(time) => api.check_same_table(self.found, time).await?,
+            At::Version(first) => self.found.check_continuity(first)?,
+            At::Latest => {}
+        }
         // In this order: what is found for a time is never behind the last version.
         let start = match request.start {
             At::Version(version) => Some(version),
@@ -56,8 +61,13 @@ impl Read<'_> {
 
     /// Refuses changes that don't exist yet. The client will ask again, so they are promised to it.
     async fn nothing_yet<T>(&self, refusal: TableError) -> Result<T, Error> {
-        let (view, table, _) = self.found.for_history();
+        let history @ (view, table, _) = self.found.for_history();
         let latest = self.api.latest_version(table).await?;
+        // After a fork, a client that asks by time may hold commits that no longer exist.
+        if matches!(refusal, TableError::NoSuchTimestamp { .. }) {
+            let checked = self.api.tables.check_fork(history, (latest + 1, Some(latest + 1)));
+            checked.await.map_err(|error| self.found.explain(error))?;
+        }
         self.api.tables.record_read(view, table, latest).await?;
         Err(refusal.into())
     }
