@@ -22,6 +22,8 @@ use tokio::time::Instant;
 
 /// How long downloads take a file for promised without reading its table again.
 const TRUSTED_FOR: Duration = Duration::from_secs(60);
+/// Attempts to read a Delta folder that is rebuilt again and again.
+const READS_MAX: usize = 3;
 
 /// Some promised versions. Equal parts need the same files.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -140,7 +142,27 @@ impl Rewriter {
     }
 
     /// What a table needs, including all commits that were acknowledged before `view`.
-    pub(super) fn needs<'a>(
+    pub(super) async fn needs(
+        &self,
+        view: &ControlView,
+        table: &SharedTable,
+    ) -> Result<Vec<Arc<Needs>>, Error> {
+        let TableSource::Delta { bucket, location } = &table.source else {
+            return self.read_needs(view, table).await;
+        };
+        // The view of the last log has no end. If the folder is rebuilt meanwhile, it shows the files of the new table.
+        let live = delta_table_ref(bucket, location, &table.options);
+        for _ in 0..READS_MAX {
+            let last = self.reader.log_before(&live, None).await?;
+            let needs = self.read_needs(view, table).await;
+            if self.reader.log_before(&live, None).await? == last {
+                return needs;
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    fn read_needs<'a>(
         &'a self,
         view: &'a ControlView,
         table: &'a SharedTable,
