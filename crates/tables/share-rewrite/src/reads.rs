@@ -3,8 +3,8 @@
 use crate::rewriter::Rewriter;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, PROMISE_RENEWALS, SharedTable};
+use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::control::history_command::Kind;
 use lakeport_proto::control::{
     ForgetHistory, HistoryCommand, PutReader, ReaderRow, Reason, RecordRead, command, outcome,
@@ -69,8 +69,14 @@ impl Rewriter {
         if !is_recording(view) {
             return Ok(true);
         }
+        let is_promise = matches!(kind, Kind::Read(_));
         let command = command::Kind::History(HistoryCommand { kind: Some(kind) });
-        match self.cache.gateway.metadata().propose_control(command).await.map_err(unavailable)? {
+        let proposed = self.cache.gateway.metadata().propose_control(command).await;
+        // A full store still serves reads. Without its promise, a reader risks an error later, but no wrong row.
+        if is_promise && matches!(proposed, Err(MetadataError::OutOfSpace { .. })) {
+            return Ok(true);
+        }
+        match proposed.map_err(unavailable)? {
             outcome::Kind::Refused(refused) => match refused.reason() {
                 Reason::StaleRevision => Ok(false),
                 Reason::ReadOnly => Ok(true),
