@@ -8,11 +8,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from deltalake import write_deltalake
-from harness import iceberg_tables
+from harness import iceberg_tables, last_release
 from harness.movable_clock import pass_midnight, workers_with_clocks
 from harness.rule_owner import TABLES, Owner
 from harness.rule_readers import data_files, status_of, vended
-from harness.store import Store
+from harness.store import BINARY, Store, wait_for
 from pyiceberg.manifest import ManifestEntryStatus
 from pyiceberg.table.snapshots import ancestors_of
 from pyiceberg.types import StringType
@@ -20,12 +20,19 @@ from pyiceberg.types import StringType
 KINDS = {"start": ["--start-version", "current"], "manual": ["--publish", "manual"], "filtered": ["--row-filter", "id > 0"]}
 
 
+@pytest.fixture(scope="module")
+def store(tmp_path_factory):
+    started = Store(tmp_path_factory.mktemp("streams"), n_drives=1).start()
+    yield started
+    started.close()
+
+
 def rows(*numbers, part="a"):
     return pa.table({"id": numbers, "part": [part] * len(numbers), "note": ["text"] * len(numbers)})
 
 
 def ids(scan):
-    return sorted(scan.to_arrow()["id"].to_pylist())
+    return sorted(scan.select("id").to_arrow()["id"].to_pylist())
 
 
 def maintain(owner, *options):
@@ -89,6 +96,24 @@ def test_the_only_snapshot_adds_all_files(store):
             ids(table.incremental_append_scan(from_snapshot_id_exclusive=earlier[name]))
 
 
+@pytest.mark.skipif(not last_release.built("566f0a91"), reason="the release 566f0a91 is not built")
+def test_manifests_that_an_earlier_release_stored_hide_no_rows(tmp_path):
+    store = Store(tmp_path, n_drives=1)
+    store.binary = last_release.built("566f0a91")
+    try:
+        owner = Owner(store.start(), rows(1))
+        reader = owner.share("--history", "off").recipient()
+        reader.iceberg("d")
+        owner.append(rows(2))
+        old_ids = {reader.iceberg(name).current_snapshot().snapshot_id for name in TABLES}
+        store.binary = BINARY
+        store.restart()
+        wait_for(lambda: old_ids.isdisjoint(reader.iceberg(name).current_snapshot().snapshot_id for name in TABLES), "new snapshots")
+        assert [Stream(reader, name).read() for name in TABLES] == [[1, 2]] * 2
+    finally:
+        store.close()
+
+
 @pytest.mark.parametrize("options", [["--history", "off"], KINDS["start"]])
 def test_a_snapshot_with_delete_files_is_no_append(store, options):
     owner = Owner(store, rows(1, 2))
@@ -118,6 +143,7 @@ def test_a_stream_goes_on_through_maintenance_and_a_restart(own_store, kind):
         owner.store.cli("share", "publish", owner.path)
     if kind == "filtered":
         owner.update("--mask", "note=null")
+    owner.store.cli("admin", "cluster", "rotate-sealing-key", "it")
     owner.store.restart()
     for stream in streams:
         table = reader.iceberg(stream.name)

@@ -77,8 +77,8 @@ def fetch(loaded, urls):
     return {status(lambda: client.get_object(Bucket=bucket, Key=key)) for bucket, key in places}  # noqa: B023
 
 
-def scan(loaded):
-    return sorted(name for batch in loaded.scan().to_arrow_batch_reader() for name in batch["name"].to_pylist())
+def scan(loaded, **options):
+    return sorted(name for batch in loaded.scan(**options).to_arrow_batch_reader() for name in batch["name"].to_pylist())
 
 
 @pytest.mark.ci
@@ -144,7 +144,7 @@ def test_history_begins_at_the_start_version(table, share):  # noqa: F811
     assert list(changes["name"]) == ["later"]
     loaded = share.iceberg()
     for snapshot in loaded.snapshots():
-        assert sorted(loaded.scan(snapshot_id=snapshot.snapshot_id).to_arrow()["name"].to_pylist()) == ["kept", "later"]
+        assert scan(loaded, snapshot_id=snapshot.snapshot_id) == ["kept", "later"]
 
     assert "latest version" in share.refusal("--start-version", "99")
     share.update("--start-version", "0")

@@ -98,6 +98,11 @@ fn site<'a>(api: &'a CatalogApi, bucket: &'a BucketHandle, location: &'a Locatio
     Site { engine: &api.engine, bucket, location, owner: &bucket.owner }
 }
 
+async fn form_in_use(api: &CatalogApi) -> Result<Form, Error> {
+    let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
+    Ok(if view.has_level(SHARE_HISTORY)? { Form::AllAdded } else { Form::WithoutDeleted })
+}
+
 /// If the list has no counts, the manifest may have deleted entries and is copied too.
 fn needs_copy(listed: &ListedManifest, form: Form) -> bool {
     (form == Form::AllAdded && !listed.manifest.has_deletes)
@@ -197,8 +202,7 @@ pub(super) async fn metadata(
     };
     let (bucket, location) = (api.bucket(warehouse).await?, Location::parse(table.location())?);
     let site = site(api, &bucket, &location);
-    let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
-    let form = if view.has_level(SHARE_HISTORY)? { Form::AllAdded } else { Form::WithoutDeleted };
+    let form = form_in_use(api).await?;
     let served = match served(api, site, list, form).await {
         Err(error) if error.kind == Kind::Forbidden => return Err(error),
         // The metadata of a damaged snapshot is still served, but its credentials open no files.
@@ -461,19 +465,14 @@ fn lists_since(table: &TableMetadata, pin: i64) -> Vec<&str> {
     ids.filter_map(|id| table.snapshot(id)?.manifest_list()).collect()
 }
 
-async fn has_file(api: &CatalogApi, site: Site<'_>, list: &str, key: &str) -> Result<bool, Error> {
-    // A table that was loaded before the feature level rose has the earlier form.
-    for form in [Form::AllAdded, Form::WithoutDeleted] {
-        let served = if_readable(served(api, site, list, form).await)?;
-        if served.is_some_and(|served| served.files.binary_search(&name_of(key)).is_ok()) {
-            return Ok(true);
-        }
-        // Both forms have the same data files.
-        if key.ends_with(".parquet") {
-            break;
-        }
-    }
-    Ok(false)
+async fn has_file(
+    api: &CatalogApi,
+    site: Site<'_>,
+    (list, form): (&str, Form),
+    key: &str,
+) -> Result<bool, Error> {
+    let served = if_readable(served(api, site, list, form).await)?;
+    Ok(served.is_some_and(|served| served.files.binary_search(&name_of(key)).is_ok()))
 }
 
 impl CatalogApi {
@@ -506,8 +505,9 @@ impl CatalogApi {
                     }
                     None => lists_since(metadata, pin),
                 };
+                let form = form_in_use(self).await?;
                 for list in lists {
-                    if has_file(self, site(self, &bucket, &location), list, key).await? {
+                    if has_file(self, site(self, &bucket, &location), (list, form), key).await? {
                         return Ok(true);
                     }
                 }
@@ -542,7 +542,9 @@ impl CatalogApi {
                 unwritten.push(version);
                 continue;
             };
-            if has_file(self, site(self, &bucket, &location), &list, key).await? {
+            // Converted manifests have no deleted entries, so in this form none is copied.
+            let list = (list.as_str(), Form::WithoutDeleted);
+            if has_file(self, site(self, &bucket, &location), list, key).await? {
                 return Ok(true);
             }
         }

@@ -110,7 +110,11 @@ impl TableReader {
                         .paths
                         .find_duplicate(&files.until(cancel), &iceberg.manifests)
                 };
-                self.pool.run(SNAPSHOT_DEADLINE, find).await
+                self.pool.run(SNAPSHOT_DEADLINE, find).await.map_err(|error| match error {
+                    // This one may name a manifest.
+                    Error::Unsupported { what } => Error::Inaccessible { what },
+                    other => other,
+                })
             };
             let key = digest(&(state.uuid, state.version, state.snapshot_id));
             if !self

@@ -1,0 +1,73 @@
+//! Manifests in memory, in which one snapshot adds files in a given order. The same input gives the
+//! same bytes.
+
+use super::copies::data_file;
+use super::footer::AT_ONCE;
+use super::manifests::{MANIFEST_BYTES, SEQUENCE_NUMBER};
+use super::write::{NewFile, describe};
+use super::{ConvertedTable, NameOfFile};
+use lakeport_iceberg_format::{ListedManifest, ManifestWriter, NewDataFile};
+use lakeport_table_read::low_level::Files;
+use lakeport_table_read::{Error, FileRow, TableSnapshot};
+
+pub struct AddedManifests {
+    table: ConvertedTable,
+    sync: [u8; 16],
+    open: Option<ManifestWriter>,
+    done: Vec<(Vec<u8>, ListedManifest)>,
+}
+
+impl AddedManifests {
+    /// The files have the schema and the partitioning of `snapshot`.
+    pub fn new(snapshot: &TableSnapshot, snapshot_id: i64, sync: [u8; 16]) -> Result<Self, Error> {
+        let table = ConvertedTable::with_identity(snapshot, "")?;
+        Ok(Self::of(ConvertedTable { snapshot_id, ..table }, sync))
+    }
+
+    pub(super) fn of(table: ConvertedTable, sync: [u8; 16]) -> Self {
+        Self { table, sync, open: None, done: Vec::new() }
+    }
+
+    /// Adds a copy by its URI, its size and its [metrics](super::CopyLayout::metrics).
+    pub fn add_copy(&mut self, copy: (String, u64, String)) -> Result<(), Error> {
+        self.add(&data_file(copy)?, &[])
+    }
+
+    /// Adds files of a Delta table. Blocks while their footers are read.
+    pub fn add_files(
+        &mut self,
+        files: &Files,
+        name_of: &NameOfFile,
+        rows: &[FileRow<'_>],
+    ) -> Result<(), Error> {
+        for rows in rows.chunks(AT_ONCE) {
+            let new = rows.iter().map(|row| NewFile::of(files, &self.table, name_of, row));
+            let new = new.collect::<Result<Vec<_>, _>>()?;
+            for (file, (facts, _)) in new.iter().zip(describe(files, &self.table, &new)?) {
+                self.add(&facts, &file.partition)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn add(&mut self, file: &NewDataFile, partition: &[u8]) -> Result<(), Error> {
+        let mut writer = self.open.take().map_or_else(|| self.table.manifest(self.sync), Ok)?;
+        writer.add(file, partition, None);
+        match writer.len() >= MANIFEST_BYTES {
+            true => self.done.push(writer.finish(String::new(), SEQUENCE_NUMBER)),
+            false => self.open = Some(writer),
+        }
+        Ok(())
+    }
+
+    /// The size of the manifests that are complete.
+    pub fn bytes(&self) -> usize {
+        self.done.iter().map(|(bytes, _)| bytes.len()).sum()
+    }
+
+    /// Returns the manifests with their entries for a manifest list, which lack the paths.
+    pub fn finish(mut self) -> Vec<(Vec<u8>, ListedManifest)> {
+        self.done.extend(self.open.map(|writer| writer.finish(String::new(), SEQUENCE_NUMBER)));
+        self.done
+    }
+}
