@@ -10,7 +10,8 @@ use lakeport_metadata::control::{ControlMachine, SHARE_HISTORY};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::history_command::Kind as History;
 use lakeport_proto::control::{
-    ForgetHistory, HistoryCommand, ListingScope, PutReader, ReaderRow, Reason, RecordRead,
+    ChainLink, ForgetHistory, HistoryCommand, IcebergChain, ListingScope, PutReader, ReaderRow,
+    Reason, RecordRead,
 };
 
 const HOUR: u64 = 3_600_000;
@@ -50,12 +51,14 @@ fn read(world: &World, first: u64) -> Kind {
 
 fn put_reader(name: &str) -> Kind {
     let scopes = vec![ListingScope { row_filter: "a = 1".to_owned(), ..ListingScope::default() }];
+    let links = vec![ChainLink { version: 3, timestamp_ms: 5, adds_rows: true }];
+    let chain = Some(IcebergChain { identity: 7, links });
     history(History::Reader(PutReader {
         recipient_id: id(0),
         share_id: id(1),
         schema: "s".to_owned(),
         table: name.to_owned(),
-        row: Some(ReaderRow { scopes, ..ReaderRow::default() }),
+        row: Some(ReaderRow { scopes, chain, ..ReaderRow::default() }),
     }))
 }
 
