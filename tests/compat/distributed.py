@@ -35,6 +35,7 @@ PROPERTIES = {"north": ["tenant=a", "levels=1", "levels=2"], "south": ["tenant=b
 ROW_FILTER = "tenant = current_recipient('tenant') AND level IN (current_recipient('levels'))"
 PEOPLE = {"d": "delta:rules:people", "i": "iceberg:rules:n:people"}
 # Shares, with their modes and tables.
+PINNED_FILE = {"Bucket": "rules", "Key": f"people/_delta_log/{0:020}.json"}
 PUBLISHED = {
     "pinned": ("manual", PEOPLE),
     "delayed": ("delay:1s", {"d": "delta:delta:orders", "i": "iceberg:lake:n:imported"}),
@@ -216,7 +217,9 @@ def read_shares(store: Store, known: dict[str, Any]) -> Iterator[str]:
             ids = [row["id"] for row in reader.pandas(table)]
             statuses = {asked: reader.ask(table, version=asked).status_code for asked in (version, version + 1)}
             yield f"published {share}.{table} version {version} ids {ids} queries by version {statuses}"
-    yield f"delete of a pinned file {outcome(store.s3().delete_object, Bucket='rules', Key=f'people/_delta_log/{0:020}.json')}"
+    # From level 14 the delete succeeds, which would break the table for the shares that are not pinned.
+    if store.cli_json("admin", "cluster", "info", "it")[0]["featureLevel"] < 14:
+        yield f"delete of a pinned file {outcome(store.s3().delete_object, **PINNED_FILE)}"
 
 
 def read_ranges(store: Store) -> Iterator[str]:

@@ -7,6 +7,7 @@ import pytest
 from botocore.exceptions import ClientError
 from compat import distributed, governed, release
 from harness.rule_owner import counted
+from harness.rule_readers import Reader
 from harness.sites import replication, wait_current
 from harness.store import BINARY, wait_for
 
@@ -58,7 +59,7 @@ def test_everything_stored_reads_the_same(sites, recorded):
     store.restart()
     if standby:
         distributed.connect(store, standby)
-    assert list(release.contents(store, standby)) == expected(recorded)
+    assert list(release.contents(store, standby)) == [line for line in expected(recorded) if "delete of a pinned file" not in line]
 
 
 @pytest.mark.usefixtures("standby")
@@ -125,3 +126,13 @@ def test_the_interface_is_still_there(store, recorded):
         return False
 
     assert [fact for fact in (recorded / "interface.txt").read_text().splitlines() if fact not in present and not holds(fact)] == []
+
+
+@pytest.mark.usefixtures("standby")
+def test_a_pinned_version_outlives_the_delete_of_its_log(store):
+    """This comes last, because the table's other shares lose it."""
+    reader = Reader(store.endpoint, "pinned", release.part(store, "distributed")["tokens"]["north"], store.home)
+    rows, s3 = reader.pandas("d"), store.s3()
+    s3.delete_object(**distributed.PINNED_FILE)
+    assert governed.outcome(s3.get_object, **distributed.PINNED_FILE) == "NoSuchKey"
+    assert rows and [row["id"] for row in reader.pandas("d")] == [row["id"] for row in rows]
