@@ -58,6 +58,7 @@ def assert_streams_end(reader, table):
 
 
 @pytest.mark.parametrize("is_discovered", [False, True])
+@pytest.mark.ci
 def test_a_refused_publication_keeps_the_predecessor(store, is_discovered):
     owner, reader = by_name(store, is_discovered, "--publish", "manual")
     swap(owner, 2, "tax")

@@ -34,8 +34,8 @@ born=year seen=month home.zip=null calls.element.to=hash
 PROPERTIES = {"north": ["tenant=a", "levels=1", "levels=2"], "south": ["tenant=b", "levels=2"], "incomplete": ["tenant=a"]}
 ROW_FILTER = "tenant = current_recipient('tenant') AND level IN (current_recipient('levels'))"
 PEOPLE = {"d": "delta:rules:people", "i": "iceberg:rules:n:people"}
-# Shares, with their modes and tables.
 PINNED_FILE = {"Bucket": "rules", "Key": f"people/_delta_log/{0:020}.json"}
+# Shares, with their modes and tables.
 PUBLISHED = {
     "pinned": ("manual", PEOPLE),
     "delayed": ("delay:1s", {"d": "delta:delta:orders", "i": "iceberg:lake:n:imported"}),
