@@ -1,4 +1,4 @@
-"""Objects that are retained for a share reach replicas and backups, stay encrypted, and show in usage."""
+"""Objects that are retained for a share reach replicas and backups, are repaired like others, stay encrypted, and show in usage."""
 
 import random
 import secrets
@@ -6,11 +6,14 @@ import secrets
 import pyarrow as pa
 import pytest
 from deltalake import write_deltalake
+from harness.content import used_bytes
 from harness.gauges import metric
 from harness.last_release import OLD, needs_old
+from harness.movable_clock import MovableClock
 from harness.rule_readers import Reader, rows_of
+from harness.selection import FAST_TIMERS
 from harness.sites import add_standby, contents, replication, status, wait_current
-from harness.store import BINARY, Store, wait_for
+from harness.store import BINARY, Store, wait_for, wipe
 
 # Its file is too large to be inline.
 ROWS = pa.table({"id": range(500), "text": [random.Random(n).randbytes(100).hex() for n in range(500)]})
@@ -142,6 +145,101 @@ def test_a_backup_has_them(site, tmp_path):
     store.cli("admin", "backup", "check", "it")
     store.cli("admin", "backup", "confirm", "it", "--yes")
     table.assert_retained(store)
+
+
+def test_lifecycle_rules_expire_the_versions_and_leave_what_is_retained(own_store):
+    store = own_store(n_drives=1, args=["--lifecycle-day", "1s"])
+    store.cli("admin", "config", "set", "it", "lifecycle.interval", "1s")
+    table, s3 = Pinned(store, "lake", "Enabled"), store.s3()
+    for listed in s3.list_objects_v2(Bucket="lake")["Contents"]:
+        s3.delete_object(Bucket="lake", Key=listed["Key"])
+    s3.put_object(Bucket="lake", Key="other", Body=b"expires")
+    rule = {"ID": "all:expire-delta-tables", "Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1},
+            "NoncurrentVersionExpiration": {"NoncurrentDays": 1}, "AbortIncompleteMultipartUpload": {"DaysAfterInitiation": 1}}
+    s3.put_bucket_lifecycle_configuration(Bucket="lake", LifecycleConfiguration={"Rules": [rule]})
+    wait_for(lambda: not {"Versions", "DeleteMarkers"} & s3.list_object_versions(Bucket="lake").keys(), "everything has expired")
+    store.restart()
+    table.assert_retained(store)
+
+
+def assert_on_first_drives(table):
+    """The other two lose their shards, and a restart empties the caches."""
+    store = table.store
+    store.terminate()
+    for drive in store.drives[2:]:
+        rot(drive)
+    table.assert_retained(store.start())
+
+
+def rot(drive):
+    """Damages every shard of more than 16 KiB."""
+    for file in (drive / "lakeport/data").rglob("*"):
+        if file.is_file() and not file.name.startswith("superblock"):
+            with file.open("r+b") as opened:
+                for at in range(15_000, used_bytes(file), 16_000):
+                    opened.seek(at)
+                    opened.write(b"rotten")
+
+
+def test_a_heal_rebuilds_them_on_new_drives(own_store):
+    store = own_store(env=FAST_TIMERS)
+    table = Pinned(store, "lake")
+    table.delete_files()
+    for drive in store.drives[:2]:
+        wipe(drive, "content")
+        store.wait_drive(drive, "down")
+        store.replace(drive)
+        store.heal()
+    assert_on_first_drives(table)
+
+
+@pytest.fixture
+def clock(tmp_path):
+    """Of a running store with four drives."""
+    clock = MovableClock(Store(tmp_path, env=FAST_TIMERS))
+    clock.store.start()
+    yield clock
+    clock.store.close()
+
+
+def test_the_scrub_repairs_them(clock):
+    store = clock.store
+    store.cli("admin", "config", "set", "it", "scrub.every", "1d")
+    table = Pinned(store, "lake")
+    table.delete_files()
+    for drive in store.drives[:2]:
+        rot(drive)
+    wait_for(lambda: "lakeport_scrub_behind_seconds" in store.get("/_lakeport/metrics")[1], "the scrub has begun", 180)
+    clock.move(days=1)
+    clock.confirm()
+    wait_for(lambda: metric(store, "lakeport_heal_objects_total"), "the scrub has repaired the file", 180)
+    with clock.signing():
+        assert_on_first_drives(table)
+
+
+def test_garbage_collection_frees_them_only_after_their_release(clock):
+    store = clock.store
+    tables = [Pinned(store, "plain"), Pinned(store, "versioned", "Enabled")]
+
+    def n_freed(days):
+        clock.move(days)
+        clock.confirm()
+        wait_for(lambda: metric(store, "lakeport_garbage_writes_total") >= 2, "garbage is collected")
+        return metric(store, "lakeport_garbage_writes_total")
+
+    for table in tables:
+        table.delete_files()
+    # Each table has overwritten its file before it was shared.
+    assert n_freed(days=2) == 2
+    store.cli("admin", "config", "set", "it", "orphans.every", "1m")
+    wait_for(lambda: metric(store, 'lakeport_job_progress_ratio{work="orphans"}') == 1, "the drives were searched for orphans", 180)
+    assert n_freed(days=3) == 2 and metric(store, "lakeport_orphans_total") == 0
+    store.restart()
+    for table in tables:
+        with clock.signing():
+            table.assert_retained(store)
+        table.erase()
+    assert n_freed(days=4) == 2
 
 
 @needs_old

@@ -2,13 +2,18 @@
 
 import datetime as dt
 import io
+import json
+import random
 
+import delta_sharing
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import requests
 from botocore.exceptions import ClientError
 from deltalake import convert_to_deltalake, write_deltalake
+from harness.cluster import Cluster
+from harness.delta_fixture import put_commit, put_vector, upload_feed
 from harness.movable_clock import MovableClock
 from harness.rule_owner import TABLES, Owner
 from harness.rule_readers import data_files
@@ -271,6 +276,60 @@ def test_retained_files_end_with_the_window(own_store):
     assert retained(owner) > 0
     owner.store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "1s")
     wait_for(lambda: retained(owner) == 0, "the promises have ended")
+
+
+@pytest.mark.parametrize("rule", [(), ("--row-filter", "value < 100")], ids=["plain", "filtered"])
+@pytest.mark.parametrize("is_pinned", [False, True], ids=["followed", "pinned"])
+def test_deletion_vectors_are_retained_with_their_files(store, rule, is_pinned):
+    owner, s3 = Owner(store, rows(1)), store.s3()
+    delete(owner, keys(owner, "d/"))
+    upload_feed(s3, owner.name, "d", deleted=[2])
+    added = json.loads(s3.get_object(Bucket=owner.name, Key=f"d/_delta_log/{1:020}.json")["Body"].read().splitlines()[1])["add"]
+    reader = owner.share("--remove", "s/i").recipient()
+    owner.update("--publish", "manual" if is_pinned else "immediate", *rule)
+
+    def deleted_since(version):
+        feed = delta_sharing.load_table_changes_as_pandas(reader.url("d"), starting_version=version, use_delta_format=True)
+        signs = feed["_change_type"].map({"insert": -1, "delete": 1})
+        return sorted(key for key, n in signs.groupby([feed["_commit_version"], feed["value"]]).sum().items() if n)
+
+    # Only the commit that replaces the first vector refers to it from now on.
+    second = added | {"deletionVector": put_vector(s3, owner.name, "d", [2, 5])}
+    put_commit(s3, owner.name, "d", 2, [{"remove": added | {"deletionTimestamp": 1}}, {"add": second}])
+    assert is_pinned or deleted_since(2) == [(2, 5)]
+    put_commit(s3, owner.name, "d", 3, [{"remove": second | {"deletionTimestamp": 1}}])
+    delete(owner, keys(owner, "d/deletion_vector") | keys(owner, "d/part"))
+    await_release(owner)
+    if is_pinned:
+        assert sorted(delta_sharing.load_as_pandas(reader.url("d"), use_delta_format=True)["value"]) == [0, 1, *range(3, 10)]
+        store.cli("share", "publish", owner.path)
+    assert deleted_since(2) == [(2, 5), *((3, n) for n in range(10) if n not in (2, 5))]
+    store.cli("share", "erase-copies", owner.path, "--table", "s/d")
+    assert retained(owner) == 0
+
+
+def test_a_promise_of_one_node_holds_on_all_and_outlives_it(tmp_path, request):
+    cluster = Cluster(tmp_path, n_drives=1)
+    request.addfinalizer(cluster.close)
+    first, promising, *others = cluster.start().nodes
+    owner = writer(first)
+    # Its files are too large to be inline.
+    owner.append(pa.table({"id": [3], "note": [random.Random(1).randbytes(30_000).hex()]}))
+    reader = owner.share().recipient(node=promising)
+    assert [ids_in(changes(reader, table, 2, 2)) for table in TABLES] == [[3]] * 2
+    owner.delete("id > 1")
+    clean_up(owner)
+    promising.kill()
+    await_release(owner)
+    for node in others:
+        reader.endpoint = node.endpoint
+        assert [ids_in(reader.lines(table, version=2)) for table in TABLES] == [[1, 2, 3]] * 2
+    issued = [file for table in TABLES for file in changes(reader, table, 2, 2)]
+    for table in TABLES:
+        first.cli("share", "erase-copies", owner.path, "--table", f"s/{table}")
+    assert [download(file).status_code for file in issued] == [404, 404]
+    owner.store = promising.start()
+    assert retained(owner) == 0
 
 
 def test_delete_protection_still_refuses(store):
