@@ -71,6 +71,18 @@ pub fn evaluate_some<'p>(
     decide(numbered(policies), |s| s.applies_to_some(action, prefix, context))
 }
 
+/// Evaluates whether an action may be allowed on some resource whose ARN begins with `prefix`, under some condition. It
+/// errs towards yes, so it only tells what is worth offering, and must admit no request.
+pub fn evaluate_possible<'p>(
+    policies: impl IntoIterator<Item = &'p Policy>,
+    action: &str,
+    prefix: &str,
+    context: &EvalContext,
+) -> Decision {
+    let action = Names::of(action);
+    decide(numbered(policies), |s| s.decides_possibility(action, prefix, context))
+}
+
 fn numbered<'p>(
     policies: impl IntoIterator<Item = &'p Policy>,
 ) -> impl Iterator<Item = (usize, usize, &'p Statement)> {

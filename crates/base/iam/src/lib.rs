@@ -26,6 +26,7 @@ pub use condition::{CONDITION_KEYS, EXISTING_OBJECT_TAG, Network, REQUEST_OBJECT
 pub use context::EvalContext;
 pub use error::Error;
 pub use evaluate::{
-    Decision, StatementRef, allows_by_name, concern, evaluate, evaluate_prefix, evaluate_some,
+    Decision, StatementRef, allows_by_name, concern, evaluate, evaluate_possible, evaluate_prefix,
+    evaluate_some,
 };
 pub use policy::{ACCOUNT, BucketPolicy, Effect, POLICY_BYTES_MAX, Policy, STATEMENTS_MAX};

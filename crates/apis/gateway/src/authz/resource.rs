@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use uuid::Uuid;
 
+pub(super) const S3_ARN: &str = "arn:aws:s3:::";
 pub(super) const SHARE_ARN: &str = "arn:lakeport:sharing:::share/";
 pub(super) const RECIPIENT_ARN: &str = "arn:lakeport:sharing:::recipient/";
 
@@ -37,6 +38,8 @@ pub enum Resource {
     NamedRecipient(String),
     /// At least one recipient; as [`Self::SomeShare`].
     SomeRecipient,
+    /// Something whose ARN begins with this, under some condition. It tells what is worth offering, and admits no request.
+    SomeBelow(String),
     Warehouses,
     /// A warehouse, its namespaces, and the making and listing of what is in them. The context says
     /// which namespace, and which name something is to get.
@@ -68,12 +71,18 @@ impl Resource {
         }
     }
 
+    /// Some object whose key begins with a prefix; see [`Self::SomeBelow`].
+    pub fn some_object(bucket: &str, prefix: &str) -> Self {
+        Self::SomeBelow(format!("{S3_ARN}{bucket}/{prefix}"))
+    }
+
     /// The bucket, if it is one or is in one.
     pub(crate) fn bucket(&self) -> Option<&str> {
         match self {
             Self::Bucket(bucket) | Self::Object { bucket, .. } | Self::Folder { bucket, .. } => {
                 Some(bucket)
             }
+            Self::SomeBelow(arn) => Some(arn.strip_prefix(S3_ARN)?.split_once('/')?.0),
             _ => None,
         }
     }
@@ -90,6 +99,7 @@ impl Resource {
             Self::SomeShare => format!("{SHARE_ARN}*"),
             Self::NamedRecipient(name) => format!("{RECIPIENT_ARN}{}", fold_name(name)),
             Self::SomeRecipient => format!("{RECIPIENT_ARN}*"),
+            Self::SomeBelow(arn) => format!("{arn}*"),
             Self::Warehouses => "arn:aws:s3tables:::bucket/*".to_owned(),
             Self::Warehouse(name) => format!("arn:aws:s3tables:::bucket/{name}"),
             Self::Table { warehouse, uuid } => {
@@ -116,6 +126,7 @@ impl Resource {
             Self::Folder { bucket, .. } => format!("objects in arn:aws:s3:::{bucket}"),
             Self::Bucket(_)
             | Self::Object { .. }
+            | Self::SomeBelow(_)
             | Self::Warehouses
             | Self::NamedShare(_)
             | Self::NamedRecipient(_) => self.arn(),

@@ -185,6 +185,24 @@ impl Statement {
         }
     }
 
+    /// Whether it decides if any request below `prefix` can be allowed: an Allow may apply to one, a Deny applies to all.
+    pub(crate) fn decides_possibility(
+        &self,
+        action: Names<'_>,
+        prefix: &str,
+        context: &EvalContext,
+    ) -> bool {
+        let resource = self.resource.as_ref();
+        self.concerns(action)
+            && match self.effect {
+                Effect::Allow => resource.is_none_or(|r| r.may_select_some(prefix, context)),
+                Effect::Deny => {
+                    self.conditions.is_empty()
+                        && resource.is_none_or(|r| r.selects_every(prefix, context))
+                }
+            }
+    }
+
     /// Whether it is about an action, be it on one resource or under one condition.
     pub(crate) fn concerns(&self, action: Names<'_>) -> bool {
         // Patterns of actions have no variables: nothing of a request matters to them.

@@ -140,3 +140,25 @@ proptest! {
         prop_assert!(is_denied(&whole) || !each.iter().any(is_denied));
     }
 }
+
+#[test]
+fn only_an_unconditional_deny_of_everything_makes_an_allowed_action_impossible() {
+    let is_possible = |statements: &[(&str, &str, &str)]| {
+        let statements = statements.iter().map(|(effect, path, rest)| {
+            format!(
+                r#"{{"Effect":"{effect}","Action":"s3:*","Resource":"arn:aws:s3:::{path}"{rest}}}"#
+            )
+        });
+        let statements = statements.collect::<Vec<_>>().join(",");
+        let policy = Policy::parse(&format!(r#"{{"Statement":[{statements}]}}"#)).unwrap();
+        let (folder, context) = ("arn:aws:s3:::lake/", EvalContext::new());
+        lakeport_iam::evaluate_possible([&policy], "s3:PutObject", folder, &context).is_allowed()
+    };
+    let sometimes = r#","Condition":{"StringNotEquals":{"s3:prefix":"a"}}"#;
+    let allow = ("Allow", "lake/in/*.csv", sometimes);
+    assert!(is_possible(&[allow]));
+    assert!(is_possible(&[allow, ("Deny", "lake/out/*", "")]));
+    assert!(is_possible(&[allow, ("Deny", "*", sometimes)]));
+    assert!(!is_possible(&[allow, ("Deny", "lake/*", "")]));
+    assert!(!is_possible(&[("Allow", "other/*", "")]));
+}

@@ -11,6 +11,7 @@ mod bucket_policy;
 mod explain;
 mod identity;
 mod new_location;
+mod permitted;
 mod policies;
 mod server_writes;
 mod table_lookup;

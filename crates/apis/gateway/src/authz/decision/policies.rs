@@ -4,8 +4,8 @@ use crate::authn::openid::WebIdentity;
 use crate::authn::principal::Principal;
 use crate::authz::resource::{RECIPIENT_ARN, Resource, SHARE_ARN};
 use lakeport_iam::{
-    Action, Decision, EXISTING_OBJECT_TAG, EvalContext, Policy, evaluate, evaluate_prefix,
-    evaluate_some,
+    Action, Decision, EXISTING_OBJECT_TAG, EvalContext, Policy, evaluate, evaluate_possible,
+    evaluate_prefix, evaluate_some,
 };
 use std::sync::Arc;
 
@@ -70,6 +70,7 @@ impl Resource {
             }
             Self::SomeShare => evaluate_some(policies, action.as_str(), SHARE_ARN, context),
             Self::SomeRecipient => evaluate_some(policies, action.as_str(), RECIPIENT_ARN, context),
+            Self::SomeBelow(arn) => evaluate_possible(policies, action.as_str(), arn, context),
             Self::Tables(_) => {
                 let mut context = context.clone();
                 context.set_unknown("s3tables:tableName");
