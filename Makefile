@@ -28,7 +28,7 @@ endif
 PACKAGES := ccache clang g++ iproute2 libclang-dev jq openssl python3 rclone
 say = @printf '\n\033[1m== %s\033[0m\n' "$(1)"
 
-.PHONY: help test-build release-check demo-check one-drive releases model-tests advisories dist test-packages test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams spark-venv go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos sim model
+.PHONY: help test-build release-check demo-check one-drive releases model-tests advisories dist test-packages test-chart test-image test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams spark-venv go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos sim model
 
 help: ## List the commands
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -190,6 +190,17 @@ test-packages: dist ## Install the packages in a namespace; run the notebooks, t
 	@deploy/venv.sh "$(PACKAGES_VENV)" tests/packages/requirements.txt
 	@$(if $(CONDA),test -x "$(CLIENTS)/helm/bin/helm" || "$(CONDA)" create -q -y -p "$(CLIENTS)/helm" --override-channels -c conda-forge kubernetes-helm=4.2.0)
 	@PATH="$$PATH:$(CLIENTS)/helm/bin" LAKEPORT_BIN="$(BIN)" PYTHONDONTWRITEBYTECODE=1 "$(PACKAGES_VENV)/bin/python" -m pytest -q -rsfE -p no:cacheprovider tests/packages
+
+test-chart: venv ## Install and upgrade the Helm chart on a Kubernetes control plane without kubelets (micromamba)
+	@test -x "$(CLIENTS)/kubernetes/bin/helm" || micromamba create -q -y -p "$(CLIENTS)/kubernetes" --override-channels -c conda-forge \
+	  kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 kubernetes-helm=4.2.0
+	@PATH="$(CLIENTS)/kubernetes/bin:$$PATH" $(PYTEST) tests/deployment/test_chart.py
+
+test-image: $(if $(IMAGE_BIN),,build) venv ## Build the image with the release binary, or IMAGE_BIN=…, and run it (as root; micromamba)
+	@deploy/setup.sh binutils debootstrap golang-github-containers-common iproute2 netavark
+	@test -x "$(CLIENTS)/buildah/bin/buildah" || micromamba create -q -y -p "$(CLIENTS)/buildah" --override-channels -c conda-forge buildah=1.43.0
+	@PATH="$$PATH:$(CLIENTS)/buildah/bin" $(PYTEST) --timeout=1800 tests/deployment/test_image.py
+test-image: BIN := $(or $(abspath $(IMAGE_BIN)),$(BIN))
 
 # ROCKSDB_LIB_DIR skips RocksDB's C++, which a type check does not need.
 AARCH64 := CC_aarch64_unknown_linux_gnu="ccache aarch64-linux-gnu-gcc" CXX_aarch64_unknown_linux_gnu="ccache aarch64-linux-gnu-g++" \

@@ -18,7 +18,7 @@ services:
     command: [server, "/data/d{1...4}", --allow-folders]
     environment: *root
     ports: ["127.0.0.1:9000:9000", "127.0.0.1:9001:9001"]
-    volumes: ["data:/data", "keys:/keys"]
+    volumes: ["data:/data", "keys:/keys", "state:/var/lib/lakeport"]
 
   jupyter:
     build: {<<: *build, target: jupyter}
@@ -69,3 +69,4 @@ volumes:
   config:
   data:
   keys:
+  state:

@@ -141,10 +141,19 @@ def test_the_manual_man_pages_and_notices(tmp_path):
     assert all(name in notices for name in ("LevelDB Authors", "Jason Evans", "Apache Arrow", "\ntokio ")) and "proptest" not in notices
 
 
+def provide_requirements(package, folder):
+    """Commands that tell RPM's database, which is empty on Debian, that this machine has what the package requires."""
+    needed = re.findall(r"^(?!rpmlib|config).+", run("rpm", "--query", "--requires", "--package", package), re.M)
+    fields = ["Name: system", "Version: 1", "Release: 1", "Summary: system", "License: none", *(f"Provides: {one}" for one in needed)]
+    (folder / "system.spec").write_text("\n".join([*fields, "%description", "%files", ""]))
+    return "rpmbuild --quiet -bb system.spec; rpm --install rpmbuild/RPMS/*/system-*.rpm"
+
+
 @as_root
-def test_the_role_configures_a_node_of_a_working_cluster(tmp_path):
+@pytest.mark.parametrize("kind", ["deb", "rpm"])
+def test_the_role_configures_a_node_of_a_working_cluster(tmp_path, kind):
     """There is no systemd here, so four nodes are started by hand from the configuration that the role wrote."""
-    [package] = DIST.glob("*.deb")
+    [package] = DIST.glob(f"*.{kind}")
     nodes = [f"127.0.0.{n}" for n in range(1, 5)]
     certificate(tmp_path, ",".join(f"IP:{node}" for node in nodes))
     (tmp_path / "inventory.json").write_text(json.dumps({"lakeport": {
@@ -156,9 +165,12 @@ def test_the_role_configures_a_node_of_a_working_cluster(tmp_path):
     play = f"ansible-playbook -i inventory.json {ROOT}/deploy/ansible/site.yml --skip-tags service --limit {nodes[0]}"
     output = on_a_copy_of_this_machine(tmp_path, f"""
         ansible-playbook -i {ROOT}/deploy/ansible/inventory.yml {ROOT}/deploy/ansible/site.yml --syntax-check
+        {provide_requirements(package, tmp_path) if kind == "rpm" else ""}
         if {play}; then exit 1; fi
         for n in 1 2 3 4; do mkdir /mnt/n$n; mount -t tmpfs none /mnt/n$n; done
         {play}
+        echo another build > /var/cache/lakeport.{kind}
+        {play} | grep 'changed=2'
         {play} | grep 'changed=0'
         test "$(stat -c %a:%G /etc/lakeport/certs/private.key)" = 640:lakeport
         set -a; . /etc/lakeport/lakeport.env
@@ -176,6 +188,7 @@ def test_the_compose_file_is_valid():
     file, environment = ROOT / "deploy/container/compose.yaml", os.environ | {"LAKEPORT_ROOT_PASSWORD": "a password"}
     services = json.loads(run(*compose, "--file", file, "config", "--format", "json", env=environment))["services"]
     assert services["jupyter"]["environment"]["JUPYTER_TOKEN"] == "a password"
+    assert {volume["target"] for volume in services["lakeport"]["volumes"]} == {"/data", "/keys", "/var/lib/lakeport"}
     for service in services.values():
         assert all(Path(volume["source"]).exists() for volume in service.get("volumes", []) if volume["type"] == "bind")
         if build := service.get("build"):

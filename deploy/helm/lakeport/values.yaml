@@ -16,10 +16,15 @@ zoneLabel: topology.kubernetes.io/zone
 # Turn it off only for a trial: Lakeport takes nodes to fail independently.
 onePodPerMachine: true
 
-# Kubernetes does not allow changing these later.
+# Kubernetes does not allow changing these later. An empty storageClass is the cluster's default.
 drives: {count: 4, size: 1Ti, storageClass: ""}
 # Holds the node's state and master keys.
-state: {size: 1Gi, storageClass: ""}
+state:
+  size: 1Gi
+  # Empty: the class that an installed release has, or else that of the drives.
+  storageClass: ""
+  # Makes an empty storageClass the cluster's default instead.
+  useDefaultStorageClass: false
 
 tls:
   # A Secret of the type kubernetes.io/tls. Empty: plain HTTP.
@@ -28,6 +33,17 @@ tls:
 # For the APIs. The console has a ClusterIP service of its own.
 service: {type: ClusterIP, port: 9000, annotations: {}}
 clusterDomain: cluster.local
+
+ingress:
+  enabled: false
+  className: ""
+  # The name of the APIs. Required.
+  host: ""
+  # Another name, for the console. Empty: the console is not published.
+  consoleHost: ""
+  # A Secret of the type kubernetes.io/tls, for both names.
+  tlsSecret: ""
+  annotations: {}
 
 serviceMonitor:
   enabled: false

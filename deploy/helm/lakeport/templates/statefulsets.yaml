@@ -1,12 +1,24 @@
 {{- $secret := required "set existingSecret to a Secret with rootUser, rootPassword and joinSecret" .Values.existingSecret }}
 {{- $scheme := include "lakeport.scheme" . }}
 {{- $drives := untilStep 1 (add1 .Values.drives.count | int) 1 }}
+{{- $stateClass := ternary .Values.drives.storageClass "" (not .Values.state.useDefaultStorageClass) | default "" }}
+{{- $installed := dict }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- $labels := .metadata.labels | default dict }}
+{{- if and (hasKey $labels "lakeport/set") (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) }}
+{{- $claims := .spec.volumeClaimTemplates }}
+{{- $stateClass = get (first $claims).spec "storageClassName" }}
+{{- $values := dict "drives.count" (len (rest $claims)) "drives.storageClass" (get (last $claims).spec "storageClassName") "state.storageClass" $stateClass }}
+{{- $_ := set $installed .metadata.name (dict "replicas" .spec.replicas "values" $values) }}
+{{- end }}
+{{- end }}
+{{- $stateClass = .Values.state.storageClass | default $stateClass }}
 {{- $sets := list }}
 {{- $urls := list }}
 {{- range .Values.zones | default (list (dict "name" "" "replicas" .Values.replicas)) }}
 {{- $name := printf "%s-%v" $.Release.Name .name | trimSuffix "-" }}
 {{- $count := required "each zone needs replicas" .replicas | int }}
-{{- $sets = append $sets (dict "name" $name "zone" (toString .name) "replicas" $count) }}
+{{- $sets = append $sets (dict "name" $name "zone" (toString .name) "replicas" $count "stateClass" $stateClass) }}
 {{- range $pod := until $count }}
 {{- range $drives }}
 {{- $host := printf "%s-%d.%s-nodes.%s.svc.%s" $name $pod $.Release.Name $.Release.Namespace $.Values.clusterDomain }}
@@ -14,6 +26,7 @@
 {{- end }}
 {{- end }}
 {{- end }}
+{{- include "lakeport.checkVolumes" (dict "sets" $sets "installed" $installed "drives" .Values.drives) }}
 {{- range $sets }}
 {{- $labels := merge (dict "lakeport/set" .name) (include "lakeport.labels" $ | fromYaml) | toJson }}
 ---
@@ -64,7 +77,9 @@ spec:
             {{- if $.Values.tls.existingSecret }}
             - --certs-dir=/etc/lakeport/certs
             {{- end }}
-            {{- toYaml $urls | nindent 12 }}
+            {{- range $urls }}
+            - {{ . }}
+            {{- end }}
           env:
             - {name: LAKEPORT_STATE_DIR, value: /var/lib/lakeport}
             {{- range $name, $key := dict "ROOT_USER" "rootUser" "ROOT_PASSWORD" "rootPassword" "JOIN_SECRET" "joinSecret" }}
@@ -110,7 +125,7 @@ spec:
         {{- end }}
   volumeClaimTemplates:
     - metadata: {name: state}
-      spec: {{- include "lakeport.claim" $.Values.state | nindent 8 }}
+      spec: {{- include "lakeport.claim" (dict "size" $.Values.state.size "storageClass" .stateClass) | nindent 8 }}
     {{- range $drives }}
     - metadata: {name: d{{ . }}}
       spec: {{- include "lakeport.claim" $.Values.drives | nindent 8 }}

@@ -1,3 +1,4 @@
+lakeport_package_format: "{{ 'rpm' if lakeport_package.endswith('.rpm') else 'deb' }}"
 lakeport_port: 9000
 lakeport_nodes: "{{ groups['lakeport'] }}"
 # PEM files on the Ansible machine, for all nodes or for each host. They are copied to lakeport_certs_dir.

@@ -5,18 +5,23 @@
   check_mode: false
 
 - name: Copy the package
-  ansible.builtin.copy: {src: "{{ lakeport_package }}", dest: /var/cache/lakeport.deb, mode: "0644"}
+  ansible.builtin.copy: {src: "{{ lakeport_package }}", dest: "/var/cache/lakeport.{{ lakeport_package_format }}", mode: "0644"}
   register: lakeport_copied
 
 - name: Look for the installed package
   ansible.builtin.stat: {path: /usr/bin/lakeport}
   register: lakeport_binary
 
-- name: Install the package
+- name: Install the Debian package
   ansible.builtin.command: >-
     apt-get install --yes --reinstall --no-install-recommends -o Dpkg::Options::=--force-confold /var/cache/lakeport.deb
   environment: {DEBIAN_FRONTEND: noninteractive}
-  when: lakeport_copied is changed or not lakeport_binary.stat.exists
+  when: lakeport_package_format == "deb" and (lakeport_copied is changed or not lakeport_binary.stat.exists)
+
+# Unlike `dnf install`, this also replaces another build of the same version.
+- name: Install the RPM
+  ansible.builtin.command: rpm --upgrade --replacepkgs --replacefiles /var/cache/lakeport.rpm
+  when: lakeport_package_format == "rpm" and (lakeport_copied is changed or not lakeport_binary.stat.exists)
 
 - name: Give the drives to the service's user
   ansible.builtin.file: {path: "{{ item }}", state: directory, owner: lakeport, group: lakeport, mode: "0750"}
