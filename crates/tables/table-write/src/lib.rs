@@ -1,6 +1,7 @@
 //! Everything that writes tables.
 //!
 //! - [`import`] creates a Delta or Iceberg table from Parquet, CSV and JSON files, or appends them to one or overwrites it.
+//!   It also corrects a table: its column types, its descriptions, or its last import.
 //! - [`DeltaMaintenance`] compacts, checkpoints and vacuums a Delta table.
 //! - [`survey_files`] and [`rewrite_files`] compact the data files of an Iceberg table; the caller plans and commits.
 //! - [`WriteSpec`] says how a table's data files are written, and [`FileWriter`] writes every one of them.
@@ -14,6 +15,7 @@
 //! never reported as failed.
 
 pub mod arrays;
+mod conversions;
 mod data_file;
 mod delta_as_iceberg;
 mod delta_commit;
@@ -27,6 +29,7 @@ pub mod import;
 mod retry;
 pub mod variant;
 
+pub use conversions::{ColumnForm, Conversions};
 pub use data_file::{
     FileStats, FileWriter, Partition, PartitionedWriter, WriteError, WriteSpec, WrittenFile,
 };

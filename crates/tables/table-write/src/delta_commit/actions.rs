@@ -63,6 +63,8 @@ pub(crate) enum Operation {
         is_overwrite: bool,
         metadata: Option<Value>,
     },
+    /// Converts columns, sets descriptions or undoes an import. `name` is Spark's for such an operation.
+    Correct { name: &'static str, is_overwrite: bool, metadata: Option<Value> },
     /// Moves rows into other files.
     Optimize { target_bytes: u64 },
 }
@@ -101,7 +103,8 @@ pub(super) fn entry(
             line("protocol", protocol);
             line("metaData", metadata);
         }
-        Operation::Write { metadata: Some(metadata), .. } => line("metaData", metadata),
+        Operation::Write { metadata: Some(metadata), .. }
+        | Operation::Correct { metadata: Some(metadata), .. } => line("metaData", metadata),
         _ => {}
     }
     let is_data_change = !matches!(operation, Operation::Optimize { .. });
@@ -139,6 +142,10 @@ fn commit_info(base: Option<&TableSnapshot>, operation: &Operation, changes: &[C
             let columns = base.map(|base| &base.metadata.partition_columns);
             let mode = if *is_overwrite { "Overwrite" } else { "Append" };
             write(mode, &json!(columns))
+        }
+        Operation::Correct { name, is_overwrite, .. } => {
+            let parameters = if *is_overwrite { json!({ "mode": "Overwrite" }) } else { json!({}) };
+            json!({ "operation": name, "operationParameters": parameters, "isBlindAppend": false })
         }
         Operation::Optimize { target_bytes } => {
             let removed = changes.iter().flat_map(|change| &change.removed);

@@ -67,6 +67,8 @@ pub(crate) struct Committer<'a> {
     own_until: u64,
     /// How the files are encrypted whose statistics the entries hold.
     pub(crate) source: SourceEncryption,
+    /// Whether any commit of another writer is a conflict.
+    pub(crate) is_exclusive: bool,
 }
 
 impl<'a> Committer<'a> {
@@ -83,6 +85,7 @@ impl<'a> Committer<'a> {
             base,
             own_until: base.version,
             source: SourceEncryption::default(),
+            is_exclusive: false,
         }
     }
 
@@ -139,7 +142,14 @@ impl<'a> Committer<'a> {
                 return Err(CommitError::Conflict(what.to_owned()));
             }
             let is_alone = latest.version == self.own_until;
-            if matches!(operation, Operation::Write { is_overwrite: true, .. }) {
+            if self.is_exclusive && !is_alone {
+                return Err(CommitError::Conflict("another writer committed first".to_owned()));
+            }
+            if matches!(
+                operation,
+                Operation::Write { is_overwrite: true, .. }
+                    | Operation::Correct { is_overwrite: true, .. }
+            ) {
                 done.applied.retain(|change| change.removed.is_empty());
                 done.applied.extend(self.remove_all(&latest).await?);
             } else if !is_alone {

@@ -27,6 +27,7 @@ pub use compact::{Compacted, SkippedFile};
 pub use error::MaintenanceError;
 pub use leftovers::remove_leftovers;
 pub use plan::CompactionPlan;
+pub(crate) use rewrite::FileReader;
 pub use scheduled::ScheduledRun;
 pub use vacuum::{COMMIT_TIME, Garbage, GarbageFile};
 

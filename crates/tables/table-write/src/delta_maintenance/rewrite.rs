@@ -5,6 +5,7 @@ use super::compact::SkippedFile;
 use super::plan::OldFile;
 use super::{MaintenanceError, temporary_file};
 use crate::{FileWriter, WriteError, WriteSpec};
+use arrow::array::RecordBatch;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use lakeport_iceberg_format::DeletedRows;
@@ -13,6 +14,7 @@ use lakeport_table_read::{Error, LocalFile, StoreError, TableRef, TableStore, Ve
 use parquet::file::metadata::KeyValue;
 use std::io::{self, Write};
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
@@ -50,12 +52,18 @@ impl Rewrite {
         let mut new = FileWriter::new(&self.spec, &self.shape.arrow, None, file).map_err(failed)?;
         let mut calendar: Option<KeyValue> = None;
         let (mut rewritten, mut skipped) = (Vec::new(), Vec::new());
+        let reader = FileReader {
+            store: &*self.store,
+            handle: &self.handle,
+            table: &self.table,
+            folder: self.output.path(),
+        };
         for old in &self.files {
             if cancel.is_cancelled() {
                 return Err(Error::Cancelled.into());
             }
-            let deleted = self.deleted_rows(old)?;
-            let rows = self.fetch(old)?;
+            let deleted = reader.deleted_rows(old)?;
+            let rows = reader.fetch(old)?;
             let blocker = find_blocker(&rows, &self.shape);
             if let Some(reason) = blocker.map_err(|error| fault(old, error.to_string()))? {
                 let path = old.path.clone();
@@ -82,11 +90,35 @@ impl Rewrite {
             skipped,
         })
     }
+}
+
+/// Reads the data files of a table through temporary files in `folder`. All reads block.
+pub(crate) struct FileReader<'a> {
+    pub(crate) store: &'a dyn TableStore,
+    pub(crate) handle: &'a Handle,
+    pub(crate) table: &'a TableRef,
+    pub(crate) folder: &'a Path,
+}
+
+impl FileReader<'_> {
+    /// Passes on the rows of a file that are not deleted. Fails if they lack one of its values.
+    pub(crate) fn read_rows(
+        &self,
+        old: &OldFile,
+        shape: &FileShape,
+        each: &mut dyn FnMut(&RecordBatch) -> Result<(), String>,
+    ) -> Result<(), MaintenanceError> {
+        let (deleted, rows) = (self.deleted_rows(old)?, self.fetch(old)?);
+        match find_blocker(&rows, shape).map_err(|error| fault(old, error.to_string()))? {
+            Some(reason) => Err(fault(old, reason)),
+            None => shape.read(rows, &deleted, each).map(drop).map_err(|what| fault(old, what)),
+        }
+    }
 
     /// Brings an old file here as a whole: column by column it would be many small reads.
     fn fetch(&self, old: &OldFile) -> Result<LocalFile, MaintenanceError> {
         let key = self.table.resolve(&old.path)?;
-        let folder = self.output.path();
+        let folder = self.folder;
         let local = |error: io::Error| MaintenanceError::local(folder, error);
         let mut file = temporary_file(folder)?;
         self.handle.block_on(async {

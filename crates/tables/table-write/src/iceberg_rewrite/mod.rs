@@ -38,6 +38,7 @@ pub use scan::{EachBatch, RowFilter};
 pub use survey::{SkipReason, Skipped, Survey, SurveyedFile};
 
 use crate::FileIo;
+use arrow::array::RecordBatch;
 use futures::future::BoxFuture;
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_table_read::low_level::{Cancel, REWRITE_DEADLINE, SURVEY_DEADLINE};
@@ -84,4 +85,43 @@ pub fn rewrite_files<'a>(
         };
         reader.run_blocking(REWRITE_DEADLINE, rewrite).await
     })
+}
+
+/// Passes on all rows of `main` that are not deleted, or fails. `io` inherits the encryption of
+/// their files. Blocks.
+pub(crate) fn read_rows(
+    reader: &TableReader,
+    locations: TableRef,
+    table: &Arc<TableMetadata>,
+    io: &FileIo,
+    each: &mut dyn FnMut(&RecordBatch) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let (files, deletes) = (reader.files_in(locations), reader.delete_reader());
+    let mode = RewriteMode::All { truncates_timestamps: false };
+    // No file has such a name, so none is left out.
+    let all = Selection { mode, small_bytes: 0, run: "\0".to_owned() };
+    let Some(mut survey) = survey::survey(&files, Arc::clone(table), &deletes, &all)? else {
+        return Ok(());
+    };
+    if let Some(Skipped { example, .. }) = survey.skipped.values().next() {
+        return target::unsupported(format!(
+            "'{example}' is not a plain Parquet file in the table's bucket"
+        ));
+    }
+    if survey.has_more {
+        return target::unsupported("it has too many files; compact it first".to_owned());
+    }
+    survey.files.sort_by_key(|file| file.sequence_number);
+    let inputs = input::Inputs::new(&files, &survey)?;
+    for (at, file) in survey.files.iter().enumerate() {
+        for deleted in deleted::deleted_rows(&inputs, &[at], &deletes)? {
+            let deleted = deleted?;
+            let mut rows = inputs.open(at)?.rows(&deleted)?;
+            while let Some(batch) = rows.next(&inputs.target)? {
+                each(&batch)?;
+            }
+        }
+        files.handle.block_on(io.inherit(&[&*file.uri]))?;
+    }
+    Ok(())
 }

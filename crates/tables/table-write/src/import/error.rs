@@ -39,6 +39,12 @@ pub enum ImportError {
     /// Other writers changed the table.
     #[error("nothing was appended to or replaced in table '{table}': {reason}")]
     Conflict { table: String, reason: String },
+    /// The table is no longer at the version that the change was made for.
+    #[error("table '{table}' has changed since it was read, so nothing was done")]
+    Stale { table: String },
+    /// A correction is not possible in the table as it is.
+    #[error("{message}")]
+    CannotCorrect { message: String, remedy: String },
     /// The commit may or may not have taken effect.
     #[error("{message}")]
     OutcomeUnknown {
@@ -82,6 +88,10 @@ impl RequestError {
 impl ImportError {
     pub(super) fn usage(message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self::Usage { message: message.into(), remedy: remedy.into() }
+    }
+
+    pub(super) fn cannot(message: impl Into<String>, remedy: &str) -> Self {
+        Self::CannotCorrect { message: message.into(), remedy: remedy.to_owned() }
     }
 
     pub(super) fn local(what: impl Into<String>, source: io::Error) -> Self {

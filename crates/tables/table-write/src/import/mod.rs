@@ -1,4 +1,5 @@
 //! Creates a table from Parquet, CSV and JSON files, or appends them to one, or replaces its rows with theirs.
+//! The same commits correct a table (`correction`).
 //!
 //! `inputs` finds the files, `schema` decides the table's columns, and `prepare` converts to Parquet whatever does not
 //! have exactly those, or does not meet the table's [`WriteSpec`]. Other Parquet files are uploaded as they are, except for their footer (`ids`).
@@ -8,8 +9,10 @@
 mod batch;
 mod clients;
 mod columns;
+mod correction;
 mod delta;
 mod error;
+mod exact;
 mod footer;
 mod forms;
 mod hive;
@@ -30,7 +33,10 @@ mod time_types;
 mod types;
 
 pub use clients::{CatalogClient, Phase, Progress, Reporter};
+pub use correction::{Descriptions, Effects, check_version};
+pub use delta::remove_delta;
 pub use error::{ImportError, RequestError};
+pub use iceberg::iceberg_version;
 #[doc(hidden)]
 pub use ids::fuzz_footer;
 pub use inputs::is_pattern;
@@ -39,7 +45,7 @@ pub use objects::ObjectInput;
 pub use problem::{counted, printable};
 pub use summary::{Imported, SchemaColumn, Summary};
 pub use text::temporal::parse_format as parse_date_format;
-pub use text::{Choices, DecimalMark, Escape, TextOptions};
+pub use text::{Choices, DecimalMark, Escape, Hidden, TextOptions};
 
 use crate::WriteSpec;
 use futures::future::LocalBoxFuture;
@@ -68,6 +74,12 @@ pub enum Mode {
     Append,
     /// Its rows are replaced. It is created if it does not exist.
     Overwrite,
+    /// Its columns get the given types. This mode and the following ones take no files.
+    Convert,
+    /// It gets the given descriptions.
+    Describe,
+    /// It gets back the rows and columns from before its last commit, which must be an import or a conversion.
+    Undo,
 }
 
 #[derive(Debug, Default)]
@@ -78,13 +90,16 @@ pub struct ImportOptions {
     pub objects: Vec<ObjectInput>,
     /// How CSV and JSON files are read.
     pub text: TextOptions,
-    /// Column types that replace the inferred ones, each as `COLUMN=TYPE`.
+    /// Column types that replace the inferred ones or the table's, each as `COLUMN=TYPE`.
     pub types: Vec<String>,
     /// Whether folders named `KEY=VALUE` become columns.
     pub uses_partitions: bool,
     /// The partition fields, each a column or `TRANSFORM(COLUMN)`. An existing table must have the same.
     pub partition_by: Vec<String>,
     pub mode: Mode,
+    pub descriptions: Descriptions,
+    /// The version that an existing table must have: see [`check_version`].
+    pub if_version: Option<String>,
     /// Whether an existing table gets the columns and nested fields that only the files have.
     pub adds_columns: bool,
     /// Whether the files are only checked and previewed.
@@ -116,6 +131,10 @@ impl Import {
             downloaded: Vec::new(),
             partition_by: PartitionBy::parse(&options.partition_by)?,
             mode: options.mode,
+            descriptions: options.descriptions,
+            if_version: options.if_version,
+            effects: Effects::default(),
+            stored: None,
             adds_columns: options.adds_columns,
             properties: Properties::new(),
             spec_for: None,
@@ -135,6 +154,7 @@ impl Import {
     /// Checks the files for a new table of this format, and writes nothing.
     pub fn preview(mut self, format: Format) -> LocalBoxFuture<'static, Outcome> {
         self.preparation.format = format;
+        self.preparation.types.fit(format);
         self.preparation.is_dry = true;
         Box::pin(async { Ok(prepare(self.preparation).await?.summary(None)) })
     }
@@ -150,21 +170,22 @@ impl Import {
         let table = delta::Table { name, folder: table, store, clock: self.clock };
         match self.preparation.mode {
             Mode::Create => Box::pin(table.create(self.preparation)),
-            Mode::Append | Mode::Overwrite => Box::pin(table.update(self.preparation)),
+            _ => Box::pin(table.update(self.preparation)),
         }
     }
 
     /// Imports into an Iceberg table. Messages call it `name`.
     pub fn into_iceberg<'a>(
-        self,
+        mut self,
         name: &'a str,
         catalog: &'a dyn CatalogClient,
         store: Arc<dyn TableStore>,
     ) -> LocalBoxFuture<'a, Outcome> {
+        self.preparation.types.fit(Format::Iceberg);
         let table = iceberg::Table { name, catalog, store, clock: self.clock };
         match self.preparation.mode {
             Mode::Create => Box::pin(table.create(self.preparation)),
-            Mode::Append | Mode::Overwrite => Box::pin(table.update(self.preparation)),
+            _ => Box::pin(table.update(self.preparation)),
         }
     }
 }

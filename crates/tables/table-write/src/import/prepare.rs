@@ -4,6 +4,7 @@
 
 use super::batch::Destination;
 use super::columns::Column;
+use super::correction::{Descriptions, Effects, StoredRows};
 use super::inputs::{Finder, local};
 use super::notes::Notes;
 use super::objects::{Downloaded, ObjectInput};
@@ -16,7 +17,7 @@ use super::text::shape::{Fields, Inference};
 use super::text::{TextOptions, choices};
 use super::types::Types;
 use super::{Format, ImportError, Mode, Phase, Properties, Reporter, delta, iceberg};
-use crate::{FileStats, Partition, PartitionedWriter, WriteError, WriteSpec};
+use crate::{FileStats, Partition, PartitionedWriter, WriteError, WriteSpec, WrittenFile};
 use arrow::array::RecordBatch;
 use lakeport_table_read::matching::Matcher;
 use lakeport_table_read::{LocalFile, SourceEncryption};
@@ -33,6 +34,12 @@ pub(super) struct DataFile {
     pub(super) stats: FileStats,
 }
 
+impl From<WrittenFile<LocalFile>> for DataFile {
+    fn from(file: WrittenFile<LocalFile>) -> Self {
+        Self { file: file.sink, size: file.size, partition: file.partition, stats: file.stats }
+    }
+}
+
 /// The specification of an existing table once it has these columns.
 pub(super) type SpecFor = Box<dyn Fn(&[Column]) -> Result<WriteSpec, ImportError> + Send>;
 
@@ -44,6 +51,11 @@ pub(super) struct Preparation {
     pub(super) downloaded: Vec<Downloaded>,
     pub(super) partition_by: PartitionBy,
     pub(super) mode: Mode,
+    pub(super) descriptions: Descriptions,
+    pub(super) if_version: Option<String>,
+    pub(super) effects: Effects,
+    /// Rows of the table that come before those of the files.
+    pub(super) stored: Option<StoredRows>,
     pub(super) adds_columns: bool,
     pub(super) options: TextOptions,
     pub(super) types: Types,
@@ -72,6 +84,7 @@ pub(super) struct Prepared {
     /// Filled by a dry run.
     pub(super) preview: Preview,
     pub(super) warnings: Vec<String>,
+    pub(super) effects: Effects,
     /// The table properties that the commit sets.
     pub(super) properties: Properties,
     /// How the objects among the inputs are encrypted.
@@ -88,12 +101,21 @@ impl Preparation {
         for input in &self.downloaded {
             prepared.encryption.merge(input.encryption.clone());
         }
+        prepared.effects = std::mem::take(&mut self.effects);
         // They may explain an error too.
         prepared.warnings.extend(notes.report(&*self.reporter));
         done.map(|()| prepared)
     }
 
     fn fill(&mut self, prepared: &mut Prepared, notes: &Notes) -> Result<(), ImportError> {
+        if let (Mode::Convert | Mode::Undo, Some(target)) = (self.mode, &self.table) {
+            self.spec = self.write_spec(&target.columns)?;
+            prepared.columns.clone_from(&target.columns);
+            return self.copy_stored(target, prepared, notes);
+        }
+        for change in &self.effects.changes {
+            notes.warn(format!("--type alters the table. {change}"));
+        }
         let stored = self.properties.get(choices::PROPERTY);
         self.options.reuse(stored.map(String::as_str));
         let mut fields = Fields::default();
@@ -135,9 +157,55 @@ impl Preparation {
         prepared.columns.clone_from(&target.columns);
         prepared.n_rows = sources.iter().map(Source::n_rows).sum();
         match self.is_dry {
-            true => self.preview(&sources, &target, &to, &mut prepared.preview),
-            false => self.write(sources, &target, &to, &mut prepared.files),
+            true => self.preview(&sources, &target, &to, &mut prepared.preview)?,
+            false => self.write(sources, &target, &to, &mut prepared.files)?,
         }
+        drop(progress);
+        self.copy_stored(&target, prepared, notes)
+    }
+
+    /// Converts the rows that the table keeps. A dry run only checks them.
+    fn copy_stored(
+        &self,
+        target: &Target,
+        prepared: &mut Prepared,
+        notes: &Notes,
+    ) -> Result<(), ImportError> {
+        let Some(stored) = &self.stored else {
+            return Ok(());
+        };
+        let progress = self.reporter.start(Phase::Writing, 0);
+        let to = Destination {
+            schema: target.arrow_schema(),
+            matcher: Matcher::new(target.columns.iter().map(|c| c.name.as_str())),
+            readings: Vec::new(),
+            options: &self.options,
+            progress: &*progress,
+            notes,
+        };
+        let failed = |error| self.failed(error, "the table");
+        let mut writer = self.writer("stored", &to).map_err(failed)?;
+        let encryption = stored.convert(target, &to, &mut |rows| match self.is_dry {
+            true => self.spec.check_partitions(rows).map_err(failed),
+            false => writer.write(rows).map_err(failed),
+        })?;
+        prepared.encryption.merge(encryption);
+        let written = writer.finish().map_err(failed)?;
+        prepared.files.splice(..0, written.into_iter().map(DataFile::from));
+        Ok(())
+    }
+
+    /// Writes encrypted files into the scratch folder.
+    fn writer(
+        &self,
+        prefix: &'static str,
+        to: &Destination<'_>,
+    ) -> Result<PartitionedWriter<'_, LocalFile>, WriteError> {
+        let mut numbers = 0_u64..;
+        PartitionedWriter::new(&self.spec, &to.schema, move || {
+            let name = format!("{prefix}-{}.parquet", numbers.next().unwrap_or_default());
+            LocalFile::named(self.scratch.join(name))
+        })
     }
 
     fn write_spec(&self, columns: &[Column]) -> Result<WriteSpec, ImportError> {
@@ -175,7 +243,7 @@ impl Preparation {
             scratch: &self.scratch,
             downloaded: &self.downloaded,
             uses_partitions: self.uses_partitions,
-            has_delimiter: self.options.delimiter.is_some(),
+            options: &self.options,
             notes,
         };
         let inputs = finder.find(&self.inputs)?;
@@ -235,14 +303,9 @@ impl Preparation {
         to: &Destination<'_>,
         files: &mut Vec<DataFile>,
     ) -> Result<(), ImportError> {
-        let mut numbers = 0_u64..;
-        let create = || {
-            let name = format!("converted-{}.parquet", numbers.next().unwrap_or_default());
-            LocalFile::named(self.scratch.join(name))
-        };
         let failed = |error| self.failed(error, "the table");
         let is_partitioned = self.spec.is_partitioned().map_err(failed)?;
-        let mut writer = PartitionedWriter::new(&self.spec, &to.schema, create).map_err(failed)?;
+        let mut writer = self.writer("converted", to).map_err(failed)?;
         let n_sources = sources.len();
         for (at, source) in sources.into_iter().enumerate() {
             let failed = |error| self.failed(error, &source.input.name);
@@ -266,12 +329,7 @@ impl Preparation {
             }
             if !is_partitioned || at + 1 == n_sources {
                 let written = writer.finish().map_err(failed)?.into_iter();
-                files.extend(written.map(|file| DataFile {
-                    file: file.sink,
-                    size: file.size,
-                    partition: file.partition,
-                    stats: file.stats,
-                }));
+                files.extend(written.map(DataFile::from));
             }
         }
         Ok(())

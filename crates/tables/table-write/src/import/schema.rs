@@ -8,6 +8,7 @@ use super::source::Source;
 use super::text::shape::Inference;
 use super::types::Types;
 use crate::import::ImportError;
+use arrow::compute::can_cast_types;
 use arrow::datatypes::{Schema, SchemaRef};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -131,25 +132,11 @@ impl Target {
             let Some(&kind) = kinds.get(&fold_case(name)) else {
                 continue;
             };
-            if let Some(given) = given.filter(|given| *given != kind) {
-                let message =
-                    format!("--type: column '{name}' is {kind} in the table, not {given}");
-                return Err(ImportError::usage(
-                    message,
-                    "remove the option; the table's columns keep their types",
-                ));
-            }
             let other = column.declared.iter().find(|(found, _)| !found.converts_to(kind));
             if let (Some((found, file)), None) = (other, given) {
                 let message =
                     format!("column '{name}' is {found} in the file and {kind} in the table");
-                let remedy = match kind.data_type().is_nested() {
-                    true => "pass --add-columns if the file has new fields; otherwise change the column in the file or in the table".to_owned(),
-                    false => format!(
-                        "pass {} to convert it",
-                        type_option(name, &kind.to_string())
-                    ),
-                };
+                let remedy = mismatch_remedy(name, found, kind);
                 return Err(Problem::new(message, remedy).in_file(file));
             }
         }
@@ -259,6 +246,29 @@ impl Occurrences<'_> {
                 type_option(self.name, "long")
             ));
         }
+    }
+}
+
+/// For a column that has the type `found` in a Parquet file, and `kind` in the table.
+fn mismatch_remedy(name: &str, found: &Kind, kind: &Kind) -> String {
+    let option = |kind: &Kind| type_option(name, &kind.to_string());
+    let is_nested = |kind: &Kind| kind.data_type().is_nested();
+    match kind {
+        _ if is_nested(kind) => {
+            "pass --add-columns if the file has new fields; otherwise change the column in the file"
+                .to_owned()
+        }
+        Kind::Text => format!("pass {} to convert it", option(kind)),
+        _ if is_nested(found) => "change the column in the file".to_owned(),
+        Kind::Fixed(_) => format!("pass {} to change the table's column", option(&Kind::Binary)),
+        _ if *found == Kind::Text || can_cast_types(&found.data_type(), &kind.data_type()) => {
+            format!(
+                "pass {} to convert it if its values fit, or else {} to change the table's column",
+                option(kind),
+                option(&Kind::Text)
+            )
+        }
+        _ => format!("pass {} to change the table's column", option(&Kind::Text)),
     }
 }
 

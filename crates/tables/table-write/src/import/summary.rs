@@ -1,6 +1,7 @@
 //! What an import found in its files: the schema, and the first rows for a dry run.
 
 use super::columns::{Column, Kind};
+use super::correction::Effects;
 use super::prepare::Prepared;
 use super::problem::Problem;
 use arrow::array::{Array, AsArray, RecordBatch};
@@ -16,7 +17,8 @@ pub struct Summary {
     /// After a dry run, the first rows as text; `None` is null.
     pub preview: Vec<Vec<Option<String>>>,
     pub warnings: Vec<String>,
-    /// What was committed; `None` after a dry run.
+    pub effects: Effects,
+    /// The rows that were committed; `None` after a dry run.
     pub imported: Option<Imported>,
 }
 
@@ -46,6 +48,7 @@ impl Prepared {
             n_rows: self.n_rows,
             preview: self.preview.0,
             warnings: self.warnings,
+            effects: self.effects,
             imported,
         }
     }

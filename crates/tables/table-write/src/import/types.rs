@@ -3,7 +3,7 @@
 //! The names are Iceberg's. Unlike an inferred type, a given one may change how a value is written, such as `007` to 7.
 
 use super::columns::{DIGITS_MAX, Kind, fold_case};
-use crate::import::ImportError;
+use crate::import::{Format, ImportError};
 use lakeport_iceberg_format::SimpleType;
 use std::collections::BTreeMap;
 
@@ -17,9 +17,9 @@ impl Types {
         for word in words {
             // A column's name may contain the sign.
             let parts = word.rsplit_once('=').filter(|(column, _)| !column.is_empty());
-            let given = parts.and_then(|(column, name)| Some((column, parse_kind(name)?)));
+            let given = parts.and_then(|(column, name)| Some((column, parse_given(name)?)));
             let (column, kind) = given.ok_or_else(|| {
-                let remedy = "use --type COLUMN=TYPE with one of boolean, int, long, float, double, decimal(P,S), date, time, \
+                let remedy = "use --type COLUMN=TYPE with one of boolean, byte, short, int, long, float, double, decimal(P,S), date, time, \
                               timestamp, timestamptz, string, uuid, binary";
                 ImportError::usage(format!("invalid --type '{word}'"), remedy)
             })?;
@@ -29,6 +29,15 @@ impl Types {
             }
         }
         Ok(Self(types))
+    }
+
+    /// Iceberg has no integers of less than 32 bits.
+    pub(super) fn fit(&mut self, format: Format) {
+        for (_, kind) in self.0.values_mut() {
+            if format == Format::Iceberg && matches!(kind, Kind::Byte | Kind::Short) {
+                *kind = Kind::Int;
+            }
+        }
     }
 
     pub(super) fn get(&self, column: &str) -> Option<&Kind> {
@@ -45,6 +54,17 @@ impl Types {
 
 fn key(column: &str) -> String {
     fold_case(column.trim())
+}
+
+/// Also takes the names that only Delta has.
+fn parse_given(name: &str) -> Option<Kind> {
+    match name.trim().to_ascii_lowercase().as_str() {
+        "byte" => Some(Kind::Byte),
+        "short" => Some(Kind::Short),
+        "integer" => Some(Kind::Int),
+        "timestamp_ntz" => Some(Kind::LocalTimestamp),
+        _ => parse_kind(name),
+    }
 }
 
 /// A simple type by its name in Iceberg.

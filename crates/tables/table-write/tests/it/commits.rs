@@ -9,7 +9,7 @@ use lakeport_iceberg_format::{
 };
 use lakeport_table_read::{At, MemoryTableStore};
 use lakeport_table_write::import::{
-    Import, ImportError, ImportOptions, Mode, Phase, Progress, Reporter, SchemaColumn,
+    Import, ImportError, ImportOptions, Mode, Phase, Progress, Reporter, SchemaColumn, remove_delta,
 };
 use lakeport_table_write::{
     FileIo, Folder, SnapshotBuilder, SnapshotError, SnapshotOperation, StagedSnapshot,
@@ -48,6 +48,7 @@ fn import_with(mode: Mode) -> (Import, TempDir) {
     let options = ImportOptions {
         inputs: vec![input.display().to_string()],
         mode,
+        types: Vec::from_iter((mode == Mode::Convert).then(|| "n=double".to_owned())),
         scratch,
         ..ImportOptions::default()
     };
@@ -60,6 +61,7 @@ fn outcome<T>(result: Result<T, ImportError>) -> &'static str {
         Err(ImportError::OutcomeUnknown { .. }) => "unknown",
         Err(ImportError::Store(_)) => "rejected",
         Err(ImportError::Conflict { .. } | ImportError::TableExists { .. }) => "conflict",
+        Err(ImportError::Stale { .. }) => "stale",
         Err(other) => panic!("{other:?}"),
     }
 }
@@ -394,4 +396,43 @@ fn new_files_stay_inside_the_table() {
         catalog.create_table(json!({"schema": schema(), "properties": {"write.data.path": path}}));
         assert_eq!(Folder::Data.url(&catalog.table()).unwrap(), expected);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_correction_gives_way_to_a_concurrent_commit() {
+    for mode in [Mode::Convert, Mode::Undo] {
+        let (lake, table) = (Lake::new(), Table::new(2, false));
+        lake.commit(0, &[protocol(), metadata_with(&[], json!({}))]);
+        let (append, _folder) = import(true);
+        append.into_delta("t", &lake.table, lake.store.clone()).await.unwrap();
+        let before = lake.paths(At::Latest).await.unwrap();
+        let (correction, _folder) = import_with(mode);
+        let store = Arc::new(Faulty::new(&lake.store, Fault::Raced));
+        assert_eq!(outcome(correction.into_delta("t", &lake.table, store).await), "stale");
+        assert_eq!(lake.paths(At::Latest).await.unwrap(), before);
+
+        let (append, _folder) = import(true);
+        append.into_iceberg("t", &table.catalog, table.store.clone()).await.unwrap();
+        let other = table.request(&table.append(&[("b", 100)]).await).await;
+        table.catalog.fault.replace(Some(CommitFault::After(other)));
+        let (correction, _folder) = import_with(mode);
+        let result = correction.into_iceberg("t", &table.catalog, table.store.clone()).await;
+        assert_eq!(outcome(result), "stale");
+        table.check_summary(&[("total-records", "102")]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_delta_table_leaves_a_table_in_its_folder_alone() {
+    let lake = Lake::new();
+    let inner = lakeport_table_read::TableRef::new("lake", "some/table/inner");
+    for table in [&lake.table, &lake.table, &inner] {
+        let (import, _folder) = import_with(Mode::Overwrite);
+        import.into_delta("t", table, lake.store.clone()).await.unwrap();
+    }
+    let remove = |version| remove_delta("t", &lake.table, lake.store.clone(), Some(version));
+    let kept = lake.store.keys("lake", "some/table/inner/");
+    assert_eq!(outcome(remove("0").await), "stale");
+    assert!(remove("1").await.unwrap());
+    assert_eq!(lake.store.keys("lake", "some/"), kept);
 }

@@ -5,11 +5,11 @@ use super::super::notes::Notes;
 use super::super::partition_by::{PartitionBy, invalid};
 use super::super::problem::{printable, type_option};
 use super::super::schema::listed;
-use crate::WriteSpec;
 use crate::data_file::Transform;
 use crate::delta_commit::Operation;
 use crate::import::ImportError;
-use lakeport_table_read::{TableMetadata, TableProtocol};
+use crate::{ColumnForm, Conversions, WriteSpec};
+use lakeport_table_read::{ColumnMapping, TableMetadata, TableProtocol, delta_schema};
 use serde_json::{Value, json};
 
 /// Characters that Spark does not put into column names without column mapping. The protocol allows them and delta-rs writes them.
@@ -106,7 +106,7 @@ pub(super) fn action(table: &TableMetadata) -> Value {
     action
 }
 
-/// The metadata of a table that gets `columns`: its own, followed at each level by the new ones.
+/// The metadata of a table that gets `columns`: its own in their given types, followed at each level by the new ones.
 /// Refuses a type that needs a newer protocol: an upgrade would lock out readers, so it is left to
 /// an engine.
 pub(super) fn extended(
@@ -134,6 +134,9 @@ fn extend(
         return Ok(());
     };
     for (field, column) in fields.iter_mut().zip(columns) {
+        if field["type"].is_string() {
+            retype(field, column, allows_local_times)?;
+        }
         let (mut json, mut kind) = (&mut field["type"], &column.kind);
         while let Kind::List(inner) | Kind::Map(_, inner) = kind {
             let is_list = matches!(kind, Kind::List(_));
@@ -159,6 +162,47 @@ fn extend(
     }
     fields.extend(schema(new)?["fields"].as_array().into_iter().flatten().cloned());
     Ok(())
+}
+
+/// Gives a field of a simple type that of `column`.
+fn retype(field: &mut Value, column: &Column, allows_local_times: bool) -> Result<(), ImportError> {
+    let kind = type_of(&column.kind, &column.name)?;
+    if field["type"].as_str().is_some_and(|old| kind == old.replace(' ', "")) {
+        return Ok(());
+    }
+    if !allows_local_times && has_local_times(&column.kind) {
+        return Err(ImportError::usage(
+            format!(
+                "column '{}' cannot have timestamps without a zone, because the table lacks the feature timestampNtz",
+                column.name
+            ),
+            format!("pass {} to read them as UTC", type_option(&column.name, "timestamptz")),
+        ));
+    }
+    field["type"] = kind;
+    if let Some(metadata) = field["metadata"].as_object_mut() {
+        // No file of a narrower type is left.
+        metadata.remove("delta.typeChanges");
+    }
+    Ok(())
+}
+
+/// Records in `after` which columns have another type than in `before`.
+pub(super) fn record_conversions(before: &TableMetadata, after: &mut TableMetadata) {
+    let forms = |table: &TableMetadata| {
+        let fields = delta_schema::parse(&table.schema_string, ColumnMapping::None);
+        let forms = fields.unwrap_or_default().into_iter().map(|field| ColumnForm {
+            type_name: field.type_name().to_owned(),
+            name: field.name,
+            id: None,
+        });
+        forms.collect::<Vec<_>>()
+    };
+    let mut conversions = Conversions::of(&before.configuration);
+    for (old, new) in forms(before).into_iter().zip(forms(after)).filter(|(old, new)| old != new) {
+        conversions.add(old, new);
+        conversions.store(&mut after.configuration);
+    }
 }
 
 /// Every reader and writer knows the first versions, but these know no local times.

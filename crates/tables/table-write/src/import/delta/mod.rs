@@ -1,13 +1,17 @@
 //! Delta tables. The data files are uploaded first; one conditional write of a log entry then makes them visible.
 
+mod correct;
 mod log;
 mod table;
 
+pub use correct::remove_delta;
 pub(super) use log::{check_columns, new_spec};
 
+use super::correction::NO_TABLE;
 use super::ids::{self, FILES_AT_ONCE};
 use super::partition_by::{PartitionBy, Term};
 use super::prepare::{DataFile, Preparation};
+use super::schema::Target;
 use super::{ImportError, Imported, Mode, Outcome, Phase, Progress, new_id, prepare};
 use crate::WriteSpec;
 use crate::data_file::Transform;
@@ -34,7 +38,7 @@ pub(super) struct Table<'a> {
 
 /// A log reader needs a multi-threaded runtime, which the caller's need not be. This one is never shut down, so an
 /// interrupted import does not wait for it.
-fn log_reader(store: Arc<dyn TableStore>) -> io::Result<Arc<TableReader>> {
+pub(super) fn log_reader(store: Arc<dyn TableStore>) -> io::Result<Arc<TableReader>> {
     static RUNTIME: OnceLock<io::Result<Runtime>> = OnceLock::new();
     let runtime = RUNTIME.get_or_init(|| {
         let mut builder = Builder::new_multi_thread();
@@ -51,6 +55,11 @@ fn unreadable(error: Error) -> ImportError {
         Error::Store(error) => error.into(),
         error => ImportError::DamagedTable(error),
     }
+}
+
+/// The id tells the table from one that was created in its place.
+fn version_of(table: &TableSnapshot) -> String {
+    format!("{}:{}", table.version, table.metadata.id)
 }
 
 fn size_of(files: &[DataFile]) -> u64 {
@@ -100,18 +109,37 @@ impl Table<'_> {
         }
     }
 
-    /// Appends to the table, or overwrites it.
+    /// Appends to the table, overwrites it or corrects it.
     pub(super) async fn update(self, mut preparation: Preparation) -> Outcome {
-        let is_overwrite = preparation.mode == Mode::Overwrite;
+        let mode = preparation.mode;
         let reader = log_reader(Arc::clone(&self.store));
         let reader = reader.map_err(|error| ImportError::local("starting threads", error))?;
         let base = match reader.open(self.folder, At::Latest).await {
-            Err(Error::NotATable { .. }) if is_overwrite => {
+            Err(Error::NotATable { .. }) if mode == Mode::Overwrite => {
+                preparation.start_from(self.name, NO_TABLE.to_owned())?;
                 return Box::pin(self.create(preparation)).await;
             }
             opened => opened.map_err(unreadable)?,
         };
-        self.describe(&base, &mut preparation)?;
+        preparation.start_from(self.name, version_of(&base))?;
+        let (metadata, mut changes) = match mode {
+            Mode::Describe => {
+                return Box::pin(self.set_descriptions(&reader, &base, preparation)).await;
+            }
+            Mode::Undo => Box::pin(self.plan_undo(&reader, &base, &mut preparation)).await?,
+            _ => {
+                let (target, scratch) = (self.target(&base)?, preparation.scratch.clone());
+                let read = self.rows_of(&reader, &base, target.columns.clone(), scratch);
+                preparation.set_table(target, read)?;
+                (base.metadata.clone(), Vec::new())
+            }
+        };
+        let (is_overwrite, is_exclusive) =
+            (preparation.replaces_files(), preparation.is_exclusive());
+        if mode == Mode::Convert && !is_overwrite {
+            return Ok(preparation.without_rows());
+        }
+        self.describe(&base, metadata.clone(), &mut preparation)?;
         let source = of_newest_files(&*self.store, &reader, &base).await;
         let (mut source, bucket) = (source.map_err(unreadable)?, &self.folder.bucket);
         if is_overwrite {
@@ -127,34 +155,56 @@ impl Table<'_> {
         if is_dry {
             return Ok(prepared.summary(None));
         }
-        let mut metadata = log::extended(&base.metadata, &base.protocol, &prepared.columns)?;
+        let mut metadata = log::extended(&metadata, &base.protocol, &prepared.columns)?;
         metadata.configuration.extend(prepared.properties.clone());
+        log::record_conversions(&base.metadata, &mut metadata);
         let spec = spec_of(self.name, &metadata)?;
         let progress = reporter.start(Phase::Uploading, size_of(&prepared.files));
         let added = self.upload_files(&spec, &prepared.files, &source, &*progress).await?;
-        let imported = self.imported(&added, is_overwrite);
-        let operation = Operation::Write {
-            is_overwrite,
-            metadata: (metadata != base.metadata).then(|| log::action(&metadata)),
+        let imported = self.imported(&added, mode == Mode::Overwrite);
+        let metadata = (metadata != base.metadata).then(|| log::action(&metadata));
+        let operation = match mode {
+            Mode::Convert => Operation::Correct { name: "CHANGE COLUMN", is_overwrite, metadata },
+            Mode::Undo => Operation::Correct { name: "RESTORE", is_overwrite, metadata },
+            _ => Operation::Write { is_overwrite, metadata },
         };
         let mut committer = Committer::new(&*self.store, &*self.clock, &reader, &base);
-        committer.source = source;
-        let committed = committer.commit(&operation, vec![Change::adding(added)]);
-        committed.await.map_err(|error| self.explain(error))?;
+        (committer.source, committer.is_exclusive) = (source, is_exclusive);
+        changes.push(Change::adding(added));
+        self.commit(committer, &operation, changes).await?;
         Ok(prepared.summary(Some(imported)))
+    }
+
+    async fn commit(
+        &self,
+        mut committer: Committer<'_>,
+        operation: &Operation,
+        changes: Vec<Change>,
+    ) -> Result<(), ImportError> {
+        match committer.commit(operation, changes).await {
+            Err(CommitError::Conflict(_)) if committer.is_exclusive => {
+                Err(ImportError::Stale { table: self.name.to_owned() })
+            }
+            done => done.map(drop).map_err(|error| self.explain(error)),
+        }
+    }
+
+    fn target(&self, table: &TableSnapshot) -> Result<Target, ImportError> {
+        table::target(table).map_err(|why| ImportError::unsupported(self.name, &why))
     }
 
     /// Checks that the import keeps the rules of the table, and tells the preparation about it.
     fn describe(
         &self,
         base: &TableSnapshot,
+        metadata: TableMetadata,
         preparation: &mut Preparation,
     ) -> Result<(), ImportError> {
         let name = self.name.to_owned();
-        if preparation.mode == Mode::Overwrite && base.is_on("delta.appendOnly") {
+        let removes_files = preparation.replaces_files() || preparation.mode == Mode::Undo;
+        if removes_files && base.is_on("delta.appendOnly") {
             return Err(ImportError::AppendOnly { table: name });
         }
-        let target = table::target(base).map_err(|why| ImportError::unsupported(&name, &why))?;
         spec_of(&name, &base.metadata)?;
         let terms = base
             .metadata
@@ -162,9 +212,8 @@ impl Table<'_> {
             .iter()
             .map(|column| Term { column: column.clone(), transform: Transform::Identity });
         preparation.partition_by.check_same(&PartitionBy(terms.collect()))?;
-        preparation.table = Some(target);
         preparation.properties.clone_from(&base.metadata.configuration);
-        let (metadata, protocol) = (base.metadata.clone(), base.protocol.clone());
+        let protocol = base.protocol.clone();
         preparation.spec_for = Some(Box::new(move |columns| {
             spec_of(&name, &log::extended(&metadata, &protocol, columns)?)
         }));

@@ -17,19 +17,24 @@ const COLUMN_RULES: [(&str, &str); 4] = [
     ("__CHAR_VARCHAR_TYPE_STRING", "has a length limit"),
 ];
 
-/// The error says why rows cannot be appended to the table.
-pub(super) fn target(table: &TableSnapshot) -> Result<Target, String> {
+/// The error says why nothing can be committed to the table.
+pub(super) fn check_protocol(table: &TableSnapshot) -> Result<(), String> {
     let mut features = table.protocol.writer_features.iter().flatten();
     let is_known = |feature: &str| feature == CLUSTERING || COMMON_FEATURES.contains(&feature);
     if let Some(feature) = features.find(|feature| !is_known(feature)) {
         return Err(format!("it uses the writer feature {feature}"));
     }
+    match table.protocol.min_writer_version > WRITER_VERSION_MAX {
+        true => Err("it needs a newer writer protocol".to_owned()),
+        false => Ok(()),
+    }
+}
+
+/// The error says why rows cannot be appended to the table.
+pub(super) fn target(table: &TableSnapshot) -> Result<Target, String> {
+    check_protocol(table)?;
     let mut keys = table.metadata.configuration.keys();
     let blockers = [
-        (
-            table.protocol.min_writer_version > WRITER_VERSION_MAX,
-            "it needs a newer writer protocol",
-        ),
         (
             !matches!(
                 table

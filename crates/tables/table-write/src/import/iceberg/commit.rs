@@ -10,7 +10,7 @@ use super::layout::{Evolution, partitioning};
 use super::{Metadata, Table};
 use crate::retry::{COMMIT_TRIES, back_off};
 use crate::{FileIo, Folder, SnapshotBuilder, SnapshotError, SnapshotOperation};
-use crate::{OVERWRITE_FILES_MAX, StagedSnapshot, WriteError, WriteSpec, current_manifests};
+use crate::{OVERWRITE_FILES_MAX, StagedSnapshot, WriteSpec, current_manifests};
 use lakeport_env::{Clock, SystemRandom};
 use lakeport_iceberg_format::{
     FileError, ListedManifest, ManifestFile, ManifestReader, NewDataFile, TableMetadata,
@@ -22,6 +22,12 @@ use serde_json::Value;
 use std::sync::Arc;
 use std::time::Instant;
 
+/// The key that marks an import in its snapshot's summary. Its value is the id of the schema before
+/// the import, or one of the two words below.
+pub(super) const IMPORT_MARK: &str = "lakeport.import";
+pub(super) const CREATED: &str = "create";
+pub(super) const UNDONE: &str = "undo";
+
 pub(super) struct Append<'a> {
     catalog: &'a dyn CatalogClient,
     store: Arc<dyn TableStore>,
@@ -32,17 +38,20 @@ pub(super) struct Append<'a> {
     base: &'a Metadata,
     table: TableMetadata,
     is_overwrite: bool,
-    partition_type: String,
+    /// Whether any commit of another writer is a conflict.
+    pub(super) is_exclusive: bool,
+    /// If the commit undoes the current snapshot, the schema before that.
+    pub(super) restored: Option<Value>,
     /// When the table was created, if this command did that.
     created_at: Option<Instant>,
 }
 
-fn parse(metadata: &Value) -> Result<TableMetadata, ImportError> {
+pub(super) fn parse(metadata: &Value) -> Result<TableMetadata, ImportError> {
     let table = TableMetadata::parse(metadata.to_string().as_bytes());
     table.map_err(|_| invalid(metadata["location"].as_str().unwrap_or_default()))
 }
 
-fn invalid(location: &str) -> ImportError {
+pub(super) fn invalid(location: &str) -> ImportError {
     let location = location.to_owned();
     ImportError::InvalidMetadata { location }
 }
@@ -59,6 +68,11 @@ fn has_same_layout(base: &TableMetadata, table: &TableMetadata) -> bool {
 
 fn spec_of(name: &str, table: &TableMetadata) -> Result<WriteSpec, ImportError> {
     WriteSpec::iceberg(table).map_err(|why| ImportError::unsupported(name, &why.to_string()))
+}
+
+fn partition_type(name: &str, table: &TableMetadata) -> Result<String, ImportError> {
+    let found = spec_of(name, table)?.partition_type();
+    found.map_err(|why| ImportError::unsupported(name, &why.to_string()))
 }
 
 fn evolved(
@@ -90,8 +104,7 @@ impl<'a> Append<'a> {
         is_overwrite: bool,
     ) -> Result<Self, ImportError> {
         let parsed = parse(&base.0)?;
-        let unsupported = |why: WriteError| ImportError::unsupported(table.name, &why.to_string());
-        let spec = spec_of(table.name, &parsed)?;
+        partition_type(table.name, &parsed)?;
         Ok(Self {
             catalog: table.catalog,
             store: Arc::clone(&table.store),
@@ -100,7 +113,8 @@ impl<'a> Append<'a> {
             name: table.name,
             base,
             table: parsed,
-            partition_type: spec.partition_type().map_err(unsupported)?,
+            is_exclusive: false,
+            restored: None,
             is_overwrite,
             created_at: None,
         })
@@ -116,9 +130,12 @@ impl<'a> Append<'a> {
         preparation.partition_by.check_same(&own)?;
         preparation.properties.clone_from(self.table.properties());
         let (name, table) = (self.name.to_owned(), self.table.clone());
-        let schema = self.base.schema().clone();
+        let (schema, restored) = (self.base.schema().clone(), self.restored.clone());
         preparation.spec_for = Some(Box::new(move |columns| {
-            let evolution = Evolution::new(&table, &schema, columns, &Properties::new());
+            let evolution = match restored.clone() {
+                Some(restored) => Evolution::to(&table, &schema, restored, &Properties::new()),
+                None => Evolution::new(&table, &schema, columns, &Properties::new()),
+            };
             spec_of(&name, &evolved(&name, &table, &evolution)?)
         }));
         Ok(())
@@ -155,7 +172,10 @@ impl<'a> Append<'a> {
         reporter: &dyn Reporter,
     ) -> Result<Imported, ImportError> {
         let Prepared { files, columns, properties, .. } = prepared;
-        let evolution = Evolution::new(&self.table, self.base.schema(), columns, properties);
+        let evolution = match self.restored.clone() {
+            Some(restored) => Evolution::to(&self.table, self.base.schema(), restored, properties),
+            None => Evolution::new(&self.table, self.base.schema(), columns, properties),
+        };
         let spec = spec_of(self.name, &evolved(self.name, &self.table, &evolution)?)?;
         self.io.add_source(prepared.encryption.clone());
         let progress = reporter.start(Phase::Uploading, files.iter().map(|file| file.size).sum());
@@ -193,7 +213,7 @@ impl<'a> Append<'a> {
     }
 
     /// Stores the manifests that add files of the default spec, each with its partition. For an overwrite they also remove
-    /// all files of `current`.
+    /// all files of `current`, and to undo an append those that it added.
     async fn stage(
         &self,
         table: &TableMetadata,
@@ -208,18 +228,28 @@ impl<'a> Append<'a> {
             return Err(ImportError::unsupported(self.name, why));
         }
         let folder = self.folder(Folder::Metadata)?;
+        let partition_type = partition_type(self.name, table)?;
         let stage = async {
             let mut builder = SnapshotBuilder::new(table, folder, Arc::new(SystemRandom));
             let spec_id = table.default_partition_spec().id();
-            builder.append(spec_id, &self.partition_type, files)?;
-            if !self.is_overwrite {
+            builder.append(spec_id, &partition_type, files)?;
+            if !self.is_overwrite && self.restored.is_none() {
                 return builder.finish(SnapshotOperation::Append, &self.io).await;
             }
-            for listed in current {
+            // The manifests that an import adds have only its own files.
+            let is_last = |listed: &ListedManifest| {
+                listed.manifest.added_snapshot_id == table.current_snapshot_id()
+            };
+            for listed in current.iter().filter(|listed| self.is_overwrite || is_last(listed)) {
                 let bytes = self.io.read(&listed.manifest.path).await?;
                 builder.remove(listed, &bytes, &|_| true)?;
             }
-            builder.finish(SnapshotOperation::Overwrite, &self.io).await
+            let operation = if self.is_overwrite {
+                SnapshotOperation::Overwrite
+            } else {
+                SnapshotOperation::Delete
+            };
+            builder.finish(operation, &self.io).await
         };
         Box::pin(stage).await.map_err(|error| self.explain(error))
     }
@@ -242,6 +272,7 @@ impl<'a> Append<'a> {
             };
             let commit = staged.apply(&after, current, self.now(), io).await;
             let mut request = commit.map_err(|error| self.explain(error))?.request;
+            request["updates"][0]["snapshot"]["summary"][IMPORT_MARK] = self.mark().into();
             evolution.add_to(&mut request, &table);
             let Err(error) = self.catalog.commit(&request).await else {
                 return Ok(());
@@ -258,6 +289,9 @@ impl<'a> Append<'a> {
                 Some(latest) if is_conflict => latest,
                 _ => return Err(self.undecided(&staged, error)),
             };
+            if self.is_exclusive {
+                return Err(ImportError::Stale { table: self.name.to_owned() });
+            }
             if !has_same_layout(&self.table, &table) {
                 let reason = "its schema, partitioning or location changed during the import";
                 return Err(ImportError::conflict(self.name, reason));
@@ -266,6 +300,14 @@ impl<'a> Append<'a> {
         }
         let reason = format!("other writers committed first {COMMIT_TRIES} times");
         Err(ImportError::conflict(self.name, &reason))
+    }
+
+    fn mark(&self) -> String {
+        match (&self.created_at, &self.restored) {
+            (Some(_), _) => CREATED.to_owned(),
+            (_, Some(_)) => UNDONE.to_owned(),
+            _ => self.table.current_schema().id().to_string(),
+        }
     }
 
     fn explain(&self, error: SnapshotError) -> ImportError {

@@ -4,11 +4,12 @@ use super::super::columns::{Column, find};
 use super::super::partition_by::{PartitionBy, Term, invalid};
 use super::super::{ImportError, Properties};
 use super::{Metadata, schema};
-use crate::WriteSpec;
 use crate::data_file::Transform;
+use crate::{Conversions, WriteSpec};
 use lakeport_iceberg_format::{
     CommitContext, Committed, CreateTable, NewTable, TableCommit, TableMetadata, commit,
 };
+use lakeport_table_read::low_level::NAME_MAPPING;
 use lakeport_types::TimestampMs;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -72,6 +73,26 @@ pub(super) fn partitioning(table: &TableMetadata, metadata: &Metadata) -> Partit
     PartitionBy(terms.collect())
 }
 
+/// Sets the properties that follow a column into another type. The name mapping must give its new
+/// field id to files that are added later.
+fn record_conversions(table: &TableMetadata, schemas: [&Value; 2], properties: &mut Properties) {
+    let [before, after] =
+        schemas.map(|one| one["fields"].as_array().into_iter().flatten().map(schema::form));
+    let pairs = before.zip(after).filter_map(|(old, new)| old.zip(new));
+    let mut conversions = Conversions::of(table.properties());
+    let mapping = table.properties().get(NAME_MAPPING);
+    let mut mapping: Vec<Value> =
+        mapping.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    for (old, new) in pairs.filter(|(old, new)| old != new) {
+        if let Some(entry) = mapping.iter_mut().find(|entry| entry["field-id"] == json!(old.id)) {
+            entry["field-id"] = json!(new.id);
+            properties.insert(NAME_MAPPING.to_owned(), json!(mapping).to_string());
+        }
+        conversions.add(old, new);
+        conversions.store(properties);
+    }
+}
+
 /// The changes of metadata that are committed together with the rows.
 pub(super) struct Evolution {
     /// The fields of the schema afterwards.
@@ -80,7 +101,7 @@ pub(super) struct Evolution {
 }
 
 impl Evolution {
-    /// `columns` are the table's, followed at each level by the new ones.
+    /// `columns` are the table's in their given types, followed at each level by the new ones.
     pub(super) fn new(
         table: &TableMetadata,
         current_schema: &Value,
@@ -88,9 +109,21 @@ impl Evolution {
         properties: &Properties,
     ) -> Self {
         let (mut schema, mut last_id) = (current_schema.clone(), table.last_column_id());
+        schema::retype(&mut schema, columns, &mut last_id);
         schema::extend(&mut schema, columns, &mut last_id);
-        let mut updates = Vec::new();
-        if last_id != table.last_column_id() {
+        Self::to(table, current_schema, schema, properties)
+    }
+
+    /// Makes `schema` the current one. The columns that both have are at the same positions.
+    pub(super) fn to(
+        table: &TableMetadata,
+        current_schema: &Value,
+        mut schema: Value,
+        properties: &Properties,
+    ) -> Self {
+        let (mut updates, mut properties) = (Vec::new(), properties.clone());
+        if schema != *current_schema {
+            record_conversions(table, [current_schema, &schema], &mut properties);
             let newest = table.schemas().iter().map(|schema| schema.id()).max();
             schema["schema-id"] = newest.unwrap_or_default().saturating_add(1).into();
             updates.push(json!({ "action": "add-schema", "schema": schema }));

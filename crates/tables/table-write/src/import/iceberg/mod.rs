@@ -1,12 +1,16 @@
 //! Iceberg tables. A new table is created empty; from there, creating, appending and overwriting are the same single commit.
 
 mod commit;
+mod correct;
 mod layout;
 mod schema;
 
+pub use correct::iceberg_version;
 pub(super) use layout::new_spec;
 
+use super::correction::NO_TABLE;
 use super::prepare::Preparation;
+use super::schema::Target;
 use super::{CatalogClient, ImportError, Mode, Outcome, prepare};
 use commit::Append;
 use lakeport_env::Clock;
@@ -63,30 +67,46 @@ impl Table<'_> {
         Ok(prepared.summary(Some(imported?)))
     }
 
-    /// Appends to the table, or overwrites it.
+    /// Appends to the table, overwrites it or corrects it.
     pub(super) async fn update(self, mut preparation: Preparation) -> Outcome {
-        let is_overwrite = preparation.mode == Mode::Overwrite;
-        if is_overwrite && !self.catalog.exists().await? {
+        let mode = preparation.mode;
+        if mode == Mode::Overwrite && !self.catalog.exists().await? {
+            preparation.start_from(self.name, NO_TABLE.to_owned())?;
             return Box::pin(self.create(preparation)).await;
         }
         let metadata = Metadata(self.catalog.load().await?);
+        preparation.start_from(self.name, iceberg_version(&metadata.0))?;
+        if mode == Mode::Describe {
+            return Box::pin(self.set_descriptions(&metadata, preparation)).await;
+        }
         let unsupported = |why: &str| ImportError::unsupported(self.name, why);
         if metadata.0["format-version"] == 1 {
             return Err(unsupported(
                 "it has Iceberg format version 1 (set its property format-version to 2 to upgrade it)",
             ));
         }
-        let append = Append::new(&self, &metadata, is_overwrite)?;
+        let restored = match mode {
+            Mode::Undo => Some(self.plan_undo(&metadata, &mut preparation)?),
+            _ => self.plan_types(&metadata, &mut preparation).map(|()| None)?,
+        };
+        if mode == Mode::Convert && !preparation.replaces_files() {
+            return Ok(preparation.without_rows());
+        }
+        let mut append = Append::new(&self, &metadata, preparation.replaces_files())?;
+        (append.is_exclusive, append.restored) = (preparation.is_exclusive(), restored);
         append.inherit_encryption().await?;
         append.describe(&mut preparation)?;
-        let target = schema::target(metadata.schema()).map_err(|why| unsupported(&why))?;
-        preparation.table = Some(target);
         let (is_dry, reporter) = (preparation.is_dry, Arc::clone(&preparation.reporter));
         let prepared = prepare(preparation).await?;
         if is_dry {
             return Ok(prepared.summary(None));
         }
-        let imported = append.run(&prepared, &*reporter).await?;
+        let mut imported = append.run(&prepared, &*reporter).await?;
+        imported.is_overwrite &= mode == Mode::Overwrite;
         Ok(prepared.summary(Some(imported)))
+    }
+
+    fn target(&self, schema: &Value) -> Result<Target, ImportError> {
+        schema::target(schema).map_err(|why| ImportError::unsupported(self.name, &why))
     }
 }

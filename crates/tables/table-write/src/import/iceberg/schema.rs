@@ -3,6 +3,7 @@
 use super::super::columns::{Column, Kind};
 use super::super::schema::Target;
 use super::super::types::parse_kind;
+use crate::ColumnForm;
 use serde_json::{Value, json};
 
 /// The columns of an existing table.
@@ -84,6 +85,49 @@ pub(super) fn extend(json: &mut Value, columns: &[Column], next_id: &mut i32) {
     }
     let new = columns.get(own.len()..).unwrap_or_default();
     own.extend(fields(new, next_id));
+}
+
+/// Whether Iceberg lets a field keep its id. For any other change of type it is replaced by a new one.
+pub(super) fn keeps_id(from: &Kind, to: &Kind) -> bool {
+    match (from, to) {
+        (Kind::Int, Kind::Long) | (Kind::Float, Kind::Double) => true,
+        (Kind::Decimal { precision, scale }, Kind::Decimal { precision: more, scale: same }) => {
+            precision <= more && scale == same
+        }
+        _ => from == to,
+    }
+}
+
+/// Gives the top-level fields of simple types those of `columns`.
+pub(super) fn retype(schema: &mut Value, columns: &[Column], next_id: &mut i32) {
+    let fields = schema["fields"].as_array_mut().into_iter().flatten();
+    for (field, column) in fields.zip(columns) {
+        if let Some(old) = simple_kind(field).filter(|old| *old != column.kind) {
+            field["type"] = type_of(&column.kind, next_id);
+            if !keeps_id(&old, &column.kind) {
+                field["id"] = take(next_id).into();
+            }
+        }
+    }
+}
+
+fn simple_kind(field: &Value) -> Option<Kind> {
+    let json = Some(&field["type"]).filter(|json| json.is_string())?;
+    kind(json, &Value::Null, (&[], ""), &mut Target::default()).ok()
+}
+
+/// A field of a simple type, with the type that Delta Sharing gives it.
+pub(super) fn form(field: &Value) -> Option<ColumnForm> {
+    let type_name = match simple_kind(field)? {
+        Kind::Int => "integer".to_owned(),
+        Kind::Timestamp => "timestamp".to_owned(),
+        Kind::LocalTimestamp => "timestamp_ntz".to_owned(),
+        Kind::Time | Kind::Uuid => "string".to_owned(),
+        Kind::Fixed(_) => "binary".to_owned(),
+        other => other.to_string(),
+    };
+    let id = field["id"].as_i64()?.try_into().ok();
+    Some(ColumnForm { name: field["name"].as_str()?.to_owned(), id, type_name })
 }
 
 fn take(next_id: &mut i32) -> i32 {

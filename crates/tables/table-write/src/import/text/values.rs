@@ -88,6 +88,12 @@ impl<'a> Values<'a> {
                 other if other.is_numeric() => "set --decimal-separator, ",
                 _ => "",
             };
+            let number = Number::parse(text, self.reading.mark).filter(|_| self.data_type.is_numeric());
+            let wider = match number {
+                Some(_) if self.data_type.is_integer() && text.parse::<i64>().is_ok() => "long",
+                Some(number) if number.plain().len() <= f64::DIGITS as usize && number.to_double().is_some() => "double",
+                _ => "string",
+            };
             Problem::new(
                 format!(
                     "'{}' does not fit the type {}",
@@ -95,7 +101,7 @@ impl<'a> Values<'a> {
                     type_name(self.data_type)
                 ),
                 format!(
-                    "correct the value, {hint}declare it null with --null, or use another type"
+                    "correct the value, {hint}declare it null with --null, or use another type, such as {wider}, with --type for a top-level column"
                 ),
             )
         })
