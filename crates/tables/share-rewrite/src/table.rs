@@ -10,8 +10,9 @@ use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{TableOptions, TableSource};
 use lakeport_table_read::{
     At, CatalogTable, Changed, ChangesOf, Commits, Error, FileAction, IcebergState, ListingId,
-    Position, StoreError, Subject, TableRef, TableSnapshot,
+    Position, StoreError, Subject, TableReader, TableRef, TableSnapshot,
 };
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -304,7 +305,10 @@ impl SourceTable {
                 found.range(latest.version, start.saturating_sub(1)..=end)?;
             let mut states = states.into_iter();
             let before = if start > 0 { states.next() } else { None };
-            Ok((described_by, (before, states.collect::<Vec<_>>())))
+            let first = start.saturating_sub(TableReader::UNDONE_MAX).max(table.start_version);
+            let snapshot_of = |n| Some((n, found.row_to_pin(n).ok()?.snapshot_id?));
+            let readable: BTreeMap<_, _> = (first..end).filter_map(snapshot_of).collect();
+            Ok((described_by, ((before, readable), states.collect::<Vec<_>>())))
         };
         let read = |latest, (before, versions)| {
             reader.iceberg_commits_for(latest, before, versions, wanted, client)

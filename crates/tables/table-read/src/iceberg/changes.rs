@@ -46,6 +46,8 @@ struct Step {
     version: u64,
     timestamp: i64,
     before: Option<Snapshot>,
+    /// The version that serves the vectors of `before`.
+    before_version: u64,
     after: Option<Snapshot>,
     kind: Kind,
     /// The schemas that the rows of `before` and of `after` were read with.
@@ -63,14 +65,18 @@ enum Kind {
 }
 
 impl TableReader {
+    /// How many versions before a branch swap the snapshot is looked for that its branch began at.
+    pub const UNDONE_MAX: u64 = 64;
+
     /// As [`TableReader::commits_for`], for consecutive `versions` of an Iceberg table. `before` is
     /// the version that precedes them, unless they begin with 0. [`Commits::first`] has the schema
     /// of `latest` if that can read them. Fails with [`Error::Expired`] or
     /// [`Error::ChangesUnavailable`] for a version whose changes can't be known.
+    /// `readable` has the snapshot ids of the shared versions, from [`Self::UNDONE_MAX`] before these.
     pub fn iceberg_commits_for(
         &self,
         latest: IcebergState,
-        before: Option<IcebergState>,
+        (before, readable): (Option<IcebergState>, BTreeMap<u64, i64>),
         versions: Vec<IcebergState>,
         wanted: ChangesOf,
         client: Uuid,
@@ -83,7 +89,8 @@ impl TableReader {
             let look = move |cancel: &Cancel| {
                 let files = files.until(cancel);
                 let table = latest.read_metadata(&files)?;
-                let mut changes = IcebergChanges::plan(&table, before.as_ref(), &versions)?;
+                let mut changes =
+                    IcebergChanges::plan((&table, &readable), before.as_ref(), &versions)?;
                 let earlier = versions.iter().rev().chain(&before);
                 let candidates = (&latest, earlier.collect());
                 let (described_by, other) = changes.survey(&files, &table, candidates)?;
@@ -114,7 +121,13 @@ impl TableReader {
                     let has_snapshot =
                         pair[1].snapshot_id.is_none_or(|id| table.snapshot(id).is_some());
                     has_snapshot
-                        && add_steps(&mut Vec::new(), &table, Some(&pair[0]), &pair[1]).is_ok()
+                        && add_steps(
+                            &mut Vec::new(),
+                            (&table, &BTreeMap::new()),
+                            Some(&pair[0]),
+                            &pair[1],
+                        )
+                        .is_ok()
                 };
                 let earliest = states.windows(2).rev().take_while(is_known).last();
                 let earliest = earliest.map_or(latest.version + 1, |pair| pair[1].version);
@@ -142,7 +155,7 @@ fn has_deletes(snapshot: &Snapshot) -> bool {
 /// Adds the steps from one snapshot to that of a version.
 fn add_steps(
     steps: &mut Vec<Step>,
-    table: &IcebergMetadata,
+    (table, readable): (&IcebergMetadata, &BTreeMap<u64, i64>),
     previous: Option<&IcebergState>,
     state: &IcebergState,
 ) -> Result<(), Error> {
@@ -153,22 +166,30 @@ fn add_steps(
     };
     // One commit may hold several snapshots: an overwrite is often a delete and an append.
     let path = table.snapshots_between(before, state.snapshot_id);
-    // The vectors of removed files are served from the previous version, which lacks those of a
+    // The vectors of removed files are served by version, and the previous one lacks those of a
     // snapshot that it has compacted.
+    let version_of = |id: i64| {
+        let mut recent = readable.range(version.saturating_sub(TableReader::UNDONE_MAX)..version);
+        recent.rfind(|(_, own)| **own == id).map(|(version, _)| *version)
+    };
     let path = path.filter(|(base, chain)| {
         *base == before
             || chain.iter().all(|one| matches!(one.operation(), Some("append" | "replace")))
-            || base.and_then(|id| table.snapshot(id)).is_some_and(|base| !has_deletes(base))
+            || base
+                .and_then(|id| table.snapshot(id))
+                .is_some_and(|base| !has_deletes(base) || version_of(base.id).is_some())
     });
     let base = path.as_ref().map_or(before, |(base, _)| *base);
     let mut add = |from: Option<Snapshot>, after, kind| {
         let from_id = from.as_ref().map(|snapshot| snapshot.id);
         let is_first = from_id == before || from_id == base;
         let earlier = previous.filter(|_| is_first).unwrap_or(state);
+        let undone_to = base.filter(|_| from_id == base && base != before).and_then(version_of);
         steps.push(Step {
             version,
             timestamp: state.timestamp,
             before: from,
+            before_version: undone_to.unwrap_or(version.saturating_sub(1)),
             after,
             kind,
             schema_ids: [earlier.schema_id, state.schema_id],
@@ -323,13 +344,13 @@ impl Step {
 
 impl IcebergChanges {
     fn plan<'a>(
-        table: &IcebergMetadata,
+        (table, readable): (&IcebergMetadata, &BTreeMap<u64, i64>),
         mut before: Option<&'a IcebergState>,
         versions: &'a [IcebergState],
     ) -> Result<Self, Error> {
         let mut steps = Vec::new();
         for state in versions {
-            add_steps(&mut steps, table, before, state)?;
+            add_steps(&mut steps, (table, readable), before, state)?;
             before = Some(state);
         }
         let global_specs = without_partitions(table);
@@ -478,7 +499,7 @@ impl IcebergChanges {
             let scan = |side: usize, each: &mut dyn FnMut(FileBatch) -> bool| {
                 let part = Part {
                     // Each side's vectors are served from its own version.
-                    version: (step.version + side as u64).saturating_sub(1),
+                    version: [step.before_version, step.version][side],
                     timestamp: step.timestamp,
                     manifests: &prepared[side].0,
                     deletes: &prepared[side].1,

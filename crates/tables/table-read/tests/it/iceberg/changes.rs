@@ -35,8 +35,13 @@ async fn changes(
     let state = |version| story.state_from_now(version);
     let before = versions.start().checked_sub(1).map(state);
     let (reader, states) = (&lake.reader, versions.map(state).collect());
-    let commits =
-        reader.iceberg_commits_for(story.last(), before, states, ChangesOf::Rows, Uuid::nil());
+    let commits = reader.iceberg_commits_for(
+        story.last(),
+        (before, [].into()),
+        states,
+        ChangesOf::Rows,
+        Uuid::nil(),
+    );
     let commits = commits.await?;
     let (mut stream, mut found) =
         (reader.changes_for(&commits, Uuid::nil()).await?, BTreeSet::new());
