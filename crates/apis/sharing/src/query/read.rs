@@ -351,10 +351,14 @@ impl<'a> Read<'a> {
     /// Checks that the versions are shared, and returns the table as Spark's earlier queries of the same versions saw it.
     pub(super) async fn as_before(&self) -> Result<Cow<'a, FoundTable>, Error> {
         self.check_history()?;
-        if !self.capabilities.is_spark || self.start() == At::Latest {
+        if !self.capabilities.is_spark {
             return Ok(Cow::Borrowed(self.found));
         }
         let mut found = self.found.clone();
+        found.table.expect_renewal(found.reader, self.start());
+        if self.start() == At::Latest {
+            return Ok(Cow::Owned(found));
+        }
         found.table.list_from(if let At::Version(first) = self.start() { first } else { 0 });
         let table = (&mut found.table, found.reader);
         self.api.tables.keep_day(&found.view, table, self.digest()).await?;

@@ -10,6 +10,7 @@ use lakeport_table_read::Error;
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::low_level::{Literal, LiteralType, Predicate, parse_filter};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Only those that the filters name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +19,9 @@ pub(crate) struct Arguments {
     pub(crate) claims: Properties,
     /// `current_date`, in days since the epoch.
     pub(crate) day: Option<i32>,
+    /// What replaces the write properties of an Iceberg table. No filter names it, but a copy depends on it too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) write_properties: Option<BTreeMap<String, String>>,
     /// Whether there is no recipient, and the filters are only validated. Their parameters then have no values.
     #[serde(skip)]
     pub(crate) lacks_recipient: bool,

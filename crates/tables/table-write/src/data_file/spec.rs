@@ -59,6 +59,9 @@ pub struct WriteSpec {
     has_partition_folders: bool,
 }
 
+/// The `created_by` of copies for recipients.
+pub(super) const COPY_WRITER: &str = "lakeport version 1 (build rewrite)";
+
 fn defaults(row_group_bytes: usize) -> WriterPropertiesBuilder {
     WriterProperties::builder()
         .set_compression(Compression::ZSTD(ZstdLevel::default()))
@@ -167,13 +170,24 @@ impl WriteSpec {
         fields: &[Field],
         iceberg: Option<&IcebergFacts>,
     ) -> Self {
+        Self::shared_copy_with(table, fields, iceberg, None)
+    }
+
+    /// The same with the [properties](Self::properties) that an Iceberg table had `earlier`.
+    pub fn shared_copy_with(
+        table: &DeltaMetadata,
+        fields: &[Field],
+        iceberg: Option<&IcebergFacts>,
+        earlier: Option<&BTreeMap<String, String>>,
+    ) -> Self {
         let (properties, columns) = match iceberg {
             None => (
                 with_prefix(&table.configuration, DELTA_PREFIXES),
                 delta_columns(table, fields, |field| &field.name),
             ),
             Some(IcebergFacts { table, schema_id, .. }) => {
-                let (all, order) = (Properties(table.properties()), table.default_sort_order());
+                let all = Properties(earlier.unwrap_or(table.properties()));
+                let order = table.default_sort_order();
                 let columns = table.schema(*schema_id).map(|schema| schema.columns());
                 let columns = columns.unwrap_or_default();
                 (
@@ -186,7 +200,7 @@ impl WriteSpec {
         let parquet = defaults(COPY_ROW_GROUP_BYTES)
             .set_compression(Compression::SNAPPY)
             .set_key_value_metadata(Some(Vec::new()))
-            .set_created_by("lakeport version 1 (build rewrite)".to_owned());
+            .set_created_by(COPY_WRITER.to_owned());
         let spec = columns.and_then(|c| Self::new(properties.clone(), c, parquet.clone()));
         let mut spec = spec.unwrap_or_else(|_| Self { properties, ..Self::plain(parquet) });
         // Copies have Delta's types, and no field ids.
