@@ -1,12 +1,16 @@
 """Incremental readers at the Iceberg endpoint, and Iceberg histories that are not a line of distinct files."""
 
 import datetime as dt
+import io
+import json
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import delta_sharing
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+import requests
 from deltalake import write_deltalake
 from harness import iceberg_tables, last_release
 from harness.movable_clock import pass_midnight, workers_with_clocks
@@ -17,7 +21,7 @@ from pyiceberg.manifest import ManifestEntryStatus
 from pyiceberg.table.snapshots import ancestors_of
 from pyiceberg.types import StringType
 
-KINDS = {"start": ["--start-version", "current"], "manual": ["--publish", "manual"], "filtered": ["--row-filter", "id > 0"]}
+KINDS = {"all": [], "start": ["--start-version", "current"], "manual": ["--publish", "manual"], "filtered": ["--row-filter", "id > 0"]}
 
 
 @pytest.fixture(scope="module")
@@ -50,13 +54,17 @@ class ExpiredError(Exception):
     pass
 
 
+class ChangedError(Exception):
+    pass
+
+
 class Stream:
     """Keeps Spark's checkpoint: a snapshot id, and a position in the files that this snapshot added."""
 
     def __init__(self, reader, name):
         self.reader, self.name, self.offset, self.ids = reader, name, None, []
 
-    def read(self, n_files=1_000):
+    def read(self, n_files=1_000, skips=()):
         table = self.reader.iceberg(self.name)
         chain = [snapshot.snapshot_id for snapshot in ancestors_of(table.current_snapshot(), table.metadata)][::-1]
         start, position = self.offset or (chain[0], 0)
@@ -64,9 +72,10 @@ class Stream:
             raise ExpiredError
         for snapshot_id in chain[chain.index(start):]:
             snapshot = table.snapshot_by_id(snapshot_id)
-            if snapshot.summary.operation.value == "replace":
+            if snapshot.summary.operation.value in ("replace", *skips):
                 continue
-            assert snapshot.summary.operation.value == "append"
+            if snapshot.summary.operation.value != "append":
+                raise ChangedError
             manifests = [manifest for manifest in snapshot.manifests(table.io) if manifest.added_snapshot_id == snapshot_id]
             entries = [entry for manifest in manifests for entry in manifest.fetch_manifest_entry(table.io)]
             assert all((entry.status, entry.snapshot_id) == (ManifestEntryStatus.ADDED, snapshot_id) for entry in entries)
@@ -114,19 +123,25 @@ def test_manifests_that_an_earlier_release_stored_hide_no_rows(tmp_path):
         store.close()
 
 
-@pytest.mark.parametrize("options", [["--history", "off"], KINDS["start"]])
-def test_a_snapshot_with_delete_files_is_no_append(store, options):
+@pytest.mark.parametrize("options", [["--history", "off"], KINDS["start"], KINDS["manual"], []])
+def test_no_stream_begins_with_delete_files(store, options):
     owner = Owner(store, rows(1, 2))
     iceberg_tables.delete_by_value(owner.iceberg(), pa.table({"id": [1, 3]}), 1)
     owner.append(rows(3))
+    iceberg_tables.remove_history(owner.iceberg())
     reader = owner.share(*options).recipient()
-    assert [snapshot.summary.operation.value for snapshot in reader.iceberg("i").snapshots()] == ["overwrite"]
+    with pytest.raises(FileNotFoundError, match=r"delete-files.*rewrite-on"):
+        ids(reader.iceberg("i").incremental_append_scan())
     assert [row["id"] for row in reader.duckdb("i")] == [2, 3]
-    maintain(owner, "--rewrite-all")
+    owner.update("--rewrite", "on")
     assert Stream(reader, "i").read() == [2, 3]
+    if options not in ([], KINDS["manual"]):
+        owner.update("--rewrite", "off")
+        maintain(owner, "--rewrite-all")
+        assert Stream(reader, "i").read() == [2, 3]
 
 
-@pytest.mark.parametrize("kind", ["start", "manual", pytest.param("filtered", marks=pytest.mark.ci)])
+@pytest.mark.parametrize("kind", ["all", "start", "manual", pytest.param("filtered", marks=pytest.mark.ci)])
 def test_a_stream_goes_on_through_maintenance_and_a_restart(own_store, kind):
     owner = Owner(own_store(), rows(1))
     owner.append(rows(2))
@@ -153,8 +168,8 @@ def test_a_stream_goes_on_through_maintenance_and_a_restart(own_store, kind):
         assert set(table.incremental_append_scan().to_arrow()["note"].to_pylist()) == {None if kind == "filtered" else "text"}
 
 
-@pytest.mark.parametrize("kind", ["start", "filtered"])
-def test_a_new_column_continues_a_chain_and_a_delete_ends_it(store, kind):
+@pytest.mark.parametrize("kind", ["all", "start", "filtered"])
+def test_a_stream_passes_a_new_column_and_can_skip_deletes(store, kind):
     owner = Owner(store, rows(1, 2))
     reader = owner.share(*KINDS[kind]).recipient()
     streams = [Stream(reader, name) for name in TABLES]
@@ -165,10 +180,171 @@ def test_a_new_column_continues_a_chain_and_a_delete_ends_it(store, kind):
     owner.iceberg().append(wider)
     assert [stream.read() for stream in streams] == [[1, 2, 3]] * 2
     owner.delete("id = 1")
+    after = {name: reader.iceberg(name).current_snapshot().snapshot_id for name in TABLES}
+    owner.append(rows(4).append_column("more", [["x"]]))
+    owner.delete("id = 3")
+    owner.append(rows(5).append_column("more", [["x"]]))
     for stream in streams:
-        with pytest.raises(ExpiredError):
-            stream.read()
-        assert Stream(reader, stream.name).read() == [2, 3]
+        for skips in [], ["delete"], ["overwrite"]:
+            with pytest.raises(ChangedError):
+                stream.read(skips=skips)
+        assert stream.read(skips=["delete", "overwrite"]) == [1, 2, 3, 4, 5]
+        table = reader.iceberg(stream.name)
+        assert (ids(table.scan()), ids(table.scan(snapshot_id=after[stream.name]))) == ([2, 4, 5], [2, 3])
+        assert ids(table.incremental_append_scan(from_snapshot_id_exclusive=after[stream.name])) == [4, 5]
+
+
+def test_a_stream_can_skip_delete_files(store):
+    owner = Owner(store, rows(1, 2))
+    stream = Stream(reader := owner.share(*KINDS["start"]).recipient(), "i")
+    assert stream.read() == [1, 2]
+    iceberg_tables.delete_by_value(owner.iceberg(), pa.table({"id": [1, 3]}), 1)
+    for last in 3, 4:
+        owner.append(rows(last))
+        assert stream.read(skips=["delete", "overwrite"]) == list(range(1, last + 1))
+    assert [row["id"] for row in reader.duckdb("i")] == [2, 3, 4]
+
+
+@pytest.mark.parametrize("kind", ["start", "filtered"])
+def test_after_a_scan_a_compaction_continues_a_chain_and_a_delete_begins_one(store, kind):
+    owner = Owner(store, rows(1, 2))
+    reader = owner.share(*KINDS[kind]).recipient()
+    assert [reader.ids(name) for name in TABLES] == [[1, 2]] * 2
+    owner.delete("id = 1")
+    scanned = {name: reader.iceberg(name).current_snapshot().snapshot_id for name in TABLES}
+    owner.append(rows(3))
+    owner.delta().optimize.compact()
+    maintain(owner)
+    for name in TABLES:
+        assert ids(reader.iceberg(name).incremental_append_scan(from_snapshot_id_exclusive=scanned[name])) == [3]
+        assert Stream(reader, name).read() == [2, 3]
+
+
+def expire(owner):
+    """As Spark does, which deletes the files too."""
+    def files_of(table):
+        manifests = [manifest for snapshot in table.snapshots() for manifest in snapshot.manifests(table.io)]
+        data = {entry.data_file.file_path for manifest in manifests for entry in manifest.fetch_manifest_entry(table.io)}
+        return data | {one.manifest_path for one in manifests} | {one.manifest_list for one in table.snapshots()}
+
+    before = files_of(table := owner.iceberg())
+    iceberg_tables.remove_history(table)
+    for path in before - files_of(table.refresh()):
+        table.io.delete(path)
+
+
+@pytest.mark.parametrize("last", [pytest.param("append", marks=pytest.mark.ci), "compaction", "delete"])
+def test_own_snapshots_outlive_expiry_and_publishing_modes(store, last):
+    owner = Owner(store, rows(0, 1) if last == "delete" else rows(1), "part")
+    owner.append(rows(2))
+    owner.append(pa.concat_tables([rows(3), rows(4, part="b")]))
+    {"append": lambda: None, "compaction": lambda: maintain(owner), "delete": lambda: owner.delete("id = 0")}[last]()
+    expire(owner)
+    reader, first = owner.share().recipient(), owner.iceberg().current_snapshot()
+    streams = [Stream(reader, "i") for _ in range(4)]
+    for n_files, stream in enumerate(streams, 1):
+        stream.read(n_files)
+    for number, (mode, stream) in enumerate(zip(["immediate", "manual", "delay:1h", "immediate"], streams, strict=True), 5):
+        owner.update("--publish", "immediate")
+        owner.append(rows(number))
+        owner.update("--publish", mode)
+        maintain(owner)
+        expire(owner)
+        table = reader.iceberg("i")
+        assert stream.read() == ids(table.incremental_append_scan()) == ids(table.scan()) == list(range(1, number + 1))
+        assert ids(table.scan(snapshot_id=first.snapshot_id)) == [1, 2, 3, 4]
+    assert table.current_snapshot().snapshot_id == owner.iceberg().current_snapshot().snapshot_id
+    assert [row["id"] for row in reader.duckdb("i")] == list(range(1, 9))
+
+
+@pytest.mark.parametrize("end", ["window", "erasure"])
+def test_expired_snapshots_are_not_served_for_ever(own_store, end):
+    owner = Owner(own_store(), rows(1, 2))
+    stream = Stream(reader := owner.share().recipient(), "i")
+    assert stream.read() == [1, 2]
+    (deleted,) = data_files(reader.iceberg("i"))
+    owner.delete("id = 1")
+    expire(owner)
+    assert status_of(vended(reader.iceberg("i")), deleted) == 200
+    if end == "window":
+        owner.store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "2s")
+    else:
+        owner.store.cli("share", "erase-copies", owner.path, "--table", "s/i")
+    wait_for(lambda: status_of(vended(reader.iceberg("i")), deleted) == 404, "the end of the promise")
+    with pytest.raises(ExpiredError):
+        stream.read()
+    assert Stream(reader, "i").read() == [2]
+
+
+@pytest.mark.parametrize("kind", ["all", "filtered"])
+def test_a_new_stream_begins_after_files_that_were_released_without_history(store, kind):
+    owner = Owner(store, rows(1))
+    reader = owner.share(*KINDS[kind]).recipient()
+    assert [Stream(reader, name).read() for name in TABLES] == [[1]] * 2
+    owner.append(rows(2))
+    maintain(owner)
+    expire(owner)
+    owner.delta().optimize.compact()
+    assert owner.delta().vacuum(retention_hours=0, enforce_retention_duration=False, dry_run=False)
+    owner.update("--history", "off")
+    wait_for(lambda: not store.cli_json("admin", "usage", owner.path)[0]["retainedBytes"], "the release")
+    owner.update("--history", "on")
+    assert [Stream(reader, name).read() for name in TABLES] == [[1, 2]] * 2
+
+
+def test_own_snapshots_appear_when_they_are_published(store):
+    owner = Owner(store, rows(1))
+    reader = owner.share(*KINDS["manual"]).recipient()
+    assert Stream(reader, "i").read() == [1]
+    owner.append(rows(2))
+    own, shared = owner.iceberg(), reader.iceberg("i")
+    pending = own.current_snapshot()
+    files = [pending.manifest_list, pending.manifests(own.io)[0].manifest_path, *set(data_files(own)) - set(data_files(shared))]
+    assert str(pending.snapshot_id) not in shared.metadata.model_dump_json()
+    assert [status_of(vended(shared), uri) for uri in files] == [403] * 3
+    before_ms = time.time() * 1_000
+    store.cli("share", "publish", owner.path)
+    assert shared.refresh().snapshot_by_id(pending.snapshot_id).timestamp_ms > before_ms
+    assert [status_of(vended(shared), uri) for uri in files] == [200] * 3
+
+
+@pytest.mark.skipif(not last_release.built("566f0a91"), reason="the release 566f0a91 is not built")
+def test_a_stream_of_an_earlier_release_goes_on_inside_the_oldest_snapshot(tmp_path):
+    store = Store(tmp_path, n_drives=1)
+    store.binary = last_release.built("566f0a91")
+    try:
+        owner = Owner(store.start(), rows(1), "part")
+        owner.append(pa.concat_tables([rows(2), rows(3, part="b")]))
+        stream = Stream(reader := owner.share().recipient(), "i")
+        assert len(stream.read(2)) == 2
+        expire(owner)
+        store.binary = BINARY
+        store.restart()
+        wait_for(lambda: len(reader.iceberg("i").snapshots()) == 2, "a base")
+        assert stream.read() == Stream(reader, "i").read() == [1, 2, 3]
+    finally:
+        store.close()
+
+
+def test_spark_renews_its_urls_after_a_new_codec(store):
+    owner = Owner(store, rows(1))
+    reader = owner.share("--mask", "note=null").recipient()
+
+    def query(**body):
+        headers = {"Authorization": f"Bearer {reader.token}", "User-Agent": "Delta-Sharing-Spark/1.4.1 Spark/4.1.2"}
+        url = f"{reader.endpoint}/_delta-sharing/v1/shares/{reader.share}/schemas/s/tables/i/query"
+        lines = list(map(json.loads, requests.post(url, json=body, headers=headers, timeout=60).text.splitlines()))
+        files = [line[kind] for line in lines for kind in ("file", "add") if kind in line]
+        footers = {file["id"]: pq.read_metadata(io.BytesIO(requests.get(file["url"], timeout=60).content)) for file in files}
+        return {name: footer.row_group(0).column(0).compression for name, footer in footers.items()}, lines[-1]
+
+    before, end = query(includeRefreshToken=True)
+    bodies = [{"refreshToken": end["endStreamAction"]["refreshToken"]}, {"version": 1}, {"startingVersion": 1, "endingVersion": 1}]
+    owner.iceberg().transaction().set_properties({"write.parquet.compression-codec": "gzip"}).commit_transaction()
+    assert [query(**body)[0] for body in bodies] == [before] * 3
+    owner.append(rows(2))
+    assert list(query()[0].values()) == ["GZIP"] * 2
+    assert [query(**body)[0] for body in bodies] == [before] * 3
 
 
 def test_a_tenant_streams_past_the_deletes_of_others_but_not_past_a_new_filter(store):
@@ -254,6 +430,42 @@ def changes(reader, version, **options):
     return sorted(found[["_change_type", "id"]].to_numpy().tolist())
 
 
+def set_main(table, snapshot_id):
+    iceberg_tables.commit(table, {"action": "set-snapshot-ref", "ref-name": "main", "type": "branch", "snapshot-id": snapshot_id})
+
+
+@pytest.mark.parametrize("kind", ["all", "start", "filtered"])
+def test_a_stream_goes_on_from_a_compaction_that_a_branch_swap_undoes(store, kind):
+    owner = Owner(store, rows(1))
+    owner.append(rows(2))
+    stream, table = Stream(reader := owner.share(*KINDS[kind]).recipient(), "i"), owner.iceberg()
+    table.manage_snapshots().create_branch(table.current_snapshot().snapshot_id, "staging").commit()
+    maintain(owner)
+    assert stream.read() == [1, 2]
+    compacted = reader.iceberg("i").current_snapshot().snapshot_id
+    for number in 3, 4:
+        table.refresh().append(rows(number), branch="staging")
+    set_main(table, table.refs()["staging"].snapshot_id)
+    expire(owner)
+    assert stream.read() == [1, 2, 3, 4]
+    assert ids(reader.iceberg("i").incremental_append_scan(from_snapshot_id_exclusive=compacted)) == [3, 4]
+
+
+@pytest.mark.parametrize("options", [[], KINDS["filtered"]])
+def test_a_branch_swap_with_delete_files_changes_only_its_own_rows(store, options):
+    owner = Owner(store, rows(1, 2, 3))
+    owner.append(rows(4))
+    reader, heads = owner.share(*options).recipient(), []
+    for number in 1, 2:
+        iceberg_tables.delete_by_value(owner.iceberg(), pa.table({"id": [number]}), 1)
+        heads.append(owner.iceberg().current_snapshot().snapshot_id)
+    set_main(owner.iceberg(), heads[0])
+    maintain(owner, "--rewrite-all")
+    set_main(owner.iceberg(), heads[1])
+    version = int(reader.ask("i", "version").headers["delta-table-version"])
+    assert changes(reader, version, use_delta_format=not options) == [["delete", 2]]
+
+
 @pytest.mark.parametrize("options", [[], KINDS["filtered"]])
 def test_a_branch_swap_that_undoes_a_compaction_changes_only_its_own_rows(store, options):
     owner = Owner(store, rows(1))
@@ -268,8 +480,7 @@ def test_a_branch_swap_that_undoes_a_compaction_changes_only_its_own_rows(store,
         maintain(owner)
         assert table.refresh().current_snapshot().summary.operation.value == "replace"
         change()
-        head = table.refs()["staging"].snapshot_id
-        iceberg_tables.commit(table, {"action": "set-snapshot-ref", "ref-name": "main", "type": "branch", "snapshot-id": head})
+        set_main(table, table.refs()["staging"].snapshot_id)
         version = int(reader.ask("i", "version").headers["delta-table-version"])
         assert changes(reader, version) == expected
         assert sum(len(reader.lines("i", kind, startingVersion=version)) for kind in ("add", "remove")) == len(expected)

@@ -104,7 +104,8 @@ impl Snapshot {
     }
 
     /// The snapshot with what readers need of it: see [`crate::TableMetadata::for_readers`].
-    pub(crate) fn for_readers(&self) -> Self {
+    #[must_use]
+    pub fn for_readers(&self) -> Self {
         let mut json = Object::clone(&self.json);
         json.retain(|name, _| KNOWN.contains(&name));
         if let Some(summary) = json.get_mut("summary").and_then(Json::as_object_mut) {

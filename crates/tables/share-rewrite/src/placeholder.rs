@@ -28,8 +28,10 @@ pub(crate) const PREFIX: &str = "placeholder-";
 
 /// It depends only on the schema that recipients get.
 pub(crate) struct Placeholder {
-    bytes: Bytes,
-    hash: String,
+    pub(crate) bytes: Bytes,
+    pub(crate) hash: String,
+    /// For a manifest. Empty unless the plan is for Iceberg clients.
+    pub(crate) metrics: String,
     listed: ViewFile,
 }
 
@@ -55,7 +57,8 @@ impl Placeholder {
         let schema = Schema::new(stored.iter().map(column).collect::<Result<Fields, Error>>()?);
         let (spec, mut bytes) =
             (WriteSpec::shared_copy(&TableMetadata::default(), &stored, None), Vec::new());
-        FileWriter::new(&spec, &Arc::new(schema), None, &mut bytes)
+        let descriptor = plan.layout.as_ref().map(|layout| &layout.descriptor);
+        let stats = FileWriter::new(&spec, &Arc::new(schema), descriptor, &mut bytes)
             .map_err(internal)?
             .finish()
             .map_err(internal)?;
@@ -67,7 +70,8 @@ impl Placeholder {
             partition_values: partitions.into_iter().map(|field| (field.physical, None)).collect(),
             ..ViewFile::default()
         };
-        Ok(Self { bytes: bytes.into(), hash, listed })
+        let metrics = plan.layout.as_ref().map(|layout| layout.metrics(&stats)).unwrap_or_default();
+        Ok(Self { bytes: bytes.into(), hash, metrics, listed })
     }
 
     /// The file, under a path of its own, and what identifies its bytes.

@@ -75,7 +75,11 @@ impl EarlierVersions {
         let own = table.snapshot(id)?;
         match self.versions[..at].last() {
             Some((number, before)) if number + 1 == *version => {
-                table.ancestors_after(before.snapshot_id, Some(id))
+                table.ancestors_after(before.snapshot_id, Some(id)).or_else(|| {
+                    // A branch swap has undone compactions.
+                    let (_, added) = table.snapshots_between(before.snapshot_id, Some(id))?;
+                    Some(added).filter(|added| !added.is_empty())
+                })
             }
             _ => Some(vec![own]),
         }
@@ -144,6 +148,10 @@ impl IcebergFiles {
         self.keys.contains(&self.hasher.hash_one(key))
     }
 
+    pub fn n_files(&self) -> usize {
+        self.keys.len()
+    }
+
     /// Returns whether it is new.
     fn add(&mut self, uri: &str) -> bool {
         split_uri(uri).is_some_and(|(_, key)| self.keys.insert(self.hasher.hash_one(key)))
@@ -169,6 +177,18 @@ impl IcebergFiles {
         Ok(())
     }
 
+    fn add_snapshot(&mut self, files: &Files, snapshot: &Snapshot) -> Result<(), Error> {
+        if snapshot.manifest_list().is_some_and(|list| !self.add(list)) {
+            return Ok(());
+        }
+        for manifest in unless_lost(manifests_of(files, snapshot))?.unwrap_or_default() {
+            if self.add(&manifest.path) {
+                unless_lost(self.add_entries(files, &manifest))?;
+            }
+        }
+        Ok(())
+    }
+
     fn read(files: &Files, state: &IcebergState) -> Result<Self, Error> {
         let (mut all, table) = (Self::default(), state.read_metadata(files)?);
         let earlier = state.earlier.clone().unwrap_or_default();
@@ -178,14 +198,7 @@ impl IcebergFiles {
         for (at, (_, row)) in earlier.versions.iter().enumerate() {
             all.add(&row.metadata_location);
             for snapshot in earlier.available(at, &table) {
-                if snapshot.manifest_list().is_some_and(|list| !all.add(list)) {
-                    continue;
-                }
-                for manifest in unless_lost(manifests_of(files, snapshot))?.unwrap_or_default() {
-                    if all.add(&manifest.path) {
-                        unless_lost(all.add_entries(files, &manifest))?;
-                    }
-                }
+                all.add_snapshot(files, snapshot)?;
             }
         }
         Ok(all)
@@ -258,6 +271,21 @@ impl TableReader {
             };
             self.pool.run(SNAPSHOT_DEADLINE, read).await
         })
+    }
+
+    /// The manifest lists, manifests and live files of some snapshots of the Iceberg table in `folder`.
+    pub fn files_of_snapshots(
+        &self,
+        folder: TableRef,
+        snapshots: Vec<Snapshot>,
+    ) -> BoxFuture<'_, Result<IcebergFiles, Error>> {
+        let files = self.files_in(folder);
+        let read = move |cancel: &Cancel| {
+            let (mut all, files) = (IcebergFiles::default(), files.until(cancel));
+            snapshots.iter().try_for_each(|snapshot| all.add_snapshot(&files, snapshot))?;
+            Ok(all)
+        };
+        Box::pin(self.pool.run(SURVEY_DEADLINE, read))
     }
 
     /// The files of a [`crate::CatalogTable::promised_state`].

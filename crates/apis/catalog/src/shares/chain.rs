@@ -1,10 +1,12 @@
 //! Serves a recipient's [`SnapshotChain`], which lets streams go on across commits.
 
 use super::generated::no_such_file;
+use super::load::unnamed;
 use super::published;
 use super::restricted::explain;
 use crate::api::{CatalogApi, Warehouse};
 use crate::error::{Error, Kind};
+use crate::table_files::if_readable;
 use bytes::Bytes;
 use lakeport_gateway::Grant;
 use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
@@ -18,16 +20,28 @@ pub(super) async fn open(
     api: &CatalogApi,
     view: &ControlView,
     reader: (Uuid, Uuid),
-    (table, at): (&SharedTable, At),
+    (table, mut at): (&SharedTable, At),
 ) -> Result<Option<SnapshotChain>, Error> {
-    if !SnapshotChain::is_generated(view, table) {
+    if !SnapshotChain::exists(view, table) {
         return Ok(None);
     }
     let mut iceberg = None;
     if let TableSource::Uniform(_) = &table.source {
         let (warehouse, row) = view.entry_for_recipients(table)?.ok_or_else(no_such_file)?;
-        let loaded = published::table(api, view, table, (&Warehouse::of(warehouse)?, &row)).await?;
-        iceberg = Some(loaded.metadata.clone());
+        let warehouse = Warehouse::of(warehouse)?;
+        let loaded = published::table(api, view, table, (&warehouse, &row)).await?;
+        let own = match SnapshotChain::has_own_snapshots(view, table) {
+            // It may have been dropped, so that its metadata file is only retained.
+            true if table.is_held_back() => if_readable(api.table(&warehouse, &row).await)?,
+            true => Some(api.table(&warehouse, &row).await.map_err(unnamed)?),
+            false => None,
+        };
+        let live = own.iter().flat_map(|own| own.metadata.snapshots()).map(|one| one.id).collect();
+        if at == At::Latest && !table.is_held_back() {
+            // The metadata lacks the snapshots of later commits.
+            at = At::Version(row.delta_version);
+        }
+        iceberg = Some((loaded.metadata.clone(), live));
     }
     api.rewriter.snapshot_chain(view, reader, (table, iceberg), at).await.map_err(explain)
 }
@@ -44,7 +58,7 @@ pub(super) async fn of_grant(
 }
 
 /// Records a load in the chain, and adds the chain to the metadata. If nothing can be recorded, the
-/// table is still served with its single snapshot.
+/// table is still served.
 pub(super) async fn extend(chain: Option<SnapshotChain>, json: Bytes) -> Result<Bytes, Error> {
     let Some(mut chain) = chain else {
         return Ok(json);
@@ -58,5 +72,16 @@ pub(super) async fn extend(chain: Option<SnapshotChain>, json: Bytes) -> Result<
         Err(error) => tracing::warn!(%error, "failed to record a snapshot of a shared table"),
     }
     chain.add_to(&mut metadata);
+    Ok(metadata.to_string().into())
+}
+
+/// Leaves only the current snapshot in a table's metadata, as `snapshots=refs` asks.
+pub(super) fn only_current(json: &[u8]) -> Result<Bytes, Error> {
+    let mut metadata: Value = serde_json::from_slice(json)
+        .map_err(|error| Error::new(Kind::Internal, error.to_string()))?;
+    let current = metadata["current-snapshot-id"].clone();
+    if let Some(all) = metadata["snapshots"].as_array_mut() {
+        all.retain(|snapshot| snapshot["snapshot-id"] == current);
+    }
     Ok(metadata.to_string().into())
 }

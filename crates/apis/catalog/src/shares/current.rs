@@ -27,7 +27,9 @@ use lakeport_iceberg_format::{
     read_listed_manifests,
 };
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, SHARE_HISTORY, SharedTable, TableSource};
+use lakeport_metadata::control::{
+    ControlView, SHARE_HISTORY, SHARE_RULE, SharedTable, TableSource,
+};
 use lakeport_object::{
     BucketHandle, Exemption, GetRequest, ListObjects, ObjectInfo, PutRequest, ReadView,
     SourceEncryption, body_of,
@@ -218,6 +220,12 @@ pub(super) async fn metadata(
         if form == Form::AllAdded {
             make_first_snapshot(&mut json, copies.snapshot_id(), served.has_delete_files);
         }
+        if served.has_delete_files
+            && form == Form::AllAdded
+            && api.view().await?.has_level(SHARE_RULE)?
+        {
+            refuse_streams(&mut json, copies.snapshot_id() ^ 1, &location);
+        }
     }
     Ok(json.to_string())
 }
@@ -244,6 +252,15 @@ fn make_first_snapshot(table: &mut Value, id: i64, has_delete_files: bool) {
     if let Some(fields) = snapshot.as_object_mut() {
         fields.retain(|name, _| name != "parent-snapshot-id");
     }
+}
+
+/// An incremental scan skips an `overwrite` without an error. This gives it a parent on which the scan fails.
+fn refuse_streams(table: &mut Value, id: i64, location: &Location) {
+    let mut current = table["snapshots"][0].take();
+    let list = format!("{}/{GENERATED_FOLDER}/{}", location.url(), SnapshotChain::REFUSED_LIST);
+    let base = SnapshotChain::base_of(&current, id, list);
+    current["parent-snapshot-id"] = id.into();
+    table["snapshots"] = json!([base, current]);
 }
 
 /// The manifest copies of one snapshot. Every node produces the same bytes, so nodes can write them
@@ -607,8 +624,8 @@ impl CurrentFiles for CatalogApi {
         key: &str,
     ) -> Option<bool> {
         // No object is read for such a key, and only the recipient's own chain generates it.
-        if SnapshotChain::name_in(key).is_some() {
-            return Some(SnapshotChain::is_generated(view, table));
+        if let Some(name) = SnapshotChain::name_in(key) {
+            return Some(name == SnapshotChain::REFUSED_LIST || SnapshotChain::exists(view, table));
         }
         let is_current = Box::pin(self.is_current(view, table, grant.commit_order, key)).await;
         if if_readable(is_current).ok()? == Some(true) {
@@ -616,7 +633,7 @@ impl CurrentFiles for CatalogApi {
         }
         let is_in_chain = async {
             match chain::of_grant(self, view, (grant, table), At::Latest).await? {
-                Some(chain) => chain.has_data_file(key).await.map_err(explain),
+                Some(chain) => chain.has_file(key).await.map_err(explain),
                 None => Ok(false),
             }
         };

@@ -138,6 +138,7 @@ mod tests {
             n_grants: 0,
             publishing: Default::default(),
             owner: String::new(),
+            rule: None,
         };
         for plain in ["Sales", "sales-2026.q1_x", "1"] {
             assert_eq!(name_in_paths(&share(plain)), plain);

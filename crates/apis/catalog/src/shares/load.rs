@@ -1,7 +1,7 @@
 //! Loading the tables of a share.
 
 use super::delta::{DeltaTable, State, is_duckdb};
-use super::lookup::{FoundTable, Source, has_history};
+use super::lookup::{FoundTable, Source, has_history, has_own_snapshots};
 use super::metadata_file::{MetadataFile, for_recipients};
 use super::{chain, published, restricted};
 use crate::access::{Access, config, etag_suffix_with_credentials, renewal};
@@ -57,9 +57,12 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     if let Some(state) = &state {
         loaded = published::metadata(&loaded, state)?;
     }
-    let (history, only_refs) = (has_history(&found.table), snapshots == "refs");
+    let (history, only_refs) = (has_own_snapshots(&view, &found.table), snapshots == "refs");
     let json = for_recipients(&req.api, warehouse, &loaded, history, only_refs).await?;
-    let json = with_chain(req, &view, (&found, version), json).await?;
+    let mut json = with_chain(req, &view, (&found, version), json).await?;
+    if history && only_refs {
+        json = chain::only_current(&json)?;
+    }
     let generated = MetadataFile { api: &req.api, shared: &found.table, version };
     Ok(answer::table(&TableResponse {
         file: Some(&generated.url(loaded.metadata.location(), file)),

@@ -10,6 +10,7 @@ use lakeport_metadata::control::{
     ControlView, SHARING_RULES, Schema, Share, SharedTable, TableLocations, TableSource,
 };
 use lakeport_proto::control::EntryRow;
+use lakeport_share_rewrite::SnapshotChain;
 use uuid::Uuid;
 
 pub(super) struct FoundTable {
@@ -121,7 +122,12 @@ impl FoundTable {
     }
 }
 
-/// Whether the table's whole history is shared. Otherwise recipients get none of its own snapshots.
+/// Whether the table's whole history is shared.
 pub(super) fn has_history(table: &SharedTable) -> bool {
     table.has_all_versions()
+}
+
+/// Whether recipients of an unrestricted Iceberg table read its own manifests.
+pub(super) fn has_own_snapshots(view: &ControlView, table: &SharedTable) -> bool {
+    has_history(table) || SnapshotChain::has_own_snapshots(view, table)
 }

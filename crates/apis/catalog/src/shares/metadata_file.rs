@@ -8,7 +8,7 @@
 
 use super::delta::{DeltaTable, Record, State};
 use super::generated::no_such_file;
-use super::lookup::has_history;
+use super::lookup::has_own_snapshots;
 use super::{chain, current, published, restricted};
 use crate::api::{CatalogApi, Warehouse, id_of};
 use crate::error::{Error, Kind};
@@ -76,7 +76,7 @@ impl MetadataFile<'_> {
             let (bucket, uuid) = (api.bucket(&warehouse).await?, id_of("entry", &row.uuid)?);
             loaded = api.files.table(&bucket, &file, row.revision, uuid).await?;
         }
-        for_recipients(api, &warehouse, &loaded, has_history(shared), false).await
+        for_recipients(api, &warehouse, &loaded, has_own_snapshots(view, shared), false).await
     }
 
     async fn of_delta(&self, table: &DeltaTable, name: &str) -> Result<String, Error> {

@@ -11,7 +11,7 @@ use lakeport_metadata::control::{
     ControlView, IcebergSource, Publishing, SHARE_HISTORY, SharedTable, TableSource,
 };
 use lakeport_proto::control::{DeltaVersionRow, EntryRow};
-use lakeport_share_rewrite::iceberg_sources;
+use lakeport_share_rewrite::{SnapshotChain, iceberg_sources};
 use lakeport_table_read::{At, CatalogTable, Error as TableError, Head, IcebergState};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -40,7 +40,11 @@ pub(super) async fn table(
     shared: &SharedTable,
     (warehouse, row): (&Warehouse, &EntryRow),
 ) -> Result<Arc<Loaded<TableMetadata>>, Error> {
-    let promised = view.promised(shared)?;
+    let mut promised = view.promised(shared)?;
+    if shared.has_all_versions() {
+        let earliest = row.delta_version.saturating_sub(SnapshotChain::VERSIONS_MAX);
+        promised.from_version = promised.from_version.map(|first| first.max(earliest));
+    }
     let (TableSource::Uniform(source), false) = (&shared.source, promised.is_empty()) else {
         return api.table(warehouse, row).await;
     };

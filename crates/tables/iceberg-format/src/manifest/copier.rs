@@ -22,6 +22,7 @@ pub struct ManifestCopier {
     snapshot_id: i64,
     adds_files: bool,
     sync: [u8; 16],
+    skipped: Option<i64>,
     open: Option<OpenCopy>,
 }
 
@@ -48,8 +49,14 @@ impl ManifestCopier {
             snapshot_id,
             adds_files,
             sync,
+            skipped: None,
             open: None,
         }
+    }
+
+    /// Leaves out the entries that this snapshot added.
+    pub fn skip_added_by(&mut self, snapshot_id: i64) {
+        self.skipped = Some(snapshot_id);
     }
 
     /// Copies the live entries of a manifest, or only those that the snapshot `added_by` added.
@@ -79,9 +86,11 @@ impl ManifestCopier {
         while let Some(entries) = reader.next_block()? {
             for entry in entries {
                 let entry = entry?;
+                let is_added_by =
+                    |id| entry.status == EntryStatus::Added && entry.snapshot_id == Some(id);
                 let is_wanted = match added_by {
-                    Some(_) => entry.status == EntryStatus::Added && entry.snapshot_id == added_by,
-                    None => entry.is_live(),
+                    Some(id) => is_added_by(id),
+                    None => entry.is_live() && !self.skipped.is_some_and(is_added_by),
                 };
                 match (is_wanted, self.adds_files) {
                     (true, true) => open.writer.add_again(&entry),

@@ -6,15 +6,19 @@ use super::links::Append;
 use super::{Listing, check_size};
 use crate::files::{SourceBatch, SourceItem};
 use crate::internal;
+use crate::placeholder::Placeholder;
+use crate::plan::Plan;
+use crate::source::SourceFile;
 use crate::view::{ChangesView, TableView};
-use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use lakeport_iceberg_format::{
-    FileError, ListedManifest, ManifestCopier, ManifestReader, TableMetadata, read_listed_manifests,
+    FileError, ListedManifest, ManifestCopier, ManifestReader, Snapshot, TableMetadata,
+    read_listed_manifests,
 };
 use lakeport_table_read::low_level::{Cancel, MANIFESTS_MAX, SHOW_DEADLINE, explain, split_uri};
-use lakeport_table_read::{At, ChangesOf, Error, FileAction};
-use lakeport_table_write::{AddedManifests, CopyLayout, NameOfFile};
+use lakeport_table_read::{At, ChangesOf, Error, FileAction, IcebergState};
+use lakeport_table_write::{AddedManifests, NameOfFile};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,7 +78,7 @@ impl SnapshotChain {
                 let name =
                     format!("{PREFIX}{}-{}.avro", append.id, &blake3::hash(&bytes).to_hex()[..32]);
                 listed.manifest.path = self.uri(append, &name);
-                if !self.table.is_filtered() {
+                if !self.table.is_filtered() && self.lineage.is_none() {
                     listing.add_own_files(&bytes, &listed).map_err(internal)?;
                 }
                 listing.manifests.push(listed);
@@ -94,7 +98,7 @@ impl SnapshotChain {
         }
         let view = source.view(Some(ChangesView { wanted, with_metadata: false, client })).await?;
         let (mut files, scope) = (source.files(client, false).await?, self.scope(view.source())?);
-        let (mut slots, mut bytes) = (Vec::<Slot>::new(), 0);
+        let (mut slots, mut bytes, mut skipped) = (Vec::<Slot>::new(), 0, HashSet::new());
         while let Some(item) = files.next(&view).await? {
             let SourceItem::Files(mut batch, _) = item else {
                 continue;
@@ -104,7 +108,11 @@ impl SnapshotChain {
                 continue;
             }
             if batch.commit.is_some_and(|(_, action)| action != FileAction::Add) {
-                return Err(removes_rows(batch.version));
+                if !append.skips_changes {
+                    return Err(removes_rows(batch.version));
+                }
+                skipped.insert(batch.version);
+                continue;
             }
             batch.files = batch.files.take(&rows)?;
             for row in batch.files.rows() {
@@ -114,10 +122,27 @@ impl SnapshotChain {
             let batch: Arc<SourceBatch> = batch.into();
             slots.extend((0..rows.len()).map(|at| (Arc::clone(&batch), at)));
         }
+        slots.retain(|(batch, _)| !skipped.contains(&batch.version));
         slots.sort_by_cached_key(|(batch, at)| {
             (batch.version, batch.files.row(*at).path().to_owned())
         });
         Ok((view, slots))
+    }
+
+    /// Fails if one of the source files of an append is neither live nor retained.
+    pub(super) async fn check_files(&self, append: Append) -> Result<(), Error> {
+        if let Source::Iceberg(_) = self.source {
+            // Expiry deletes them together with the manifests.
+            return self.listing(append, Duration::ZERO).await.map(drop);
+        }
+        let (view, slots) = self.slots(append).await?;
+        let store = self.rewriter.reader.table_store().for_files(view.source().table.files_view);
+        for (batch, at) in slots {
+            let (bucket, key) =
+                SourceFile::of(&batch.files.row(at), None).locate(&view.source().table)?;
+            store.head(&bucket, &key).await?;
+        }
+        Ok(())
     }
 
     async fn of_delta(&self, append: Append) -> Result<Manifests, Error> {
@@ -143,21 +168,30 @@ impl SnapshotChain {
 
     async fn of_copies(&self, append: Append, listing: &mut Listing) -> Result<Manifests, Error> {
         let (view, slots) = self.slots(append).await?;
-        let (empty, no_metrics) = CopyLayout::empty_file(&view.snapshot().metadata)?;
-        let (empty, mut files, mut bytes) = (Bytes::from(empty), Vec::new(), 0);
+        let rules = &self.table.rules;
+        let empty = self
+            .table
+            .day()
+            .map(|_| Placeholder::new(&Plan::of(view.source(), rules)?, rules, false));
+        let (empty, mut files, mut bytes) = (empty.transpose()?, Vec::new(), 0);
         let copy = |at: usize| view.files(SourceBatch::clone(&slots[at].0), vec![slots[at].1]);
         let mut copies =
             stream::iter(0..slots.len()).map(copy).buffered(self.rewriter.files_at_once());
         while let Some((copy, _)) = copies.try_next().await? {
-            let file = match copy.rows().next() {
-                Some(row) => listing.add_copy(&row, |name| self.uri(append, name))?,
+            let file = match (copy.rows().next(), &empty) {
+                (Some(row), _) => listing.add_copy(&row, |name| self.uri(append, name))?,
                 // It may have rows on another day, and the files after it must keep their positions.
-                None if self.table.day().is_some() => {
-                    let name = format!("{PREFIX}{}-empty-{}.parquet", append.id, files.len());
-                    listing.generated.insert(name.clone(), empty.clone());
-                    (self.uri(append, &name), empty.len() as u64, no_metrics.clone())
+                (None, Some(empty)) => {
+                    let name = format!(
+                        "{PREFIX}{}-empty-{}-{}.parquet",
+                        append.id,
+                        files.len(),
+                        empty.hash
+                    );
+                    listing.generated.insert(name.clone(), empty.bytes.clone());
+                    (self.uri(append, &name), empty.bytes.len() as u64, empty.metrics.clone())
                 }
-                None => continue,
+                (None, None) => continue,
             };
             bytes += file.0.len() + file.2.len();
             check_size(bytes + listing.path_bytes)?;
@@ -172,19 +206,36 @@ impl SnapshotChain {
         self.rewriter.reader.run_blocking(SHOW_DEADLINE, write).await
     }
 
-    /// Copies entries in the order of the source's manifests, which never change.
-    async fn of_iceberg(&self, append: Append, table: &TableMetadata) -> Result<Manifests, Error> {
-        let Append { id, after, version, .. } = append;
+    /// The snapshots of an Iceberg table that an append has files of, and the state of its version.
+    async fn sources(
+        &self,
+        append: Append,
+        table: &TableMetadata,
+    ) -> Result<(Vec<Snapshot>, IcebergState), Error> {
+        let Append { after, version, .. } = append;
+        if let Some(lineage) = &self.lineage {
+            let (root, state) = lineage.root(self).ok_or(Error::Expired { version })?;
+            return Ok((vec![root], state));
+        }
         let mut snapshots = match after {
             Some(after) => self.snapshots_between(table, after, version).await?,
             None => self.snapshot_of(table, version).await?.into_iter().collect(),
         };
         snapshots.retain(|snapshot| after.is_none() || snapshot.operation() == Some("append"));
-        let state = self.rewriter.state_of(&self.table, At::Version(version)).await?;
+        Ok((snapshots, self.rewriter.state_of(&self.table, At::Version(version)).await?))
+    }
+
+    /// Copies entries in the order of the source's manifests, which never change.
+    async fn of_iceberg(&self, append: Append, table: &TableMetadata) -> Result<Manifests, Error> {
+        let Append { id, after, version, .. } = append;
+        let (snapshots, state) = self.sources(append, table).await?;
         // A manifest's header has a schema, which must not be an unpublished one.
         let table =
             table.as_of(state.snapshot_id, state.schema_id).ok_or(Error::Expired { version })?;
         let mut copier = ManifestCopier::new(&table, id, true, append.sync());
+        if self.lineage.is_some() && snapshots[0].operation() == Some("append") {
+            copier.skip_added_by(snapshots[0].id);
+        }
         let files = self.rewriter.reader.files_in(state.table_ref()?);
         let write = move |cancel: &Cancel| {
             let (files, mut done) = (files.until(cancel), Manifests::new());
@@ -192,15 +243,22 @@ impl SnapshotChain {
                 let list = snapshot.manifest_list().ok_or_else(|| removes_rows(version))?;
                 let all = read_listed_manifests(files.open(list)?, MANIFESTS_MAX);
                 let added_by = after.map(|_| snapshot.id);
-                for listed in all.map_err(|error| explain(list, error))? {
+                let all = all.map_err(|error| explain(list, error))?;
+                // Where delete files apply, each manifest keeps its own sequence number.
+                let merges = !append.is_state || !all.iter().any(|one| one.manifest.has_deletes);
+                for listed in all {
                     let (manifest, path) = (&listed.manifest, &listed.manifest.path);
                     let is_earlier =
                         added_by.zip(manifest.added_snapshot_id).is_some_and(|(a, b)| a != b);
                     if manifest.is_empty() || is_earlier {
                         continue;
                     }
-                    if manifest.has_deletes {
+                    if manifest.has_deletes && !append.is_state {
                         return Err(removes_rows(version));
+                    }
+                    if !merges {
+                        done.extend(copier.finish());
+                        check_size(done.iter().map(|(bytes, _)| bytes.len()).sum())?;
                     }
                     while !copier
                         .copy(files.open(path)?, &listed, added_by)

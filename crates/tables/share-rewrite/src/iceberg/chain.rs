@@ -1,11 +1,13 @@
-//! The chain of snapshots that lets Iceberg clients follow a table whose metadata is generated.
+//! The chain of snapshots that lets Iceberg clients follow a shared table.
 //!
-//! Control state has a link for each version that a recipient has loaded.
+//! Control state has a link for each version that a recipient has loaded, unless the table keeps its
+//! own snapshots ([`super::lineage`]).
 //!
-//! **Invariants:** the appends of a chain add up to the rows of its last version, so a commit that
-//! removes rows begins a new chain. A snapshot id always stands for the same files in the same order.
+//! **Invariants:** the appends of a chain add up to the rows of its last version, except for what
+//! its `delete` and `overwrite` snapshots did. A snapshot id always stands for the same files in the same order.
 
-use super::links::{self, Append, hash_of};
+use super::lineage::Lineage;
+use super::links::{self, Append, changes_rows, hash_of};
 use super::names::{Load, Names};
 use super::{IcebergCopies, KEPT};
 use crate::downloads::gone;
@@ -21,7 +23,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_gateway::{Attributes, CONVERTED_FOLDER, GENERATED_FOLDER, split_generated};
 use lakeport_iceberg_format::{ManifestList, Snapshot, TableMetadata};
-use lakeport_metadata::control::{ControlView, Publishing, SharedTable, TableSource};
+use lakeport_metadata::control::{
+    ControlView, PROMISE_RENEWALS, SHARE_RULE, SharedTable, TableSource,
+};
 use lakeport_proto::control::{ChainLink, IcebergChain, ReaderRow};
 use lakeport_table_read::{At, ChangesOf, Error, FileAction, IcebergState, TableSnapshot};
 use lakeport_table_write::ConvertedTable;
@@ -37,6 +41,8 @@ use uuid::Uuid;
 pub(super) const PREFIX: &str = "chain-";
 /// How long a load waits for its link. After that it gets a single snapshot.
 const LINK_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a load looks for files of a chain that may have been deleted.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
 pub(super) enum Source {
@@ -52,7 +58,8 @@ pub(super) enum Source {
 #[derive(Default)]
 struct Step {
     adds_rows: bool,
-    may_compact: bool,
+    /// As [`ChainLink::operation`].
+    operation: &'static str,
 }
 
 /// A recipient's snapshots of a shared table, up to one of its versions.
@@ -62,18 +69,28 @@ pub struct SnapshotChain {
     pub(super) table: Arc<ResolvedTable>,
     pub(super) reader: Reader,
     pub(super) source: Source,
-    view: ControlView,
+    pub(super) view: ControlView,
+    pub(super) lineage: Option<Arc<Lineage>>,
     /// The version that was opened, with the time of its commit.
     head: (u64, i64),
     /// A hash of everything that the links were recorded for.
     identity: u64,
     /// As it is in control state, where it may have another identity or later versions.
     recorded: IcebergChain,
+    /// When one of its generated files was last read.
+    read_ms: u64,
+    /// Whether the shared table was edited after the reader's row was written.
+    is_edited: bool,
 }
 
 fn is_transient(error: &Error) -> bool {
     matches!(error, Error::Deadline | Error::Busy)
         || matches!(error.class(), ErrorClass::Unavailable | ErrorClass::Throttled)
+}
+
+/// Whether all nodes know the operations and the snapshot ids of links.
+fn is_upgraded(view: &ControlView) -> bool {
+    view.has_level(SHARE_RULE).unwrap_or(false)
 }
 
 fn fields_of(snapshot: &TableSnapshot) -> Result<Vec<Value>, Error> {
@@ -110,27 +127,41 @@ pub(super) fn rows_in_scope(
 
 impl Rewriter {
     /// Opens the chain of a table without restrictions. `iceberg` is the latest metadata of an Iceberg
-    /// source. Returns `None` unless the table [has one](SnapshotChain::is_generated).
+    /// source with its promised snapshots, and the ids of those that have not expired. Returns `None` unless the
+    /// table [has a chain](SnapshotChain::exists).
     pub fn snapshot_chain<'a>(
         self: &'a Arc<Self>,
         view: &'a ControlView,
         (share, recipient): (Uuid, Uuid),
-        (table, iceberg): (&'a SharedTable, Option<TableMetadata>),
+        (table, iceberg): (&'a SharedTable, Option<(TableMetadata, HashSet<i64>)>),
         at: At,
     ) -> BoxFuture<'a, Result<Option<SnapshotChain>, Error>> {
         Box::pin(async move {
-            if table.is_filtered() || !SnapshotChain::is_generated(view, table) {
+            if table.is_filtered() || !SnapshotChain::exists(view, table) {
                 return Ok(None);
             }
             let table = self.resolve(view, (share, table.clone()), &Attributes::default()).await?;
-            let (head, source) = if let Some(metadata) = iceberg {
+            let iceberg = iceberg.map(|(metadata, live)| (Arc::new(metadata), live));
+            let (head, source) = if let Some((metadata, _)) = &iceberg {
                 let state = self.state_of(&table, at).await?;
-                ((state.version, state.timestamp), Source::Iceberg(Arc::new(metadata)))
+                ((state.version, state.timestamp), Source::Iceberg(Arc::clone(metadata)))
             } else {
                 let snapshot = self.published_snapshot(&table, at).await?;
                 ((snapshot.version, snapshot.timestamp.unwrap_or(0)), Source::Delta(snapshot))
             };
-            SnapshotChain::new(self, view, (share, recipient), Arc::new(table), (head, source))
+            let own = iceberg.filter(|_| SnapshotChain::has_own_snapshots(view, &table));
+            let mut chain = SnapshotChain::new(
+                self,
+                view,
+                (share, recipient),
+                Arc::new(table),
+                (head, source),
+            )?;
+            if let Some((chain, own)) = chain.as_mut().zip(own) {
+                chain.identity = hash_of(&json!([chain.identity, "own"]));
+                chain.lineage = Some(Arc::new(Lineage::open(chain, own, head.0).await?));
+            }
+            Ok(chain)
         })
     }
 
@@ -151,7 +182,7 @@ impl IcebergCopies {
         share: Uuid,
     ) -> BoxFuture<'a, Result<Option<SnapshotChain>, Error>> {
         Box::pin(async move {
-            if !SnapshotChain::is_generated(view, &self.table) {
+            if !SnapshotChain::exists(view, &self.table) {
                 return Ok(None);
             }
             let at = At::Version(self.version());
@@ -165,13 +196,48 @@ impl IcebergCopies {
 }
 
 impl SnapshotChain {
-    /// Whether a table's history is shared, but not as the snapshots of its source.
-    pub fn is_generated(view: &ControlView, table: &SharedTable) -> bool {
+    /// The manifest list of a base whose files have delete files, which incremental readers would ignore. It can't be read,
+    /// and clients report only its name.
+    pub const REFUSED_LIST: &'static str =
+        "chain-cannot-start-with-delete-files-ask-the-provider-to-share-with-rewrite-on.avro";
+
+    /// A table that publishes every commit is served with the expired snapshots of so many versions, about 6 MB of metadata.
+    pub const VERSIONS_MAX: u64 = 10_000;
+
+    /// Whether a table has a chain.
+    pub fn exists(view: &ControlView, table: &SharedTable) -> bool {
         let is_delta = matches!(table.source, TableSource::Delta { .. });
         view.share_history().is_some()
             && table.history
-            && !matches!(table.publishing, Publishing::Reference(_))
-            && (is_delta || table.is_filtered() || !table.has_all_versions())
+            && !table.serves_reference()
+            && (is_delta || table.is_filtered() || !table.has_all_versions() || is_upgraded(view))
+    }
+
+    /// Whether that consists of the table's own snapshots. Their manifests name deleted files, so no earlier version may be
+    /// withheld.
+    pub fn has_own_snapshots(view: &ControlView, table: &SharedTable) -> bool {
+        matches!(table.source, TableSource::Uniform(_))
+            && Self::exists(view, table)
+            && is_upgraded(view)
+            && !table.is_filtered()
+            && table.start_version == 0
+    }
+
+    /// An append without a parent, which can precede `snapshot`.
+    pub fn base_of(snapshot: &Value, id: i64, manifest_list: String) -> Value {
+        let mut base = snapshot.clone();
+        if let Some(fields) = base.as_object_mut() {
+            fields.retain(|name, _| !matches!(name.as_str(), "parent-snapshot-id" | "manifests"));
+        }
+        for name in ["sequence-number", "timestamp-ms"] {
+            if let Some(number) = snapshot[name].as_i64() {
+                base[name] = (number.max(1) - 1).into();
+            }
+        }
+        base["snapshot-id"] = id.into();
+        base["manifest-list"] = manifest_list.into();
+        base["summary"] = json!({"operation": "append"});
+        base
     }
 
     /// The name in the key of a file that belongs to the chain of a table without restrictions.
@@ -206,13 +272,27 @@ impl SnapshotChain {
         ]));
         let is_named = view.recipient(recipient)?.is_some_and(|found| found.name.is_some());
         let reader = Reader { share, recipient, is_named };
-        let recorded = reader.of_streams().row(view, &table)?.chain.unwrap_or_default();
+        let row = reader.of_streams().row(view, &table)?;
+        let is_edited = row.revision < table.generation;
+        let (recorded, read_ms) = (row.chain.unwrap_or_default(), row.chain_read_ms);
         let (rewriter, view) = (Arc::clone(rewriter), view.clone());
-        Ok(Some(Self { rewriter, table, reader, source, view, head, identity, recorded }))
+        Ok(Some(Self {
+            rewriter,
+            table,
+            reader,
+            source,
+            view,
+            lineage: None,
+            head,
+            identity,
+            recorded,
+            read_ms,
+            is_edited,
+        }))
     }
 
     /// The recorded links that the recipient may read.
-    fn links(&self) -> &[ChainLink] {
+    pub(super) fn links(&self) -> &[ChainLink] {
         let links = &self.recorded.links[..];
         let is_valid = self.recorded.identity == self.identity
             && links.first().is_some_and(|first| first.version >= self.table.start_version);
@@ -257,9 +337,12 @@ impl SnapshotChain {
         format!("{}/{path}", self.folder().unwrap_or_default()).trim_start_matches('/').to_owned()
     }
 
-    /// Adds the chain to metadata with a single snapshot, if its version has a link.
+    /// Adds the chain to the metadata of its version.
     pub fn add_to(&self, metadata: &mut Value) {
-        if let Some(first) = self.links().first().filter(|_| self.has_head() && is_append(metadata))
+        if let Some(lineage) = &self.lineage {
+            lineage.add_to(self, metadata);
+        } else if let Some(first) =
+            self.links().first().filter(|_| self.has_head() && is_append(metadata))
         {
             // Clients cache lists by their names, and a list changes when old links are dropped.
             let name = |id| format!("{PREFIX}{id}-list-{}.avro", first.version);
@@ -279,12 +362,20 @@ impl SnapshotChain {
     /// changed the chain, so that this one must be repeated.
     pub fn extend<'a>(&'a mut self, metadata: &'a Value) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
-            if !is_append(metadata) || self.view.is_read_only() {
+            if self.view.is_read_only() || self.lineage.is_none() && !is_append(metadata) {
                 return Ok(true);
             }
-            let extend = async { self.replace(self.next_links().await?).await };
-            self.recorded = timeout(LINK_TIMEOUT, extend).await.map_err(|_| Error::Deadline)??;
-            Ok(self.has_head())
+            let extend = async {
+                let links = match &self.lineage {
+                    Some(lineage) => lineage.next_links(self).await?,
+                    None => self.next_links(metadata["snapshots"][1].is_null()).await?,
+                };
+                Ok::<_, Error>((links.is_empty(), self.replace(links).await?))
+            };
+            let is_empty;
+            (is_empty, self.recorded) =
+                timeout(LINK_TIMEOUT, extend).await.map_err(|_| Error::Deadline)??;
+            Ok(is_empty || self.has_head() || self.lineage.is_some() && !self.links().is_empty())
         })
     }
 
@@ -303,12 +394,13 @@ impl SnapshotChain {
         Ok(row.chain.unwrap_or_default())
     }
 
-    async fn next_links(&self) -> Result<Vec<ChainLink>, Error> {
+    /// `can_begin` is false for a version with delete files.
+    async fn next_links(&self, can_begin: bool) -> Result<Vec<ChainLink>, Error> {
         let (mut links, (version, committed_ms)) = (self.links().to_vec(), self.head);
         links::trim(&mut links, self.view.clock().running_time().0, self.view.history_window_ms());
         let step = match self.step_after(&links).await {
             Err(error) if !is_transient(&error) => {
-                tracing::info!(%error, "a shared table's chain of Iceberg snapshots begins anew");
+                tracing::info!(%error, "starting a new chain of Iceberg snapshots for a shared table");
                 None
             }
             step => step?,
@@ -316,11 +408,16 @@ impl SnapshotChain {
         if step.is_none() {
             links.clear();
         }
-        if links.last().is_none_or(|last| last.version != version) {
+        if links.last().map_or(can_begin, |last| last.version != version) {
             let times = self.view.publications(&self.table, version..=version)?;
             let timestamp_ms = times.time_of(version, committed_ms);
-            let adds_rows = step.is_none_or(|step| step.adds_rows);
-            links::push(&mut links, ChainLink { version, timestamp_ms, adds_rows });
+            let Step { adds_rows, operation } =
+                step.unwrap_or(Step { adds_rows: true, operation: "" });
+            let operation = if is_upgraded(&self.view) { operation } else { "" }.to_owned();
+            links::push(
+                &mut links,
+                ChainLink { version, timestamp_ms, adds_rows, operation, snapshot_id: None },
+            );
         }
         Ok(links)
     }
@@ -332,20 +429,80 @@ impl SnapshotChain {
         };
         let promised = self.view.promised(&self.table)?.from_version;
         let is_promised = promised.is_some_and(|from| from <= first.version);
+        // Without a promise, a vacuum deletes files that a new stream begins with.
+        if !is_promised && links[1..].iter().any(|link| !link.operation.is_empty()) {
+            return Ok(None);
+        }
         if !is_promised && first.version != self.head.0 {
             self.check_exists(first.version).await?;
+        }
+        if is_promised && self.is_edited && first.version != self.head.0 {
+            self.check_retained(links).await?;
         }
         let step = match &self.source {
             _ if last.version == self.head.0 => Some(Step::default()),
             Source::Iceberg(metadata) => {
                 let between = self.snapshots_between(metadata, last.version, self.head.0).await?;
                 let has = |name| between.iter().any(|snapshot| snapshot.operation() == Some(name));
-                Some(Step { adds_rows: has("append"), may_compact: has("replace") })
+                let operation =
+                    ["overwrite", "delete", "replace"].into_iter().find(|name| has(*name));
+                Some(Step { adds_rows: has("append"), operation: operation.unwrap_or_default() })
             }
             Source::Delta(_) | Source::Copies(..) => self.commits_after(last.version).await?,
         };
-        // Without a promise, a vacuum would delete files that a new stream begins with.
-        Ok(step.filter(|step| is_promised || !step.may_compact))
+        let operation = step.as_ref().map_or("", |step| step.operation);
+        if changes_rows(operation) {
+            // Unless somebody follows the chain, a first stream is better served by the present rows.
+            let window_ms = self.view.history_window_ms();
+            let is_followed = self.was_read_within(window_ms + window_ms / PROMISE_RENEWALS);
+            return Ok(step.filter(|_| is_promised && is_followed));
+        }
+        if operation.is_empty() || is_promised {
+            return Ok(step);
+        }
+        let is_kept = is_upgraded(&self.view) && self.promise_compacted(links).await?;
+        Ok(step.filter(|_| is_kept))
+    }
+
+    /// Fails if files were released while an edit withheld their versions.
+    async fn check_retained(&self, links: &[ChainLink]) -> Result<(), Error> {
+        let check = async {
+            for append in links::appends(self.seed(), links) {
+                self.check_files(append).await?;
+            }
+            Ok::<_, Error>(())
+        };
+        timeout(CHECK_TIMEOUT, Box::pin(check)).await.unwrap_or(Ok(()))?;
+        // Writing the row saves later loads this check.
+        let now_ms = self.view.clock().running_time().0;
+        let touch = |row: &mut ReaderRow| row.updated_ms = now_ms;
+        self.rewriter.update_reader(&self.table, self.reader.of_streams(), touch).await.map(drop)
+    }
+
+    fn was_read_within(&self, age_ms: u64) -> bool {
+        self.read_ms + age_ms > self.view.clock().running_time().0
+    }
+
+    /// Promises the files that a compaction has replaced, if they are still there.
+    async fn promise_compacted(&self, links: &[ChainLink]) -> Result<bool, Error> {
+        let (first, last) = (links[0].version, links[links.len() - 1].version);
+        // The files of an Iceberg table last as long as its snapshots, which were found.
+        if self.folder().is_some() {
+            let check = async {
+                self.check_files(Append::of_all_files(0, last)).await?;
+                self.check_files(Append {
+                    after: Some(last),
+                    ..Append::of_all_files(0, self.head.0)
+                })
+                .await
+            };
+            match timeout(CHECK_TIMEOUT, Box::pin(check)).await {
+                Ok(checked) => checked?,
+                Err(_) => return Ok(false),
+            }
+        }
+        self.rewriter.record_read(&self.view, &self.table, first).await?;
+        Ok(true)
     }
 
     /// Fails if a version has left the table's log or its snapshots.
@@ -373,8 +530,7 @@ impl SnapshotChain {
         id.map(|id| metadata.snapshot(id).cloned().ok_or(Error::Expired { version })).transpose()
     }
 
-    /// The source's snapshots from one version to a later one. Fails unless all are appends or
-    /// compactions.
+    /// The source's snapshots from one version to a later one. Fails after a rollback.
     pub(super) async fn snapshots_between(
         &self,
         metadata: &TableMetadata,
@@ -383,9 +539,11 @@ impl SnapshotChain {
     ) -> Result<Vec<Snapshot>, Error> {
         let state = |version| self.rewriter.state_of(&self.table, At::Version(version));
         let (from, to) = (state(after).await?.snapshot_id, state(version).await?.snapshot_id);
-        let keeps_rows = |one: &&Snapshot| matches!(one.operation(), Some("append" | "replace"));
+        let is_known = |one: &&Snapshot| {
+            matches!(one.operation(), Some("append" | "replace" | "delete" | "overwrite"))
+        };
         match metadata.snapshots_between(from, to) {
-            Some((_, all)) if all.iter().all(keeps_rows) => Ok(all.into_iter().cloned().collect()),
+            Some((_, all)) if all.iter().all(is_known) => Ok(all.into_iter().cloned().collect()),
             _ => Err(removes_rows(version)),
         }
     }
@@ -410,45 +568,79 @@ impl SnapshotChain {
         }
         let commits = head.commits((last + 1, self.head.0), ChangesOf::Files, client).await?;
         let (mut files, scope) = (commits.files(client, false).await?, self.scope(view.source())?);
-        let (mut adds_rows, mut with_changes) = (false, HashSet::new());
+        let (mut adding, mut removing, mut with_changes) =
+            (HashSet::new(), HashSet::new(), HashSet::new());
         while let Some(item) = files.next(&view).await? {
             let SourceItem::Files(batch, _) = item else {
                 continue;
             };
             with_changes.insert(batch.version);
             if !rows_in_scope(scope.as_ref(), &batch)?.is_empty() {
-                if !matches!(batch.commit, Some((_, FileAction::Add))) {
-                    return Ok(None);
-                }
-                adds_rows = true;
+                match batch.commit {
+                    Some((_, FileAction::Add)) => adding.insert(batch.version),
+                    _ => removing.insert(batch.version),
+                };
             }
         }
-        Ok(Some(Step { adds_rows, may_compact: (with_changes.len() as u64) < self.head.0 - last }))
+        let operation = match removing.is_empty() {
+            false if removing.is_disjoint(&adding) => "delete",
+            false => "overwrite",
+            true if (with_changes.len() as u64) < self.head.0 - last => "replace",
+            true => "",
+        };
+        Ok(Some(Step { adds_rows: !adding.is_subset(&removing), operation }))
     }
 
     /// Generates a manifest list or a manifest. Only incremental readers ask for these, so the
     /// chain's versions are promised from now on.
     pub fn file<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Bytes, Error>> {
         Box::pin(async move {
+            if let Some(lineage) = &self.lineage {
+                return lineage.file(self, name).await;
+            }
             let parts = name.strip_prefix(PREFIX).and_then(|rest| rest.split_once('-'));
             let ((id, rest), appends) = (parts.ok_or_else(|| gone(name))?, self.appends());
             let at = appends.iter().position(|append| id.parse() == Ok(append.id));
             let at = at.ok_or_else(|| gone(name))?;
             self.rewriter.record_read(&self.view, &self.table, appends[0].version).await?;
-            if !rest.starts_with("list-") {
-                let listing = self.listing(appends[at], KEPT).await?;
-                return listing.generated.get(name).cloned().ok_or_else(|| gone(name));
-            }
-            let list = self.manifest_list(appends[at], &appends[..=at]).await;
-            if list.as_ref().is_err_and(|error| !is_transient(error)) {
+            self.record_stream().await;
+            let first = appends[..=at].iter().rposition(|append| append.after.is_none());
+            let file = self.generate(&appends[first.unwrap_or(0)..=at], name).await;
+            if rest.starts_with("list-") && file.as_ref().is_err_and(|error| !is_transient(error)) {
                 // Its files are lost. The next load begins a chain that a new stream can read.
                 self.replace(Vec::new()).await?;
             }
-            list
+            file
         })
     }
 
-    async fn manifest_list(&self, of: Append, appends: &[Append]) -> Result<Bytes, Error> {
+    /// If this fails, the next delete begins a new chain.
+    async fn record_stream(&self) {
+        if !is_upgraded(&self.view)
+            || self.was_read_within(self.view.history_window_ms() / PROMISE_RENEWALS)
+        {
+            return;
+        }
+        let now_ms = self.view.clock().running_time().0;
+        let edit = |row: &mut ReaderRow| {
+            if row.chain_read_ms == self.read_ms {
+                row.chain_read_ms = now_ms;
+            }
+        };
+        if let Err(error) =
+            self.rewriter.update_reader(&self.table, self.reader.of_streams(), edit).await
+        {
+            tracing::warn!(%error, "failed to record a stream of a shared table");
+        }
+    }
+
+    /// A file of the last of `appends`, whose manifest list has the manifests of them all.
+    pub(super) async fn generate(&self, appends: &[Append], name: &str) -> Result<Bytes, Error> {
+        let of = *appends.last().ok_or_else(|| gone(name))?;
+        if !name.starts_with(&format!("{PREFIX}{}-list-", of.id)) {
+            let listing = self.listing(of, KEPT).await?;
+            return listing.generated.get(name).cloned().ok_or_else(|| gone(name));
+        }
         let mut manifests = Vec::new();
         for append in appends {
             manifests.extend_from_slice(&self.listing(*append, KEPT).await?.manifests);
@@ -465,9 +657,12 @@ impl SnapshotChain {
         Ok(list.write(&manifests, of.sync()).map_err(internal)?.into())
     }
 
-    /// Whether the chain of a table without restrictions lists the data file with this key.
-    pub fn has_data_file<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+    /// Whether the chain of a table without restrictions refers to the stored file with this key.
+    pub fn has_file<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
+            if let Some(lineage) = &self.lineage {
+                return lineage.has_file(self, key).await;
+            }
             let hash = blake3::hash(key.as_bytes());
             for append in self.appends().into_iter().rev() {
                 if self.listing(append, KEPT).await?.own_files.contains(&hash) {
@@ -479,7 +674,7 @@ impl SnapshotChain {
     }
 }
 
-/// Whether metadata has a snapshot that a stream can begin with.
+/// Whether metadata begins with a snapshot that stands for all files.
 fn is_append(metadata: &Value) -> bool {
     let snapshot = &metadata["snapshots"][0];
     snapshot["summary"]["operation"] == "append" && snapshot["parent-snapshot-id"].is_null()

@@ -15,6 +15,10 @@ pub(super) struct Append {
     pub(super) after: Option<u64>,
     pub(super) version: u64,
     pub(super) has_files: bool,
+    /// Whether some of these versions removed rows. They are left out.
+    pub(super) skips_changes: bool,
+    /// Whether it is no append, but the snapshot after such versions, which only scans read.
+    pub(super) is_state: bool,
 }
 
 pub(super) fn hash_of(value: &Value) -> u64 {
@@ -26,20 +30,35 @@ fn snapshot_id(seed: u64, link: &ChainLink, kind: &Value) -> i64 {
     (hash_of(&json!([seed, link.version, link.timestamp_ms, kind])) >> 1).cast_signed()
 }
 
-/// `seed` covers everything but the versions that decides which files a snapshot lists.
-pub(super) fn appends(seed: u64, links: &[ChainLink]) -> Vec<Append> {
+pub(super) fn changes_rows(operation: &str) -> bool {
+    matches!(operation, "delete" | "overwrite")
+}
+
+/// The append of each link, and its state if rows were removed. `seed` covers everything but the versions that decides which
+/// files a snapshot lists.
+fn of_links(seed: u64, links: &[ChainLink]) -> impl Iterator<Item = (Append, Option<Append>)> {
     let mut previous = None;
-    let append = |link: &ChainLink| {
+    links.iter().map(move |link| {
         let after = previous.replace(link.version);
-        let id = snapshot_id(seed, link, &json!(after));
-        Append { id, after, version: link.version, has_files: link.adds_rows || after.is_none() }
-    };
-    links.iter().map(append).collect()
+        let all = |kind| Append::of_all_files(snapshot_id(seed, link, &kind), link.version);
+        let has_files = link.adds_rows || after.is_none();
+        let skips_changes = after.is_some() && changes_rows(&link.operation);
+        let state = skips_changes.then(|| Append { is_state: true, ..all(json!("replace")) });
+        (Append { after, has_files, skips_changes, ..all(json!(after)) }, state)
+    })
+}
+
+pub(super) fn appends(seed: u64, links: &[ChainLink]) -> Vec<Append> {
+    of_links(seed, links).flat_map(|(append, state)| [append].into_iter().chain(state)).collect()
 }
 
 impl Append {
+    pub(super) fn of_all_files(id: i64, version: u64) -> Self {
+        Self { id, after: None, version, has_files: true, skips_changes: false, is_state: false }
+    }
+
     pub(super) fn sequence_number(self) -> i64 {
-        (2 * self.version + 1).cast_signed()
+        (2 * self.version + 1 + u64::from(self.is_state)).cast_signed()
     }
 }
 
@@ -62,22 +81,28 @@ pub(super) fn trim(links: &mut Vec<ChainLink>, now_ms: u64, window_ms: u64) {
     links.drain(..n_expired.max(n_excess));
 }
 
-/// Gives the only snapshot of a table's metadata the ancestors of a chain that ends at its version.
+/// Gives the last snapshot of a table's metadata the ancestors of a chain that ends at its version.
 pub(super) fn add_snapshots(
     table: &mut Value,
     (seed, links): (u64, &[ChainLink]),
     list_of: impl Fn(Append) -> String,
 ) {
-    let (current, mut snapshots) = (table["snapshots"][0].take(), Vec::<Value>::new());
+    let mut current = table["snapshots"].as_array_mut().and_then(Vec::pop).unwrap_or_default();
+    if let Some(fields) = current.as_object_mut() {
+        fields.retain(|name, _| name != "parent-snapshot-id");
+    }
+    let mut snapshots = Vec::<Value>::new();
     let own_number = current["sequence-number"].as_i64();
-    for (at, (link, append)) in links.iter().zip(appends(seed, links)).enumerate() {
+    for (at, (link, (append, state))) in links.iter().zip(of_links(seed, links)).enumerate() {
         let replace_id = snapshot_id(seed, link, &json!("replace"));
-        for (later, id, operation) in [(0, append.id, "append"), (1, replace_id, "replace")] {
+        let second = if state.is_some() { link.operation.as_str() } else { "replace" };
+        for (later, id, operation) in [(0, append.id, "append"), (1, replace_id, second)] {
             let (mut snapshot, mut number) = (current.clone(), append.sequence_number() + later);
             if id == replace_id && at + 1 == links.len() {
                 number = number.max(own_number.unwrap_or(0));
             } else {
-                snapshot["manifest-list"] = list_of(append).into();
+                snapshot["manifest-list"] =
+                    list_of(state.filter(|state| state.id == id).unwrap_or(append)).into();
                 snapshot["summary"] = json!({});
             }
             snapshot["snapshot-id"] = id.into();
@@ -117,6 +142,7 @@ mod tests {
             version,
             timestamp_ms: version.cast_signed() * 10,
             adds_rows: true,
+            ..ChainLink::default()
         };
         versions.into_iter().map(link).collect()
     }
@@ -131,6 +157,17 @@ mod tests {
         let hash = blake3::hash(b"[1,5,50,3]");
         let expected = u64::from_le_bytes(*hash.as_bytes().first_chunk().unwrap()) >> 1;
         assert_eq!(id.cast_unsigned(), expected);
+    }
+
+    #[test]
+    fn a_delete_is_followed_by_all_files_of_its_version() {
+        let mut all = links([1, 2, 3]);
+        all[1].operation = "delete".to_owned();
+        let kinds = |links: &[ChainLink]| -> Vec<_> {
+            appends(1, links).iter().map(|one| (one.after, one.is_state)).collect()
+        };
+        assert_eq!(kinds(&all), [(None, false), (Some(1), false), (None, true), (Some(2), false)]);
+        assert_eq!(kinds(&all[1..]), [(None, false), (Some(2), false)]);
     }
 
     #[test]

@@ -5,8 +5,10 @@
 
 mod appends;
 mod chain;
+mod lineage;
 mod links;
 mod names;
+mod write_properties;
 
 pub use chain::SnapshotChain;
 
@@ -21,7 +23,7 @@ use futures::future::BoxFuture;
 use lakeport_gateway::{Attributes, GeneratedFile, Grant, is_generated_metadata};
 use lakeport_iceberg_format::ListedManifest;
 use lakeport_metadata::control::{ControlView, SharedTable};
-use lakeport_table_read::{At, Error, FileRow, ListingId, StoreError};
+use lakeport_table_read::{At, Error, FileRow, IcebergFiles, ListingId, StoreError};
 use lakeport_table_write::CopiedTable;
 use names::{Load, Names};
 use quick_cache::Weighter;
@@ -56,6 +58,8 @@ struct Listing {
     /// For an append of a chain: its manifests, and the hashed keys of its files unless they are copies.
     manifests: Vec<ListedManifest>,
     own_files: HashSet<blake3::Hash>,
+    /// For some of a table's own snapshots.
+    reachable: IcebergFiles,
     made: Instant,
 }
 
@@ -68,6 +72,7 @@ impl Listing {
             path_bytes: 0,
             manifests: Vec::new(),
             own_files: HashSet::new(),
+            reachable: IcebergFiles::default(),
             made: Instant::now(),
         }
     }
@@ -100,6 +105,7 @@ struct ByBytes;
 impl Weighter<ListingId, Arc<Listing>> for ByBytes {
     fn weight(&self, _: &ListingId, listing: &Arc<Listing>) -> u64 {
         let names = listing.path_bytes + 200 * listing.copies.len() + 64 * listing.own_files.len();
+        let names = names + 16 * listing.reachable.n_files();
         (1_024 + names + listing.generated.values().map(Bytes::len).sum::<usize>()) as u64
     }
 }
@@ -175,7 +181,8 @@ impl IcebergCopies {
         age_max: Duration,
     ) -> Result<Option<String>, Error> {
         let path = self.listing(age_max).await?.copies.get(name).cloned();
-        match chain.and_then(|chain| Some((chain, chain.appends().pop()?))) {
+        let last = chain.and_then(|chain| chain.appends().into_iter().rfind(|one| !one.is_state));
+        match chain.zip(last) {
             Some((chain, append)) if path.is_none() => {
                 Ok(chain.listing(append, age_max).await?.copies.get(name).cloned())
             }
@@ -300,7 +307,7 @@ impl Rewriter {
             // Without history, credentials open an earlier version's files only as far as their own has them too.
             let is_shared = version >= pinned
                 || table.has_all_versions()
-                || (SnapshotChain::is_generated(view, table) && version >= table.start_version);
+                || (SnapshotChain::exists(view, table) && version >= table.start_version);
             let version = if is_shared { version } else { pinned };
             if name.starts_with(chain::PREFIX) {
                 let chain = open(version).await?.chain(view, grant.share_id).await?;

@@ -13,7 +13,6 @@ use lakeport_table_read::low_level::explain;
 use lakeport_table_read::matching::children;
 use lakeport_table_read::{Error, TableMetadata, TableSnapshot};
 use parquet::arrow::{ArrowSchemaConverter, PARQUET_FIELD_ID_META_KEY};
-use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::SchemaDescriptor;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -27,7 +26,7 @@ pub struct CopyLayout {
 }
 
 /// What a manifest says of a copy. Format: `docs/internals/formats/rewrite-cache.md`.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Metrics {
     num_records: i64,
@@ -68,14 +67,6 @@ fn descriptor_of(columns: &[Field]) -> Result<SchemaDescriptor, Error> {
 }
 
 impl CopyLayout {
-    /// A copy without rows, and its metrics.
-    pub fn empty_file(metadata: &TableMetadata) -> Result<(Vec<u8>, String), Error> {
-        let schema = descriptor_of(&columns_of(metadata)?.0)?.root_schema_ptr();
-        let writer = SerializedFileWriter::new(Vec::new(), schema, Arc::default());
-        let bytes = writer.and_then(SerializedFileWriter::into_inner).map_err(internal)?;
-        Ok((bytes, serde_json::json!(Metrics::default()).to_string()))
-    }
-
     /// For copies with the schema of `metadata`, which has neither partitions nor column mapping.
     pub fn new(metadata: &TableMetadata, spec: &WriteSpec) -> Result<Self, Error> {
         let (columns, _) = columns_of(metadata)?;

@@ -1,0 +1,299 @@
+//! The chain of an Iceberg table that is served with its own snapshots. Format:
+//! `docs/internals/formats/snapshot-chains.md`.
+//!
+//! A link names the oldest snapshot that a load has shown. The load promises it and all later ones, so
+//! they outlive their expiry. A generated base snapshot adds the files that are older.
+//!
+//! **Invariant:** one of the table's appends always adds the files that its writer gave it.
+
+use super::chain::{PREFIX, SnapshotChain};
+use super::links::{Append, hash_of};
+use super::{KEPT, Listing};
+use crate::downloads::gone;
+use bytes::Bytes;
+use lakeport_iceberg_format::{Json, Snapshot, TableMetadata};
+use lakeport_metadata::control::PROMISE_RENEWALS;
+use lakeport_object::ReadView;
+use lakeport_proto::control::ChainLink;
+use lakeport_table_read::low_level::split_uri;
+use lakeport_table_read::{At, CatalogTable, Error, IcebergState, StoreError};
+use serde_json::{Value, json};
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+/// The links of one history window. Each that is dropped gives the chain another base.
+const LINKS_PER_WINDOW: u64 = 4;
+/// New streams renew the promise of the first link. It is dropped after so many windows all the same.
+const WINDOWS_MAX: u64 = 2;
+/// Snapshots whose files are looked up together. A stream usually needs only the last few.
+const SNAPSHOTS_PER_LISTING: usize = 32;
+
+/// The first version that had a snapshot.
+#[derive(Clone, Copy)]
+struct Commit {
+    snapshot_id: i64,
+    version: u64,
+    /// Only if that was later than the commit.
+    published_ms: Option<i64>,
+}
+
+struct Ancestor {
+    snapshot: Snapshot,
+    /// Its own, or that of a descendant if it never was the current snapshot.
+    commit: Commit,
+    /// Whether it is a compaction that a branch swap has undone. It changed no rows, so a reader can go on from it.
+    is_undone: bool,
+}
+
+/// The current snapshot and its ancestors, as far as they are live or promised.
+pub(super) struct Lineage {
+    metadata: Arc<TableMetadata>,
+    state: IcebergState,
+    /// Oldest first.
+    ancestors: Vec<Ancestor>,
+    /// The snapshots that have not expired.
+    live: HashSet<i64>,
+}
+
+fn is_compaction(snapshot: &Snapshot) -> bool {
+    snapshot.operation() == Some("replace")
+}
+
+/// `commits` ascend, up to `head`.
+fn ancestors_of(table: &TableMetadata, commits: &[Commit], head: Commit) -> Vec<Ancestor> {
+    let mut others: HashMap<_, _> = table.snapshots().iter().map(|one| (one.id, one)).collect();
+    let first_commits: HashMap<_, _> = commits.iter().rev().map(|c| (c.snapshot_id, *c)).collect();
+    let (mut line, mut next, mut commit) = (Vec::new(), Some(head.snapshot_id), head);
+    while let Some(snapshot) = next.and_then(|id| others.remove(&id)) {
+        let own = first_commits.get(&snapshot.id).filter(|own| own.version <= commit.version);
+        (commit, next) = (own.copied().unwrap_or(commit), snapshot.parent_id);
+        line.push(Ancestor { snapshot: snapshot.clone(), commit, is_undone: false });
+    }
+    // Each undone compaction, by the snapshot whose rows it has.
+    let (mut undone, mut origins) = (HashMap::<_, Vec<_>>::new(), HashMap::new());
+    for &commit in commits {
+        if let Some(snapshot) = others.remove(&commit.snapshot_id).filter(|s| is_compaction(s)) {
+            let origin = origins.get(&snapshot.parent_id).copied().unwrap_or(snapshot.parent_id);
+            origins.insert(Some(snapshot.id), origin);
+            let ancestor = Ancestor { snapshot: snapshot.clone(), commit, is_undone: true };
+            undone.entry(origin).or_default().push(ancestor);
+        }
+    }
+    let mut all = Vec::new();
+    for ancestor in line.into_iter().rev() {
+        all.extend(undone.remove(&ancestor.snapshot.parent_id).unwrap_or_default());
+        all.push(ancestor);
+    }
+    all
+}
+
+impl Ancestor {
+    /// A promise also covers the version before its first one.
+    fn first_promised(&self) -> u64 {
+        self.commit.version + u64::from(self.commit.snapshot_id == self.snapshot.id)
+    }
+
+    /// The snapshot that precedes it at the start of a chain, unless it adds all its files itself.
+    fn base(&self) -> Option<Append> {
+        let id = (hash_of(&json!(["base", self.snapshot.id])) >> 1).cast_signed();
+        (self.snapshot.parent_id.is_some() || self.snapshot.operation() != Some("append"))
+            .then(|| Append::of_all_files(id, self.commit.version))
+    }
+
+    fn to_json(&self) -> Value {
+        let text = Json::Object(self.snapshot.for_readers().json().clone()).to_string();
+        serde_json::from_str(&text).unwrap_or_default()
+    }
+}
+
+impl Lineage {
+    pub(super) async fn open(
+        chain: &SnapshotChain,
+        (metadata, live): (Arc<TableMetadata>, HashSet<i64>),
+        version: u64,
+    ) -> Result<Self, Error> {
+        let (table, first) = (&chain.table, chain.links().first().map_or(0, |link| link.version));
+        let read = |found: CatalogTable<'_>| {
+            let found = table.rules.catalog(found);
+            let rows = found.versions_from(first)?;
+            Ok((found.state(At::Version(version))?, found.latest() + 1 - rows.len() as u64, rows))
+        };
+        let (mut state, first, rows) = chain.rewriter.in_catalog(&table.source, read).await?;
+        // Its ancestors may be retained.
+        state.earlier.get_or_insert_default();
+        let times = chain.view.publications(table, first.min(version)..=version)?;
+        let commit = |version, snapshot_id: Option<i64>, committed_ms| {
+            let published_ms =
+                Some(times.time_of(version, committed_ms)).filter(|ms| *ms > committed_ms);
+            Some(Commit { snapshot_id: snapshot_id?, version, published_ms })
+        };
+        let commits: Vec<_> = (first..=version)
+            .zip(rows)
+            .filter_map(|(n, row)| commit(n, row.snapshot_id, row.timestamp_ms.cast_signed()))
+            .collect();
+        let head = commit(version, state.snapshot_id, state.timestamp);
+        let ancestors = head.map_or_else(Vec::new, |head| ancestors_of(&metadata, &commits, head));
+        Ok(Self { metadata, state, ancestors, live })
+    }
+
+    fn position(&self, link: &ChainLink) -> Option<usize> {
+        self.ancestors.iter().position(|one| Some(one.snapshot.id) == link.snapshot_id)
+    }
+
+    /// Where the ancestors begin that the table itself still has, or else the last position.
+    fn first_live(&self) -> usize {
+        let own = self.ancestors.iter().enumerate().rev().filter(|(_, one)| !one.is_undone);
+        let live = own.take_while(|(_, one)| self.live.contains(&one.snapshot.id));
+        live.last().map_or(self.ancestors.len().saturating_sub(1), |(at, _)| at)
+    }
+
+    /// Where a new chain begins. A share that holds commits back shows none from before the first load.
+    fn start(&self, chain: &SnapshotChain) -> usize {
+        match chain.table.has_all_versions() {
+            true => self.first_live(),
+            false => self.ancestors.len().saturating_sub(1),
+        }
+    }
+
+    /// The ancestors that the recipient gets.
+    fn served(&self, chain: &SnapshotChain) -> &[Ancestor] {
+        let first = chain.links().iter().find_map(|link| self.position(link));
+        &self.ancestors[first.unwrap_or_else(|| self.start(chain))..]
+    }
+
+    /// An expired snapshot can be promised again after its files were released.
+    async fn is_lost(&self, chain: &SnapshotChain, link: &ChainLink) -> Result<bool, Error> {
+        let snapshot = self.position(link).map(|at| &self.ancestors[at].snapshot);
+        let expired = snapshot.filter(|snapshot| !self.live.contains(&snapshot.id));
+        let Some((bucket, key)) = expired.and_then(|one| split_uri(one.manifest_list()?)) else {
+            return Ok(false);
+        };
+        let store = chain.rewriter.reader.table_store().for_files(ReadView::WITH_RETAINED);
+        match store.head(bucket, key).await {
+            Err(StoreError::NotFound { .. }) => Ok(true),
+            found => Ok(found.map(|_| false)?),
+        }
+    }
+
+    /// Makes the promise of a load, and returns the links after it.
+    pub(super) async fn next_links(&self, chain: &SnapshotChain) -> Result<Vec<ChainLink>, Error> {
+        let (view, mut links) = (&chain.view, chain.links().to_vec());
+        let (now_ms, window_ms) =
+            (view.clock().running_time().0.cast_signed(), view.history_window_ms());
+        let is_older = |link: &ChainLink, ms: u64| link.timestamp_ms + ms.cast_signed() < now_ms;
+        links.retain(|link| self.position(link).is_some());
+        let kept_ms = WINDOWS_MAX * window_ms + window_ms / PROMISE_RENEWALS;
+        links.drain(..links.partition_point(|link| is_older(link, kept_ms)).saturating_sub(1));
+        while !links.is_empty() && self.is_lost(chain, &links[0]).await? {
+            links.remove(0);
+        }
+        let last = links.last().and_then(|last| self.position(last));
+        let mut at = last.unwrap_or_else(|| self.start(chain));
+        if let Some(link) = links.last() {
+            // Spark's checkpoint stays before the compactions that end a chain, however long it waits.
+            let changed = self.ancestors.iter().rposition(|one| !is_compaction(&one.snapshot));
+            let next = at.max(self.first_live().min(changed.unwrap_or(0)));
+            let n_versions = self.ancestors[next].commit.version.saturating_sub(link.version);
+            if is_older(link, window_ms / LINKS_PER_WINDOW)
+                || n_versions > SnapshotChain::VERSIONS_MAX / LINKS_PER_WINDOW
+            {
+                at = next;
+            }
+        }
+        let Some(oldest) = self.ancestors.get(at) else {
+            return Ok(links);
+        };
+        chain.rewriter.record_read(view, &chain.table, oldest.first_promised()).await?;
+        if last != Some(at) {
+            links.push(ChainLink {
+                version: oldest.commit.version,
+                snapshot_id: Some(oldest.snapshot.id),
+                timestamp_ms: now_ms,
+                ..ChainLink::default()
+            });
+        }
+        Ok(links)
+    }
+
+    /// Puts the served ancestors into metadata that was rendered with its history.
+    pub(super) fn add_to(&self, chain: &SnapshotChain, table: &mut Value) {
+        let (served, mut line) = (self.served(chain), Vec::<Value>::new());
+        let ids: HashSet<i64> = served.iter().map(|one| one.snapshot.id).collect();
+        let mut last_ms = 0;
+        for ancestor in served {
+            let (mut snapshot, own_ms) = (ancestor.to_json(), ancestor.snapshot.timestamp_ms);
+            // Of snapshots with the same time, `stream-from-timestamp` would find only the last.
+            last_ms = ancestor.commit.published_ms.map_or(own_ms, |ms| ms.max(last_ms + 1));
+            snapshot["timestamp-ms"] = last_ms.into();
+            if let Some(base) = line.is_empty().then(|| ancestor.base()).flatten() {
+                let name = match ancestor.snapshot.summary("total-delete-files") {
+                    None | Some("0") => format!("{PREFIX}{}-list-0.avro", base.id),
+                    Some(_) => SnapshotChain::REFUSED_LIST.to_owned(),
+                };
+                line.push(SnapshotChain::base_of(&snapshot, base.id, chain.uri(base, &name)));
+                if ancestor.snapshot.operation() != Some("append") {
+                    // The base has its rows already.
+                    snapshot["summary"]["operation"] = "replace".into();
+                }
+            }
+            if let Some(parent) = line.last() {
+                snapshot["parent-snapshot-id"] = parent["snapshot-id"].clone();
+            }
+            line.push(snapshot);
+        }
+        // Clients refuse a snapshot beyond the last sequence number, as an undone compaction can be.
+        let numbers = line.iter().filter_map(|one| one["sequence-number"].as_i64());
+        if let Some(last) = table.get_mut("last-sequence-number") {
+            *last = last.as_i64().max(numbers.max()).into();
+        }
+        let has_all = chain.table.has_all_versions();
+        let is_other = |id: i64| has_all && self.live.contains(&id) && !ids.contains(&id);
+        let mut all = table["snapshots"].as_array_mut().map(std::mem::take).unwrap_or_default();
+        all.retain(|one| one["snapshot-id"].as_i64().is_some_and(is_other));
+        all.extend(line);
+        all.sort_by_key(|one| (one["sequence-number"].as_i64(), one["timestamp-ms"].as_i64()));
+        table["snapshots"] = all.into();
+        if let Some(fields) = table.as_object_mut().filter(|_| !has_all) {
+            fields
+                .retain(|name, _| !matches!(name.as_str(), "statistics" | "partition-statistics"));
+        }
+    }
+
+    /// The snapshot whose files the base lists, and a state in which to read them.
+    pub(super) fn root(&self, chain: &SnapshotChain) -> Option<(Snapshot, IcebergState)> {
+        let root = &self.served(chain).first()?.snapshot;
+        let schema_id = root.schema_id.filter(|id| self.metadata.schema(*id).is_some());
+        let schema_id = schema_id.unwrap_or(self.state.schema_id);
+        let state = IcebergState { snapshot_id: Some(root.id), schema_id, ..self.state.clone() };
+        Some((root.clone(), state))
+    }
+
+    /// Generates the manifest list of the base, or one of its manifests.
+    pub(super) async fn file(&self, chain: &SnapshotChain, name: &str) -> Result<Bytes, Error> {
+        let root = self.served(chain).first().ok_or_else(|| gone(name))?;
+        let base = root.base().filter(|base| name.starts_with(&format!("{PREFIX}{}-", base.id)));
+        let base = base.ok_or_else(|| gone(name))?;
+        chain.rewriter.record_read(&chain.view, &chain.table, root.first_promised()).await?;
+        chain.generate(&[base], name).await
+    }
+
+    /// Whether a served snapshot refers to the file with this key.
+    pub(super) async fn has_file(&self, chain: &SnapshotChain, key: &str) -> Result<bool, Error> {
+        for part in self.served(chain).chunks(SNAPSHOTS_PER_LISTING).rev() {
+            let snapshots: Vec<_> = part.iter().map(|one| one.snapshot.clone()).collect();
+            let names: Vec<_> = snapshots.iter().map(|s| (s.id, s.manifest_list())).collect();
+            let hash = blake3::hash(json!([self.state.location, names]).to_string().as_bytes());
+            let (reader, folder) = (Arc::clone(&chain.rewriter.reader), self.state.table_ref()?);
+            let list = async move {
+                let reachable = reader.files_of_snapshots(folder, snapshots).await?;
+                Ok(Listing { reachable, ..Listing::new() })
+            };
+            let id = std::array::from_fn(|at| hash.as_bytes()[at]);
+            let listing = chain.rewriter.cached_listing(id, KEPT, || Box::pin(list)).await?;
+            if listing.reachable.contains(key) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
