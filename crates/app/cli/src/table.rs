@@ -14,8 +14,8 @@ use clap::{Args, Subcommand};
   lakeport table namespace create here/lake/tpch
   lakeport table import orders.parquet here/lake/tpch/orders
   lakeport table config here/lake --duckdb > lake.sql
-  lakeport table share create here/analytics-share HR \"employees:delta:analytics:employees/\"
-  lakeport table share token create here/analytics-share --expires 90d --output profile.share")]
+  lakeport share create here/sales emea here/lake/tpch/orders
+  lakeport share token create here/sales --expires 90d --output profile.share")]
 pub struct TableArgs {
     #[command(subcommand)]
     noun: Noun,
@@ -47,13 +47,15 @@ enum Noun {
     Show(table_browse::TableArg),
     /// Print the first rows of a table
     Preview(table_browse::PreviewArgs),
+    /// Change column types or descriptions, or undo the last import
+    Update(import::correct::UpdateArgs),
     /// Rename a table, or move it to another namespace
     Rename(table::RenameArgs),
     /// Register an existing Iceberg table by its metadata file
     Register(table::RegisterArgs),
     /// Register the namespaces, tables and views of another Iceberg REST catalog
     Migrate(migrate::MigrateArgs),
-    /// Drop a table from the catalog; its files are kept by default
+    /// Drop a table; an Iceberg table keeps its files by default
     #[command(visible_alias = "rm")]
     Remove(table::RemoveArgs),
     /// Bring back a dropped table within its undrop period
@@ -112,10 +114,11 @@ pub fn run(args: TableArgs, context: &Context) -> Task<'_> {
             Noun::List(args) => table_browse::list(&args, context).await,
             Noun::Show(args) => table_browse::info(&args, context).await,
             Noun::Preview(args) => table_browse::preview(&args, context).await,
+            Noun::Update(args) => import::correct::update(args, context).await,
             Noun::Rename(args) => table::rename(&args, context).await,
             Noun::Register(args) => table::register(&args, context).await,
             Noun::Migrate(args) => Box::pin(migrate::run(&args, context)).await,
-            Noun::Remove(args) => table::remove(&args, context).await,
+            Noun::Remove(args) => Box::pin(table::remove(&args, context)).await,
             Noun::Undrop(args) => dropped::undrop(&args, context).await,
             Noun::Dropped(args) => dropped::run(args, context).await,
             Noun::Location(args) => location::run(args, context).await,

@@ -4,7 +4,7 @@ use crate::admin::human_bytes;
 use crate::catalog::table as iceberg;
 use crate::local_time::local;
 use crate::output::{escaped, table};
-use crate::table_path::{SCHEME, delta_at, is_not_in_catalog, resolve, with_alias};
+use crate::table_path::{SCHEME, delta_at, is_not_in_catalog, resolve_existing, with_alias};
 use crate::{ClientError, Context};
 use clap::Args;
 use lakeport_admin_api::{
@@ -32,7 +32,13 @@ pub(crate) struct TableArg {
     /// ALIAS/WAREHOUSE/NAMESPACE/TABLE, s3://BUCKET/PATH, or for Delta ALIAS/BUCKET/PATH
     #[arg(required = true, value_name = "TABLE")]
     #[allow(clippy::doc_markdown)]
-    words: Vec<String>,
+    pub(crate) words: Vec<String>,
+}
+
+impl TableArg {
+    pub(crate) fn path(&self) -> String {
+        joined(&self.words)
+    }
 }
 
 #[derive(Args)]
@@ -158,7 +164,7 @@ fn delta_text(path: &str, described: &TableDescription, counted: &TableStatistic
 }
 
 pub(crate) async fn preview(args: &PreviewArgs, context: &Context) -> Result<(), ClientError> {
-    let (alias, table) = resolve(&joined(&args.table.words), context).await?;
+    let (alias, table) = resolve_existing(&args.table.path(), context).await?;
     let mut preview = context.api(&alias)?.call(&api::PREVIEW_TABLE, [], &table).await?;
     preview.complete &= preview.rows.len() <= args.rows.into();
     preview.rows.truncate(args.rows.into());

@@ -4,9 +4,13 @@
 
 use crate::alias_file::AliasFile;
 use crate::catalog::{Entry, EntryRoute, Namespace, parse_entry};
+use crate::s3::RemoteTables;
+use crate::store::Store;
 use crate::target::check_word;
 use crate::{ClientError, Context};
 use lakeport_admin_api::{self as api, InventoryQuery, TableRef, TableView};
+use lakeport_diagnostics::shell_word;
+use lakeport_table_read::{ListFrom, TableStore};
 
 pub(crate) const SCHEME: &str = "s3://";
 const FORM: &str = "ALIAS/WAREHOUSE/NAMESPACE/TABLE, ALIAS/BUCKET/PATH or s3://BUCKET/PATH";
@@ -83,19 +87,19 @@ pub(crate) async fn iceberg_table(
     Box::pin(iceberg_at(&words[0], context)).await?.ok_or_else(|| {
         let message = format!("no Iceberg table that you may list has the location '{}'", words[0]);
         ClientError::refused(404, "NoSuchTableException", &message).with_remedy(
-            "see `lakeport table list ALIAS`. A Delta table is a folder: use `lakeport cp`, `rm`, `table optimize` or `table vacuum`",
+            "see `lakeport table list ALIAS`. A Delta table is a folder: use `lakeport cp`, `table optimize` or `table vacuum`",
         )
     })
 }
 
-fn view_of(entry: Entry) -> (String, TableView) {
+pub(crate) fn view_of(entry: &Entry) -> (String, TableView) {
     let source = TableRef::Uniform {
         namespace: entry.namespace.rendered(),
-        warehouse: entry.namespace.warehouse,
+        warehouse: entry.namespace.warehouse.clone(),
         table: entry.name.clone(),
         leave_out_columns: false,
     };
-    (entry.namespace.alias, TableView::new(&entry.name, source))
+    (entry.namespace.alias.clone(), TableView::new(&entry.name, source))
 }
 
 /// The alias and the table. Only the catalog is asked, so a Delta table may not exist.
@@ -108,7 +112,7 @@ pub(crate) async fn resolve(
         let catalog = context.catalog(&entry.namespace.alias)?;
         let route = EntryRoute::of(&catalog, &entry, "tables").await?;
         catalog.get(&route.path(), &[("snapshots", "refs")]).await?;
-        Ok(view_of(entry))
+        Ok(view_of(&entry))
     };
     match Box::pin(in_catalog).await {
         Err(error) if is_not_in_catalog(&error) => delta_at(word),
@@ -118,6 +122,50 @@ pub(crate) async fn resolve(
     }
 }
 
+/// As [`resolve`], but a path without a table is an error.
+pub(crate) async fn resolve_existing(
+    word: &str,
+    context: &Context,
+) -> Result<(String, TableView), ClientError> {
+    let (alias, table) = resolve(word, context).await?;
+    Box::pin(check_exists(&alias, &table, context)).await?;
+    Ok((alias, table))
+}
+
+/// Explains a path that neither the catalog nor a Delta log knows. Other failures are left to the command.
+async fn check_exists(
+    alias: &str,
+    table: &TableView,
+    context: &Context,
+) -> Result<(), ClientError> {
+    let TableRef::Delta { bucket, location } = &table.source else {
+        return Ok(());
+    };
+    let missing = match context.api(alias)?.call(&api::DESCRIBE_TABLE, [], table).await {
+        Err(error) if error.exit_code() == 5 => error,
+        _ => return Ok(()),
+    };
+    let list = |path: &str| format!("`lakeport table list {}` lists the tables", shell_word(path));
+    let (catalog, path) = (context.catalog(alias)?, format!("{alias}/{bucket}/{location}"));
+    let levels: Vec<String> = location.split(['/', '.']).map(str::to_owned).collect();
+    let namespace = async {
+        let joined = catalog.joined(bucket, &levels).await?;
+        catalog.get(&[bucket.as_str(), "namespaces", joined.as_str()], &[]).await
+    };
+    let (message, remedy) = match namespace.await {
+        Ok(_) if !location.is_empty() => {
+            let all = shell_word(&format!("*:iceberg:{bucket}:{}", levels.join(".")));
+            let remedy = format!("{}; to share all of them, write {all}", list(&path));
+            (format!("'{path}' is a namespace, not a table"), remedy)
+        }
+        Err(error) if error.code() == "NoSuchNamespaceException" => {
+            (format!("table '{path}' does not exist"), list(&format!("{alias}/{bucket}")))
+        }
+        _ => (missing.to_string(), list(alias)),
+    };
+    Err(ClientError::refused(404, missing.code(), &message).with_remedy(&remedy))
+}
+
 /// As [`resolve`], where `s3://` means the store of this alias.
 pub(crate) async fn resolve_in(
     alias: &str,
@@ -125,9 +173,11 @@ pub(crate) async fn resolve_in(
     context: &Context,
 ) -> Result<TableView, ClientError> {
     let (_, table) = match word.strip_prefix(SCHEME).map(|path| format!("{alias}/{path}")) {
-        Some(path) => {
-            iceberg_at(&path, context).await?.map(view_of).map_or_else(|| delta_at(&path), Ok)?
-        }
+        Some(path) => iceberg_at(&path, context)
+            .await?
+            .as_ref()
+            .map(view_of)
+            .map_or_else(|| delta_at(&path), Ok)?,
         None => resolve(word, context).await?,
     };
     Ok(table)
@@ -155,6 +205,19 @@ pub(crate) async fn existing(
         Ok(table.source)
     };
     unless_refused(found.await)
+}
+
+/// The alias and the Delta table at a path, even a damaged one, unless the path may be an Iceberg table's.
+pub(crate) async fn existing_delta(word: &str, context: &Context) -> Option<(String, TableRef)> {
+    let (alias, table) = resolve(word, context).await.ok()?;
+    let TableRef::Delta { bucket, location } = &table.source else {
+        return None;
+    };
+    let store = Store::new(crate::alias_of(&alias).ok()?, &context.trust).ok()?;
+    let prefix = &lakeport_table_read::TableRef::new(bucket, location).key("_delta_log/");
+    let log = ListFrom { bucket, prefix, is_recursive: true, after: "", max: 1 };
+    let page = RemoteTables::new(store, None).list(&log).await.ok()?;
+    (!page.objects.is_empty()).then_some((alias, table.source))
 }
 
 /// Takes the alias off a `--source`, unless a warehouse has the alias's name.
@@ -197,6 +260,9 @@ pub(crate) async fn to_spec(
         }
         _ => return Ok(word.to_owned()),
     };
+    if table.name != "*" {
+        Box::pin(check_exists(alias, &table, context)).await?;
+    }
     let name = table.name;
     match table.source {
         TableRef::Delta { bucket, location }

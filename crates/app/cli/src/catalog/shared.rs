@@ -1,8 +1,11 @@
-//! In which shares a table is: whoever renames or removes it should know.
+//! In which shares a table is: whoever changes, renames or removes it should know.
 
 use super::names::Entry;
-use crate::Context;
-use lakeport_admin_api::{LIST_SHARES, ShareList, TableRef, TableView};
+use crate::confirm::confirm;
+use crate::output::escaped;
+use crate::{ClientError, Context};
+use lakeport_admin_api::{GET_SHARE, LIST_SHARES, ShareList, ShareView, TableRef, TableView};
+use std::io::IsTerminal;
 
 /// Shares that are named, so that people can read the line; the others are counted.
 const NAMED_MAX: usize = 10;
@@ -29,14 +32,139 @@ async fn all_shares(alias: &str, context: &Context) -> Option<ShareList> {
     context.api(alias).ok()?.get(&LIST_SHARES, []).await.ok()
 }
 
-fn list_matches(list: &ShareList, is_meant: impl Fn(&TableView) -> bool) -> Option<String> {
-    let mut names = Vec::new();
-    for share in &list.shares {
-        for schema in &share.schemas {
-            let found = schema.tables.iter().filter(|shared| is_meant(shared));
-            names.extend(found.map(|s| format!("{} (as {}.{})", share.name, schema.name, s.name)));
+/// The places where one table is shared. There are none for callers who may not list shares.
+pub(crate) struct Uses {
+    alias: String,
+    all: Vec<Use>,
+}
+
+struct Use {
+    share: String,
+    /// Such as `sales (as emea.orders)`.
+    label: String,
+    table: TableView,
+}
+
+impl Uses {
+    pub(crate) async fn of(alias: &str, source: &TableRef, context: &Context) -> Self {
+        let shares = all_shares(alias, context).await.map(|list| list.shares).unwrap_or_default();
+        let is_meant = |shared: &TableView| {
+            let mut own = shared.source.clone();
+            if let TableRef::Uniform { leave_out_columns, .. } = &mut own {
+                *leave_out_columns = false;
+            }
+            !shared.removed && own == *source
+        };
+        Self { alias: alias.to_owned(), all: matches(&shares, is_meant) }
+    }
+
+    /// The names of the shares.
+    pub(crate) fn names(&self) -> Vec<&str> {
+        let mut names: Vec<&str> = self.all.iter().map(|one| one.share.as_str()).collect();
+        names.dedup();
+        names
+    }
+
+    pub(crate) fn listed(&self) -> Option<String> {
+        listed(self.all.iter())
+    }
+
+    /// Whether a person can see and answer a question.
+    pub(crate) fn can_ask(context: &Context) -> bool {
+        std::io::stdin().is_terminal() && std::io::stderr().is_terminal() && !context.out.json
+    }
+
+    pub(crate) async fn ask(&self, question: &str) -> Result<(), ClientError> {
+        let shares =
+            self.listed().map(|shares| format!("Recipients of shares read it: {shares}. "));
+        confirm(&escaped(&(shares.unwrap_or_default() + question), &[]), "--force").await
+    }
+
+    /// Warnings about the shares that a change of these columns has closed, or in a dry run may close.
+    pub(crate) async fn closures(
+        &self,
+        columns: &[String],
+        is_dry: bool,
+        context: &Context,
+    ) -> Vec<String> {
+        if is_dry || columns.is_empty() {
+            return columns.iter().filter_map(|column| self.risk(column)).collect();
+        }
+        let mut warnings = Vec::new();
+        for name in self.names() {
+            let share = async { context.api(&self.alias)?.get(&GET_SHARE, [name]).await };
+            let is_own = |shared: &TableView| self.all.iter().any(|one| one.table.id == shared.id);
+            match share.await {
+                Ok(share) => {
+                    warnings.extend(matches(&[share], is_own).into_iter().filter_map(|one| {
+                        Some(format!("share {}: {}", one.label, one.table.closed?))
+                    }))
+                }
+                Err(error) => warnings.push(format!("share {name} could not be checked: {error}")),
+            }
+        }
+        warnings
+    }
+
+    fn risk(&self, column: &str) -> Option<String> {
+        let is_word = |c: char| c.is_alphanumeric() || c == '_';
+        let has_name = |text: &String| {
+            let (text, name) = (text.to_lowercase(), column.to_lowercase());
+            let mut found = text.match_indices(name.as_str());
+            found.any(|(at, _)| {
+                !text[..at].ends_with(is_word) && !text[at + name.len()..].starts_with(is_word)
+            })
+        };
+        let shares = listed(self.all.iter().filter(|one| {
+            let options = &one.table.options;
+            let masked = options.masks.iter().flat_map(|masks| masks.keys());
+            masked.chain(&options.row_filter).chain(&options.partition_filter).any(has_name)
+        }))?;
+        Some(format!(
+            "Column '{column}' is filtered or masked in {shares}. If such a rule no longer fits or could select other \
+             rows, the table closes there until you set its rules again."
+        ))
+    }
+
+    pub(crate) fn history_warning(&self) -> Option<String> {
+        let shares = listed(self.all.iter().filter(|one| one.table.options.history == Some(true)))?;
+        Some(format!(
+            "recipients can still read the undone version in the history of {shares}. To withhold it, turn history \
+             off there, or set the start version to the current one."
+        ))
+    }
+
+    pub(crate) fn warn_of_removal(&self, context: &Context) {
+        if let Some(shares) = self.listed() {
+            context.out.warning(&format!(
+                "it was shared, and its recipients can't read it any more: {shares}. `lakeport table share info \
+                 {}/SHARE` says what to do",
+                self.alias
+            ));
         }
     }
+}
+
+fn matches(shares: &[ShareView], is_meant: impl Fn(&TableView) -> bool) -> Vec<Use> {
+    let mut all = Vec::new();
+    for share in shares {
+        for schema in &share.schemas {
+            all.extend(schema.tables.iter().filter(|shared| is_meant(shared)).map(|table| Use {
+                share: share.name.clone(),
+                label: format!("{} (as {}.{})", share.name, schema.name, table.name),
+                table: table.clone(),
+            }));
+        }
+    }
+    all
+}
+
+fn list_matches(list: &ShareList, is_meant: impl Fn(&TableView) -> bool) -> Option<String> {
+    listed(matches(&list.shares, is_meant).iter())
+}
+
+fn listed<'a>(uses: impl Iterator<Item = &'a Use>) -> Option<String> {
+    let mut names: Vec<&str> = uses.map(|one| one.label.as_str()).collect();
     let n_more = names.len().saturating_sub(NAMED_MAX);
     names.truncate(NAMED_MAX);
     match (names.is_empty(), n_more) {

@@ -2,15 +2,18 @@
 
 use super::names::{Entry, parse_entry, parse_levels, parse_namespace};
 use super::namespace::format_levels;
+pub(crate) use super::shared::Uses;
 use super::shared::shares_of;
 use super::table_text::table_text;
 use super::{Catalog, or_existing, parse_properties};
 use crate::admin::{items, text};
-use crate::confirm::confirm;
-use crate::table_path::iceberg_table;
+use crate::table_browse::TableArg;
+use crate::table_path::{existing_delta, iceberg_table, view_of};
 use crate::target::check_word;
 use crate::{ClientError, Context};
 use clap::Args;
+use lakeport_admin_api::TableRef;
+use lakeport_table_write::import::{check_version, iceberg_version};
 use reqwest::Method;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -80,21 +83,54 @@ pub(crate) struct RegisterArgs {
 
 #[derive(Args)]
 #[command(
-    override_usage = "lakeport table remove ALIAS/WAREHOUSE/NAMESPACE/TABLE [--purge [--force]]",
+    override_usage = "lakeport table remove ALIAS/WAREHOUSE/NAMESPACE/TABLE [--purge [--force]]
+       lakeport table remove ALIAS/BUCKET/PATH --purge [--force]",
     before_help = "Examples:
   lakeport table remove here/lake/tpch/orders
-  lakeport table remove here lake tpch orders --purge --force"
+  lakeport table remove here lake tpch orders --purge --force
+  lakeport table remove s3://analytics/sales --purge --dry-run",
+    after_help = "A Delta table needs --purge. Its log and the files that the log names are deleted at once; other objects in its folder are kept."
 )]
 pub(crate) struct RemoveArgs {
-    /// ALIAS/WAREHOUSE/NAMESPACE/TABLE
-    #[arg(required = true, value_name = "ALIAS/WAREHOUSE/NAMESPACE/TABLE")]
-    words: Vec<String>,
+    #[command(flatten)]
+    pub(crate) table: TableArg,
     /// Also delete the table's files (default: keep them, so that `register` can restore the table)
     #[arg(long)]
-    purge: bool,
+    pub(crate) purge: bool,
     /// Skip the confirmation prompt of --purge
     #[arg(long, requires = "purge")]
     force: bool,
+    /// Print the shares that would lose the table; drop nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Fail unless this is the table's latest Delta version or Iceberg snapshot ID
+    #[arg(long, value_name = "VERSION")]
+    pub(crate) if_version: Option<String>,
+}
+
+impl RemoveArgs {
+    /// Asks before a purge. A dry run prints its result instead, and does not proceed.
+    pub(crate) async fn proceeds(
+        &self,
+        name: &str,
+        uses: &Uses,
+        context: &Context,
+    ) -> Result<bool, ClientError> {
+        if self.dry_run {
+            let object = json!({ "table": name, "purged": self.purge, "shares": uses.names() });
+            let files = if self.purge { " with its files" } else { "" };
+            let shares =
+                uses.listed().map(|shares| format!(" These shares would lose it: {shares}."));
+            let text = format!(
+                "Dry run: table '{name}' would be removed{files}.{}",
+                shares.unwrap_or_default()
+            );
+            context.out.result("TableRemovalPlan", &object, || text)?;
+        } else if self.purge && !self.force {
+            uses.ask(&format!("Delete table '{name}' with all its files?")).await?;
+        }
+        Ok(!self.dry_run)
+    }
 }
 
 /// A request for a table. The schema goes as it was written: default values must not be rounded.
@@ -265,16 +301,32 @@ pub(crate) async fn register(args: &RegisterArgs, context: &Context) -> Result<(
 
 pub(crate) async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), ClientError> {
     let form = "table remove ALIAS/WAREHOUSE/NAMESPACE/TABLE [--purge [--force]]";
-    let table = iceberg_table(&args.words, form, context).await?;
-    let rendered = table.rendered();
-    let shares = shares_of(&table, context).await;
-    if args.purge && !args.force {
-        let question = format!("Delete table '{rendered}' with all its files?");
-        let question = match &shares {
-            Some(shares) => format!("Recipients of shares read it: {shares}. {question}"),
-            None => question,
-        };
-        confirm(&question, "--force").await?;
+    if let Some((alias, source)) = Box::pin(existing_delta(&args.table.path(), context)).await
+        && let TableRef::Delta { bucket, location } = &source
+    {
+        let (uses, folder) = (
+            Uses::of(&alias, &source, context).await,
+            lakeport_table_read::TableRef::new(bucket, location),
+        );
+        return Box::pin(crate::import::correct::remove(args, (&alias, folder), &uses, context))
+            .await;
+    }
+    let table = iceberg_table(&args.table.words, form, context).await?;
+    let (rendered, (alias, view)) = (table.rendered(), view_of(&table));
+    let uses = Uses::of(&alias, &view.source, context).await;
+    let check = async || {
+        let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
+        let found = iceberg_version(&catalog.get(&route.path(), &[]).await?["metadata"]);
+        check_version(&rendered, args.if_version.as_deref(), &found).map_err(ClientError::from)
+    };
+    if args.dry_run {
+        check().await?;
+    }
+    if !args.proceeds(&rendered, &uses, context).await? {
+        return Ok(());
+    }
+    if args.if_version.is_some() {
+        check().await?;
     }
     let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
     let query = [("purgeRequested", if args.purge { "true" } else { "false" })];
@@ -294,6 +346,7 @@ pub(crate) async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), C
     };
     let mut object = table.identifier();
     object["purged"] = (args.purge && kept.is_none()).into();
+    object["shares"] = uses.names().into();
     object["filesKept"] = kept.into();
     let text = format!("Table '{rendered}' removed; {files}.");
     object["purgeDelayed"] = done["purgeDelayed"].clone();
@@ -310,14 +363,7 @@ pub(crate) async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), C
             "{why}. `lakeport table maintenance status {alias}/{warehouse}` shows what is left"
         ));
     }
-    if let Some(shares) = shares {
-        let text = format!(
-            "it was shared, and its recipients can't read it any more: {shares}. `lakeport table share info \
-             {}/SHARE` says what to do",
-            table.namespace.alias
-        );
-        context.out.warning(&text);
-    }
+    uses.warn_of_removal(context);
     Ok(())
 }
 
@@ -332,7 +378,7 @@ mod tests {
                 words: line.split(' ').map(str::to_owned).collect(),
                 to_namespace: to_namespace.map(str::to_owned),
             };
-            let context = Context { out: crate::Output::default(), trust: crate::Trust::default() };
+            let context = Context::default();
             let both = futures::FutureExt::now_or_never(names(&args, &context)).unwrap().ok();
             let both = both.map(|(from, to)| format!("{} {}", from.rendered(), to.rendered()));
             assert_eq!(both.as_deref(), expected, "{line}");

@@ -54,6 +54,15 @@ pub(crate) struct ImportArgs {
     /// Check the files and print the schema and first rows; write nothing
     #[arg(long)]
     pub(super) dry_run: bool,
+    /// Read standard input like a file of this name, whose extension suggests the format and delimiter
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    stdin_name: Option<String>,
+    /// Fail unless this is the table's latest Delta version or Iceberg snapshot ID
+    #[arg(long, value_name = "VERSION", requires = "existing")]
+    pub(super) if_version: Option<String>,
+    /// Do not ask on a terminal before the rows of a shared table are replaced
+    #[arg(long)]
+    pub(super) force: bool,
     /// Do not turn folders named KEY=VALUE into columns
     #[arg(long)]
     pub(super) no_partition_columns: bool,
@@ -61,7 +70,7 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "KEY", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(super) kms_key: Option<String>,
 
-    /// Type of a column (default: inferred); repeatable
+    /// Type of a column (default: inferred); a column of an existing table is converted to it; repeatable
     #[arg(long = "type", value_name = "COLUMN=TYPE", help_heading = VALUES)]
     pub(super) types: Vec<String>,
     /// Text that means null in every column; repeatable
@@ -80,6 +89,9 @@ pub(crate) struct ImportArgs {
     /// Sheet of an Excel workbook (default: the first visible one with values)
     #[arg(long, value_name = "NAME", help_heading = CSV)]
     sheet: Option<String>,
+    /// What to do with a workbook's hidden rows and columns (default: include them, with a warning)
+    #[arg(long, value_enum, value_name = "ACTION", help_heading = CSV)]
+    hidden: Option<Hidden>,
     /// Field delimiter; \t is a tab (default: auto-detect)
     #[arg(long, value_name = "CHARACTER", value_parser = parse_character, help_heading = CSV)]
     delimiter: Option<u8>,
@@ -124,6 +136,12 @@ enum Escape {
     Backslash,
 }
 
+#[derive(Clone, Copy, ValueEnum)]
+enum Hidden {
+    Include,
+    Skip,
+}
+
 #[derive(Clone, Copy)]
 struct Quote(Option<u8>);
 
@@ -153,6 +171,11 @@ impl ImportArgs {
             decimal_mark: self.decimal_separator,
             date_formats: self.date_formats.clone(),
             sheet: self.sheet.clone(),
+            hidden: self.hidden.map(|hidden| match hidden {
+                Hidden::Include => import::Hidden::Include,
+                Hidden::Skip => import::Hidden::Skip,
+            }),
+            stdin_name: self.stdin_name.clone(),
             ..TextOptions::default()
         }
     }

@@ -118,6 +118,8 @@ impl From<ImportError> for ClientError {
                 "use --append, or set delta.appendOnly to false with an engine".into(),
             ),
             ImportError::Conflict { .. } => (409, "Changed", "run the command again".into()),
+            ImportError::Stale { .. } => (409, "Changed", "look at the table as it is now, and decide whether to try again".into()),
+            ImportError::CannotCorrect { remedy, .. } => (422, "CannotCorrect", remedy),
             ImportError::OutcomeUnknown { remedy, .. } => (500, "OutcomeUnknown", remedy),
         };
         Self::refused(status, code, &message).with_remedy(&remedy)

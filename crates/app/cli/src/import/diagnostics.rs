@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 pub(super) fn of<'a>(messages: impl Iterator<Item = &'a String>) -> Vec<Diagnostic> {
     let mut found = BTreeMap::new();
     for message in messages {
-        if message.contains(&Code::StandardInput.advice()) {
-            found.insert(Code::StandardInput.advice(), Code::StandardInput);
+        for code in [Code::StandardInput, Code::TableClosed] {
+            if message.contains(&code.advice()) {
+                found.insert(code.advice(), code);
+            }
         }
         for (at, dashes) in message.match_indices("--") {
             let (before, rest) = (&message[..at], &message[at + dashes.len()..]);

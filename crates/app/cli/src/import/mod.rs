@@ -2,6 +2,7 @@
 
 mod args;
 mod clients;
+pub(crate) mod correct;
 mod diagnostics;
 mod objects;
 mod progress;
@@ -11,7 +12,8 @@ mod words;
 pub(crate) use args::ImportArgs;
 pub(super) use progress::Progress;
 
-use super::catalog::{EntryRoute, parse_entry};
+use super::catalog::table::Uses;
+use super::catalog::{Entry, EntryRoute, parse_entry};
 use super::s3::RemoteTables;
 use super::store::Store;
 use super::target::check_word;
@@ -20,7 +22,7 @@ use args::Format;
 use clients::{CatalogTable, explain};
 use lakeport_env::SystemClock;
 use lakeport_table_read::TableRef;
-use lakeport_table_write::import::{self, Import, ImportOptions, Mode, Summary};
+use lakeport_table_write::import::{self, Descriptions, Import, ImportOptions, Mode, Summary};
 use objects::Objects;
 use report::Terminal;
 use std::sync::Arc;
@@ -65,6 +67,8 @@ async fn import_files(
         uses_partitions: !args.no_partition_columns,
         partition_by: args.partition_by.clone(),
         mode,
+        descriptions: Descriptions::default(),
+        if_version: args.if_version.clone(),
         adds_columns: args.add_columns,
         is_dry_run: args.dry_run,
         scratch: scratch.path().to_owned(),
@@ -81,11 +85,53 @@ async fn import_files(
                 "name the table after the files",
             ));
         }
-        (Format::Iceberg, _) => into_iceberg(import, table, args.kms_key.clone(), context).await,
-        (Format::Delta, _) => into_delta(import, &name, args.kms_key.clone(), context).await,
+        _ => into_table(import, (chosen, table), &args, context).await,
     };
     let summary = done.map_err(|error| objects.explain(error))?;
     report::result(&summary, &name, args.append, terminal)
+}
+
+/// Asks before the rows of a shared table are replaced, and warns of shares that a new type closes.
+async fn into_table(
+    import: Import,
+    (format, words): (Format, &[String]),
+    args: &ImportArgs,
+    context: &Context,
+) -> Result<Summary, ClientError> {
+    let (name, kms_key) = (words.join("/"), args.kms_key.clone());
+    let ask = async |(alias, table): (String, lakeport_admin_api::TableView)| {
+        if args.overwrite && !args.force && !args.dry_run && Uses::can_ask(context) {
+            let uses = Uses::of(&alias, &table.source, context).await;
+            if uses.listed().is_some() {
+                uses.ask(&format!("Replace all rows of table '{name}'?")).await?;
+            }
+        }
+        Ok::<_, ClientError>((alias, table.source))
+    };
+    let ((alias, source), mut summary) = match format {
+        Format::Iceberg => {
+            let entry = parse_entry(words, "table import FILE... ALIAS/WAREHOUSE/NAMESPACE/TABLE")?;
+            (
+                ask(table_path::view_of(&entry)).await?,
+                into_iceberg(import, &entry, kms_key, context).await?,
+            )
+        }
+        Format::Delta => {
+            let folder = parse_folder(&name)?;
+            (
+                ask(table_path::delta_at(&name)?).await?,
+                into_delta(import, &name, folder, kms_key, context).await?,
+            )
+        }
+    };
+    if !summary.effects.columns.is_empty() {
+        let uses = Uses::of(&alias, &source, context).await;
+        for warning in uses.closures(&summary.effects.columns, args.dry_run, context).await {
+            context.out.warning(&warning);
+            summary.warnings.push(warning);
+        }
+    }
+    Ok(summary)
 }
 
 /// Without `--format`, a table that exists keeps its own. An `s3://` among the words is replaced.
@@ -131,18 +177,17 @@ async fn choose_format(
 
 async fn into_iceberg(
     import: Import,
-    words: &[String],
+    entry: &Entry,
     kms_key: Option<String>,
     context: &Context,
 ) -> Result<Summary, ClientError> {
-    let entry = parse_entry(words, "table import FILE... ALIAS/WAREHOUSE/NAMESPACE/TABLE")?;
     let catalog = context.catalog(&entry.namespace.alias)?;
     let alias = catalog.store().alias();
     let store = Store::new(alias.clone(), &context.trust)?;
     let store = Arc::new(RemoteTables::new(store, kms_key));
     let table = CatalogTable {
         catalog: &catalog,
-        route: EntryRoute::of(&catalog, &entry, "tables").await?,
+        route: EntryRoute::of(&catalog, entry, "tables").await?,
         name: &entry.name,
     };
     let done = import.into_iceberg(&entry.rendered(), &table, store.clone()).await;
@@ -152,10 +197,10 @@ async fn into_iceberg(
 async fn into_delta(
     import: Import,
     name: &str,
+    (alias, table): (&str, TableRef),
     kms_key: Option<String>,
     context: &Context,
 ) -> Result<Summary, ClientError> {
-    let (alias, table) = parse_folder(name)?;
     let alias = alias_of(alias)?;
     let store = Store::new(alias.clone(), &context.trust)?;
     let store = Arc::new(RemoteTables::new(store, kms_key));

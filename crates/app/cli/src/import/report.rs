@@ -34,6 +34,8 @@ impl Terminal {
     fn complete(&self, mut result: Value, summary: &Summary) -> Value {
         let notes = self.notes.lock();
         result["warnings"] = json!(summary.warnings);
+        result["basedOn"] = json!(summary.effects.version);
+        result["changes"] = json!(summary.effects.changes);
         result["notes"] = json!(*notes);
         result["diagnostics"] = json!(diagnostics::of(notes.iter().chain(&summary.warnings)));
         result

@@ -1,0 +1,206 @@
+//! `lakeport table update`, and `table remove` for a Delta table.
+
+use super::clients::explain;
+use super::report::Terminal;
+use super::{into_delta, into_iceberg};
+use crate::catalog::table::{RemoveArgs, Uses};
+use crate::s3::RemoteTables;
+use crate::store::Store;
+use crate::table_browse::TableArg;
+use crate::table_path::{self, with_alias};
+use crate::{ClientError, Context, alias_of};
+use clap::{ArgGroup, Args};
+use lakeport_admin_api as api;
+use lakeport_diagnostics::shell_word;
+use lakeport_env::SystemClock;
+use lakeport_table_read::TableRef;
+use lakeport_table_write::import::{
+    Descriptions, Effects, Import, ImportOptions, Mode, remove_delta,
+};
+use serde_json::json;
+use std::sync::Arc;
+
+#[derive(Args)]
+#[command(
+    override_usage = "lakeport table update TABLE --type COLUMN=TYPE...
+       lakeport table update TABLE [--description TEXT] [--column-description COLUMN=TEXT]...
+       lakeport table update TABLE --undo-import",
+    before_help = "Examples:
+  lakeport table update here/lake/tpch/orders --type \"total=decimal(12,2)\"
+  lakeport table update here/lake/tpch/orders --description Orders --column-description \"total=In EUR\"
+  lakeport table update s3://analytics/sales --undo-import --dry-run",
+    after_help = "Each change is one new version of the table, and its shares keep their rules. Changing a type or \
+                  undoing an overwrite copies all rows through this machine's temporary folder.",
+    group = ArgGroup::new("change").required(true).multiple(true)
+)]
+pub(crate) struct UpdateArgs {
+    #[command(flatten)]
+    table: TableArg,
+    /// Convert a column to a type that holds each of its values exactly; repeatable
+    #[arg(long = "type", value_name = "COLUMN=TYPE", group = "change")]
+    types: Vec<String>,
+    /// A new description of the table; "" clears it
+    #[arg(long, value_name = "TEXT", group = "change", conflicts_with_all = ["types", "undo_import"])]
+    description: Option<String>,
+    /// A new description of a column; an empty text clears it; repeatable
+    #[arg(long, value_name = "COLUMN=TEXT", group = "change", conflicts_with_all = ["types", "undo_import"])]
+    column_description: Vec<String>,
+    /// Undo the latest commit, which must be an append or overwrite by `table import`, or a change of type
+    #[arg(long, group = "change", conflicts_with = "types")]
+    undo_import: bool,
+    /// Check the change, and print it with the shares that it affects; write nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Fail unless this is the table's latest Delta version or Iceberg snapshot ID
+    #[arg(long, value_name = "VERSION")]
+    if_version: Option<String>,
+    /// Do not ask on a terminal before the rows of a shared table change
+    #[arg(long)]
+    force: bool,
+    /// Encrypt the new files with this KMS key (default: like the table's files)
+    #[arg(long, value_name = "KEY", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    kms_key: Option<String>,
+}
+
+impl UpdateArgs {
+    fn mode(&self) -> Mode {
+        match (self.undo_import, self.types.is_empty()) {
+            (true, _) => Mode::Undo,
+            (_, false) => Mode::Convert,
+            _ => Mode::Describe,
+        }
+    }
+
+    async fn run(
+        &self,
+        (alias, source): (&str, &api::TableRef),
+        is_dry_run: bool,
+        terminal: &Arc<Terminal>,
+        context: &Context,
+    ) -> Result<Effects, ClientError> {
+        let scratch = tempfile::tempdir().map_err(|e| ClientError::local("temporary folder", e))?;
+        let (table, columns) = (self.description.clone(), self.column_description.clone());
+        let options = ImportOptions {
+            mode: self.mode(),
+            types: self.types.clone(),
+            descriptions: Descriptions { table, columns },
+            if_version: self.if_version.clone(),
+            is_dry_run,
+            scratch: scratch.path().to_owned(),
+            ..ImportOptions::default()
+        };
+        let import = Import::new(options, Arc::new(SystemClock::new()), terminal.clone())?;
+        let (path, key) = (self.table.path(), self.kms_key.clone());
+        let summary = match source {
+            api::TableRef::Delta { bucket, location } => {
+                into_delta(import, &path, (alias, TableRef::new(bucket, location)), key, context)
+                    .await?
+            }
+            _ => {
+                let entry =
+                    table_path::iceberg_table(&[path], "table update TABLE", context).await?;
+                into_iceberg(import, &entry, key, context).await?
+            }
+        };
+        Ok(summary.effects)
+    }
+}
+
+pub(crate) async fn update(args: UpdateArgs, context: &Context) -> Result<(), ClientError> {
+    let terminal = Arc::new(Terminal::new(context.out));
+    let done = Box::pin(update_table(args, &terminal, context)).await;
+    done.map_err(|error| terminal.failure(error))
+}
+
+async fn update_table(
+    mut args: UpdateArgs,
+    terminal: &Arc<Terminal>,
+    context: &Context,
+) -> Result<(), ClientError> {
+    let name = args.table.path();
+    let (alias, table) = table_path::resolve_existing(&name, context).await?;
+    let (uses, table) = (Uses::of(&alias, &table.source, context).await, (&*alias, &table.source));
+    let changes_rows = args.mode() != Mode::Describe && !args.dry_run;
+    if changes_rows && !args.force && uses.listed().is_some() && Uses::can_ask(context) {
+        let plan = args.run(table, true, terminal, context).await?;
+        if !plan.changes.is_empty() {
+            let risks = uses.closures(&plan.columns, true, context).await;
+            let what = [plan.changes, risks].concat().join(" ");
+            uses.ask(&format!("{what} Update table '{name}'?")).await?;
+        }
+        // The answer is about the version that was shown.
+        args.if_version = Some(plan.version);
+    }
+    let effects = args.run(table, args.dry_run, terminal, context).await?;
+    let mut warnings = uses.closures(&effects.columns, args.dry_run, context).await;
+    warnings.extend(uses.history_warning().filter(|_| args.undo_import));
+    warnings.iter().for_each(|warning| context.out.warning(warning));
+    let object = json!({
+        "table": name, "basedOn": effects.version, "changes": effects.changes,
+        "shares": uses.names(), "warnings": warnings, "dryRun": args.dry_run,
+        "diagnostics": super::diagnostics::of(warnings.iter()),
+    });
+    if effects.changes.is_empty() {
+        return context.out.done(
+            "TableUpdated",
+            &object,
+            &format!("Nothing to change in table '{name}'."),
+        );
+    }
+    let mut lines = effects.changes;
+    lines.extend(uses.listed().map(|shares| format!("Its shares keep their rules: {shares}.")));
+    let text = lines.join("\n");
+    match args.dry_run {
+        true => context
+            .out
+            .result("TableUpdated", &object, || format!("{text}\nDry run: nothing was written.")),
+        false => {
+            context.out.done("TableUpdated", &object, &format!("{text}\nTable '{name}' updated."))
+        }
+    }
+}
+
+pub(crate) async fn remove(
+    args: &RemoveArgs,
+    (alias, table): (&str, TableRef),
+    uses: &Uses,
+    context: &Context,
+) -> Result<(), ClientError> {
+    let name = args.table.path();
+    if !args.purge {
+        return Err(ClientError::usage(
+            format!(
+                "'{name}' is a Delta table, which has no catalog entry and is dropped by deleting its files"
+            ),
+            format!("run `lakeport table remove {} --purge`", shell_word(&name)),
+        ));
+    }
+    if !args.proceeds(&name, uses, context).await? {
+        return Ok(());
+    }
+    let (alias, folder) = (alias_of(alias)?, shell_word(&format!("{}/", with_alias(&name)?)));
+    let store = Arc::new(RemoteTables::new(Store::new(alias.clone(), &context.trust)?, None));
+    let removed = remove_delta(&name, &table, store.clone(), args.if_version.as_deref()).await;
+    let has_others = removed.map_err(|error| match explain(error, &store, &alias.url) {
+        error if error.code() == "DamagedTable" => error.with_remedy(&format!(
+            "`lakeport rm -r --force {folder}` deletes everything in its folder"
+        )),
+        error => error,
+    })?;
+    let object = json!({
+        "bucket": table.bucket, "location": table.prefix, "purged": true,
+        "otherObjectsKept": has_others, "shares": uses.names(),
+    });
+    context.out.done(
+        "TableRemoved",
+        &object,
+        &format!("Table '{name}' removed with its files."),
+    )?;
+    if has_others {
+        context.out.warning(&format!(
+            "objects that its log did not name are kept: `lakeport ls -r {folder}` lists them"
+        ));
+    }
+    uses.warn_of_removal(context);
+    Ok(())
+}
