@@ -83,8 +83,7 @@ pub(crate) fn index_command_grows(command: &index::command::Kind) -> bool {
 /// As [`index_command_grows`], of a command to the control plane. What takes rights away must always
 /// be possible, and adding drives is a way out.
 pub(crate) fn control_command_grows(command: &control::command::Kind) -> bool {
-    use control::command::Kind;
-    use control::entry_change::Change;
+    use control::{command::Kind, entry_change::Change};
     match command {
         Kind::BeginCreateBucket(_)
         | Kind::CreateShare(_)
@@ -98,6 +97,7 @@ pub(crate) fn control_command_grows(command: &control::command::Kind) -> bool {
         // A rotation ends a token that may have leaked.
         Kind::IssueToken(issue) => issue.replaces.is_empty(),
         Kind::StageTable(_) => true,
+        Kind::Edit(edit) => command_grows(Plane::Control, edit.command.clone()),
         Kind::UpdateWarehouse(update) => !update.set.is_empty(),
         Kind::UpdateNamespace(update) => !update.set.is_empty(),
         // A commit adds to what is known of its table, and its files were refused anyway.

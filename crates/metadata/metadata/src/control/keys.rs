@@ -68,6 +68,7 @@ pub(crate) const RETAINED_LOCATION: u8 = 0x7e;
 pub(crate) const CHANGE: u8 = 0xa0;
 pub(crate) const CURSOR: u8 = 0xa1;
 pub(crate) const STAGED_ROW: u8 = 0xa2;
+pub(crate) const EDIT: u8 = 0xa3;
 
 /// What holds what, in a HOLDER row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

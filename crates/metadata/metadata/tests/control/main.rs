@@ -11,6 +11,7 @@ mod catalog_invariants;
 mod catalog_scale;
 mod client;
 mod custody;
+mod edits;
 mod entries;
 mod golden;
 mod growth;

@@ -10,6 +10,7 @@ mod clock;
 mod custody;
 mod delta_versions;
 mod drives;
+mod edits;
 mod entries;
 mod entry_edit;
 mod entry_locations;
@@ -144,11 +145,7 @@ fn run(
     if !matches!(kind, Kind::Initialize(_)) && !change.is_bootstrapped()? {
         return Err(refuse(Reason::NotBootstrapped, "the cluster is not bootstrapped yet"));
     }
-    let level = level_of(&kind);
-    if level > 1 && nodes::feature_level(&change)? < level {
-        let detail = format!("not every node understands feature level {level} yet");
-        return Err(refuse(Reason::WrongState, detail));
-    }
+    check_level(&change, &kind)?;
     let is_read_only = change.counters.standby.is_some();
     if is_read_only && matches!(kind, Kind::RecordTokenUses(_)) {
         return Ok((change::done(change.counters.revision), Changes::new()));
@@ -171,6 +168,15 @@ fn run(
     Ok((outcome, changes))
 }
 
+fn check_level(change: &Change<'_>, kind: &Kind) -> Result<(), Stop> {
+    let level = level_of(kind);
+    if level > 1 && nodes::feature_level(change)? < level {
+        let detail = format!("not every node understands feature level {level} yet");
+        return Err(refuse(Reason::WrongState, detail));
+    }
+    Ok(())
+}
+
 fn dispatch(change: &mut Change<'_>, kind: Kind) -> Applied {
     match kind {
         Kind::Initialize(c) => initialize::initialize(change, c),
@@ -179,6 +185,7 @@ fn dispatch(change: &mut Change<'_>, kind: Kind) -> Applied {
         Kind::RaiseFeatureLevel(c) => nodes::raise_feature_level(change, &c),
         Kind::SetClock(c) => clock::set_clock(change, c),
         Kind::History(c) => history::apply(change, c),
+        Kind::Edit(c) => edits::apply(change, c),
         Kind::Site(c) => site::apply(change, c),
         Kind::AddDrive(c) => drives::add_drive(change, c),
         Kind::SetDriveState(c) => drives::set_drive_state(change, c),

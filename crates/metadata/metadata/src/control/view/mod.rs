@@ -23,6 +23,7 @@ mod volumes;
 pub use cache::ControlCache;
 pub(crate) use history::PUBLISHED_CHANGES_MS;
 pub use history::{PROMISE_RENEWALS, Promised};
+pub use preview::Scratch;
 pub use sealing::FIRST_SEALING_KEY;
 pub use share_guards::{folder_contains, folders_overlap};
 
@@ -161,7 +162,7 @@ impl ControlView {
         self.get::<ClusterRow, _>("cluster", &key::single(key::CLUSTER))
     }
 
-    fn rows(&self) -> &dyn Rows {
+    pub(super) fn rows(&self) -> &dyn Rows {
         &*self.inner.rows
     }
 

@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// A snapshot with the changes of one command.
+/// A snapshot with the changes of some commands.
+#[derive(Clone)]
 struct Previewed {
     base: Arc<dyn Rows>,
     changes: BTreeMap<Vec<u8>, Option<Bytes>>,
@@ -47,17 +48,43 @@ impl ControlView {
         command: &command::Kind,
         now: TimestampMs,
     ) -> Result<Result<Self, Refused>, ApplyError> {
-        let context = ApplyContext { index: self.index() + 1, term: 0, stamp: now };
-        let (mut rows, command) = (Overlay::new(self.rows()), command.clone());
+        let mut scratch = Scratch::new(self);
+        Ok(match scratch.apply(command.clone(), now)? {
+            outcome::Kind::Refused(why) => Err(why),
+            _ => Ok(scratch.view),
+        })
+    }
+}
+
+/// A private copy of the control state, to which commands can be applied. Nothing is stored.
+pub struct Scratch {
+    rows: Arc<Previewed>,
+    view: ControlView,
+}
+
+impl Scratch {
+    pub fn new(view: &ControlView) -> Self {
+        let rows = Previewed { base: Arc::clone(&view.inner.rows), changes: BTreeMap::new() };
+        Self { rows: Arc::new(rows), view: view.clone() }
+    }
+
+    /// Real changes will get the same revisions, so nothing may be cached by those of this view.
+    pub fn view(&self) -> &ControlView {
+        &self.view
+    }
+
+    /// Takes time in proportion to all rows that were changed so far.
+    pub fn apply(
+        &mut self,
+        command: command::Kind,
+        now: TimestampMs,
+    ) -> Result<outcome::Kind, ApplyError> {
+        let context = ApplyContext { index: self.view.index() + 1, term: 0, stamp: now };
+        let mut rows = Overlay::new(self.view.rows());
         let outcome = ControlMachine.apply(&mut rows, context, &ControlMachine::encode(command))?;
-        if let outcome::Kind::Refused(why) = ControlMachine::decode_outcome(&outcome)? {
-            return Ok(Err(why));
-        }
-        let rows = Previewed {
-            base: Arc::clone(&self.inner.rows),
-            changes: rows.into_changes().into_iter().collect(),
-        };
-        // With a cache of its own, because the next real change gets the same revision.
-        Ok(Ok(Self::new(Arc::new(rows), context.index)?))
+        Arc::make_mut(&mut self.rows).changes.extend(rows.into_changes());
+        let view = ControlView::new(Arc::<Previewed>::clone(&self.rows), context.index)?;
+        self.view.inner = view.inner;
+        ControlMachine::decode_outcome(&outcome)
     }
 }
