@@ -3,7 +3,7 @@
 use crate::filters::Filters;
 use crate::text::Text;
 use crate::widening::{Aspect, Widening, added};
-use lakeport_proto::control::{SchemaSource, TableOptions};
+use lakeport_proto::control::{SchemaSource, ShareRule, TableOptions};
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
@@ -57,6 +57,9 @@ impl<'a> Restrictions<'a> {
             start_was_current: _,
             numbering: _,
             lineage: _,
+            // The filters above include the share's rule.
+            exempt: _,
+            inherited: _,
         } = options;
         let filters = Filters {
             columns,
@@ -80,6 +83,20 @@ impl<'a> Restrictions<'a> {
             by_name: *by_name,
             allowed_locations,
         }
+    }
+
+    /// Those that the rule of a share gives its tables.
+    pub fn of_rule(rule: &'a ShareRule) -> Self {
+        let ShareRule { row_filter, partition_filter, masks, excluded_columns, absent_columns: _ } =
+            rule;
+        let filters = Filters {
+            columns: &[],
+            excluded_columns,
+            masks,
+            row_filter: Text::unless_empty(row_filter),
+            partition_filter: Text::unless_empty(partition_filter),
+        };
+        Self { filters, ..Self::default() }
     }
 
     /// Those that a shared namespace or prefix gives its tables.

@@ -838,7 +838,7 @@ pub struct PutBucketAccess {
     #[prost(message, optional, tag = "4")]
     pub based_on: ::core::option::Option<Basis>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ShareRow {
     /// UUID
     #[prost(bytes = "bytes", tag = "1")]
@@ -872,6 +872,27 @@ pub struct ShareRow {
     /// the user who created or adopted it; empty: not recorded
     #[prost(string, tag = "341")]
     pub owner: ::prost::alloc::string::String,
+    /// feature level 15
+    #[prost(message, optional, tag = "450")]
+    pub rule: ::core::option::Option<ShareRule>,
+}
+/// Restrictions that the proposer adds to the options of every table and source of a share. Feature level 15.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ShareRule {
+    #[prost(string, tag = "1")]
+    pub row_filter: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub partition_filter: ::prost::alloc::string::String,
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub masks: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(string, repeated, tag = "4")]
+    pub excluded_columns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// masked or excluded columns that a table may lack
+    #[prost(string, repeated, tag = "5")]
+    pub absent_columns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// When the recipients of a share see commits. Feature level 13.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -914,6 +935,17 @@ pub struct PublishedVersion {
     /// which recipients may still be reading
     #[prost(uint64, tag = "6")]
     pub previous_version: u64,
+    /// Feature level 15:
+    ///
+    /// recipients had it under the share's earlier mode; filled in by apply
+    #[prost(bool, tag = "450")]
+    pub frozen: bool,
+    /// it is that of an Iceberg branch or tag, which has its own version numbers
+    #[prost(bool, tag = "451")]
+    pub is_reference: bool,
+    /// Delta: its files are read as they were at this time; 0: at published_ms
+    #[prost(uint64, tag = "452")]
+    pub files_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SchemaRow {
@@ -1026,6 +1058,14 @@ pub struct TableOptions {
     /// feature level 14: withheld from every version that has them
     #[prost(string, repeated, tag = "400")]
     pub excluded_columns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Feature level 15:
+    ///
+    /// the share's rule does not apply
+    #[prost(bool, tag = "450")]
+    pub exempt: bool,
+    /// the parts of these options that only the share's rule has added
+    #[prost(message, optional, tag = "451")]
+    pub inherited: ::core::option::Option<ShareRule>,
 }
 /// What a share remembers of a table's renames and replacements. Feature level 11.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1503,7 +1543,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 400, 300"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 450, 400, 300"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -1667,6 +1707,9 @@ pub mod command {
         /// feature level 11
         #[prost(message, tag = "260")]
         SetNodeZone(super::SetNodeZone),
+        /// feature level 15
+        #[prost(message, tag = "450")]
+        Edit(super::Edit),
         /// feature level 14
         #[prost(message, tag = "400")]
         History(super::HistoryCommand),
@@ -1912,6 +1955,40 @@ pub struct OpenLayout {
     /// groups of older layouts in the same pools and classes take no new writes
     #[prost(bool, tag = "2")]
     pub close_older: bool,
+}
+/// Runs a command under a precondition, and records what it changed in one object.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Edit {
+    /// an encoded Command of another kind
+    #[prost(bytes = "bytes", tag = "1")]
+    pub command: ::prost::bytes::Bytes,
+    /// the row that based_on is about; empty: none
+    #[prost(bytes = "bytes", tag = "2")]
+    pub required_key: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "3")]
+    pub based_on: ::core::option::Option<Basis>,
+    /// previous_revision is the revision that the proposer has compared with
+    #[prost(message, optional, tag = "4")]
+    pub record: ::core::option::Option<EditRow>,
+}
+/// How an object got from one revision to the next.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EditRow {
+    /// of the object's row
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// 0: it was created
+    #[prost(uint64, tag = "2")]
+    pub previous_revision: u64,
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+    #[prost(uint64, tag = "4")]
+    pub edited_ms: u64,
+    #[prost(string, tag = "5")]
+    pub edited_by: ::prost::alloc::string::String,
+    /// for people; none if its configuration stayed the same
+    #[prost(string, repeated, tag = "6")]
+    pub changes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetSetting {
@@ -2224,6 +2301,9 @@ pub struct CreateShare {
     pub publishing: ::core::option::Option<Publishing>,
     #[prost(string, tag = "341")]
     pub owner: ::prost::alloc::string::String,
+    /// feature level 15
+    #[prost(message, optional, tag = "450")]
+    pub rule: ::core::option::Option<ShareRule>,
 }
 /// Removals first, then additions, then alterations: all or none.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2270,6 +2350,17 @@ pub struct UpdateShare {
     pub visible: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
         u64,
+    >,
+    /// Feature level 15:
+    ///
+    /// absent: it stays; empty: it is removed
+    #[prost(message, optional, tag = "450")]
+    pub rule: ::core::option::Option<ShareRule>,
+    /// With manual `publishing`: the versions that recipients keep, of both formats, keyed as in Publish.
+    #[prost(btree_map = "string, message", tag = "451")]
+    pub frozen: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        PublishedVersion,
     >,
 }
 /// Publishes these versions of a share's Delta tables, and the latest ones of all its Iceberg tables.
@@ -2958,6 +3049,17 @@ pub struct ReaderRow {
     pub is_migrated: bool,
     #[prost(message, optional, tag = "10")]
     pub chain: ::core::option::Option<IcebergChain>,
+    /// the id in the metadata of the table whose changes it has requested
+    #[prost(string, tag = "15")]
+    pub followed_id: ::prost::alloc::string::String,
+    /// Feature level 15:
+    ///
+    /// when an incremental reader last used the chain
+    #[prost(uint64, tag = "20")]
+    pub chain_read_ms: u64,
+    /// oldest first
+    #[prost(message, repeated, tag = "21")]
+    pub write_properties: ::prost::alloc::vec::Vec<WriteProperties>,
 }
 /// The versions that the Iceberg endpoint has shown as snapshots, oldest first.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2967,7 +3069,7 @@ pub struct IcebergChain {
     #[prost(message, repeated, tag = "2")]
     pub links: ::prost::alloc::vec::Vec<ChainLink>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChainLink {
     #[prost(uint64, tag = "1")]
     pub version: u64,
@@ -2975,6 +3077,22 @@ pub struct ChainLink {
     pub timestamp_ms: i64,
     #[prost(bool, tag = "3")]
     pub adds_rows: bool,
+    /// Feature level 15:
+    ///
+    /// "replace", "delete" or "overwrite" if the versions since the previous link did more than append
+    #[prost(string, tag = "4")]
+    pub operation: ::prost::alloc::string::String,
+    /// only where the table's own snapshots are served
+    #[prost(sint64, optional, tag = "5")]
+    pub snapshot_id: ::core::option::Option<i64>,
+}
+/// The properties of an Iceberg table with which copies are written for Spark's queries that begin at this version or later.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WriteProperties {
+    #[prost(uint64, tag = "1")]
+    pub first_version: u64,
+    #[prost(string, tag = "2")]
+    pub json: ::prost::alloc::string::String,
 }
 /// The rules under which a stream has listed versions.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3004,7 +3122,7 @@ pub struct DayLease {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HistoryCommand {
-    #[prost(oneof = "history_command::Kind", tags = "1, 2, 3")]
+    #[prost(oneof = "history_command::Kind", tags = "1, 2, 3, 4")]
     pub kind: ::core::option::Option<history_command::Kind>,
 }
 /// Nested message and enum types in `HistoryCommand`.
@@ -3017,6 +3135,9 @@ pub mod history_command {
         Reader(super::PutReader),
         #[prost(message, tag = "3")]
         Forget(super::ForgetHistory),
+        /// commits from before this time may have been lost
+        #[prost(uint64, tag = "4")]
+        RecoveredMs(u64),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -10,7 +10,7 @@ use lakeport_proto::control::{
 };
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 14;
+pub const FEATURE_LEVEL: u32 = 15;
 /// Shares refer to catalog tables by UUID instead of by name.
 pub const SHARED_BY_UUID: u32 = 4;
 /// A node may hold more positions of a closed placement group than the group's limit per node (s),
@@ -58,6 +58,9 @@ pub const SHARING_RULES: u32 = 13;
 /// Shared tables record their publications and reads, deleted objects can be retained, and columns
 /// can be excluded.
 pub const SHARE_HISTORY: u32 = 14;
+/// A share can have a rule for all its tables, and pinning a share keeps the versions that its
+/// recipients have.
+pub const SHARE_RULE: u32 = 15;
 
 /// Returns the feature level that the cluster must have reached before `command` may be proposed.
 /// Below that level, a node of an older version could stop at the command, or ignore fields that it
@@ -76,6 +79,8 @@ pub fn level_of(command: &Kind) -> u32 {
 /// An older node would ignore an option that it does not know, and serve what the option withholds.
 fn level_of_options(options: &TableOptions) -> u32 {
     let TableOptions {
+        exempt,
+        inherited,
         excluded_columns,
         masks,
         by_name,
@@ -93,7 +98,11 @@ fn level_of_options(options: &TableOptions) -> u32 {
         maintenance_interval_secs: _,
         start_was_current: _,
     } = options;
-    if !excluded_columns.is_empty() || lineage.iter().any(|lineage| lineage.pending.is_some()) {
+    if *exempt || inherited.is_some() {
+        SHARE_RULE
+    } else if !excluded_columns.is_empty()
+        || lineage.iter().any(|lineage| lineage.pending.is_some())
+    {
         SHARE_HISTORY
     } else if !masks.is_empty() {
         SHARING_RULES
@@ -124,10 +133,13 @@ fn level_without_options(command: &Kind) -> u32 {
         {
             REPLICATION
         }
+        Kind::CreateShare(c) if c.rule.is_some() => SHARE_RULE,
+        Kind::UpdateShare(u) if u.rule.is_some() || !u.frozen.is_empty() => SHARE_RULE,
         _ if has_sharing_rules(command) => SHARING_RULES,
         Kind::PutMasterKey(_) => PROTECTION,
         Kind::SetClock(_) => PROTECTION,
         Kind::History(_) => SHARE_HISTORY,
+        Kind::Edit(_) => SHARE_RULE,
         Kind::Site(_) => REPLICATION,
         Kind::ChangeRanges(_) => PROTECTION,
         Kind::BeginCreateBucket(begin)

@@ -10,6 +10,7 @@
 //! before they come here, and tokens come as hashes.
 
 mod basis;
+pub mod edits;
 mod keys;
 mod level;
 pub mod limits;
@@ -28,13 +29,15 @@ mod view;
 mod zones;
 
 pub use basis::{basis_absent, basis_revision};
-pub use lakeport_proto::control::{Lineage, SchemaSource, TableOptions, VersionNumbering};
+pub use lakeport_proto::control::{
+    Lineage, SchemaSource, ShareRule, TableOptions, VersionNumbering,
+};
 pub use lakeport_restrictions::{Aspect, Filters, Restrictions};
 pub use level::{
     BUCKET_GOVERNANCE, CLOSED_GROUPS_COLOCATED, FEATURE_LEVEL, INDEX_GROUPS_ADDED, NODES_REJOIN,
     OBJECTS_RESTRIPED, PLACEMENT_FENCES, PROTECTION, REBUILD_BY_LOCALITY, RECIPIENT_SETTINGS,
-    REPLICATION, SEALING_KEY_ROTATED, SHARE_HISTORY, SHARED_BY_UUID, SHARES_END_WITH_TABLE,
-    SHARING_OPTIONS, SHARING_RULES, SMALL_CELLS, TABLE_LOCATIONS, level_of,
+    REPLICATION, SEALING_KEY_ROTATED, SHARE_HISTORY, SHARE_RULE, SHARED_BY_UUID,
+    SHARES_END_WITH_TABLE, SHARING_OPTIONS, SHARING_RULES, SMALL_CELLS, TABLE_LOCATIONS, level_of,
 };
 pub use location_remedy::{location_remedy, location_remedy_for, table_path};
 pub use machine::{ControlMachine, fork_history};
@@ -54,6 +57,7 @@ pub use offline::OfflineControl;
 pub use read_error::ReadError;
 pub use restore::{ClusterRows, RESTORE_SETTING};
 pub use table_locations::{AddedLocation, LocationKind, TableLocations};
+pub use view::Scratch;
 pub use view::{
     ControlCache, ControlView, FIRST_SEALING_KEY, PROMISE_RENEWALS, Promised, folder_contains,
     folders_overlap,

@@ -4,7 +4,9 @@ use crate::bound_tables::{add, row, shared};
 use crate::golden::assert_history;
 use crate::lake::{change, commit, lake, new, raise_level_to, table};
 use crate::world::{World, create_share, delta_table, id, uuid};
-use lakeport_metadata::control::{Publishing, SHARING_RULES, level_of, properties_row};
+use lakeport_metadata::control::{
+    Publishing, SHARE_RULE, SHARING_RULES, ShareRule, basis_revision, level_of, properties_row,
+};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
     NewTable, Publish, PublishedVersion, PutRecipient, Reason, RecipientSettings, TableOptions,
@@ -13,8 +15,12 @@ use lakeport_proto::control::{
 
 /// With the Iceberg table `t` and the Delta table `d` in a share.
 fn world() -> World {
+    world_at(SHARING_RULES)
+}
+
+fn world_at(level: u32) -> World {
     let mut world = lake();
-    for command in raise_level_to(SHARING_RULES) {
+    for command in raise_level_to(level) {
         world.done(command);
     }
     world.entries(vec![table("a.t", new(1, "t"))]);
@@ -105,4 +111,57 @@ fn level_13_commands_leave_the_recorded_rows() {
     assert!(commands.iter().all(|command| level_of(command) == SHARING_RULES));
     commands.extend([change(vec![table("a.t", commit(1, "t", 1))]), publish(6)]);
     assert_history(world(), commands, 0x02..0xa3, "tests/data/v1/control-level-13.txt");
+}
+
+fn set_rule(row_filter: &str) -> Kind {
+    let rule = Some(ShareRule { row_filter: row_filter.to_owned(), ..ShareRule::default() });
+    Kind::UpdateShare(UpdateShare { share_id: id(1), rule, ..UpdateShare::default() })
+}
+
+/// Pins only `t`, at version 7 of a branch.
+fn freeze() -> Kind {
+    let pin = PublishedVersion { version: 7, is_reference: true, ..PublishedVersion::default() };
+    Kind::UpdateShare(UpdateShare {
+        share_id: id(1),
+        publishing: Some(Publishing::Manual.into()),
+        frozen: [(uuid(10).simple().to_string(), pin)].into(),
+        ..UpdateShare::default()
+    })
+}
+
+#[test]
+fn a_table_is_not_added_by_a_proposer_that_may_have_missed_the_rule() {
+    let mut world = world_at(SHARE_RULE);
+    let revision = world.share(set_rule("a = 1")).revision;
+    world.refused(add_masked(), Reason::StaleRevision);
+    let Kind::UpdateShare(update) = add_masked() else { unreachable!() };
+    world.share(Kind::UpdateShare(UpdateShare { based_on: basis_revision(revision), ..update }));
+    assert_eq!(world.share(set_rule("")).rule, None);
+}
+
+#[test]
+fn the_numbers_of_a_frozen_branch_end_with_the_next_publication() {
+    let mut world = world_at(SHARE_RULE);
+    world.share(freeze());
+    let frozen = row(&world, "t");
+    assert!(frozen.serves_reference() && row(&world, "d").awaits_publishing());
+    assert_eq!(frozen.timeline.next_version, 0);
+    world.share(publish(4));
+    let published = row(&world, "t");
+    assert_ne!(published.generation, frozen.generation);
+    assert_eq!(published.published.map(|p| (p.previous_version, p.frozen)), Some((0, false)));
+}
+
+#[test]
+fn level_15_commands_leave_the_recorded_rows() {
+    let options = Some(TableOptions { exempt: true, ..TableOptions::default() });
+    let exempt = add(vec![NewTable { options, ..shared(12, "exempt", id(1)) }]);
+    let commands = vec![exempt, set_rule("a = 1"), freeze()];
+    assert!(commands.iter().all(|command| level_of(command) == SHARE_RULE));
+    assert_history(
+        world_at(SHARE_RULE),
+        commands,
+        0x02..0xa3,
+        "tests/data/v1/control-level-15.txt",
+    );
 }

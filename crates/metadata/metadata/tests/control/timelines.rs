@@ -51,7 +51,8 @@ fn read(world: &World, first: u64) -> Kind {
 
 fn put_reader(name: &str) -> Kind {
     let scopes = vec![ListingScope { row_filter: "a = 1".to_owned(), ..ListingScope::default() }];
-    let links = vec![ChainLink { version: 3, timestamp_ms: 5, adds_rows: true }];
+    let links =
+        vec![ChainLink { version: 3, timestamp_ms: 5, adds_rows: true, ..ChainLink::default() }];
     let chain = Some(IcebergChain { identity: 7, links });
     history(History::Reader(PutReader {
         recipient_id: id(0),

@@ -356,6 +356,8 @@ fn for_recipients(options: Option<&TableOptions>) -> TableOptions {
         numbering: None,
         by_name: false,
         lineage: None,
+        exempt: false,
+        inherited: None,
         ..options.cloned().unwrap_or_default()
     }
 }

@@ -3,14 +3,15 @@ use super::recipients::{delete_recipient, get_recipient};
 use super::share_edit::ShareEdit;
 use super::{check, history};
 use crate::control::keys as key;
-use crate::control::limits::SHARES_MAX;
+use crate::control::limits::{SHARES_MAX, TABLE_OPTIONS_BYTES_MAX};
 use crate::control::names::{check_share_name, fold_name};
 use crate::control::rows::{decode, scan, scan_uuids};
 use bytes::Bytes;
 use lakeport_proto::control::outcome::Kind as OutcomeKind;
 use lakeport_proto::control::{
-    CreateShare, Reason, RemoveShare, ShareRow, TableRow, UpdateShare, VolumeRow,
+    CreateShare, Reason, RemoveShare, ShareRow, ShareRule, TableRow, UpdateShare, VolumeRow,
 };
+use prost::Message;
 use uuid::Uuid;
 
 pub(super) fn get_share(change: &Change<'_>, id: Uuid) -> Result<ShareRow, Stop> {
@@ -43,6 +44,7 @@ pub(super) fn create_share(change: &mut Change<'_>, command: CreateShare) -> App
         created_ms: change.now_ms(),
         publishing: command.publishing.filter(|p| p.mode.is_some()),
         owner: command.owner,
+        rule: command.rule.map_or(Ok(None), checked_rule)?,
         ..ShareRow::default()
     };
     history::begin(change)?;
@@ -69,6 +71,10 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
     let id = check::id("share", &command.share_id)?;
     let mut share = get_share(change, id)?;
     check_basis(command.based_on.as_ref(), Some(share.revision), "the share")?;
+    if share.rule.is_some() && !command.add_tables.is_empty() && command.based_on.is_none() {
+        // Its proposer may not have seen the rule.
+        return Err(refuse(Reason::StaleRevision, "the share was given a rule meanwhile"));
+    }
     let nothing_listed = command.remove_tables.is_empty()
         && command.remove_schemas.is_empty()
         && command.add_schemas.is_empty()
@@ -79,6 +85,7 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
         && command.set_sources.is_empty()
         && command.publishing.is_none()
         && command.publish.is_none()
+        && command.rule.is_none()
         && command.owner.is_empty();
     if nothing_listed && !command.set_description {
         return Ok(OutcomeKind::Share(share));
@@ -90,6 +97,9 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
     }
     if !command.owner.is_empty() {
         share.owner = command.owner;
+    }
+    if let Some(rule) = command.rule {
+        share.rule = checked_rule(rule)?;
     }
     let mut edit = ShareEdit::new(change, id, &mut share, revision);
     for table in &command.remove_tables {
@@ -118,12 +128,19 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
     }
     if let Some(publishing) = command.publishing {
         edit.set_publishing(publishing, &command.visible)?;
+        edit.freeze(command.frozen)?;
     }
     if let Some(publish) = command.publish {
         edit.publish(publish)?;
     }
     edit.finish()?;
     Ok(put_share(change, id, share))
+}
+
+/// An empty rule is none.
+fn checked_rule(rule: ShareRule) -> Result<Option<ShareRule>, Stop> {
+    check::at_most("the share's rule", rule.encoded_len(), TABLE_OPTIONS_BYTES_MAX)?;
+    Ok((rule != ShareRule::default()).then_some(rule))
 }
 
 /// Removes a share, its grants, and every token that was made for it alone.

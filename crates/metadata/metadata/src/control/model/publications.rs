@@ -9,6 +9,9 @@ pub struct Publications(pub Vec<PublicationRow>);
 
 /// All that is known of the publications up to one that was made before they were recorded.
 pub(crate) fn unrecorded(published: &PublishedVersion) -> Vec<PublicationRow> {
+    if published.is_reference {
+        return Vec::new();
+    }
     let PublishedVersion { version, previous_version, published_ms, .. } = *published;
     let earlier = PublicationRow {
         last_version: previous_version.min(version),
@@ -36,6 +39,7 @@ impl Publications {
         match &table.publishing {
             Publishing::Immediate => rows.push(ongoing(0)),
             Publishing::Delayed(delay) => rows.push(ongoing(delay.as_secs() * 1_000)),
+            Publishing::Manual if table.serves_reference() => rows.clear(),
             Publishing::Manual if table.timeline.next_version == 0 => {
                 rows.extend(table.published.iter().flat_map(unrecorded));
             }

@@ -2,8 +2,8 @@ use super::Publishing;
 use super::shape::{RowShapeError, uuid, uuid_or_none};
 use bytes::Bytes;
 use lakeport_proto::control::{
-    BoundBucket, PublishedVersion, SchemaRow, SchemaSource, ShareRow, TableIdRow, TableOptions,
-    TableRow, Timeline, UniformSource, VolumeRow, table_row,
+    BoundBucket, PublishedVersion, SchemaRow, SchemaSource, ShareRow, ShareRule, TableIdRow,
+    TableOptions, TableRow, Timeline, UniformSource, VolumeRow, table_row,
 };
 use lakeport_restrictions::Restrictions;
 use lakeport_types::TimestampMs;
@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use std::fmt;
 use uuid::Uuid;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Share {
     /// Stays the same for the lifetime of the share.
     pub id: Uuid,
@@ -31,6 +31,8 @@ pub struct Share {
     pub publishing: Publishing,
     /// The user who created or adopted it; empty if that is not recorded.
     pub owner: String,
+    /// The options of its tables and sources include it, unless they are exempt.
+    pub rule: Option<ShareRule>,
 }
 
 impl Share {
@@ -38,6 +40,7 @@ impl Share {
     pub fn restrictions(&self) -> Restrictions<'_> {
         let Self {
             publishing,
+            rule,
             id: _,
             name: _,
             description: _,
@@ -49,7 +52,8 @@ impl Share {
             n_grants: _,
             owner: _,
         } = self;
-        Restrictions { publishing: publishing.text().map(Cow::Owned), ..Restrictions::default() }
+        let of_rule = rule.as_ref().map_or_else(Restrictions::default, Restrictions::of_rule);
+        Restrictions { publishing: publishing.text().map(Cow::Owned), ..of_rule }
     }
 }
 
@@ -186,6 +190,13 @@ impl SharedTable {
         self.publishing != Publishing::Immediate
     }
 
+    /// Whether recipients read an Iceberg branch or tag, or the snapshot at which one was frozen.
+    /// That has its own version numbers, and no history.
+    pub fn serves_reference(&self) -> bool {
+        matches!(self.publishing, Publishing::Reference(_))
+            || self.published.as_ref().is_some_and(|published| published.is_reference)
+    }
+
     /// Whether it was added after its share was last published, so that recipients don't see it.
     pub fn awaits_publishing(&self) -> bool {
         self.publishing == Publishing::Manual && self.published.is_none()
@@ -265,6 +276,7 @@ impl TryFrom<ShareRow> for Share {
             n_volumes: _,
             publishing,
             owner,
+            rule,
         } = row;
         Ok(Self {
             id: uuid("share", &share_id)?,
@@ -278,6 +290,7 @@ impl TryFrom<ShareRow> for Share {
             n_grants,
             publishing: publishing.into(),
             owner,
+            rule,
         })
     }
 }

@@ -79,7 +79,7 @@ impl ControlView {
                 promised.versions.push(published.previous_version);
             }
         }
-        if table.history {
+        if table.history && !table.published.as_ref().is_some_and(|pin| pin.is_reference) {
             firsts.extend(&promised.versions);
             let releases = table.timeline.releases.iter();
             let recent = releases.filter(|release| release.renewed_ms + grace_ms > now_ms);

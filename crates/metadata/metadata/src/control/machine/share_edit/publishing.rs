@@ -37,31 +37,59 @@ impl ShareEdit<'_, '_> {
         })
     }
 
+    /// Pins the versions that recipients had under the earlier mode. Other tables stay hidden.
+    pub(in crate::control::machine) fn freeze(
+        &mut self,
+        mut versions: BTreeMap<String, PublishedVersion>,
+    ) -> Result<(), Stop> {
+        if versions.is_empty() {
+            return Ok(());
+        }
+        self.require_manual()?;
+        self.change_tables(|edit, row| {
+            let version = versions.remove(&key_of(row)?);
+            edit.pin(row, version.map(|version| PublishedVersion { frozen: true, ..version }));
+            Ok(())
+        })
+    }
+
     /// Iceberg versions are read here, between two commits, so a transaction is published whole or not at all.
     pub(in crate::control::machine) fn publish(
         &mut self,
         mut publish: Publish,
     ) -> Result<(), Stop> {
-        let mode = self.share.publishing.as_ref().and_then(|p| p.mode.as_ref());
-        if !matches!(mode, Some(Mode::Manual(_))) {
-            return Err(refuse(Reason::WrongState, "the share is not published manually"));
-        }
+        self.require_manual()?;
         self.change_tables(|edit, row| {
             let version = match &row.source {
                 Some(table_row::Source::Uniform(source)) => edit.latest_of(source)?,
                 _ => publish.delta.remove(&key_of(row)?),
             };
-            if let Some(version) = &version {
-                edit.record_publication(row, version);
-            }
-            row.published = version.map(|version| PublishedVersion {
-                revision: edit.revision,
-                previous_version: row.published.as_ref().unwrap_or(&version).version,
-                published_ms: edit.change.now_ms(),
-                ..version
-            });
+            edit.pin(row, version);
             Ok(())
         })
+    }
+
+    fn require_manual(&self) -> Result<(), Stop> {
+        match self.share.publishing.as_ref().and_then(|p| p.mode.as_ref()) {
+            Some(Mode::Manual(_)) => Ok(()),
+            _ => Err(refuse(Reason::WrongState, "the share is not published manually")),
+        }
+    }
+
+    fn pin(&mut self, row: &mut TableRow, version: Option<PublishedVersion>) {
+        // The version numbers in the URLs and tokens of a branch or tag would now mean other versions.
+        if row.published.take_if(|old| old.is_reference).is_some() {
+            row.generation = self.revision;
+        }
+        if let Some(version) = version.as_ref().filter(|version| !version.is_reference) {
+            self.record_publication(row, version);
+        }
+        row.published = version.map(|version| PublishedVersion {
+            revision: self.revision,
+            previous_version: row.published.as_ref().unwrap_or(&version).version,
+            published_ms: self.change.now_ms(),
+            ..version
+        });
     }
 
     pub(super) fn latest_of(

@@ -76,7 +76,9 @@ impl ShareEdit<'_, '_> {
             };
             self.append(row, shown);
         }
-        let pinned_ms = row.published.as_ref().map_or(0, |published| published.published_ms);
+        // A frozen version was not the latest one when it was pinned.
+        let latest = row.published.as_ref().filter(|published| !published.frozen);
+        let pinned_ms = latest.map_or(0, |published| published.published_ms);
         let until_ms = delay_ms.map_or(pinned_ms, |delay_ms| now_ms.saturating_sub(delay_ms));
         let timeline = row.timeline.get_or_insert_default();
         timeline.visible_until_ms = timeline.visible_until_ms.max(until_ms);
