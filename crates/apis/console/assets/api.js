@@ -27,7 +27,7 @@ export function errorOf(status, text, header) {
   if (code === "CrossOrigin" || (code === "NotSignedIn" && session.user)) dispatchEvent(new Event("session-ended"));
   const diagnostics = error?.diagnostics ?? JSON.parse(header ?? "[]");
   const remedy = remedyOf({ code, remedy: error?.remedy, diagnostics }) ?? "";
-  return new ApiError(inClicks(error?.message, diagnostics) || code || `the server responded with status ${status}`, { code, remedy, status });
+  return new ApiError(inClicks(error?.message, diagnostics) || code || `the server responded with status ${status}`, { code, remedy, status, changes: error?.changes });
 }
 
 export function unreachable(method) {
@@ -80,7 +80,7 @@ export async function listObjects(bucket, prefix, token) {
   return {
     folders: xmlAll(xml, "CommonPrefixes").map((folder) => ({ key: decoded(folder, "Prefix"), isFolder: true })),
     objects: xmlAll(xml, "Contents").map((object) =>
-      ({ key: decoded(object, "Key"), size: Number(xmlText(object, "Size")), modified: xmlText(object, "LastModified") })),
+      ({ key: decoded(object, "Key"), size: Number(xmlText(object, "Size")), modified: xmlText(object, "LastModified"), etag: xmlText(object, "ETag") })),
     next: xmlText(xml, "NextContinuationToken"),
   };
 }

@@ -2,12 +2,17 @@
 
 import { actions, errorNotice, fill, h, newId, toast } from "./dom.js";
 
+/** The user answered a question with no. */
+export class Cancelled extends Error {}
+
 /** Runs `work` unless it is still running. The button stays enabled, so that it keeps the focus. */
 export async function whileBusy(element, work) {
   if (element.hasAttribute("aria-busy")) return;
   element.setAttribute("aria-busy", "true");
   try {
     await work();
+  } catch (error) {
+    if (!(error instanceof Cancelled)) throw error;
   } finally {
     element.removeAttribute("aria-busy");
   }
@@ -85,8 +90,8 @@ export function show(title, content, { isWide } = {}) {
   return dialog;
 }
 
-/** A form that stays open, with the error, until `submit(FormData)` succeeds. */
-export function form(title, content, verb, submit, { isWide, isDangerous } = {}) {
+/** A form that stays open, with the error, until `submit(FormData)` succeeds. `footer` stays in view above its buttons. */
+export function form(title, content, verb, submit, { isWide, isDangerous, footer } = {}) {
   const problem = h("div");
   const ok = h(`button.primary.${isDangerous ? "danger" : ""}`, { type: "submit" }, verb);
   const cancel = h("button", { type: "button", onclick: () => dialog.close() }, "Cancel");
@@ -99,12 +104,28 @@ export function form(title, content, verb, submit, { isWide, isDangerous } = {})
     };
     whileBusy(ok, run).catch((error) => fill(problem, errorNotice(error)));
   };
-  const end = h("div.dialog-end.stack.tight", null, problem, actions(cancel, ok));
+  const end = h("div.dialog-end.stack.tight", null, footer, problem, actions(cancel, ok));
   const dialog = open(title, (header) => h("form.stack", { onsubmit }, header, content, end), isWide);
   return dialog;
 }
 
 export const confirm = (title, text, verb, action) => form(title, h("p", null, text), verb, action, { isDangerous: true });
+
+/** A question in the middle of an action. Unless the user agrees, the action ends without an error, and its form stays open. */
+export function ask(title, content, verb) {
+  const waiting = document.querySelectorAll("button[aria-busy]");
+  for (const one of waiting) one.removeAttribute("aria-busy");
+  return new Promise((resolve, reject) => {
+    let isAgreed = false;
+    const dialog = form(title, content, verb, () => {
+      isAgreed = true;
+      for (const one of waiting) one.setAttribute("aria-busy", "true");
+    });
+    // The second click of a double click on the form below is no answer.
+    dialog.addEventListener("click", (event) => event.detail > 1 && event.preventDefault());
+    dialog.addEventListener("close", () => (isAgreed ? resolve() : reject(new Cancelled())));
+  });
+}
 
 /** Text with a button that copies it. Browsers allow that only over TLS and on localhost. */
 export function copyable(label, text) {

@@ -47,8 +47,14 @@ export function go(address = location.hash) {
   else location.hash = address;
 }
 
-export const link = (text, segments, query) => h("a", { href: route(segments, query) }, text);
-export const linkButton = (text, segments, query, style = "") => h(`a.button.${style}`, { href: route(segments, query) }, text);
+let mayOpen = () => true;
+
+/** A link to a page for which `test(...segments)` is false becomes text, and such a button is left out. */
+export const restrictLinks = (test) => (mayOpen = test);
+
+export const link = (text, segments, query) => (mayOpen(...segments) ? h("a", { href: route(segments, query) }, text) : h("span", null, text));
+export const linkButton = (text, segments, query, style = "") => mayOpen(...segments) && h(`a.button.${style}`, { href: route(segments, query) }, text);
+export const bullets = (lines) => h("ul.bullets", null, lines.map((line) => h("li", null, line)));
 export const muted = (...text) => h("span.muted", null, text);
 export const badge = (text, tone = "") => h(`span.badge.${tone}`, null, text);
 export const notice = (tone, ...content) => h(`div.notice.${tone}`, null, content);
@@ -96,8 +102,9 @@ export function meter(label, fraction, tone = "") {
   return h(`div.meter.${tone}`, { role: "meter", "aria-label": label, "aria-valuenow": percent, "aria-valuemin": 0, "aria-valuemax": 100 }, bar);
 }
 
-/** Links to the parts of a page, and the current part. `parts` maps a title to a function that renders it. */
-export function tabs(parts, segments, query) {
+/** Links to the parts of a page, and the current part. `offered` maps a title to a function that renders it, or to false. */
+export function tabs(offered, segments, query) {
+  const parts = Object.fromEntries(Object.entries(offered).filter(([, render]) => render));
   const current = Object.hasOwn(parts, query.tab) ? query.tab : Object.keys(parts)[0];
   const tab = (title) => h("a", { href: route(segments, { ...query, tab: title }), "aria-current": title === current && "page" }, title);
   return [h("nav.tabs", { "aria-label": "Sections" }, Object.keys(parts).map(tab)), later(parts[current])];

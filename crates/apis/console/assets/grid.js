@@ -21,7 +21,7 @@ const FILTER_FROM = 8;
  * exported, and `cell(row)` what is shown instead. `onShow(rows, filterText)` follows each change. The result has `setRows(rows)` and `matching()`.
  * A column whose values are loaded on demand has `sortValue(row)` and `load(rows, header)` instead of `value`.
  */
-export function grid(label, columns, rows, { ifEmpty, pageSize = 50, exportAs, tools, style = "", search, onShow } = {}) {
+export function grid(label, columns, rows, { ifEmpty, pageSize = 50, exportAs, tools, style = "", search, onShow, isSearchable = true } = {}) {
   let page = 0;
   let order = null;
   let matching = rows;
@@ -29,9 +29,9 @@ export function grid(label, columns, rows, { ifEmpty, pageSize = 50, exportAs, t
   const [body, range, nothing] = [h("tbody"), h("span.muted", { role: "status" }), h("div")];
   const filter = h("input", {
     type: "search",
-    placeholder: "Filter",
+    placeholder: "Find in this list",
     value: search,
-    "aria-label": `Filter ${label}`,
+    "aria-label": `Find in ${label}`,
     oninput: () => update(0),
     onkeydown: (event) => event.key === "Enter" && event.preventDefault(),
   });
@@ -68,13 +68,13 @@ export function grid(label, columns, rows, { ifEmpty, pageSize = 50, exportAs, t
     const cell = (one) => (column) => h(column.isNumber ? "td.number" : "td", { "data-label": !column.isUnlabelled && column.title }, (column.cell ?? column.value)(one));
     fill(body, shown.map((one) => h("tr", null, columns.map(cell(one)))));
     fill(range, `${count(page * pageSize + 1)}–${count(page * pageSize + shown.length)} of ${count(matching.length)}`);
-    fill(nothing, !shown.length && (rows.length ? empty("No matches", "Try a shorter filter.") : ifEmpty));
+    fill(nothing, !shown.length && (rows.length ? empty("No matches", "Try a shorter text.") : ifEmpty));
     previous.disabled = page === 0;
     next.disabled = page >= pages - 1;
     pager.hidden = pages < 2;
     table.hidden = !shown.length;
     nothing.hidden = shown.length > 0;
-    toolbar.hidden = !rows.length || (rows.length < FILTER_FROM && !exportAs && !tools && !terms.length);
+    toolbar.hidden = !isSearchable || !rows.length || (rows.length < FILTER_FROM && !exportAs && !tools && !terms.length);
     onShow?.(shown, filter.value);
   }
 

@@ -42,7 +42,7 @@ const REMEDIES = {
   RewriteNeeded: () => "with Plain Parquet ticked",
   UnreadableColumn: () => "untick it under Share only some columns or rows",
   MissingProperty: () => "set it on the recipient's page",
-  RecipientAttributeNeeded: () => "choose a recipient under Preview as in the table's Options, and set properties on the recipient's page; a claim must be in the recipient's JWT",
+  RecipientAttributeNeeded: () => "choose a recipient under Run as in the doctor or Preview as in the table's Options, and set properties on the recipient's page; a claim must be in the recipient's JWT",
   RowsDependOnRecipient: () => "in the table's Options, under Preview as",
   DeleteProtected: ({ share, schema, table }) => `untick Delete protection in the Options of ${schema}/${table} in the share ${share}`,
   KeptForPublishing: ({ share, schema, table }) => `click Remove beside ${schema}/${table} in the share ${share}`,
@@ -60,6 +60,9 @@ const REMEDIES = {
   StandardInput: (_, { fileName }) => fileName,
 };
 
+/** After words that say the same. */
+const FLAGS = / \(`--(rule|exempt)\b[^`]*`\)/g;
+
 const clicksFor = ({ code, parameters = {} }, page) => Object.hasOwn(REMEDIES, code) && REMEDIES[code]?.(parameters, page);
 
 /** A diagnostic's words in place of its advice, which may begin a sentence. */
@@ -72,7 +75,7 @@ function replacement(diagnostic, page) {
 export function inClicks(message, diagnostics = [], page = {}) {
   // The longest first, because one may contain another. What was inserted is not searched again.
   const replace = (text, [first, ...rest]) => (first ? text.split(first.advice).map((part) => replace(part, rest)).join(replacement(first, page)) : text);
-  return replace(message, diagnostics.filter(({ advice }) => advice && message?.includes(advice)).sort((a, b) => b.advice.length - a.advice.length));
+  return replace(message, diagnostics.filter(({ advice }) => advice && message?.includes(advice)).sort((a, b) => b.advice.length - a.advice.length))?.replace(FLAGS, "");
 }
 
 /** The remedy of an error or a finding. */

@@ -5,6 +5,7 @@ import { formatOf, placeOf, routeOf, watchInventory } from "./catalog.js";
 import { input, show } from "./dialog.js";
 import { badge, errorNotice, fill, h, route } from "./dom.js";
 import { plural } from "./format.js";
+import { mayOpen } from "./permissions.js";
 
 const SHOWN = 12;
 const listOf = (field) => async () => (await admin("GET", `/${field}`))[field];
@@ -27,7 +28,7 @@ export function search() {
   };
   const status = watchInventory(({ tables }) => add("tables", tables.map((one) => ({ kind: formatOf(one), name: one.name, note: placeOf(one), href: routeOf(one) }))));
   const dialog = show("Search", [field, status, results, total]);
-  for (const [kind, page, list] of SOURCES) {
+  for (const [kind, page, list] of SOURCES.filter(([, [name]]) => mayOpen(name) && mayOpen(name, "item"))) {
     unlessDenied(list(), []).then(
       (all) => add(kind, all.map(({ name, description }) => ({ kind, name, note: description, href: route([...page, name]) }))),
       (error) => total.after(errorNotice(error)));

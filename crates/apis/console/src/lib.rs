@@ -9,6 +9,7 @@
 mod assets;
 mod import;
 mod oidc;
+mod permissions;
 mod proxy;
 mod response;
 mod session;
@@ -92,6 +93,7 @@ impl Console {
             ("GET", "/api/session") => session::describe(self, &request.map(drop)).await,
             ("POST", "/api/session") => proxy::to_sign_in(request, proxy::SIGN_IN, apis).await,
             ("DELETE", "/api/session") => Ok(session::sign_out(self, &request)),
+            ("GET", "/api/permissions") => permissions::list(self, &request.map(drop)).await,
             ("POST", "/api/import") => import::start(self, request, apis).await,
             _ => proxy::to_api(self, request, apis).await,
         }

@@ -1,10 +1,12 @@
 // Users, their access keys, and policies.
 
-import { ApiError, admin, path, unlessDenied } from "../api.js";
+import { ApiError, admin, path, session, unlessDenied } from "../api.js";
+import { ABSENT, basisOf, change, merged } from "../changes.js";
 import { button, checkbox, checkboxes, confirm, copyable, form, input, show, textarea } from "../dialog.js";
 import { badge, card, empty, facts, go, h, heading, link, muted, notice, route, tabs, toast } from "../dom.js";
 import { time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
+import { may } from "../permissions.js";
 import { groups } from "./groups.js";
 import { expirySelect } from "./tokens.js";
 
@@ -13,8 +15,11 @@ const NEW_POLICY = {
   Statement: [{ Effect: "Allow", Action: ["s3:GetObject", "s3:ListBucket"], Resource: ["arn:aws:s3:::BUCKET", "arn:aws:s3:::BUCKET/*"] }],
 };
 
-/** Keeps two administrators from overwriting each other. */
-const basedOn = (old) => (old ? { "if-match": `"${old.revision}"` } : { "if-none-match": "*" });
+const userBasis = (user) => basisOf(user, path`/users/${user.name}`);
+const policyBasis = (policy) => basisOf(policy, path`/policies/${policy.name}`);
+/** A user who may not list keys was shown no revision. */
+const keyBasis = (key) => (key.revision ? basisOf(key, path`/keys/${key.accessKey}`) : undefined);
+const specOf = ({ description = "", policies = [], enabled } = {}) => ({ description, policies, enabled });
 const status = (user) => (user.enabled ? badge("enabled", "good") : badge("disabled", "warn"));
 
 async function editUser(user) {
@@ -28,7 +33,7 @@ async function editUser(user) {
   ], user ? "Save" : "Create", async (data) => {
     const name = user?.name ?? data.get("name");
     const spec = { description: data.get("description"), policies: data.getAll("policies"), enabled: data.has("enabled") };
-    await admin("PUT", path`/users/${name}`, spec, basedOn(user));
+    await change("PUT", path`/users/${name}`, (now) => merged(specOf(user), spec, specOf(now)), user ? userBasis(user) : ABSENT);
     go(route(["access", "users", name]));
   });
 }
@@ -51,18 +56,19 @@ const keyPolicyField = (policy) => textarea("Policy", "policy", {
 });
 const keyPolicyOf = (data) => (data.get("policy").trim() ? parsePolicy(data.get("policy")) : undefined);
 
-function editKeyPolicy({ accessKey, policy }) {
+function editKeyPolicy(key) {
+  const { accessKey, policy } = key;
   form(`Policy of ${accessKey}`, keyPolicyField(policy), "Save", async (data) => {
     const document = keyPolicyOf(data);
-    await admin(document ? "PUT" : "DELETE", path`/keys/${accessKey}/policy`, document);
+    await change(document ? "PUT" : "DELETE", path`/keys/${accessKey}/policy`, document, keyBasis(key));
     go();
   }, { isWide: true });
 }
 
-function createKey(owner) {
+function createKey(owner, user) {
   form("Create access key", [input("Description", "description"), expirySelect(""), keyPolicyField()], "Create", async (data) => {
     const spec = { description: data.get("description"), expires: data.get("expires") || undefined, policy: keyPolicyOf(data) };
-    const key = await admin("POST", path`/users/${owner}/keys`, spec);
+    const key = await change("POST", path`/users/${owner}/keys`, spec, user && userBasis(user));
     show("Access key created", [notice("warn", "Copy the secret key now. It is not shown again."), copyable("Access key", key.accessKey), copyable("Secret key", key.secretKey)]);
     go();
   });
@@ -70,15 +76,19 @@ function createKey(owner) {
 
 const listKeys = async (owner) => (await admin("GET", path`/users/${owner}/keys`)).keys;
 
-/** Without `hasDetails`, only the ID and status of each key are known. */
-function keysCard(owner, keys, hasDetails = true) {
+/** Without a `user`, the keys are those of the root. Without `hasDetails`, only the ID and status of each key are known. */
+function keysCard(user, keys, hasDetails = true) {
+  const owner = user?.name ?? "root";
+  const mayIssue = may("admin:CreateServiceAccount") && (owner === session.user || (owner !== "root" && may("admin:AttachUserOrGroupPolicy")));
+  const mayUpdate = may("admin:UpdateServiceAccount");
+  const create = (style) => mayIssue && button("Create access key", () => createKey(owner, user), { style });
   const setStatus = (key, enabled) => async () => {
-    await admin("PUT", path`/keys/${key}/status`, { enabled });
-    toast(`Key ${key} is ${enabled ? "enabled" : "disabled"}.`);
+    await change("PUT", path`/keys/${key.accessKey}/status`, { enabled }, keyBasis(key));
+    toast(`Key ${key.accessKey} is ${enabled ? "enabled" : "disabled"}.`);
     go();
   };
-  const deleteKey = (key) => () => confirm("Delete access key?", `Programs that use ${key} stop working at once.`, "Delete", async () => {
-    await admin("DELETE", path`/keys/${key}`);
+  const deleteKey = (key) => () => confirm("Delete access key?", `Programs that use ${key.accessKey} stop working at once.`, "Delete", async () => {
+    await change("DELETE", path`/keys/${key.accessKey}`, undefined, keyBasis(key));
     go();
   });
   const details = [
@@ -91,43 +101,42 @@ function keysCard(owner, keys, hasDetails = true) {
     { title: "Status", cell: status },
     ...(hasDetails ? details : []),
     actionColumn((key) => [
-      hasDetails && button("Policy", () => editKeyPolicy(key), { subject: key.accessKey }),
-      button(key.enabled ? "Disable" : "Enable", setStatus(key.accessKey, !key.enabled), { subject: key.accessKey }),
-      button("Delete", deleteKey(key.accessKey), { style: "danger", subject: key.accessKey }),
+      hasDetails && mayUpdate && mayIssue && button("Policy", () => editKeyPolicy(key), { subject: key.accessKey }),
+      mayUpdate && button(key.enabled ? "Disable" : "Enable", setStatus(key, !key.enabled), { subject: key.accessKey }),
+      may("admin:RemoveServiceAccount") && button("Delete", deleteKey(key), { style: "danger", subject: key.accessKey }),
     ]),
-  ], keys, { ifEmpty: empty("No access keys", "A key signs in to this console, S3, the catalog and the command line.", button("Create access key", () => createKey(owner))) }),
-  button("Create access key", () => createKey(owner), { style: "primary" }));
+  ], keys, { ifEmpty: empty("No access keys", "A key signs in to this console, S3, the catalog and the command line.", create()) }), create("primary"));
 }
 
-const rootKeys = async () => keysCard("root", await listKeys("root"));
+const rootKeys = async () => keysCard(undefined, await listKeys("root"));
 
 async function userPage(name) {
   const [user, keys] = await Promise.all([admin("GET", path`/users/${name}`), unlessDenied(listKeys(name), null)]);
   const bareKeys = (user.accessKeys ?? []).map((accessKey) => ({ accessKey, enabled: !user.disabledKeys?.includes(accessKey) }));
   const remove = () => confirm(`Delete ${name}?`, "The user's access keys stop working at once.", "Delete", async () => {
-    await admin("DELETE", path`/users/${name}`);
+    await change("DELETE", path`/users/${name}`, undefined, userBasis(user));
     go(route(["access"]));
   });
   return [
     heading(name, {
       crumbs: link("Users", ["access"]),
       subtitle: user.description,
-      buttons: [button("Edit", () => editUser(user)), button("Delete", remove, { style: "danger" })],
+      buttons: [may("admin:CreateUser") && button("Edit", () => editUser(user)), may("admin:DeleteUser") && button("Delete", remove, { style: "danger" })],
     }),
     card(null, facts([["Status", status(user)], ["Policies", user.policies.join(", ") || muted("None")], ["Created", time(user.createdAt)]])),
-    keysCard(name, keys ?? bareKeys, keys !== null),
+    keysCard(user, keys ?? bareKeys, keys !== null),
   ];
 }
 
 async function users() {
+  const create = (style) => may("admin:CreateUser") && button("Create user", () => editUser(), { style });
   return card("Users", grid("users", [
     { title: "Name", value: (user) => user.name, cell: (user) => link(user.name, ["access", "users", user.name]) },
     { title: "Status", cell: status },
     { title: "Policies", value: (user) => user.policies.join(", ") },
     { title: "Keys", isNumber: true, value: (user) => user.accessKeys?.length ?? 0 },
     { title: "Description", value: (user) => user.description },
-  ], (await admin("GET", "/users")).users, { ifEmpty: empty("No users yet", "Give each person and program a user, instead of the root credentials.", button("Create user", () => editUser())) }),
-  button("Create user", () => editUser(), { style: "primary" }));
+  ], (await admin("GET", "/users")).users, { ifEmpty: empty("No users yet", "Give each person and program a user, instead of the root credentials.", create()) }), create("primary"));
 }
 
 function editPolicy(policy) {
@@ -137,29 +146,37 @@ function editPolicy(policy) {
     textarea("Document", "document", { value, rows: 18, required: true }),
   ], "Save", async (data) => {
     const document = parsePolicy(data.get("document"));
-    await admin("PUT", path`/policies/${policy?.name ?? data.get("name")}`, document, basedOn(policy));
+    await change("PUT", path`/policies/${policy?.name ?? data.get("name")}`, document, policy ? policyBasis(policy) : ABSENT);
     go();
   }, { isWide: true });
 }
 
 async function policies() {
-  const remove = ({ name }) => () => confirm(`Delete ${name}?`, "A policy that is attached to a user can't be deleted.", "Delete", async () => {
-    await admin("DELETE", path`/policies/${name}`);
+  const remove = (policy) => () => confirm(`Delete ${policy.name}?`, "A policy that is attached to a user can't be deleted.", "Delete", async () => {
+    await change("DELETE", path`/policies/${policy.name}`, undefined, policyBasis(policy));
     go();
   });
-  const buttons = (policy) => (policy.builtIn
-    ? button("View", () => show(policy.name, copyable("Document", JSON.stringify(policy.document, null, 2))), { subject: policy.name })
-    : [button("Edit", () => editPolicy(policy), { subject: policy.name }), button("Delete", remove(policy), { style: "danger", subject: policy.name })]);
+  const buttons = (policy) => [
+    !policy.builtIn && may("admin:CreatePolicy")
+      ? button("Edit", () => editPolicy(policy), { subject: policy.name })
+      : button("View", () => show(policy.name, copyable("Document", JSON.stringify(policy.document, null, 2))), { subject: policy.name }),
+    !policy.builtIn && may("admin:DeletePolicy") && button("Delete", remove(policy), { style: "danger", subject: policy.name }),
+  ];
   return card("Policies", grid("policies", [
     { title: "Name", value: (policy) => policy.name },
     { title: "Type", value: (policy) => (policy.builtIn ? "Built in" : "Custom") },
     { title: "Changed", value: (policy) => policy.updatedAt, cell: (policy) => time(policy.updatedAt, "–") },
     actionColumn(buttons),
-  ], (await admin("GET", "/policies")).policies), button("Create policy", () => editPolicy(), { style: "primary" }));
+  ], (await admin("GET", "/policies")).policies), may("admin:CreatePolicy") && button("Create policy", () => editPolicy(), { style: "primary" }));
 }
 
 export function accessPage([, name], query) {
   if (name) return userPage(name);
-  const pages = { Users: users, Groups: groups, Policies: policies, "Root keys": rootKeys };
+  const pages = {
+    Users: may("admin:ListUsers") && users,
+    Groups: may("admin:ListGroups") && groups,
+    Policies: may("admin:ListUserPolicies") && policies,
+    "Root keys": may("admin:ListServiceAccounts") && rootKeys,
+  };
   return [heading("Users and policies", { subtitle: "One identity for S3, the catalog and administration." }), tabs(pages, ["access"], query)];
 }

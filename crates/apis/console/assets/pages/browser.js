@@ -1,11 +1,12 @@
 // The tree of warehouses, namespaces, folders and tables, and the list of the tables below one of its nodes.
 
-import { admin, unlessDenied } from "../api.js";
+import { admin } from "../api.js";
 import { forgetInventory, forgetSmallInventory, formatOf, keyOf, noTables, placeOf, routeOf, sourceOf, watchInventory } from "../catalog.js";
 import { button } from "../dialog.js";
 import { badge, card, fill, go, h, heading, joined, link, linkButton, muted, route, svg } from "../dom.js";
 import { bytes, count, time } from "../format.js";
 import { grid } from "../grid.js";
+import { mayOpen } from "../permissions.js";
 
 /** Entries of one node in the tree. The list has all. */
 const CHILDREN_MAX = 100;
@@ -20,8 +21,8 @@ export const folderCrumbs = (folder) => ["Tables", ...folder].map((name, n) => l
 
 /** The shares that have each table, by `keyOf`. */
 export async function sharesByTable() {
-  const { shares } = await unlessDenied(admin("GET", "/shares"), { shares: [] });
-  const uses = shares.flatMap((share) => (share.schemas ?? []).flatMap((schema) => (schema.tables ?? []).map((table) => ({ share: share.name, schema: schema.name, table }))));
+  const { shares } = mayOpen("shares") ? await admin("GET", "/shares") : { shares: [] };
+  const uses = shares.flatMap((share) => (share.schemas ?? []).flatMap((schema) => (schema.tables ?? []).map((table) => ({ share: share.name, details: share, schema: schema.name, table }))));
   return Map.groupBy(uses, ({ table }) => keyOf(table));
 }
 
@@ -122,8 +123,8 @@ export async function folderPage(folder, query) {
     { title: "Name", value: (table) => `${table.name} ${placeOf(table)}`, cell: (table) => [h("a", { href: routeOf(table) }, table.name), h("small.below", null, placeOf(table))] },
     { title: "Format", value: formatOf, cell: (table) => badge(formatOf(table), "info") },
     ...statisticsColumns(),
-    { title: "Shares", value: (table) => shareNames(uses.get(keyOf(table))).join(", "), cell: (table) => (uses.has(keyOf(table)) ? shareLinks(uses.get(keyOf(table))) : muted("–")) },
-  ], [], { ifEmpty, search, onShow, style: "compact" });
+    mayOpen("shares") && { title: "Shares", value: (table) => shareNames(uses.get(keyOf(table))).join(", "), cell: (table) => (uses.has(keyOf(table)) ? shareLinks(uses.get(keyOf(table))) : muted("–")) },
+  ].filter(Boolean), [], { ifEmpty, search, onShow, style: "compact" });
   const status = watchInventory((found) => {
     fill(ifEmpty, noTables(found, target));
     view.setRows(found.tables.filter((table) => startsWith(table.folder, folder)));

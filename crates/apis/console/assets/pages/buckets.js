@@ -1,11 +1,13 @@
-import { admin, listBuckets, listObjects, path, s3, unlessDenied } from "../api.js";
+import { admin, listBuckets, listObjects, path, s3, send, unlessDenied } from "../api.js";
 import { deltaTable, forgetInventory, listWarehouses, routeOf } from "../catalog.js";
+import { basisOf, writeOn } from "../changes.js";
 import { button, confirm, form, input, show } from "../dialog.js";
 import { badge, card, empty, errorNotice, fill, go, h, heading, link, linkButton, meter, muted, notice, route, row, toast } from "../dom.js";
 import { bytes, count, plural, sum, time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
+import { may, permissionsOn } from "../permissions.js";
 import { upload } from "../upload.js";
-import { rulesPage } from "./bucket-rules.js";
+import { maySeeRules, rulesPage } from "./bucket-rules.js";
 import { objectPage } from "./object.js";
 
 function createBucket() {
@@ -46,16 +48,17 @@ async function bucketList() {
     await s3("DELETE", path`/${name}`);
     go();
   });
+  const create = (style) => may("s3:CreateBucket") && button("Create bucket", createBucket, { style });
   const ifEmpty = buckets
-    ? empty("No buckets yet", "A bucket holds objects, such as the files of Delta tables.", button("Create bucket", createBucket))
+    ? empty("No buckets yet", "A bucket holds objects, such as the files of Delta tables.", create())
     : empty("You may not list buckets", "You can still open one that your policies allow.", button("Open bucket", openBucket));
   return [
-    heading("Buckets", { subtitle: "Browse, upload and download objects.", buttons: button("Create bucket", createBucket, { style: "primary" }) }),
+    heading("Buckets", { subtitle: "Browse, upload and download objects.", buttons: create("primary") }),
     card(null, grid("buckets", [
       { title: "Name", value: ({ name }) => name, cell: ({ name }) => row(link(name, ["buckets", name]), isWarehouse.has(name) && badge("warehouse", "info")) },
       ...usageColumns(usage),
       { title: "Created", value: ({ created }) => created, cell: ({ created }) => time(created) },
-      actionColumn((bucket) => !isWarehouse.has(bucket.name) && button("Delete", remove(bucket), { style: "danger", subject: bucket.name })),
+      actionColumn((bucket) => may("s3:DeleteBucket") && !isWarehouse.has(bucket.name) && button("Delete", remove(bucket), { style: "danger", subject: bucket.name })),
     ], buckets ?? [], { ifEmpty })),
   ];
 }
@@ -95,28 +98,33 @@ function uploadButton(text, bucket, prefix, { isFolder, style }) {
 }
 
 async function folderPage(bucket, prefix) {
+  const [can, canOnBucket] = await Promise.all([permissionsOn({ bucket, prefix }), permissionsOn({ bucket })]);
+  const uploader = (text, options) => can("s3:PutObject") && uploadButton(text, bucket, prefix, options);
   const entries = [];
   const nameOf = ({ key }) => key.slice(prefix.length);
-  const remove = ({ key }) => () => confirm("Delete object?", `${key} is deleted from ${bucket}.`, "Delete", async () => {
-    await s3("DELETE", path`/${bucket}/${key}`);
+  const remove = ({ key, size, etag }) => () => confirm("Delete object?", `${key} is deleted from ${bucket}.`, "Delete", async () => {
+    const url = path`/${bucket}/${key}`;
+    const state = (length, tag) => ({ size: bytes(Number(length)), ETag: tag, revision: tag.replaceAll('"', "") });
+    const reread = () => send("HEAD", `/s3${url}`).then(({ headers }) => state(headers.get("content-length"), headers.get("etag")));
+    await writeOn(can("s3:GetObject") ? basisOf(state(size, etag), reread) : undefined, (headers) => s3("DELETE", url, { headers }));
     go();
   });
   const buttons = (entry) => !entry.isFolder && ![".", ".."].includes(entry.key) && [
-    h("a.button", { href: path`/download/${bucket}/${entry.key}`, download: nameOf(entry), "aria-label": `Download ${nameOf(entry)}` }, "Download"),
-    button("Delete", remove(entry), { style: "danger", subject: nameOf(entry) }),
+    can("s3:GetObject") && h("a.button", { href: path`/download/${bucket}/${entry.key}`, download: nameOf(entry), "aria-label": `Download ${nameOf(entry)}` }, "Download"),
+    can("s3:DeleteObject") && button("Delete", remove(entry), { style: "danger", subject: nameOf(entry) }),
   ];
   const view = grid("objects", [
     { title: "Name", value: nameOf, cell: (entry) => link(nameOf(entry), ["buckets", bucket], { [entry.isFolder ? "prefix" : "key"]: entry.key }) },
     { title: "Size", isNumber: true, value: (entry) => entry.size, cell: (entry) => !entry.isFolder && bytes(entry.size) },
     { title: "Modified", value: (entry) => entry.modified, cell: (entry) => time(entry.modified, "") },
     actionColumn(buttons),
-  ], entries, { ifEmpty: empty("Nothing here yet", "Upload files, or the folder of a Delta table to share it.", uploadButton("Upload files", bucket, prefix, {})) });
+  ], entries, { ifEmpty: empty("Nothing here yet", "Upload files, or the folder of a Delta table to share it.", uploader("Upload files", {})) });
   const more = h("div");
   const load = async (token) => {
     const { folders, objects, next } = await listObjects(bucket, prefix, token);
     entries.push(...folders, ...objects.filter(({ key }) => key !== prefix));
     view.setRows(entries);
-    fill(more, next && row(`The first ${plural(entries.length, "name")} are loaded, and the filter searches only those.`, button("Load more", () => load(next)))).hidden = !next;
+    fill(more, next && row(`The first ${plural(entries.length, "name")} are loaded, and only those are searched.`, button("Load more", () => load(next)))).hidden = !next;
   };
   await load();
 
@@ -129,10 +137,10 @@ async function folderPage(bucket, prefix) {
     heading(names.at(-1) || "(empty)", {
       crumbs: [link("Buckets", ["buckets"]), crumbs],
       buttons: [
-        linkButton("Rules", ["buckets", bucket, "rules"]),
+        maySeeRules(canOnBucket) && linkButton("Rules", ["buckets", bucket, "rules"]),
         button("Go to folder", jump),
-        uploadButton("Upload folder", bucket, prefix, { isFolder: true }),
-        uploadButton("Upload files", bucket, prefix, { style: "primary" }),
+        uploader("Upload folder", { isFolder: true }),
+        uploader("Upload files", { style: "primary" }),
       ],
     }),
     entries.some(({ key }) => key === `${prefix}_delta_log/`)

@@ -1,8 +1,9 @@
-import { admin, path, unlessDenied } from "../api.js";
+import { admin, path } from "../api.js";
 import { button } from "../dialog.js";
 import { badge, card, empty, errorNotice, fill, go, h, heading, meter, muted, notice, row, stats, toast } from "../dom.js";
 import { bytes, duration, localTime, plural, sum, time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
+import { may } from "../permissions.js";
 
 const REFRESH_MS = 5000;
 const TONES = { ok: "good", done: "good", running: "info", draining: "warn", suspect: "warn", down: "bad", failed: "bad" };
@@ -92,7 +93,7 @@ export async function clusterPage() {
   const jobsCard = card("Jobs", jobs, button("Verify all data", act("/census", "Verification started.")), button("Heal now", act("/heal", "Heal started.")));
   const live = h("div.stack");
   const load = async () => {
-    const [info, list] = await Promise.all([admin("GET", "/info"), unlessDenied(admin("GET", "/jobs"), null)]);
+    const [info, list] = await Promise.all([admin("GET", "/info"), may("admin:Heal") ? admin("GET", "/jobs") : null]);
     fill(live, status(info), list?.silentNodes?.length > 0 && notice("warn", `The jobs of nodes ${list.silentNodes.join(", ")} are unknown.`));
     jobsCard.hidden = !list;
     if (!jobs.querySelector("tbody").contains(document.activeElement)) jobs.setRows((list?.jobs ?? []).toSorted((a, b) => b.startedMs - a.startedMs));

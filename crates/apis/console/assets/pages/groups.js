@@ -1,9 +1,14 @@
-import { ApiError, admin, path, unlessDenied } from "../api.js";
+import { admin, path, unlessDenied } from "../api.js";
+import { ABSENT, basisOf, change, merged } from "../changes.js";
 import { button, checkbox, checkboxes, confirm, fields, form, input } from "../dialog.js";
 import { badge, card, empty, go, joined, link } from "../dom.js";
 import { actionColumn, grid } from "../grid.js";
+import { may } from "../permissions.js";
 
-async function edit(group, all) {
+const groupBasis = (group) => basisOf(group, path`/user-groups/${group.name}`);
+const settingsOf = ({ description = "", policies = [], members = [], enabled } = {}) => ({ description, policies, members, enabled });
+
+async function edit(group) {
   const { policies = [], members = [] } = group ?? {};
   const choices = async (field, own) => [...new Set([...((await unlessDenied(admin("GET", `/${field}`), {}))[field] ?? []).map(({ name }) => name), ...own])];
   form(group ? `Edit ${group.name}` : "Create group", [
@@ -12,30 +17,29 @@ async function edit(group, all) {
     fields(checkboxes("Policies", "policies", await choices("policies", policies), policies), checkboxes("Members", "members", await choices("users", members), members)),
     checkbox("Enabled", "enabled", { checked: group?.enabled ?? true }),
   ], group ? "Save" : "Create", async (data) => {
-    if (all.some(({ name }) => name === data.get("name"))) throw new ApiError("a group with this name exists", { remedy: "choose another name, or click its Edit" });
-    const wanted = data.getAll("members");
-    await admin("PUT", path`/user-groups/${group?.name ?? data.get("name")}`, {
-      description: data.get("description"),
-      policies: data.getAll("policies"),
-      enabled: data.has("enabled"),
-      addMembers: wanted.filter((name) => !members.includes(name)),
-      removeMembers: members.filter((name) => !wanted.includes(name)),
-    });
+    const wanted = { description: data.get("description"), policies: data.getAll("policies"), members: data.getAll("members"), enabled: data.has("enabled") };
+    await change("PUT", path`/user-groups/${group?.name ?? data.get("name")}`, (now) => {
+      const [{ members: after, ...rest }, before] = [merged(settingsOf(group), wanted, settingsOf(now)), now.members ?? []];
+      return { ...rest, addMembers: after.filter((name) => !before.includes(name)), removeMembers: before.filter((name) => !after.includes(name)) };
+    }, group ? groupBasis(group) : ABSENT);
     go();
   });
 }
 
 export async function groups() {
   const { groups: all } = await admin("GET", "/user-groups");
-  const create = (style) => button("Create group", () => edit(null, all), { style });
-  const remove = ({ name }) => () => confirm(`Delete ${name}?`, "Only a group without members can be deleted.", "Delete", async () => {
-    await admin("DELETE", path`/user-groups/${name}`);
+  const create = (style) => may("admin:AddUserToGroup") && button("Create group", () => edit(), { style });
+  const remove = (group) => () => confirm(`Delete ${group.name}?`, "Only a group without members can be deleted.", "Delete", async () => {
+    await change("DELETE", path`/user-groups/${group.name}`, undefined, groupBasis(group));
     go();
   });
   return card("Groups", grid("groups", [
     { title: "Name", value: (group) => group.name, cell: (group) => [group.name, " ", !group.enabled && badge("disabled", "warn")] },
     { title: "Policies", value: (group) => group.policies?.join(", ") },
     { title: "Members", value: (group) => group.members?.join(", "), cell: ({ members = [] }) => joined(members.map((name) => link(name, ["access", "users", name]))) },
-    actionColumn((group) => [button("Edit", () => edit(group, all), { subject: group.name }), button("Delete", remove(group), { style: "danger", subject: group.name })]),
+    actionColumn((group) => [
+      may("admin:AddUserToGroup") && button("Edit", () => edit(group), { subject: group.name }),
+      may("admin:RemoveUserFromGroup") && button("Delete", remove(group), { style: "danger", subject: group.name }),
+    ]),
   ], all, { ifEmpty: empty("No groups yet", "The members of a group get its policies.", create()) }), create("primary"));
 }

@@ -2,10 +2,12 @@
 
 import { admin, catalog, path } from "../api.js";
 import { catalogPath, isDelta } from "../catalog.js";
+import { basisOf, ensureUnchanged } from "../changes.js";
 import { button, checkbox, confirm, form, input } from "../dialog.js";
 import { badge, card, empty, go, h, link, muted, toast } from "../dom.js";
 import { bytes, plural, time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
+import { may, mayShare, sharing } from "../permissions.js";
 import { editOptions, shareTable } from "./share-tables.js";
 
 /** The title of each job, and what a run does. */
@@ -33,6 +35,7 @@ async function icebergMaintenance(table) {
     const { status } = await catalog("GET", `${url}/${name}/status`);
     return { name, title, effect, isOn: configuration[name].status === "enabled", settings: configuration[name].settings[name], last: status[name].lastRun };
   }));
+  const unchanged = ({ name }) => ensureUnchanged(basisOf(configuration[name], async () => (await catalog("GET", url)).configuration[name]));
   const configure = (job) => () => form(job.title, [
     checkbox("Run on a schedule", "enabled", { checked: job.isOn, hint: job.effect }),
     Object.entries(job.settings).map(([name, value]) => input(SETTINGS[name] ?? name, name, { type: "number", min: 0, required: true, value })),
@@ -40,10 +43,12 @@ async function icebergMaintenance(table) {
     // The others keep following the warehouse.
     const changed = Object.keys(job.settings).map((name) => [name, Number(data.get(name))]).filter(([name, value]) => value !== job.settings[name]);
     const value = { status: data.has("enabled") ? "enabled" : "disabled", settings: { [job.name]: Object.fromEntries(changed) } };
+    await unchanged(job);
     await catalog("PATCH", `${url}/${job.name}`, { value });
     go();
   });
   const run = (job) => () => confirm(`Run ${job.title.toLowerCase()} now?`, `${job.effect} ${settingsText(job.settings).join("; ")}.`, "Run", async () => {
+    await unchanged(job);
     const { status } = await catalog("POST", `${url}/${job.name}/run`, {});
     toast(`${job.title}: ${status[job.name].status.toLowerCase()}.`);
     go();
@@ -55,13 +60,13 @@ async function icebergMaintenance(table) {
     { title: "Job", cell: (job) => [job.title, settingsText(job.settings).map((text) => h("small.below", null, text))] },
     { title: "Schedule", cell: (job) => (job.isOn ? badge("on", "good") : badge("off")) },
     { title: "Last run", cell: lastRun },
-    actionColumn((job) => [button("Configure", configure(job), { subject: job.title }), button("Run now", run(job), { subject: job.title })]),
+    actionColumn((job) => may("s3tables:PutTableMaintenanceConfiguration") && [button("Configure", configure(job), { subject: job.title }), button("Run now", run(job), { subject: job.title })]),
   ], jobs));
 }
 
 async function deltaMaintenance(table, uses) {
   const command = h("code", null, `lakeport table optimize ALIAS/${table.bucket}/${table.location}`);
-  if (!uses.length) return card(null, empty("Not scheduled", ["The store compacts and checkpoints a Delta table as an option of a share. To compact it once, run ", command, "."], button("Share the table", () => shareTable(table))));
+  if (!uses.length) return card(null, empty("Not scheduled", ["The store compacts and checkpoints a Delta table as an option of a share. To compact it once, run ", command, "."], mayShare() && button("Share the table", () => shareTable(table))));
   const rows = await Promise.all(uses.map(async (use) => {
     const { tables } = await admin("GET", path`/shares/${use.share}/maintenance`);
     return { ...use, last: tables.find(({ schema, name }) => schema === use.schema && name === use.table.name) };
@@ -73,7 +78,7 @@ async function deltaMaintenance(table, uses) {
     { title: "Share", cell: (use) => link(use.share, ["shares", use.share]) },
     { title: "Compaction and checkpoints", cell: ({ table: { options } }) => (options?.maintenance ? badge(`every ${options.maintenance}`, "good") : badge("off")) },
     { title: "Last run", cell: lastRun },
-    actionColumn((use) => button("Configure", () => editOptions(use.share, use.schema, use.table), { subject: use.share })),
+    actionColumn((use) => may(sharing("UpdateShare")) && button("Configure", () => editOptions(use.details, use.schema, use.table), { subject: use.share })),
   ], rows));
 }
 

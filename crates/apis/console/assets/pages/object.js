@@ -5,6 +5,7 @@ import { button, confirm, copyable, form, select, show } from "../dialog.js";
 import { badge, card, facts, go, h, heading, later, link, linkButton, muted, notice, row } from "../dom.js";
 import { bytes, count, time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
+import { permissionsOn } from "../permissions.js";
 
 const TEXT_BYTES = 8 << 10;
 const VERSIONS_MAX = 1000;
@@ -12,6 +13,7 @@ const VERSIONS_MAX = 1000;
 async function versions(bucket, key, download) {
   const xml = await unlessDenied(s3("GET", `${path`/${bucket}`}?${query({ versions: "", prefix: key, "encoding-type": "url", "max-keys": VERSIONS_MAX })}`), null);
   if (xml == null) return muted("You may not list versions.");
+  const can = await permissionsOn({ bucket, prefix: key });
   const all = [...xmlAll(xml, "Version"), ...xmlAll(xml, "DeleteMarker")]
     .filter((one) => decodeURIComponent(xmlText(one, "Key").replaceAll("+", " ")) === key)
     .map((one) => ({ id: xmlText(one, "VersionId"), size: xmlText(one, "Size"), modified: xmlText(one, "LastModified"), isLatest: xmlText(one, "IsLatest") === "true" }))
@@ -24,7 +26,7 @@ async function versions(bucket, key, download) {
     { title: "Version", value: (one) => one.id, cell: (one) => row(h("code", null, one.id), one.isLatest && badge("current", "good")) },
     { title: "Modified", value: (one) => one.modified, cell: (one) => time(one.modified) },
     { title: "Size", isNumber: true, cell: (one) => (one.size ? bytes(Number(one.size)) : badge("delete marker", "warn")) },
-    actionColumn((one) => [one.size && download(one.id), button("Delete", remove(one), { style: "danger", subject: one.id })]),
+    actionColumn((one) => [one.size && can("s3:GetObjectVersion") && download(one.id), can("s3:DeleteObjectVersion") && button("Delete", remove(one), { style: "danger", subject: one.id })]),
   ], all, { pageSize: 10, ifEmpty: muted("There are none.") }), all.length === VERSIONS_MAX && muted(`These are the newest ${count(VERSIONS_MAX)}.`)];
 }
 

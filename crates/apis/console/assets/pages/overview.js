@@ -1,6 +1,7 @@
-import { admin, session, unlessDenied } from "../api.js";
+import { admin } from "../api.js";
 import { card, empty, h, heading, later, link, linkButton, stats } from "../dom.js";
 import { bytes, count } from "../format.js";
+import { may, mayShare, sharing } from "../permissions.js";
 import { activityCharts, activityGrid } from "./activity.js";
 import { capacity, healthNotice } from "./cluster.js";
 
@@ -14,18 +15,13 @@ function firstSteps() {
 }
 
 async function recentActivity() {
-  const summary = await unlessDenied(admin("POST", "/share-activity", { since: "24h" }), null);
-  if (!summary) return null;
+  const summary = await admin("POST", "/share-activity", { since: "24h" });
   if (!summary.summary.length) return card("Last 24 hours", empty("No reads yet", "Recipients' queries and downloads appear here.", linkButton("Open shares", ["shares"])));
   return [await activityCharts({ period: "24h", by: "share" }, { isBrief: true }), card("Last 24 hours", activityGrid(summary.summary, { pageSize: 10 }))];
 }
 
 export async function overviewPage() {
-  const info = await unlessDenied(admin("GET", "/info"), null);
-  if (!info) {
-    const text = ["Your policies don't show the state of the store. Try ", link("buckets", ["buckets"]), ", ", link("tables", ["tables"]), " or ", link("shares", ["shares"]), "."];
-    return [heading("Overview"), card(null, empty(`Signed in as ${session.user}`, text))];
-  }
+  const info = await admin("GET", "/info");
   const { counts } = info;
   const { free, total } = capacity(info.drives);
   return [
@@ -37,6 +33,6 @@ export async function overviewPage() {
       ["Buckets", link(count(counts.buckets), ["buckets"])],
       ["Free space", link(bytes(free), ["cluster"]), `of ${bytes(total)} raw`],
     ]),
-    counts.shares ? later(recentActivity) : firstSteps(),
+    counts.shares ? may(sharing("GetActivity")) && later(recentActivity) : mayShare() && firstSteps(),
   ];
 }

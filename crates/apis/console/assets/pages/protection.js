@@ -1,14 +1,23 @@
 // Replication and backups. Restores, copies in S3 and changes of a site's role stay on the command line.
 
 import { admin, path } from "../api.js";
+import { basisOf, ensureUnchanged } from "../changes.js";
 import { button, checkbox, confirm, fields, form, input } from "../dialog.js";
 import { badge, card, empty, facts, go, h, heading, later, muted, notice, tabs, toast } from "../dom.js";
 import { bytes, count, duration, time, words } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
-import { setUpBackups } from "./backup-setup.js";
+import { may } from "../permissions.js";
+import { backupBasis, setUpBackups } from "./backup-setup.js";
 
 const TONES = { current: "good", sending: "good", comparing: "info", paused: "warn", failing: "bad" };
-const change = (...request) => admin(...request).then(() => go());
+const act = (...request) => admin(...request).then(() => go());
+
+/** `shown` is absent for a new one. */
+async function changeReplica(method, name, shown, body) {
+  const settings = (one) => one && { endpoint: one.endpoint, location: one.location, buckets: one.buckets, paused: one.state === "paused" };
+  await ensureUnchanged(basisOf(settings(shown), async () => settings((await admin("GET", "/replication")).replicas?.find((one) => one.name === name))));
+  await act(method, path`/replication/replicas/${name}`, body);
+}
 
 function addStandby() {
   form("Add standby", [
@@ -19,7 +28,7 @@ function addStandby() {
     checkbox("Allow HTTP", "allowHttp", { hint: "Unencrypted objects then cross the network as they are." }),
   ], "Add", (data) => {
     const { name, buckets, bandwidth, ...address } = Object.fromEntries(data);
-    return change("PUT", path`/replication/replicas/${name}`, { address: { ...address, allowHttp: data.has("allowHttp") }, buckets: words(buckets), bandwidth: bandwidth || undefined });
+    return changeReplica("PUT", name, undefined, { address: { ...address, allowHttp: data.has("allowHttp") }, buckets: words(buckets), bandwidth: bandwidth || undefined });
   });
 }
 
@@ -32,11 +41,12 @@ async function replication() {
     ["Last contact", standby && time(standby.heardAt)],
     ["Serves recipients", standby && (standby.servesRecipients ? "Yes" : "No")],
   ])]);
-  const buttons = ({ name, state }) => [
-    button(state === "paused" ? "Resume" : "Pause", () => change("PATCH", path`/replication/replicas/${name}`, { paused: state !== "paused" }), { subject: name }),
+  const buttons = (replica, { name, state } = replica) => may("admin:Replication") && [
+    button(state === "paused" ? "Resume" : "Pause", () => changeReplica("PATCH", name, replica, { paused: state !== "paused" }), { subject: name }),
     button("Remove", () => confirm(`Remove ${name}?`, "It keeps its data, and gets no more changes or revocations.", "Remove",
-      () => change("DELETE", path`/replication/replicas/${name}`)), { style: "danger", subject: name }),
+      () => changeReplica("DELETE", name, replica)), { style: "danger", subject: name }),
   ];
+  const add = (style) => may("admin:Replication") && button("Add standby", addStandby, { style });
   return [site, role === "primary" && card("Replicas", grid("replicas", [
     { title: "Name", cell: (one) => [one.name, h("small.below", null, `${one.endpoint} ${one.location ?? ""}`)] },
     { title: "State", cell: (one) => [badge(one.state, TONES[one.state]), h("small.below", null, one.error)] },
@@ -44,8 +54,7 @@ async function replication() {
     { title: "Lag", isNumber: true, cell: (one) => duration(one.lagSeconds * 1000) },
     { title: "Pending changes", isNumber: true, cell: (one) => count(one.pendingChanges) },
     actionColumn(buttons),
-  ], replicas, { ifEmpty: empty("No replicas", "With a standby at a second site, tables, shares and tokens survive the loss of this one.", button("Add standby", addStandby)) }),
-  button("Add standby", addStandby, { style: "primary" }))];
+  ], replicas, { ifEmpty: empty("No replicas", "With a standby at a second site, tables, shares and tokens survive the loss of this one.", add()) }), add("primary"))];
 }
 
 async function backups() {
@@ -66,11 +75,11 @@ async function backups() {
     card("Schedule", facts([["Location", config.location], ["Contents", coverage?.contents], ["Every", config.every], ["Kept", config.keep],
       ["Next", time(nextAt, "Not scheduled")], ["Running since", running && time(running.startedAt)]]),
     button("Edit", () => setUpBackups(config)),
-    button("Turn off", () => confirm("Turn off backups?", "Existing ones stay.", "Turn off", () => change("DELETE", "/backup")), { style: "danger" }),
-    button("Back up now", () => change("POST", "/backups").then(() => toast("Backup started.")), { style: "primary" })),
+    button("Turn off", () => confirm("Turn off backups?", "Existing ones stay.", "Turn off", () => ensureUnchanged(backupBasis(config)).then(() => act("DELETE", "/backup"))), { style: "danger" }),
+    button("Back up now", () => act("POST", "/backups").then(() => toast("Backup started.")), { style: "primary" })),
     card("Backups", later(list)),
   ];
 }
 
 export const protectionPage = (_, query) =>
-  [heading("Data protection", { buttons: button("Refresh", () => go()) }), tabs({ Replication: replication, Backups: backups }, ["protection"], query)];
+  [heading("Data protection", { buttons: button("Refresh", () => go()) }), tabs({ Replication: may("admin:ServerInfo") && replication, Backups: may("admin:Backup") && backups }, ["protection"], query)];

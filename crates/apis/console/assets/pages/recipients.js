@@ -1,9 +1,13 @@
-import { ApiError, admin, path, unlessDenied } from "../api.js";
-import { button, checkboxes, confirm, fields, form, input, select, textarea } from "../dialog.js";
+import { admin, path, unlessDenied } from "../api.js";
+import { change, changeInSteps, changedEntries, changedFields, merged, recipientBasis } from "../changes.js";
+import { button, checkboxes, confirm, fields, form, input, select } from "../dialog.js";
 import { badge, card, empty, facts, go, h, heading, joined, link, muted, notice, route, tabs, toast } from "../dom.js";
 import { bytes, count, time, words } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
+import { may, permissionsOn, sharing } from "../permissions.js";
 import { activity } from "./activity.js";
+import { neededProperties, propertiesOf, propertyField, propertyText } from "./properties.js";
+import { contentsOf } from "./share-rules.js";
 import { expirySelect, issueRecipientToken, showIssued, tokenGrid } from "./tokens.js";
 
 const LIMITS = [["requestsPerSecond", "Requests per second", count], ["concurrency", "Concurrent requests", count], ["bytesPerSecond", "Bytes per second", bytes]];
@@ -11,44 +15,69 @@ const LIMITS = [["requestsPerSecond", "Requests per second", count], ["concurren
 export const recipientStatus = (recipient) => (recipient.suspended ? badge("suspended", "warn") : badge("active", "good"));
 
 export function revokeGrant(recipient, share) {
-  confirm(`Revoke ${share}?`, `${recipient} loses access to it within a second.`, "Revoke", async () => {
-    await admin("POST", path`/recipients/${recipient}/revoke`, { shares: [share] });
+  confirm(`Revoke ${share}?`, `${recipient.name} loses access to it within a second.`, "Revoke", async () => {
+    await change("POST", path`/recipients/${recipient.name}/revoke`, { shares: [share] }, recipientBasis(recipient));
     go();
   });
 }
 
-const shareNames = async () => (await unlessDenied(admin("GET", "/shares"), { shares: [] })).shares.map(({ name }) => name);
+export const listRecipients = async () => (may(sharing("ListRecipients")) ? (await admin("GET", "/recipients")).recipients : []);
 
-const propertyText = (properties = {}) => Object.entries(properties).flatMap(([name, values]) => values.map((value) => `${name}=${value}`)).join("\n");
-const propertyField = (properties) =>
-  textarea("Properties", "properties", { rows: 2, value: propertyText(properties), hint: "For filters with current_recipient('NAME'). One NAME=VALUE on each line." });
+/** Boxes for the shares that a recipient lacks, and fields for the properties that the ticked ones need. */
+async function shareChoices(recipient) {
+  const { shares } = await unlessDenied(admin("GET", "/shares"), { shares: [] });
+  const [boxes, needed] = [checkboxes("Shares", "shares", shares.map(({ name }) => name).filter((name) => !recipient?.shares?.includes(name))), neededProperties()];
+  boxes.addEventListener("change", () => {
+    const ticked = new FormData(boxes.form).getAll("shares");
+    needed.update(shares.filter(({ name }) => ticked.includes(name)), recipient);
+  });
+  return [boxes, needed];
+}
 
-/** Nothing if they are unchanged, because a change ends the recipient's URLs. An empty list removes a property. */
-function propertiesOf(data, old = {}) {
-  const text = data.get("properties").replaceAll("\r", "");
-  if (text === propertyText(old)) return undefined;
-  const all = new Map(Object.keys(old).map((name) => [name, []]));
-  for (const line of text.split("\n").filter((one) => one.trim())) {
-    const [, name, value] = line.match(/^([^=]+)=(.*)$/) ?? [];
-    if (!name) throw new ApiError(`the property "${line}" is not written as NAME=VALUE`);
-    all.set(name, [...(all.get(name) ?? []), value]);
-  }
-  return Object.fromEntries(all);
+/** Sets the properties of a form before it grants, and then issues `token`, if there is one. */
+function grant(recipient, shares, data, token) {
+  const [url, basis] = [path`/recipients/${recipient.name}`, recipientBasis(recipient)];
+  const steps = (now) => {
+    const properties = changedFields(now.properties, propertiesOf(data));
+    return [Object.keys(properties).length && ["PATCH", url, { properties }], ["POST", `${url}/grant`, { shares }], token && ["POST", `${url}/tokens`, token]].filter(Boolean);
+  };
+  // A token reads all shares of its recipient.
+  return changeInSteps(steps, basis, () => contentsOf([...new Set([...shares, ...((token && basis.seen.shares) || [])])]));
+}
+
+export function grantShare(share, recipients) {
+  const needed = neededProperties().update([share], recipients[0]);
+  const named = (name) => recipients.find((one) => one.name === name);
+  const choice = select("Recipient", "recipient", recipients.map(({ name }) => name), { onchange: ({ target }) => needed.update([share], named(target.value)) });
+  form(`Grant ${share.name}`, [choice, needed], "Grant", async (data) => {
+    await grant(named(data.get("recipient")), [share.name], data);
+    go();
+  });
 }
 
 /** Grants a share to a new or a known recipient, and creates its activation link. */
 export async function invite(share) {
-  const { recipients } = await unlessDenied(admin("GET", "/recipients"), { recipients: [] });
-  const fresh = h("fieldset.stack", null, input("Name", "name", { required: true }), propertyField());
-  const onchange = ({ target }) => (fresh.hidden = fresh.disabled = target.value !== "");
-  const known = recipients.length > 0 && select("Recipient", "known", [["", "A new recipient"], ...recipients.map(({ name }) => name)], { onchange });
+  const recipients = await listRecipients();
+  const named = (name) => recipients.find((one) => one.name === name);
+  const [fresh, needed] = [h("fieldset", null, input("Name", "name", { required: true })), neededProperties()];
+  const choose = (name) => {
+    fresh.hidden = fresh.disabled = Boolean(name);
+    needed.update([share], named(name));
+  };
+  const mayCreate = may(sharing("CreateRecipient"));
+  const choices = [...(mayCreate ? [["", "A new recipient"]] : []), ...recipients.map(({ name }) => name)];
+  const known = recipients.length > 0 && select("Recipient", "known", choices, { onchange: ({ target }) => choose(target.value) });
+  choose(mayCreate ? "" : choices[0]);
+  // It stays if its link was refused.
   let created;
-  form(`Invite to ${share}`, [known, fresh, expirySelect()], "Create link", async (data) => {
-    const name = data.get("known") || data.get("name");
-    if (data.get("known")) await admin("POST", path`/recipients/${name}/grant`, { shares: [share] });
-    else if (created?.name === name) created = await admin("PATCH", path`/recipients/${name}`, { description: "", properties: propertiesOf(data, created.properties) });
-    else created = await admin("POST", "/recipients", { name, shares: [share], properties: propertiesOf(data) });
-    showIssued(await admin("POST", path`/recipients/${name}/tokens`, { activationLink: true, expires: data.get("expires") || undefined }), name);
+  form(`Invite to ${share.name}`, [known, fresh, needed, expirySelect()], "Create link", async (data) => {
+    const [name, token] = [data.get("known") || data.get("name"), { activationLink: true, expires: data.get("expires") || undefined }];
+    const existing = created?.name === name ? created : named(data.get("known"));
+    if (existing) return showIssued(await grant(existing, [share.name], data, token), name);
+    const details = async () => [await contentsOf([share.name]), h("p", null, "Whoever opens the activation link first reads as this recipient.")];
+    created = await change("POST", "/recipients", { name, shares: [share.name], properties: propertiesOf(data) }, undefined, details);
+    // The question covered the link, which can't be planned before its recipient exists.
+    showIssued(await admin("POST", path`/recipients/${name}/tokens`, token, { "if-match": `"${created.revision}"` }), name);
   });
 }
 
@@ -66,46 +95,51 @@ function settingsOf(data, old) {
   return { description: data.get("description"), properties: propertiesOf(data, old?.properties), allowedAddresses: words(data.get("addresses")), limits: Object.fromEntries(limits) };
 }
 
+/** Only what the user edited is sent, because a change of properties ends the recipient's URLs. An empty list removes one. */
+function editsOf(data, shown, now) {
+  const stored = ({ description = "", properties = {}, allowedAddresses = [], limits = {} }) => ({ description, properties, allowedAddresses, limits });
+  const wanted = merged(stored(shown), settingsOf(data, shown), stored(now));
+  return { ...changedFields(stored(now), wanted), description: wanted.description, properties: changedEntries(now.properties, wanted.properties, []) };
+}
+
 async function createRecipient() {
-  const content = [input("Name", "name", { required: true }), checkboxes("Shares", "shares", await shareNames()), settingFields()];
+  const content = [input("Name", "name", { required: true }), may(sharing("GrantShare")) && await shareChoices(), settingFields()];
   form("Create recipient", content, "Create", async (data) => {
-    await admin("POST", "/recipients", { name: data.get("name"), shares: data.getAll("shares"), ...settingsOf(data) });
+    const shares = data.getAll("shares");
+    await change("POST", "/recipients", { name: data.get("name"), shares, ...settingsOf(data) }, undefined, () => contentsOf(shares));
     go(route(["recipients", data.get("name")]));
   });
 }
 
 async function recipientList() {
   const { recipients } = await admin("GET", "/recipients");
-  const buttons = button("Create recipient", createRecipient, { style: "primary" });
+  const create = (style) => may(sharing("CreateRecipient")) && button("Create recipient", createRecipient, { style });
   return [
-    heading("Recipients", { subtitle: "The companies and teams that read your shares.", buttons }),
+    heading("Recipients", { subtitle: "The companies and teams that read your shares.", buttons: create("primary") }),
     card(null, grid("recipients", [
       { title: "Name", value: (one) => one.name, cell: (one) => link(one.name, ["recipients", one.name]) },
       { title: "Status", cell: recipientStatus },
       { title: "Shares", value: (one) => one.shares?.join(", "), cell: (one) => joined((one.shares ?? []).map((name) => link(name, ["shares", name]))) },
       { title: "Profiles", isNumber: true, value: (one) => one.tokenCount ?? 0 },
       { title: "Last used", value: (one) => one.lastUsedAt, cell: (one) => time(one.lastUsedAt) },
-    ], recipients, { ifEmpty: empty("No recipients yet", "A recipient has its own profiles, shares, address ranges and limits.", button("Create recipient", createRecipient)) })),
+    ], recipients, { ifEmpty: empty("No recipients yet", "A recipient has its own profiles, shares, address ranges and limits.", create()) })),
   ];
 }
 
-function access(recipient) {
+function access(recipient, can) {
   const { name, shares = [], limits = {} } = recipient;
-  const grant = async () => {
-    const others = (await shareNames()).filter((share) => !shares.includes(share));
-    form(`Grant shares to ${name}`, checkboxes("Shares", "shares", others), "Grant", async (data) => {
-      await admin("POST", path`/recipients/${name}/grant`, { shares: data.getAll("shares") });
-      go();
-    });
-  };
+  const grantButton = () => can(sharing("GrantShare")) && button("Grant shares", async () => form(`Grant shares to ${name}`, await shareChoices(recipient), "Grant", async (data) => {
+    await grant(recipient, data.getAll("shares"), data);
+    go();
+  }));
   const granted = grid("granted shares", [
     { title: "Share", value: (share) => share, cell: (share) => link(share, ["shares", share]) },
-    actionColumn((share) => button("Revoke", () => revokeGrant(name, share), { style: "danger", subject: share })),
-  ], shares, { pageSize: 10, ifEmpty: empty("No shares", "This recipient can read nothing.", button("Grant shares", grant)) });
+    actionColumn((share) => may(sharing("RevokeShare")) && button("Revoke", () => revokeGrant(recipient, share), { style: "danger", subject: share })),
+  ], shares, { pageSize: 10, ifEmpty: empty("No shares", "This recipient can read nothing.", grantButton()) });
   return [
-    card("Profiles", tokenGrid(recipient.tokens ?? [], { recipient: name })),
+    can(sharing("ListTokens")) && card("Profiles", tokenGrid(recipient.tokens ?? [], { recipient }, can)),
     h("div.columns", null,
-      card("Shares", [granted, recipient.hiddenShares > 0 && muted(`It has ${recipient.hiddenShares} more that you may not see.`)], button("Grant shares", grant)),
+      card("Shares", [granted, recipient.hiddenShares > 0 && muted(`It has ${recipient.hiddenShares} more that you may not see.`)], grantButton()),
       card("Details", facts([
         ["Status", recipientStatus(recipient)],
         ["Allowed addresses", recipient.allowedAddresses?.join(", ") || "Any"],
@@ -119,27 +153,27 @@ function access(recipient) {
 }
 
 async function recipientPage(asked, query) {
-  const recipient = await admin("GET", path`/recipients/${asked}`);
+  const [recipient, can] = await Promise.all([admin("GET", path`/recipients/${asked}`), permissionsOn({ recipient: asked })]);
   const { name, suspended } = recipient;
-  const change = async (fieldsToSet) => {
-    await admin("PATCH", path`/recipients/${name}`, fieldsToSet);
+  const update = async (fieldsToSet) => {
+    await change("PATCH", path`/recipients/${name}`, fieldsToSet, recipientBasis(recipient));
     go();
   };
-  const toggle = () => change({ suspended: !suspended }).then(() => toast(`${name} is ${suspended ? "resumed" : "suspended"}.`));
+  const toggle = () => update({ suspended: !suspended }).then(() => toast(`${name} is ${suspended ? "resumed" : "suspended"}.`));
   const remove = () => confirm(`Delete ${name}?`, "All its profiles stop working for good. To pause it instead, suspend it.", "Delete", async () => {
-    await admin("DELETE", path`/recipients/${name}`);
+    await change("DELETE", path`/recipients/${name}`, undefined, recipientBasis(recipient));
     go(route(["recipients"]));
   });
   const buttons = [
-    button("Edit", () => form(`Edit ${name}`, settingFields(recipient), "Save", (data) => change(settingsOf(data, recipient)))),
-    button("Delete", remove, { style: "danger" }),
-    button(suspended ? "Resume" : "Suspend", toggle),
-    button("Issue profile", () => issueRecipientToken(name), { style: "primary" }),
+    can(sharing("UpdateRecipient")) && button("Edit", () => form(`Edit ${name}`, settingFields(recipient), "Save", (data) => update((now) => editsOf(data, recipient, now)))),
+    can(sharing("DeleteRecipient")) && button("Delete", remove, { style: "danger" }),
+    can(sharing("UpdateRecipient")) && button(suspended ? "Resume" : "Suspend", toggle),
+    can(sharing("CreateToken")) && button("Issue profile", () => issueRecipientToken(recipient), { style: "primary" }),
   ];
   return [
     heading(name, { crumbs: link("Recipients", ["recipients"]), subtitle: recipient.description, buttons }),
     (recipient.warnings ?? []).map((warning) => notice("warn", warning)),
-    tabs({ Access: () => access(recipient), Activity: () => activity({ period: "7d", by: "share", recipient: name }) }, ["recipients", name], query),
+    tabs({ Access: () => access(recipient, can), Activity: may(sharing("GetActivity")) && (() => activity({ period: "7d", by: "share", recipient: name })) }, ["recipients", name], query),
   ];
 }
 

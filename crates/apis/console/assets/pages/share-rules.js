@@ -3,22 +3,83 @@
 import { ApiError, admin, path, unlessDenied } from "../api.js";
 import { keyOf, sourceOf } from "../catalog.js";
 import { button, checkbox, select, textarea } from "../dialog.js";
-import { fill, h, live, muted, row, stack } from "../dom.js";
+import { bullets, fill, h, live, muted, row } from "../dom.js";
 import { plural } from "../format.js";
+import { may, sharing } from "../permissions.js";
 import { rowGrid, typeName } from "../rows.js";
 
 /** With the types that each is for. */
 const MASKS = [["", "No mask", /^/], ["null", "Null", /^/], ["hash", "Hash", /^string$/], ["redact", "Redact", /^string$/], ["first:1", "First character", /^string$/],
   ["last:4", "Last 4 only", /^string$/], ["month", "Month only", /^(date|timestamp)/], ["year", "Year only", /^(date|timestamp)/]];
 
-/** `chosen()` gives the tables that the rules are for. The result has `read()`, and `update()` for when those change. */
-export function rulesEditor(chosen, old = {}) {
+const FILTERS = ["rowFilter", "partitionFilter"];
+/** Tables that a summary names. More would push the rest of it out of view. */
+const LISTED_TABLES_MAX = 10;
+
+export const linesOf = (text) => text.split(/\r?\n/).filter((line) => line.trim());
+
+/** A text area changes line endings, which is no change of the filter. */
+export const filterOf = (text, old) => (text.trim().replaceAll("\r", "") === old?.replaceAll("\r", "") ? old : text.trim() || undefined);
+
+/** The options of a table with the rule of its share, as the server combines them. */
+function withRule(own, rule) {
+  if (!rule) return own;
+  const filters = FILTERS.map((name) => [name, rule[name] && own[name] ? `(${rule[name]}) AND (${own[name]})` : rule[name] ?? own[name]]);
+  const united = ["excludeColumns", "absentColumns"].map((name) => [name, [...new Set([...(own[name] ?? []), ...(rule[name] ?? [])])]]);
+  const masks = Object.entries(rule.masks ?? {}).filter(([name]) => own.columns?.some((column) => `${name}.`.startsWith(`${column}.`)) ?? true);
+  return { ...own, ...Object.fromEntries([...filters, ...united]), masks: { ...Object.fromEntries(masks), ...own.masks } };
+}
+
+/** The options of a shared table, less what the rule of its share gives it anyway. */
+export function withoutRule(options = {}, rule) {
+  if (!rule || options.exempt) return options;
+  const own = (name, start = `(${rule[name]}) AND (`) => (options[name]?.startsWith(start) ? options[name].slice(start.length, -1) : options[name]);
+  return {
+    ...options,
+    ...Object.fromEntries(FILTERS.map((name) => [name, options[name] === rule[name] ? undefined : own(name)])),
+    excludeColumns: options.excludeColumns?.filter((name) => !rule.excludeColumns?.includes(name)),
+    masks: Object.fromEntries(Object.entries(options.masks ?? {}).filter(([name, mask]) => rule.masks?.[name] !== mask)),
+  };
+}
+
+/** What recipients get of a table with these options. */
+function extentOf({ columns, excludeColumns = [], masks = {}, rowFilter, partitionFilter, history } = {}) {
+  const filters = [rowFilter, partitionFilter].filter(Boolean);
+  return [
+    filters.length ? `only rows where ${filters.join(", and where ")}` : "all rows",
+    `${columns ? `only the columns ${columns.join(", ")}` : "all columns"}${excludeColumns.length ? ` except ${excludeColumns.join(", ")}` : ""}`,
+    Object.keys(masks).length && `${Object.keys(masks).join(", ")} masked`,
+    history && "earlier versions too",
+  ].filter(Boolean).join("; ");
+}
+
+/** What shares have now, for the question before somebody gets them. */
+export const contentsOf = (names = []) => Promise.all(names.map(async (name) => {
+  const { schemas = [] } = await unlessDenied(admin("GET", path`/shares/${name}`), {});
+  const lines = schemas.flatMap(({ name: schema, tables = [], volumes = [], source }) => [
+    ...(source ? [`later tables of ${schema}: ${extentOf(source.options)}`] : []),
+    ...volumes.map((volume) => `${schema}.${volume.name}: every file`),
+    ...tables.map((table) => `${schema}.${table.name}: ${table.closed || table.removed ? "withheld at present" : extentOf(table.options)}`),
+  ]);
+  const rest = lines.splice(LISTED_TABLES_MAX);
+  return lines.length > 0 && h("div", null, h("strong", null, `The share ${name} has`), bullets(lines), rest.length > 0 && muted(`Its page lists ${rest.length} more.`));
+}));
+
+/**
+ * `chosen()` gives the tables that the rules are for, and `shareRule()` the rule of their share. The result has `read()`,
+ * `update()` for when those or the form's other options change, and `outcome`, an element that states what will be shared.
+ */
+export function rulesEditor(chosen, shareRule, old = {}) {
   // These alone decide what is shared, so a stored rule survives a schema that can't be read.
   let listed = old.columns?.length ? [...old.columns] : undefined;
   const masks = new Map(Object.entries(old.masks ?? {}));
   let [schema, schemaOf, recipients] = [[]];
   const [list, viewer] = [h("div.rules", { role: "group", "aria-label": "Columns" }), row()];
   const names = () => schema.map(({ name }) => name);
+
+  const outcome = h("div.notice.outcome", { role: "status", tabindex: 0 });
+  const exemption = checkbox("Exempt from the share's rule", "exempt", { checked: old.exempt, hint: "Only the table's own columns, masks and filters then apply." });
+  const inherited = () => (exemption.querySelector("input").checked ? undefined : shareRule());
 
   const all = checkbox("All columns, and those that are added later", null, { checked: !listed, oninput: ({ target }) => {
     listed = target.checked ? undefined : names();
@@ -28,7 +89,7 @@ export function rulesEditor(chosen, old = {}) {
     listed = [];
     all.querySelector("input").checked = false;
     showColumns();
-    preview.update();
+    update();
   }, { style: "small" }), h("small")];
   function showColumns() {
     const line = (name) => {
@@ -43,7 +104,7 @@ export function rulesEditor(chosen, old = {}) {
         all.querySelector("input").checked = false;
         if (!target.checked && masks.delete(name)) mask.value = "";
       };
-      return h("div", null, checkbox(name, null, { checked: listed?.includes(name) ?? true, oninput }), h("small", { title: type }, type), mask);
+      return h("div", null, checkbox(name, null, { checked: listed?.includes(name) ?? true, oninput }), h("small", { title: type }, type || (schema.length > 0 && !name.includes(".") && "absent")), mask);
     };
     // Rules may also name nested fields, and columns that are gone.
     fill(list, [...new Set([...names(), ...(listed ?? []), ...masks.keys()])].map(line));
@@ -51,12 +112,8 @@ export function rulesEditor(chosen, old = {}) {
 
   function read() {
     if (listed?.length === 0) throw new ApiError("no column is selected");
-    const filter = (name) => {
-      const text = element.querySelector(`[name=${name}]`).value.trim() || undefined;
-      // A text area changes line endings, which is no change of the filter.
-      return text?.replaceAll("\r", "") === old[name]?.replaceAll("\r", "") ? old[name] : text;
-    };
-    const excluded = element.querySelector("[name=excludeColumns]").value.split("\n").filter((name) => name.trim());
+    const filter = (name) => filterOf(element.querySelector(`[name=${name}]`).value, old[name]);
+    const excluded = linesOf(element.querySelector("[name=excludeColumns]").value);
     return { columns: listed, excludeColumns: excluded.length ? excluded : undefined,
       masks: masks.size ? Object.fromEntries(masks) : undefined, rowFilter: filter("rowFilter"), partitionFilter: filter("partitionFilter") };
   }
@@ -67,29 +124,39 @@ export function rulesEditor(chosen, old = {}) {
     const given = { ...sourceOf(table), options: { allowedLocations: old.allowedLocations } };
     if (schemaOf !== keyOf(table)) {
       const described = await admin("POST", "/tables/describe", given).catch(() => null);
-      recipients ??= (await unlessDenied(admin("GET", "/recipients"), { recipients: [] })).recipients;
+      recipients ??= may(sharing("ListRecipients")) ? (await admin("GET", "/recipients")).recipients : [];
       signal.throwIfAborted();
       [schema, schemaOf] = [described ? JSON.parse(described.schemaString).fields : [], keyOf(table)];
       fill(viewer, select("Preview as", null, [["", "Any recipient"], ...recipients.map(({ name }) => name)]));
       showColumns();
     }
     fill(total, `${(listed ?? schema).length} selected; the table has ${plural(schema.length, "column")}`);
-    const [recipient, rules] = [viewer.querySelector("select").value, read()];
-    if (!recipient && /current_recipient\s*\(/i.test(`${rules.rowFilter} ${rules.partitionFilter}`)) return muted("The rows depend on the recipient. Choose one under Preview as.");
     // Stored masks and exclusions outlive their columns.
-    rules.absentColumns = [...Object.keys(old.masks ?? {}), ...(old.excludeColumns ?? [])];
+    const absentColumns = [...Object.keys(old.masks ?? {}), ...(old.excludeColumns ?? [])];
+    const [recipient, rules] = [viewer.querySelector("select").value, withRule({ ...read(), absentColumns }, inherited())];
+    if (!recipient && /current_recipient\s*\(/i.test(`${rules.rowFilter} ${rules.partitionFilter}`)) return muted("The rows depend on the recipient. Choose one under Preview as.");
     const rows = await admin("POST", recipient ? path`/recipients/${recipient}/preview` : "/tables/preview", { ...given, options: { ...given.options, ...rules } });
-    return [other && muted(`The rules apply to every selected table. This is ${table.name}.`), rowGrid(rows, { pageSize: 7 }),
+    // A box that narrowed the preview would pass for a row filter.
+    return [other && muted(`The rules apply to every selected table. This is ${table.name}.`), rowGrid(rows, { pageSize: 5, isSearchable: false }),
       [...masks.values()].includes("hash") && muted("Recipients get other hashes, because each share has its own key.")];
   });
-  const update = (event) => element.open && event?.target.type !== "search" && preview.update();
-  const element = h("details", { open: Boolean(listed || old.excludeColumns || masks.size || old.rowFilter || old.partitionFilter), ontoggle: update, oninput: update },
+  function update() {
+    if (element.open) preview.update();
+    exemption.hidden = !shareRule() && !old.exempt;
+    const [tables, history] = [chosen(), element.closest("form")?.elements.history.checked ?? old.history];
+    if (!tables.length || listed?.length === 0) return fill(outcome, `No ${tables.length ? "column" : "table"} is selected.`);
+    fill(outcome, `From ${tables.length > LISTED_TABLES_MAX ? plural(tables.length, "table") : tables.map(({ name }) => name).join(", ")}, recipients get `, h("strong", null, extentOf({ ...withRule(read(), inherited()), history })), ".",
+      inherited() && " This includes the share's rule.");
+  }
+  const element = h("details", { open: Boolean(listed || old.excludeColumns?.length || masks.size || old.rowFilter || old.partitionFilter), ontoggle: update, oninput: update },
     h("summary", null, "Share only some columns or rows"),
     h("div.stack.beside-preview", null,
       h("div.stack.tight", null, all, list, h("div.row.toolbar", null, total, clear),
         textarea("Excluded", "excludeColumns", { rows: 1, value: old.excludeColumns?.join("\n"), placeholder: "None", hint: "Columns that are never shared, one per line." }),
+        textarea("Partition filter", "partitionFilter", { rows: 1, value: old.partitionFilter, placeholder: "None", hint: "On partition columns; it selects whole files." })),
+      h("div.stack.tight", null,
         textarea("Row filter", "rowFilter", { rows: 2, value: old.rowFilter, placeholder: "None", hint: "SQL, such as region = 'emea' or region = current_recipient('region')." }),
-        textarea("Partition filter", "partitionFilter", { rows: 1, value: old.partitionFilter, placeholder: "None", hint: "On partition columns; no file is rewritten." })),
-      stack(viewer, preview)));
-  return Object.assign(element, { read, update });
+        viewer, preview)));
+  update();
+  return Object.assign(element, { read, update, outcome, exemption });
 }

@@ -2,29 +2,33 @@
 
 import { ApiError, admin, path } from "../api.js";
 import { formatOf, isDelta, keyOf, noTables, placeOf, sourceOf, watchInventory } from "../catalog.js";
-import { button, checkbox, fields, form, input, select } from "../dialog.js";
-import { fill, go, h, notice, route, toast } from "../dom.js";
+import { change, changedEntries, changedFields, merged, shareBasis } from "../changes.js";
+import { button, checkbox, fields, form, input, select, textarea } from "../dialog.js";
+import { fill, go, h, muted, notice, route, toast } from "../dom.js";
 import { plural } from "../format.js";
 import { grid } from "../grid.js";
+import { may, mayOpen, sharing } from "../permissions.js";
 import { inClicks } from "../remedies.js";
-import { rulesEditor } from "./share-rules.js";
+import { filterOf, linesOf, rulesEditor, withoutRule } from "./share-rules.js";
 
 /** The options in a form. Those that are empty are left out. */
-const optionsOf = (data, rules) => ({ history: data.has("history"), rewrite: data.has("rewrite"), selfContained: data.has("selfContained") || undefined, ...rules.read() });
+const optionsOf = (data, rules) =>
+  ({ history: data.has("history"), rewrite: data.has("rewrite"), selfContained: data.has("selfContained") || undefined, exempt: (!rules.exemption.hidden && data.has("exempt")) || undefined, ...rules.read() });
 
 function optionFields(rules, options = {}) {
   return [
-    fields(
+    h("div.fields", { oninput: rules.update },
       checkbox("History", "history", { checked: options.history, hint: "Time travel, streams and change feeds. Exposes deleted rows." }),
       checkbox("Plain Parquet", "rewrite", { checked: options.rewrite, hint: "Rewrites files so that every client reads them, without deleted rows or dropped columns." }),
-      checkbox("Self-contained files", "selfContained", { checked: options.selfContained, hint: "Plain Parquet with all columns in every file, for tools that read only the file URLs." })),
+      checkbox("Self-contained files", "selfContained", { checked: options.selfContained, hint: "Plain Parquet with all columns in every file, for tools that read only the file URLs." }),
+      rules.exemption),
     rules,
   ];
 }
 
-function picker() {
+function picker(share) {
   const chosen = new Map();
-  const rules = rulesEditor(() => [...chosen.values()]);
+  const rules = rulesEditor(() => [...chosen.values()], () => share?.rule);
   const total = h("span.muted", { role: "status" }, "0 selected");
   const choose = (tables, isChosen) => {
     for (const table of tables) isChosen ? chosen.set(keyOf(table), table) : chosen.delete(keyOf(table));
@@ -64,13 +68,15 @@ function named(tables, options) {
   });
 }
 
-async function save(share, isNew, data, tables, rules) {
+/** Without a share, it creates one. */
+async function save(share, data, tables, rules) {
   if (!tables.length) throw new ApiError("no table is selected");
   const [schema, added] = [data.get("schema"), named(tables, optionsOf(data, rules))];
-  if (isNew) await admin("POST", "/shares", { name: share, description: data.get("description") ?? "", schemas: [{ name: schema, tables: added }] });
-  else await admin("PATCH", path`/shares/${share}`, { add: added.map((table) => ({ schema, ...table })) });
+  const name = share?.name ?? data.get("name");
+  if (share) await change("PATCH", path`/shares/${name}`, { add: added.map((table) => ({ schema, ...table })) }, shareBasis(share));
+  else await change("POST", "/shares", { name, description: data.get("description") ?? "", schemas: [{ name: schema, tables: added }] });
   toast(`${plural(added.length, "table")} shared.`);
-  go(route(["shares", share]));
+  go(mayOpen("shares", name) ? route(["shares", name]) : undefined);
 }
 
 const schemaInput = (value = "default") => input("Schema", "schema", { required: true, value, hint: "Recipients see SHARE.SCHEMA.TABLE." });
@@ -78,40 +84,107 @@ const schemaInput = (value = "default") => input("Schema", "schema", { required:
 export function createShare() {
   const { element, chosen, rules } = picker();
   const names = fields(input("Name", "name", { required: true }), schemaInput(), input("Description", "description"));
-  form("Create share", [names, element], "Create share", (data) => save(data.get("name"), true, data, chosen(), rules), { isWide: true });
+  form("Create share", [names, element], "Create share", (data) => save(undefined, data, chosen(), rules), { isWide: true, footer: rules.outcome });
 }
 
 export function addTables(share) {
-  const { element, chosen, rules } = picker();
+  const { element, chosen, rules } = picker(share);
   form(`Add tables to ${share.name}`, [schemaInput(share.schemas?.[0]?.name), element], "Add",
-    (data) => save(share.name, false, data, chosen(), rules), { isWide: true });
+    (data) => save(share, data, chosen(), rules), { isWide: true, footer: rules.outcome });
 }
 
 export async function shareTable(table) {
-  const { shares } = await admin("GET", "/shares");
+  const { shares } = mayOpen("shares") && may(sharing("UpdateShare")) ? await admin("GET", "/shares") : { shares: [] };
   const name = input("Name of the new share", "name", { required: true });
-  const onchange = ({ target }) => (name.hidden = name.querySelector("input").disabled = target.value !== "");
-  const target = select("Share", "share", [["", "A new share"], ...shares.map((share) => share.name)], { onchange });
-  const rules = rulesEditor(() => [table]);
-  form(`Share ${table.name}`, [fields(target, name, schemaInput()), optionFields(rules)], "Share",
-    (data) => save(data.get("share") || data.get("name"), !data.get("share"), data, [table], rules), { isWide: true });
+  const chosen = () => shares.find((share) => share.name === target.querySelector("select").value);
+  const onchange = () => {
+    name.hidden = name.querySelector("input").disabled = Boolean(chosen());
+    rules.update();
+  };
+  const target = select("Share", "share", [...(may(sharing("CreateShare")) ? [["", "A new share"]] : []), ...shares.map((share) => share.name)], { onchange });
+  const rules = rulesEditor(() => [table], () => chosen()?.rule);
+  onchange();
+  form(`Share ${table.name}`, [fields(target, name, schemaInput()), optionFields(rules)], "Share", (data) => save(chosen(), data, [table], rules), { isWide: true, footer: rules.outcome });
 }
 
-export function editOptions(share, schema, table, diagnostics) {
-  const old = table.options ?? {};
-  const rules = rulesEditor(() => [table], old);
+/** The values that turn the parts of a rule, and the options of a table, off. */
+const NO_RULE = { excludeColumns: [], masks: {}, rowFilter: "", partitionFilter: "" };
+const NO_OPTIONS = { ...NO_RULE, columns: [], history: false, rewrite: false, selfContained: false, exempt: false, maintenance: "off", deleteProtection: false };
+const completed = (unset) => (given) => Object.fromEntries(Object.entries(unset).map(([name, value]) => [name, given?.[name] ?? value]));
+
+/** The user's edits, as a change of a table's present options. */
+function alteration(old, edited, present, rule, isReopened) {
+  const [shown, wanted, now] = [old, edited, withoutRule(present, rule)].map(completed(NO_OPTIONS));
+  const result = merged(shown, wanted, now);
+  // An empty list stands for all columns.
+  if (wanted.columns.length && now.columns.length) {
+    if (!shown.columns.length) result.columns = wanted.columns.filter((name) => now.columns.includes(name));
+    if (!result.columns.length) throw new ApiError("together with the other change, no column is left", { remedy: "click Cancel, and open the options again" });
+  }
+  // Only what was changed is sent: setting a filter again would open a table that a schema change has closed.
+  const options = { ...changedFields(now, result), ...(isReopened && completed({ ...NO_RULE, columns: [] })(result)) };
+  if (options.masks) options.masks = { ...changedEntries(now.masks, result.masks, "off"), ...result.masks };
+  // The table may have excluded a column before the rule did.
+  if (options.excludeColumns && !result.exempt) options.excludeColumns = [...new Set([...result.excludeColumns, ...(rule?.excludeColumns ?? [])])];
+  const absent = present?.absentColumns?.filter((name) => Object.hasOwn(result.masks, name) || result.excludeColumns.includes(name));
+  if (absent?.length && ["columns", ...Object.keys(NO_RULE)].some((name) => name in options)) options.absentColumns = absent;
+  return options;
+}
+
+export function editOptions(share, schema, table) {
+  const old = withoutRule(table.options, share.rule);
+  const rules = rulesEditor(() => [table], () => share.rule, old);
   const ofDelta = isDelta(table) && fields(
     input("Compact and checkpoint every", "maintenance", { value: old.maintenance, placeholder: "Off", hint: "Such as 6h or 1d." }),
     checkbox("Delete protection", "deleteProtection", { checked: old.deleteProtection, hint: "Refuses S3 deletes of the table's live files." }));
-  const reopen = table.closed && [notice("warn", inClicks(table.closed, diagnostics)), checkbox("Open the table again", "reopen", { hint: "Check the columns and filters in the preview first." })];
+  const reopen = table.closed && [notice("warn", inClicks(table.closed, share.diagnostics)), checkbox("Open the table again", "reopen", { hint: "Check the columns and filters in the preview first." })];
   form(`Options of ${schema}.${table.name}`, [reopen, optionFields(rules, old), ofDelta], "Save", async (data) => {
     const wanted = { ...optionsOf(data, rules), ...(ofDelta && { maintenance: data.get("maintenance").trim() || undefined, deleteProtection: data.has("deleteProtection") }) };
-    const unset = { history: false, rewrite: false, selfContained: false, columns: [], excludeColumns: [], masks: {}, rowFilter: "", partitionFilter: "", maintenance: "off", deleteProtection: false };
-    // Only what was changed is sent: setting a filter again would open a table that a schema change has closed.
-    const isSent = ([name, value]) => JSON.stringify(value) !== JSON.stringify(old[name] ?? unset[name]) || (data.has("reopen") && /[cC]olumns|Filter/.test(name));
-    const options = Object.fromEntries(Object.entries(wanted).map(([name, value]) => [name, value ?? unset[name]]).filter(isSent));
-    if (old.masks && (options.masks || data.has("reopen"))) options.masks = { ...Object.fromEntries(Object.keys(old.masks).map((name) => [name, "off"])), ...wanted.masks };
-    if (Object.keys(options).length) await admin("PATCH", path`/shares/${share}`, { alter: [{ schema, name: table.name, options }] });
+    const optionsOn = (now) => {
+      const present = now.schemas?.find(({ name }) => name === schema)?.tables?.find(({ name }) => name === table.name);
+      return alteration(old, wanted, present?.options, now.rule, data.has("reopen"));
+    };
+    // Somebody else may have made the same edit, and an empty change is refused.
+    const request = (now, options = optionsOn(now)) => (Object.keys(options).length ? { alter: [{ schema, name: table.name, options }] } : { description: now.description ?? "" });
+    if (Object.keys(optionsOn(share)).length) await change("PATCH", path`/shares/${share.name}`, request, shareBasis(share));
+    go();
+  }, { isWide: true, footer: rules.outcome });
+}
+
+export const maskLines = (masks = {}) => Object.entries(masks).map((mask) => mask.join("="));
+
+function masksOf(text, old) {
+  const stored = new Map(Object.entries(old).map((mask) => [mask.join("="), mask]));
+  const masks = new Map();
+  for (const line of linesOf(text)) {
+    const [name, mask] = stored.get(line) ?? line.match(/^\s*([^=]+?)\s*=\s*(.+)$/)?.slice(1) ?? [];
+    if (!name) throw new ApiError(`the mask "${line}" is not written as COLUMN=MASK`);
+    if (masks.has(name)) throw new ApiError(`the column "${name}" has two masks`);
+    masks.set(name, mask);
+  }
+  return Object.fromEntries(masks);
+}
+
+export function editRule(share) {
+  const whole = completed({ ...NO_RULE, absentColumns: [] });
+  const old = whole(share.rule);
+  const area = (label, name, value, hint) => textarea(label, name, { rows: 2, value, placeholder: "None", hint });
+  form(`Rule of ${share.name}`, [
+    muted("It applies to every table of the share, also to those added later, besides their own options. A table that it does not fit is not shared."),
+    area("Row filter", "rowFilter", old.rowFilter, "SQL, such as region = current_recipient('region')."),
+    area("Partition filter", "partitionFilter", old.partitionFilter, "On partition columns; it selects whole files."),
+    fields(
+      area("Masks", "masks", maskLines(old.masks).join("\n"), "One on each line, such as email=hash, card=last:4 or born=year."),
+      area("Excluded", "excludeColumns", old.excludeColumns.join("\n"), "Columns that are never shared, one on each line."),
+      area("May be absent", "absentColumns", old.absentColumns.join("\n"), "Masked or excluded columns that a table need not have.")),
+  ], "Save", async (data) => {
+    const [rowFilter, partitionFilter] = ["rowFilter", "partitionFilter"].map((name) => filterOf(data.get(name), old[name]));
+    const [excludeColumns, absentColumns] = ["excludeColumns", "absentColumns"].map((name) => linesOf(data.get(name)));
+    const wanted = whole({ rowFilter, partitionFilter, excludeColumns, absentColumns, masks: masksOf(data.get("masks"), old.masks) });
+    await change("PATCH", path`/shares/${share.name}`, (now) => {
+      const rule = merged(old, wanted, whole(now.rule));
+      return { rule: { ...rule, masks: changedEntries(now.rule?.masks, rule.masks, "off") } };
+    }, shareBasis(share));
     go();
   }, { isWide: true });
 }

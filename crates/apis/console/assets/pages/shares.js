@@ -1,36 +1,42 @@
-import { admin, path, unlessDenied } from "../api.js";
+import { admin, path } from "../api.js";
 import { formatOf, placeOf, routeOf } from "../catalog.js";
+import { change, shareBasis } from "../changes.js";
 import { button, confirm, form, input, select, show } from "../dialog.js";
-import { badge, card, empty, go, h, heading, later, link, muted, notice, route, row, tabs } from "../dom.js";
+import { badge, card, empty, facts, fill, go, h, heading, link, live, muted, notice, route, row, tabs } from "../dom.js";
 import { plural, sum, time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
+import { may, mayOpen, permissionsOn, sharing } from "../permissions.js";
 import { inClicks, remedyOf } from "../remedies.js";
 import { activity } from "./activity.js";
-import { invite, recipientStatus, revokeGrant } from "./recipients.js";
-import { addTables, createShare, editOptions } from "./share-tables.js";
+import { grantShare, invite, listRecipients, recipientStatus, revokeGrant } from "./recipients.js";
+import { addTables, createShare, editOptions, editRule, maskLines } from "./share-tables.js";
 import { issueShareToken, tokenGrid } from "./tokens.js";
 
 const FINDINGS = { ok: "good", warning: "warn", failed: "bad" };
 
 async function shareList() {
   const { shares } = await admin("GET", "/shares");
+  const create = (style) => may(sharing("CreateShare")) && button("Create share", createShare, { style });
   return [
-    heading("Shares", { subtitle: "Sets of tables that recipients read through Delta Sharing.", buttons: button("Create share", createShare, { style: "primary" }) }),
+    heading("Shares", { subtitle: "Sets of tables that recipients read through Delta Sharing.", buttons: create("primary") }),
     card(null, grid("shares", [
       { title: "Name", value: (share) => share.name, cell: (share) => link(share.name, ["shares", share.name]) },
       { title: "Description", value: (share) => share.description },
       { title: "Tables", isNumber: true, value: (share) => sum(share.schemas ?? [], (schema) => schema.tables?.length) },
       { title: "Changed", value: (share) => share.updatedAt, cell: (share) => time(share.updatedAt) },
-    ], shares, { ifEmpty: empty("No shares yet", "Create a share to let others read tables without copying them.", button("Create share", createShare)) })),
+    ], shares, { ifEmpty: empty("No shares yet", "Create a share to let others read tables without copying them.", create()) })),
   ];
 }
 
-function terms({ options = {}, closed, removed, discovered }) {
+function terms({ options = {}, closed, removed, discovered }, diagnostics) {
+  const isWhole = !["columns", "excludeColumns", "masks", "rowFilter", "partitionFilter"].some((name) => options[name]);
   const history = options.startVersion ? `history from version ${options.startVersion}` : "full history";
   return [
     row(
       closed && badge("closed", "bad"),
       removed && badge("dropped", "bad"),
+      isWhole && !closed && !removed && badge("all rows and columns"),
+      options.exempt && badge("exempt from the rule", "warn"),
       options.history ? badge(history, "warn") : badge("current version"),
       options.rewrite && badge("plain Parquet"),
       options.selfContained && badge("self-contained files"),
@@ -38,95 +44,121 @@ function terms({ options = {}, closed, removed, discovered }) {
       options.byName && badge("by name"),
       options.deleteProtection && badge("delete protection"),
       discovered && badge("discovered")),
-    [closed, options.columns && `Columns: ${options.columns.join(", ")}`, options.excludeColumns && `Excluded columns: ${options.excludeColumns.join(", ")}`,
-      options.masks && `Masks: ${Object.entries(options.masks).map((mask) => mask.join("=")).join(", ")}`,
+    [closed && inClicks(closed, diagnostics), options.columns && `Columns: ${options.columns.join(", ")}`, options.excludeColumns && `Excluded columns: ${options.excludeColumns.join(", ")}`,
+      options.masks && `Masks: ${maskLines(options.masks).join(", ")}`,
       options.rowFilter && `Rows: ${options.rowFilter}`, options.partitionFilter && `Partitions: ${options.partitionFilter}`]
       .map((text) => text && h("p.muted", null, text)),
   ];
 }
 
-function contents(share) {
+const update = (share, request) => change("PATCH", path`/shares/${share.name}`, request, shareBasis(share)).then(() => go());
+
+function ruleCard(share, mayEdit) {
+  const { rule } = share;
+  if (!rule) return card("Rule", muted("None. A table that is added later has only the options that it is given."), mayEdit && button("Set a rule", () => editRule(share)));
+  const remove = () => confirm("Remove the rule?", "Each table keeps only its own options, and tables that the rule withheld can join.", "Remove", () => update(share, { removeRule: true }));
+  const code = (text) => text && h("code.value", null, text);
+  return card("Rule", [
+    muted("It applies to every table that is not exempt, also to those added later."),
+    facts([["Rows", code(rule.rowFilter)], ["Partitions", code(rule.partitionFilter)], ["Masks", maskLines(rule.masks).join(", ")],
+      ["Excluded columns", rule.excludeColumns?.join(", ")], ["May be absent", rule.absentColumns?.join(", ")]]),
+  ], mayEdit && [button("Edit rule", () => editRule(share)), button("Remove rule", remove, { style: "danger" })]);
+}
+
+function withheld({ schemas = [], diagnostics }) {
+  const rows = schemas.flatMap(({ name, skipped = [] }) => skipped.map((table) => ({ ...table, name: `${name}.${table.name}` })));
+  return rows.length > 0 && card("Withheld tables", grid("withheld tables", [
+    { title: "Name", value: (table) => table.name },
+    { title: "Why recipients don't get it", value: (table) => inClicks(table.reason, diagnostics) },
+  ], rows, { pageSize: 10 }));
+}
+
+function contents(share, mayEdit) {
+  const add = () => mayEdit && button("Add tables", () => addTables(share));
   const schemas = share.schemas ?? [];
   const rows = schemas.flatMap(({ name: schema, tables = [], volumes = [] }) =>
     [...tables.map((table) => ({ schema, table })), ...volumes.map((table) => ({ schema, table, isVolume: true }))]);
   const nameOf = ({ schema, table }) => `${schema}.${table.name}`;
   const sourceOf = ({ table, isVolume }) => (isVolume ? `s3://${table.bucket}/${table.location}` : placeOf(table));
-  const remove = (one) => () => confirm(`Remove ${nameOf(one)}?`, "Recipients lose access within a second. The data itself stays.", "Remove", async () => {
-    await admin("PATCH", path`/shares/${share.name}`, { remove: [`${one.schema}/${one.table.name}`] });
-    go();
-  });
-  const sources = schemas.filter(({ source }) => source).map(({ name, source, skipped = [] }) => notice("",
-    `New tables of ${source.delta ?? `${source.iceberg.warehouse}.${source.iceberg.namespace}`} join the schema ${name} by themselves.`,
-    skipped.map((table) => h("p", null, `Skipped ${table.name}: ${inClicks(table.reason, share.diagnostics)}`))));
+  const remove = (one) => () => confirm(`Remove ${nameOf(one)}?`, "Recipients lose access within a second. The data itself stays.", "Remove",
+    () => update(share, { remove: [`${one.schema}/${one.table.name}`] }));
+  const sources = schemas.filter(({ source }) => source).map(({ name, source }) => notice("",
+    `New tables of ${source.delta ?? `${source.iceberg.warehouse}.${source.iceberg.namespace}`} join the schema ${name} by themselves.`));
   return card("Tables", [sources, grid("shared tables", [
-    { title: "Name", value: nameOf, cell: (one) => (one.isVolume ? nameOf(one) : h("a", { href: routeOf(one.table) }, nameOf(one))) },
+    { title: "Name", value: nameOf, cell: (one) => (one.isVolume || !mayOpen("tables", "item") ? nameOf(one) : h("a", { href: routeOf(one.table) }, nameOf(one))) },
     { title: "Format", value: (one) => (one.isVolume ? "Volume" : formatOf(one.table)) },
     { title: "Source", value: sourceOf },
-    { title: "Recipients get", cell: (one) => (one.isVolume ? badge("every file", "warn") : terms(one.table)) },
-    actionColumn((one) => [
-      !one.isVolume && button("Options", () => editOptions(share.name, one.schema, one.table, share.diagnostics), { subject: nameOf(one) }),
+    { title: "Recipients get", cell: (one) => (one.isVolume ? badge("every file", "warn") : terms(one.table, share.diagnostics)) },
+    actionColumn((one) => mayEdit && [
+      !one.isVolume && button("Options", () => editOptions(share, one.schema, one.table), { subject: nameOf(one) }),
       button("Remove", remove(one), { style: "danger", subject: nameOf(one) }),
     ]),
-  ], rows, { ifEmpty: empty("No tables", "Recipients see an empty share.", button("Add tables", () => addTables(share))) })], button("Add tables", () => addTables(share)));
+  ], rows, { ifEmpty: empty("No tables", "Recipients see an empty share.", add()) })], add());
 }
 
-async function access(name) {
-  const [{ tokens }, { recipients }] = await Promise.all([admin("GET", path`/shares/${name}/tokens`), unlessDenied(admin("GET", "/recipients"), { recipients: [] })]);
+const inviteButton = (share, can, style) => can(sharing("GrantShare")) && can(sharing("CreateToken")) && may(sharing("CreateRecipient"), sharing("ListRecipients"))
+  && button("Invite recipient", () => invite(share), { style });
+
+async function access(share, can) {
+  const { name } = share;
+  const [{ tokens }, recipients] = await Promise.all([can(sharing("ListTokens")) ? admin("GET", path`/shares/${name}/tokens`) : {}, listRecipients()]);
   const { true: granted = [], false: others = [] } = Object.groupBy(recipients, (recipient) => recipient.shares?.includes(name) ?? false);
-  const grant = () => form(`Grant ${name}`, select("Recipient", "recipient", others.map((recipient) => recipient.name)), "Grant", async (data) => {
-    await admin("POST", path`/recipients/${data.get("recipient")}/grant`, { shares: [name] });
-    go();
-  });
   return [
-    card("Profiles for this share alone", tokenGrid(tokens.filter((token) => !token.recipient), { share: name })),
-    card("Recipients", grid("recipients", [
+    tokens && card("Profiles for this share alone", tokenGrid(tokens.filter((token) => !token.recipient), { share }, can)),
+    mayOpen("recipients") && card("Recipients", grid("recipients", [
       { title: "Name", value: (recipient) => recipient.name, cell: (recipient) => link(recipient.name, ["recipients", recipient.name]) },
       { title: "Status", cell: recipientStatus },
       { title: "Last used", value: (recipient) => recipient.lastUsedAt, cell: (recipient) => time(recipient.lastUsedAt) },
-      actionColumn((recipient) => button("Revoke", () => revokeGrant(recipient.name, name), { style: "danger", subject: recipient.name })),
-    ], granted, { ifEmpty: empty("Not granted to any recipient", [link("Recipients", ["recipients"]), " can have several shares, OAuth2, address ranges and limits."], button("Invite recipient", () => invite(name))) }),
-    others.length > 0 && button("Grant to recipient", grant)),
+      actionColumn((recipient) => can(sharing("RevokeShare")) && button("Revoke", () => revokeGrant(recipient, name), { style: "danger", subject: recipient.name })),
+    ], granted, { ifEmpty: empty("Not granted to any recipient", [link("Recipients", ["recipients"]), " can have several shares, OAuth2, address ranges and limits."], inviteButton(share, can)) }),
+    others.length > 0 && can(sharing("GrantShare")) && button("Grant to recipient", () => grantShare(share, others))),
   ];
 }
 
-function runDoctor(name) {
-  const report = async () => {
-    const { findings } = await admin("POST", path`/shares/${name}/doctor`, {});
+async function runDoctor({ name, requiredProperties = [] }) {
+  const recipients = (await listRecipients()).filter(({ shares }) => shares?.includes(name));
+  const isFit = ({ suspended, properties = {} }) => !suspended && requiredProperties.every((property) => Object.hasOwn(properties, property));
+  const value = requiredProperties.length ? recipients.find(isFit)?.name : "";
+  const reader = select("Run as", null, [["", "A profile for this share alone"], ...recipients.map((one) => one.name)], { value, onchange: () => run() });
+  const run = () => fill(report, muted("Checking…")).update();
+  const report = live(async () => {
+    const { findings } = await admin("POST", path`/shares/${name}/doctor`, { recipient: reader.querySelector("select").value || undefined });
     const counted = (result) => findings.filter((finding) => finding.result === result).length;
     const rank = (finding) => ["failed", "warning", "skipped", "ok"].indexOf(finding.result);
     const tone = counted("failed") ? "bad" : counted("warning") ? "warn" : "good";
     return [
-      notice(tone, `${counted("failed")} failed, ${plural(counted("warning"), "warning")}, ${counted("ok")} passed.`),
+      notice(tone, `${counted("failed")} failed, ${plural(counted("warning"), "warning")}, ${counted("skipped")} skipped, ${counted("ok")} passed.`),
       grid("findings", [
         { title: "Result", value: (finding) => finding.result, cell: (finding) => badge(finding.result, FINDINGS[finding.result]) },
         { title: "Check", value: (finding) => `${finding.check} ${finding.subject}`, cell: (finding) => [finding.check, h("br"), muted(finding.subject)] },
         { title: "Finding", value: (finding) => finding.message, cell: (finding) => [finding.message, finding.remedy && h("p.muted", null, `Fix: ${remedyOf(finding)}`)] },
       ], findings.toSorted((a, b) => rank(a) - rank(b)), { pageSize: 20 }),
     ];
-  };
-  show(`Doctor: ${name}`, [muted("The server reads the share as a recipient would. Run lakeport share doctor to check from outside."), later(report)], { isWide: true });
+  });
+  run();
+  show(`Doctor: ${name}`, [muted("The server reads the share as a recipient would. Run lakeport share doctor to check from outside."), recipients.length > 0 && row(reader), report], { isWide: true });
 }
 
 async function sharePage(asked, query) {
-  const share = await admin("GET", path`/shares/${asked}`);
-  const { name } = share;
-  const describe = () => form(`Edit ${name}`, input("Description", "description", { value: share.description }), "Save", async (data) => {
-    await admin("PATCH", path`/shares/${name}`, { description: data.get("description") });
-    go();
-  });
+  const [share, can] = await Promise.all([admin("GET", path`/shares/${asked}`), permissionsOn({ share: asked })]);
+  const [{ name }, mayEdit] = [share, can(sharing("UpdateShare"))];
+  const describe = () => form(`Edit ${name}`, input("Description", "description", { value: share.description }), "Save", (data) => update(share, { description: data.get("description") }));
   const remove = () => confirm(`Delete ${name}?`, "All recipients lose access within a second, and its profiles are revoked. The tables stay.", "Delete", async () => {
-    await admin("DELETE", path`/shares/${name}`);
+    await change("DELETE", path`/shares/${name}`, undefined, shareBasis(share));
     go(route(["shares"]));
   });
   const buttons = [
-    button("Edit", describe),
-    button("Delete", remove, { style: "danger" }),
-    button("Run doctor", () => runDoctor(name)),
-    button("Issue profile", () => issueShareToken(name)),
-    button("Invite recipient", () => invite(name), { style: "primary" }),
+    mayEdit && button("Edit", describe),
+    can(sharing("DeleteShare")) && button("Delete", remove, { style: "danger" }),
+    can(sharing("CreateToken")) && [button("Run doctor", () => runDoctor(share)), button("Issue profile", () => issueShareToken(share))],
+    inviteButton(share, can, "primary"),
   ];
   const warnings = (share.warnings ?? []).map((text) => notice("warn", inClicks(text, share.diagnostics)));
-  const parts = { Tables: () => contents(share), Access: () => access(name), Activity: () => activity({ period: "7d", by: "recipient", share: name }) };
+  const parts = {
+    Tables: () => [ruleCard(share, mayEdit), contents(share, mayEdit), withheld(share)],
+    Access: (can(sharing("ListTokens")) || mayOpen("recipients")) && (() => access(share, can)),
+    Activity: can(sharing("GetActivity")) && (() => activity({ period: "7d", by: "recipient", share: name })),
+  };
   return [heading(name, { crumbs: link("Shares", ["shares"]), subtitle: share.description, buttons }), ...warnings, tabs(parts, ["shares", name], query)];
 }
 

@@ -1,10 +1,13 @@
 // Issues, lists and revokes the credentials of shares and recipients.
 
-import { admin, path } from "../api.js";
+import { path } from "../api.js";
+import { basisOf, change, recipientBasis, shareBasis } from "../changes.js";
 import { button, checkbox, confirm, copyable, fields, form, input, select, show } from "../dialog.js";
 import { badge, empty, go, link, muted, notice, row, saveFile, toast } from "../dom.js";
 import { time, words } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
+import { sharing } from "../permissions.js";
+import { contentsOf } from "./share-rules.js";
 
 const TYPES = { bearer: "Bearer token", oauth: "OAuth2 client", oidc: "OIDC federation" };
 
@@ -35,7 +38,13 @@ const common = (data) => ({ description: data.get("description"), expires: data.
 const description = () => input("Description", "description", { hint: "Who or what uses it. Shown in the activity." });
 
 export function issueShareToken(share) {
-  form("Issue profile", [description(), expirySelect()], "Issue", async (data) => showIssued(await admin("POST", path`/shares/${share}/tokens`, common(data)), share));
+  form("Issue profile", [description(), expirySelect()], "Issue", async (data) =>
+    showIssued(await change("POST", path`/shares/${share.name}/tokens`, common(data), shareBasis(share), () => contentsOf([share.name])), share.name));
+}
+
+async function issueTo(recipient, route, request) {
+  const basis = recipientBasis(recipient);
+  showIssued(await change("POST", path`/recipients/${recipient.name}/${route}`, request, basis, () => contentsOf(basis.seen.shares)), recipient.name);
 }
 
 export function issueRecipientToken(recipient) {
@@ -47,7 +56,7 @@ export function issueRecipientToken(recipient) {
     const request = data.get("type") === "oidc"
       ? { federation: { issuer: data.get("issuer"), audiences: words(data.get("audiences")), subjects: words(data.get("subjects")) } }
       : { activationLink: data.has("link") };
-    showIssued(await admin("POST", path`/recipients/${recipient}/tokens`, { ...common(data), type: data.get("type"), ...request }), recipient);
+    await issueTo(recipient, "tokens", { ...common(data), type: data.get("type"), ...request });
   });
 }
 
@@ -55,7 +64,7 @@ function rotate(recipient, token) {
   const overlap = select("The old one keeps working for", "overlap", [["1h", "An hour"], ["24h", "A day"], ["7d", "A week"]], { value: "24h" });
   form("Rotate profile", [overlap, expirySelect("", "After as long as the old one"), linkBox()], "Rotate", async (data) => {
     const request = { tokenId: token.tokenId, activationLink: data.has("link"), overlap: data.get("overlap"), expires: data.get("expires") || undefined };
-    showIssued(await admin("POST", path`/recipients/${recipient}/rotate`, request), recipient);
+    await issueTo(recipient, "rotate", request);
   });
 }
 
@@ -67,11 +76,12 @@ function status(token) {
 }
 
 /** Of a recipient, whose tokens can be rotated too, or of a share. */
-export function tokenGrid(tokens, { recipient, share }) {
-  const issue = button("Issue profile", () => (recipient ? issueRecipientToken(recipient) : issueShareToken(share)));
+export function tokenGrid(tokens, { recipient, share }, can) {
+  const issue = can(sharing("CreateToken")) && button("Issue profile", () => (recipient ? issueRecipientToken(recipient) : issueShareToken(share)));
   const subject = (token) => token.description || token.tokenId;
   const revoke = (token) => () => confirm("Revoke profile?", `"${subject(token)}" stops working within a second, with all URLs that were issued for it.`, "Revoke", async () => {
-    await admin("DELETE", path`/tokens/${token.tokenId}`);
+    const url = path`/tokens/${token.tokenId}`;
+    await change("DELETE", url, undefined, basisOf(token, url));
     toast("Profile revoked.");
     go();
   });
@@ -82,8 +92,8 @@ export function tokenGrid(tokens, { recipient, share }) {
     { title: "Expires", value: (token) => token.expiresAt, cell: (token) => time(token.expiresAt) },
     { title: "Last used", value: (token) => token.lastUsedAt, cell: (token) => time(token.lastUsedAt) },
     actionColumn((token) => [
-      recipient && token.type !== "oidc" && !token.replacedBy && button("Rotate", () => rotate(recipient, token), { subject: subject(token) }),
-      button("Revoke", revoke(token), { style: "danger", subject: subject(token) }),
+      recipient && issue && token.type !== "oidc" && !token.replacedBy && button("Rotate", () => rotate(recipient, token), { subject: subject(token) }),
+      can(sharing("DeleteToken")) && button("Revoke", revoke(token), { style: "danger", subject: subject(token) }),
     ]),
   ], tokens, { ifEmpty: empty("No profiles", "A profile is the file that pandas, Spark, Databricks or Power BI opens.", issue) });
 }
