@@ -237,7 +237,7 @@ def test_a_later_bucket_of_the_same_name_is_not_shared(owner):
     owner.s3.create_bucket(Bucket=owner.bucket)
     owner.write("t", orders("2"))
     owner.s3.put_object(Bucket=owner.bucket, Key=file, Body=b"SECRET")
-    assert '--remove "s/t"' in owner.run("update", "--history", "off")
+    assert "--remove s/t" in owner.run("update", "--history", "off")
     assert owner.offered() == {"t": None, "copy": None}
     assert [requests.get(url, timeout=60).status_code for url in urls] == [403, 403]
     with pytest.raises(NoSuchTableError, match="share it again"):

@@ -30,11 +30,14 @@ macro_rules! codes {
             }
 
             /// The words for the command line that a message includes; empty if its remedy is a
-            /// field of its own.
+            /// field of its own. Its parameters are quoted for the shell.
             #[allow(unused_variables, reason = "advice need not name every parameter")]
             pub fn advice(self) -> String {
                 match self {
-                    $(Self::$name $({ $($parameter),+ })? => codes!(@advice $($advice)?),)+
+                    $(Self::$name $({ $($parameter),+ })? => {
+                        $($(let $parameter = crate::shell_word($parameter);)+)?
+                        codes!(@advice $($advice)?)
+                    })+
                 }
             }
 
@@ -93,10 +96,10 @@ codes! {
             --partition-filter",
     /// The bucket of a shared table or volume was deleted.
     BucketDeleted { schema, table }
-        => "Pass `--remove \"{schema}/{table}\"` to `lakeport table share update`; to share what \
-            is there now, also `--add` with all its options",
+        => "Pass `--remove {schema}/{table}` to `lakeport share update`, or `--reattach \
+            {schema}/{table}` to share what is there now with the same restrictions",
     /// A restricted table is also shared without its restriction, under this name.
-    UnrestrictedCopy { schema, table } => "pass `--remove \"{schema}/{table}\"`",
+    UnrestrictedCopy { schema, table } => "pass `--remove {schema}/{table}`",
     /// Some clients or all can read the table only from rewritten files.
     RewriteNeeded => "with --rewrite on",
     /// A column can't be rewritten.

@@ -72,6 +72,15 @@ impl From<Code<'_>> for Diagnostic {
     }
 }
 
+/// Quotes a user's text for a command that a message suggests. The result can be part of a longer word.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "_-.:,@+=/".contains(c);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
 /// The description lists the codes: clients generated from an `enum` would reject new ones.
 fn code_schema() -> Object {
     ObjectBuilder::new().schema_type(Type::String).description(Some(code::DESCRIPTION)).build()
@@ -89,6 +98,13 @@ mod tests {
         let expected =
             json!({"code": "ImportOption", "parameters": {"option": "null"}, "advice": "--null"});
         assert_eq!(json!(option), expected);
+    }
+
+    #[test]
+    fn advice_is_quoted_and_parameters_are_not() {
+        let copy = Diagnostic::inline(Code::UnrestrictedCopy { schema: "$s", table: "it's" });
+        assert_eq!(copy.advice, r"pass `--remove '$s'/'it'\''s'`");
+        assert_eq!(copy.parameters["table"], "it's");
     }
 
     #[test]

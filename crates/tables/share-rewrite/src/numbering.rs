@@ -114,9 +114,10 @@ impl Rewriter {
                 return None;
             };
             let (schema, name) = (&table.schema, &table.name);
+            let quoted = lakeport_diagnostics::shell_word(&format!("{schema}/{name}"));
             Some(format!(
                 "table '{schema}.{name}': {why}. Have recipients restart their streams, and set the start version again with \
-                 `lakeport table share update ALIAS/SHARE --table {schema}/{name} --start-version current` (or 0, for all \
+                 `lakeport table share update ALIAS/SHARE --table {quoted} --start-version current` (or 0, for all \
                  of its history)"
             ))
         })

@@ -1,7 +1,7 @@
 //! Refusals and warnings, with the command that the table's owner can run against them.
 
 use crate::error::Error;
-use lakeport_diagnostics::Code;
+use lakeport_diagnostics::{Code, shell_word};
 use lakeport_metadata::control::location_remedy_for;
 
 #[derive(Default)]
@@ -44,13 +44,5 @@ impl Remedies {
         Error::Inaccessible {
             what: format!("file '{path}' is outside the table's locations; {remedy}"),
         }
-    }
-}
-
-fn shell_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "/_-.".contains(c);
-    match text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
     }
 }
