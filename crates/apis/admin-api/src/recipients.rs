@@ -195,13 +195,13 @@ pub struct RecipientTokenRequest {
     /// Free text.
     #[serde(default)]
     pub description: String,
-    /// Lifetime, such as `90d` (default: never expires).
+    /// Lifetime, such as `90d`, or its end in RFC 3339 (default: never expires).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
     /// Return a one-time link to the profile instead of the profile.
     #[serde(default)]
     pub activation_link: bool,
-    /// Lifetime of that link, at most `30d` (default: `72h`).
+    /// Lifetime of that link, at most `30d`, or its end in RFC 3339 (default: `72h`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link_expires: Option<String>,
     /// Required for `oidc`.
@@ -222,13 +222,13 @@ pub struct TokenRotation {
     /// How long the old token stays valid at most; `0` ends it now (default: `24h`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overlap: Option<String>,
-    /// Lifetime of the new token (default: that of the old one).
+    /// Lifetime of the new token, or its end in RFC 3339 (default: that of the old one).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
     /// Return a one-time link to the profile instead of the profile.
     #[serde(default)]
     pub activation_link: bool,
-    /// Lifetime of that link, at most `30d` (default: `72h`).
+    /// Lifetime of that link, at most `30d`, or its end in RFC 3339 (default: `72h`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link_expires: Option<String>,
 }

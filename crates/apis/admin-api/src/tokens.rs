@@ -68,7 +68,7 @@ pub struct TokenRequest {
     /// Free text.
     #[serde(default)]
     pub description: String,
-    /// Lifetime, such as `90d`, `24h` or `30m` (default: never expires).
+    /// Lifetime, such as `90d`, `24h` or `30m`, or its end in RFC 3339 (default: never expires).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
     /// Its rate limits.

@@ -24,6 +24,8 @@ use lakeport_settings::SHARING_MAX_TOKEN_LIFETIME;
 use lakeport_settings::parse::interval_text;
 use lakeport_types::parse_duration;
 use std::time::Duration;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 use uuid::Uuid;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -62,7 +64,7 @@ async fn create(
 ) -> Result<(StatusCode, Json<TokenIssued>), AdminError> {
     authorize_on_share(&caller, &name).await?;
     let request = body.parse_or_default()?;
-    let ttl = lifetime("expires", request.expires.as_deref())?;
+    let ttl = lifetime(&admin, "expires", request.expires.as_deref())?;
     let share = admin.share(&name).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     may_read_share(&caller, &view, &share).await?;
@@ -147,9 +149,10 @@ async fn update(
     let (view, token) = admin.managed_token(&caller, &id).await?;
     let change = body.parse()?;
     require_level(&view)?;
+    crate::condition::require(&admin, &caller, change.based_on).await?;
     let command = command::Kind::UpdateToken(UpdateToken {
         token_id: bytes_of(token.id),
-        based_on_revision: change.based_on.unwrap_or(token.revision),
+        based_on_revision: token.revision,
         description: change.description.unwrap_or(token.description),
         limits: Some(change.limits.map_or(token.limits.into(), limits_row)),
     });
@@ -200,10 +203,27 @@ pub(crate) fn token_id(text: &str) -> Result<Uuid, AdminError> {
         .map_err(|_| AdminError::invalid(format!("'{text}' is not a token ID: expected a UUID")))
 }
 
-/// Reads the duration in a field that may be omitted or empty.
-pub(crate) fn lifetime(field: &str, text: Option<&str>) -> Result<Option<Duration>, AdminError> {
-    let ttl = text.filter(|text| !text.is_empty()).map(parse_duration);
-    ttl.transpose().map_err(|e| AdminError::invalid(format!("{field}: {e}")))
+/// Reads a field that has a duration or an end in RFC 3339, and may be omitted or empty.
+pub(crate) fn lifetime(
+    admin: &Admin,
+    field: &str,
+    text: Option<&str>,
+) -> Result<Option<Duration>, AdminError> {
+    let Some(text) = text.filter(|text| !text.is_empty()) else {
+        return Ok(None);
+    };
+    let Ok(end) = OffsetDateTime::parse(text, &Rfc3339) else {
+        let ttl = parse_duration(text).map(Some);
+        return ttl.map_err(|e| AdminError::invalid(format!("{field}: {e}")));
+    };
+    // A later end could round into a year that RFC 3339 can't express.
+    let end = end.min(time::macros::datetime!(9999-12-31 0:00 UTC));
+    let end_ms = u64::try_from(end.unix_timestamp()).unwrap_or(0) * 1_000;
+    match end_ms.saturating_sub(admin.gateway.clock().wall().0) {
+        0 => Err(AdminError::invalid(format!("{field}: {text} is in the past"))
+            .with_remedy("choose a later date, or a duration such as 90d")),
+        left => Ok(Some(Duration::from_millis(left))),
+    }
 }
 
 pub(crate) fn created_token(outcome: outcome::Kind) -> Result<Token, AdminError> {

@@ -70,8 +70,8 @@ async fn create(
             return Err(AdminError::invalid("the type must be bearer, oauth or oidc"));
         }
     };
-    let ttl = lifetime("expires", request.expires.as_deref())?;
-    let link_ttl = link_ttl(request.activation_link, request.link_expires.as_deref())?;
+    let ttl = lifetime(&admin, "expires", request.expires.as_deref())?;
+    let link_ttl = link_ttl(&admin, request.activation_link, request.link_expires.as_deref())?;
     let federation = match (kind, request.federation) {
         (TokenKind::Oidc, _) if link_ttl.is_some() => {
             let message = "an oidc token has no secret, and so no activation link";
@@ -127,7 +127,7 @@ async fn rotate(
     let old = token_to_rotate(tokens, request.token_id.as_deref(), now)?;
     let overlap = match request.overlap.as_deref() {
         Some("0" | "0s" | "0m" | "0h" | "0d") => Duration::ZERO,
-        text => lifetime("overlap", text)?.unwrap_or(OVERLAP),
+        text => lifetime(&admin, "overlap", text)?.unwrap_or(OVERLAP),
     };
     let old_ttl = old.expires.map(|end| end.0.saturating_sub(old.created.0));
     let old_ttl = old_ttl.map(|ms| Duration::from_secs(ms.div_ceil(1_000)));
@@ -136,10 +136,10 @@ async fn rotate(
         description: old.description,
         ttl: crate::tokens::within_maximum(
             &view,
-            lifetime("expires", request.expires.as_deref())?,
+            lifetime(&admin, "expires", request.expires.as_deref())?,
             old_ttl,
         )?,
-        link_ttl: link_ttl(request.activation_link, request.link_expires.as_deref())?,
+        link_ttl: link_ttl(&admin, request.activation_link, request.link_expires.as_deref())?,
         limits: old.limits.into(),
         federation: None,
         not_after: None,
@@ -190,7 +190,7 @@ impl Admin {
     }
 
     /// A recipient whose shares the caller may all manage and read: whoever issues a token can use it.
-    async fn recipient_to_issue_for(
+    pub(crate) async fn recipient_to_issue_for(
         &self,
         caller: &Caller,
         name: &str,
@@ -328,8 +328,12 @@ fn check_not_shadowed(
     }
 }
 
-fn link_ttl(is_wanted: bool, text: Option<&str>) -> Result<Option<Duration>, AdminError> {
-    match (is_wanted, lifetime("linkExpires", text)?) {
+fn link_ttl(
+    admin: &Admin,
+    is_wanted: bool,
+    text: Option<&str>,
+) -> Result<Option<Duration>, AdminError> {
+    match (is_wanted, lifetime(admin, "linkExpires", text)?) {
         (false, None) => Ok(None),
         (false, Some(_)) => Err(AdminError::invalid("linkExpires needs activationLink")),
         (true, Some(ttl)) if ttl > LINK_TTL_MAX => {
