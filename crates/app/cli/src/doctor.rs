@@ -34,8 +34,8 @@ pub(crate) struct DoctorArgs {
     /// Profile file to check
     #[arg(long, value_name = "FILE", conflicts_with_all = ["words", "recipient", "from_server"])]
     profile: Option<PathBuf>,
-    /// Check as this recipient, with its endpoint, address ranges and limits
-    #[arg(long, value_name = "NAME", conflicts_with = "from_server")]
+    /// Check as this recipient, with its properties, endpoint, address ranges and limits
+    #[arg(long, visible_alias = "as", value_name = "NAME")]
     recipient: Option<String>,
     /// Check only this table (repeatable; default: all)
     #[arg(long, value_name = "SCHEMA/TABLE")]
@@ -62,6 +62,9 @@ pub(crate) async fn run(mut args: DoctorArgs, context: &Context) -> Result<(), C
             let message = "--from-server and --recipient don't apply to a profile file";
             return Err(ClientError::usage(message, "write ALIAS/SHARE instead of the file"));
         }
+        for table in &mut args.table {
+            *table = crate::share::names::with_slash(table, "");
+        }
         let (profile, options) = (read_profile(&file)?, options(&args, None, &context.trust)?);
         examine(&profile, &options, &mut |finding| printer.print(finding)).await;
     } else {
@@ -82,7 +85,8 @@ async fn check_share(
 ) -> Result<(), ClientError> {
     let store = context.api(&name.alias)?;
     if args.from_server {
-        let request = DoctorRequest { tables: args.table.clone() };
+        let request =
+            DoctorRequest { tables: args.table.clone(), recipient: args.recipient.clone() };
         let report = store.call(&api::RUN_DOCTOR, [&name.share], &request).await?;
         report.findings.into_iter().for_each(|finding| printer.print(finding));
         return Ok(());
@@ -106,7 +110,12 @@ async fn check_share(
         .map_err(|error| error.to_string())
         .and_then(Profile::from_json);
     let profile = profile.map_err(|why| ClientError::malformed("the server's profile", why))?;
-    examine(&profile.temporary(), &options, &mut |finding| printer.print(finding)).await;
+    examine(
+        &profile.temporary().of_recipient(args.recipient.is_some()),
+        &options,
+        &mut |finding| printer.print(finding),
+    )
+    .await;
     Ok(())
 }
 

@@ -5,6 +5,7 @@ mod copies;
 pub(crate) mod names;
 mod options;
 pub(crate) mod preview;
+mod reattach;
 
 use crate::Task;
 use crate::admin::audit::activity;
@@ -37,10 +38,10 @@ clients only if Delta can't express it.";
 /// Shares of tables over Delta Sharing
 #[derive(Args)]
 #[command(before_help = "Examples:
-  lakeport table share create here/analytics-share HR \"employees:delta:analytics:employees/\"
-  lakeport table share update here/analytics-share --add \"HR:sales:delta:analytics:sales/\"
-  lakeport table share info here/analytics-share
-  lakeport table share token create here/analytics-share --expires 90d")]
+  lakeport share create here/sales emea here/lake/shop/orders --columns id,amount
+  lakeport share update here/sales --add emea:s3://analytics/returns --dry-run
+  lakeport share preview here/sales
+  lakeport share token create here/sales --expires 90d --output profile.share")]
 pub struct ShareArgs {
     #[command(subcommand)]
     verb: Verb,
@@ -54,14 +55,14 @@ enum Verb {
     Update(Box<UpdateArgs>),
     /// Look for new and dropped tables in a share's namespaces and prefixes now
     #[command(
-        override_usage = "lakeport table share sync ALIAS/SHARE",
-        before_help = "Examples:\n  lakeport table share sync here/analytics-share"
+        override_usage = "lakeport share sync ALIAS/SHARE",
+        before_help = "Examples:\n  lakeport share sync here/sales"
     )]
     Sync(ShareArg),
     /// Show recipients the latest version of every table of a share with --publish manual, all at once
     #[command(
-        override_usage = "lakeport table share publish ALIAS/SHARE",
-        before_help = "Examples:\n  lakeport table share publish here/analytics-share"
+        override_usage = "lakeport share publish ALIAS/SHARE",
+        before_help = "Examples:\n  lakeport share publish here/sales"
     )]
     Publish(ShareArg),
     /// Print the schema and the first rows that a recipient gets
@@ -69,8 +70,8 @@ enum Verb {
     /// Show a share with its schemas and tables
     #[command(
         visible_alias = "show",
-        override_usage = "lakeport table share info ALIAS/SHARE",
-        before_help = "Examples:\n  lakeport table share info here/analytics-share"
+        override_usage = "lakeport share info ALIAS/SHARE",
+        before_help = "Examples:\n  lakeport share info here/sales"
     )]
     Info(ShareArg),
     /// Delete the rewritten copies of a table now, and its deleted files that shares retain; the
@@ -79,14 +80,14 @@ enum Verb {
     /// List shares
     #[command(
         visible_alias = "ls",
-        before_help = "Examples:\n  lakeport table share list here\n  lakeport table share list here --json"
+        before_help = "Examples:\n  lakeport share list here\n  lakeport share list here --json"
     )]
     List(AliasArg),
     /// Remove a share, and revoke its tokens and URLs immediately
     #[command(
         visible_alias = "rm",
-        override_usage = "lakeport table share remove ALIAS/SHARE",
-        before_help = "Examples:\n  lakeport table share remove here/analytics-share"
+        override_usage = "lakeport share remove ALIAS/SHARE",
+        before_help = "Examples:\n  lakeport share remove here/sales"
     )]
     Remove(ShareArg),
     /// Show who queried and downloaded shared tables, over all nodes
@@ -99,14 +100,14 @@ enum Verb {
 
 #[derive(Args)]
 #[command(
-    override_usage = "lakeport table share create ALIAS/SHARE SCHEMA TABLE-SPEC [OPTIONS]",
+    override_usage = "lakeport share create ALIAS/SHARE SCHEMA TABLE-SPEC [OPTIONS]",
     before_help = "Examples:
-  lakeport table share create here/analytics-share HR \"employees:delta:analytics:employees/\" \\
-      --description \"Analytics for current employees\"
-  lakeport table share create here/sales emea \"customer:iceberg:lake:tpch:customer\" --history off
-  lakeport table share create here/acme emea \"orders:delta:analytics:orders/\" \\
+  lakeport share create here/sales emea here/lake/shop/orders --history off
+  lakeport share create here/acme emea s3://analytics/orders \\
       --columns id,amount --row-filter \"customer = 'Acme'\"
-  lakeport table share create here/tpch tpch \"*:iceberg:lake:tpch\" --exclude \"tmp_*\"",
+  lakeport share create here/tenants shop here/lake/shop/orders \\
+      --rule --row-filter \"tenant = current_recipient('tenant')\"
+  lakeport share create here/tpch tpch \"*:iceberg:lake:tpch\" --exclude \"tmp_*\"",
     after_help = TABLE_SPECS
 )]
 struct CreateArgs {
@@ -126,13 +127,14 @@ struct CreateArgs {
 
 #[derive(Args)]
 #[command(
-    override_usage = "lakeport table share update ALIAS/SHARE [--add ...] [--remove ...] [--table ...] [OPTIONS]",
+    override_usage = "lakeport share update ALIAS/SHARE [--add ...] [--remove ...] [--table ...] [OPTIONS]",
     before_help = "Examples:
-  lakeport table share update here/test --add \"HR:sales:delta:analytics:sales/\"
-  lakeport table share update here/test --remove \"HR/sales,tpch/orders\"
-  lakeport table share update here/test --history off
-  lakeport table share update here/test --table HR/employees --history on --start-version current
-  lakeport table share update here/test --description \"\"",
+  lakeport share update here/sales --add emea:here/lake/shop/customers --dry-run
+  lakeport share update here/sales --table emea.customers --mask email=hash
+  lakeport share update here/sales --rule --row-filter \"region = 'emea'\"
+  lakeport share update here/sales --add emea:s3://analytics/currencies --exempt on
+  lakeport share update here/sales --remove emea.orders,emea.returns
+  lakeport share update here/sales --history off",
     after_help = TABLE_SPECS
 )]
 struct UpdateArgs {
@@ -144,6 +146,13 @@ struct UpdateArgs {
     /// Tables or volumes to remove, as SCHEMA/NAME[,SCHEMA/NAME...]; SCHEMA/* removes a namespace or prefix (repeatable)
     #[arg(long, value_name = "SCHEMA/TABLE")]
     remove: Vec<String>,
+    /// Share what now has the name or path of a dropped table or deleted bucket, with the same options, except those
+    /// that are given (repeatable)
+    #[arg(long, value_name = "SCHEMA/TABLE", conflicts_with_all = ["exclude", "unexclude"])]
+    reattach: Vec<String>,
+    /// Remove the share's rule; tables keep their own options. With --rule, replace it
+    #[arg(long)]
+    remove_rule: bool,
     /// When recipients see commits: immediate, manual (at `share publish`), delay:DURATION, or ref:NAME for an
     /// Iceberg branch or tag
     #[arg(long, value_name = "MODE")]
@@ -154,9 +163,9 @@ struct UpdateArgs {
     /// A new description; "" clears it
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// Tables to apply the table options to, besides the added ones; SCHEMA/* for a whole schema (repeatable). Without
+    /// Tables to apply the table options to, besides the added ones; also as SCHEMA.TABLE, or SCHEMA/* for a whole schema (repeatable). Without
     /// --table and --add, the options apply to the whole share
-    #[arg(long, value_name = "SCHEMA/TABLE")]
+    #[arg(long, value_name = "SCHEMA/TABLE", conflicts_with = "rule")]
     table: Vec<String>,
     #[command(flatten)]
     options: OptionArgs,
@@ -213,13 +222,14 @@ pub fn run(args: ShareArgs, context: &Context) -> Task<'_> {
     })
 }
 
-async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> {
+async fn create(mut args: CreateArgs, context: &Context) -> Result<(), ClientError> {
     let form = "table share create ALIAS/SHARE SCHEMA TABLE-SPEC, with TABLE-SPEC in quotes";
     let (name, rest) = parse_share(&args.words, 2, form)?;
     let [schema, spec] = &rest[..] else {
         return Err(ClientError::wrong_form("arguments are missing", form));
     };
     args.options.refuse_empty_filters()?;
+    let rule = args.options.take_rule()?;
     let (mut spec, options) =
         (parse_spec(&to_spec(spec, &name.alias, context).await?)?, args.options.options());
     let store = context.api(&name.alias)?;
@@ -247,6 +257,7 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
         name: name.share,
         description: args.description.unwrap_or_default(),
         schemas: vec![schema],
+        rule,
         publish: args.publish.filter(|mode| mode != "immediate"),
         ..ShareView::default()
     };
@@ -254,9 +265,10 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
     // An older server ignores the new fields, and sends no notes. The share has no recipient yet.
     if (!is_known_to_all && share.notes.is_empty())
         || (request.publish.is_some() && share.publish.is_none())
+        || (request.rule.is_some() && share.rule.is_none())
     {
         store.call(&api::DELETE_SHARE, [&share.name], &()).await?;
-        let message = "the server is too old for --publish, or for table options, volumes, namespaces and prefixes";
+        let message = "the server is too old for --publish or --rule, or for table options, volumes, namespaces and prefixes";
         let remedy = "upgrade every node first; the share was not created";
         return Err(ClientError::refused(501, "NotImplemented", message).with_remedy(remedy));
     }
@@ -270,7 +282,7 @@ async fn update(mut args: UpdateArgs, context: &Context) -> Result<(), ClientErr
             Some(("s3", path)) if path.starts_with("//") => {
                 return Err(ClientError::usage(
                     format!("--add '{text}': the schema is missing"),
-                    format!("write SCHEMA:{text}"),
+                    format!("write SCHEMA:{}", lakeport_diagnostics::shell_word(text)),
                 ));
             }
             Some((schema, table)) => {
@@ -281,26 +293,38 @@ async fn update(mut args: UpdateArgs, context: &Context) -> Result<(), ClientErr
     }
     names::replace_paths(&mut args.remove, &name, context).await?;
     names::replace_paths(&mut args.table, &name, context).await?;
-    let mut change = change_of(args)?;
-    if change == ShareChange::default() {
+    names::replace_paths(&mut args.reattach, &name, context).await?;
+    let reattached = parse_names("--reattach", &args.reattach)?;
+    if !args.add.is_empty() {
+        args.options.refuse_empty_filters()?;
+    }
+    let rule = args.options.take_rule()?;
+    let given = args.options.options();
+    let mut change = ShareChange { rule, ..change_of(args)? };
+    if change == ShareChange::default() && reattached.is_empty() {
         let remedy = "pass --add, --remove, --description, or a table option such as --history";
         return Err(ClientError::usage("nothing to change", remedy));
     }
     let store = context.api(&name.alias)?;
     asterisk::resolve(&store, &name.share, &mut change).await?;
+    if !reattached.is_empty() {
+        let share = store.get(&api::GET_SHARE, [&name.share]).await?;
+        change.based_on = store.based_on(share.revision);
+        for path in &reattached {
+            reattach::reattach(&share, path, &given, &mut change)?;
+        }
+    }
     let share = store.call(&api::UPDATE_SHARE, [&name.share], &change).await?;
     done(&share, "updated", context)
 }
 
 /// Options go in `alter` even for added tables: an older server refuses that field, but would ignore a table's `options`.
 fn change_of(args: UpdateArgs) -> Result<ShareChange, ClientError> {
-    if !args.add.is_empty() {
-        args.options.refuse_empty_filters()?;
-    }
     let mut change = ShareChange {
         description: args.description,
         publish: args.publish,
         adopt: args.adopt,
+        remove_rule: args.remove_rule,
         ..ShareChange::default()
     };
     for name in parse_names("--remove", &args.remove)? {
@@ -347,7 +371,7 @@ fn change_of(args: UpdateArgs) -> Result<ShareChange, ClientError> {
         }
         change.alter.clear();
     } else if args.add.is_empty() && args.table.is_empty() {
-        change.alter.push(all);
+        change.alter.extend(args.reattach.is_empty().then_some(all));
     } else if args.table.is_empty() {
         if !all.unexclude.is_empty() || (!all.exclude.is_empty() && change.add_sources.is_empty()) {
             return Err(exclusion_without_source());
@@ -393,8 +417,9 @@ async fn list(alias: &str, context: &Context) -> Result<(), ClientError> {
         if tables.any(|table| table.removed) {
             context.out.warning(&format!(
                 "tables of share '{name}' were removed from the catalog: `lakeport table share info \
-                 {alias}/{name}` shows how to fix it",
-                name = share.name
+                 {alias}/{quoted}` shows how to fix it",
+                name = share.name,
+                quoted = lakeport_diagnostics::shell_word(&share.name)
             ));
         }
     }

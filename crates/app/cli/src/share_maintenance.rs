@@ -10,7 +10,7 @@ use lakeport_admin_api as api;
 #[command(
     override_usage = "lakeport share maintenance ALIAS/SHARE",
     before_help = "Examples:
-  lakeport table share update here/sales --maintenance 6h
+  lakeport share update here/sales --maintenance 6h
   lakeport share maintenance here/sales"
 )]
 pub(crate) struct MaintenanceArgs {
@@ -25,7 +25,7 @@ pub(crate) async fn run(args: MaintenanceArgs, context: &Context) -> Result<(), 
     if tables.is_empty() {
         context.out.note(&format!(
             "no table has scheduled maintenance: `lakeport table share update {}/{} --maintenance 6h` turns it on",
-            name.alias, lakeport_doctor::shell_word(&name.share)
+            name.alias, lakeport_diagnostics::shell_word(&name.share)
         ));
         return Ok(());
     }

@@ -4,6 +4,7 @@
 use lakeport_admin_api::{
     SchemaView, ShareView, TableCheckView, TableOptionsView, TableRef, TableView, name_warning,
 };
+use lakeport_diagnostics::shell_word;
 
 pub(crate) fn info_text(share: &ShareView) -> String {
     let mut lines = vec![format!("Share: {}", share.name), format!("ID: {}", share.id)];
@@ -11,6 +12,17 @@ pub(crate) fn info_text(share: &ShareView) -> String {
         lines.push(format!("Description: {}", share.description));
     }
     lines.extend(share.publish.iter().map(|mode| format!("Publish: {mode}")));
+    if let Some(rule) = &share.rule {
+        lines.push("Rule: for all tables that are not exempt, including later ones".to_owned());
+        let fields = option_fields(&rule.options());
+        lines.extend(fields.iter().map(|(name, value)| format!("  {name}: {value}")));
+    }
+    if !share.required_properties.is_empty() {
+        lines.push(format!(
+            "Recipients need the properties: {}",
+            share.required_properties.join(", ")
+        ));
+    }
     lines.push(format!("Created: {}", share.created_at));
     lines.push(format!("Updated: {}", share.updated_at));
     lines.push(if share.schemas.is_empty() { "Schemas: none" } else { "Schemas:" }.to_owned());
@@ -93,6 +105,7 @@ fn option_fields(options: &TableOptionsView) -> Fields {
         ("History", switch(options.history)),
         ("Start version", options.start_version.map(|start| start.to_string())),
         ("By name", switch(options.by_name)),
+        ("Exempt from the rule", switch(options.exempt)),
         ("Rewrite", switch(options.rewrite)),
         ("Self-contained", switch(options.self_contained)),
         ("Columns", list(&options.columns)),
@@ -152,16 +165,15 @@ pub(crate) fn removed_lines(alias: &str, share: &ShareView) -> Vec<String> {
         tables.map(move |table| (&schema.name, table))
     });
     let line = |(schema, table): (&String, &TableView)| {
-        let (name, spec) = (&table.name, table.spec());
-        let repeat = match is_plain(table) {
-            true => "",
-            false => " With --add, also pass its options again: they are not kept.",
-        };
+        let name = &table.name;
+        // Otherwise the name would be read as an option.
+        let separator = if schema.starts_with('-') { '=' } else { ' ' };
         format!(
-            "{schema}.{name} was removed from the catalog. To share the table that now has this name:\n  \
-             lakeport table share update {alias}/{} --remove \"{schema}/{name}\" --add \"{schema}:{spec}\"\n\
-             Omit --add to only remove it from the share.{repeat}",
-            share.name
+            "{schema}.{name} was removed from the catalog. To share the table that now has this name, with the same \
+             restrictions:\n  lakeport share update {} --reattach{separator}{}\n\
+             To only remove it from the share, write --remove for --reattach.",
+            shell_word(&format!("{alias}/{}", share.name)),
+            shell_word(&format!("{schema}/{name}"))
         )
     };
     tables.map(line).collect()
@@ -314,9 +326,9 @@ mod tests {
         let text = info_text(&share);
         assert!(text.ends_with("Removed: recipients can't read it"), "{text}");
         insta::assert_snapshot!(removed_lines("here", &share).join("\n"), @r#"
-        tpch.customer was removed from the catalog. To share the table that now has this name:
-          lakeport table share update here/test --remove "tpch/customer" --add "tpch:customer:uniform:testice:tpch:customer"
-        Omit --add to only remove it from the share.
+        tpch.customer was removed from the catalog. To share the table that now has this name, with the same restrictions:
+          lakeport share update here/test --reattach tpch/customer
+        To only remove it from the share, write --remove for --reattach.
         "#);
     }
 

@@ -17,8 +17,8 @@
 use crate::error::ClientError;
 use lakeport_admin_api::{NamespaceRef, SourceView, TableRef, TableView, VolumeView};
 
-const FORMS: &str = "write NAME:delta:BUCKET:PATH, such as \"employees:delta:analytics:employees/\", \
-                     or NAME:iceberg:WAREHOUSE:NAMESPACE:TABLE";
+const FORMS: &str = "write ALIAS/WAREHOUSE/NAMESPACE/TABLE or s3://BUCKET/PATH; to share it under another name, \
+                     NAME:iceberg:WAREHOUSE:NAMESPACE:TABLE or NAME:delta:BUCKET:PATH";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Spec {
@@ -129,7 +129,7 @@ fn parse_table(spec: &str) -> Result<TableView, ClientError> {
 pub(crate) fn parse_add(text: &str) -> Result<(String, Spec), ClientError> {
     let (schema, spec) =
         text.split_once(':').filter(|(schema, _)| !schema.is_empty()).ok_or_else(|| {
-            let remedy = "write SCHEMA:TABLE-SPEC, such as \"HR:sales:delta:analytics:sales/\"";
+            let remedy = "write SCHEMA:TABLE-SPEC, such as emea:here/lake/shop/orders";
             ClientError::usage(format!("--add '{text}': the schema is missing"), remedy)
         })?;
     // Forgetting the schema is the usual slip: what is left then has one field too few.
@@ -147,13 +147,20 @@ pub(crate) fn parse_add(text: &str) -> Result<(String, Spec), ClientError> {
 /// Reads `SCHEMA/TABLE[,SCHEMA/TABLE…]`, and the same option given again.
 pub(crate) fn parse_names(option: &str, texts: &[String]) -> Result<Vec<String>, ClientError> {
     let mut tables = Vec::new();
+    let is_pair = |item: &str| {
+        item.split_once('/').is_some_and(|(schema, table)| {
+            !schema.is_empty() && !table.is_empty() && !table.contains('/')
+        })
+    };
     for text in texts {
+        // With one slash it is no list, so a comma is part of a name.
+        if is_pair(text.trim()) && !text.split(',').any(|part| part.trim().is_empty()) {
+            tables.push(text.trim().to_owned());
+            continue;
+        }
         for item in text.split(',').map(str::trim) {
-            let is_pair = item.split_once('/').is_some_and(|(schema, table)| {
-                !schema.is_empty() && !table.is_empty() && !table.contains('/')
-            });
-            if !is_pair {
-                let remedy = "write SCHEMA/TABLE[,SCHEMA/TABLE...], such as \"HR/sales\"";
+            if !is_pair(item) {
+                let remedy = "write SCHEMA/TABLE or SCHEMA.TABLE, or several with commas between";
                 return Err(ClientError::usage(format!("{option} '{item}': not a table"), remedy));
             }
             tables.push(item.to_owned());

@@ -9,8 +9,8 @@ const FORM: &str = "table share erase-copies ALIAS/SHARE --table SCHEMA/TABLE";
 
 #[derive(Args)]
 #[command(
-    override_usage = "lakeport table share erase-copies ALIAS/SHARE --table SCHEMA/TABLE",
-    before_help = "Examples:\n  lakeport table share erase-copies here/acme --table emea/orders"
+    override_usage = "lakeport share erase-copies ALIAS/SHARE --table SCHEMA/TABLE",
+    before_help = "Examples:\n  lakeport share erase-copies here/acme --table emea/orders"
 )]
 pub(super) struct EraseArgs {
     #[command(flatten)]

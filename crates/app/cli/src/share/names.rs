@@ -5,7 +5,7 @@ use crate::target::ShareName;
 use crate::{ClientError, Context};
 use lakeport_admin_api::{self as api, TableRef};
 
-/// Replaces each table path in these comma-separated lists by its `SCHEMA/TABLE`.
+/// Replaces each table path and dotted name in these comma-separated lists by its `SCHEMA/TABLE`.
 pub(crate) async fn replace_paths(
     lists: &mut [String],
     share: &ShareName,
@@ -20,13 +20,25 @@ pub(crate) async fn replace_paths(
                 match path.starts_with(SCHEME) || below_alias.is_some_and(|rest| rest.contains('/'))
                 {
                     true => name_of(path, share, context).await?,
-                    false => item.to_owned(),
+                    false => with_slash(item, &share.share),
                 },
             );
         }
         *list = names.join(",");
     }
     Ok(())
+}
+
+/// `SCHEMA/TABLE` for `SCHEMA.TABLE`, which messages print, or for the `SHARE.SCHEMA.TABLE` of clients. Only the name
+/// of a share can have dots.
+pub(crate) fn with_slash(name: &str, share: &str) -> String {
+    let parts: Vec<&str> = name.trim().rsplitn(3, '.').collect();
+    match parts[..] {
+        _ if name.contains('/') => name.to_owned(),
+        [table, schema] => format!("{schema}/{table}"),
+        [table, schema, own] if own.eq_ignore_ascii_case(share) => format!("{schema}/{table}"),
+        _ => name.to_owned(),
+    }
 }
 
 async fn name_of(path: &str, name: &ShareName, context: &Context) -> Result<String, ClientError> {
@@ -46,7 +58,8 @@ async fn name_of(path: &str, name: &ShareName, context: &Context) -> Result<Stri
         )
         .with_remedy(&format!(
             "write SCHEMA/TABLE, as `lakeport share info {}/{}` lists it",
-            name.alias, name.share
+            name.alias,
+            lakeport_diagnostics::shell_word(&name.share)
         ))),
         _ => Err(ClientError::usage(
             format!("'{path}' is in the share more than once"),

@@ -3,7 +3,7 @@
 use crate::ClientError;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use lakeport_admin_api::{StartVersion, TableOptionsView};
+use lakeport_admin_api::{ShareRuleView, StartVersion, TableOptionsView};
 
 #[derive(Args)]
 #[command(next_help_heading = "Table options")]
@@ -49,6 +49,13 @@ pub(crate) struct OptionArgs {
     /// Share only the partitions that match this condition, without rewriting files; "" removes it
     #[arg(long, value_name = "SQL", allow_hyphen_values = true)]
     partition_filter: Option<String>,
+    /// Put this command's filters, masks and excluded columns into the share's own rule, which also restricts tables
+    /// that are added later
+    #[arg(long, conflicts_with_all = ["columns", "all_columns"])]
+    rule: bool,
+    /// Exempt the table from the share's rule, and from the warning that it is unrestricted (default: off)
+    #[arg(long, value_name = "on|off", value_parser = switch(), hide_possible_values = true)]
+    exempt: Option<bool>,
     /// Folder in which a Delta shallow clone may have files (repeatable; replaces the list; "" removes all)
     #[arg(long, value_name = "s3://BUCKET/PATH")]
     allowed_location: Vec<String>,
@@ -97,6 +104,25 @@ impl OptionArgs {
         Ok(())
     }
 
+    /// With `--rule`, takes out the options that belong to the share's rule.
+    pub(crate) fn take_rule(&mut self) -> Result<Option<ShareRuleView>, ClientError> {
+        if !self.rule {
+            return Ok(None);
+        }
+        let rule = ShareRuleView {
+            row_filter: self.row_filter.take(),
+            partition_filter: self.partition_filter.take(),
+            masks: (!self.mask.is_empty()).then(|| self.mask.drain(..).collect()),
+            exclude_columns: names(&std::mem::take(&mut self.exclude_columns)),
+            absent_columns: names(&std::mem::take(&mut self.absent_columns)),
+        };
+        if rule.options().is_empty() {
+            let remedy = "also pass --row-filter, --partition-filter, --mask or --exclude-columns";
+            return Err(ClientError::usage("--rule has no restriction", remedy));
+        }
+        Ok(Some(rule))
+    }
+
     /// The options that were given.
     pub(crate) fn options(&self) -> TableOptionsView {
         let columns = self.columns.iter().map(|name| name.trim().to_owned());
@@ -105,6 +131,7 @@ impl OptionArgs {
             history: self.history,
             start_version: self.start_version,
             by_name: self.by_name,
+            exempt: self.exempt,
             rewrite: self.rewrite,
             self_contained: self.self_contained,
             columns: (self.all_columns || !self.columns.is_empty()).then(|| columns.collect()),

@@ -10,16 +10,16 @@ use serde_json::json;
 
 #[derive(Args)]
 #[command(
-    override_usage = "lakeport table share preview ALIAS/SHARE [--as RECIPIENT] [OPTIONS]",
+    override_usage = "lakeport share preview ALIAS/SHARE [--as RECIPIENT] [OPTIONS]",
     before_help = "Examples:
-  lakeport table share preview here/sales --as acme
-  lakeport table share preview here/sales --as portal --claim tenant=acme --table emea/orders"
+  lakeport share preview here/sales --as acme
+  lakeport share preview here/sales --as portal --claim tenant=acme --table emea/orders"
 )]
 pub(super) struct PreviewArgs {
     #[command(flatten)]
     share: ShareArg,
     /// The recipient (default: a token of the share, which has no properties)
-    #[arg(long = "as", value_name = "RECIPIENT")]
+    #[arg(long = "as", visible_alias = "recipient", value_name = "RECIPIENT")]
     recipient: Option<String>,
     /// A claim of its OIDC token; repeat a name to give it a list
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_pair)]
