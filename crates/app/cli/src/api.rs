@@ -1,14 +1,19 @@
 //! Requests to the admin API of a store, signed with the credentials of an alias.
 
 use crate::alias_file::Alias;
+use crate::change::ChangeOptions;
 use crate::error::ClientError;
 use crate::store::{Ask, Service, Store, Trust, encode_path, harmless};
 use lakeport_admin_api::{self as api, ErrorResponse, HEALTH_PATH, Payload, Route};
 use reqwest::{Method, Response};
 use serde::{Deserialize, Serialize};
 
+/// The POST routes with which a command looks up tables before its change. A dry run sends only these and GETs as they are.
+const LOOKUPS: [&str; 2] = [api::DESCRIBE_TABLE.path, api::LIST_INVENTORY.path];
+
 pub(crate) struct Api {
     store: Store,
+    options: ChangeOptions,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -29,13 +34,23 @@ impl Api {
     /// Nothing is sent yet.
     pub(crate) fn new(alias: Alias, trust: &Trust) -> Result<Self, ClientError> {
         let store = Store::new(alias, trust)?;
-        Ok(Self { store })
+        Ok(Self { store, options: ChangeOptions::default() })
+    }
+
+    pub(crate) fn with_options(self, options: ChangeOptions) -> Self {
+        Self { options, ..self }
+    }
+
+    /// The `basedOn` of a change to what was read at this revision.
+    pub(crate) fn based_on(&self, read: u64) -> Option<u64> {
+        self.options.if_revision.or(Some(read))
     }
 
     /// Another address of the same store, with the same credentials.
     pub(crate) fn at(&self, url: &str, trust: &Trust) -> Result<Self, ClientError> {
         let url = url.to_owned();
-        Self::new(Alias { url, ..self.store.alias().clone() }, trust)
+        Ok(Self::new(Alias { url, ..self.store.alias().clone() }, trust)?
+            .with_options(self.options))
     }
 
     /// Whether it is reached at this address.
@@ -77,8 +92,12 @@ impl Api {
         route: &Route<Q, R, N>,
         params: [&str; N],
         body: Vec<u8>,
-        basis: Basis,
+        mut basis: Basis,
     ) -> Result<R, ClientError> {
+        if route.method != api::Method::Get && !LOOKUPS.contains(&route.path) {
+            let path = route.plan_path_with(params);
+            basis = Box::pin(self.before_change(route.method, path, &body, basis)).await?;
+        }
         let response = self.send(route.method, route.path_with(params), body, basis).await?;
         if !route.has_response_body() {
             // `R` is `()`.
@@ -89,6 +108,42 @@ impl Api {
         match route.method {
             api::Method::Get => parsed.map_err(harmless),
             _ => parsed,
+        }
+    }
+
+    /// Ends a dry run with its plan. Otherwise returns the basis with which the change is sent.
+    ///
+    /// An older server has no route for plans, so it can't mistake one for the change. It would ignore most
+    /// preconditions, so `--if-revision` asks for the plan too.
+    async fn before_change(
+        &self,
+        method: api::Method,
+        plan_path: String,
+        body: &[u8],
+        basis: Basis,
+    ) -> Result<Basis, ClientError> {
+        let ChangeOptions { dry_run, if_revision } = self.options;
+        let basis = match if_revision {
+            None if !dry_run => return Ok(basis),
+            None => basis,
+            Some(0) => Basis::Absent,
+            Some(revision) => Basis::Revision(revision),
+        };
+        let plan = async {
+            let response = self.send(method, plan_path, body.to_vec(), basis).await?;
+            self.store.json::<api::Plan>(response).await
+        };
+        match plan.await.map_err(harmless) {
+            Ok(plan) if dry_run => Err(ClientError::Planned(Box::new(plan))),
+            Ok(_) => Ok(basis),
+            Err(error) if error.code() == "NotPlannable" && !dry_run => Ok(basis),
+            Err(ClientError::Foreign { status: 404, .. }) => {
+                let flag = if dry_run { "--dry-run" } else { "--if-revision" };
+                let message = format!("the server is too old for {flag}; nothing was changed");
+                Err(ClientError::refused(501, "NotImplemented", &message)
+                    .with_remedy("upgrade every node first"))
+            }
+            Err(error) => Err(error),
         }
     }
 
@@ -228,6 +283,19 @@ mod tests {
         assert!(request.contains("AWS4-HMAC-SHA256 Credential=AKID/"), "{request}");
         assert!(!request.contains("s3cr3t"));
         assert_eq!(request.matches("\r\nhost: ").count(), 1, "{request}");
+    }
+
+    #[tokio::test]
+    async fn a_server_without_plans_gets_no_change() {
+        for (dry_run, if_revision) in [(true, None), (false, Some(7))] {
+            let (alias, server) = serve(http("404 Not Found", ""));
+            let store = open(alias).with_options(ChangeOptions { dry_run, if_revision });
+            let error = store.call(&api::DELETE_SHARE, ["s"], &()).await.unwrap_err();
+            assert_eq!(error.exit_code(), 7);
+            assert!(
+                server.join().unwrap().starts_with("DELETE /_lakeport/admin/v1/plan/shares/s ")
+            );
+        }
     }
 
     #[tokio::test]

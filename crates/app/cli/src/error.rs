@@ -5,7 +5,7 @@
 //! precondition, 7 unsupported, 9 a check failed, 130 interrupted. An outcome that is not known is 1 and never 3,
 //! since trying again could do it twice.
 
-use lakeport_diagnostics::Diagnostic;
+use lakeport_diagnostics::{Diagnostic, shell_word};
 use serde_json::{Value, json};
 use std::fmt::Display;
 use std::io::ErrorKind;
@@ -78,6 +78,9 @@ pub enum ClientError {
     /// Checks whose findings were printed, with their counts.
     #[error("{0}")]
     ChecksFailed(String),
+    /// No failure: a dry run ends at the request that would have made this change.
+    #[error("dry run: nothing was changed")]
+    Planned(Box<lakeport_admin_api::Plan>),
     /// Ctrl-C.
     #[error("interrupted")]
     Interrupted,
@@ -154,6 +157,7 @@ impl ClientError {
             Self::Refused { status, code, .. } => exit_code_of_status(*status, code),
             Self::Import { error, .. } => error.exit_code(),
             Self::ChecksFailed(_) => 9,
+            Self::Planned(_) => 0,
             Self::Interrupted => 130,
         }
     }
@@ -174,6 +178,7 @@ impl ClientError {
             Self::Foreign { .. } => "NotLakeport",
             Self::JobFailed { .. } => "JobFailed",
             Self::ChecksFailed(_) => "ChecksFailed",
+            Self::Planned(_) => "Planned",
             Self::Interrupted => "Interrupted",
         }
     }
@@ -183,6 +188,7 @@ impl ClientError {
         match self {
             Self::Usage { remedy, .. } => remedy.clone(),
             Self::NoSuchAlias(name) => {
+                let name = shell_word(name);
                 format!("`lakeport alias set {name} URL KEY SECRET`; `lakeport alias list` lists the aliases")
             }
             Self::NotImplemented { .. } => "`lakeport table --help` lists the supported commands".to_owned(),
@@ -207,7 +213,9 @@ impl ClientError {
             Self::NotFound { what: "object or folder", .. } => "`lakeport ls` shows the existing names".to_owned(),
             Self::NotFound { .. } => "`list` shows the existing names".to_owned(),
             Self::Local { source, .. } => remedy_of_kind(source.kind()).to_owned(),
-            Self::JobFailed { .. } | Self::ChecksFailed(_) | Self::Interrupted => String::new(),
+            Self::JobFailed { .. } | Self::ChecksFailed(_) | Self::Planned(_) | Self::Interrupted => {
+                String::new()
+            }
         }
     }
 

@@ -10,11 +10,13 @@ mod alias_file;
 mod api;
 pub mod apply;
 mod catalog;
+mod change;
 mod confirm;
 mod delta_maintenance;
 pub mod demo;
 mod doctor;
 mod error;
+mod expiry;
 mod import;
 mod local_time;
 pub mod migrate;
@@ -34,6 +36,7 @@ mod table_spec;
 mod target;
 mod token;
 
+pub use change::ChangeOptions;
 pub use error::ClientError;
 pub use output::Output;
 pub use store::Trust;
@@ -47,14 +50,16 @@ use target::{check_word, parse_alias};
 /// A running command. Boxed, so that its code is compiled in this crate and not again in the binary.
 pub type Task<'a> = LocalBoxFuture<'a, Result<(), ClientError>>;
 
+#[derive(Default)]
 pub struct Context {
     pub out: Output,
     pub trust: Trust,
+    pub change: ChangeOptions,
 }
 
 impl Context {
     fn api(&self, alias: &str) -> Result<Api, ClientError> {
-        Api::new(alias_of(&parse_alias(alias)?)?, &self.trust)
+        Ok(Api::new(alias_of(&parse_alias(alias)?)?, &self.trust)?.with_options(self.change))
     }
 
     /// The same, for a command that puts the `name` of a `what` into its route.
@@ -90,6 +95,10 @@ pub fn run(out: Output, command: Task<'_>) -> u8 {
             _ = tokio::signal::ctrl_c() => Err(ClientError::Interrupted),
         }
     });
+    let done = match done {
+        Err(ClientError::Planned(plan)) => change::print_plan(&plan, out),
+        done => done,
+    };
     match done {
         Ok(()) => 0,
         Err(error) => {

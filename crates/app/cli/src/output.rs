@@ -153,7 +153,7 @@ impl Output {
         ));
         let remedy = error.remedy();
         if !remedy.is_empty() {
-            complain(&format!("  {} {remedy}", self.paint("1", "fix:")));
+            complain(&format!("  {} {}", self.paint("1", "fix:"), printable(&remedy)));
         }
     }
 

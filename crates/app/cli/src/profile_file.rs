@@ -1,6 +1,6 @@
 //! `--output FILE` of the commands that issue a profile.
 
-use crate::{ClientError, Output};
+use crate::{ClientError, Context, Output};
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
@@ -19,8 +19,8 @@ pub(crate) struct OutputArg {
 pub(crate) struct ProfileFile(NamedTempFile, PathBuf);
 
 impl OutputArg {
-    /// Called before the token is issued, so that a wrong path issues none.
-    pub(crate) fn open(self) -> Result<Option<ProfileFile>, ClientError> {
+    /// Called before the token is issued, so that a wrong path issues none. A dry run creates no file.
+    pub(crate) fn open(self, context: &Context) -> Result<Option<ProfileFile>, ClientError> {
         let Some(path) = self.output else {
             return Ok(None);
         };
@@ -32,10 +32,14 @@ impl OutputArg {
                 "name one, such as acme.share",
             ));
         }
-        let file = NamedTempFile::new_in(Path::new(".").join(path.parent().unwrap_or(&path)));
+        let folder = Path::new(".").join(path.parent().unwrap_or(&path));
+        let file = match context.change.dry_run {
+            true => folder.metadata().map(|_| None),
+            false => NamedTempFile::new_in(folder).map(Some),
+        };
         let file = file
             .map_err(|error| ClientError::local(path.display().to_string(), error.kind().into()))?;
-        Ok(Some(ProfileFile(file, path)))
+        Ok(file.map(|file| ProfileFile(file, path)))
     }
 }
 

@@ -2,7 +2,6 @@
 
 use crate::error::ClientError;
 use clap::Args;
-use lakeport_types::parse_duration;
 use std::collections::BTreeMap;
 
 /// The argument of a command that names only a store.
@@ -66,13 +65,12 @@ pub(crate) fn parse_alias(word: &str) -> Result<String, ClientError> {
     Ok(word.to_owned())
 }
 
-/// Validates the `--expires` of a `what`.
-pub(crate) fn check_expires(what: &str, ttl: Option<&str>) -> Result<(), ClientError> {
-    let parsed = ttl.map(parse_duration).transpose();
-    parsed.map(drop).map_err(|error| {
-        let remedy = format!("omit it for a {what} that never expires");
-        ClientError::usage(format!("--expires: {error}"), remedy)
-    })
+/// Refuses an empty `--expires`, which is more likely an unset shell variable than a wish for no end.
+pub(crate) fn check_expires(expires: Option<&str>) -> Result<(), ClientError> {
+    match expires {
+        Some("") => Err(ClientError::usage("--expires is empty", "give it a duration or a date")),
+        _ => Ok(()),
+    }
 }
 
 /// Refuses names that would change the route they are put into.

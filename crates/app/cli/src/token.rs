@@ -1,5 +1,6 @@
 //! `lakeport table share token`: tokens of a share, whose secret is shown once.
 
+use crate::expiry::parse_expiry;
 use crate::local_time::{local, local_or_never};
 use crate::profile_file::OutputArg;
 use crate::recipient::limits::LimitArgs;
@@ -12,10 +13,10 @@ use lakeport_admin_api::{self as api, Limits, TokenIssued, TokenRequest};
 /// Tokens that let recipients read a share
 #[derive(Args)]
 #[command(before_help = "Examples:
-  lakeport table share token create here/analytics-share --expires 90d --description \"for HR\"
-  lakeport table share token create here/analytics-share --output profile.share
-  lakeport table share token list here/analytics-share
-  lakeport table share token remove here 238fe2ac-2ed6-4c2d-b7f3-6119049d08ba")]
+  lakeport share token create here/sales --expires 90d --description \"for HR\"
+  lakeport share token create here/sales --output profile.share
+  lakeport share token list here/sales
+  lakeport share token remove here/238fe2ac-2ed6-4c2d-b7f3-6119049d08ba")]
 pub(crate) struct TokenArgs {
     #[command(subcommand)]
     verb: Verb,
@@ -25,22 +26,22 @@ pub(crate) struct TokenArgs {
 enum Verb {
     /// Create a token and print the recipient's profile, which is shown only once
     #[command(
-        override_usage = "lakeport table share token create ALIAS/SHARE [OPTIONS]",
+        override_usage = "lakeport share token create ALIAS/SHARE [OPTIONS]",
         before_help = "Examples:
-  lakeport table share token create here/analytics-share --expires 90d --description \"for HR\"
-  lakeport table share token create here/analytics-share --output profile.share"
+  lakeport share token create here/sales --expires 90d --description \"for HR\"
+  lakeport share token create here/sales --output profile.share"
     )]
     Create(CreateArgs),
     /// List the tokens of a share, without their secrets
     #[command(
         visible_alias = "ls",
-        override_usage = "lakeport table share token list ALIAS/SHARE",
-        before_help = "Examples:\n  lakeport table share token list here/analytics-share"
+        override_usage = "lakeport share token list ALIAS/SHARE",
+        before_help = "Examples:\n  lakeport share token list here/sales"
     )]
     List(ShareArg),
     /// Show a token, without its secret
     #[command(
-        before_help = "Examples:\n  lakeport table share token info here 238fe2ac-2ed6-4c2d-b7f3-6119049d08ba"
+        before_help = "Examples:\n  lakeport share token info here/238fe2ac-2ed6-4c2d-b7f3-6119049d08ba"
     )]
     Info {
         /// Alias of the store
@@ -50,7 +51,7 @@ enum Verb {
     },
     /// Change the description or limits of a token
     #[command(
-        before_help = "Examples:\n  lakeport table share token update here 238fe2ac-2ed6-4c2d-b7f3-6119049d08ba --max-concurrency 8"
+        before_help = "Examples:\n  lakeport share token update here/238fe2ac-2ed6-4c2d-b7f3-6119049d08ba --max-concurrency 8"
     )]
     Update {
         /// Alias of the store
@@ -63,7 +64,7 @@ enum Verb {
     /// Revoke a token and its URLs immediately
     #[command(
         visible_alias = "rm",
-        before_help = "Examples:\n  lakeport table share token remove here 238fe2ac-2ed6-4c2d-b7f3-6119049d08ba"
+        before_help = "Examples:\n  lakeport share token remove here/238fe2ac-2ed6-4c2d-b7f3-6119049d08ba"
     )]
     Remove {
         /// Alias of the store
@@ -77,8 +78,8 @@ enum Verb {
 struct CreateArgs {
     #[command(flatten)]
     share: ShareArg,
-    /// Lifetime, such as 90d, 24h or 30m (default: never expires)
-    #[arg(long, value_name = "DURATION")]
+    /// Lifetime (90d, 24h), last day in UTC (2030-06-30) or RFC 3339 time (default: never expires)
+    #[arg(long, value_name = "DURATION|DATE", value_parser = parse_expiry)]
     expires: Option<String>,
     /// Free-text description
     #[arg(long, value_name = "TEXT")]
@@ -132,8 +133,8 @@ pub(crate) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
 
 async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> {
     let name = args.share.parse("table share token create ALIAS/SHARE")?;
-    check_expires("token", args.expires.as_deref())?;
-    let file = args.output.open()?;
+    check_expires(args.expires.as_deref())?;
+    let file = args.output.open(context)?;
     let request = TokenRequest {
         description: args.description.unwrap_or_default(),
         expires: args.expires,

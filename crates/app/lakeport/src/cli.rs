@@ -1,10 +1,13 @@
 //! The command line: what can be typed, and which part of the program does it.
 
+use crate::changes::{change_options, with_change_options};
 use crate::help::with_unwrapped_examples;
+use crate::names::{in_declared_form, with_path_usage};
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use lakeport_cli::{self as client, ClientError, Context, Output, Trust};
+use lakeport_cli::{self as client, ChangeOptions, ClientError, Context, Output, Trust};
 use lakeport_node::{self as server, RecoverArgs, ServerArgs};
+use std::ffi::OsString;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -15,11 +18,17 @@ use std::process::ExitCode;
     name = "lakeport",
     version,
     before_help = "Examples:
-  lakeport demo
-  lakeport server /data/d{1...4}
+  # From a file to a recipient. To try it on sample tables first, run `lakeport demo`.
+  lakeport server ./data
   lakeport alias set here http://localhost:9000 minioadmin minioadmin
-  lakeport table share create here/analytics-share HR \"employees:delta:analytics:employees/\"
-  lakeport table share token create here/analytics-share --output profile.share",
+  lakeport table warehouse create here/lake
+  lakeport table namespace create here/lake/shop
+  lakeport table import orders.csv here/lake/shop/orders
+  lakeport share create here/sales emea here/lake/shop/orders --columns id,amount
+  lakeport recipient create here/acme --share sales
+  lakeport share preview here/sales --as acme
+  lakeport recipient token create here/acme --expires 90d --activation-link
+  lakeport share update here/sales --table emea.orders --all-columns --dry-run",
     after_help = "Exit codes: 0 ok, 1 general, 2 usage, 3 network (try again), 4 authentication or
 permission, 5 not found, 6 conflict or precondition, 7 unsupported, 9 a check failed,
 130 interrupted."
@@ -56,17 +65,13 @@ struct GlobalArgs {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run a server
-    Server(ServerArgs),
     /// Start a temporary store with sample tables and a share
     Demo(client::demo::DemoArgs),
-    /// Recover after permanent loss of the metadata quorum
-    Recover(RecoverArgs),
+    /// Run a server
+    Server(ServerArgs),
     /// Manage aliases: named servers with their credentials
     Alias(client::alias::AliasArgs),
-    #[command(flatten)]
-    Object(client::objects::ObjectCommand),
-    /// Manage tables and shares
+    /// Import, inspect, correct and maintain tables
     Table(client::table::TableArgs),
     /// Share tables through Delta Sharing; short for `table share`
     Share(client::share::ShareArgs),
@@ -74,10 +79,14 @@ enum Command {
     Recipient(client::recipient::RecipientArgs),
     /// Make shares and recipients match a YAML file, or export them as one
     Apply(client::apply::ApplyArgs),
-    /// Move from another object store
-    Migrate(client::migrate::MigrateArgs),
+    #[command(flatten)]
+    Object(client::objects::ObjectCommand),
     /// Administer the cluster, users, keys, policies, settings and drives
     Admin(client::admin::AdminArgs),
+    /// Move from another object store
+    Migrate(client::migrate::MigrateArgs),
+    /// Recover after permanent loss of the metadata quorum
+    Recover(RecoverArgs),
     /// Print a shell completion script
     #[command(before_help = "Examples:
   lakeport completion bash > /etc/bash_completion.d/lakeport
@@ -89,15 +98,37 @@ enum Command {
     },
 }
 
-fn command() -> clap::Command {
-    Cli::command().mut_subcommands(crate::verbs::with_standard_verbs)
+pub(crate) fn command() -> clap::Command {
+    let root = Cli::command().mut_subcommands(crate::verbs::with_standard_verbs);
+    map_leaves("", root, &mut |path, leaf| with_path_usage(path, with_change_options(path, leaf)))
+}
+
+/// Changes every command that has no subcommands. A path is the words after `lakeport`.
+pub(crate) fn map_leaves(
+    path: &str,
+    command: clap::Command,
+    change: &mut dyn FnMut(&str, clap::Command) -> clap::Command,
+) -> clap::Command {
+    if !command.has_subcommands() {
+        return change(path, command);
+    }
+    command.mut_subcommands(|sub| {
+        let path = format!("{path} {}", sub.get_name());
+        map_leaves(path.trim_start(), sub, change)
+    })
+}
+
+fn parse(line: Vec<OsString>) -> Result<(Cli, ChangeOptions), clap::Error> {
+    let command = with_unwrapped_examples(command());
+    let line = in_declared_form(&command, &line).unwrap_or(line);
+    let matches = command.try_get_matches_from(line)?;
+    Ok((Cli::from_arg_matches(&matches)?, change_options(&matches)))
 }
 
 /// Runs the command this process was started with.
 pub(crate) fn run() -> ExitCode {
-    let matches = with_unwrapped_examples(command()).try_get_matches();
-    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
-        Ok(cli) => cli,
+    let (cli, change) = match parse(std::env::args_os().collect()) {
+        Ok(parsed) => parsed,
         Err(error) => return refuse(&error),
     };
     let out = Output {
@@ -111,7 +142,7 @@ pub(crate) fn run() -> ExitCode {
         insecure: cli.global.insecure,
         unix_socket: cli.unix_socket,
     };
-    let context = Context { out, trust };
+    let context = Context { out, trust, change };
     let code = match cli.command {
         Command::Server(args) => end(server::run(&args.with_ca_file(context.trust.ca_file))),
         Command::Recover(args) => end(server::recover(&args)),
@@ -192,7 +223,7 @@ mod tests {
 
     fn check(line: &str, is_good: bool) {
         let words = std::iter::once("lakeport").chain(line.split_whitespace());
-        let parsed = Cli::try_parse_from(words);
+        let parsed = parse(words.map(OsString::from).collect());
         assert_eq!(parsed.is_ok(), is_good, "{line}: {:?}", parsed.err().map(|e| e.to_string()));
     }
 
@@ -255,7 +286,8 @@ mod tests {
             }
             let mut line = vec!["lakeport".to_owned()];
             line.extend(words(example));
-            let refused = Cli::try_parse_from(&line).err().map(|e| e.to_string());
+            let refused =
+                parse(line.iter().map(OsString::from).collect()).err().map(|e| e.to_string());
             assert_eq!(refused, None, "{path}: {example}");
         }
         for sub in command.get_subcommands() {
@@ -409,6 +441,9 @@ mod tests {
         "admin drive add a /mnt/d5",
         "admin cluster expand",
         "admin cluster lead a control",
+        "admin user create a/alice bob",
+        "admin user list a --dry-run",
+        "share update a/s --rule --table s/t --row-filter x",
         "completion tcsh",
         "nonsense",
     ];

@@ -1,8 +1,10 @@
 //! One binary: server and client commands.
 
 mod allocator;
+mod changes;
 mod cli;
 mod help;
+mod names;
 mod verbs;
 
 fn main() -> std::process::ExitCode {

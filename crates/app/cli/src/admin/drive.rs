@@ -8,7 +8,7 @@ use serde_json::json;
 
 #[derive(Subcommand)]
 pub(super) enum Verb {
-    #[command(before_help = "Examples:\n  lakeport admin drive add here 2 /mnt/d5")]
+    #[command(before_help = "Examples:\n  lakeport admin drive add here/2 /mnt/d5")]
     /// Add an empty drive to a running node; data is rebalanced automatically
     Add {
         /// Alias of the store
@@ -18,7 +18,7 @@ pub(super) enum Verb {
         /// Mount point of the drive on that node
         path: String,
     },
-    #[command(before_help = "Examples:\n  lakeport admin drive attach here 2 /mnt/d5")]
+    #[command(before_help = "Examples:\n  lakeport admin drive attach here/2 /mnt/d5")]
     /// Attach a healthy drive of a dead node, with its data, to a running node
     Attach {
         /// Alias of the store
@@ -29,22 +29,22 @@ pub(super) enum Verb {
         path: String,
     },
     #[command(before_help = "Examples:
-  lakeport admin drive drain here 6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11
-  lakeport admin drive drain here 6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11 --yes --wait")]
+  lakeport admin drive drain here/6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11
+  lakeport admin drive drain here/6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11 --yes --wait")]
     /// Decommission a drive: move its data to other drives
     Drain(LeaveDrive),
     #[command(
-        before_help = "Examples:\n  lakeport admin drive lost here 6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11"
+        before_help = "Examples:\n  lakeport admin drive lost here/6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11"
     )]
     /// Declare a failed drive lost and rebuild its data on other drives
     Lost(LeaveDrive),
     #[command(
-        before_help = "Examples:\n  lakeport admin drive keep here 6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11"
+        before_help = "Examples:\n  lakeport admin drive keep here/6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11"
     )]
     /// Cancel a drive drain
     Keep(DriveArg),
     #[command(
-        before_help = "Examples:\n  lakeport admin drive remove here 6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11"
+        before_help = "Examples:\n  lakeport admin drive remove here/6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11"
     )]
     /// Remove a lost drive once its data is rebuilt (a drained drive is removed automatically)
     #[command(visible_alias = "rm")]

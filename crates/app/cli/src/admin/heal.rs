@@ -38,7 +38,7 @@ pub(crate) struct CensusArgs {
 #[derive(Args)]
 #[command(before_help = "Examples:
   lakeport admin drive list here
-  lakeport admin drive replace here 6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11")]
+  lakeport admin drive replace here/6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11")]
 pub(crate) struct DriveArgs {
     #[command(subcommand)]
     verb: DriveVerb,
@@ -52,7 +52,7 @@ enum DriveVerb {
     List(AliasArg),
     /// Show a drive
     #[command(
-        before_help = "Examples:\n  lakeport admin drive info here 6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11"
+        before_help = "Examples:\n  lakeport admin drive info here/6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11"
     )]
     Info {
         /// Alias of the store
@@ -61,7 +61,7 @@ enum DriveVerb {
         id: String,
     },
     #[command(
-        before_help = "Examples:\n  lakeport admin drive replace here 6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11"
+        before_help = "Examples:\n  lakeport admin drive replace here/6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11"
     )]
     /// Format an empty drive mounted in place of a failed one, and rebuild the data on it
     Replace {

@@ -13,7 +13,7 @@ use lakeport_admin_api::{self as api, IdentityProvider, IdentityProviderSpec};
 /// Identity providers: who they know gets temporary credentials
 #[derive(Args)]
 #[command(before_help = "Examples:
-  lakeport admin idp openid add here sso config_url=https://id.example.net/realms/lake client_id=lakeport allowed_policies=readonly,analysts
+  lakeport admin idp openid add here/sso config_url=https://id.example.net/realms/lake client_id=lakeport allowed_policies=readonly,analysts
   lakeport admin idp openid list here")]
 pub(crate) struct IdpArgs {
     #[command(subcommand)]
@@ -29,10 +29,10 @@ enum Kind {
 /// OpenID Connect providers
 #[derive(Args)]
 #[command(before_help = "Examples:
-  lakeport admin idp openid add here sso config_url=https://id.example.net/realms/lake client_id=lakeport allowed_policies=readonly,analysts
-  lakeport admin idp openid add here ci config_url=https://token.example.net client_id=lake role_policy=readwrite \"subjects=repo:acme/*\"
-  lakeport admin idp openid update here sso claim_name=groups \"allowed_policies=lake-*\"
-  lakeport admin idp openid disable here sso")]
+  lakeport admin idp openid add here/sso config_url=https://id.example.net/realms/lake client_id=lakeport allowed_policies=readonly,analysts
+  lakeport admin idp openid add here/ci config_url=https://token.example.net client_id=lake role_policy=readwrite \"subjects=repo:acme/*\"
+  lakeport admin idp openid update here/sso claim_name=groups \"allowed_policies=lake-*\"
+  lakeport admin idp openid disable here/sso")]
 struct OpenidArgs {
     #[command(subcommand)]
     verb: Verb,
@@ -44,28 +44,28 @@ enum Verb {
     /// List providers
     #[command(visible_alias = "ls")]
     List(AliasArg),
-    #[command(before_help = "Examples:\n  lakeport admin idp openid get here sso")]
+    #[command(before_help = "Examples:\n  lakeport admin idp openid get here/sso")]
     /// Show a provider
     #[command(visible_aliases = ["info", "describe"])]
     Get(NameArgs),
     #[command(
-        before_help = "Examples:\n  lakeport admin idp openid add here sso config_url=https://id.example.net/realms/lake client_id=lakeport claim_name=policy allowed_policies=readonly,analysts"
+        before_help = "Examples:\n  lakeport admin idp openid add here/sso config_url=https://id.example.net/realms/lake client_id=lakeport claim_name=policy allowed_policies=readonly,analysts"
     )]
     /// Add a provider: fetch its discovery document and accept its tokens
     #[command(visible_alias = "create")]
     Add(ChangeArgs),
     #[command(
-        before_help = "Examples:\n  lakeport admin idp openid update here sso client_id=lakeport,spark"
+        before_help = "Examples:\n  lakeport admin idp openid update here/sso client_id=lakeport,spark"
     )]
     /// Change the given fields and keep the others
     Update(ChangeArgs),
-    #[command(before_help = "Examples:\n  lakeport admin idp openid enable here sso")]
+    #[command(before_help = "Examples:\n  lakeport admin idp openid enable here/sso")]
     /// Enable a provider
     Enable(NameArgs),
-    #[command(before_help = "Examples:\n  lakeport admin idp openid disable here sso")]
+    #[command(before_help = "Examples:\n  lakeport admin idp openid disable here/sso")]
     /// Disable a provider: reject its tokens and the credentials issued for them
     Disable(NameArgs),
-    #[command(before_help = "Examples:\n  lakeport admin idp openid delete here sso")]
+    #[command(before_help = "Examples:\n  lakeport admin idp openid delete here/sso")]
     /// Delete a provider and revoke the credentials issued for its tokens
     #[command(visible_aliases = ["rm", "remove"])]
     Delete(NameArgs),

@@ -19,8 +19,8 @@ const POLL_EVERY: Duration = Duration::from_secs(1);
 #[command(
     before_help = "Examples:
   lakeport admin job list here
-  lakeport admin job watch here 7-3
-  lakeport admin job stop here 7-3",
+  lakeport admin job watch here/7-3
+  lakeport admin job stop here/7-3",
     after_help = "Iceberg maintenance jobs are shown by `lakeport table maintenance status`."
 )]
 pub(crate) struct JobArgs {
@@ -43,7 +43,7 @@ enum Verb {
         work: Option<String>,
     },
     #[command(
-        before_help = "Examples:\n  lakeport admin job get here 7-3\n  lakeport admin job get here 7-3 --wait"
+        before_help = "Examples:\n  lakeport admin job get here/7-3\n  lakeport admin job get here/7-3 --wait"
     )]
     /// Show a job
     Get {
@@ -53,10 +53,10 @@ enum Verb {
         #[arg(long)]
         wait: bool,
     },
-    #[command(before_help = "Examples:\n  lakeport admin job watch here 7-3")]
+    #[command(before_help = "Examples:\n  lakeport admin job watch here/7-3")]
     /// Show a job's progress until it finishes; exits non-zero unless it succeeds. Ctrl-C leaves it running
     Watch(JobArg),
-    #[command(before_help = "Examples:\n  lakeport admin job stop here 7-3")]
+    #[command(before_help = "Examples:\n  lakeport admin job stop here/7-3")]
     /// Stop a manually started heal or verify job; completed work is kept
     Stop(JobArg),
 }

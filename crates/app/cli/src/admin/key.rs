@@ -2,6 +2,7 @@
 
 use super::{read_input, read_secret};
 use crate::api::{Basis, json_body};
+use crate::expiry::parse_expiry;
 use crate::local_time::local_or_never;
 use crate::output::printable;
 use crate::target::{check_expires, check_word};
@@ -15,10 +16,10 @@ use serde_json::value::RawValue;
 /// Access keys of users
 #[derive(Args)]
 #[command(before_help = "Examples:
-  lakeport admin key create here alice --description \"laptop\"
-  lakeport admin key create here alice --access-key alice-ci --secret-file secret.txt
-  lakeport admin key update here AKEXAMPLE --disable
-  lakeport admin key list here alice")]
+  lakeport admin key create here/alice --description \"laptop\"
+  lakeport admin key create here/alice --access-key alice-ci --secret-file secret.txt
+  lakeport admin key update here/AKEXAMPLE --disable
+  lakeport admin key list here/alice")]
 pub(crate) struct KeyArgs {
     #[command(subcommand)]
     verb: Verb,
@@ -27,7 +28,7 @@ pub(crate) struct KeyArgs {
 #[derive(Subcommand)]
 enum Verb {
     #[command(
-        before_help = "Examples:\n  lakeport admin key list here\n  lakeport admin key list here alice"
+        before_help = "Examples:\n  lakeport admin key list here\n  lakeport admin key list here/alice"
     )]
     /// List the access keys of one user or of all users
     #[command(visible_alias = "ls")]
@@ -38,11 +39,11 @@ enum Verb {
         user: Option<String>,
     },
     #[command(
-        before_help = "Examples:\n  lakeport admin key create here alice --expires 90d --policy-file reports.json\n  lakeport admin key create here alice --access-key alice-ci --secret-file secret.txt"
+        before_help = "Examples:\n  lakeport admin key create here/alice --expires 90d --policy-file reports.json\n  lakeport admin key create here/alice --access-key alice-ci --secret-file secret.txt"
     )]
     /// Create an access key and print its secret, which is shown only once
     Create(CreateArgs),
-    #[command(before_help = "Examples:\n  lakeport admin key describe here AKEXAMPLE")]
+    #[command(before_help = "Examples:\n  lakeport admin key describe here/AKEXAMPLE")]
     /// Show an access key and its policy
     #[command(visible_aliases = ["info", "get"])]
     Describe {
@@ -52,7 +53,7 @@ enum Verb {
         key: String,
     },
     #[command(
-        before_help = "Examples:\n  lakeport admin key update here AKEXAMPLE --disable\n  lakeport admin key update here AKEXAMPLE --policy-file reports.json"
+        before_help = "Examples:\n  lakeport admin key update here/AKEXAMPLE --disable\n  lakeport admin key update here/AKEXAMPLE --policy-file reports.json"
     )]
     /// Enable or disable an access key, or change its policy
     Update {
@@ -63,7 +64,7 @@ enum Verb {
         #[command(flatten)]
         change: Change,
     },
-    #[command(before_help = "Examples:\n  lakeport admin key delete here AKEXAMPLE")]
+    #[command(before_help = "Examples:\n  lakeport admin key delete here/AKEXAMPLE")]
     /// Delete an access key
     #[command(visible_aliases = ["rm", "remove"])]
     Delete {
@@ -89,8 +90,8 @@ struct CreateArgs {
     /// Free-text description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// Lifetime, such as 90d (default: never expires)
-    #[arg(long, value_name = "DURATION")]
+    /// Lifetime (90d, 24h), last day in UTC (2030-06-30) or RFC 3339 time (default: never expires)
+    #[arg(long, value_name = "DURATION|DATE", value_parser = parse_expiry)]
     expires: Option<String>,
     /// File with a policy document that limits the key (default: all permissions of its owner)
     #[arg(long, value_name = "FILE")]
@@ -233,7 +234,7 @@ async fn list(alias: &str, user: Option<&str>, context: &Context) -> Result<(), 
 
 async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> {
     check_word("user", &args.user)?;
-    check_expires("key", args.expires.as_deref())?;
+    check_expires(args.expires.as_deref())?;
     let policy = args.policy_file.as_deref().map(read_policy).transpose()?;
     let spec = api::AccessKeySpec {
         policy: None,

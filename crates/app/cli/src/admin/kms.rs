@@ -10,7 +10,7 @@ use serde_json::json;
 /// Master keys
 #[derive(Args)]
 #[command(
-    before_help = "Examples:\n  lakeport admin kms list here\n  lakeport admin kms create here finance\n  lakeport admin kms rotate here finance"
+    before_help = "Examples:\n  lakeport admin kms list here\n  lakeport admin kms create here/finance\n  lakeport admin kms rotate here/finance"
 )]
 pub(crate) struct KmsArgs {
     #[command(subcommand)]
@@ -24,14 +24,14 @@ enum Verb {
     #[command(visible_alias = "ls")]
     List(AliasArg),
     /// Show a master key
-    #[command(before_help = "Examples:\n  lakeport admin kms info here finance")]
+    #[command(before_help = "Examples:\n  lakeport admin kms info here/finance")]
     Info {
         /// Alias of the store
         alias: String,
         /// Key name
         name: String,
     },
-    #[command(before_help = "Examples:\n  lakeport admin kms create here finance")]
+    #[command(before_help = "Examples:\n  lakeport admin kms create here/finance")]
     /// Create a master key for SSE-KMS
     Create {
         /// Alias of the store
@@ -40,7 +40,7 @@ enum Verb {
         name: String,
     },
     #[command(
-        before_help = "Examples:\n  lakeport admin kms rotate here\n  lakeport admin kms rotate here finance --rewrap-only"
+        before_help = "Examples:\n  lakeport admin kms rotate here\n  lakeport admin kms rotate here/finance --rewrap-only"
     )]
     /// Add a version to a master key and rewrap the bucket keys with it. No object is rewritten
     Rotate {
@@ -54,7 +54,7 @@ enum Verb {
         rewrap_only: bool,
     },
     #[command(
-        before_help = "Examples:\n  lakeport admin kms forget here finance --yes",
+        before_help = "Examples:\n  lakeport admin kms forget here/finance --yes",
         after_help = "Only for a key that has no backup. Its objects stay listed and can be deleted, and new ones get a \
                       new key. See docs/operations/master-keys.md."
     )]

@@ -22,7 +22,8 @@ enum Verb {
     #[command(before_help = "Examples:\n  lakeport admin lifecycle status here/logs")]
     /// Show what the last run has expired and spared
     Status {
-        /// ALIAS/BUCKET
+        /// The bucket
+        #[arg(value_name = "ALIAS/BUCKET")]
         bucket: String,
     },
     #[command(
@@ -30,7 +31,8 @@ enum Verb {
     )]
     /// List the versions that the rules would expire or spare, and change nothing
     DryRun {
-        /// ALIAS/BUCKET
+        /// The bucket
+        #[arg(value_name = "ALIAS/BUCKET")]
         bucket: String,
         /// Evaluate the rules as of this long from now, such as 30d
         #[arg(long, value_name = "DURATION")]

@@ -44,8 +44,8 @@ const UNREACHED_MAX: u32 = 30;
 #[derive(Args)]
 #[command(before_help = "Examples:
   lakeport admin info here
-  lakeport admin user create here alice --policy readwrite
-  lakeport admin key create here alice
+  lakeport admin user create here/alice --policy readwrite
+  lakeport admin key create here/alice
   lakeport admin config set here delta_sharing.presigned_url_expiry 2h
   lakeport admin heal here --wait
   lakeport admin cluster info here")]

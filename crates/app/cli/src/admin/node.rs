@@ -11,8 +11,8 @@ use lakeport_admin_api::{self as api, Node, NodeState};
 #[derive(Args)]
 #[command(before_help = "Examples:
   lakeport admin node list here
-  lakeport admin node drain here 3 --wait
-  lakeport admin node lost here 3")]
+  lakeport admin node drain here/3 --wait
+  lakeport admin node lost here/3")]
 pub(crate) struct NodeArgs {
     #[command(subcommand)]
     verb: Verb,
@@ -24,25 +24,25 @@ enum Verb {
     /// List nodes with their states and the metadata groups they vote in
     #[command(visible_alias = "ls")]
     List(AliasArg),
-    #[command(before_help = "Examples:\n  lakeport admin node info here 3")]
+    #[command(before_help = "Examples:\n  lakeport admin node info here/3")]
     /// Show a node
     Info(NodeArg),
     #[command(before_help = "Examples:
-  lakeport admin node drain here 3
-  lakeport admin node drain here 3 --dry-run
-  lakeport admin node drain here 3 --yes --wait")]
+  lakeport admin node drain here/3
+  lakeport admin node drain here/3 --dry-run
+  lakeport admin node drain here/3 --yes --wait")]
     /// Decommission a node: move its data to other nodes, then remove it
     #[command(visible_aliases = ["remove", "decommission"])]
     Drain(LeaveNode),
-    #[command(before_help = "Examples:\n  lakeport admin node lost here 3")]
+    #[command(before_help = "Examples:\n  lakeport admin node lost here/3")]
     /// Declare a node permanently lost; an empty node can then start at its address
     Lost(LeaveNode),
-    #[command(before_help = "Examples:\n  lakeport admin node keep here 3")]
+    #[command(before_help = "Examples:\n  lakeport admin node keep here/3")]
     /// Cancel a node drain
     Keep(NodeArg),
     #[command(before_help = "Examples:
-  lakeport admin node zone here 3 rack-a
-  lakeport admin node zone here 3 --clear")]
+  lakeport admin node zone here/3 rack-a
+  lakeport admin node zone here/3 --clear")]
     /// Set the zone (rack) of a node. Once all nodes have one, shards and voters are spread over the zones
     Zone(ZoneArgs),
 }

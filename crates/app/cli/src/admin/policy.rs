@@ -13,8 +13,8 @@ use serde_json::json;
 #[derive(Args)]
 #[command(before_help = "Examples:
   lakeport admin policy list here
-  lakeport admin policy create here analysts policy.json
-  lakeport admin policy get here analysts")]
+  lakeport admin policy create here/analysts policy.json
+  lakeport admin policy get here/analysts")]
 pub(crate) struct PolicyArgs {
     #[command(subcommand)]
     verb: Verb,
@@ -26,26 +26,26 @@ enum Verb {
     /// List policies, built-in ones first
     #[command(visible_alias = "ls")]
     List(AliasArg),
-    #[command(before_help = "Examples:\n  lakeport admin policy get here readonly")]
+    #[command(before_help = "Examples:\n  lakeport admin policy get here/readonly")]
     /// Print a policy document
     #[command(visible_aliases = ["info", "describe"])]
     Get(NameArgs),
-    #[command(before_help = "Examples:\n  lakeport admin policy create here analysts policy.json")]
+    #[command(before_help = "Examples:\n  lakeport admin policy create here/analysts policy.json")]
     /// Create a policy
     Create(PutArgs),
     #[command(
-        before_help = "Examples:\n  lakeport admin policy update here analysts - < policy.json"
+        before_help = "Examples:\n  lakeport admin policy update here/analysts - < policy.json"
     )]
     /// Replace a policy document
     Update(PutArgs),
-    #[command(before_help = "Examples:\n  lakeport admin policy delete here analysts")]
+    #[command(before_help = "Examples:\n  lakeport admin policy delete here/analysts")]
     /// Delete a policy that is not attached to anyone
     #[command(visible_aliases = ["rm", "remove"])]
     Delete(NameArgs),
     #[command(before_help = "Examples:
-  lakeport admin policy explain here alice s3:GetObject sales/2026/orders.csv
-  lakeport admin policy explain here anonymous s3:ListBucket sales --context s3:prefix=public/
-  lakeport admin policy explain here alice admin:CreateUser")]
+  lakeport admin policy explain here/alice s3:GetObject sales/2026/orders.csv
+  lakeport admin policy explain here/anonymous s3:ListBucket sales --context s3:prefix=public/
+  lakeport admin policy explain here/alice admin:CreateUser")]
     /// Say whether a request would be allowed, and by which statements
     Explain(ExplainArgs),
 }

@@ -1,6 +1,7 @@
 //! `lakeport admin prometheus generate`: a scrape configuration with a credential that can read only metrics.
 
 use crate::api::{Api, Basis};
+use crate::expiry::parse_expiry;
 use crate::store::{authority, parse_url};
 use crate::target::{check_word, parse_alias};
 use crate::{ClientError, Context, alias_of};
@@ -32,8 +33,8 @@ enum Verb {
         /// Use basic authentication instead of a bearer token
         #[arg(long)]
         basic_auth: bool,
-        /// Lifetime of the token, such as 365d (default: unlimited)
-        #[arg(long, value_name = "DURATION")]
+        /// Lifetime (90d, 24h), last day in UTC (2030-06-30) or RFC 3339 time (default: unlimited)
+        #[arg(long, value_name = "DURATION|DATE", value_parser = parse_expiry)]
         expires: Option<String>,
         /// The user that Prometheus acts as
         #[arg(long, default_value = "prometheus-metrics")]
@@ -44,8 +45,8 @@ enum Verb {
 pub(super) async fn run(args: PrometheusArgs, context: &Context) -> Result<(), ClientError> {
     let Verb::Generate { alias, basic_auth, expires, user } = args.verb;
     check_word("user", &user)?;
+    let api = context.api(&alias)?;
     let alias = alias_of(&parse_alias(&alias)?)?;
-    let api = Api::new(alias.clone(), &context.trust)?;
     let mut nodes = api.get(&api::LIST_NODES, []).await?.nodes;
     nodes.retain(|node| node.state != NodeState::Removed && !node.lost);
     let urls = match &nodes[..] {
@@ -53,7 +54,12 @@ pub(super) async fn run(args: PrometheusArgs, context: &Context) -> Result<(), C
         [_] | [] => vec![parse_url(&alias.url)?],
         nodes => nodes.iter().map(|node| parse_url(&node.api_address)).collect::<Result<_, _>>()?,
     };
-    ensure_user(&api, &user).await?;
+    let mut ensured = ensure_user(&api, &user).await;
+    // The server plans only the first step, because the others need its result.
+    if let Err(ClientError::Planned(plan)) = &mut ensured {
+        plan.widens.push(format!("a new user '{user}' can read metrics with a new access key"));
+    }
+    ensured?;
     let spec = AccessKeySpec {
         access_key: None,
         secret_key: None,

@@ -24,13 +24,15 @@ enum Verb {
     /// Show a bucket's quota and usage
     #[command(visible_aliases = ["info", "describe"])]
     Get {
-        /// ALIAS/BUCKET
+        /// The bucket
+        #[arg(value_name = "ALIAS/BUCKET")]
         bucket: String,
     },
     #[command(before_help = "Examples:\n  lakeport admin quota set here/sales 10TiB")]
     /// Limit the bytes of all object versions in a bucket
     Set {
-        /// ALIAS/BUCKET
+        /// The bucket
+        #[arg(value_name = "ALIAS/BUCKET")]
         bucket: String,
         /// Such as 500GB or 10TiB, before erasure coding
         #[arg(value_parser = parse_quota)]
@@ -39,7 +41,8 @@ enum Verb {
     #[command(before_help = "Examples:\n  lakeport admin quota clear here/sales")]
     /// Remove a bucket's quota
     Clear {
-        /// ALIAS/BUCKET
+        /// The bucket
+        #[arg(value_name = "ALIAS/BUCKET")]
         bucket: String,
     },
 }

@@ -27,7 +27,8 @@ enum Verb {
     /// List a bucket's key ranges with their index groups, and the move in progress
     #[command(visible_aliases = ["ls", "info"])]
     List {
-        /// ALIAS/BUCKET
+        /// The bucket
+        #[arg(value_name = "ALIAS/BUCKET")]
         bucket: String,
     },
     #[command(before_help = "Examples:
@@ -35,7 +36,8 @@ enum Verb {
   lakeport admin range split here/lake --at m --group 3")]
     /// Move a part of a range to another index group, while it stays in use
     Split {
-        /// ALIAS/BUCKET
+        /// The bucket
+        #[arg(value_name = "ALIAS/BUCKET")]
         bucket: String,
         /// Move the keys from this one to the end of its range
         #[arg(
@@ -54,7 +56,8 @@ enum Verb {
     #[command(before_help = "Examples:\n  lakeport admin range move here/lake events/ --group 3")]
     /// Move a whole range to another index group; it merges with its neighbours in that group
     Move {
-        /// ALIAS/BUCKET
+        /// The bucket
+        #[arg(value_name = "ALIAS/BUCKET")]
         bucket: String,
         /// Any key in the range
         key: String,
@@ -64,7 +67,8 @@ enum Verb {
     #[command(before_help = "Examples:\n  lakeport admin range cancel here/lake")]
     /// Cancel a bucket's move, unless the target already serves the keys
     Cancel {
-        /// ALIAS/BUCKET
+        /// The bucket
+        #[arg(value_name = "ALIAS/BUCKET")]
         bucket: String,
     },
 }

@@ -12,6 +12,7 @@ use lakeport_admin_api as api;
 )]
 pub(crate) struct UsageArgs {
     /// ALIAS for all buckets, or ALIAS/BUCKET
+    #[arg(value_name = "ALIAS[/BUCKET]")]
     target: String,
 }
 

@@ -10,9 +10,9 @@ use lakeport_admin_api::{self as api, User, UserSpec};
 /// Users
 #[derive(Args)]
 #[command(before_help = "Examples:
-  lakeport admin user create here alice --policy readwrite
-  lakeport admin user update here alice --policy readonly
-  lakeport admin user update here alice --disable
+  lakeport admin user create here/alice --policy readwrite
+  lakeport admin user update here/alice --policy readonly
+  lakeport admin user update here/alice --disable
   lakeport admin user list here")]
 pub(crate) struct UserArgs {
     #[command(subcommand)]
@@ -25,21 +25,21 @@ enum Verb {
     /// List users
     #[command(visible_alias = "ls")]
     List(AliasArg),
-    #[command(before_help = "Examples:\n  lakeport admin user get here alice")]
+    #[command(before_help = "Examples:\n  lakeport admin user get here/alice")]
     /// Show a user
     #[command(visible_aliases = ["info", "describe"])]
     Get(NameArgs),
     #[command(
-        before_help = "Examples:\n  lakeport admin user create here alice --policy readwrite --description \"Alice, analytics\""
+        before_help = "Examples:\n  lakeport admin user create here/alice --policy readwrite --description \"Alice, analytics\""
     )]
     /// Create a user; give them a key with `lakeport admin key create`
     Create(ChangeArgs),
     #[command(
-        before_help = "Examples:\n  lakeport admin user update here alice --policy readonly\n  lakeport admin user update here alice --disable"
+        before_help = "Examples:\n  lakeport admin user update here/alice --policy readonly\n  lakeport admin user update here/alice --disable"
     )]
     /// Change the given fields and keep the others
     Update(ChangeArgs),
-    #[command(before_help = "Examples:\n  lakeport admin user delete here alice")]
+    #[command(before_help = "Examples:\n  lakeport admin user delete here/alice")]
     /// Delete a user and their access keys
     #[command(visible_aliases = ["rm", "remove"])]
     Delete(NameArgs),

@@ -11,7 +11,7 @@ use lakeport_admin_api as api;
 /// Groups of users
 #[derive(Args)]
 #[command(
-    before_help = "Examples:\n  lakeport admin group create here analysts --policy readonly --add alice --add bob\n  lakeport admin group update here analysts --remove bob\n  lakeport admin group list here"
+    before_help = "Examples:\n  lakeport admin group create here/analysts --policy readonly --add alice --add bob\n  lakeport admin group update here/analysts --remove bob\n  lakeport admin group list here"
 )]
 pub(crate) struct GroupArgs {
     #[command(subcommand)]
@@ -24,21 +24,21 @@ enum Verb {
     /// List groups
     #[command(visible_alias = "ls")]
     List(AliasArg),
-    #[command(before_help = "Examples:\n  lakeport admin group get here analysts")]
+    #[command(before_help = "Examples:\n  lakeport admin group get here/analysts")]
     /// Show a group
     #[command(visible_aliases = ["info", "describe"])]
     Get(NameArgs),
     #[command(
-        before_help = "Examples:\n  lakeport admin group create here analysts --policy readonly --add alice"
+        before_help = "Examples:\n  lakeport admin group create here/analysts --policy readonly --add alice"
     )]
     /// Create a group
     Create(ChangeArgs),
     #[command(
-        before_help = "Examples:\n  lakeport admin group update here analysts --add carol --remove bob"
+        before_help = "Examples:\n  lakeport admin group update here/analysts --add carol --remove bob"
     )]
     /// Change the given fields and members, and keep the others
     Update(ChangeArgs),
-    #[command(before_help = "Examples:\n  lakeport admin group delete here analysts")]
+    #[command(before_help = "Examples:\n  lakeport admin group delete here/analysts")]
     /// Delete a group without members
     #[command(visible_aliases = ["rm", "remove"])]
     Delete(NameArgs),

@@ -8,7 +8,7 @@ use lakeport_admin_api as api;
 /// Webhooks for events
 #[derive(Args)]
 #[command(before_help = "Examples:
-  lakeport admin webhook add here jobs https://jobs.example.net/events --tables
+  lakeport admin webhook add here/jobs https://jobs.example.net/events --tables
   lakeport admin webhook list here")]
 pub(crate) struct WebhookArgs {
     #[command(subcommand)]
@@ -19,7 +19,7 @@ pub(crate) struct WebhookArgs {
 enum Verb {
     /// Add a webhook, or change one and keep its backlog
     #[command(
-        before_help = "Examples:\n  lakeport admin webhook add here jobs https://jobs.example.net/events --token-file token.txt --tables"
+        before_help = "Examples:\n  lakeport admin webhook add here/jobs https://jobs.example.net/events --token-file token.txt --tables"
     )]
     Add {
         /// Alias of the store
@@ -45,7 +45,7 @@ enum Verb {
         alias: String,
     },
     /// Show a webhook
-    #[command(before_help = "Examples:\n  lakeport admin webhook info here jobs")]
+    #[command(before_help = "Examples:\n  lakeport admin webhook info here/jobs")]
     Info {
         /// Alias of the store
         alias: String,
@@ -55,7 +55,7 @@ enum Verb {
     /// Remove a webhook, and drop its backlog
     #[command(
         visible_alias = "rm",
-        before_help = "Examples:\n  lakeport admin webhook remove here jobs"
+        before_help = "Examples:\n  lakeport admin webhook remove here/jobs"
     )]
     Remove {
         /// Alias of the store

@@ -7,6 +7,7 @@ use crate::admin::{items, text};
 use crate::table_path::iceberg_table;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
+use lakeport_admin_api::Plan;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -86,6 +87,14 @@ pub(crate) async fn run(args: LocationArgs, context: &Context) -> Result<(), Cli
 async fn add(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
     let (table, location) = args.parse("add", context).await?;
     let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
+    if context.change.dry_run {
+        catalog.get(&path(&route), &[]).await?;
+        let widens = vec![format!(
+            "readers of table '{}' can read the files in {location}",
+            table.rendered()
+        )];
+        return Err(planned(Plan { widens, ..Plan::default() }, &table, context).await);
+    }
     let body = json!({ "location": location });
     let all = catalog.change(Method::POST, &path(&route), &[], &body).await?;
     let text = format!("Table '{}' can read files in {location}.", table.rendered());
@@ -107,6 +116,14 @@ async fn list(args: &ListArgs, context: &Context) -> Result<(), ClientError> {
 async fn remove(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
     let (table, location) = args.parse("remove", context).await?;
     let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
+    if context.change.dry_run {
+        catalog.get(&path(&route), &[]).await?;
+        let narrows = vec![format!(
+            "table '{}' no longer gives access to the files in {location}",
+            table.rendered()
+        )];
+        return Err(planned(Plan { narrows, ..Plan::default() }, &table, context).await);
+    }
     let query = [("location", location)];
     let all = catalog.change(Method::DELETE, &path(&route), &query, &()).await?;
     let text = format!(
@@ -115,6 +132,17 @@ async fn remove(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
         table.rendered()
     );
     context.out.done("TableLocations", &all, &text)
+}
+
+/// Ends a dry run. The catalog makes no plans, so the command describes its own change.
+async fn planned(mut plan: Plan, table: &Entry, context: &Context) -> ClientError {
+    let shares = shares_of(table, context).await;
+    plan.affected.extend(shares.map(|shares| format!("the recipients of {shares}")));
+    plan.notes.push(
+        "the server checks the location and your permissions only when the change is made"
+            .to_owned(),
+    );
+    ClientError::Planned(Box::new(plan))
 }
 
 fn path<'a>(route: &'a EntryRoute<'_>) -> Vec<&'a str> {

@@ -158,7 +158,7 @@ async fn as_iceberg(
         }
         Work::Optimize { .. } => "leave out the options: `lakeport table maintenance set` and `table encrypt set` configure it".to_owned(),
         Work::Checkpoint => "leave it out: Iceberg has no checkpoints".to_owned(),
-        Work::Vacuum(_) => format!("run `lakeport table maintenance run {word} --type snapshots`, and then `--type files`"),
+        Work::Vacuum(_) => format!("run `lakeport table maintenance run {} --type snapshots`, and then `--type files`", lakeport_diagnostics::shell_word(word)),
     };
     Err(ClientError::refused(404, not_found.code(), &format!("'{word}' is an Iceberg table"))
         .with_remedy(&remedy))

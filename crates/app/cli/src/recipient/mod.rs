@@ -33,6 +33,7 @@ enum Verb {
     /// Create a recipient
     #[command(before_help = "Examples:
   lakeport recipient create here/acme --share sales --share marketing
+  lakeport recipient create here/acme --share sales --property region=emea --property region=apac
   lakeport recipient create here/acme --allow-address 203.0.113.0/24 --endpoint https://acme.share.example.com")]
     Create(CreateArgs),
     /// List recipients, and warn about tokens that expire soon
@@ -54,7 +55,9 @@ enum Verb {
     )]
     Remove(Named),
     /// Let a recipient read shares
-    #[command(before_help = "Examples:\n  lakeport recipient grant here/acme sales marketing")]
+    #[command(
+        before_help = "Examples:\n  lakeport recipient grant here/acme sales marketing --dry-run\n  lakeport recipient grant here/acme sales marketing"
+    )]
     Grant(SharesArgs),
     /// Stop a recipient from reading shares, also by URLs that it already has
     #[command(before_help = "Examples:\n  lakeport recipient revoke here/acme marketing")]
@@ -209,7 +212,7 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
     let created = context.api(alias)?.call(&api::CREATE_RECIPIENT, [], &spec).await?;
     done(&created, "created", context)?;
     context.out.note(&format!(
-        "it has no token yet: lakeport recipient token create {alias}/{} --expires 90d --activation-link", lakeport_doctor::shell_word(name)
+        "it has no token yet: lakeport recipient token create {alias}/{} --expires 90d --activation-link", lakeport_diagnostics::shell_word(name)
     ));
     Ok(())
 }
@@ -229,7 +232,7 @@ async fn update(args: UpdateArgs, context: &Context) -> Result<(), ClientError> 
     if settings.limits.is_given() {
         let current = api.get(&api::GET_RECIPIENT, [name]).await?;
         change.limits = Some(settings.limits.over(current.limits));
-        change.based_on = Some(current.revision);
+        change.based_on = api.based_on(current.revision);
     }
     if change == RecipientChange::default() {
         let remedy = "`lakeport recipient update --help` lists the flags";

@@ -6,6 +6,7 @@
 use super::limits::LimitArgs;
 use super::{Named, text};
 use crate::api::Api;
+use crate::expiry::parse_expiry;
 use crate::local_time::local;
 use crate::profile_file::{OutputArg, ProfileFile};
 use crate::target::check_word;
@@ -37,7 +38,7 @@ enum Verb {
     #[command(before_help = "Examples:
   lakeport recipient token create here/acme --expires 90d --output acme.share
   lakeport recipient token create here/acme --expires 90d --activation-link
-  lakeport recipient token create here/acme --type oauth --expires 365d
+  lakeport recipient token create here/acme --type oauth --expires 2030-06-30
   lakeport recipient token create here/acme --type oidc --issuer https://login.acme.example --audience lakeport --subject etl-job")]
     Create(Box<CreateArgs>),
     /// List a recipient's tokens with their last use, without secrets
@@ -81,8 +82,8 @@ struct CreateArgs {
     /// or oidc with --issuer)
     #[arg(long = "type", value_name = "TYPE", value_parser = ["bearer", "oauth", "oidc"])]
     token_type: Option<String>,
-    /// Lifetime, such as 90d, 24h or 30m (default: never expires)
-    #[arg(long, value_name = "DURATION")]
+    /// Lifetime (90d, 24h), last day in UTC (2030-06-30) or RFC 3339 time (default: never expires)
+    #[arg(long, value_name = "DURATION|DATE", value_parser = parse_expiry)]
     expires: Option<String>,
     /// Free-text description
     #[arg(long, value_name = "TEXT")]
@@ -112,8 +113,8 @@ struct LinkArgs {
     /// Print a link from which the recipient downloads the profile once, instead of the profile
     #[arg(long, conflicts_with = "output")]
     activation_link: bool,
-    /// Lifetime of the link, at most 30d (default: 72h)
-    #[arg(long, value_name = "DURATION", requires = "activation_link")]
+    /// Lifetime or last day of the link, at most 30d (default: 72h)
+    #[arg(long, value_name = "DURATION|DATE", value_parser = parse_expiry, requires = "activation_link")]
     link_expires: Option<String>,
 }
 
@@ -126,8 +127,8 @@ struct RotateArgs {
     /// How long the old token stays valid, such as 7d; 0 ends it now (default: 24h)
     #[arg(long, value_name = "DURATION")]
     overlap: Option<String>,
-    /// Lifetime of the new token (default: that of the old one)
-    #[arg(long, value_name = "DURATION")]
+    /// Lifetime or last day of the new token (default: that of the old one)
+    #[arg(long, value_name = "DURATION|DATE", value_parser = parse_expiry)]
     expires: Option<String>,
     #[command(flatten)]
     link: LinkArgs,
@@ -165,7 +166,7 @@ pub(super) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
         Verb::Rotate(args) => {
             let (alias, name) = args.named.parts()?;
             args.token_id.as_deref().map(check_id).transpose()?;
-            let file = args.link.output.open()?;
+            let file = args.link.output.open(context)?;
             let rotation = TokenRotation {
                 token_id: args.token_id,
                 overlap: args.overlap,
@@ -201,7 +202,10 @@ impl NamedToken {
         }
         Err(ClientError::usage(
             format!("token '{}' does not belong to recipient '{name}'", self.token_id),
-            format!("`lakeport recipient token list {alias}/{name}` lists its tokens"),
+            format!(
+                "`lakeport recipient token list {alias}/{}` lists its tokens",
+                lakeport_diagnostics::shell_word(name)
+            ),
         ))
     }
 }
@@ -214,7 +218,7 @@ pub(crate) async fn info(api: &Api, id: &str, context: &Context) -> Result<(), C
 
 async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> {
     let (alias, name) = args.named.parts()?;
-    let file = args.link.output.open()?;
+    let file = args.link.output.open(context)?;
     let implied = args.issuer.is_some().then_some(TokenType::Oidc);
     let request = RecipientTokenRequest {
         token_type: args.token_type.map(TokenType::from).or(implied),
@@ -247,7 +251,7 @@ pub(crate) async fn update(
     if args.limits.is_given() {
         let current = api.get(&api::GET_TOKEN, [id]).await?;
         change.limits = Some(args.limits.over(current.limits));
-        change.based_on = Some(current.revision);
+        change.based_on = api.based_on(current.revision);
     }
     if change == TokenChange::default() {
         let remedy = "pass --description or one of the --max-… flags";
@@ -295,7 +299,7 @@ fn print_issued(
         context.out.note(&format!(
             "the endpoint is {endpoint} (from your alias). If the recipient needs another address, set it and create a \
              new token: lakeport recipient update {alias}/{} --endpoint https://HOST",
-            lakeport_doctor::shell_word(&issued.recipient)
+            lakeport_diagnostics::shell_word(&issued.recipient)
         ));
     }
     if let Some(file) = file {

@@ -30,7 +30,7 @@ pub(super) enum Verb {
     },
     /// Compare every object version and all metadata with a replica
     #[command(before_help = "Examples:
-  lakeport admin replication verify here standby --data")]
+  lakeport admin replication verify here/standby --data")]
     Verify {
         #[command(flatten)]
         replica: Replica,
@@ -40,19 +40,19 @@ pub(super) enum Verb {
     },
     /// Compare listings with a replica, and repair what differs
     #[command(before_help = "Examples:
-  lakeport admin replication resync here standby")]
+  lakeport admin replication resync here/standby")]
     Resync(Replica),
     /// Stop sending objects and tables for now; revocations go on
     #[command(before_help = "Examples:
-  lakeport admin replication pause here standby")]
+  lakeport admin replication pause here/standby")]
     Pause(Replica),
     /// Go on after a pause
     #[command(before_help = "Examples:
-  lakeport admin replication resume here standby")]
+  lakeport admin replication resume here/standby")]
     Resume(Replica),
     /// Change a replica's bandwidth limit
     #[command(before_help = "Examples:
-  lakeport admin replication update here standby --bandwidth 50MB")]
+  lakeport admin replication update here/standby --bandwidth 50MB")]
     Update {
         #[command(flatten)]
         replica: Replica,
@@ -63,11 +63,11 @@ pub(super) enum Verb {
     /// Stop replicating to a replica, which keeps its data
     #[command(visible_alias = "rm")]
     #[command(before_help = "Examples:
-  lakeport admin replication remove here standby")]
+  lakeport admin replication remove here/standby")]
     Remove(Replica),
     /// Swap the roles of a primary and its standby, without loss
     #[command(before_help = "Examples:
-  lakeport admin replication switchover here standby")]
+  lakeport admin replication switchover here/standby")]
     Switchover {
         #[command(flatten)]
         replica: Replica,

@@ -1,0 +1,73 @@
+//! `--dry-run` and `--if-revision`, which the binary adds to the commands that change access.
+//!
+//! [`Api`](crate::api::Api) applies both to the request that makes the change. In a dry run it asks for the plan
+//! instead, and ends the command with [`ClientError::Planned`], so the code after that request never runs.
+
+use crate::output::escaped;
+use crate::{ClientError, Output};
+use lakeport_admin_api::{AccessChange, Plan};
+use serde_json::json;
+
+/// Lines that are printed of each list: a namespace may have thousands of tables.
+const LINES_MAX: usize = 200;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ChangeOptions {
+    /// Print the plan of the change, and do not make it.
+    pub dry_run: bool,
+    /// The revision that the object must have; 0 if it must not be set.
+    pub if_revision: Option<u64>,
+}
+
+pub(crate) fn print_plan(plan: &Plan, out: Output) -> Result<(), ClientError> {
+    plan.notes.iter().for_each(|note| out.note(&escaped(note, &[])));
+    plan.warnings.iter().for_each(|warning| out.warning(warning));
+    let mut object = json!(plan);
+    object["dryRun"] = json!(true);
+    out.result("Plan", &object, || plan_text(plan))
+}
+
+fn plan_text(plan: &Plan) -> String {
+    let changes = Vec::from_iter(plan.changes.iter().map(change_line));
+    let mut lines = Vec::new();
+    for (heading, items) in [
+        ("Would change:", &changes),
+        ("Would widen access:", &plan.widens),
+        ("Would narrow access:", &plan.narrows),
+        ("Would affect:", &plan.affected),
+    ] {
+        lines.extend((!items.is_empty()).then(|| heading.to_owned()));
+        lines.extend(items.iter().take(LINES_MAX).map(|item| format!("  {}", escaped(item, &[]))));
+        if items.len() > LINES_MAX {
+            lines.push(format!("  and {} more, which --json lists", items.len() - LINES_MAX));
+        }
+    }
+    if plan.widens.is_empty() {
+        lines.push("It would not widen access.".to_owned());
+    }
+    lines.push("Dry run: nothing was changed.".to_owned());
+    lines.join("\n")
+}
+
+/// With the signs of `apply`.
+fn change_line(change: &AccessChange) -> String {
+    let sign = match (&change.before, &change.after) {
+        (None, _) => '+',
+        (_, None) => '-',
+        _ => '~',
+    };
+    format!("{sign} {} {}", change.object, change.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_plan_is_cut_and_names_stay_on_their_line() {
+        let text =
+            plan_text(&Plan { widens: vec!["a\nb".to_owned(); LINES_MAX + 2], ..Plan::default() });
+        assert!(text.starts_with("Would widen access:\n  a\\nb\n"), "{text}");
+        assert!(text.ends_with("2 more, which --json lists\nDry run: nothing was changed."));
+    }
+}
