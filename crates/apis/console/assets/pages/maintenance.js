@@ -65,7 +65,8 @@ async function icebergMaintenance(table) {
 }
 
 async function deltaMaintenance(table, uses) {
-  const command = h("code", null, `lakeport table optimize ALIAS/${table.bucket}/${table.location}`);
+  const target = `ALIAS/${table.bucket}/${table.location}`;
+  const command = h("code", null, `lakeport table optimize ${/^[\w./-]+$/.test(target) ? target : `'${target.replaceAll("'", "'\\''")}'`}`);
   if (!uses.length) return card(null, empty("Not scheduled", ["The store compacts and checkpoints a Delta table as an option of a share. To compact it once, run ", command, "."], mayShare() && button("Share the table", () => shareTable(table))));
   const rows = await Promise.all(uses.map(async (use) => {
     const { tables } = await admin("GET", path`/shares/${use.share}/maintenance`);
