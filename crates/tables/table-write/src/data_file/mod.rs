@@ -12,6 +12,7 @@ mod partition;
 mod properties;
 mod spec;
 mod stats;
+pub(crate) mod surplus;
 #[cfg(test)]
 mod tests;
 mod transform;

@@ -9,14 +9,14 @@ use super::scan::{EachBatch, RowFilter, Scan};
 use super::survey::{Oldest, Survey, SurveyedFile};
 use super::target::{Target, find_field, unsupported};
 use super::values::of_partition;
-use crate::data_file::{Chunks, FileStats, FileWriter, WriteSpec};
+use crate::data_file::{Chunks, FileStats, FileWriter, WriteSpec, surplus};
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::{DataType, Fields, Schema};
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::{
     DeleteIndex, Files, IcebergFacts, IcebergOrigin, KeyColumns, NAME_MAPPING, NameMapping,
-    is_int96, read_as_micros,
+    ParquetFile, is_int96, read_as_micros,
 };
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::arrow::{ArrowSchemaConverter, parquet_to_arrow_schema};
@@ -66,6 +66,36 @@ impl<'a> ParquetReader<'a> {
         footer.key_value_metadata().cloned().unwrap_or_default()
     }
 
+    /// Whether it may hold values that none of its rows has: in dictionaries, bounds, bloom filters or the footer.
+    pub fn has_surplus(&self) -> Result<bool, Error> {
+        if let Some(known) = self.has_surplus_by_footer() {
+            return Ok(known);
+        }
+        let parquet = Arc::new(self.for_rows()?);
+        surplus::in_pages(&parquet, self.metadata.metadata()).map_err(|e| parquet.explain(&e))
+    }
+
+    /// The same, or `None` if that takes decoding the file.
+    pub fn has_surplus_by_footer(&self) -> Option<bool> {
+        surplus::by_footer(self.metadata.metadata())
+    }
+
+    /// Writes a file with the same Parquet schema and rows, and nothing else. Returns its bytes and its number of rows.
+    pub fn copy_without_surplus(
+        &self,
+        sink: impl std::io::Write + Send,
+    ) -> Result<(u64, i64), Error> {
+        let (parquet, footer) = (Arc::new(self.for_rows()?), self.metadata.metadata());
+        let size =
+            surplus::copy_without(&parquet, footer, sink).map_err(|e| parquet.explain(&e))?;
+        Ok((size, footer.file_metadata().num_rows()))
+    }
+
+    fn for_rows(&self) -> Result<ParquetFile, Error> {
+        let (uri, size) = (self.file.uri(self.files), self.file.size);
+        self.files.parquet_in(&uri, size, file_windows(size, &self.metadata))
+    }
+
     /// The top-level columns at these positions, if a [`FileWriter`] with these arguments can take them as they are encoded.
     pub fn chunks(
         &self,
@@ -98,8 +128,7 @@ impl<'a> ParquetReader<'a> {
         chunks: Chunks,
         writer: FileWriter<impl std::io::Write + Send>,
     ) -> Result<FileStats, Error> {
-        let (uri, size) = (self.file.uri(self.files), self.file.size);
-        let parquet = self.files.parquet_in(&uri, size, file_windows(size, &self.metadata))?;
+        let parquet = self.for_rows()?;
         writer.finish_with(&parquet, chunks).map_err(|error| parquet.explain(&error))
     }
 
@@ -111,9 +140,7 @@ impl<'a> ParquetReader<'a> {
         filter: Option<(&[usize], &dyn RowFilter)>,
         each: EachBatch<'_>,
     ) -> Result<(), Error> {
-        let (uri, size) = (self.file.uri(self.files), self.file.size);
-        let windows = file_windows(size, &self.metadata);
-        let parquet = self.files.parquet_in(&uri, size, windows)?;
+        let parquet = self.for_rows()?;
         Scan { parquet, metadata: self.metadata }.read(roots, filter, each).map(drop)
     }
 }

@@ -1,0 +1,173 @@
+//! Finds and removes surplus: values that a Parquet file holds although none of its rows has them.
+//!
+//! A writer that splits one data frame into partitions can put the whole frame's categories into the dictionaries,
+//! statistics, bloom filters and footer of each file. Whatever is not recognised counts as surplus.
+
+mod notes;
+mod pages;
+#[cfg(test)]
+mod tests;
+
+use parquet::basic::{Compression, Type};
+use parquet::column::page::PageReader;
+use parquet::column::reader::ColumnReaderImpl;
+use parquet::data_type::{self as physical, DataType};
+use parquet::errors::{ParquetError, Result};
+use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, RowGroupMetaData};
+use parquet::file::properties::{ReaderProperties, WriterProperties};
+use parquet::file::reader::ChunkReader;
+use parquet::file::serialized_reader::SerializedPageReader;
+use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
+use std::io::Write;
+use std::sync::Arc;
+
+/// These writers compute dictionaries, statistics and bloom filters from the values of the rows alone.
+const EXACT_WRITERS: [&str; 4] =
+    ["parquet-mr version ", "parquet-rs version ", "delta-rs version ", "lakeport version "];
+const BATCH_ROWS: usize = 1_024;
+/// Older writers repeat a chunk's metadata behind it, with bounds of up to 4 KiB in two forms.
+const REPEATED_METADATA_BYTES_MAX: i64 = 20 << 10;
+
+macro_rules! with_physical_type {
+    ($chunk:expr, $function:ident $arguments:tt) => {
+        match $chunk.column_type() {
+            Type::BOOLEAN => $function::<physical::BoolType> $arguments,
+            Type::INT32 => $function::<physical::Int32Type> $arguments,
+            Type::INT64 => $function::<physical::Int64Type> $arguments,
+            Type::INT96 => $function::<physical::Int96Type> $arguments,
+            Type::FLOAT => $function::<physical::FloatType> $arguments,
+            Type::DOUBLE => $function::<physical::DoubleType> $arguments,
+            Type::BYTE_ARRAY => $function::<physical::ByteArrayType> $arguments,
+            Type::FIXED_LEN_BYTE_ARRAY => $function::<physical::FixedLenByteArrayType> $arguments,
+        }
+    };
+}
+
+/// Whether a file has surplus. `None` if its pages must be decoded to tell.
+pub(crate) fn by_footer(footer: &ParquetMetaData) -> Option<bool> {
+    let head = footer.file_metadata();
+    if !notes::describe_only_columns(head) {
+        return Some(true);
+    }
+    let writer = head.created_by().unwrap_or_default();
+    EXACT_WRITERS.iter().any(|name| writer.starts_with(name)).then_some(false)
+}
+
+/// Whether anything in front of the footer has surplus. Decodes the whole file, unless it finds some.
+pub(crate) fn in_pages(
+    file: &Arc<impl ChunkReader + 'static>,
+    footer: &ParquetMetaData,
+) -> Result<bool> {
+    use pages::has_surplus;
+    for group in footer.row_groups() {
+        for chunk in group.columns() {
+            let pages = page_reader(file, group, chunk)?;
+            if with_physical_type!(chunk, has_surplus(&**file, chunk, pages))? {
+                return Ok(true);
+            }
+        }
+    }
+    has_unreferenced_bytes(&**file, footer)
+}
+
+/// Such as a row group that was removed by writing only a new footer.
+fn has_unreferenced_bytes(file: &impl ChunkReader, footer: &ParquetMetaData) -> Result<bool> {
+    let tail = file.get_bytes(file.len().saturating_sub(8), 4)?;
+    let footer_bytes = i64::from(u32::from_le_bytes(std::array::from_fn(|at| tail[at])));
+    let mut parts = vec![(file.len().cast_signed() - 8 - footer_bytes, footer_bytes)];
+    for chunk in footer.row_groups().iter().flat_map(RowGroupMetaData::columns) {
+        let start = chunk.dictionary_page_offset().unwrap_or(chunk.data_page_offset());
+        parts.push((start, chunk.compressed_size()));
+        if chunk.file_offset() == start.saturating_add(chunk.compressed_size()) {
+            parts.push((chunk.file_offset(), REPEATED_METADATA_BYTES_MAX));
+        }
+        let indexes = [
+            chunk.bloom_filter_offset().zip(chunk.bloom_filter_length()),
+            chunk.column_index_offset().zip(chunk.column_index_length()),
+            chunk.offset_index_offset().zip(chunk.offset_index_length()),
+        ];
+        parts.extend(indexes.into_iter().flatten().map(|(start, len)| (start, i64::from(len))));
+    }
+    parts.sort_unstable();
+    let covered = parts.into_iter().try_fold(4, |end: i64, (start, len)| {
+        (start <= end).then_some(end.max(start.saturating_add(len)))
+    });
+    Ok(covered.is_none())
+}
+
+/// Encodes a file's values again. The copy has the same Parquet schema and row positions, so the table's column mapping
+/// and deletion vectors apply to it. The same input gives the same bytes.
+pub(crate) fn copy_without(
+    file: &Arc<impl ChunkReader + 'static>,
+    footer: &ParquetMetaData,
+    sink: impl Write + Send,
+) -> Result<u64> {
+    let head = footer.file_metadata();
+    let properties = WriterProperties::builder()
+        .set_compression(Compression::SNAPPY)
+        .set_key_value_metadata(Some(notes::of_calendar(head)))
+        .set_created_by(super::spec::COPY_WRITER.to_owned());
+    let schema = head.schema_descr().root_schema_ptr();
+    let mut writer = SerializedFileWriter::new(sink, schema, Arc::new(properties.build()))?;
+    for group in footer.row_groups().iter().filter(|group| group.num_rows() > 0) {
+        let mut columns = writer.next_row_group()?;
+        for chunk in group.columns() {
+            let pages = page_reader(file, group, chunk)?;
+            let mut column = columns.next_column()?.ok_or_else(|| invalid("too many columns"))?;
+            with_physical_type!(chunk, copy_chunk(chunk, pages, &mut column))?;
+            column.close()?;
+        }
+        columns.close()?;
+    }
+    if writer.finish()?.file_metadata().num_rows() != head.num_rows() {
+        return Err(invalid("its pages do not have the number of rows that its footer states"));
+    }
+    Ok(writer.bytes_written() as u64)
+}
+
+fn copy_chunk<T: DataType>(
+    chunk: &ColumnChunkMetaData,
+    pages: Box<dyn PageReader>,
+    column: &mut SerializedColumnWriter<'_>,
+) -> Result<()> {
+    decode::<T>(chunk, pages, |values, definitions, repetitions| {
+        let [definitions, repetitions] =
+            [definitions, repetitions].map(|levels| (!levels.is_empty()).then_some(levels));
+        column.typed::<T>().write_batch(values, definitions, repetitions).map(drop)
+    })
+}
+
+fn invalid(what: &str) -> ParquetError {
+    ParquetError::General(what.to_owned())
+}
+
+fn page_reader(
+    file: &Arc<impl ChunkReader + 'static>,
+    group: &RowGroupMetaData,
+    chunk: &ColumnChunkMetaData,
+) -> Result<Box<dyn PageReader>> {
+    let start = chunk.dictionary_page_offset().unwrap_or(chunk.data_page_offset());
+    if start < 0 || chunk.compressed_size() < 0 {
+        return Err(invalid("a column chunk has a negative offset or size"));
+    }
+    let options = Arc::new(ReaderProperties::builder().set_read_page_statistics(true).build());
+    let (file, n_rows) = (Arc::clone(file), usize::try_from(group.num_rows())?);
+    Ok(Box::new(SerializedPageReader::new_with_properties(file, chunk, n_rows, None, options)?))
+}
+
+/// Passes on a chunk's values with their definition and repetition levels, in batches of whole rows.
+fn decode<T: DataType>(
+    chunk: &ColumnChunkMetaData,
+    pages: Box<dyn PageReader>,
+    mut each: impl FnMut(&[T::T], &[i16], &[i16]) -> Result<()>,
+) -> Result<()> {
+    let mut reader = ColumnReaderImpl::<T>::new(chunk.column_descr_ptr(), pages);
+    loop {
+        let (mut values, mut definitions, mut repetitions) = (Vec::new(), Vec::new(), Vec::new());
+        let levels = (Some(&mut definitions), Some(&mut repetitions));
+        if reader.read_records(BATCH_ROWS, levels.0, levels.1, &mut values)? == (0, 0, 0) {
+            return Ok(());
+        }
+        each(&values, &definitions, &repetitions)?;
+    }
+}
