@@ -288,3 +288,17 @@ def test_a_stream_that_is_inside_a_version_at_the_upgrade(unstarted):
     for table in TABLES:
         assert table_id(running, table) == known[table] != table_id(stopped, table)
     assert_resumes(stopped, lambda: owner.update("--mask", "card=redact"), range(5, 24), range(5, 24))
+
+
+def test_a_poller_reloads_another_table_that_was_added_under_the_name(store):
+    owner, other = Owner(store, rows([0])).share(), Owner(store, rows([10]))
+    reader = owner.recipient()
+    other.append(rows([11]))
+    for table, spec in ("d", f"delta:{other.name}:d"), ("i", f"iceberg:{other.name}:n:i"):
+        assert ids(files(ask(reader, table, agent=BATCH, startingVersion=FIRST[table]))) == [0]
+        owner.update("--remove", f"s:{table}")
+        owner.update("--add", f"s:{table}:{spec}")
+        refused = ask(reader, table, agent=BATCH, startingVersion=FIRST[table] + 1)
+        assert refused.status_code == 400 and "reload" in refused.text
+        assert ids(files(ask(reader, table, agent=BATCH))) == [10, 11]
+        assert ids(files(ask(reader, table, agent=BATCH, startingVersion=FIRST[table] + 1))) == [11]

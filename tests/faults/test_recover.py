@@ -2,8 +2,11 @@
 
 import subprocess
 
+import pyarrow as pa
 import pytest
+import requests
 from harness.content import Content
+from harness.rule_owner import Owner
 from harness.store import BINARY, wait_for
 
 
@@ -58,6 +61,30 @@ def test_half_of_the_nodes_are_lost_at_once(make_cluster, tmp_path, until):
     lost[1].s3().create_bucket(Bucket="afterwards")
     content.store = left[1]
     content.check()
+
+
+def test_recipients_reload_after_a_recovery(make_cluster, tmp_path):
+    cluster = make_cluster(n_nodes=3, n_drives=1).start()
+    first, second, last = cluster.nodes
+    owner = Owner(last, pa.table({"id": [0]})).share()
+    reader = owner.recipient()
+
+    def query(**body):
+        url = f"{last.endpoint}/_delta-sharing/v1/shares/{reader.share}/schemas/s/tables/d/query"
+        return requests.post(url, json=body, headers={"Authorization": f"Bearer {reader.token}"})
+
+    assert query(startingVersion=0).ok
+    for node in first, second, last:
+        node.kill()
+    (tmp_path / "last.json").write_text(recover(last, "show", *last.drives))
+    recover(last, "apply", *last.drives, "--from", tmp_path / "last.json", "--yes")
+    last.start()
+    # The lost nodes may have had a version 1.
+    refused = query(startingVersion=2)
+    assert refused.status_code == 400 and "reload" in refused.text, refused.text
+    assert query().ok
+    last.restart()
+    assert "reload" not in query(startingVersion=2).text
 
 
 def rows(node):

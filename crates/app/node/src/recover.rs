@@ -7,9 +7,14 @@ use crate::store::Opener;
 use crate::survey::{Caution, Plan, survey};
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
-use lakeport_cluster::{NodeCopies, RecoveryPlan, StartRecord, execute_recovery, plan_recovery};
-use lakeport_env::SystemRandom;
+use lakeport_cluster::{
+    ClusterNode, NodeCopies, RecoveryMark, RecoveryPlan, StartRecord, execute_recovery,
+    plan_recovery,
+};
+use lakeport_env::{Clock, SystemClock, SystemRandom};
 use lakeport_kv::Kv;
+use lakeport_metadata::Freshness;
+use lakeport_proto::control::{HistoryCommand, command, history_command, outcome};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -77,6 +82,9 @@ pub fn recover(args: &RecoverArgs) -> Result<()> {
                 false if plan.steps.is_empty() => Ok(()),
                 false => say("Nothing was changed. Run again with --yes on every surviving node."),
                 true => {
+                    if !plan.steps.is_empty() {
+                        RecoveryMark(Some(SystemClock::new().wall().0)).write(&*kv)?;
+                    }
                     let n = execute_recovery(&plan, &kv)?;
                     if n > 0 {
                         // The operator has chosen this copy, even if it was rolled back.
@@ -87,6 +95,26 @@ pub fn recover(args: &RecoverArgs) -> Result<()> {
             }
         }
     }
+}
+
+/// A recovery can lose commits that recipients have read, whose version numbers are then used again. Each surviving node
+/// reports it before it serves, so that they are told to reload.
+pub(crate) async fn report_recovery(node: &ClusterNode, kv: &dyn Kv) -> Result<()> {
+    let RecoveryMark(Some(at_ms)) = RecoveryMark::read(kv)? else {
+        return Ok(());
+    };
+    let failed =
+        "could not record the recovery\n  fix: start all surviving nodes, and this one again";
+    let view = node.client().control(Freshness::Linearizable).await.context(failed)?;
+    if view.share_history().is_some() && !view.is_read_only() {
+        let kind = Some(history_command::Kind::RecoveredMs(at_ms));
+        let command = command::Kind::History(HistoryCommand { kind });
+        let outcome = node.client().propose_control(command).await.context(failed)?;
+        if let outcome::Kind::Refused(refused) = outcome {
+            bail!("could not record the recovery: {}", refused.detail);
+        }
+    }
+    Ok(RecoveryMark(None).write(kv)?)
 }
 
 impl Store {

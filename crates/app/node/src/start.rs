@@ -264,6 +264,7 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
     // Its first round comes before the node is ready, so that "can lose" counts the copies from then on.
     let _reconciling = MetaReconciler::new(&setup, &store).start(&runner).await;
     let _labelling = args.zones.start(&store, &runner);
+    crate::recover::report_recovery(&store.node, &*store.kv).await?;
     let service = Service::build(&setup, store, root, api_address.port())?;
     let api = (api_address, choices.has_default_credentials());
     let console = ConsolePort::bind(args, api, settings, tls.clone(), Arc::clone(&random));

@@ -26,6 +26,8 @@ pub(crate) const ROW_PREFIX_LEN: usize = 9;
 pub(crate) const IDENTITY: &[u8] = &[0];
 /// Key of the node's [`crate::StartRecord`].
 pub(crate) const START: &[u8] = &[0, 1];
+/// Key of the node's [`crate::RecoveryMark`].
+pub(crate) const RECOVERED: &[u8] = &[0, 2];
 
 const CONTROL: u8 = 1;
 const INDEX: u8 = 2;

@@ -46,7 +46,7 @@ pub use node::{
 };
 pub use one_thread::SimulatedDrives;
 pub use recovery::{
-    GroupCopy, NodeCopies, PlanError, RecoveryPlan, RecoveryStep, execute_recovery,
+    GroupCopy, NodeCopies, PlanError, RecoveryMark, RecoveryPlan, RecoveryStep, execute_recovery,
     plan as plan_recovery,
 };
 pub use settings::{KeptLog, Settings, Timing};

@@ -17,7 +17,7 @@ use crate::log::GroupLog;
 use crate::node::{IdentityRow, Stored, open_group};
 use crate::state::GroupState;
 use crate::types::{Entry, LeaderId, LogId, Membership, Payload, PeerNode, Vote};
-use lakeport_kv::{Durability, Kv};
+use lakeport_kv::{Durability, Kv, WriteBatch};
 use lakeport_metadata::Plane;
 use lakeport_types::{IndexGroupId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -82,6 +82,26 @@ pub enum PlanError {
     Twice(u64),
     #[error("no node has a replica of the control plane")]
     NoControl,
+}
+
+/// When a recovery was applied that this node has not yet reported to the control plane, in milliseconds since the epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecoveryMark(pub Option<u64>);
+
+impl RecoveryMark {
+    /// Blocks.
+    pub fn read(kv: &dyn Kv) -> Result<Self, Error> {
+        let row = kv.rows(keys::META).get(keys::RECOVERED)?;
+        Ok(Self(row.and_then(|row| Some(u64::from_be_bytes(*row.first_chunk()?)))))
+    }
+
+    /// Writes and syncs the mark. Blocks.
+    pub fn write(self, kv: &dyn Kv) -> Result<(), Error> {
+        let row = self.0.map(|ms| ms.to_be_bytes().to_vec()).unwrap_or_default();
+        let mut batch = WriteBatch::new();
+        batch.put(keys::META, keys::RECOVERED, row);
+        Ok(kv.write(batch, Durability::Synced)?)
+    }
 }
 
 impl NodeCopies {

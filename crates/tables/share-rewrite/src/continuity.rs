@@ -163,6 +163,12 @@ impl Rewriter {
                 let mark = |row: &mut ReaderRow| row.fork_revision = history.fork_revision;
                 self.update_reader(table, reader, mark).await?;
             }
+            // A snapshot is a reload.
+            let (followed, id) =
+                (reader.row(view, table)?.followed_id, &listed.source().metadata.id);
+            if table.stream.is_none() && !followed.is_empty() && followed != *id {
+                self.update_reader(table, reader, |row| row.followed_id.clone_from(id)).await?;
+            }
             let mut slots = Slots::new(history, &table.rules, listed.source());
             if let Some(stream) = stream {
                 let asked = (view, table, reader.of_streams());
@@ -235,6 +241,34 @@ impl Rewriter {
             }
             let why = "the provider's store was restored or has failed over, and may have lost commits that you have \
                        read: reload the table as a snapshot, or start the stream again with a new checkpoint";
+            Err(Error::ChangesUnavailable { version: first, why: why.to_owned() })
+        })
+    }
+
+    /// Records which table a recipient follows under this name, and refuses to continue from a version of another one.
+    /// Streams compare the table's id themselves.
+    pub fn check_followed<'a>(
+        &'a self,
+        (view, table, reader): (&'a ControlView, &'a ResolvedTable, Reader),
+        source_id: &'a str,
+        (first, known): (u64, Option<u64>),
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if table.stream.is_some()
+                || view.share_history().is_none()
+                || reader.row(view, table)?.followed_id == source_id
+            {
+                return Ok(());
+            }
+            let follow = |row: &mut ReaderRow| {
+                if row.followed_id.is_empty() || known < Some(table.start_version) {
+                    source_id.clone_into(&mut row.followed_id);
+                }
+            };
+            if self.update_reader(table, reader, follow).await?.0.followed_id == source_id {
+                return Ok(());
+            }
+            let why = "another table has replaced the one whose changes you have read: reload the table as a snapshot";
             Err(Error::ChangesUnavailable { version: first, why: why.to_owned() })
         })
     }

@@ -147,6 +147,14 @@ pub(super) fn apply(change: &mut Change<'_>, command: HistoryCommand) -> Applied
         Kind::Read(read) => record_read(change, &read)?,
         Kind::Reader(put) => put_reader(change, put)?,
         Kind::Forget(expired) => forget(change, expired)?,
+        // Every surviving node reports the same recovery.
+        Kind::RecoveredMs(at_ms) => {
+            if change.counters.share_history.is_some_and(|history| history.fork_ms < at_ms) {
+                let now_ms = change.now_ms();
+                change.revise_no_area();
+                fork_history(&mut change.counters, now_ms);
+            }
+        }
     }
     Ok(done(change.revise_no_area()))
 }
