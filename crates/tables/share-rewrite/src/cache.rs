@@ -37,7 +37,7 @@ pub(crate) const ENTRY_REFRESH: Duration = Duration::from_secs(24 * 3_600);
 const WRITE_PAUSE: Duration = Duration::from_secs(5);
 
 /// What is listed of a rewritten file, and how to write it again.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     /// A version of the table whose schema it was written with.
     pub(crate) version: u64,

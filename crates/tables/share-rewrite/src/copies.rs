@@ -32,7 +32,7 @@ const LEASE_TTL: Duration = Duration::from_secs(15);
 /// The pause between two looks at another node's lease.
 const POLL: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(1));
 /// Time limit for reading one footer.
-const FOOTER_DEADLINE: Duration = Duration::from_secs(60);
+pub(crate) const FOOTER_DEADLINE: Duration = Duration::from_secs(60);
 /// Pieces between the thread that writes a file and the store.
 const PIECES_IN_FLIGHT: usize = 4;
 
@@ -69,7 +69,7 @@ impl Context {
         hasher.finalize()
     }
 
-    /// Whether a file can be listed as it is. Its size and modification time in the log tell it from an earlier
+    /// Whether a file has just the shared columns. Its size and modification time in the log tell it from an earlier
     /// file of the same name.
     pub(crate) async fn is_plain(
         self: &Arc<Self>,

@@ -19,8 +19,7 @@ use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
 use lakeport_object::ReadView;
 use lakeport_table_read::{
-    At, Body, CatalogTable, Error, StoreError, TableReader, VectorObject, VirtualVector,
-    rewrites_files,
+    At, Body, CatalogTable, Error, StoreError, TableReader, VectorObject, VirtualVector, needs_view,
 };
 use lakeport_types::{ByteRange, ErrorClass, HasClass};
 use std::io;
@@ -137,7 +136,7 @@ impl Rewriter {
             return Box::pin(self.placeholder(&granted, name)).await;
         }
         let table = &granted.table;
-        let has_copies = granted.is_for_iceberg || rewrites_files(&table.options);
+        let has_copies = granted.is_for_iceberg || needs_view(&table.options);
         // A Delta log could name such a path itself.
         if matches!(table.source, TableSource::Delta { .. }) && !has_copies {
             return Err(gone(path));

@@ -41,6 +41,7 @@ mod rules;
 mod schema;
 mod slots;
 mod source;
+mod surplus;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -56,7 +57,7 @@ pub use files::{SourceBatch, SourceFiles, SourceItem};
 pub use filter::parameters;
 pub use iceberg::{IcebergCopies, SnapshotChain};
 pub use mask::Mask;
-pub use preview::Preview;
+pub use preview::{Export, ExportFormat, MaskedField, Preview, TableNotes};
 pub use reads::Reader;
 pub use retention::iceberg_sources;
 pub use rewriter::Rewriter;

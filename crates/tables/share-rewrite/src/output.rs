@@ -101,6 +101,9 @@ pub(crate) fn rewrite(
     selection: &Selection,
     (sink, limit): (&mpsc::Sender<Bytes>, u64),
 ) -> Result<Option<String>, Error> {
+    if !source.plan.is_plain {
+        return without_surplus(source, (sink, limit)).map(Some);
+    }
     let stats = match copy_chunks(source, selection, (sink, limit))? {
         None => encode(source, selection, (sink, limit))?,
         copied => copied,
@@ -109,6 +112,19 @@ pub(crate) fn rewrite(
         Some(layout) => layout.metrics(&stats),
         None => source.plan.spec.delta_stats(&stats),
     }))
+}
+
+/// For recipients who get the table's own schema and deletion vectors. The bounds in the log may be surplus too.
+fn without_surplus(
+    source: &Located<'_>,
+    (sink, limit): (&mpsc::Sender<Bytes>, u64),
+) -> Result<String, Error> {
+    check_size(source, source.object.size, limit)?;
+    let pipe = BufWriter::with_capacity(PIECE_BYTES, Pipe(sink.clone()));
+    let copied = ParquetReader::open(&source.files, &source.object)?.copy_without_surplus(pipe);
+    let (size, n_rows) = copied.map_err(|e| if sink.is_closed() { Error::Cancelled } else { e })?;
+    check_size(source, size, limit)?;
+    Ok(serde_json::json!({ "numRecords": n_rows }).to_string())
 }
 
 /// For a file that only loses columns. `None` if it has to be encoded, and then nothing was sent.
@@ -146,6 +162,10 @@ fn copy_chunks(
     else {
         return Ok(None);
     };
+    // That can be the only reason for this copy.
+    if plan.withholds_surplus && !plan.rewrites_all && reader.has_surplus()? {
+        return Ok(None);
+    }
     match reader.copy(chunks, begin(source, &schema, sink)?) {
         Err(_) if sink.is_closed() => Err(Error::Cancelled),
         copied => copied.map(Some),
@@ -168,14 +188,14 @@ fn encode(
         }
         writer.iter_mut().try_for_each(|writer| {
             writer.write(&rows).map_err(|error| failed(sink, error))?;
-            check_size(source, writer, limit)
+            check_size(source, writer.size(), limit)
         })
     })?;
     let Some(mut writer) = writer else {
         return Ok(None);
     };
     let stats = writer.finish().map_err(|error| failed(sink, error))?;
-    check_size(source, &writer, limit)?;
+    check_size(source, writer.size(), limit)?;
     Ok(Some(stats))
 }
 
@@ -183,8 +203,8 @@ fn failed(sink: &mpsc::Sender<Bytes>, error: impl std::fmt::Display) -> Error {
     if sink.is_closed() { Error::Cancelled } else { internal(error) }
 }
 
-fn check_size(source: &Located<'_>, writer: &Writer, limit: u64) -> Result<(), Error> {
-    match writer.size() > limit {
+fn check_size(source: &Located<'_>, size: u64, limit: u64) -> Result<(), Error> {
+    match size > limit {
         true => Err(Error::Unsupported {
             what: format!(
                 "the rewritten copy of '{}' is larger than the whole cache; raise the setting \

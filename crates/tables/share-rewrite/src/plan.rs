@@ -60,6 +60,8 @@ pub(crate) struct Plan {
     pub(crate) is_self_contained: bool,
     /// Whether no file can be listed as it is.
     pub(crate) rewrites_all: bool,
+    /// Whether a file is listed as it is only if it holds no values but those of its rows.
+    pub(crate) withholds_surplus: bool,
     /// Whether files may have other names or types than the schema. Otherwise they can only have further columns.
     pub(crate) checks_layout: bool,
     pub(crate) is_mapped: bool,
@@ -69,7 +71,7 @@ pub(crate) struct Plan {
     /// How rewritten files are encoded, and which statistics they are listed with.
     pub(crate) spec: WriteSpec,
     /// As the source has it.
-    source_metadata: TableMetadata,
+    pub(crate) source_metadata: TableMetadata,
     /// Skips files whose statistics rule out a row that passes.
     pub(crate) pruning: Pruning,
     /// Of everything above that determines a rewritten file.
@@ -142,6 +144,7 @@ impl Plan {
             is_self_contained: options.self_contained,
             is_plain: rewrites_files(options) || facts.is_some_and(|facts| facts.is_for_rewrite),
             rewrites_all: projection.shared.len() < fields.len(),
+            withholds_surplus: options.rewrite || binding::is_needed(options),
             mask_key: options.mask_key.clone(),
             layout: None,
             checks_layout: facts.is_some()
@@ -155,7 +158,12 @@ impl Plan {
             },
             iceberg: None,
             iceberg_table: facts.map(|facts| Arc::clone(&facts.table)),
-            spec: WriteSpec::shared_copy(metadata, &fields, facts),
+            spec: WriteSpec::shared_copy_with(
+                metadata,
+                &fields,
+                facts,
+                options.arguments.write_properties.as_ref(),
+            ),
             read: Vec::new(),
             source_metadata: metadata.clone(),
             pruning: Pruning::of_predicates(&source, predicates),
@@ -207,7 +215,9 @@ impl Plan {
         let typed = if is_typed { "typed" } else { "" };
         // Their copies of a variant that is shredded without a `value` column have nulls.
         let unshredded = if has_variant { "unshredded" } else { "" };
-        self.fingerprint = blake3::hash(format!("{all}{properties}{typed}{unshredded}").as_bytes());
+        let form = if self.is_plain { "" } else { "stored schema" };
+        self.fingerprint =
+            blake3::hash(format!("{all}{properties}{typed}{unshredded}{form}").as_bytes());
         self.read = read;
         self.add_rules(facts, options)
     }

@@ -272,7 +272,9 @@ impl Preparer {
         let (file, logged) = (SourceFile::of(&row, None), (row.size(), row.modification_time()));
         for (context, plan) in variants {
             if let Some(all_pass) = plan.all_pass(&file, &row)?
-                && !(all_pass && context.is_plain(plan, &file, logged).await?)
+                && !(all_pass
+                    && context.is_plain(plan, &file, logged).await?
+                    && !context.has_surplus(plan, &file, logged).await?)
             {
                 let job = Job::new(context, plan, file.clone()).await?;
                 jobs.insert(job.id.clone(), job);

@@ -33,6 +33,8 @@ const FILES_AT_ONCE_MIN: usize = 16;
 const FOOTERS_AT_ONCE: usize = 4;
 /// Files of which a node remembers whether they are plain, with about 100 bytes each.
 const FOOTERS_REMEMBERED: usize = 200_000;
+/// The same for their surplus. A query of more files under a partition filter reads their footers each time.
+const CHECKS_REMEMBERED: usize = 2_000_000;
 /// Each has at most about 150 KB.
 const REFERENCES_REMEMBERED: usize = 256;
 /// How soon a smaller cache size takes effect.
@@ -74,6 +76,8 @@ pub struct Rewriter {
     pub(crate) cluster: OnceLock<Cluster>,
     pub(crate) footers: Semaphore,
     pub(crate) plain_files: quick_cache::sync::Cache<blake3::Hash, bool>,
+    /// Whether files hold values that none of their rows has.
+    pub(crate) surplus: quick_cache::sync::Cache<blake3::Hash, bool>,
     /// Of the rows of copies, by their ids.
     pub(crate) digests: quick_cache::sync::Cache<String, Digest>,
     /// Branches and tags, by the table's latest state and their names.
@@ -116,6 +120,7 @@ impl Rewriter {
             cluster: OnceLock::new(),
             footers: Semaphore::new(FOOTERS_AT_ONCE),
             plain_files: quick_cache::sync::Cache::new(FOOTERS_REMEMBERED),
+            surplus: quick_cache::sync::Cache::new(CHECKS_REMEMBERED),
             digests: quick_cache::sync::Cache::new(FOOTERS_REMEMBERED),
             references: quick_cache::sync::Cache::new(REFERENCES_REMEMBERED),
             listings: Listings::new(),

@@ -18,7 +18,7 @@ use std::collections::HashSet;
 pub(crate) const CHANGE_TYPE: &str = "_change_type";
 
 /// What a rewrite reads. The cache keeps it, to repeat the rewrite after an eviction.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SourceFile {
     /// As in the log.
     pub(crate) path: String,
@@ -116,7 +116,7 @@ pub(crate) struct Located<'a> {
 }
 
 impl Located<'_> {
-    /// Whether recipients can read the file as it is, and find nothing else in it. Reads its footer, and blocks.
+    /// Whether recipients can read the file as it is, and find no other column in it. Reads its footer, and blocks.
     pub(crate) fn is_plain(&self) -> Result<bool, Error> {
         let stored = match self.plan.iceberg.as_ref().zip(self.file.origin.as_ref()) {
             Some((reader, origin)) => reader.complete_columns(&self.files, &self.object, origin)?,

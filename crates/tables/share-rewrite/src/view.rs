@@ -28,6 +28,8 @@ use uuid::Uuid;
 
 /// How many times the files that are rewritten at once are listed together. Cores idle while the last ones finish.
 const ROUNDS_PER_CHUNK: usize = 4;
+/// Files that are listed together where most need only a check, or are in other partitions.
+const CHECKED_PER_CHUNK: usize = 1_024;
 /// A table's size is exact if that takes rewriting no more than this. Clients ask for it before every read.
 const COUNTED_MAX: Totals = Totals { n_files: 64, bytes: 32 << 20 };
 
@@ -49,8 +51,16 @@ pub struct ListedFiles {
     pub labels: Vec<Label>,
 }
 
-/// A file for recipients, and what identifies its bytes unless it is the source file.
-type Mapped = (ViewFile, Option<String>);
+/// A file for recipients.
+#[derive(Default)]
+struct Mapped {
+    file: ViewFile,
+    /// What identifies its bytes, unless it is the source file.
+    content: Option<String>,
+    /// Its label where there are no slots, if it was copied only for its surplus. Earlier releases listed the source
+    /// file, and a stream may have a position in that order.
+    unordered: Option<Label>,
+}
 
 /// A table as its recipients see it.
 #[derive(Clone)]
@@ -73,7 +83,8 @@ impl TableView {
     ) -> Result<Self, Error> {
         let mut mapping = None;
         if needs_view(&table.options) || head.is_for_rewrite() {
-            let context = rewriter.context((&table.source, &table.rules), head);
+            let rules = Box::pin(rewriter.rules_for_renewal(table, head)).await?;
+            let context = rewriter.context((&table.source, &rules), head);
             mapping = Some(TableMapping::open(context, head, changes).await?);
         }
         Ok(Self {
@@ -179,12 +190,12 @@ impl TableView {
     /// How many files to pass to [`Self::files`] at a time. A query with a limit names how many it has passed: it starts
     /// with one and doubles, so that it rewrites little that it does not list.
     pub fn files_at_once(&self, n_before: Option<usize>) -> usize {
-        match self.mapping.as_ref().filter(|_| self.is_plain()) {
-            Some(mapping) => n_before
-                .map_or(usize::MAX, |n| n + 1)
-                .min(ROUNDS_PER_CHUNK * mapping.context.rewriter.files_at_once()),
-            None => usize::MAX,
-        }
+        let most = match &self.mapping {
+            Some(m) if self.is_plain() => ROUNDS_PER_CHUNK * m.context.rewriter.files_at_once(),
+            Some(_) => CHECKED_PER_CHUNK,
+            None => return usize::MAX,
+        };
+        n_before.map_or(most, |n| most.min(n + 1))
     }
 
     /// The files that recipients get for some files of a batch, in order: for each, itself, its rewritten copy, or
@@ -216,9 +227,15 @@ impl TableView {
                 if let Some(slots) = slots {
                     labels = mapping.fill_slots(&slots, commit, &batch, &mut files)?;
                 }
-                batch = FileBatch::of_view(
-                    files.into_iter().flatten().map(|(file, _)| file).collect(),
-                )?;
+                let (files, unordered): (Vec<_>, Vec<_>) =
+                    files.into_iter().flatten().map(|m| (m.file, m.unordered)).unzip();
+                batch = FileBatch::of_view(files)?;
+                if labels.is_empty() && unordered.iter().any(Option::is_some) {
+                    let all = batch.rows().zip(unordered);
+                    labels = all
+                        .map(|(row, own)| own.unwrap_or_else(|| Label::unordered(&row)))
+                        .collect();
+                }
             } else if let Some(slots) = slots {
                 let label = |row| slots.label(commit, &row)?.ok_or_else(lacks_slot);
                 labels = batch.rows().map(label).collect::<Result<_, _>>()?;
@@ -355,6 +372,48 @@ impl TableMapping {
         })
     }
 
+    /// The table's own file, or a copy of it without surplus, which takes the same deletion vector.
+    async fn with_stored_schema(
+        &self,
+        plan: &Arc<Plan>,
+        file: SourceFile,
+        row: &FileRow<'_>,
+    ) -> Result<Mapped, Error> {
+        let logged = (row.size(), row.modification_time());
+        let has_surplus = match self.context.has_surplus(plan, &file, logged).await {
+            // Streams list removed files that a vacuum has deleted.
+            Err(Error::Store(StoreError::NotFound { .. })) => false,
+            checked => checked?,
+        };
+        let whole = has_surplus.then(|| SourceFile { deleted: None, ..file.clone() });
+        let mut mapped = Mapped { file: self.as_it_is(file, row)?, ..Mapped::default() };
+        if let Some(whole) = whole {
+            mapped.unordered = Some(Label::unordered(row));
+            Box::pin(self.list_copy(plan, whole, &mut mapped)).await?;
+            if row.stats().is_none() {
+                mapped.file.stats.clear();
+            }
+        }
+        Ok(mapped)
+    }
+
+    /// Makes `mapped` describe the copy of a file. Returns `false` if no row is left.
+    async fn list_copy(
+        &self,
+        plan: &Arc<Plan>,
+        file: SourceFile,
+        mapped: &mut Mapped,
+    ) -> Result<bool, Error> {
+        let job = Job::new(&self.context, plan, file).await?;
+        let (entry, is_stored) = job.entry().await?;
+        let name = self.context.rewriter.url_name(&job.id, &entry, is_stored)?;
+        mapped.file.path = ViewFile::rewritten_path(&name);
+        (mapped.file.size, mapped.file.stats) = (entry.size, entry.stats);
+        mapped.unordered.iter_mut().for_each(|label| label.add_content(&entry.etag));
+        mapped.content = Some(entry.etag);
+        Ok(entry.size > 0)
+    }
+
     async fn file(
         self: Arc<Self>,
         (version, action): (u64, Option<FileAction>),
@@ -366,32 +425,32 @@ impl TableMapping {
             return Ok(None);
         };
         if !plan.is_plain {
-            return self.as_it_is(file, &row).map(|file| Some((file, None)));
+            return self.with_stored_schema(plan, file, &row).await.map(Some);
         }
         if self.unchanged.contains((&self.context, plan), (version, action), &file).await? {
             return Ok(None);
         }
         let value = |field| file.partition_value(field).map(str::to_owned);
         let partitions = plan.listed_partitions();
-        let mut listed = ViewFile {
+        let listed = ViewFile {
             modified: row.modification_time(),
             partition_values: partitions.map(|f| (f.name.clone(), value(f))).collect(),
             ..ViewFile::default()
         };
-        let found = async {
+        let mut mapped = Mapped { file: listed, ..Mapped::default() };
+        let has_rows = async {
             let logged = (row.size(), row.modification_time());
             if all_pass && self.context.is_plain(plan, &file, logged).await? {
-                file.locate(&self.context.table)?;
-                let stats = row.stats().unwrap_or_default().to_owned();
-                return Ok(Some((file.path.clone(), row.size(), stats, None)));
+                if !self.context.has_surplus(plan, &file, logged).await? {
+                    (mapped.file.path, mapped.file.size) = (file.path.clone(), row.size());
+                    row.stats().unwrap_or_default().clone_into(&mut mapped.file.stats);
+                    return Ok(true);
+                }
+                mapped.unordered = Some(Label::unordered(&row));
             }
-            let job = Job::new(&self.context, plan, file.clone()).await?;
-            let (entry, is_stored) = job.entry().await?;
-            let name = self.context.rewriter.url_name(&job.id, &entry, is_stored)?;
-            let path = ViewFile::rewritten_path(&name);
-            Ok((entry.size > 0).then_some((path, entry.size, entry.stats, Some(entry.etag))))
+            self.list_copy(plan, file.clone(), &mut mapped).await
         };
-        let found = match found.await {
+        let has_rows = match has_rows.await {
             Err(Error::Store(StoreError::NotFound { key })) => {
                 if self.reads_removed || action != Some(FileAction::Remove) {
                     let what = format!(
@@ -401,17 +460,16 @@ impl TableMapping {
                 }
                 // A stream only has to learn that something was removed.
                 let name = self.context.hash(&[file.path.as_bytes()]).to_hex();
-                Some((ViewFile::rewritten_path(&name), 0, String::new(), Some(String::new())))
+                mapped.file.path = ViewFile::rewritten_path(&name);
+                mapped.content = Some(String::new());
+                true
             }
             found => found?,
         };
-        Ok(found.map(|(path, size, stats, content)| {
-            (listed.path, listed.size, listed.stats) = (path, size, stats);
-            if matches!(action, Some(FileAction::Remove | FileAction::Cdc)) {
-                listed.stats.clear();
-            }
-            (listed, content)
-        }))
+        if matches!(action, Some(FileAction::Remove | FileAction::Cdc)) {
+            mapped.file.stats.clear();
+        }
+        Ok(has_rows.then_some(mapped))
     }
 
     /// Adds the placeholders to the files that a batch was mapped to, and returns the labels of all.
@@ -438,9 +496,10 @@ impl TableMapping {
                 None => continue,
             };
             if let (None, Some(placeholder)) = (&file, &placeholder) {
-                *file = Some(placeholder.in_slot(&label, action));
+                let (empty, content) = placeholder.in_slot(&label, action);
+                *file = Some(Mapped { file: empty, content, unordered: None });
             }
-            if let Some((_, Some(content))) = file {
+            if let Some(Mapped { content: Some(content), .. }) = file {
                 // The two sides of a pair have one path, and their order must not depend on their bytes.
                 if self.pairs.opposite(version, action, row.path()).is_some() {
                     label.id.push(if action == Some(FileAction::Add) { '0' } else { '1' });
@@ -519,7 +578,8 @@ impl TableMapping {
         };
         let mut totals = Totals::default();
         for batch in small {
-            for (file, _) in Arc::clone(&self).files((version, None), batch).await?.iter().flatten()
+            for Mapped { file, .. } in
+                Arc::clone(&self).files((version, None), batch).await?.iter().flatten()
             {
                 totals.n_files += 1;
                 totals.bytes += file.size;
