@@ -2,8 +2,9 @@
 //!
 //! Names alone would expose data: after two columns swap names, a filter would test the wrong one. The binding records
 //! each named column's identity and type, and a version where one differs is closed. Masked and excluded columns may come
-//! and go (`hidden`).
+//! and go (`hidden`), and a recorded conversion keeps a column's identity (`converted`).
 
+mod converted;
 mod hidden;
 
 use crate::cache::unavailable;
@@ -71,7 +72,8 @@ pub(crate) fn refuse_absent(plan: &Plan, allowed: &[String]) -> Result<(), Error
     Err(Error::InvalidView {
         what: format!(
             "invalid mask or exclusion of column '{name}': the table has no such column. If it was dropped or will be \
-             added, and no other column has its values, also pass `--absent-columns {name}`"
+             added, and no other column has its values, also pass `--absent-columns {}`",
+            lakeport_diagnostics::shell_word(name)
         ),
     })
 }
@@ -92,7 +94,9 @@ fn named_columns(plan: &Plan, with_hidden: bool) -> BTreeMap<String, Vec<Vec<usi
 }
 
 fn digests(plan: &Plan, with_hidden: bool) -> BTreeMap<String, String> {
-    let digest = |path: &Vec<usize>| digest(plan, path, plan.partitions.contains(&path[0]));
+    let digest = |path: &Vec<usize>| {
+        digest(plan, &fields_on(&plan.fields, path), plan.partitions.contains(&path[0]))
+    };
     let named = named_columns(plan, with_hidden).into_iter();
     named.map(|(name, paths)| (name, paths.iter().map(digest).collect())).collect()
 }
@@ -103,12 +107,20 @@ fn is_same(plan: &Plan, paths: &[Vec<usize>], bound: &str) -> bool {
     let digests = bound.as_bytes().chunks(DIGEST_LEN);
     digests.len() == paths.len()
         && digests.zip(paths).all(|(bound, path)| {
-            let matches = |is_partition| digest(plan, path, is_partition).as_bytes() == bound;
-            matches(false) || matches(true)
+            let matches = |fields: &[&Field]| {
+                [false, true]
+                    .iter()
+                    .any(|is_partition| digest(plan, fields, *is_partition).as_bytes() == bound)
+            };
+            matches(&fields_on(&plan.fields, path))
+                || converted::forms(plan, &converted::conversions(plan), path)
+                    .iter()
+                    .any(|(form, keeps_filters)| *keeps_filters && matches(&[form]))
         })
 }
 
-fn digest(plan: &Plan, path: &[usize], is_partition: bool) -> String {
+/// Of the last of `fields`, which the others enclose.
+fn digest(plan: &Plan, fields: &[&Field], is_partition: bool) -> String {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&[u8::from(is_partition)]);
     let mut add = |field: &Field, n_children: usize| {
@@ -118,7 +130,6 @@ fn digest(plan: &Plan, path: &[usize], is_partition: bool) -> String {
         let text = serde_json::json!([facts, (field.type_name(), n_children)]).to_string();
         hasher.update(text.as_bytes());
     };
-    let fields = fields_on(&plan.fields, path);
     if let Some((last, outer)) = fields.split_last() {
         for field in outer {
             add(field, 0);

@@ -2,9 +2,11 @@
 //!
 //! A version may lack a hidden column. It is open unless it shares a field that is or may be that column.
 
+use super::converted;
 use crate::plan::Plan;
 use crate::projection::{is_within, leaves};
 use lakeport_iceberg_format::{Schema, full_name};
+use lakeport_table_read::delta_schema::Field;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashSet};
 
@@ -29,14 +31,20 @@ pub(super) struct Hidden {
 struct Leaf {
     path: Vec<usize>,
     name: String,
-    id: Option<i32>,
     /// It stays the same when the field is renamed.
     identity: String,
+    /// Its Iceberg field id and its identity, now and in each type that it was converted from or to.
+    forms: Vec<(Option<i32>, String)>,
+}
+
+impl Leaf {
+    fn is_among(&self, identities: &HashSet<&[u8]>) -> bool {
+        self.forms.iter().any(|(_, identity)| identities.contains(identity.as_bytes()))
+    }
 }
 
 fn leaves_of(plan: &Plan) -> Vec<Leaf> {
-    let leaf = |(path, name): (Vec<usize>, String)| {
-        let fields = crate::filter::fields_on(&plan.fields, &path);
+    let identify = |fields: &[&Field]| {
         let own = fields[fields.len() - 1];
         let id = own.id.filter(|_| plan.iceberg.is_some());
         let physical = fields.iter().map(|field| field.physical.as_str());
@@ -44,8 +52,14 @@ fn leaves_of(plan: &Plan) -> Vec<Leaf> {
             Some(id) => id.to_string(),
             None => physical.chain([own.type_name()]).collect::<Vec<_>>().join("\0"),
         };
-        let identity = blake3::hash(text.as_bytes()).to_hex()[..IDENTITY_LEN].to_owned();
-        Leaf { path, name, id, identity }
+        (id, blake3::hash(text.as_bytes()).to_hex()[..IDENTITY_LEN].to_owned())
+    };
+    let conversions = converted::conversions(plan);
+    let leaf = |(path, name): (Vec<usize>, String)| {
+        let mut forms = vec![identify(&crate::filter::fields_on(&plan.fields, &path))];
+        let others = converted::forms(plan, &conversions, &path);
+        forms.extend(others.iter().map(|(form, _)| identify(&[form])));
+        Leaf { path, name, identity: forms[0].1.clone(), forms }
     };
     leaves(&plan.fields).into_iter().map(leaf).collect()
 }
@@ -106,7 +120,13 @@ impl Hidden {
             let bound = set_of(bound.ok_or_else(|| format!("column '{name}' is not bound"))?);
             let is_in_place = path.as_ref().is_some_and(|path| match bound.is_empty() {
                 true => plan.iceberg.is_none() && !plan.is_mapped,
-                false => bound.is_subset(&set_of(&identities(&leaves, path))),
+                false => {
+                    bound.is_subset(&set_of(&identities(&leaves, path)))
+                        || (bound.len() == 1
+                            && leaves
+                                .iter()
+                                .any(|leaf| leaf.path == *path && leaf.is_among(&bound)))
+                }
             });
             if is_in_place {
                 continue;
@@ -114,15 +134,17 @@ impl Hidden {
             let past = plan.iceberg_table.as_ref().map(|table| Past::of(table.schemas(), name));
             let past = past.unwrap_or_default();
             for leaf in leaves.iter().filter(|leaf| plan.projection.is_plain(&leaf.path)) {
-                let is_in = |ids: &HashSet<i32>| leaf.id.is_some_and(|id| ids.contains(&id));
-                let (identity, other) = (leaf.identity.as_bytes(), &leaf.name);
-                if bound.contains(identity) || is_in(&past.holders) {
+                let is_in = |ids: &HashSet<i32>| {
+                    leaf.forms.iter().any(|(id, _)| id.is_some_and(|id| ids.contains(&id)))
+                };
+                let other = &leaf.name;
+                if leaf.is_among(&bound) || is_in(&past.holders) {
                     return Err(format!(
                         "column '{other}' is the masked or excluded column '{name}' under another name, so it needs a \
                          mask or an exclusion too"
                     ));
                 }
-                if !known.contains(identity) && (!past.is_complete || is_in(&past.replacements)) {
+                if !leaf.is_among(&known) && (!past.is_complete || is_in(&past.replacements)) {
                     return Err(format!(
                         "column '{other}' may be the masked or excluded column '{name}' under another name"
                     ));
