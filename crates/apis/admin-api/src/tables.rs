@@ -46,6 +46,9 @@ pub struct FoundTables {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TableDescription {
+    /// The id in the table's metadata.
+    #[serde(default)]
+    pub id: String,
     /// Version number.
     pub version: u64,
     /// The schema in Delta's JSON form.

@@ -1,22 +1,23 @@
 // Makes a table of a file. The server keeps nothing between requests, so each check and the import itself upload it.
 
-import { ApiError, catalog, listBuckets, path, s3, unlessDenied } from "../api.js";
-import { deltaTable, forgetInventory, icebergTable, listWarehouses, routeOf } from "../catalog.js";
-import { checkbox, fields, filePicker, input, select, suggesting, whileBusy } from "../dialog.js";
-import { actions, card, errorNotice, fill, go, h, heading, live, meter, muted, notice, toast } from "../dom.js";
+import { ApiError, admin, catalog, listBuckets, path, s3, unlessDenied } from "../api.js";
+import { catalogPath, deltaTable, forgetInventory, icebergTable, isDelta, keyOf, listWarehouses, routeOf } from "../catalog.js";
+import { ask, checkbox, fields, filePicker, input, select, suggesting, whileBusy } from "../dialog.js";
+import { actions, card, errorNotice, fill, h, heading, live, meter, muted, notice, toast } from "../dom.js";
 import { bytes, plural } from "../format.js";
 import { inClicks } from "../remedies.js";
 import { rowGrid } from "../rows.js";
 import { sendFile } from "../upload.js";
+import { shareNames, sharesByTable } from "./browser.js";
+import { TYPES, finish, sharedNotice } from "./table-edits.js";
 
 const BYTES_MAX = 1 << 30;
-const TYPES = ["string", "long", "int", "double", "decimal(18,2)", "boolean", "date", "timestamp"];
 const MODES = [["", "Create a table"], ["append", "Append rows"], ["overwrite", "Replace all rows"]];
 const HEADERS = [["", "Detect"], ["header", "First row has names"], ["no-header", "First row is data"]];
 /** The options of `lakeport table import`, with their labels. */
 const TEXTS = [["delimiter", "Delimiter"], ["quote", "Quote"], ["escape", "Quote escape"], ["encoding", "Encoding"], ["decimal-separator", "Decimal separator"],
   ["date-format", "Date format"], ["null", "Null text"], ["sheet", "Sheet"], ["skip-rows", "Rows to skip"], ["skip-footer", "Footer rows"],
-  ["columns", "Column names"], ["partition-by", "Partition by"], ["kms-key", "KMS key"]];
+  ["hidden", "Hidden cells", [["", "Include and warn"], ["skip", "Skip"], ["include", "Include"]]], ["columns", "Column names"], ["partition-by", "Partition by"], ["kms-key", "KMS key"]];
 const SWITCHES = [["keep-all-rows", "Keep total and empty rows"], ["pad-rows", "Pad short rows"], ["add-columns", "Add new columns"]];
 const LABELS = new Map([...MODES, ...HEADERS, ...TEXTS, ...SWITCHES, ["type", "Column types"]]);
 
@@ -26,17 +27,35 @@ async function run(source, parameters, status, signal) {
   const progress = (more) => fill(status, (sent += more) < source.size ? [meter("Upload", sent / source.size), muted(`${bytes(sent)} of ${bytes(source.size)}`)] : muted("Reading the file…"));
   if (source.size > BYTES_MAX) throw new ApiError(`the file ${source.name} is larger than ${bytes(BYTES_MAX)}`, { remedy: "split it, or run lakeport table import" });
   if (source.object) parameters.append("object", source.object);
+  else parameters.set("stdin-name", source.name);
   progress(0);
   const request = await sendFile("POST", `/import?${parameters}`, source.object ? null : source, { progress, signal }).finally(() => fill(status));
   const { error, ...result } = JSON.parse(request.responseText);
   const [{ earlierWarnings = [], warnings = earlierWarnings, notes = [], diagnostics }, page] = [error ?? result, { labels: LABELS, fileName: source.name }];
   const worded = (text) => inClicks(text, diagnostics, page);
   const shown = [warnings.map((text) => notice("warn", worded(text))), notes.map((text) => h("p.muted", null, worded(text)))];
-  if (error) throw Object.assign(new ApiError(worded(error.message), { remedy: worded(error.remedy) }), { notes: shown });
+  if (error) throw Object.assign(new ApiError(worded(error.message), { code: error.code, remedy: worded(error.remedy) }), { notes: shown });
   return { ...result, notes: shown };
 }
 
 const explain = (error) => [errorNotice(error), error.notes];
+
+/** The columns of an existing table that can get another type. */
+async function simpleColumns(table) {
+  const { metadata, schemaString } = await (isDelta(table) ? admin("POST", "/tables/describe", table) : catalog("GET", catalogPath(table)));
+  const schema = metadata ? metadata.schemas.find((one) => one["schema-id"] === metadata["current-schema-id"]) : JSON.parse(schemaString);
+  return schema.fields.filter(({ type }) => typeof type === "string");
+}
+
+/** Asks before an import replaces or converts the rows of a shared table. `plan` is the result of its check. */
+async function confirmShared(table, plan, isOverwrite) {
+  const shares = shareNames((await sharesByTable()).get(keyOf(table)));
+  if (!shares.length) return;
+  await ask(isOverwrite ? `Replace all rows of ${table.name}?` : `Change column types of ${table.name}?`, [
+    isOverwrite && h("p", null, `The table will have only the ${plural(plan.rows, "row")} of this file.`), plan.changes.map((text) => h("p", null, text)),
+    sharedNotice(shares, "Recipients get the change as a new version, and the rules of each share are kept."),
+  ], isOverwrite ? "Replace all rows" : "Convert and append");
+}
 
 /** What the user may not see is taken to exist: the import then reports what is missing. */
 async function createParents({ bucket, warehouse, namespace }) {
@@ -56,7 +75,7 @@ async function createParents({ bucket, warehouse, namespace }) {
 export async function importPage(_, given) {
   const [warehouses, buckets] = (await Promise.all([listWarehouses(), unlessDenied(listBuckets(), [])])).map((all) => all.map(({ name }) => name));
   const [status, problem, typeFields, types, leaving] = [h("div.stack.tight"), h("div.stack.tight"), fields(), new Map(), new AbortController()];
-  let source;
+  let source, plan;
   const value = (name) => form.elements[name].value;
   const target = () => (value("format") === "delta" ? deltaTable(value("bucket"), value("table")) : icebergTable(value("bucket"), value("namespace"), value("table")));
   const parameters = (isDry) => {
@@ -65,7 +84,7 @@ export async function importPage(_, given) {
       ["format", value("format")],
       ...[isDry && "dry-run", value("mode"), value("first")].filter(Boolean).map((name) => [name, "on"]),
       ...[...TEXTS, ...SWITCHES].map(([name]) => [name, data.get(name)]),
-      ...[...types].map(([column, type]) => ["type", !value("mode") && type && `${column}=${type}`]),
+      ...[...types].map(([column, type]) => ["type", type && `${column}=${type}`]),
       ["table", (!isDry || value("mode")) && [value("bucket"), namespace, value("table")].filter((part) => part != null).join("/")],
     ];
     return new URLSearchParams(all.filter(([, text]) => text));
@@ -73,15 +92,28 @@ export async function importPage(_, given) {
 
   const typeField = ({ name, type }) =>
     suggesting(name, null, TYPES, { value: types.get(name), placeholder: type, "aria-label": `Type of ${name}`, oninput: (event) => types.set(name, event.target.value.trim()) });
-  const checked = live((signal) => run(source, parameters(true), status, AbortSignal.any([signal, leaving.signal])).then(({ schema, preview, rows, notes }) => {
-    if (!typeFields.contains(document.activeElement)) fill(typeFields, schema.map(typeField));
+  const showTypes = (columns) => typeFields.contains(document.activeElement) || fill(typeFields, columns.map(typeField));
+  // A remedy may name a column's type before any check has found the columns.
+  const offerTypes = async (error, signal) => {
+    const known = value("mode") ? await simpleColumns(target()).catch(() => []) : [];
+    const named = error.remedy?.includes(LABELS.get("type")) && /column '(.+?)'(?::| )/.exec(error.message)?.[1];
+    const others = [...new Set([...types.keys(), named])].filter((name) => name && !known.some((column) => column.name === name));
+    if (signal.aborted) return;
+    if (known.length || !typeFields.firstChild) showTypes([...known, ...others.map((name) => ({ name }))]);
+    typeFields.parentNode.open ||= Boolean(named);
+    options.open ||= [...TEXTS, ...SWITCHES].some(([, label]) => error.remedy?.includes(`“${label}”`));
+  };
+  const checked = live((signal) => run(source, parameters(true), status, AbortSignal.any([signal, leaving.signal])).then((result) => {
+    const { schema, preview, rows, notes } = result;
+    if (!signal.aborted) plan = result;
+    showTypes(schema);
     submit.disabled = signal.aborted;
     return [h("strong", null, `${plural(rows, "row")} and ${plural(schema.length, "column")}`), notes,
       rowGrid({ columns: schema.map(({ name }) => name), types: schema.map(({ type }) => type), rows: preview, complete: preview.length === rows })];
-  }, explain));
+  }, (error) => offerTypes(error, signal).then(() => explain(error))));
   const check = (event) => {
     form.elements.namespace.parentNode.hidden = form.elements.namespace.disabled = value("format") === "delta";
-    form.elements["add-columns"].disabled = !(typeFields.parentNode.hidden = Boolean(value("mode")));
+    form.elements["add-columns"].disabled = !value("mode");
     fill(problem);
     // The name of a new table does not change how the file is read.
     if (!value("mode") && ["bucket", "namespace", "table"].includes(event?.target.name)) return;
@@ -91,6 +123,7 @@ export async function importPage(_, given) {
   const choose = (file) => {
     source = file;
     types.clear();
+    fill(typeFields);
     if (!value("mode")) form.elements.table.value = given.name ?? file.name.replace(/(\.[a-z]\w*)+$/i, "").toLowerCase().replace(/[^\p{L}\p{N}]+/gu, "_");
     fill(picker.firstChild, file.name, file.size != null && ` (${bytes(file.size)})`);
     picker.classList.add("chosen");
@@ -102,11 +135,21 @@ export async function importPage(_, given) {
     whileBusy(submit, async () => {
       const [table, all, file] = [target(), parameters(false), source];
       if (!value("mode")) await createParents(table);
+      if (value("mode") === "overwrite" || plan.changes.length) {
+        // Only the version that was checked is replaced.
+        all.append("if-version", plan.basedOn);
+        await confirmShared(table, plan, value("mode") === "overwrite");
+      }
       // It goes on when the user opens another page.
-      const { rows } = await run(file, all, problem, new AbortController().signal).finally(forgetInventory);
-      toast(`Imported ${plural(rows, "row")} into ${table.name}.`);
-      if (form.isConnected) go(`${routeOf(table)}?tab=Preview`);
-    }).catch((error) => (form.isConnected ? fill(problem, explain(error)) : toast(`The import failed: ${error.message}`)));
+      const done = await run(file, all, problem, new AbortController().signal).finally(forgetInventory);
+      const [text, warnings] = [`Imported ${plural(done.rows, "row")} into ${table.name}.`, done.changes.length ? done.warnings.filter((one) => !plan.warnings.includes(one)) : []];
+      if (form.isConnected) finish(text, { ...done, warnings }, `${routeOf(table)}?tab=Preview`);
+      else toast(text);
+    }).catch((error) => {
+      if (!form.isConnected) return toast(`The import failed: ${error.message}`);
+      if (error.code === "Changed") check();
+      fill(problem, explain(error));
+    });
   };
 
   const picker = filePicker("Drop a CSV, Excel, Parquet or JSON file here", choose);
@@ -116,7 +159,7 @@ export async function importPage(_, given) {
     card("Check the data", [status, checked,
       h("details", null, h("summary", null, "Column types"), typeFields),
       h("details", null, h("summary", null, "Options"), h("div.stack", null,
-        fields(select("Header", "first", HEADERS), TEXTS.map(([name, label]) => input(label, name, { placeholder: "Default" }))),
+        fields(select("Header", "first", HEADERS), TEXTS.map(([name, label, choices]) => (choices ? select(label, name, choices) : input(label, name, { placeholder: "Default" })))),
         fields(SWITCHES.map(([name, label]) => checkbox(label, name)))))]),
     card("Choose the table", [fields(
       select("Action", "mode", MODES, { value: given.mode }),
@@ -124,6 +167,7 @@ export async function importPage(_, given) {
       suggesting("Warehouse or bucket", "bucket", [...new Set([...warehouses, ...buckets])], { required: true, value: given.bucket ?? warehouses[0] ?? "lake", hint: "Created if it is missing." }),
       input("Namespace", "namespace", { required: true, value: given.namespace ?? "default" }),
       input("Table", "table", { required: true, value: given.name })), problem, actions(submit)]));
+  const options = typeFields.parentNode.nextSibling;
   addEventListener("hashchange", () => leaving.abort(), { once: true });
   if (given.object) choose({ name: given.object.split("/").at(-1), object: given.object });
   return [heading("Import a file", { subtitle: `Up to ${bytes(BYTES_MAX)}. Nothing is written until you click Import.` }), picker, form];

@@ -1,22 +1,25 @@
 import { admin, catalog, inParallel, path, send } from "../api.js";
 import { catalogPath, deltaTable, formatOf, icebergTable, isDelta, keyOf, placeOf } from "../catalog.js";
 import { button, copyable } from "../dialog.js";
-import { badge, card, empty, facts, h, heading, later, linkButton, muted, notice, row, tabs } from "../dom.js";
+import { actions, badge, card, empty, facts, h, heading, later, linkButton, muted, notice, row, tabs } from "../dom.js";
 import { bytes, count, plural, time } from "../format.js";
 import { grid } from "../grid.js";
+import { mayShare, permissionsOn } from "../permissions.js";
 import { rowGrid, schemaGrid } from "../rows.js";
 import { inClicks } from "../remedies.js";
 import { folderCrumbs, folderPage, shareLinks, sharesByTable, withTree } from "./browser.js";
 import { maintenance } from "./maintenance.js";
 import { shareTable } from "./share-tables.js";
+import { changeType, dropTable, editDescriptions, undoImport } from "./table-edits.js";
 
 /** Commits of a Delta table that the history shows. */
 const COMMITS = 25;
 
+const currentSchema = (metadata) => metadata.schemas?.find((one) => one["schema-id"] === metadata["current-schema-id"]) ?? metadata.schema;
+
 function icebergSchema(metadata) {
-  const schema = metadata.schemas?.find((one) => one["schema-id"] === metadata["current-schema-id"]) ?? metadata.schema;
   const spec = metadata["partition-specs"]?.find((one) => one["spec-id"] === metadata["default-spec-id"]);
-  return schemaGrid(schema.fields, (field) => spec?.fields.some((part) => part["source-id"] === field.id));
+  return schemaGrid(currentSchema(metadata).fields, (field) => spec?.fields.some((part) => part["source-id"] === field.id));
 }
 
 function icebergHistory(metadata) {
@@ -92,6 +95,13 @@ async function viewPage(view, folder) {
   ];
 }
 
+/** What the page shows of a table. Its `version` has the parts that the server compares before a correction. */
+function stateOf(metadata, described) {
+  if (!metadata) return { version: `${described.version}:${described.id}`, columns: JSON.parse(described.schemaString).fields, description: described.description };
+  const version = [metadata["current-snapshot-id"] ?? -1, metadata["table-uuid"], metadata["current-schema-id"], metadata["last-updated-ms"]].join(":");
+  return { version, columns: currentSchema(metadata).fields, description: metadata.properties?.comment };
+}
+
 async function tablePage(table, folder, segments, query) {
   const described = admin("POST", "/tables/describe", table);
   // An Iceberg table that can't be shared as it is still has a schema and snapshots.
@@ -103,26 +113,36 @@ async function tablePage(table, folder, segments, query) {
   const place = loaded ? loaded.metadata.location : placeOf(table);
   const [bucket, ...levels] = place.replace(/^\w+:\/\/|\/$/g, "").split("/");
   const target = { format: formatOf(table).toLowerCase(), bucket: folder[0], namespace: table.namespace, name: table.table ?? table.location, mode: "append" };
+  const shown = { table, uses: uses ?? [], ...stateOf(loaded.metadata, description) };
+  const can = await permissionsOn(loaded ? { warehouse: table.warehouse, namespace: table.namespace, table: table.table, uuid: loaded.metadata["table-uuid"] }
+    : { bucket, prefix: table.location && `${table.location}/` });
+  const [mayWrite, mayDrop] = loaded ? [can("s3tables:UpdateTable"), can("s3tables:DeleteTable")] : [can("s3:PutObject"), can("s3:DeleteObject")];
   const parts = {
-    Schema: () => (loaded ? icebergSchema(loaded.metadata)
-      : schemaGrid(JSON.parse(description.schemaString).fields, (field) => description.partitionColumns.includes(field.name))),
+    Schema: () => [
+      mayWrite && actions(button("Edit descriptions", () => editDescriptions(shown)), button("Change a type", () => changeType(shown))),
+      loaded ? icebergSchema(loaded.metadata) : schemaGrid(shown.columns, (field) => description.partitionColumns.includes(field.name)),
+    ],
     Preview: async () => card(null, rowGrid(await admin("POST", "/tables/preview", table), { exportAs: `${table.name}-preview.csv` })),
     Details: () => [
       card(null, facts([["Location", place], ["Version", description?.version], ["Format version", loaded.metadata?.["format-version"]], ["Features", description?.features.join(", ")]])),
       properties(loaded ? loaded.metadata.properties : description.properties),
     ],
-    Snapshots: () => (loaded ? icebergHistory(loaded.metadata) : deltaHistory(table, description.version)),
+    Snapshots: async () => [
+      mayWrite && actions(button("Undo last import", () => undoImport(shown))),
+      loaded ? icebergHistory(loaded.metadata) : await deltaHistory(table, description.version),
+    ],
     Clients: async () => clients(await described),
     Maintenance: () => maintenance(table, uses ?? []),
   };
   return [
     heading(table.name, {
       crumbs: folderCrumbs(folder),
-      subtitle: loaded ? loaded.metadata.properties?.comment : description.description,
+      subtitle: shown.description,
       buttons: [
+        mayDrop && button("Drop", () => dropTable(shown), { style: "danger" }),
         linkButton("Browse files", ["buckets", bucket], { prefix: levels.map((level) => `${level}/`).join("") }),
-        linkButton("Append a file", ["import"], target),
-        button("Share", () => shareTable(table), { style: "primary" }),
+        mayWrite && linkButton("Append a file", ["import"], target),
+        mayShare() && button("Share", () => shareTable(table), { style: "primary" }),
       ],
     }),
     later(() => summary(table, uses)),

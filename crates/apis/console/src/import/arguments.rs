@@ -15,7 +15,7 @@ const SWITCHES: [&str; 8] = [
     "keep-all-rows",
     "pad-rows",
 ];
-const OPTIONS: [&str; 15] = [
+const OPTIONS: [&str; 17] = [
     "format",
     "partition-by",
     "kms-key",
@@ -25,6 +25,8 @@ const OPTIONS: [&str; 15] = [
     "date-format",
     "encoding",
     "sheet",
+    "hidden",
+    "stdin-name",
     "delimiter",
     "quote",
     "escape",
@@ -33,13 +35,18 @@ const OPTIONS: [&str; 15] = [
     "skip-footer",
 ];
 
+/// Those of `table update` and `table remove`. Each command refuses what it does not take.
+const CORRECTION_SWITCHES: [&str; 3] = ["undo-import", "purge", "force"];
+const CORRECTION_OPTIONS: [&str; 3] = ["if-version", "description", "column-description"];
+
 fn invalid(message: String) -> Refusal {
     Refusal::new(StatusCode::BAD_REQUEST, "InvalidArgument", message, "")
 }
 
-/// The parameters are the options of `table import`, `table`, and `object` in place of a body.
+/// The parameters are the options of `table import`, `table`, and `object` in place of a body. `command` chooses
+/// `update` or `remove` instead, which also take a `location` in place of `table`.
 pub(super) fn parse(query: &str) -> Result<Vec<String>, Refusal> {
-    let (mut words, mut input, mut table) = (Vec::new(), "-".to_owned(), None);
+    let (mut words, mut input, mut table) = (vec!["import".to_owned()], "-".to_owned(), None);
     for (name, value) in url::form_urlencoded::parse(query.as_bytes()) {
         let in_store = || match value.split('/').any(|part| matches!(part, "" | "." | "..")) {
             true => Err(invalid(format!("'{value}' has a part that is empty, '.' or '..'"))),
@@ -50,13 +57,22 @@ pub(super) fn parse(query: &str) -> Result<Vec<String>, Refusal> {
                 return Err(invalid(format!("{name} has a null character")));
             }
             "table" => table = Some(in_store()?),
+            "location" => table = Some(in_store().map(|_| format!("s3://{value}"))?),
+            "command" if matches!(&*value, "update" | "remove") => words[0] = value.to_string(),
             "object" => input = in_store()?,
-            name if SWITCHES.contains(&name) && value == "on" => words.push(format!("--{name}")),
-            name if OPTIONS.contains(&name) => words.push(format!("--{name}={value}")),
+            name if (SWITCHES.contains(&name) || CORRECTION_SWITCHES.contains(&name))
+                && value == "on" =>
+            {
+                words.push(format!("--{name}"))
+            }
+            name if OPTIONS.contains(&name) || CORRECTION_OPTIONS.contains(&name) => {
+                words.push(format!("--{name}={value}"))
+            }
             _ => return Err(invalid(format!("an import has no option {name}={value}"))),
         }
     }
-    words.extend(["--".to_owned(), input].into_iter().chain(table));
+    let input = (words[0] == "import").then_some(input);
+    words.extend(["--".to_owned()].into_iter().chain(input).chain(table));
     Ok(words)
 }
 
@@ -69,10 +85,12 @@ mod tests {
         let words = parse("table=lake/n/t&append=on&null=--ca-file+x&object=--help/a").ok();
         assert_eq!(
             words.unwrap(),
-            ["--append", "--null=--ca-file x", "--", "store/--help/a", "store/lake/n/t"]
+            ["import", "--append", "--null=--ca-file x", "--", "store/--help/a", "store/lake/n/t"]
         );
         for query in [
             "ca-file=x",
+            "command=migrate",
+            "location=../x",
             "object=../x",
             "object=/x",
             "table=a/../../x",

@@ -1,4 +1,5 @@
-//! Imports an uploaded file by running `lakeport table import` as a child process.
+//! Imports an uploaded file by running `lakeport table import` as a child process. `table update` and `table remove` run
+//! in the same way.
 //!
 //! A process has limits that no file can exceed, and its failure leaves the node running. It reads the upload from standard
 //! input, and reaches the APIs through a private socket, in the name and from the address of whoever is signed in. It holds

@@ -35,8 +35,8 @@ pub(super) struct Process {
 pub(super) fn failure(cause: &dyn std::fmt::Display) -> Value {
     json!({"status": "error", "error": {
         "code": "OutcomeUnknown",
-        "message": format!("the import was stopped: {cause}"),
-        "remedy": "look at the table's Snapshots before you repeat it; `lakeport table import` has no limits of size or time",
+        "message": format!("the command was stopped: {cause}"),
+        "remedy": "look at the table's Snapshots before you repeat it; the command line has no limits of size or time",
     }})
 }
 
@@ -56,7 +56,7 @@ impl Process {
         // This path is still the running binary after an upgrade has replaced the file.
         let mut child = Command::new("/proc/self/exe")
             .arg0("lakeport")
-            .args(["--json", "--unix-socket=socket", "table", "import"])
+            .args(["--json", "--unix-socket=socket", "table"])
             .args(arguments)
             .env_clear()
             .envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"))
