@@ -42,10 +42,15 @@ impl Read<'_> {
             At::Latest => latest.version(),
         };
         self.found.check_start(start)?;
-        // A recipient who asks by time may have read another commit under the number that is found now.
-        let known = start.checked_sub(u64::from(!matches!(request.start, At::Timestamp(_))));
-        let checked = api.tables.check_fork(self.found.for_history(), (start, known));
-        checked.await.map_err(|error| self.found.explain(error))?;
+        let common_ms = self.found.for_history().0.share_history().unwrap_or_default().common_ms;
+        let known = match request.start {
+            // A fork loses publications too, so nothing says which versions were visible at that time.
+            At::Timestamp(time) if time > common_ms.cast_signed() => Some(u64::MAX),
+            // The recipient may have read another commit under the number that is found now.
+            At::Timestamp(_) => Some(start),
+            At::Version(_) | At::Latest => start.checked_sub(1),
+        };
+        self.check_known(&latest, (start, known)).await?;
         if start > latest.version() {
             let (version, latest) = (start, latest.version());
             return self.nothing_yet(TableError::NoSuchVersion { version, latest }).await;
@@ -59,14 +64,26 @@ impl Read<'_> {
         Ok((latest, (start, end)))
     }
 
+    /// Refuses changes from a version on if the last one that the recipient knows may have had other content.
+    async fn check_known(
+        &self,
+        latest: &SourceTable,
+        versions: (u64, Option<u64>),
+    ) -> Result<(), Error> {
+        let (tables, history) = (&self.api.tables, self.found.for_history());
+        let explain = |error| self.found.explain(error);
+        tables.check_fork(history, versions).await.map_err(explain)?;
+        tables.check_followed(history, latest.table_id(), versions).await.map_err(explain)
+    }
+
     /// Refuses changes that don't exist yet. The client will ask again, so they are promised to it.
     async fn nothing_yet<T>(&self, refusal: TableError) -> Result<T, Error> {
-        let history @ (view, table, _) = self.found.for_history();
+        let (view, table, _) = self.found.for_history();
         let latest = self.api.latest_version(table).await?;
         // After a fork, a client that asks by time may hold commits that no longer exist.
         if matches!(refusal, TableError::NoSuchTimestamp { .. }) {
-            let checked = self.api.tables.check_fork(history, (latest + 1, Some(latest + 1)));
-            checked.await.map_err(|error| self.found.explain(error))?;
+            let source = self.api.open(table, At::Latest).await?;
+            self.check_known(&source, (latest + 1, Some(latest + 1))).await?;
         }
         self.api.tables.record_read(view, table, latest).await?;
         Err(refusal.into())
