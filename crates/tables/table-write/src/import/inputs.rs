@@ -4,6 +4,7 @@ use super::hive::{Partition, partitions};
 use super::notes::Notes;
 use super::objects::Downloaded;
 use super::problem::Problem;
+use super::text::TextOptions;
 use super::text::decode::{evident_encoding, head};
 use crate::import::ImportError;
 use lakeport_diagnostics::Code;
@@ -62,7 +63,7 @@ pub(super) struct Finder<'a> {
     pub(super) scratch: &'a Path,
     pub(super) downloaded: &'a [Downloaded],
     pub(super) uses_partitions: bool,
-    pub(super) has_delimiter: bool,
+    pub(super) options: &'a TextOptions,
     pub(super) notes: &'a Notes,
 }
 
@@ -97,7 +98,9 @@ impl Finder<'_> {
         let mut inputs = Vec::new();
         for word in words {
             if word == "-" {
-                self.add_stream(io::stdin().lock(), &Code::StandardInput.advice(), &mut inputs)?;
+                let name = self.options.stdin_name.clone();
+                let name = name.unwrap_or_else(|| Code::StandardInput.advice());
+                self.add_stream(io::stdin().lock(), &name, &mut inputs)?;
             } else if let Some(objects) = self.downloaded.iter().find(|d| d.word == *word) {
                 self.add_objects(objects, &mut inputs)?;
             } else if word.contains("://") && !Path::new(word).exists() {
@@ -265,7 +268,7 @@ impl Finder<'_> {
         match extension(name).as_str() {
             "csv" | "tsv" | "tab" => Ok(InputFormat::Csv),
             "json" | "jsonl" | "ndjson" => Ok(InputFormat::Json),
-            _ if self.has_delimiter => Ok(InputFormat::Csv),
+            _ if self.options.delimiter.is_some() => Ok(InputFormat::Csv),
             "parquet" => Err(Problem::damaged("it does not start like a Parquet file")),
             _ if text.contains('\0') => Err(Problem::new(
                 "the file is neither Parquet, CSV nor JSON",

@@ -1,7 +1,7 @@
 //! The parsing choices of a table's first import. They are stored in a table property, and later imports reuse them.
 
 use super::temporal::DateOrder;
-use super::{DecimalMark, Escape, TextOptions};
+use super::{DecimalMark, Escape, Hidden, TextOptions};
 use crate::import::columns::fold_case;
 use crate::import::notes::Notes;
 use crate::import::problem::{printable, shell_word};
@@ -26,6 +26,8 @@ pub struct Choices {
     nulls: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
     date_formats: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    skip_hidden: bool,
     #[serde(skip_serializing_if = "is_default")]
     layout: LayoutOptions,
     /// By the column's path in lower case.
@@ -163,6 +165,11 @@ impl TextOptions {
             stored.layout.apply(self);
             stored.reused_layout = stored.layout.words();
         }
+        // `include` is not reused: the next workbook may hide something else.
+        if stored.skip_hidden && self.hidden.is_none() {
+            self.hidden = Some(Hidden::Skip);
+            stored.reused_values.push(option("hidden", "skip"));
+        }
         self.stored = stored;
     }
 }
@@ -175,6 +182,7 @@ impl Choices {
             delimiter: delimiter.map(char::from),
             nulls: options.nulls.clone(),
             date_formats: options.date_formats.clone(),
+            skip_hidden: options.hidden == Some(Hidden::Skip),
             layout: LayoutOptions::of(options),
             ..Self::default()
         }

@@ -79,7 +79,7 @@ impl CsvFile {
         };
         let (mut options, mut sheet) = (options.clone(), None::<LocalFile>);
         if input.format == InputFormat::Xlsx {
-            sheet = Some(xlsx::to_csv(input, options.sheet.as_deref(), notes)?);
+            sheet = Some(xlsx::to_csv(input, &options, notes)?);
             progress.add(input.size);
             (options.delimiter, options.encoding) = (Some(b','), Some(encoding_rs::UTF_8));
             (options.quote, options.escape) = (None, Some(Escape::Double));
@@ -285,6 +285,9 @@ impl Scan<'_> {
             *is_column = *is_column || !cell.text.trim().is_empty();
             if let Some(profile) = self.fields.at(*index).profile() {
                 profile.add(cell, position, self.pass.options);
+                if dialect.is_sheet && !self.pass.options.is_null(cell) {
+                    profile.add_shown(record.shown_cell(at).0, cell.text, position);
+                }
             }
         }
         if record.last_line > record.line && self.swallowed.is_none() {

@@ -70,6 +70,8 @@ impl Case<'_> {
                 }
                 Oddity::Punctuation => ("label", false, "may be a label"),
                 Oddity::Quoted => ("json-string", false, "is a JSON string"),
+                Oddity::Padding => ("leading-zero", false, "has a leading zero"),
+                Oddity::TextCell => ("text-cell", false, "is text in the workbook"),
             };
             doubts.add(Some(example), conversion, is_lossy, why);
         }

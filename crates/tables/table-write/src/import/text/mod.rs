@@ -6,6 +6,7 @@
 //! **Invariant:** a column gets a type only if every value converts to it in one way. Otherwise it stays text, and the user is
 //! told why.
 
+mod cautions;
 pub(crate) mod choices;
 pub(crate) mod csv;
 pub(crate) mod decode;
@@ -26,6 +27,7 @@ pub use choices::Choices;
 pub use number::DecimalMark;
 pub use tokens::Escape;
 pub(crate) use verdict::Reading;
+pub use xlsx::Hidden;
 
 use super::problem::Problem;
 use encoding_rs::Encoding;
@@ -63,6 +65,10 @@ pub struct TextOptions {
     /// strftime patterns of dates.
     pub date_formats: Vec<String>,
     pub sheet: Option<String>,
+    /// Without a choice, what a workbook hides is imported with a warning.
+    pub hidden: Option<Hidden>,
+    /// The name of the file on standard input.
+    pub stdin_name: Option<String>,
     /// How the table's first files were read. An import into an existing table fills it.
     pub stored: Choices,
 }

@@ -28,6 +28,10 @@ pub(super) enum Oddity {
     Punctuation,
     /// A string in JSON.
     Quoted,
+    /// Leading zeros that only a workbook's number format adds.
+    Padding,
+    /// A text cell of a workbook that a number would spell differently, such as `1.10`.
+    TextCell,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,6 +168,17 @@ impl<'a> Number<'a> {
         let is_normalised = self.exponent.starts_with('e') && self.whole.len() == 1;
         is_unsigned && self.fraction.is_empty() && !is_normalised
     }
+}
+
+/// Whether a value is written as spreadsheets shorten integers of 12 digits or more, such as `4.00638E+12`.
+pub(super) fn is_shortened(text: &str) -> bool {
+    matches!(
+        text.as_bytes(),
+        [b'1'..=b'9', .., b'E', b'+', _, _] | [b'1'..=b'9', .., b'E', b'+', b'0', _, _]
+    ) && DecimalMark::BOTH.into_iter().filter_map(|mark| Number::parse(text, mark)).any(|number| {
+        let power = number.exponent.get(2..).and_then(|power| power.parse::<usize>().ok());
+        number.whole.len() == 1 && power.is_some_and(|power| power > number.fraction.len().max(10))
+    })
 }
 
 /// Infinity as programs write it.

@@ -2,8 +2,9 @@
 //!
 //! Numbers are tallied under both decimal marks and dates under both orders of day and month. [`super::verdict`] decides.
 
-use super::number::{DecimalMark, Number, Oddity, has_unit, infinity};
+use super::number::{DecimalMark, Number, Oddity, has_unit, infinity, is_shortened};
 use super::temporal::{self, DateOrder};
+use super::xlsx::Shown;
 use super::{Cell, Origin, TextOptions, is_nan, is_null_marker};
 use crate::import::problem::printable;
 use std::fmt;
@@ -49,6 +50,8 @@ pub(super) struct Numbers {
     pub(super) fraction: usize,
     /// Whether a value needs a floating-point type: an exponent that is no code, an infinity or a negative zero.
     pub(super) needs_double: bool,
+    /// Whether a value is not a whole number.
+    pub(super) has_fractions: bool,
     pub(super) exceeds_long: bool,
     pub(super) n_infinite: u64,
     /// Values with a thousands separator, and with more than one.
@@ -91,6 +94,14 @@ pub(crate) struct Profile {
     /// In the order of [`DateOrder::BOTH`].
     pub(super) dates: [Tally; 2],
     pub(super) two_dates: Option<Example>,
+    /// Whatever the options say: a date that exists in both orders, and whether some date exists in only one.
+    pub(super) either_order: Option<Example>,
+    pub(super) seen_orders: [bool; 2],
+    /// A value such as `4.00638E+12`.
+    pub(super) shortened: Option<Example>,
+    /// Numbers of a workbook, by how they are [`Shown`].
+    pub(super) decorated: Option<Example>,
+    pub(super) disguised: Option<Example>,
     pub(super) has_time: bool,
     /// A timestamp with digits below microseconds.
     pub(super) truncated: Option<Example>,
@@ -125,6 +136,20 @@ impl Seen<'_> {
         }
     }
 
+    fn oddity(self, number: Number<'_>, origin: Origin) -> Option<Oddity> {
+        match (number.oddity, origin) {
+            (Some(Oddity::LeadingZero), Origin::Literal) => Some(Oddity::Padding),
+            (None, Origin::String) => Some(Oddity::Quoted),
+            (None, Origin::Quoted) if self.position.delimiter.is_none() => {
+                let is_same = !number.fraction.ends_with('0')
+                    && number.exponent.is_empty()
+                    && number.plain() == self.text.replace(',', ".");
+                (!is_same).then_some(Oddity::TextCell)
+            }
+            (oddity, _) => oddity,
+        }
+    }
+
     /// Fills `slot` if this is the first value for which the condition holds.
     fn note_if(self, condition: bool, slot: &mut Option<Example>) {
         if condition && slot.is_none() {
@@ -155,10 +180,10 @@ impl Numbers {
         self.fraction > 0 || self.needs_double
     }
 
-    fn add(&mut self, number: Option<Number<'_>>, is_string: bool, seen: Seen<'_>) {
+    fn add(&mut self, number: Option<Number<'_>>, origin: Origin, seen: Seen<'_>) {
         self.tally.add(number.is_some(), seen);
         let Some(number) = number else { return };
-        if let Some(oddity) = number.oddity.or(is_string.then_some(Oddity::Quoted))
+        if let Some(oddity) = seen.oddity(number, origin)
             && self.odd.iter().all(|(known, _)| *known != oddity)
         {
             self.odd.push((oddity, seen.example()));
@@ -172,6 +197,10 @@ impl Numbers {
         self.n_serial_dates += u64::from(n_whole == 5 && number.whole.parse().is_ok_and(is_serial));
         self.n_point_zero += u64::from(number.fraction == "0");
         self.has_uneven_cents |= !matches!(n_fraction, 0 | 2);
+        self.has_fractions = self.has_fractions
+            || (!is_shortened(seen.text)
+                && (n_fraction > 0 || !number.exponent.is_empty())
+                && number.scaled(0).is_none());
         self.whole = self.whole.max(n_whole);
         self.fraction = self.fraction.max(n_fraction);
         let slot = usize::from(n_fraction > 0 || !number.exponent.is_empty());
@@ -213,6 +242,7 @@ impl Profile {
         }
         self.n_values += 1;
         seen.note_if(true, &mut self.first);
+        seen.note_if(cell.origin != Origin::Literal && is_shortened(text), &mut self.shortened);
         let is_padded = cell.text.starts_with(' ') || cell.text.ends_with(' ');
         seen.note_if(is_padded, &mut self.padded);
         if !self.delimiters.contains(&position.delimiter) {
@@ -228,6 +258,12 @@ impl Profile {
         }
         let time = temporal::time_of_day(text);
         seen.note_if(time.is_some_and(|(_, is_cut)| is_cut), &mut self.truncated);
+    }
+
+    pub(super) fn add_shown(&mut self, shown: Shown, text: &str, position: Position<'_>) {
+        let seen = Seen { text, position };
+        seen.note_if(shown == Shown::Decorated, &mut self.decorated);
+        seen.note_if(shown == Shown::Disguised, &mut self.disguised);
     }
 
     fn add_number(&mut self, seen: Seen<'_>, origin: Origin) {
@@ -248,11 +284,17 @@ impl Profile {
         let are_two = point.is_some() && comma.is_some() && point != comma;
         seen.note_if(are_two, &mut self.two_numbers);
         for (numbers, number) in self.numbers.iter_mut().zip([point, comma]) {
-            numbers.add(number, origin == Origin::String, seen);
+            numbers.add(number, origin, seen);
         }
     }
 
     fn add_date(&mut self, seen: Seen<'_>, options: &TextOptions) {
+        match temporal::possible_orders(seen.text) {
+            Some([true, true]) => seen.note_if(true, &mut self.either_order),
+            Some([true, false]) => self.seen_orders[0] = true,
+            Some([false, true]) => self.seen_orders[1] = true,
+            _ => {}
+        }
         let parse = |order| temporal::parse(seen.text, Some(order), &options.date_formats);
         let day_first = parse(DateOrder::DayFirst);
         let mut start = seen.text.bytes().take(3);

@@ -11,9 +11,6 @@ use crate::import::columns::Kind;
 use crate::import::notes::Notes;
 use crate::import::problem::{Problem, shell_word, type_option};
 
-/// Stored among a column's conversions if its text is meant to keep surrounding spaces.
-const SPACES: &str = "spaces";
-
 /// What happens to a value that the column's type would change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Policy {
@@ -57,7 +54,8 @@ impl Case<'_> {
                 _ if allowed.is_some_and(|allowed| allowed.contains(&doubt.conversion)) => {}
                 Policy::Refuse if doubt.is_lossy => {
                     let remedy = format!(
-                        "correct the value, import into a new table in which the column is a string, or {remedy}"
+                        "correct the value, pass {} to keep it as text, or {remedy}",
+                        type_option(self.name, "string")
                     );
                     return Err(in_column(Problem::new(text, remedy)));
                 }
@@ -65,17 +63,14 @@ impl Case<'_> {
                 _ => self.warn(notes, &format!("{text}, so it is converted. To confirm, {remedy}")),
             }
         }
-        if let (Kind::Text, Some(example)) = (kind, &self.profile.padded)
-            && policy != Policy::WarnNested
-        {
+        for (name, text) in self.cautions(kind, reading, choice.guessed) {
             if policy == Policy::Convert {
-                choice.conversions.insert(SPACES.to_owned());
-            } else if !allowed.is_some_and(|allowed| allowed.contains(SPACES)) {
-                let option = type_option(self.name, "string");
-                let text = format!(
-                    "{example} has spaces around it, which are kept. Remove them from the file, or pass {option} to confirm"
-                );
-                self.warn(notes, &text);
+                choice.conversions.insert(name.to_owned());
+            } else if policy != Policy::WarnNested
+                && !allowed.is_some_and(|allowed| allowed.contains(name))
+            {
+                let option = type_option(self.name, &kind.to_string());
+                self.warn(notes, &format!("{text}, or pass {option} to confirm"));
             }
         }
         self.report_losses(kind, reading.mark, notes);

@@ -109,6 +109,16 @@ fn is_likely(year: i32) -> bool {
     matches!(year, 1000..=2999 | 9999)
 }
 
+/// For a date that starts with two different numbers, whether it may have each order of [`DateOrder::BOTH`].
+pub(super) fn possible_orders(text: &str) -> Option<[bool; 2]> {
+    let (first, rest) = small(text)?;
+    let separator = rest.chars().next().filter(|c| matches!(c, '-' | '/' | '.'))?;
+    let (second, rest) = small(rest.strip_prefix(separator)?)?;
+    let (year, _) = year(rest.strip_prefix(separator)?)?;
+    let exists = |month, day| NaiveDate::from_ymd_opt(year, month, day).is_some();
+    (first != second && is_likely(year)).then(|| [exists(second, first), exists(first, second)])
+}
+
 /// Splits off an English month name, full or abbreviated.
 fn month_name(text: &str) -> Option<(u32, &str)> {
     let (name, rest) = text.split_at(text.bytes().take_while(u8::is_ascii_alphabetic).count());

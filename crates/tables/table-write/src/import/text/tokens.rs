@@ -2,6 +2,7 @@
 //!
 //! The `csv` crate is not used because it accepts any quoting: an unclosed quote swallows the rest of the file without an error.
 
+use super::xlsx::{SKIPPED_ROW, Shown};
 use super::{COLUMNS_MAX, Cell, Fault, Origin, RECORD_BYTES_MAX};
 use crate::import::problem::{Problem, printable};
 use serde::{Deserialize, Serialize};
@@ -102,6 +103,11 @@ impl Record {
 
     /// A field; empty past the end of the record.
     pub(super) fn cell(&self, at: usize) -> Cell<'_> {
+        self.shown_cell(at).1
+    }
+
+    /// The same, with how a workbook shows it.
+    pub(super) fn shown_cell(&self, at: usize) -> (Shown, Cell<'_>) {
         let start = at.checked_sub(1).and_then(|at| self.fields.get(at));
         let start = start.map_or(0, |field| field.end);
         let field = self.fields.get(at);
@@ -111,7 +117,9 @@ impl Record {
             false if self.is_sheet && !matches!(text, "" | r"\N") => Origin::Literal,
             false => Origin::Bare,
         };
-        Cell { text, origin }
+        let (shown, text) =
+            if origin == Origin::Literal { Shown::split(text) } else { (Shown::Plain, text) };
+        (shown, Cell { text, origin })
     }
 
     /// The fields without surrounding white space.
@@ -189,13 +197,23 @@ impl<R: BufRead> Tokenizer<R> {
         let Dialect { quote, is_sheet, .. } = self.machine.dialect;
         self.machine.dialect.quote = quote.filter(|_| is_sheet);
         let mut record = Record::default();
-        while self.machine.line <= count && self.read(&mut record)? {}
+        while self.machine.line <= count && self.read_any(&mut record)? {}
         self.machine.dialect.quote = quote;
         Ok(())
     }
 
     /// Reads the next record; `false` at the end of the file.
     pub(super) fn read(&mut self, record: &mut Record) -> Result<bool, Fault> {
+        while self.read_any(record)? {
+            let is_skipped = record.is_sheet && record.text == SKIPPED_ROW;
+            if !(is_skipped && record.cell(0).origin == Origin::Literal) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn read_any(&mut self, record: &mut Record) -> Result<bool, Fault> {
         let machine = &mut self.machine;
         machine.bytes = std::mem::take(&mut record.text).into_bytes();
         machine.fields = std::mem::take(&mut record.fields);

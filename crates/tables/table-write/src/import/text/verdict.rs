@@ -15,6 +15,8 @@ use std::cmp::Ordering;
 pub(crate) struct Conventions {
     pub(super) marks: [bool; 2],
     pub(super) orders: [bool; 2],
+    /// The orders that single values prove. They settle nothing, but can contradict a reading.
+    pub(super) seen_orders: [bool; 2],
 }
 
 /// How the values of one column are read.
@@ -56,6 +58,7 @@ impl Conventions {
         let fits = profile.dates.each_ref().map(Tally::is_unanimous);
         self.orders[0] |= fits == [true, false];
         self.orders[1] |= fits == [false, true];
+        self.seen_orders = [0, 1].map(|at| self.seen_orders[at] || profile.seen_orders[at]);
     }
 }
 

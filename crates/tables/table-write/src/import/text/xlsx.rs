@@ -1,48 +1,81 @@
 //! Excel workbooks. One sheet is copied to a temporary CSV file, which then gets the layout and value checks of any other.
 //!
 //! In the copy, text is in quotes, while numbers, dates and booleans are not: their spelling needs no guess. Each row of the
-//! sheet is one line. Cells are streamed; only the workbook's table of distinct strings is held in memory.
+//! sheet is one line. Cells are streamed; only the workbook's table of distinct strings is held in memory. A number that Excel shows
+//! differently has the prefix of its [`Shown`].
 
+mod formats;
+mod markup;
+mod survey;
+
+use super::TextOptions;
 use super::temporal::DAY_MICROS;
 use crate::import::inputs::Input;
 use crate::import::notes::Notes;
 use crate::import::problem::{Problem, counted, printable};
 use crate::import::schema::listed;
-use calamine::{DataRef, ExcelDateTime, Reader, SheetType, SheetVisible, Xlsx, XlsxError};
+use calamine::{DataRef, Reader, SheetType, SheetVisible, Xlsx, XlsxError};
 use chrono::{NaiveDate, TimeDelta};
+use formats::Format;
 use lakeport_table_read::LocalFile;
+use markup::Markup;
 use parquet::file::reader::ChunkReader;
 use std::io::{self, BufWriter, Write};
+use survey::Survey;
 
 /// Largest workbook. It limits the table of strings.
 const FILE_BYTES_MAX: u64 = 256 << 20;
-/// Most rows with values times columns. One stray cell makes every row wide.
-const CELLS_MAX: u64 = 1_000_000_000;
 /// The rows and columns that the format allows.
 const SHEET_SIZE: (u32, u32) = (1 << 20, 1 << 14);
 /// From here on, a double does not hold every integer.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
+/// The line of the copy for a hidden row that is skipped. An empty one could be a null, or set a title off.
+pub(super) const SKIPPED_ROW: &str = "#";
 const DAY_MILLIS: i64 = DAY_MICROS / 1_000;
 
-type Workbook = Xlsx<<LocalFile as ChunkReader>::T>;
+type FileReader = <LocalFile as ChunkReader>::T;
+type Workbook = Xlsx<FileReader>;
 /// Row and column, from 0.
 type CellPosition = (u32, u32);
 
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 struct Cells {
     count: u64,
     first: Option<CellPosition>,
 }
 
-/// What a first pass finds in a sheet.
-#[derive(Default)]
-struct Survey {
-    /// The first and the last column with a value.
-    columns: Option<(u32, u32)>,
-    n_rows: u64,
-    has_empty_cells: bool,
-    errors: Cells,
-    large_numbers: Cells,
+/// What to do with the rows, columns and cells that Excel does not show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hidden {
+    Include,
+    Skip,
+}
+
+/// How Excel shows a number. Whether that matters depends on the column's type, which is known only later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shown {
+    Plain,
+    /// As the same quantity, but another text.
+    Decorated,
+    /// With another meaning.
+    Disguised,
+}
+
+impl Shown {
+    fn prefix(self) -> &'static str {
+        match self {
+            Self::Plain => "",
+            Self::Decorated => "~",
+            Self::Disguised => "!",
+        }
+    }
+
+    /// Splits an unquoted field of the copy.
+    pub(super) fn split(field: &str) -> (Self, &str) {
+        let mut marked = [Self::Decorated, Self::Disguised].into_iter();
+        let found = marked.find_map(|shown| Some((shown, field.strip_prefix(shown.prefix())?)));
+        found.unwrap_or((Self::Plain, field))
+    }
 }
 
 impl Cells {
@@ -59,7 +92,11 @@ impl Cells {
 
 /// A cell's name, such as `B7`.
 fn reference((row, column): CellPosition) -> String {
-    let (mut name, mut rest) = ((u64::from(row) + 1).to_string(), u64::from(column) + 1);
+    format!("{}{}", column_name(column), u64::from(row) + 1)
+}
+
+fn column_name(column: u32) -> String {
+    let (mut name, mut rest) = (String::new(), u64::from(column) + 1);
     while rest > 0 {
         let letter = u8::try_from((rest - 1) % 26).unwrap_or_default();
         name.insert(0, char::from(b'A' + letter));
@@ -96,42 +133,25 @@ fn open(input: &Input) -> Result<Workbook, Problem> {
     }
 }
 
-/// Copies the sheet named `wanted`, or else the first visible one with values.
+/// Copies the sheet that the options name, or else the first visible one with values.
 pub(super) fn to_csv(
     input: &Input,
-    wanted: Option<&str>,
+    options: &TextOptions,
     notes: &Notes,
 ) -> Result<LocalFile, Problem> {
     let mut workbook = open(input)?;
     let warn = |text: String| notes.warn_about(&input.name, text);
-    let sheet = choose_sheet(&mut workbook, wanted, warn)?;
-    let survey = survey(&mut workbook, &sheet)?;
-    let warnings = [
-        survey.errors.warning(
-            "error cell",
-            "values such as #N/A and #DIV/0! are read as null",
-        ),
-        survey.large_numbers.warning(
-            "very large number",
-            "a workbook keeps only about 15 digits of a number. Store identifiers as text",
-        ),
-        merged_rows(&mut workbook, &sheet)?.warning(
-            "merged range",
-            "only the first row of each has the value, and the others are null",
-        ),
-        match survey.has_empty_cells {
-            true => formulas_without_result(&mut workbook, &mut open(input)?, &sheet)?,
-            false => Cells::default(),
-        }
-        .warning(
-            "formula",
-            "no result is saved, so the value is null. Open and save the workbook in a spreadsheet program",
-        ),
-    ];
-    warnings.into_iter().flatten().for_each(warn);
+    let sheet = choose_sheet(&mut workbook, options, warn)?;
+    let mut markup = Markup::open(&input.file, &sheet)?;
+    let survey = Survey::of(&mut workbook, &mut markup, &sheet, options.hidden)?;
+    let merged = merged_rows(&mut workbook, &sheet)?.warning(
+        "merged range",
+        "only the first row of each has the value, and the others are null",
+    );
+    survey.warnings().chain(merged).for_each(warn);
     let file = LocalFile::anonymous(&std::env::temp_dir()).map_err(unwritable)?;
-    if let Some(columns) = survey.columns {
-        copy(&mut workbook, &sheet, columns, &file)?;
+    if !survey.columns.is_empty() {
+        copy(&mut workbook, &mut markup, &sheet, &survey, &file)?;
     }
     Ok(file)
 }
@@ -145,18 +165,32 @@ fn unwritable(error: io::Error) -> Problem {
 
 fn choose_sheet(
     workbook: &mut Workbook,
-    wanted: Option<&str>,
+    options: &TextOptions,
     warn: impl Fn(String),
 ) -> Result<String, Problem> {
     let mut sheets = workbook.sheets_metadata().to_vec();
     sheets.retain(|sheet| sheet.typ == SheetType::WorkSheet);
     let names = listed(sheets.iter().map(|sheet| sheet.name.as_str()));
-    let remedy = format!("pass --sheet with one of {names}");
-    if let Some(wanted) = wanted {
-        let mut all = sheets.into_iter().map(|sheet| sheet.name);
-        let found = all.find(|name| name.to_lowercase() == wanted.to_lowercase());
+    let hidden = sheets.iter().filter(|sheet| sheet.visible != SheetVisible::Visible);
+    let remedy = match listed(hidden.map(|sheet| sheet.name.as_str())).as_str() {
+        "" => format!("pass --sheet with one of {names}"),
+        hidden => format!("pass --sheet with one of {names} (hidden: {hidden})"),
+    };
+    if let Some(wanted) = &options.sheet {
+        let found =
+            sheets.into_iter().find(|sheet| sheet.name.to_lowercase() == wanted.to_lowercase());
         let message = format!("the workbook has no sheet '{}'", printable(wanted));
-        return found.ok_or_else(|| Problem::new(message, remedy));
+        let found = found.ok_or_else(|| Problem::new(message, remedy))?;
+        if found.visible != SheetVisible::Visible && options.hidden != Some(Hidden::Include) {
+            let name = printable(&found.name);
+            warn(format!(
+                "the sheet '{name}' is imported although it is hidden. Pass --hidden include to confirm"
+            ));
+        }
+        return Ok(found.name);
+    }
+    if options.hidden == Some(Hidden::Skip) {
+        sheets.retain(|sheet| sheet.visible == SheetVisible::Visible);
     }
     let mut filled = Vec::new();
     for sheet in sheets {
@@ -197,35 +231,13 @@ fn has_values(workbook: &mut Workbook, sheet: &str) -> Result<bool, XlsxError> {
     Ok(false)
 }
 
-fn survey(workbook: &mut Workbook, sheet: &str) -> Result<Survey, Problem> {
-    let mut cells = workbook.worksheet_cells_reader(sheet).map_err(unreadable)?;
-    let (mut survey, mut previous) = (Survey::default(), None::<CellPosition>);
-    while let Some(cell) = cells.next_cell().map_err(unreadable)? {
-        let (position @ (row, column), value) = (cell.get_position(), cell.get_value());
-        match value {
-            DataRef::Empty => survey.has_empty_cells = true,
-            DataRef::Error(_) => survey.errors.add(position),
-            DataRef::Float(n) if n.abs() >= EXACT_MAX => survey.large_numbers.add(position),
-            _ => {}
-        }
-        if is_empty(value) {
-            continue;
-        }
-        if previous >= Some(position) || row >= SHEET_SIZE.0 || column >= SHEET_SIZE.1 {
-            let cause = format!("cell {} is out of order or range", reference(position));
-            return Err(Problem::damaged(cause));
-        }
-        survey.n_rows += u64::from(previous.is_none_or(|(above, _)| above != row));
-        previous = Some(position);
-        let (first, last) = survey.columns.unwrap_or((column, column));
-        survey.columns = Some((first.min(column), last.max(column)));
+/// Also of a date: calamine misses some date formats, so only [`Format`] decides what is one.
+fn number(value: &DataRef<'_>) -> Option<f64> {
+    match value {
+        DataRef::Float(number) => Some(*number),
+        DataRef::DateTime(serial) => Some(serial.as_f64()),
+        _ => None,
     }
-    let width = survey.columns.map_or(0, |(first, last)| last - first + 1);
-    if survey.n_rows * u64::from(width) > CELLS_MAX {
-        let message = format!("the sheet's values span more than {CELLS_MAX} cells");
-        return Err(Problem::new(message, "clear the cells beside the table"));
-    }
-    Ok(survey)
 }
 
 fn merged_rows(workbook: &mut Workbook, sheet: &str) -> Result<Cells, Problem> {
@@ -239,80 +251,103 @@ fn merged_rows(workbook: &mut Workbook, sheet: &str) -> Result<Cells, Problem> {
     Ok(merged)
 }
 
-/// Libraries write formulas without computing them. A reader returns either values or formulas, so two run side by side.
-fn formulas_without_result(
-    workbook: &mut Workbook,
-    again: &mut Workbook,
-    sheet: &str,
-) -> Result<Cells, Problem> {
-    let mut values = workbook.worksheet_cells_reader(sheet).map_err(unreadable)?;
-    let mut formulas = again.worksheet_cells_reader(sheet).map_err(unreadable)?;
-    let mut found = Cells::default();
-    while let Some(cell) = values.next_cell().map_err(unreadable)?
-        && let Some(formula) = formulas.next_formula().map_err(unreadable)?
-    {
-        if matches!(cell.get_value(), DataRef::Empty) && !formula.get_value().is_empty() {
-            found.add(cell.get_position());
-        }
-    }
-    Ok(found)
-}
-
 fn copy(
     workbook: &mut Workbook,
+    markup: &mut Markup,
     sheet: &str,
-    (first, last): (u32, u32),
+    survey: &Survey,
     file: &LocalFile,
 ) -> Result<(), Problem> {
-    let is_1904 = workbook.has_1904_epoch();
+    let (is_1904, last) = (markup.is_1904, survey.columns.len() - 1);
     let mut cells = workbook.worksheet_cells_reader(sheet).map_err(unreadable)?;
-    let (mut out, mut previous) = (BufWriter::new(file.clone()), None::<CellPosition>);
-    let mut write = |text: &str, times: u32| {
+    let mut reader = markup.reader()?;
+    let mut units = vec![None::<&str>; survey.columns.len()];
+    let (mut out, mut previous) = (BufWriter::new(file.clone()), None::<(u32, usize)>);
+    let mut write = |text: &str, times: usize| {
         let written = (0..times).try_for_each(|_| out.write_all(text.as_bytes()));
         written.map_err(unwritable)
     };
     while let Some(cell) = cells.next_cell().map_err(unreadable)? {
-        if is_empty(cell.get_value()) {
+        let (position @ (row, column), value) = (cell.get_position(), cell.get_value());
+        let marks = reader.read(position)?;
+        let Ok(at) = survey.columns.binary_search(&column) else { continue };
+        if is_empty(value) || survey.skips(value, &marks) {
             continue;
         }
-        let (row, column) = cell.get_position();
-        let (from_row, mut from_column) = previous.unwrap_or((0, first));
+        let (from_row, mut from) = previous.unwrap_or((0, 0));
         if row > from_row {
-            write(",", previous.map_or(0, |_| last.saturating_sub(from_column)))?;
-            write("\n", row - from_row)?;
-            from_column = first;
+            write(",", previous.map_or(0, |_| last - from))?;
+            for above in from_row..row {
+                let is_unwritten = above > from_row || previous.is_none();
+                write(SKIPPED_ROW, usize::from(is_unwritten && survey.skips_row(above)))?;
+                write("\n", 1)?;
+            }
+            from = 0;
         }
-        write(",", column.saturating_sub(from_column))?;
-        write(&field(cell.get_value(), is_1904), 1)?;
-        previous = Some((row, column));
+        write(",", at.saturating_sub(from))?;
+        let (mut shown, text) = match marks.is_formula && survey.has_placeholders(column) {
+            true => (Shown::Plain, String::new()),
+            false => field(value, marks.format, is_1904),
+        };
+        // Dollars and euros in one column are not the same quantity.
+        if let (Shown::Decorated, Format::Quantity { unit }) = (shown, marks.format)
+            && !unit.is_empty()
+            && *units[at].get_or_insert(unit.as_str()) != unit.as_str()
+        {
+            shown = Shown::Disguised;
+        }
+        write(shown.prefix(), 1)?;
+        write(&text, 1)?;
+        previous = Some((row, at));
     }
-    write(",", previous.map_or(0, |(_, at)| last.saturating_sub(at)))?;
+    write(",", previous.map_or(0, |(_, at)| last - at))?;
     write("\n", 1)?;
     out.flush().map_err(unwritable)
 }
 
-fn field(value: &DataRef<'_>, is_1904: bool) -> String {
+fn field(value: &DataRef<'_>, format: &Format, is_1904: bool) -> (Shown, String) {
     let quoted = |text: &str| format!("\"{}\"", text.replace('"', "\"\""));
-    match value {
+    let text = match value {
+        DataRef::Float(number) => return number_field(*number, format, is_1904),
+        DataRef::DateTime(serial) => return number_field(serial.as_f64(), format, is_1904),
         DataRef::Int(number) => number.to_string(),
-        DataRef::Float(number) if number.abs() >= EXACT_MAX => format!("{number:e}"),
-        DataRef::Float(number) => number.to_string(),
         DataRef::Bool(value) => value.to_string(),
         DataRef::String(text) | DataRef::DateTimeIso(text) | DataRef::DurationIso(text) => {
             quoted(text)
         }
         DataRef::SharedString(text) => quoted(text),
-        DataRef::DateTime(serial) => {
-            temporal(serial, is_1904).unwrap_or_else(|| serial.as_f64().to_string())
-        }
         DataRef::Error(_) => r"\N".to_owned(),
         DataRef::Empty => String::new(),
+    };
+    (Shown::Plain, text)
+}
+
+fn number_field(number: f64, format: &Format, is_1904: bool) -> (Shown, String) {
+    let is_exact = number.abs() < EXACT_MAX;
+    let plain = || if is_exact { number.to_string() } else { format!("{number:e}") };
+    // Excel shows a time without its days, and has no dates before its first day.
+    let is_as_shown = match format {
+        Format::General | Format::Blank { .. } => return (Shown::Plain, plain()),
+        Format::Padded(width) if is_exact && number.fract() == 0.0 => {
+            let (sign, width) = (if number < 0.0 { "-" } else { "" }, *width);
+            return (Shown::Plain, format!("{sign}{:0width$}", number.abs()));
+        }
+        Format::Padded(_) | Format::Quantity { .. } => return (Shown::Decorated, plain()),
+        Format::Disguise => return (Shown::Disguised, plain()),
+        Format::Date => number >= 1.0,
+        Format::Time => (0.0..1.0).contains(&number),
+        Format::DateOrTime => number >= 0.0,
+        Format::Duration => true,
+    };
+    match temporal(number, *format == Format::Duration, is_1904) {
+        Some(text) if is_as_shown => (Shown::Plain, text),
+        other => (Shown::Disguised, other.unwrap_or_else(plain)),
     }
 }
 
 /// A number of days as an ISO date or timestamp, or as hours, minutes and seconds. Excel keeps milliseconds.
-fn temporal(serial: &ExcelDateTime, is_1904: bool) -> Option<String> {
-    let millis: i64 = format!("{:.0}", serial.as_f64() * DAY_MILLIS as f64).parse().ok()?;
+fn temporal(serial: f64, is_duration: bool, is_1904: bool) -> Option<String> {
+    let millis: i64 = format!("{:.0}", serial * DAY_MILLIS as f64).parse().ok()?;
     let clock = |millis: u64| {
         let (seconds, fraction) = (millis / 1_000, millis % 1_000);
         let (hours, minutes) = (seconds / 3_600, seconds / 60 % 60);
@@ -322,9 +357,9 @@ fn temporal(serial: &ExcelDateTime, is_1904: bool) -> Option<String> {
             _ => format!("{whole}.{fraction:03}"),
         }
     };
-    if serial.is_duration() || millis < DAY_MILLIS {
+    if is_duration || millis < DAY_MILLIS {
         let sign = if millis < 0 { "-" } else { "" };
-        let is_clock = serial.is_duration() || millis >= 0;
+        let is_clock = is_duration || millis >= 0;
         if is_clock {
             return Some(format!("{sign}{}", clock(millis.unsigned_abs())));
         }
@@ -347,23 +382,23 @@ fn temporal(serial: &ExcelDateTime, is_1904: bool) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use calamine::ExcelDateTimeType::{DateTime, TimeDelta as Duration};
+    use Format::{Date, Duration};
 
     #[test]
     fn serial_numbers() {
         for (days, kind, is_1904, expected) in [
-            (45_356.0, DateTime, false, Some("2024-03-05")),
-            (43_894.0, DateTime, true, Some("2024-03-05")),
-            (45_356.75, DateTime, false, Some("2024-03-05 18:00:00")),
-            (45_356.999_999_999, DateTime, false, Some("2024-03-06")),
-            (59.0, DateTime, false, Some("1900-02-28")),
-            (60.0, DateTime, false, None),
-            (61.0, DateTime, false, Some("1900-03-01")),
-            (0.5, DateTime, false, Some("12:00:00")),
+            (45_356.0, Date, false, Some("2024-03-05")),
+            (43_894.0, Date, true, Some("2024-03-05")),
+            (45_356.75, Date, false, Some("2024-03-05 18:00:00")),
+            (45_356.999_999_999, Date, false, Some("2024-03-06")),
+            (59.0, Date, false, Some("1900-02-28")),
+            (60.0, Date, false, None),
+            (61.0, Date, false, Some("1900-03-01")),
+            (0.5, Date, false, Some("12:00:00")),
             (-1.5, Duration, false, Some("-36:00:00")),
-            (1e300, DateTime, false, None),
+            (1e300, Date, false, None),
         ] {
-            let found = temporal(&ExcelDateTime::new(days, kind, is_1904), is_1904);
+            let found = temporal(days, kind == Duration, is_1904);
             assert_eq!(found.as_deref(), expected, "{days}");
         }
     }
