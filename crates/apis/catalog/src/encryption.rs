@@ -8,9 +8,10 @@ use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
 use crate::tables::answer::json;
 use crate::tables::validated::change;
+use crate::warehouses::{check_revision, with_revision};
 use async_trait::async_trait;
 use axum::response::Response;
-use lakeport_metadata::control::{ControlView, PROTECTION};
+use lakeport_metadata::control::{ControlView, PROTECTION, basis_revision};
 use lakeport_object::{ServerWriteError, Sse};
 use lakeport_proto::control::command::Kind as Command;
 use lakeport_proto::control::entry_change::Change;
@@ -24,7 +25,8 @@ const PROPAGATION: Duration = Duration::from_secs(1);
 
 /// `GET /warehouses/{warehouse}/encryption`
 pub(crate) async fn get_warehouse(req: CatalogRequest) -> Result<Response, Error> {
-    Ok(encryption_response(&warehouse(&req).await?.row.kms_key, ""))
+    let row = warehouse(&req).await?.row;
+    Ok(with_revision(&row, encryption_response(&row.kms_key, "")))
 }
 
 /// `PUT /warehouses/{warehouse}/encryption`
@@ -72,13 +74,20 @@ async fn set_warehouse(
     warehouse: Warehouse,
     key: String,
 ) -> Result<Response, Error> {
+    let based_on = basis_revision(check_revision(req, &warehouse.row)?);
     if key != warehouse.row.kms_key {
         let command = Command::UpdateWarehouse(UpdateWarehouse {
             warehouse_id: warehouse.row.warehouse_id,
+            based_on,
             kms_key: Some(key.clone()),
             ..UpdateWarehouse::default()
         });
-        decide(&req.api, command).await?;
+        if let Err(error) = decide(&req.api, command).await {
+            if based_on.is_some() && error.kind == Kind::CommitFailed {
+                check_revision(req, &self::warehouse(req).await?.row)?;
+            }
+            return Err(error);
+        }
     }
     propagate(&req.api).await;
     Ok(encryption_response(&key, ""))

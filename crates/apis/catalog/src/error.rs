@@ -57,6 +57,8 @@ pub enum Kind {
     NotEmpty,
     /// A commit requirement failed, and the client should refresh the table.
     CommitFailed,
+    /// A warehouse does not have the revision in `If-Match`.
+    Changed,
     /// A property is both set and removed, or an idempotency key was reused.
     Contradiction,
     /// The specification has this route, but this server does not implement it.
@@ -94,6 +96,7 @@ impl Kind {
             Self::WrongMethod => (405, "MethodNotAllowedException"),
             Self::AlreadyExists => (409, "AlreadyExistsException"),
             Self::NotEmpty => (409, "NamespaceNotEmptyException"),
+            Self::Changed => (412, "PreconditionFailedException"),
             Self::CommitFailed => (409, "CommitFailedException"),
             Self::Contradiction => (422, "UnprocessableEntityException"),
             Self::NotImplemented => (501, "UnsupportedOperationException"),

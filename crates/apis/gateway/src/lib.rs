@@ -22,6 +22,7 @@ pub use self::http::health::{Health, HealthReport, ZoneReport};
 pub use self::http::http_metrics::{fold_metrics, install_metrics, render_metrics};
 pub use self::http::listener::{Dispatch, Listener, ListenerSettings, Shutdown};
 pub use self::http::request::{PathPrefix, RequestInfo, host as request_host};
+pub use self::http::revisions::{required_revision, revision_tag};
 pub use self::http::routes::{BODY_TIME_MAX, Caller, Proof, Routes, SIGNED_BODY_MAX};
 pub use self::http::stream_probe::stream_probe;
 pub use self::http::timeouts::Timeouts;
@@ -46,6 +47,7 @@ pub use authn::sessions::{
 pub use authn::sigv4;
 pub use authz::authorize::Denied;
 pub use authz::decision::{Explanation, MatchedStatement, NewLocations, Policies, Requester};
+pub use authz::new_policy::{PolicyRefusal, check_bucket_policy};
 pub use authz::resource::{Context, RequestKeys, Resource};
 pub use authz::vending::{TableFiles, VendError};
 pub use authz::watched::{Allowed, Watched};

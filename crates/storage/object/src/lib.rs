@@ -52,8 +52,8 @@ mod task;
 pub use attributes::{Attributes, AttributesRequest};
 pub use body::{BodyError, BodyStream, body_of};
 pub use bucket::{
-    BucketEntry, BucketHandle, BucketPage, BucketSettings, CreateBucket, SettingsChange,
-    UploadExpiry, Usage, Versioning,
+    BucketEntry, BucketHandle, BucketPage, BucketSettings, Configuration, CreateBucket,
+    SettingsChange, UploadExpiry, Usage, Versioning,
 };
 pub use checks::{BodyChecks, LateChecks, LateValues};
 pub use conditions::{EtagSet, ReadConditions};

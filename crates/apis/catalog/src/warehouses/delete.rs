@@ -47,6 +47,7 @@ pub(crate) async fn delete_warehouse(req: CatalogRequest) -> Result<Response, Er
         return Ok(empty(StatusCode::NO_CONTENT));
     }
     let warehouse = Warehouse::find(&view, name)?;
+    super::check_revision(&req, &warehouse.row)?;
     if force && !keeps_bucket {
         check_unlocked(&req.api.engine, &req.api.bucket(&warehouse).await?).await?;
     }
@@ -71,6 +72,7 @@ pub(crate) async fn delete_warehouse(req: CatalogRequest) -> Result<Response, Er
     }
     let view = req.api.view().await?;
     let row = Warehouse::find(&view, name)?.row;
+    super::check_revision(&req, &row)?;
     let command = RemoveWarehouse {
         warehouse_id: row.warehouse_id,
         based_on: Some(Basis { absent: false, revision: row.revision }),

@@ -57,7 +57,28 @@ pub(crate) async fn get_warehouse(req: CatalogRequest) -> Result<Response, Error
     let name = req.param("warehouse");
     req.may(req.action, On::Warehouse(name)).await?;
     let view = req.api.view().await?;
-    Ok(json(&warehouse_json(&Warehouse::find(&view, name)?.row)))
+    let row = Warehouse::find(&view, name)?.row;
+    Ok(with_revision(&row, json(&warehouse_json(&row))))
+}
+
+pub(crate) fn with_revision(row: &WarehouseRow, mut response: Response) -> Response {
+    response.headers_mut().insert("etag", lakeport_gateway::revision_tag(row.revision));
+    response
+}
+
+/// Returns the revision that the request requires, or 0. Fails if the warehouse has another.
+pub(crate) fn check_revision(req: &CatalogRequest, row: &WarehouseRow) -> Result<u64, Error> {
+    let required = lakeport_gateway::required_revision(&req.headers);
+    match required.map_err(|why| Error::new(Kind::Malformed, why))? {
+        Some(revision) if revision != row.revision => {
+            let name = &row.name;
+            let message = format!(
+                "The KMS key or the properties of warehouse {name} have changed since it was read. Read it again"
+            );
+            Err(Error::new(Kind::Changed, message))
+        }
+        required => Ok(required.unwrap_or(0)),
+    }
 }
 
 fn warehouse_json(row: &WarehouseRow) -> Value {

@@ -175,6 +175,7 @@ impl Event {
             return false;
         }
         match self.api {
+            Api::Admin if self.path.starts_with("/_lakeport/admin/v1/plan/") => false,
             Api::Admin => !matches!(
                 self.action,
                 Some(

@@ -2,6 +2,7 @@
 
 pub(crate) mod authorize;
 pub(crate) mod decision;
+pub(crate) mod new_policy;
 pub(crate) mod overwriting;
 pub(crate) mod resource;
 pub(crate) mod vending;

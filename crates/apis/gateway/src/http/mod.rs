@@ -14,6 +14,7 @@ pub(crate) mod process_metrics;
 pub(crate) mod proxy_header;
 pub(crate) mod request;
 pub(crate) mod request_span;
+pub(crate) mod revisions;
 pub(crate) mod routes;
 pub(crate) mod scrape;
 pub(crate) mod share_metrics;

@@ -5,13 +5,13 @@ use crate::answers::Json;
 use crate::api::Operations;
 use crate::error::{custom, from_engine, slow_down};
 use crate::xml::Document;
-use lakeport_iam::{ACCOUNT, BucketPolicy};
+use lakeport_gateway::{PolicyRefusal, check_bucket_policy};
+use lakeport_iam::BucketPolicy;
 use lakeport_metadata::control::{ControlView, basis_absent, basis_revision};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::control::{
     BucketAccessRow, PublicAccessBlock, PutBucketAccess, Reason, command, outcome,
 };
-use lakeport_settings::BLOCK_PUBLIC_ACCESS;
 use s3s::dto::*;
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
@@ -34,14 +34,14 @@ async fn read(api: &Operations, bucket: &str) -> S3Result<BucketAccessRow> {
 async fn change(
     api: &Operations,
     name: &str,
-    edit: impl Fn(&mut BucketAccessRow) -> S3Result<()>,
+    edit: impl Fn(&ControlView, &mut BucketAccessRow) -> S3Result<()>,
 ) -> S3Result<()> {
     let bucket = handle(api, name).await?;
     for _ in 0..ATTEMPTS {
         let seen = view(api).await?;
         let there = seen.bucket_access(name).map_err(failed)?;
         let mut access = there.clone().unwrap_or_default();
-        edit(&mut access)?;
+        edit(&seen, &mut access)?;
         if access == there.clone().unwrap_or_default() {
             return Ok(());
         }
@@ -104,28 +104,15 @@ pub(crate) async fn put(
 ) -> S3Result<S3Response<PutBucketPolicyOutput>> {
     let PutBucketPolicyInput { bucket, policy, .. } = req.input;
     handle(api, &bucket).await?;
-    let parsed = BucketPolicy::parse_new(&policy, &bucket)
-        .map_err(|error| s3_error!(MalformedPolicy, "{error}"))?;
     if lakeport_iam::minio::has_minio_id(&policy) {
         super::import::require_level(api, "The spelling ID for Id").await?;
     }
-    let current = view(api).await?;
-    check_principals(&current, &bucket, &parsed)?;
-    if parsed.is_public() && BLOCK_PUBLIC_ACCESS.try_get(&current).map_err(failed)? {
-        return Err(s3_error!(
-            AccessDenied,
-            "The policy is public, and the setting s3.block_public_access is on."
-        ));
-    }
-    let edit = |access: &mut BucketAccessRow| {
-        if parsed.is_public()
-            && access.public_access_block.is_some_and(|block| block.block_public_policy)
-        {
-            return Err(s3_error!(
-                AccessDenied,
-                "The policy is public, and the bucket's public access block has BlockPublicPolicy."
-            ));
-        }
+    let edit = |view: &ControlView, access: &mut BucketAccessRow| {
+        check_bucket_policy(view, &bucket, &policy).map_err(|refusal| match refusal {
+            PolicyRefusal::Malformed(_) => s3_error!(MalformedPolicy, "{refusal}"),
+            PolicyRefusal::Public(_) => s3_error!(AccessDenied, "{refusal}"),
+            PolicyRefusal::Unreadable(error) => failed(error),
+        })?;
         access.policy.clone_from(&policy);
         Ok(())
     };
@@ -133,33 +120,11 @@ pub(crate) async fn put(
     Ok(S3Response::new(PutBucketPolicyOutput {}))
 }
 
-/// Refuses a principal that no request can have. Those of the stored policy pass, so that it can still be edited after
-/// one of its users is deleted.
-fn check_principals(view: &ControlView, bucket: &str, policy: &BucketPolicy) -> S3Result<()> {
-    let stored = view.bucket_access(bucket).map_err(failed)?;
-    let stored = stored.and_then(|row| BucketPolicy::parse(&row.policy, bucket).ok());
-    for (principal, user) in policy.new_principals(stored.as_ref()) {
-        let reason = match user {
-            None => format!("belongs to another account; write arn:aws:iam::{ACCOUNT}:user/NAME"),
-            Some(user) if view.user(&user).map_err(failed)?.is_some() => continue,
-            Some(name) if view.group(&name).map_err(failed)?.is_some() => {
-                "is a group; name its users, or attach a policy to the group".to_owned()
-            }
-            Some(_) => "is not a user; correct the name, or create the user first".to_owned(),
-        };
-        return Err(s3_error!(
-            MalformedPolicy,
-            "Invalid principal in policy: {principal:?} {reason}."
-        ));
-    }
-    Ok(())
-}
-
 pub(crate) async fn delete(
     api: &Operations,
     req: S3Request<DeleteBucketPolicyInput>,
 ) -> S3Result<S3Response<DeleteBucketPolicyOutput>> {
-    let edit = |access: &mut BucketAccessRow| {
+    let edit = |_: &ControlView, access: &mut BucketAccessRow| {
         access.policy.clear();
         Ok(())
     };
@@ -207,7 +172,7 @@ pub(crate) async fn put_block(
     const ELEMENTS: &str = "PublicAccessBlockConfiguration BlockPublicAcls IgnorePublicAcls BlockPublicPolicy RestrictPublicBuckets";
     Document::check_elements(req.extensions.get(), ELEMENTS)?;
     let wanted = &req.input.public_access_block_configuration;
-    let edit = |access: &mut BucketAccessRow| {
+    let edit = |_: &ControlView, access: &mut BucketAccessRow| {
         access.public_access_block = Some(PublicAccessBlock {
             block_public_acls: wanted.block_public_acls == Some(true),
             ignore_public_acls: wanted.ignore_public_acls == Some(true),
@@ -224,7 +189,7 @@ pub(crate) async fn delete_block(
     api: &Operations,
     req: S3Request<DeletePublicAccessBlockInput>,
 ) -> S3Result<S3Response<DeletePublicAccessBlockOutput>> {
-    let edit = |access: &mut BucketAccessRow| {
+    let edit = |_: &ControlView, access: &mut BucketAccessRow| {
         access.public_access_block = None;
         Ok(())
     };

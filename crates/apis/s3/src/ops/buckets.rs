@@ -5,10 +5,12 @@ use crate::api::Operations;
 use crate::convert::{names, owner, timestamp};
 use crate::error::from_engine;
 use crate::xml::Document;
-use lakeport_gateway::{Context, Principal, Resource};
+use lakeport_gateway::{Context, Principal, Resource, required_revision, revision_tag};
 use lakeport_iam::Action;
 use lakeport_metadata::control::PROTECTION;
-use lakeport_object::{BucketEntry, BucketPage, BucketSettings, SettingsChange, Versioning};
+use lakeport_object::{
+    BucketEntry, BucketPage, BucketSettings, Configuration, SettingsChange, Versioning,
+};
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
@@ -45,7 +47,47 @@ pub(crate) async fn configure(
     change: SettingsChange,
 ) -> S3Result<()> {
     let bucket = handle(api, name).await?;
-    api.engine.configure_bucket(&bucket, change).await.map_err(from_engine)
+    api.engine.configure_bucket(&bucket, change, None).await.map_err(from_engine)
+}
+
+/// As [`configure`], under the request's precondition on the configuration that it replaces.
+pub(crate) async fn configure_if(
+    api: &Operations,
+    name: &str,
+    change: SettingsChange,
+    (configuration, headers): (Configuration, &http::HeaderMap),
+) -> S3Result<()> {
+    let bucket = handle(api, name).await?;
+    let required = required_revision(headers).map_err(|why| s3_error!(InvalidArgument, "{why}"))?;
+    let changed = match (configuration, required) {
+        // No node applies versioning from its cache, so there is nothing to wait for.
+        (Configuration::Versioning, None) => {
+            api.engine.set_bucket_settings(&bucket, 0, change).await
+        }
+        _ => {
+            api.engine.configure_bucket(&bucket, change, required.map(|r| (configuration, r))).await
+        }
+    };
+    if changed != Err(lakeport_object::Error::StaleRevision) {
+        return changed.map_err(from_engine);
+    }
+    let what = match configuration {
+        Configuration::Versioning => "versioning",
+        Configuration::Encryption => "encryption",
+        Configuration::Quota => "quota",
+        Configuration::Document(name) => name,
+    };
+    Err(s3_error!(
+        PreconditionFailed,
+        "The bucket's {what} configuration has changed since it was read. Read it again."
+    ))
+}
+
+/// A response with the revision of a configuration as its `ETag`.
+pub(crate) fn with_revision<T>(revision: u64, output: T) -> S3Response<T> {
+    let mut response = S3Response::new(output);
+    response.headers.insert(http::header::ETAG, revision_tag(revision));
+    response
 }
 
 /// Stores or removes a configuration document.
@@ -207,20 +249,23 @@ pub(crate) async fn get_versioning(
         Versioning::Enabled => Some(BucketVersioningStatus::ENABLED),
         Versioning::Suspended => Some(BucketVersioningStatus::SUSPENDED),
     };
-    Ok(S3Response::new(GetBucketVersioningOutput {
-        status: status.map(BucketVersioningStatus::from_static),
-        mfa_delete: settings
-            .documents
-            .contains_key(MFA_DELETE_DISABLED)
-            .then(|| MFADeleteStatus::from_static(MFADeleteStatus::DISABLED)),
-    }))
+    Ok(with_revision(
+        settings.revision_of(Configuration::Versioning),
+        GetBucketVersioningOutput {
+            status: status.map(BucketVersioningStatus::from_static),
+            mfa_delete: settings
+                .documents
+                .contains_key(MFA_DELETE_DISABLED)
+                .then(|| MFADeleteStatus::from_static(MFADeleteStatus::DISABLED)),
+        },
+    ))
 }
 
 pub(crate) async fn put_versioning(
     api: &Operations,
     req: S3Request<PutBucketVersioningInput>,
 ) -> S3Result<S3Response<PutBucketVersioningOutput>> {
-    let bucket = handle(api, &req.input.bucket).await?;
+    handle(api, &req.input.bucket).await?;
     if let Some(document) = req.extensions.get::<Document>() {
         check_versioning_elements(document)?;
     }
@@ -238,10 +283,8 @@ pub(crate) async fn put_versioning(
             return Err(s3_error!(MalformedXML, "Status must be Enabled or Suspended"));
         }
     };
-    api.engine
-        .set_bucket_settings(&bucket, 0, SettingsChange::Versioning(versioning))
-        .await
-        .map_err(from_engine)?;
+    let change = SettingsChange::Versioning(versioning);
+    configure_if(api, &req.input.bucket, change, (Configuration::Versioning, &req.headers)).await?;
     if configuration.mfa_delete.is_some() && has_protection_level(api).await? {
         put_document(api, &req.input.bucket, MFA_DELETE_DISABLED, Some(Document::EMPTY)).await?;
     }

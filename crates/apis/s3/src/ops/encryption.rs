@@ -1,11 +1,13 @@
 //! The encryption configuration of a bucket. It is read and written here, because `s3s` lacks `BlockedEncryptionTypes`.
 
-use super::buckets::{configure, handle, has_protection_level, require_protection_level, settings};
+use super::buckets::{
+    configure_if, handle, has_protection_level, require_protection_level, settings, with_revision,
+};
 use crate::api::Operations;
 use crate::convert::sse;
 use crate::error::{custom, from_engine};
 use crate::xml::Document;
-use lakeport_object::{Encryption, EncryptionMode, SettingsChange, Sse};
+use lakeport_object::{Configuration, Encryption, EncryptionMode, SettingsChange, Sse};
 use s3s::dto::*;
 use s3s::xml::{DeError, DeResult, Deserialize, DeserializeContent, Deserializer};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
@@ -61,8 +63,9 @@ pub(crate) async fn get(
     api: &Operations,
     req: S3Request<GetBucketEncryptionInput>,
 ) -> S3Result<S3Response<GetBucketEncryptionOutput>> {
-    let stored = settings(api, &req.input.bucket).await?.default_encryption;
-    let stored = stored.ok_or_else(|| {
+    let settings = settings(api, &req.input.bucket).await?;
+    let revision = settings.revision_of(Configuration::Encryption);
+    let stored = settings.default_encryption.ok_or_else(|| {
         let message = "The server side encryption configuration was not found";
         custom("ServerSideEncryptionConfigurationNotFoundError", 404, message.to_owned())
     })?;
@@ -87,7 +90,7 @@ pub(crate) async fn get(
             Ok(())
         })
     })?;
-    let mut response = S3Response::new(GetBucketEncryptionOutput::default());
+    let mut response = with_revision(revision, GetBucketEncryptionOutput::default());
     response.extensions.insert(document);
     Ok(response)
 }
@@ -136,7 +139,7 @@ pub(crate) async fn put(
         };
     }
     let change = SettingsChange::DefaultEncryption(Some(wanted));
-    configure(api, &req.input.bucket, change).await?;
+    configure_if(api, &req.input.bucket, change, (Configuration::Encryption, &req.headers)).await?;
     Ok(S3Response::new(PutBucketEncryptionOutput {}))
 }
 
@@ -144,6 +147,7 @@ pub(crate) async fn delete(
     api: &Operations,
     req: S3Request<DeleteBucketEncryptionInput>,
 ) -> S3Result<S3Response<DeleteBucketEncryptionOutput>> {
-    configure(api, &req.input.bucket, SettingsChange::DefaultEncryption(None)).await?;
+    let change = SettingsChange::DefaultEncryption(None);
+    configure_if(api, &req.input.bucket, change, (Configuration::Encryption, &req.headers)).await?;
     Ok(S3Response::new(DeleteBucketEncryptionOutput {}))
 }

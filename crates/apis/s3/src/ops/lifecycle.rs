@@ -1,7 +1,7 @@
 //! Lifecycle configurations. `lakeport_lifecycle` applies them. One with a transition or an unknown element is refused, so
 //! that nobody relies on a rule that has no effect.
 
-use super::buckets::{has_protection_level, put_document, settings};
+use super::buckets::{configure_if, has_protection_level, settings, with_revision};
 use crate::api::Operations;
 use crate::convert::timestamp;
 use crate::error::from_engine;
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use lakeport_gateway::sigv4::canonical::encode;
 use lakeport_lifecycle::{DAY, DOCUMENT, Rule, catalog_table_at, folders_of, has_delta_log};
 use lakeport_metadata::Freshness;
-use lakeport_object::{BucketHandle, BucketSettings, Engine};
+use lakeport_object::{BucketHandle, BucketSettings, Configuration, Engine, SettingsChange};
 use lakeport_s3_format::lifecycle::{check_elements, rule, validated};
 use lakeport_types::{BucketId, TimestampMs};
 use quick_cache::sync::Cache;
@@ -48,10 +48,13 @@ pub(crate) async fn get(
     })?;
     let document = Document(settings.documents.get(DOCUMENT).cloned().unwrap_or_default());
     let varies = document.children()?.iter().any(|(name, _)| name == SIZE_VARIES);
-    Ok(S3Response::new(GetBucketLifecycleConfigurationOutput {
-        rules: Some(rules),
-        transition_default_minimum_object_size: Some(transition_size(varies)),
-    }))
+    Ok(with_revision(
+        settings.revision_of(Configuration::Document(DOCUMENT)),
+        GetBucketLifecycleConfigurationOutput {
+            rules: Some(rules),
+            transition_default_minimum_object_size: Some(transition_size(varies)),
+        },
+    ))
 }
 
 pub(crate) async fn put(
@@ -85,7 +88,9 @@ pub(crate) async fn put(
     if configuration.rules.iter().flat_map(rule).any(|rule| rule.expires_versions()) {
         api.engine.require_governance().await.map_err(from_engine)?;
     }
-    put_document(api, &req.input.bucket, DOCUMENT, Some(document)).await?;
+    let change = SettingsChange::Document { name: DOCUMENT.to_owned(), body: Some(document.0) };
+    configure_if(api, &req.input.bucket, change, (Configuration::Document(DOCUMENT), &req.headers))
+        .await?;
     Ok(S3Response::new(PutBucketLifecycleConfigurationOutput {
         transition_default_minimum_object_size: Some(transition_size(varies)),
     }))
@@ -95,7 +100,9 @@ pub(crate) async fn delete(
     api: &Operations,
     req: S3Request<DeleteBucketLifecycleInput>,
 ) -> S3Result<S3Response<DeleteBucketLifecycleOutput>> {
-    put_document(api, &req.input.bucket, DOCUMENT, None).await?;
+    let change = SettingsChange::Document { name: DOCUMENT.to_owned(), body: None };
+    configure_if(api, &req.input.bucket, change, (Configuration::Document(DOCUMENT), &req.headers))
+        .await?;
     Ok(S3Response::with_status(DeleteBucketLifecycleOutput {}, http::StatusCode::NO_CONTENT))
 }
 

@@ -21,4 +21,4 @@ pub(crate) use handle::BucketCache;
 pub use handle::{BucketHandle, Versioning};
 pub use list::{BucketEntry, BucketPage};
 pub use quota::Usage;
-pub use settings::{BucketSettings, SettingsChange};
+pub use settings::{BucketSettings, Configuration, SettingsChange};

@@ -8,7 +8,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_metadata::{Freshness, MetadataError, ranges};
 use lakeport_proto::index::{self, answer, command, outcome, query, set_bucket_settings};
+use prost::Message;
 use std::collections::BTreeMap;
+
+/// Tries of a conditional change that changes of other settings keep overtaking.
+const ATTEMPTS: usize = 8;
 
 /// What governs a bucket, as its group has it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,6 +33,36 @@ pub struct BucketSettings {
     pub default_encryption: Option<index::Encryption>,
     /// The wrapped keys of its encrypted objects.
     pub keys: Vec<index::BucketKey>,
+}
+
+/// A part of a bucket's settings that is edited as a whole.
+#[derive(Clone, Copy, Debug)]
+pub enum Configuration {
+    Versioning,
+    Encryption,
+    Quota,
+    Document(&'static str),
+}
+
+impl BucketSettings {
+    /// The revision of one configuration, or 0 if it is absent. It is a digest of the content,
+    /// because background jobs raise [`Self::revision`] too. It is small enough for JavaScript.
+    pub fn revision_of(&self, configuration: Configuration) -> u64 {
+        let content = match configuration {
+            Configuration::Versioning => {
+                Some(self.versioning.to_row().as_str_name().as_bytes().to_vec())
+            }
+            Configuration::Encryption => {
+                self.default_encryption.as_ref().map(Message::encode_to_vec)
+            }
+            Configuration::Quota => Some(self.quota_bytes.to_be_bytes().to_vec()),
+            Configuration::Document(name) => self.documents.get(name).map(|body| body.to_vec()),
+        };
+        content.map_or(0, |content| {
+            let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &content);
+            digest.as_ref()[..6].iter().fold(1, |all, byte| (all << 8) | u64::from(*byte))
+        })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -72,16 +106,32 @@ impl Engine {
     }
 
     /// Changes a setting that nodes apply from their caches, and returns when none has the former value any more.
+    /// Fails with [`Error::StaleRevision`] if a `required` configuration has another revision.
     pub async fn configure_bucket(
         &self,
         bucket: &BucketHandle,
         change: SettingsChange,
+        required: Option<(Configuration, u64)>,
     ) -> Result<(), Error> {
         let view = self.metadata().control(Freshness::Confirmed).await?;
         let is_alone =
             view.map().map_err(MetadataError::from)?.is_some_and(|map| map.nodes.len() == 1);
         drop(view);
-        self.set_bucket_settings(bucket, 0, change).await?;
+        for attempt in 1..=ATTEMPTS {
+            let mut based_on = 0;
+            if let Some((configuration, revision)) = required {
+                let settings = self.bucket_settings(bucket).await?;
+                if settings.revision_of(configuration) != revision {
+                    return Err(Error::StaleRevision);
+                }
+                based_on = settings.revision;
+            }
+            match self.set_bucket_settings(bucket, based_on, change.clone()).await {
+                Err(Error::StaleRevision) if attempt < ATTEMPTS => {}
+                Err(error) => return Err(error),
+                Ok(()) => break,
+            }
+        }
         if !is_alone {
             tokio::time::sleep(BUCKET_CACHE_AGE).await;
         }

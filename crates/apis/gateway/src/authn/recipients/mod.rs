@@ -37,6 +37,22 @@ pub const OAUTH_TOKEN_PATH: &str = "/_delta-sharing/v1/oauth/token";
 /// Stands for a client whose address is not known.
 const UNKNOWN_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
+impl RecipientInfo {
+    /// Whether the recipient was suspended or given other properties since it was admitted. Its former properties must
+    /// not meet the filters of this view.
+    pub fn is_outdated(
+        &self,
+        view: &ControlView,
+    ) -> Result<bool, lakeport_metadata::control::ReadError> {
+        if self.attributes.properties.is_empty() {
+            return Ok(false);
+        }
+        let current = view.recipient(self.recipient_id)?;
+        Ok(current
+            .is_none_or(|now| now.is_suspended || now.properties_epoch != self.attributes.epoch))
+    }
+}
+
 impl Gateway {
     /// The recipient of a bearer token of any kind, sent from `address`.
     ///
