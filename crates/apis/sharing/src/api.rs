@@ -165,6 +165,9 @@ impl SharingApi {
                         && view.successor(source)?.is_some() => {}
                 _ => {
                     let recipient = recipient_of(caller)?;
+                    if recipient.is_outdated(&view)? {
+                        return Err(Error::access_changed());
+                    }
                     let reader = Reader {
                         share: share.id,
                         recipient: recipient.recipient_id,

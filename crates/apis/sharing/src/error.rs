@@ -105,6 +105,11 @@ impl Error {
         Self::internal(StatusCode::SERVICE_UNAVAILABLE, message)
     }
 
+    pub(crate) fn access_changed() -> Self {
+        let message = "your access changed during the request, try again";
+        Self::internal(StatusCode::SERVICE_UNAVAILABLE, message)
+    }
+
     /// A path that is there, with a method that is not.
     pub(crate) fn wrong_method() -> Self {
         let message = "this method is not available at this path";

@@ -2,7 +2,8 @@
 //!
 //! The whole configuration is validated and authorised against one state before the first change. Each share then changes
 //! atomically. Access is withdrawn before shares change and given afterwards, so no recipient can read in between what
-//! neither the old nor the new configuration allows.
+//! neither the old nor the new configuration allows. Properties and addresses combine with the rules of shares, so a recipient
+//! is suspended while both change.
 
 mod diff;
 mod recipients;
@@ -16,7 +17,7 @@ use crate::routes::Routes;
 use crate::share_access::visible_shares;
 use crate::shares::ATTEMPTS_MAX;
 use crate::shares::edit::Edit;
-use crate::shares::view::share_view;
+use crate::shares::view::declared_view;
 use axum::Json;
 use axum::extract::State;
 use diff::Diff;
@@ -39,7 +40,7 @@ async fn export(
     let view = admin.control(Freshness::Linearizable).await?;
     let mut exported = Vec::new();
     for share in visible_shares(&caller, &view).await? {
-        exported.push(shares::export(share_view(&view, &share)?));
+        exported.push(shares::export(declared_view(&view, &share)?));
     }
     Ok(Json(SharingConfig {
         shares: Some(exported),
@@ -53,7 +54,8 @@ async fn apply(
     body: Body<ApplyRequest>,
 ) -> Result<Json<ApplyResult>, AdminError> {
     caller.authorize(&Resource::SomeShare).await?;
-    let request = body.parse()?;
+    let mut request = body.parse()?;
+    request.dry_run &= !crate::plan::is_planning();
     serde_json::from_slice::<NoBlankKeys>(body.bytes())
         .map_err(|error| AdminError::invalid(format!("invalid request body: {error}")))?;
     let (mut first, mut n_done, mut attempts) = (None, 0, 1);
@@ -66,6 +68,7 @@ async fn apply(
             diff: Diff::default(),
             before: Vec::new(),
             shares: Vec::new(),
+            changed: Names::default(),
             pruned: Vec::new(),
             after: Vec::new(),
         };
@@ -99,7 +102,7 @@ async fn apply(
             Err(error) => {
                 let error = error.about(&format!("applied only in part, after {n_done} steps"));
                 return Err(error.with_remedy(
-                    "remove the cause and apply it again; a dry run shows what is left",
+                    "remove the cause and apply it again; a dry run shows what is left, including recipients that stay suspended until then",
                 ));
             }
         }
@@ -115,6 +118,8 @@ struct Plan<'a> {
     before: Vec<recipients::Step>,
     /// Each with the revision that it is based on.
     shares: Vec<(Edit<'a>, Option<u64>)>,
+    /// The names of those shares.
+    changed: Names,
     pruned: Vec<Share>,
     after: Vec<recipients::Step>,
 }
@@ -188,6 +193,7 @@ impl Plan<'_> {
                 .warnings
                 .extend(warnings.map(|warning| format!("{name}.{}: {warning}", check.table)));
         }
+        self.changed.add("share", name, path)?;
         self.shares.push((edit, existing.map(|share| share.revision)));
         Ok(())
     }

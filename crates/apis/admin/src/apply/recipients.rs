@@ -183,6 +183,7 @@ impl Plan<'_> {
         if settings(&old) != settings(&new) {
             self.authorize_on(Action::DeltaSharingUpdateRecipient, &existing).await?;
             self.diff.update("recipient", &name, &settings(&old), &settings(&new));
+            let is_interrupted = self.suspend_meanwhile(&old, &new, &existing).await?;
             let removed = old.properties.keys().map(|name| (name.clone(), Vec::new()));
             let change = RecipientChange {
                 properties: removed.chain(new.properties).collect(),
@@ -193,7 +194,8 @@ impl Plan<'_> {
                 limits: Some(new.limits),
                 based_on: None,
             };
-            let steps = if old.suspended { &mut self.after } else { &mut self.before };
+            let steps =
+                if old.suspended || is_interrupted { &mut self.after } else { &mut self.before };
             steps.push(Step::Change(name.clone(), change));
         }
         let granted = missing(&new.shares, &old.shares);
@@ -208,6 +210,38 @@ impl Plan<'_> {
             self.after.push(Step::Grant(name, granted));
         }
         Ok(())
+    }
+
+    /// Suspends a recipient if one half of its new access could otherwise meet the other half of its old one. The step
+    /// that sets its properties ends the suspension, so a failure in between leaves it without access.
+    async fn suspend_meanwhile(
+        &mut self,
+        old: &RecipientSpec,
+        new: &RecipientSpec,
+        existing: &Recipient,
+    ) -> Result<bool, AdminError> {
+        let revoked = missing(&old.shares, &new.shares);
+        let mut kept = granted_shares(self.view, existing.id)?;
+        kept.retain(|share| !revoked.contains(&share.name));
+        // That step checks this too, but only after the first changes.
+        if new.properties.iter().any(|(name, values)| old.properties.get(name) != Some(values)) {
+            for share in &kept {
+                may_read_share(self.caller, self.view, share).await?;
+            }
+        }
+        let is_needed = !old.suspended
+            && !new.suspended
+            && (old.properties != new.properties || old.allowed_addresses != new.allowed_addresses)
+            && kept.iter().any(|share| self.changed.has(&share.name));
+        if is_needed {
+            let suspend = RecipientChange { suspended: Some(true), ..RecipientChange::default() };
+            self.before.push(Step::Change(new.name.clone(), suspend));
+            let note = "recipients whose properties or addresses change together with one of their shares are suspended until both have changed";
+            if !self.diff.notes.iter().any(|known| known == note) {
+                self.diff.notes.push(note.to_owned());
+            }
+        }
+        Ok(is_needed)
     }
 
     async fn grants(&mut self, recipient: &str, shares: &[String]) -> Result<(), AdminError> {
