@@ -86,7 +86,8 @@ curl --aws-sigv4 aws:amz:us-east-1:s3 --user minioadmin:minioadmin \\
 ```
 
 Newer servers may add response fields and enum values, so clients must accept unknown ones. Some requests need a second
-permission, such as attaching a policy to a user.
+permission, such as attaching a policy to a user. A change can have a precondition, and can be planned without being made: see
+[Revisions and plans](revisions-and-plans.md).
 
 | Route | Description | Permission | Request | Response |
 | --- | --- | --- | --- | --- |

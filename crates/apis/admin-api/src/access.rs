@@ -167,6 +167,26 @@ pub struct AccessChange {
     pub widens: Vec<String>,
 }
 
+/// What a change would do to access.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Plan {
+    /// What it would grant, including whatever can't be shown to grant nothing.
+    pub widens: Vec<String>,
+    /// What it would withdraw.
+    pub narrows: Vec<String>,
+    /// Whose access would change, such as `recipient acme`. Those that the caller may not list are only counted.
+    pub affected: Vec<String>,
+    /// The objects before and after, if the caller may read them. New objects will get other IDs.
+    pub changes: Vec<AccessChange>,
+    /// The warnings that the change would return.
+    pub warnings: Vec<String>,
+    /// The notes that the change would return.
+    pub notes: Vec<String>,
+    /// The causes of those warnings, for programs.
+    pub diagnostics: Vec<lakeport_diagnostics::Diagnostic>,
+}
+
 /// One way in which one recipient can read a source table now.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]

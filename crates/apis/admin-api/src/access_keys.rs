@@ -88,6 +88,9 @@ pub struct AccessKey {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<PolicyDocument>, nullable = false)]
     pub policy: Option<Value>,
+    /// For the `If-Match` header of an update.
+    #[serde(default)]
+    pub revision: u64,
 }
 
 /// The access keys of one owner.

@@ -416,6 +416,9 @@ pub struct AuditStatus {
     pub nodes: Vec<AuditNode>,
     /// Nodes that did not, and known gaps in the records.
     pub warnings: Vec<AuditWarning>,
+    /// For the `If-Match` header of an update of the webhook; 0 if it was never set.
+    #[serde(default)]
+    pub revision: u64,
 }
 
 /// The audit log of one node.

@@ -97,6 +97,9 @@ pub struct BackupStatus {
     /// Absent if backups are not configured.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub coverage: Option<BackupCoverage>,
+    /// For the `If-Match` header of an update; 0 if backups were never configured.
+    #[serde(default)]
+    pub revision: u64,
 }
 
 /// What backups protect.

@@ -12,6 +12,10 @@ routes! {
     GET_QUOTA: Get "/buckets/{name}/quota", GetBucketQuota, () => Quota;
     /// Set or remove a bucket's quota
     PUT_QUOTA: Put "/buckets/{name}/quota", SetBucketQuota, QuotaSpec => Quota;
+    /// Show a bucket's policy with its revision
+    GET_BUCKET_POLICY: Get "/buckets/{name}/policy", GetBucketPolicy, () => BucketPolicy;
+    /// Set or remove a bucket's policy
+    PUT_BUCKET_POLICY: Put "/buckets/{name}/policy", PutBucketPolicy, BucketPolicySpec => ();
     /// Create a presigned URL for an object, as a temporary session of the caller
     CREATE_DOWNLOAD_LINK: Post "/buckets/{name}/links", GetObject, DownloadLinkRequest => DownloadLink;
     /// Show what a bucket's lifecycle rules have done
@@ -83,6 +87,9 @@ pub struct Quota {
     /// Bytes of all object versions; absent without a quota, and while they are being counted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used_bytes: Option<u64>,
+    /// For the `If-Match` header of an update.
+    #[serde(default)]
+    pub revision: u64,
 }
 
 /// Versions that stayed for one reason.
@@ -200,4 +207,21 @@ pub struct DownloadLink {
     pub url: String,
     /// RFC 3339, UTC.
     pub expires_at: String,
+}
+
+/// The policy of a bucket.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct BucketPolicy {
+    /// The JSON document; empty if the bucket has none.
+    pub policy: String,
+    /// For the `If-Match` header of an update; 0 without a policy and a public access block.
+    pub revision: u64,
+}
+
+/// A new policy for a bucket.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BucketPolicySpec {
+    /// The JSON document. An empty one removes the policy, and needs `s3:DeleteBucketPolicy` instead.
+    pub policy: String,
 }

@@ -27,4 +27,7 @@ pub struct ErrorBody {
     /// The cause, where `code` is too general to choose a remedy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub diagnostics: Vec<Diagnostic>,
+    /// What has changed since the revision that the request required, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<String>,
 }

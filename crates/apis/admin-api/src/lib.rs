@@ -83,7 +83,7 @@ pub use rebuild::*;
 pub use recipients::*;
 pub use replication::*;
 pub use restrictions::RestrictingOption;
-pub use route::{BASE, Method, Payload, Route};
+pub use route::{BASE, Method, PLAN_BASE, Payload, Route};
 pub use settings::*;
 pub use share_maintenance::*;
 pub use shared_table::*;

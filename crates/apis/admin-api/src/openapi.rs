@@ -35,6 +35,16 @@ impl Document {
         self.add_operation(route.method, route.path, operation, request, response);
     }
 
+    /// Notes that the changes at a path can be planned.
+    pub fn add_plan(&mut self, path: &str) {
+        self.content::<crate::Plan>();
+        if let Some(item) = self.paths.paths.get_mut(path) {
+            item.description = Some(format!(
+                "A change that is sent to `/plan{path}` is not made, and returns a `Plan`."
+            ));
+        }
+    }
+
     fn add_operation(
         &mut self,
         method: Method,

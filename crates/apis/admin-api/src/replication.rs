@@ -208,6 +208,9 @@ pub struct ReplicaStatus {
     /// Why the last attempt failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// For the `If-Match` header of an update.
+    #[serde(default)]
+    pub revision: u64,
 }
 
 /// What a standby knows of itself.

@@ -10,6 +10,9 @@ use utoipa::ToSchema;
 /// Prefix of every route's path.
 pub const BASE: &str = "/_lakeport/admin/v1";
 
+/// Replaces [`BASE`] to get the [`crate::Plan`] of a change. An older node has no such routes, so it changes nothing.
+pub const PLAN_BASE: &str = "/_lakeport/admin/v1/plan";
+
 /// The HTTP methods that the API uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
@@ -49,6 +52,11 @@ impl<Request: Payload, Response: Payload, const N: usize> Route<Request, Respons
             false => segment,
         });
         format!("{BASE}{}", segments.collect::<Vec<_>>().join("/"))
+    }
+
+    /// The path at which the same request returns its [`crate::Plan`].
+    pub fn plan_path_with(&self, params: [&str; N]) -> String {
+        self.path_with(params).replacen(BASE, PLAN_BASE, 1)
     }
 
     /// Whether the request has a body.

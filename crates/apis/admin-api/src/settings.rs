@@ -30,6 +30,9 @@ pub struct Setting {
     /// `VARIABLE=VALUE`, if the environment of the node that responds overrides the setting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overridden_by: Option<String>,
+    /// For the `If-Match` header of an update; 0 if it was never set.
+    #[serde(default)]
+    pub revision: u64,
 }
 
 /// All settings.

@@ -50,6 +50,9 @@ pub struct Webhook {
     /// Why the last delivery failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// For the `If-Match` header of an update.
+    #[serde(default)]
+    pub revision: u64,
 }
 
 /// All webhooks.

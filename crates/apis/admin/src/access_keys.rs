@@ -19,7 +19,7 @@ use lakeport_metadata::control::{
 use lakeport_proto::control::{
     AccessKeyRow, Basis, DeleteAccessKey, PutAccessKey, SetKeyStatus, command,
 };
-use lakeport_types::{ErrorClass, TimestampMs, parse_duration};
+use lakeport_types::{ErrorClass, TimestampMs};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -51,13 +51,8 @@ async fn create(
 ) -> Result<(StatusCode, Json<api::AccessKeyIssued>), AdminError> {
     authorize_issuing(&caller, Action::CreateAccessKey, &user).await?;
     let spec = body.parse_or_default()?;
-    let expires = match spec.expires.as_deref() {
-        None | Some("") => None,
-        Some(text) => {
-            let ttl = parse_duration(text).map_err(|e| AdminError::invalid(e.to_string()))?;
-            Some(admin.gateway.clock().wall().plus(ttl))
-        }
-    };
+    let ttl = crate::tokens::lifetime(&admin, "expires", spec.expires.as_deref())?;
+    let expires = ttl.map(|ttl| admin.gateway.clock().wall().plus(ttl));
     let has_policy = spec.policy.is_some();
     let (mut row, issued) = new_key(&admin, user, spec, expires)?;
     if has_policy {
@@ -169,6 +164,7 @@ pub(crate) fn owned_by(view: &ControlView, user: &str) -> Result<Vec<AccessKey>,
 
 fn to_api(key: AccessKey) -> api::AccessKey {
     api::AccessKey {
+        revision: key.revision,
         access_key: key.id,
         user: key.user.unwrap_or_default(),
         enabled: key.enabled,

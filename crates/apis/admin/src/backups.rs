@@ -25,14 +25,22 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&api::ROTATE_SEALING_KEY, rotate)
 }
 
+/// The sealed secret that holds the configuration.
+pub const BACKUP_CONFIG: &str = "backup-config";
+
 /// Makes and reads backups.
 #[async_trait]
 pub trait BackupService: Send + Sync + 'static {
     /// The configuration and the latest results.
     async fn status(&self) -> Result<api::BackupStatus, AdminError>;
 
-    /// Replaces the configuration, after trying its location; `None` removes it.
-    async fn configure(&self, spec: Option<api::BackupSpec>) -> Result<(), AdminError>;
+    /// Replaces the configuration, after trying its location; `None` removes it. It must have the `required`
+    /// revision, where 0 stands for never configured.
+    async fn configure(
+        &self,
+        spec: Option<api::BackupSpec>,
+        required: Option<u64>,
+    ) -> Result<(), AdminError>;
 
     /// Starts a backup, which goes on without the caller.
     async fn create(&self) -> Result<api::BackupStarted, AdminError>;
@@ -71,13 +79,13 @@ async fn configure(
     body: Body<api::BackupSpec>,
 ) -> Result<Json<api::BackupStatus>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    admin.backups.configure(Some(body.parse()?)).await?;
+    admin.backups.configure(Some(body.parse()?), crate::condition::required()).await?;
     admin.backups.status().await.map(Json)
 }
 
 async fn disable(State(admin): State<Admin>, caller: Caller) -> Result<StatusCode, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    admin.backups.configure(None).await?;
+    admin.backups.configure(None, crate::condition::required()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

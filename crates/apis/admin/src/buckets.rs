@@ -6,12 +6,16 @@ use crate::router::Admin;
 use crate::routes::Routes;
 use axum::Json;
 use axum::extract::{Path, State};
+use http::StatusCode;
 use lakeport_admin_api as api;
-use lakeport_gateway::{Caller, Resource, audit};
+use lakeport_gateway::{Caller, PolicyRefusal, Resource, audit, check_bucket_policy};
 use lakeport_iam::Action;
 use lakeport_lifecycle::{Report, Status};
-use lakeport_object::{BucketHandle, Error, SettingsChange};
-use lakeport_types::{BucketName, TimestampMs, parse_duration};
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{REPLICATION, basis_absent, basis_revision};
+use lakeport_object::{BucketHandle, Configuration, Error, SettingsChange};
+use lakeport_proto::control::{BucketAccessRow, PutBucketAccess, command};
+use lakeport_types::{BucketName, ErrorClass, TimestampMs, parse_duration};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -19,6 +23,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     crate::bucket_usage::routes(routes)
         .on(&api::GET_QUOTA, get_quota)
         .on(&api::PUT_QUOTA, put_quota)
+        .on(&api::GET_BUCKET_POLICY, get_policy)
+        .on(&api::PUT_BUCKET_POLICY, put_policy)
         .on(&api::GET_LIFECYCLE_STATUS, lifecycle_status)
         .on(&api::PREVIEW_LIFECYCLE, dry_run)
 }
@@ -43,11 +49,13 @@ pub(crate) async fn find(admin: &Admin, name: &str) -> Result<BucketHandle, Admi
 
 async fn quota_of(admin: &Admin, bucket: &BucketHandle) -> Result<Json<api::Quota>, AdminError> {
     let settings = admin.engine.bucket_settings(bucket).await?;
+    let revision = settings.revision_of(Configuration::Quota);
     let usage = match admin.engine.has_ranges(bucket) {
         true => Box::pin(admin.engine.usage(bucket)).await?,
         false => settings.usage,
     };
     Ok(Json(api::Quota {
+        revision,
         bucket: bucket.name.to_string(),
         bytes: settings.quota_bytes,
         used_bytes: usage
@@ -83,10 +91,67 @@ pub(crate) async fn set_quota(
     let (bucket, bytes) = (open(admin, caller, name).await?, bytes?);
     audit::detail(&format_args!("bucket={name} quota={bytes}"));
     let change = SettingsChange::Quota(bytes);
-    admin.engine.configure_bucket(&bucket, change).await?;
+    let required = crate::condition::required().map(|revision| (Configuration::Quota, revision));
+    let changed = admin.engine.configure_bucket(&bucket, change, required).await;
+    if changed == Err(Error::StaleRevision) {
+        let now = admin.engine.bucket_settings(&bucket).await?.quota_bytes;
+        let change =
+            if now == 0 { "it was removed".to_owned() } else { format!("it is now {now} bytes") };
+        return Err(AdminError::stale(&format!("the quota of '{name}'")).with_changes(vec![change]));
+    }
+    changed?;
     let until = Instant::now() + COUNTING_MAX;
     while Instant::now() < until && admin.engine.count_usage(&bucket).await == Ok(false) {}
     quota_of(admin, &bucket).await
+}
+
+async fn get_policy(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(name): Path<String>,
+) -> Result<Json<api::BucketPolicy>, AdminError> {
+    open(&admin, &caller, &name).await?;
+    let row =
+        admin.control(Freshness::Linearizable).await?.bucket_access(&name)?.unwrap_or_default();
+    Ok(Json(api::BucketPolicy { policy: row.policy, revision: row.revision }))
+}
+
+async fn put_policy(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(name): Path<String>,
+    body: Body<api::BucketPolicySpec>,
+) -> Result<StatusCode, AdminError> {
+    let policy = body.parse().map(|spec| spec.policy);
+    let removes = policy.as_ref().is_ok_and(String::is_empty);
+    let action = if removes { Action::DeleteBucketPolicy } else { Action::PutBucketPolicy };
+    audit::action(action);
+    caller.authorize_also(action, &Resource::Bucket(name.clone())).await?;
+    let (bucket, policy) = (find(&admin, &name).await?, policy?);
+    let view = admin.control(Freshness::Linearizable).await?;
+    if lakeport_iam::minio::has_minio_id(&policy) && !view.has_level(REPLICATION)? {
+        return Err(AdminError::needs_upgrade(format!(
+            "the field ID needs feature level {REPLICATION}"
+        )));
+    }
+    if !removes {
+        check_bucket_policy(&view, &name, &policy).map_err(|refusal| match refusal {
+            PolicyRefusal::Malformed(message) => AdminError::invalid(message),
+            PolicyRefusal::Public(_) => {
+                AdminError::new(ErrorClass::Forbidden, "AccessDenied", refusal.to_string())
+            }
+            PolicyRefusal::Unreadable(error) => error.into(),
+        })?;
+    }
+    let there = view.bucket_access(&name)?;
+    let put = PutBucketAccess {
+        name: name.clone(),
+        bucket_id: bucket.id.0,
+        based_on: there.as_ref().map_or_else(basis_absent, |row| basis_revision(row.revision)),
+        access: Some(BucketAccessRow { policy, ..there.unwrap_or_default() }),
+    };
+    admin.propose(command::Kind::PutBucketAccess(put), &name).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 fn to_api(report: Report) -> api::LifecycleRun {

@@ -5,35 +5,168 @@
 //! Where what there is decides which rights a change takes, it is made on just that
 //! ([`basis_seen`]).
 
+use crate::access::edits;
 use crate::error::AdminError;
+use crate::request::with_context;
+use crate::router::Admin;
 use http::HeaderMap;
-use http::header::{IF_MATCH, IF_NONE_MATCH};
-use lakeport_metadata::control::{basis_absent, basis_revision};
-use lakeport_proto::control::{Basis, Reason, Refused};
+use lakeport_gateway::{Caller, required_revision};
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::edits::Object;
+use lakeport_metadata::control::replicated::EVENT_TARGET_PREFIX;
+use lakeport_metadata::control::{ControlView, basis_absent, basis_revision};
+use lakeport_proto::control::{Basis, Reason, Refused, command::Kind};
+use lakeport_types::ErrorClass;
+use uuid::Uuid;
+
+/// The object that the path of a request names.
+#[derive(Clone)]
+pub(crate) enum Target {
+    Share(String),
+    Recipient(String),
+    Other(Object),
+}
+
+impl Target {
+    /// `name` is the first parameter of the route. Nodes, drives and quotas have revisions that their handlers check.
+    pub(crate) fn of(route: &str, name: &str) -> Option<Self> {
+        let name = name.to_owned();
+        Some(Self::Other(match route.split('/').skip(1).collect::<Vec<_>>()[..] {
+            ["shares", _, ..] => return Some(Self::Share(name)),
+            ["recipients", _, ..] => return Some(Self::Recipient(name)),
+            ["tokens", _] => Object::Token(name.parse().unwrap_or_default()),
+            ["users", _, ..] => Object::User(name),
+            ["user-groups", _] => Object::Group(name),
+            ["keys", _, ..] => Object::AccessKey(name),
+            ["policies", _] => Object::Policy(name),
+            ["identity-providers", _] => Object::IdentityProvider(name),
+            ["config", _] => Object::Setting(name),
+            ["buckets", _, "policy"] => Object::BucketAccess(name),
+            ["webhooks", _] => Object::Secret(format!("{EVENT_TARGET_PREFIX}{name}")),
+            ["replication", "replicas", ..] => {
+                Object::Secret(format!("{}{name}", lakeport_replication::REPLICA))
+            }
+            ["audit", "webhook"] => Object::Secret(lakeport_audit::WEBHOOK_SECRET.to_owned()),
+            ["backup"] => Object::Secret(crate::BACKUP_CONFIG.to_owned()),
+            _ => return None,
+        }))
+    }
+
+    fn find(self, view: &ControlView) -> Result<Object, AdminError> {
+        Ok(match self {
+            Self::Share(name) => {
+                Object::Share(view.share(&name)?.map_or(Uuid::nil(), |share| share.id))
+            }
+            Self::Recipient(name) => {
+                Object::Recipient(view.recipient_by_name(&name)?.map_or(Uuid::nil(), |one| one.id))
+            }
+            Self::Other(object) => object,
+        })
+    }
+}
+
+/// The revision that the current request requires, for a change that does not pass [`Admin::propose`].
+pub(crate) fn required() -> Option<u64> {
+    with_context(|context| context.required)
+}
+
+pub(crate) fn required_basis() -> Option<Basis> {
+    required().and_then(basis)
+}
+
+fn precondition() -> Option<(Target, u64)> {
+    with_context(|context| context.target.clone().zip(context.required))
+}
+
+/// Treats the `basedOn` of a body like `If-Match`.
+pub(crate) async fn require(
+    admin: &Admin,
+    caller: &Caller,
+    based_on: Option<u64>,
+) -> Result<(), AdminError> {
+    let Some(revision) = based_on.filter(|revision| *revision != 0) else {
+        return Ok(());
+    };
+    if with_context(|context| context.required.replace(revision))
+        .is_some_and(|other| other != revision)
+    {
+        return Err(AdminError::invalid("basedOn and if-match name different revisions"));
+    }
+    Box::pin(check(admin, caller)).await
+}
+
+/// The object of the precondition, and the revision at which it holds. Fails as stale if it does not hold.
+pub(crate) fn guard(view: &ControlView) -> Result<Option<(Object, u64)>, AdminError> {
+    let Some((target, required)) = precondition() else {
+        return Ok(None);
+    };
+    let object = target.find(view)?;
+    let current = view.revision_of(&object)?;
+    match view.edits_since(&object, required)?.is_unchanged() {
+        true => Ok(Some((object, current))),
+        false => Err(AdminError::stale("the object")),
+    }
+}
+
+/// Says what has changed if the precondition fails. It only explains: [`guard`] enforces.
+pub(crate) async fn check(admin: &Admin, caller: &Caller) -> Result<(), AdminError> {
+    let Some((target, required)) = precondition() else {
+        return Ok(());
+    };
+    let view = admin.control(Freshness::Linearizable).await?;
+    let object = target.find(&view)?;
+    let since = view.edits_since(&object, required)?;
+    // The handler answers a caller without permission, and a request for a share that does not exist.
+    let Some(subject) = edits::Subject::of(&view, &object)? else {
+        return Ok(());
+    };
+    if since.is_unchanged() || !caller.allows(&subject.resource).await? {
+        return Ok(());
+    }
+    let changes = if view.revision_of(&object)? == 0 {
+        vec!["it was removed".to_owned()]
+    } else if subject.is_readable(caller).await? {
+        edits::explain(&object, &since)
+    } else {
+        vec![format!("to see what has changed, you need {}", subject.read)]
+    };
+    let error = match required {
+        0 => AdminError::new(
+            ErrorClass::AlreadyExists,
+            "AlreadyExists",
+            format!("{} already exists", subject.quoted()),
+        ),
+        _ => AdminError::stale(&subject.quoted()),
+    };
+    Err(error.with_changes(changes))
+}
+
+/// Requires a revision, where 0 stands for an object that does not exist.
+pub(crate) fn basis(revision: u64) -> Option<Basis> {
+    basis_revision(revision).or_else(basis_absent)
+}
+
+/// Makes a command conditional in the way that all releases understand. The handlers of the others do it themselves.
+pub(crate) fn add_basis(command: &mut Kind, revision: u64) {
+    let based_on = match command {
+        Kind::UpdateShare(c) => &mut c.based_on,
+        Kind::RemoveShare(c) => &mut c.based_on,
+        Kind::DeleteUser(c) => &mut c.based_on,
+        Kind::DeleteGroup(c) => &mut c.based_on,
+        Kind::DeleteAccessKey(c) => &mut c.based_on,
+        Kind::SetKeyStatus(c) => &mut c.based_on,
+        Kind::DeletePolicy(c) => &mut c.based_on,
+        Kind::DeleteIdentityProvider(c) => &mut c.based_on,
+        Kind::SetSetting(c) => &mut c.based_on,
+        Kind::PutSealedSecret(c) => &mut c.based_on,
+        _ => return,
+    };
+    *based_on = based_on.or(basis(revision));
+}
 
 /// The basis that a request names.
 pub(crate) fn basis_of(headers: &HeaderMap) -> Result<Option<Basis>, AdminError> {
-    let text = |name| -> Result<Option<&str>, AdminError> {
-        let Some(value) = headers.get(&name) else {
-            return Ok(None);
-        };
-        let value = value.to_str().map(str::trim);
-        value.map(Some).map_err(|_| AdminError::invalid(format!("invalid {name} header")))
-    };
-    match (text(IF_NONE_MATCH)?, text(IF_MATCH)?) {
-        (None, None | Some("*")) => Ok(None),
-        (Some("*"), None) => Ok(basis_absent()),
-        (None, Some(tag)) => {
-            let revision = tag.trim_matches('"').parse().ok().filter(|r| *r != 0);
-            let revision = revision.ok_or_else(|| {
-                AdminError::invalid(format!("if-match: '{tag}' is not a revision"))
-            })?;
-            Ok(basis_revision(revision))
-        }
-        _ => Err(AdminError::invalid(
-            "use either if-none-match: * or if-match: \"REVISION\", not both",
-        )),
-    }
+    Ok(required_revision(headers).map_err(AdminError::invalid)?.and_then(basis))
 }
 
 /// The basis of a change whose rights were checked against what was `seen`: a revision, or nothing there.
@@ -75,6 +208,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+    use http::header::{IF_MATCH, IF_NONE_MATCH};
 
     #[test]
     fn bases() {

@@ -15,14 +15,35 @@ use lakeport_types::{ErrorClass, HasClass};
 #[error("{}: {}", body.code, body.message)]
 pub struct AdminError {
     class: ErrorClass,
-    body: ErrorBody,
+    body: Box<ErrorBody>,
 }
 
 impl AdminError {
     pub fn new(class: ErrorClass, code: &str, message: impl Into<String>) -> Self {
         let body =
             ErrorBody { code: code.to_owned(), message: message.into(), ..ErrorBody::default() };
-        Self { class, body }
+        Self { class, body: Box::new(body) }
+    }
+
+    /// What a change was based on has changed.
+    pub fn stale(subject: &str) -> Self {
+        Self::new(
+            ErrorClass::PreconditionFailed,
+            "Changed",
+            format!("{subject} was modified concurrently"),
+        )
+    }
+
+    /// Says what has changed since the revision that the request required.
+    #[must_use]
+    pub(crate) fn with_changes(mut self, changes: Vec<String>) -> Self {
+        /// The message has the first ones, for clients that print nothing else.
+        const IN_MESSAGE: usize = 5;
+        let first = changes[..changes.len().min(IN_MESSAGE)].join("; ");
+        let more = if changes.len() > IN_MESSAGE { "; and more" } else { "" };
+        self.body.message = format!("{}: {first}{more}", self.body.message);
+        self.body.changes = changes;
+        self.with_remedy("read it again, and repeat your change if you still want it")
     }
 
     #[must_use]
@@ -130,11 +151,8 @@ impl AdminError {
                 "AlreadyExists",
                 format!("'{subject}' already exists: {}", refused.detail),
             ),
-            Reason::StaleRevision => (
-                ErrorClass::PreconditionFailed,
-                "Changed",
-                format!("'{subject}' was modified concurrently"),
-            ),
+            Reason::StaleRevision => return Self::stale(&format!("'{subject}'")),
+            Reason::ReadOnly => return MetadataError::ReadOnly.into(),
             Reason::InUse => (
                 ErrorClass::PreconditionFailed,
                 "InUse",
@@ -179,7 +197,7 @@ impl IntoResponse for AdminError {
         if self.status().is_server_error() {
             tracing::warn!(error = %self, "admin request failed");
         }
-        (self.status(), Json(ErrorResponse { error: self.body })).into_response()
+        (self.status(), Json(ErrorResponse { error: *self.body })).into_response()
     }
 }
 

@@ -32,10 +32,12 @@ mod kms;
 mod links;
 mod minio;
 mod nodes;
+mod plan;
 mod policies;
 mod ranges;
 mod recipients;
 mod replication;
+mod request;
 mod router;
 mod routes;
 mod settings;
@@ -51,7 +53,7 @@ mod user_groups;
 mod users;
 
 pub use authority::AuthorityRotation;
-pub use backups::{BackupService, SealingKeyRotation};
+pub use backups::{BACKUP_CONFIG, BackupService, SealingKeyRotation};
 pub use cluster::rebuild;
 pub use cluster::{
     Behind, Disks, DriveSpace, GroupBoard, GroupStatus, GroupStatuses, HealBacklog, HealthSummary,

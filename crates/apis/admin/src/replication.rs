@@ -1,5 +1,6 @@
 //! Replication and webhooks. `lakeport-replication` does the work; these handlers authorise.
 
+use crate::condition::required_basis;
 use crate::error::AdminError;
 use crate::json::Body;
 use crate::router::Admin;
@@ -59,7 +60,7 @@ async fn update(
     body: Body<api::ReplicaChange>,
 ) -> Result<StatusCode, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    admin.replication.update_replica(&name, body.parse()?).await?;
+    admin.replication.update_replica(&name, body.parse()?, required_basis()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -69,7 +70,7 @@ async fn remove(
     Path(name): Path<String>,
 ) -> Result<StatusCode, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    admin.replication.remove_replica(&name).await?;
+    admin.replication.remove_replica(&name, required_basis()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -137,7 +138,7 @@ async fn put_webhook(
     body: Body<api::WebhookSpec>,
 ) -> Result<Json<api::WebhookList>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    admin.replication.put_webhook(&name, body.parse()?).await?;
+    admin.replication.put_webhook(&name, body.parse()?, required_basis()).await?;
     Ok(Json(admin.replication.webhooks().await?))
 }
 
@@ -147,6 +148,6 @@ async fn remove_webhook(
     Path(name): Path<String>,
 ) -> Result<StatusCode, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    admin.replication.remove_webhook(&name).await?;
+    admin.replication.remove_webhook(&name, required_basis()).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -101,7 +101,7 @@ impl Deref for Admin {
 
 impl Admin {
     pub(crate) async fn control(&self, freshness: Freshness) -> Result<ControlView, AdminError> {
-        Ok(self.gateway.metadata().control(freshness).await?)
+        crate::request::control(&self.gateway, freshness).await
     }
 
     /// The newest map of a store that is bootstrapped.

@@ -3,13 +3,14 @@
 
 use crate::error::{AdminError, auth_error};
 use crate::json::Body;
+use crate::request::{self, Change};
 use crate::router::Admin;
-use axum::extract::Path;
+use axum::extract::{Path, Request as HttpRequest, State};
 use axum::handler::Handler;
 use axum::routing::MethodFilter;
 use axum::{Json, Router};
 use http::{HeaderMap, StatusCode};
-use lakeport_admin_api::{BASE, Document, Method, Payload, Route};
+use lakeport_admin_api::{BASE, Document, Method, PLAN_BASE, Payload, Route};
 use lakeport_gateway::{Caller, Gateway, Proof, Resource};
 use lakeport_iam::Action;
 use std::sync::Arc;
@@ -50,9 +51,36 @@ impl Routes {
             Method::Patch => MethodFilter::PATCH,
             Method::Delete => MethodFilter::DELETE,
         };
-        let path = format!("{BASE}{}", route.path);
-        self.served = self.served.on(method, &path, route.action, handler);
         self.document.add(route);
+        let handler: request::Handler =
+            Arc::new(move |request, admin| Box::pin(handler.clone().call(request, admin)));
+        self.bind(method, route.path, route.action, handler)
+    }
+
+    /// A route that is not a `GET` is also served below [`PLAN_BASE`].
+    fn bind(
+        mut self,
+        method: MethodFilter,
+        path: &'static str,
+        action: Action,
+        handler: request::Handler,
+    ) -> Self {
+        if method == MethodFilter::GET {
+            let get =
+                move |State(admin): State<Admin>, request: HttpRequest| handler(request, admin);
+            self.served = self.served.on(method, &format!("{BASE}{path}"), action, get);
+            return self;
+        }
+        if crate::plan::ROUTES.contains(&path) {
+            self.document.add_plan(path);
+        }
+        for base in [BASE, PLAN_BASE] {
+            let change = Change { path, is_plan: base == PLAN_BASE, handler: Arc::clone(&handler) };
+            let serve = move |State(admin): State<Admin>, caller: Caller, request: HttpRequest| {
+                change.serve(admin, caller, request)
+            };
+            self.served = self.served.on(method, &format!("{base}{path}"), action, serve);
+        }
         self
     }
 

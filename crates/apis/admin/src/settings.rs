@@ -34,6 +34,7 @@ async fn list(
             value: current.as_ref().and_then(|c| c.value.clone()),
             changed_by: current.as_ref().map(|c| c.changed_by.clone()),
             changed_at: current.as_ref().map(|c| print_time(c.changed)),
+            revision: current.as_ref().map_or(0, |c| c.revision),
             overridden_by: admin.overrides.get(declared.name()).cloned(),
         });
     }

@@ -69,7 +69,7 @@ impl Refusal {
             code: self.code.to_owned(),
             message: self.message,
             remedy: self.remedy.to_owned(),
-            diagnostics: Vec::new(),
+            ..ErrorBody::default()
         };
         (self.status, Json(ErrorResponse { error })).into_response()
     }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use url::Url;
 
 /// Followed by a replica's name, it names its secret and its cursors.
-pub(crate) const REPLICA: &str = "replica.";
+pub const REPLICA: &str = "replica.";
 /// On a standby: the key of its primary's link.
 pub(crate) const SOURCE_KEY: &str = "replication-source";
 /// The copy that a rebuild reads.

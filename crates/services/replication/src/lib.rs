@@ -26,5 +26,6 @@ mod versions;
 mod webhooks;
 mod wire;
 
+pub use config::REPLICA;
 pub use error::Error;
 pub use node::{Deps, Replication};

@@ -11,7 +11,7 @@ use lakeport_backup::Location;
 use lakeport_metadata::control::limits::SEALED_BYTES_MAX;
 use lakeport_metadata::control::{ControlView, basis_absent, basis_revision};
 use lakeport_object::GetRequest;
-use lakeport_proto::control::{PutSealedSecret, SiteRow};
+use lakeport_proto::control::{Basis, PutSealedSecret, SiteRow};
 use lakeport_types::{BucketName, ErrorClass, HasClass, ObjectKey, TimestampMs};
 
 /// Each reads every new object once more.
@@ -192,6 +192,7 @@ impl Replication {
         &'a self,
         name: &'a str,
         change: api::ReplicaChange,
+        based_on: Option<Basis>,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let mut stored = self.replica(&self.view().await?, name)?;
@@ -202,15 +203,23 @@ impl Replication {
             if change.resync {
                 config.since_ms = self.now_ms().max(config.since_ms + 1);
             }
-            self.store(self.sealed(&stored.id, config), basis_revision(stored.revision)).await
+            self.store(
+                self.sealed(&stored.id, config),
+                based_on.or(basis_revision(stored.revision)),
+            )
+            .await
         })
     }
 
     /// Stops replicating. The replica is not told.
-    pub fn remove_replica<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+    pub fn remove_replica<'a>(
+        &'a self,
+        name: &'a str,
+        based_on: Option<Basis>,
+    ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let stored = self.replica(&self.view().await?, name)?;
-            self.store(removal(&stored.id), None).await
+            self.store(removal(&stored.id), based_on).await
         })
     }
 }

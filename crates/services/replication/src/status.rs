@@ -122,6 +122,7 @@ impl Replication {
             None => "current",
         };
         Ok(api::ReplicaStatus {
+            revision: replica.revision,
             name: replica.name().to_owned(),
             endpoint: config.endpoint.clone(),
             location: config.location.as_ref().map(ToString::to_string),

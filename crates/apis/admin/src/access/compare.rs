@@ -3,25 +3,43 @@
 //! What can't be shown to give the same or less, such as a changed filter, counts as wider.
 
 use super::describe::{Description, Item};
+use super::edits::differences;
 use lakeport_admin_api::{Access, AccessChange, AccessObject as Object};
 use lakeport_iam::Network;
+use serde_json::json;
 use std::net::IpAddr;
 
 /// The objects that differ: first those that exist afterwards.
 pub(super) fn compare(mut old: Description, new: Description) -> Vec<AccessChange> {
     let share = new.share.map(|(_, name)| name).unwrap_or_default();
     let mut changes = Vec::new();
+    // A frozen branch has its own version numbers, so the same number may now have other rows.
+    let thaws = old.is_frozen && !new.is_frozen;
     for (key, item) in new.items {
         let before = old.items.remove(&key);
         if before
             .as_ref()
             .is_some_and(|before| before.access == item.access && before.id == item.id)
+            && !(thaws && item.access.published_version.is_some())
         {
             continue;
         }
         let before = before.map(|before| before.access);
+        let mut compared = before.clone();
+        if let Some(compared) = compared.as_mut().filter(|_| new.is_frozen) {
+            compared.publish.clone_from(&item.access.publish);
+        }
+        let mut widens = widenings(&share, compared.as_ref(), &item);
+        if let (Some(was), Some(version)) =
+            (compared.map(|old| old.published_version), item.access.published_version)
+            && was.is_none_or(|was| thaws && was == version)
+            && old.is_held_back
+            && !new.is_frozen
+        {
+            widens.push(format!("{share}.{}: now publishes version {version}", item.name));
+        }
         changes.push(AccessChange {
-            widens: widenings(&share, before.as_ref(), &item),
+            widens,
             object: item.object,
             name: item.name,
             id: item.id,
@@ -75,6 +93,29 @@ fn widenings(share: &str, old: Option<&Access>, item: &Item) -> Vec<String> {
     };
     let about = |line: String| format!("{subject}: {line}");
     lines.into_iter().map(about).collect()
+}
+
+/// The changes of single fields that it would widen access to undo.
+pub(super) fn narrowings(object: &Object, old: &Access, new: &Access) -> Vec<String> {
+    let (was, now) = (json!(old), json!(new));
+    let fields =
+        [&was, &now].into_iter().filter_map(|all| all.as_object()).flat_map(|all| all.keys());
+    let mut lines = Vec::new();
+    for field in fields.collect::<std::collections::BTreeSet<_>>() {
+        if was[field] == now[field] || ["binding", "publishedVersion"].contains(&field.as_str()) {
+            continue;
+        }
+        let mut undone = super::edits::without(now.clone(), &[field]);
+        if let Some(value) = was.get(field) {
+            undone[field] = value.clone();
+        }
+        let access = serde_json::from_value(undone.clone()).unwrap_or_default();
+        let item = Item { object: object.clone(), name: String::new(), id: None, access };
+        if !widenings("", Some(new), &item).is_empty() {
+            lines.extend(differences(&undone, &now));
+        }
+    }
+    lines
 }
 
 /// An Iceberg table stays the same when it is renamed.
@@ -172,7 +213,7 @@ fn covers(outer: &str, inner: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::{Value, json};
+    use serde_json::Value;
 
     fn lines(object: &Object, old: &Value, new: &Value) -> Vec<String> {
         let access = |json: &Value| serde_json::from_value::<Access>(json.clone()).unwrap();

@@ -9,8 +9,8 @@ use crate::shares::source::source_location;
 use lakeport_admin_api::{Access, AccessObject as Object, RecipientSpec, digest_of};
 use lakeport_audit::Source;
 use lakeport_metadata::control::{
-    AccessKey, ControlView, Properties, Restrictions, SchemaSource, SharedTable, Token, Volume,
-    fold_name,
+    AccessKey, ControlView, Properties, Publishing, Restrictions, SchemaSource, SharedTable, Token,
+    Volume, fold_name,
 };
 use lakeport_proto::control::{IssueToken, command::Kind};
 use std::collections::BTreeMap;
@@ -28,6 +28,8 @@ pub(crate) enum Scope {
     AccessKey(String),
     Policy(String),
     IdentityProvider(String),
+    /// With the ID of the bucket, for an audit record.
+    BucketPolicy(String, Option<u64>),
 }
 
 impl Scope {
@@ -64,6 +66,7 @@ impl Scope {
                 Self::IdentityProvider(c.provider.as_ref()?.name.clone())
             }
             Kind::DeleteIdentityProvider(c) => Self::IdentityProvider(c.name.clone()),
+            Kind::PutBucketAccess(c) => Self::BucketPolicy(c.name.clone(), Some(c.bucket_id)),
             _ => return None,
         })
     }
@@ -84,6 +87,10 @@ pub(super) struct Description {
     pub(super) share: Option<(Uuid, String)>,
     /// Those of the named recipient.
     pub(super) recipient: Option<(Uuid, String)>,
+    /// Whether the share holds commits back.
+    pub(super) is_held_back: bool,
+    /// Whether it is published by hand, and all its published versions are those that recipients saw before.
+    pub(super) is_frozen: bool,
     /// By kind, folded name, and the recipient of a grant.
     pub(super) items: BTreeMap<[String; 3], Item>,
 }
@@ -179,6 +186,8 @@ impl Description {
             history: None,
             ..Access::from(share.restrictions())
         };
+        self.is_held_back = share.publishing != Publishing::Immediate;
+        self.is_frozen = share.publishing == Publishing::Manual;
         self.add(Object::Share, (Some(id), &share.name), access);
         self.share = Some((id, share.name));
         for schema in view.schemas(id, None, usize::MAX)? {
@@ -189,6 +198,7 @@ impl Description {
         }
         for table in view.tables(id, None, usize::MAX)? {
             let name = format!("{}.{}", table.schema, table.name);
+            self.is_frozen &= table.published.as_ref().is_none_or(|published| published.frozen);
             let access = table_access(view, &table)?;
             self.add(Object::Table, (Some(table.id), &name), access);
         }
@@ -319,6 +329,16 @@ impl Description {
                     ..holder(provider.enabled, provider.grants())
                 });
                 (Object::IdentityProvider, name, access)
+            }
+            Scope::BucketPolicy(name, id) => {
+                let row = view.bucket_access(name)?.filter(|row| !row.policy.is_empty());
+                let source_id = id.map(|id| id.to_string());
+                let access = row.map(|row| Access {
+                    source_id,
+                    policy: Some(row.policy),
+                    ..Access::default()
+                });
+                (Object::BucketPolicy, name, access)
             }
             Scope::AccessKey(id) => {
                 if let Some(key) = view.access_key(id)? {

@@ -6,11 +6,15 @@
 
 mod compare;
 mod describe;
+pub(crate) mod edits;
+pub(crate) mod effect;
 pub(crate) mod readers;
+mod statements;
 
 pub(crate) use describe::Scope;
 
 use crate::error::AdminError;
+use crate::request::{Origin, submit};
 use crate::router::Admin;
 use crate::shares::edit::STALENESS_MAX;
 use compare::compare;
@@ -122,7 +126,7 @@ impl Admin {
         subject: &str,
     ) -> Result<(outcome::Kind, Vec<String>), AdminError> {
         let (mut before, mut difference) = (None, None);
-        if let Some(scope) = Scope::of(&command) {
+        if let Some(scope) = Scope::of(&command).filter(|_| !crate::plan::is_planning()) {
             let view = self.control(Freshness::Linearizable).await?;
             let now = self.gateway.clock().wall();
             difference = describable(Difference::of_command(&view, &command, now));
@@ -134,8 +138,7 @@ impl Admin {
         if crate::audit::note_change(&command) || difference.is_some() {
             audit::before_change().await;
         }
-        let metadata = self.gateway.metadata();
-        let outcome = metadata.propose_control(command).await?;
+        let outcome = submit(&self.gateway, command, Origin::Administrator).await?;
         if let outcome::Kind::Refused(refused) = &outcome {
             if difference.is_some() {
                 audit::retract_changes();
@@ -143,7 +146,7 @@ impl Admin {
             return Err(AdminError::refused(refused, subject));
         }
         // So that this node's next request sees the change. If the read fails, older views expire by themselves.
-        let refresh = metadata.control(Freshness::Linearizable);
+        let refresh = self.control(Freshness::Linearizable);
         let after = tokio::time::timeout(STALENESS_MAX, refresh).await;
         // The preview was refused, and another command has removed the reason since.
         if difference.is_none()

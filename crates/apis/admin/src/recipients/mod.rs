@@ -108,6 +108,7 @@ async fn update(
     let resource = Resource::NamedRecipient(name.clone());
     caller.authorize(&resource).await?;
     let change = body.parse()?;
+    crate::condition::require(&admin, &caller, change.based_on).await?;
     // Like filters, their values may be data.
     let recorded = RecipientChange { properties: Properties::new(), ..change.clone() };
     let detail = serde_json::to_string(&recorded).unwrap_or_default();
@@ -248,15 +249,13 @@ impl Admin {
             let resource = Resource::NamedRecipient(name.to_owned());
             caller.authorize_also(edit.action(), &resource).await?;
         }
-        let is_conditional = matches!(edit, Edit::Change(change) if change.based_on.is_some());
-        let attempts = if is_conditional { 1 } else { ATTEMPTS };
         let attempt = || async move {
             let view = self.control(Freshness::Linearizable).await?;
             require_level(&view)?;
             let command = command_for(caller, &view, find(&view, name)?, edit).await?;
             self.propose_widening(command, name).await
         };
-        Ok(retry_if_stale(attempts, attempt).await?.1)
+        Ok(retry_if_stale(ATTEMPTS, attempt).await?.1)
     }
 
     async fn current_recipient(
@@ -301,9 +300,6 @@ async fn command_for(
         Edit::Grant(names) => put.grant = shares_for(caller, view, names, edit.action()).await?,
         Edit::Revoke(names) => put.revoke = shares_for(caller, view, names, edit.action()).await?,
         Edit::Change(change) => {
-            if let Some(revision) = change.based_on.filter(|revision| *revision != 0) {
-                put.based_on_revision = revision;
-            }
             if let Some(description) = &change.description {
                 put.description.clone_from(description);
             }

@@ -10,6 +10,7 @@ pub(crate) mod lineage;
 mod owner;
 mod preview;
 mod publishing;
+pub(crate) mod rule;
 pub(crate) mod source;
 pub(crate) mod terms;
 pub(crate) mod view;
@@ -70,6 +71,7 @@ async fn create(
     let mut edit = Edit::create(&admin, &caller, &view, &requested.name)?;
     edit.describe(&requested.description)?;
     edit.set_publishing(requested.publish.as_deref()).await?;
+    edit.set_rule(requested.rule.as_ref(), true).await?;
     let mut with_source = BTreeSet::new();
     for schema in &requested.schemas {
         let name = schema.name.as_str();
@@ -134,6 +136,7 @@ async fn update(
 ) -> Result<Json<ShareView>, AdminError> {
     authorize_on_share(&caller, &name).await?;
     let change = body.parse()?;
+    crate::condition::require(&admin, &caller, change.based_on).await?;
     let attempt = || async {
         let view = admin.control(Freshness::Linearizable).await?;
         let share = find(&view, &name)?;
@@ -148,11 +151,10 @@ async fn update(
             || !change.alter.is_empty()
             || !change.add_sources.is_empty();
         let revision = depends_on_share.then_some(share.revision);
-        let report = edit.commit(change.based_on.or(revision)).await?;
+        let report = edit.commit(revision).await?;
         Ok((view, report))
     };
-    let attempts = change.based_on.map_or(ATTEMPTS_MAX, |_| 1);
-    let (view, report) = retry_if_stale(attempts, attempt).await?;
+    let (view, report) = retry_if_stale(ATTEMPTS_MAX, attempt).await?;
     admin.changed_share(&view, &name, report).await
 }
 

@@ -15,7 +15,11 @@ impl BackupService for Empty {
         Ok(api::BackupStatus::default())
     }
 
-    async fn configure(&self, _: Option<api::BackupSpec>) -> Result<(), AdminError> {
+    async fn configure(
+        &self,
+        _: Option<api::BackupSpec>,
+        _: Option<u64>,
+    ) -> Result<(), AdminError> {
         Ok(())
     }
 

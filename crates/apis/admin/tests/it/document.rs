@@ -177,6 +177,8 @@ fn governance() -> Vec<(&'static str, &'static str, String, Value)> {
         ("PUT", "/rebuild/holds/{scope}", json!({"duration": "1h"})),
         ("GET", "/rebuild", Value::Null),
         ("DELETE", "/rebuild/holds/{scope}", Value::Null),
+        ("PUT", "/buckets/{name}/policy", json!({"policy": ""})),
+        ("GET", "/buckets/{name}/policy", Value::Null),
         ("PUT", "/buckets/{name}/quota", json!({"bytes": 1_000})),
         ("GET", "/buckets/{name}/quota", Value::Null),
         ("GET", "/buckets/{name}/usage", Value::Null),

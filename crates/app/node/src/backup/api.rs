@@ -31,6 +31,7 @@ impl BackupService for Backups {
         let now = view.clock().running_time();
         let next = config.as_ref().and_then(|config| due(config, &status, now));
         Ok(api::BackupStatus {
+            revision: super::state::config_revision(&view)?,
             coverage: self.coverage(&view, config.as_ref(), &status)?,
             next_at: next.filter(|_| pending.is_none()).map(print_time),
             config: config.map(describe_config),
@@ -44,7 +45,11 @@ impl BackupService for Backups {
         })
     }
 
-    async fn configure(&self, spec: Option<api::BackupSpec>) -> Result<(), AdminError> {
+    async fn configure(
+        &self,
+        spec: Option<api::BackupSpec>,
+        required: Option<u64>,
+    ) -> Result<(), AdminError> {
         let config = spec.map(|spec| validate(spec, self.clock.wall()));
         let config = config.transpose().map_err(refusal)?;
         if let Some(config) = &config {
@@ -57,7 +62,13 @@ impl BackupService for Backups {
                 map.ok_or_else(|| internal("the cluster is not initialised yet".to_owned()))?;
             self.probe(&config.location, &map).await.map_err(refusal)?;
         }
-        self.update(|_| Ok(config.clone())).await
+        self.update(|view| match required {
+            Some(revision) if revision != super::state::config_revision(view)? => {
+                Err(AdminError::stale("the backup configuration"))
+            }
+            _ => Ok(config.clone()),
+        })
+        .await
     }
 
     async fn create(&self) -> Result<api::BackupStarted, AdminError> {

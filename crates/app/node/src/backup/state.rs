@@ -34,7 +34,12 @@ pub(super) struct Config {
 }
 
 impl Stored for Option<Config> {
-    const NAME: &'static str = "backup-config";
+    const NAME: &'static str = lakeport_admin::BACKUP_CONFIG;
+}
+
+/// 0 if backups were never configured.
+pub(super) fn config_revision(view: &ControlView) -> Result<u64, AdminError> {
+    Ok(view.sealed_secret(lakeport_admin::BACKUP_CONFIG)?.map_or(0, |row| row.revision))
 }
 
 /// What became of the latest backups.

@@ -105,11 +105,13 @@ impl Audit {
         view: &ControlView,
     ) -> BoxFuture<'a, Result<AuditStatus, ReadError>> {
         let config = Config::read(view, self.0.gateway.sealer());
+        let secret = view.sealed_secret(crate::WEBHOOK_SECRET);
         let responses = self.ask_all(view, Request::Status);
         Box::pin(async move {
             let (config, mut responses) = (config?, responses?);
             let origin = config.webhook.map(|webhook| validate_webhook(&webhook?));
             let mut status = AuditStatus {
+                revision: secret?.map_or(0, |row| row.revision),
                 enabled: config.is_enabled,
                 retention_seconds: config.retention.as_secs(),
                 max_bytes: config.max_bytes,

@@ -12,7 +12,7 @@ use lakeport_change_log::Heads;
 use lakeport_http::validate_endpoint;
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::replicated::EVENT_TARGET_PREFIX;
-use lakeport_proto::control::{ControlCursor, site_command};
+use lakeport_proto::control::{Basis, ControlCursor, site_command};
 use lakeport_proto::index::change_log_command::Kind;
 use lakeport_proto::index::{LogCursor, LogScope};
 
@@ -29,6 +29,7 @@ pub(crate) fn describe(
     let (backlog, dropped) =
         control.map_or((0, 0), |cursor| (last.saturating_sub(cursor.position), cursor.n_dropped));
     Ok(Webhook {
+        revision: webhook.revision,
         name: webhook.name().to_owned(),
         arn: format!("arn:lakeport:sqs::{}:webhook", webhook.name()),
         origin: validate_endpoint("webhook", &webhook.value.url, None).unwrap_or_default(),
@@ -67,6 +68,7 @@ impl Replication {
         &'a self,
         name: &'a str,
         spec: WebhookSpec,
+        based_on: Option<Basis>,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             config::check_name(name)?;
@@ -80,14 +82,18 @@ impl Replication {
             }
             let id = format!("{EVENT_TARGET_PREFIX}{name}");
             let heads = self.logs.heads(&view).await?;
-            self.store(self.sealed(&id, &spec), None).await?;
+            self.store(self.sealed(&id, &spec), based_on).await?;
             self.ensure_cursors(&view, &heads, (&id, &spec), true).await
         })
     }
 
     /// Removes a webhook with its backlog. Fails if there is none of this name, or a bucket still
     /// sends it events.
-    pub fn remove_webhook<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+    pub fn remove_webhook<'a>(
+        &'a self,
+        name: &'a str,
+        based_on: Option<Basis>,
+    ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let (view, id) = (self.view().await?, format!("{EVENT_TARGET_PREFIX}{name}"));
             if view.sealed_secret(&id)?.is_none() {
@@ -110,7 +116,7 @@ impl Replication {
                     ));
                 }
             }
-            self.store(removal(&id), None).await?;
+            self.store(removal(&id), based_on).await?;
             self.remove_unused_cursors(&self.logs.heads(&view).await?).await
         })
     }

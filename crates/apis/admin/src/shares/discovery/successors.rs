@@ -266,8 +266,7 @@ impl ShareDiscovery {
     /// Replaces the tables of a share that have a successor. `false` if another round has more to do. A table that
     /// was published by hand stays until its share is published again.
     pub(crate) async fn follow(&self, share: Uuid) -> Result<bool, AdminError> {
-        let metadata = self.gateway.metadata();
-        let view = metadata.control(Freshness::Linearizable).await?;
+        let view = crate::request::control(&self.gateway, Freshness::Linearizable).await?;
         let Some(share) = view.share_by_id(share)? else {
             return Ok(true);
         };

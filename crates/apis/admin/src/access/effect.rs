@@ -1,0 +1,260 @@
+//! What the change of one object grants and withdraws, and to whom.
+
+use super::edits::{Subject, configuration, differences, without};
+use super::statements::Statements;
+use super::{Difference, Scope, compare};
+use crate::error::AdminError;
+use lakeport_admin_api::{AccessChange, AccessObject};
+use lakeport_metadata::control::ControlView;
+use lakeport_metadata::control::edits::Object;
+use lakeport_types::parse_duration;
+use std::collections::BTreeSet;
+
+/// How the names of the settings begin that give nobody access. Any other may, including one that is added later.
+const OPERATIONAL: &str = "audit. change_log. clock. encryption. feature_level. garbage. heal. lifecycle. multipart. \
+    orphans. ranges. rebalance rebuild. replication.upload_priority scrub. storage. iceberg.compaction \
+    iceberg.namespace_separator iceberg.snapshot_management iceberg.undrop_period iceberg.unreferenced_file_removal \
+    delta_sharing.discovery_interval delta_sharing.endpoint delta_sharing.fair_scheduling delta_sharing.limit. \
+    delta_sharing.prepare_copies delta_sharing.provider_name delta_sharing.rewrite_cache_size \
+    delta_sharing.token_expiry_warning";
+
+#[derive(Default)]
+pub(crate) struct Effect {
+    pub(crate) changes: Vec<AccessChange>,
+    pub(crate) widens: Vec<String>,
+    pub(crate) narrows: Vec<String>,
+    /// Those that a bucket policy names.
+    pub(crate) principals: Vec<String>,
+}
+
+impl Effect {
+    pub(crate) fn of(
+        views: [&ControlView; 2],
+        object: &Object,
+        subject: &Subject,
+    ) -> Result<Self, AdminError> {
+        let ([before, after], mut effect) = (views, Self::default());
+        if let Some(scope) = scope_of(object) {
+            effect.changes = Difference::between(before, after, &scope)?.changes;
+        }
+        let mut label = format!("{} {}", subject.kind, subject.name);
+        match object {
+            Object::Share(_) | Object::Recipient(_) | Object::Token(_) => {
+                effect.add_sharing(&subject.name);
+                return Ok(effect);
+            }
+            Object::Secret(_) => {}
+            Object::Setting(name) => {
+                effect.add_setting(name, before.setting_value(name)?, after.setting_value(name)?)
+            }
+            Object::AccessKey(id) if before.access_key(id)?.is_none() => {
+                label = format!(
+                    "user {}",
+                    after.access_key(id)?.and_then(|key| key.user).unwrap_or_default()
+                );
+                effect.widens.push("gets a new access key".to_owned());
+            }
+            Object::Policy(_) if holders(after, object)?.is_empty() => {}
+            _ => effect.add_identity(views, object)?,
+        }
+        for line in effect.widens.iter_mut().chain(&mut effect.narrows) {
+            *line = format!("{label}: {line}");
+        }
+        Ok(effect)
+    }
+
+    fn add_sharing(&mut self, holder: &str) {
+        for change in &mut self.changes {
+            // The real token will have another ID.
+            if change.object == AccessObject::Token && change.before.is_none() {
+                for line in &mut change.widens {
+                    *line = line.replace(&format!("the new token {}", change.name), "a new token");
+                }
+            }
+            self.widens.extend(change.widens.clone());
+            let name = &change.name;
+            let label = match &change.object {
+                AccessObject::Table | AccessObject::Source | AccessObject::Volume => {
+                    format!("{holder}.{name}")
+                }
+                object => format!("{object} {name}"),
+            };
+            match (&change.before, &change.after) {
+                (Some(_), None) if change.object == AccessObject::Grant => {
+                    self.narrows
+                        .push(format!("recipient {holder}: can no longer read share {name}"));
+                }
+                (Some(_), None) => self.narrows.push(format!("{label}: is removed")),
+                (Some(old), Some(new)) => {
+                    let lines = compare::narrowings(&change.object, old, new);
+                    self.narrows.extend(lines.iter().map(|line| format!("{label}: {line}")));
+                }
+                (None, _) => {}
+            }
+        }
+    }
+
+    fn add_setting(&mut self, name: &str, old: Option<String>, new: Option<String>) {
+        if old == new || OPERATIONAL.split(' ').any(|start| name.starts_with(start)) {
+            return;
+        }
+        let [old, new] = [old, new].map(|value| value.unwrap_or_else(|| "the default".to_owned()));
+        let is_narrower = match name {
+            "s3.block_public_access" => new == "on",
+            "delta_sharing.self_rotation" | "delta_sharing.default_history" | "iceberg.oauth" => {
+                new == "off"
+            }
+            _ => {
+                matches!((parse_duration(&old), parse_duration(&new)), (Ok(old), Ok(new)) if new < old && !new.is_zero())
+            }
+        };
+        match is_narrower {
+            true => self.narrows.push(format!("changes from {old} to {new}")),
+            false => {
+                self.widens.push(format!("changes from {old} to {new}, which may give more access"))
+            }
+        }
+    }
+
+    fn add_identity(
+        &mut self,
+        views: [&ControlView; 2],
+        object: &Object,
+    ) -> Result<(), AdminError> {
+        let [old, new] = views.map(|view| configuration(view, object));
+        let [old, new] = [old?, new?].map(|all| without(all, &["description"]));
+        let mut was = statements(views[0], object)?;
+        // The members of a disabled group stay active, and lose its denials too.
+        if matches!(object, Object::User(_) | Object::AccessKey(_) | Object::IdentityProvider(_)) {
+            if new["enabled"] != true {
+                let how = if new.is_null() { "is removed" } else { "is disabled" };
+                self.narrows.extend((old["enabled"] == true).then(|| how.to_owned()));
+                return Ok(());
+            }
+            if old["enabled"] == false {
+                self.widens.push("is enabled".to_owned());
+                was = Statements::default();
+            }
+        }
+        match object {
+            Object::IdentityProvider(_) if old.is_null() => {
+                self.widens.push(format!("users of {} can now sign in", new["issuer"]));
+            }
+            Object::IdentityProvider(_) => self.widens.extend(differences(&old, &new)),
+            Object::AccessKey(_) if old["policy"].is_null() != new["policy"].is_null() => {
+                match new["policy"].is_null() {
+                    true => self.widens.push("gets all permissions of its user".to_owned()),
+                    false => self.narrows.push("is limited by a policy".to_owned()),
+                }
+            }
+            _ => {
+                let now = statements(views[1], object)?;
+                let (widens, narrows) = was.compare(&now);
+                self.widens.extend(widens);
+                self.narrows.extend(narrows);
+                if matches!(object, Object::BucketAccess(_)) {
+                    self.principals = was.principals(&now);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn scope_of(object: &Object) -> Option<Scope> {
+    Some(match object.clone() {
+        Object::Share(id) => Scope::Share(id),
+        Object::Recipient(id) => Scope::Recipient(id),
+        Object::Token(id) => Scope::Token(id),
+        Object::User(name) => Scope::User(name),
+        Object::Group(name) => Scope::Group(name),
+        Object::AccessKey(id) => Scope::AccessKey(id),
+        Object::Policy(name) => Scope::Policy(name),
+        Object::IdentityProvider(name) => Scope::IdentityProvider(name),
+        Object::BucketAccess(name) => Scope::BucketPolicy(name, None),
+        Object::Setting(_) | Object::Secret(_) => return None,
+    })
+}
+
+fn statements(view: &ControlView, object: &Object) -> Result<Statements, AdminError> {
+    let (mut policies, mut own) = (Vec::new(), None);
+    match object {
+        Object::User(name) => {
+            if let Some(user) = view.user(name)? {
+                policies = view.policies_of(&user)?;
+            }
+        }
+        Object::Group(name) => {
+            for name in view.group(name)?.iter().filter(|g| g.enabled).flat_map(|g| &g.policies) {
+                policies.extend(view.policy(name)?);
+            }
+        }
+        Object::Policy(name) => policies.extend(view.policy(name)?),
+        Object::AccessKey(id) => own = view.access_key(id)?.and_then(|key| key.policy),
+        Object::BucketAccess(name) => own = view.bucket_access(name)?.map(|row| row.policy),
+        _ => {}
+    }
+    let mut all = Statements::default();
+    for document in policies
+        .into_iter()
+        .map(|policy| policy.document)
+        .chain(own.filter(|text| !text.is_empty()))
+    {
+        all.add(&document);
+    }
+    Ok(all)
+}
+
+/// Who has the access that an object gives.
+pub(crate) fn holders(view: &ControlView, object: &Object) -> Result<Vec<Object>, AdminError> {
+    let mut all = Vec::new();
+    match object {
+        Object::Share(id) => {
+            for id in view.recipients_of_share(*id, None, usize::MAX)? {
+                match view.recipient(id)?.and_then(|recipient| recipient.name) {
+                    Some(_) => all.push(Object::Recipient(id)),
+                    None => all.extend(
+                        view.tokens_of_recipient(id)?.iter().map(|token| Object::Token(token.id)),
+                    ),
+                }
+            }
+        }
+        Object::Token(id) => all.extend(view.token(*id)?.map(|token| match token.share {
+            Some(_) => object.clone(),
+            None => Object::Recipient(token.recipient),
+        })),
+        Object::Group(name) => {
+            all.extend(view.members(name, None, usize::MAX)?.into_iter().map(Object::User))
+        }
+        Object::AccessKey(id) => {
+            all.extend(view.access_key(id)?.and_then(|key| key.user).map(Object::User))
+        }
+        Object::Policy(name) => {
+            let groups = view.groups(None, usize::MAX)?.into_iter();
+            let groups: BTreeSet<_> =
+                groups.filter(|g| g.policies.contains(name)).map(|g| g.name).collect();
+            for user in view.users(None, usize::MAX)? {
+                if user.policies.contains(name)
+                    || user.groups.iter().any(|group| groups.contains(group))
+                {
+                    all.push(Object::User(user.name));
+                }
+            }
+            all.extend(groups.into_iter().map(Object::Group));
+            // A claim can name any policy.
+            for provider in view.identity_providers()? {
+                let mapped = provider.group_policies.iter().map(|group| &group.policy);
+                if !provider.policy_claim.is_empty()
+                    || mapped.chain(&provider.role_policies).any(|one| one == name)
+                {
+                    all.push(Object::IdentityProvider(provider.name));
+                }
+            }
+        }
+        Object::Recipient(_) | Object::User(_) | Object::IdentityProvider(_) => {
+            all.push(object.clone())
+        }
+        Object::Setting(_) | Object::BucketAccess(_) | Object::Secret(_) => {}
+    }
+    Ok(all)
+}
