@@ -54,9 +54,10 @@ def test_from_a_csv_file_to_the_snippets_of_the_portal(console_store, tab, tmp_p
     ui.fill(Row_filter="region = current_recipient('region')")
     ui.click("Share")
     ui.click("Invite recipient")
-    ui.fill(Name="acme", Properties="region=emea")
+    ui.fill(Name="acme", Property_region="emea")
     ui.check("invite", "Invite to")
     ui.click("Create link")
+    ui.give_access()
     ui.see("Activation link created")
     link = ui.top().locator("pre").inner_text()
     ui.click("Close")
@@ -66,6 +67,7 @@ def test_from_a_csv_file_to_the_snippets_of_the_portal(console_store, tab, tmp_p
     ui.see(MARKUP)
     ui.check("share-rules", "All 2 rows")
     ui.click("Save")
+    ui.give_access()
     expect(ui.page.get_by_text("Masks: card=last:4", exact=True)).to_be_visible()
 
     portal, requested = tab(link), []

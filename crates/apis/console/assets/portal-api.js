@@ -12,7 +12,7 @@ async function request(url, options, triesLeft = 5) {
     await new Promise((resolve) => setTimeout(resolve, 1000));
     return request(url, options, triesLeft - 1);
   }
-  if (response.ok) return response.json();
+  if (response.ok) return options.isFile ? response.blob() : response.json();
   const body = await response.json().catch(() => ({}));
   if (response.status === 401) throw new ApiError("this profile is not valid, or has expired", { remedy: "ask the provider for a new one" });
   throw new ApiError(body.message ?? body.error?.message ?? body.error_description ?? `the server responded with status ${response.status}`, body.error);
@@ -70,4 +70,9 @@ export async function listShares() {
   return shares.sort((a, b) => a.name.localeCompare(b.name));
 }
 
-export const ofTable = async ({ share, schema, name }, part) => call(path`v1/shares/${share}/schemas/${schema}/tables/${name}/${part}`);
+const urlOf = ({ share, schema, name }, part) => path`v1/shares/${share}/schemas/${schema}/tables/${name}/${part}`;
+
+export const ofTable = async (table, part) => call(urlOf(table, part));
+
+export const download = async (table, format) =>
+  request(`${urlOf(table, "download")}?${query({ format })}`, { headers: { authorization: `Bearer ${await token()}` }, isFile: true });

@@ -1,15 +1,25 @@
 // What a recipient sees of its tables, its usage and its token.
 
 import { button, checkbox, form } from "./dialog.js";
-import { card, empty, facts, fill, h, heading, later, link, muted, notice, stats, tabs } from "./dom.js";
+import { badge, card, empty, facts, fill, h, heading, later, link, muted, notice, row, saveFile, stats, tabs } from "./dom.js";
 import { bytes, count, sum, time } from "./format.js";
 import { grid } from "./grid.js";
-import { call, listShares, ofTable } from "./portal-api.js";
-import { rowGrid, schemaGrid } from "./rows.js";
+import { call, download, listShares, ofTable } from "./portal-api.js";
+import { rowGrid, typeName } from "./rows.js";
 import { connectionCode } from "./snippets.js";
 
 const TYPES = { bearer: "Bearer token", oauth: "OAuth2 client", oidc: "Your identity provider" };
 const SOON_MS = 14 * 86_400_000;
+const MASKS = {
+  null: () => "always empty",
+  constant: () => "replaced by a constant",
+  redact: () => "letters and digits are replaced",
+  first: (n) => `only the first ${n} characters are real`,
+  last: (n) => `only the last ${n} characters are real`,
+  hash: () => "replaced by a hash",
+  month: () => "rounded down to the month",
+  year: () => "rounded down to the year",
+};
 const fullName = ({ share, schema, name }) => `${share}.${schema}.${name}`;
 
 async function tables() {
@@ -67,17 +77,50 @@ export function homePage(account, query, onIssued) {
   ];
 }
 
+function maskText(mask) {
+  const [kind, argument] = mask.split(":");
+  return MASKS[kind]?.(argument) ?? "changed";
+}
+
+function columns({ schemaString, masks = [] }) {
+  const isMasked = (field) => masks.some(({ column }) => column === field.name);
+  return card(null, grid("columns", [
+    { title: "Column", value: (field) => field.name, cell: (field) => row(field.name, isMasked(field) && badge("masked", "warn")) },
+    { title: "Type", value: (field) => typeName(field.type), cell: (field) => h("code", null, typeName(field.type)) },
+    { title: "Nullable", value: (field) => (field.nullable ? "Yes" : "No") },
+    { title: "Description", value: (field) => field.metadata?.comment },
+  ], JSON.parse(schemaString).fields, { style: "compact" }));
+}
+
+async function sample(table, { masks = [] }) {
+  const rows = await ofTable(table, "sample");
+  const title = (name) => (masks.some(({ column }) => column === name) ? `${name} (masked)` : name);
+  return card(null, rowGrid({ ...rows, columns: rows.columns.map(title) }));
+}
+
+function downloads(table) {
+  const save = (format) => async () => saveFile(`${table.name}.${format}`, await download(table, format));
+  return card(null, [
+    h("p", null, "Get all your rows of this table as one file, of up to a million rows and 64 MiB. A larger table needs one of the clients under Connect."),
+    row(button("Download CSV", save("csv"), { style: "primary" }), button("Download Parquet", save("parquet"))),
+    muted("Parquet keeps every value and type. In CSV, a text that begins with =, +, - or @ gets a leading apostrophe, so that no spreadsheet runs it. ",
+      "Import the file into Excel with Data, From Text/CSV to keep leading zeros and long numbers."),
+  ]);
+}
+
 export async function tablePage(account, [share, schema = "", name = ""], query) {
   const table = { share, schema, name };
   const details = ofTable(table, "details");
-  const summary = ({ description, version, timestamp, history }) => [
+  const summary = ({ description, version, timestamp, history, masks = [] }) => [
     description && h("p", null, description),
     h("p.muted", null, `Version ${version}`, timestamp != null && [", updated ", time(timestamp)], history ? ". Earlier versions are shared too." : "."),
+    masks.length > 0 && notice("warn", `The provider masks these columns: ${masks.map(({ field, mask }) => `${field} (${maskText(mask)})`).join(", ")}.`),
   ];
   // Iceberg clients read some tables that have no details in Delta's form.
   return [heading(name, { crumbs: [link("All tables", []), `${share}.${schema}`] }), later(() => details.then(summary)), tabs({
     Connect: () => card(null, connectionCode(table, account)),
-    Columns: async () => schemaGrid(JSON.parse((await details).schemaString).fields),
-    "Sample rows": async () => card(null, rowGrid(await ofTable(table, "sample"))),
+    Columns: async () => columns(await details),
+    "Sample rows": async () => sample(table, await details),
+    Download: () => downloads(table),
   }, [share, schema, name], query)];
 }

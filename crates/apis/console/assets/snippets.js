@@ -1,8 +1,9 @@
 // Code with which a recipient reads a table. Names are quoted for each language, and no snippet has a secret.
 
 import { copyable, select } from "./dialog.js";
-import { fill, h, muted, stack } from "./dom.js";
+import { fill, h, muted, notice, stack } from "./dom.js";
 
+const NEED_CREDENTIALS = ["DuckDB", "Trino"];
 const python = JSON.stringify;
 const quoted = (mark) => (text) => mark + text.replaceAll(mark, mark + mark) + mark;
 const [literal, identifier, backticks] = ["'", '"', "`"].map(quoted);
@@ -50,6 +51,13 @@ s3.region=us-east-1`],
 
 export function connectionCode(table, account) {
   const [all, code] = [snippets(table, account), stack()];
-  const choose = ([hint, ...blocks]) => fill(code, muted(hint), blocks.map((block) => copyable(...block)));
-  return [h("div.row", null, select("Client", "client", Object.keys(all), { onchange: ({ target }) => choose(all[target.value]) })), choose(all.pandas)];
+  const choose = (client) => {
+    const [hint, ...blocks] = all[client];
+    if (account.vendsCredentials === false && NEED_CREDENTIALS.includes(client)) {
+      return fill(code, notice("warn", `${client} needs temporary storage credentials, which this server does not send over plain HTTP. `,
+        "Ask the provider to turn on TLS. Until then, use pandas or Spark, or download the table as Parquet."));
+    }
+    return fill(code, muted(hint), blocks.map((block) => copyable(...block)));
+  };
+  return [h("div.row", null, select("Client", "client", Object.keys(all), { onchange: ({ target }) => choose(target.value) })), choose("pandas")];
 }

@@ -43,6 +43,7 @@ enum Endpoint {
     Metadata,
     Details,
     Sample,
+    Download,
     Files(FilesRoute),
     TableCredentials,
     Volumes,
@@ -69,6 +70,7 @@ const ROUTES: &[(M, &str, &str, A, &str, Endpoint)] = &[
     (M::GET, TABLE, "/metadata", A::SharingGetTableMetadata, "metadata", Endpoint::Metadata),
     (M::GET, TABLE, "/details", A::SharingGetTableMetadata, "details", Endpoint::Details),
     (M::GET, TABLE, "/sample", A::SharingQueryTable, "sample", Endpoint::Sample),
+    (M::GET, TABLE, "/download", A::SharingQueryTable, "download", Endpoint::Download),
     (M::POST, TABLE, "/query", A::SharingQueryTable, "query", Endpoint::Files(FilesRoute::Query)),
     (M::GET, TABLE, "/changes", A::SharingQueryTableChanges, "changes", Endpoint::Files(FilesRoute::Changes)),
     (M::POST, TABLE, "/queries/{query}", A::SharingQueryTable, "query_info", Endpoint::Files(FilesRoute::Poll)),
@@ -159,6 +161,7 @@ async fn serve(
         Endpoint::Metadata => table_routes::metadata(api, &table().await?, headers, query).await,
         Endpoint::Details => Box::pin(portal::details(api, &table().await?)).await,
         Endpoint::Sample => Box::pin(portal::sample(api, &table().await?)).await,
+        Endpoint::Download => Box::pin(portal::download(api, &table().await?, query)).await,
         Endpoint::Files(route) => {
             let began = Instant::now();
             let found = table().await?;

@@ -1,5 +1,11 @@
 //! The first rows of a table as text, read as a rewrite would read them. Nothing is written to the cache.
 
+mod export;
+mod notes;
+
+pub use export::{Export, ExportFormat};
+pub use notes::{MaskedField, TableNotes};
+
 use crate::copies::Job;
 use crate::filter::Arguments;
 use crate::internal;
@@ -41,19 +47,26 @@ pub struct Preview {
     pub is_complete: bool,
 }
 
-pub(crate) struct Rows {
+/// Takes the rows of a table until it is full.
+trait Sink: Send + 'static {
+    fn is_full(&self) -> bool;
+
+    /// Returns whether there is room for more.
+    fn add(&mut self, batch: &RecordBatch) -> Result<bool, Error>;
+}
+
+struct Rows {
     rows: Vec<Vec<Option<String>>>,
     bytes: usize,
     limit: usize,
     deadline: Instant,
 }
 
-impl Rows {
-    pub(crate) fn is_full(&self) -> bool {
+impl Sink for Rows {
+    fn is_full(&self) -> bool {
         self.rows.len() >= self.limit || self.bytes >= BYTES_MAX || Instant::now() >= self.deadline
     }
 
-    /// Returns whether there is room for more.
     fn add(&mut self, batch: &RecordBatch) -> Result<bool, Error> {
         let options = FormatOptions::new().with_null("null");
         let formats =
@@ -118,30 +131,36 @@ impl Rewriter {
         Box::pin(async move {
             // Recipients can ask for it, and it takes the memory of a rewrite.
             let _permit = self.rewrites.acquire().await.map_err(internal)?;
-            let version = self.open(table, At::Latest).await?.view(None).await?.snapshot().version;
-            // Where the recipient's client would apply deletes and column mapping, the server has to.
-            let mut rules = table.rules.clone();
-            rules.options.rewrite = true;
-            let (context, snapshot) =
-                self.open_source((&table.source, &rules), At::Version(version)).await?;
-            let mut plan = context.plan(&snapshot).await?;
-            if !rewrites_files(&table.options) {
-                plan.times = LocalTimes::Kept;
-            }
+            let (context, snapshot, plan) = self.plan_as(table).await?;
             self.first_rows(&context, &snapshot, plan, limit).await
         })
     }
 
-    async fn first_rows(
+    /// The latest version that a recipient gets, with the plan for reading its rows.
+    async fn plan_as(
+        self: &Arc<Self>,
+        table: &ResolvedTable,
+    ) -> Result<(Arc<Context>, Arc<TableSnapshot>, Plan), Error> {
+        let version = self.open(table, At::Latest).await?.view(None).await?.snapshot().version;
+        // Where the recipient's client would apply deletes and column mapping, the server has to.
+        let mut rules = table.rules.clone();
+        rules.options.rewrite = true;
+        let (context, snapshot) =
+            self.open_source((&table.source, &rules), At::Version(version)).await?;
+        let mut plan = context.plan(&snapshot).await?;
+        if !rewrites_files(&table.options) {
+            plan.times = LocalTimes::Kept;
+        }
+        Ok((context, snapshot, plan))
+    }
+
+    async fn fill<S: Sink>(
         &self,
         context: &Arc<Context>,
         snapshot: &Arc<TableSnapshot>,
-        plan: Plan,
-        limit: usize,
-    ) -> Result<Preview, Error> {
-        let plan = Arc::new(plan.for_preview());
-        let mut rows =
-            Rows { rows: Vec::new(), bytes: 0, limit, deadline: Instant::now() + TIME_MAX };
+        plan: &Arc<Plan>,
+        mut rows: S,
+    ) -> Result<S, Error> {
         let mut files = self.reader.files(snapshot).await?;
         while !rows.is_full()
             && let Some(batch) = files.next().await.transpose()?
@@ -153,13 +172,26 @@ impl Rewriter {
                 .collect();
             for file in batch {
                 if !rows.is_full() && plan.decide(&file)? != Some(false) {
-                    rows = Job::new(context, &plan, file)
+                    rows = Job::new(context, plan, file)
                         .await?
-                        .fold(FILE_DEADLINE, rows, Rows::add)
+                        .fold(FILE_DEADLINE, rows, S::add)
                         .await?;
                 }
             }
         }
+        Ok(rows)
+    }
+
+    async fn first_rows(
+        &self,
+        context: &Arc<Context>,
+        snapshot: &Arc<TableSnapshot>,
+        plan: Plan,
+        limit: usize,
+    ) -> Result<Preview, Error> {
+        let plan = Arc::new(plan.for_preview());
+        let rows = Rows { rows: Vec::new(), bytes: 0, limit, deadline: Instant::now() + TIME_MAX };
+        let rows = self.fill(context, snapshot, &plan, rows).await?;
         Ok(Preview {
             version: plan.version,
             columns: plan.written.iter().map(|at| plan.fields[*at].name.clone()).collect(),

@@ -52,6 +52,7 @@ async fn account(State(admin): State<Admin>, caller: Caller) -> Result<Json<Valu
         "type": token.kind.as_str(),
         "expiresAt": token.expires.map(print_time),
         "replaced": token.replaced_by.is_some(),
+        "vendsCredentials": admin.gateway.may_vend(&caller.context()),
         "mayRotate": may_rotate && token.replaced_by.is_none(),
     })))
 }

@@ -102,7 +102,13 @@ impl Summary {
             (AuditOutcome::Denied, _) => sums.denied += 1,
             (AuditOutcome::Throttled, _) => sums.throttled += 1,
             _ if !is_answered => sums.failed += 1,
-            (_, AuditEvent::Query) => sums.queries.add(record.latency_ms),
+            (_, AuditEvent::Query) => {
+                sums.queries.add(record.latency_ms);
+                // A download of the portal has the rows in its own response.
+                if record.detail.as_ref().is_some_and(|detail| detail.starts_with("download=")) {
+                    sums.bytes += record.bytes;
+                }
+            }
             (_, AuditEvent::Read) => {
                 sums.reads.add(record.latency_ms);
                 sums.bytes += record.bytes;
