@@ -16,6 +16,9 @@ pub struct DoctorRequest {
     /// Tables as `SCHEMA/TABLE` (default: all).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tables: Vec<String>,
+    /// Check as this recipient, with its properties and limits (default: with a token of the share).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recipient: Option<String>,
 }
 
 /// The results of the checks.

@@ -9,6 +9,7 @@ use lakeport_metadata::control::{
     ControlView, IcebergSource, SchemaSource, Share, TableLocations, TableOptions, TableSource,
     limits::TABLES_PER_SHARE_MAX,
 };
+use lakeport_proto::control::EntryRow;
 use lakeport_types::ErrorClass;
 use uuid::Uuid;
 
@@ -193,6 +194,30 @@ pub(crate) async fn may_list(caller: &Caller, bucket: &str, key: &str) -> Result
     }
 }
 
+/// Whether the caller may load a table from the catalog.
+pub(crate) async fn may_load(
+    caller: &Caller,
+    view: &ControlView,
+    table: &TableSource,
+) -> Result<bool, AdminError> {
+    let TableSource::Uniform(source) = table else {
+        return Ok(false);
+    };
+    let Some((warehouse, entry)) = view.shared_entry(source)? else {
+        return Ok(false);
+    };
+    let (table, context) = in_catalog(caller, warehouse.name, entry);
+    Ok(caller.authorize_in(Action::GetTable, &table, &context).await.is_ok())
+}
+
+/// A table of the catalog as policies see it.
+fn in_catalog(caller: &Caller, warehouse: String, entry: EntryRow) -> (Resource, Context) {
+    let uuid = Uuid::from_slice(&entry.uuid).unwrap_or_default();
+    let context =
+        Context { namespace: Some(entry.levels), table_name: Some(entry.name), ..caller.context() };
+    (Resource::Table { warehouse, uuid }, context)
+}
+
 /// The locations of a table of the catalog, unless the caller is denied the table itself. A dropped table has none,
 /// unless a share still publishes it.
 async fn iceberg_files(
@@ -205,12 +230,7 @@ async fn iceberg_files(
         return Ok(Vec::new());
     };
     let locations = TableLocations::of(&entry);
-    let table = Resource::Table {
-        warehouse: warehouse.name,
-        uuid: Uuid::from_slice(&entry.uuid).unwrap_or_default(),
-    };
-    let context =
-        Context { namespace: Some(entry.levels), table_name: Some(entry.name), ..caller.context() };
+    let (table, context) = in_catalog(caller, warehouse.name, entry);
     for action in [Action::GetTable, Action::GetTableData] {
         let may = caller.refuse_if_denied(action, &table, &context).await;
         may.map_err(|denied| refusal(name, denied))?;

@@ -1,4 +1,4 @@
-//! Finds, describes and previews tables. Reading a table here needs the same permissions as sharing it.
+//! Finds, describes and previews tables. Reading a table here needs the permissions that an engine needs to read all of it.
 
 mod inventory;
 mod statistics;
@@ -7,7 +7,7 @@ use crate::error::AdminError;
 use crate::json::Body;
 use crate::router::Admin;
 use crate::routes::Routes;
-use crate::share_access::{may_list, may_read_allowed, may_read_table};
+use crate::share_access::{may_list, may_load, may_read_allowed, may_read_table};
 use crate::shares::terms::Terms;
 use crate::table_check::{Source, requested};
 use axum::Json;
@@ -109,7 +109,10 @@ async fn readable(
     may_read_table(caller, &view, &given.name, &table).await?;
     may_read_allowed(caller, &given.name, &options).await?;
     let source = Source::find(&view, "", &given.name, table)?;
-    may_list(caller, &source.table_ref.bucket, &source.table_ref.prefix).await?;
+    // The catalog names the files of an Iceberg table to whoever may load it. Others have to list them.
+    if !may_load(caller, &view, &source.table).await? {
+        may_list(caller, &source.table_ref.bucket, &source.table_ref.prefix).await?;
+    }
     Ok((source, options))
 }
 
@@ -121,6 +124,7 @@ async fn describe(
     let (source, options) = readable(&admin, &caller, &body.parse()?).await?;
     let (snapshot, report) = source.open(&admin.tables, &options).await?;
     Ok(Json(TableDescription {
+        id: snapshot.metadata.id.clone(),
         clients: crate::table_clients::clients(&report, &[], false),
         version: snapshot.version,
         schema_string: snapshot.metadata.schema_string.clone(),

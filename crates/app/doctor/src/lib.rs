@@ -15,6 +15,7 @@ pub use profile::Profile;
 
 use futures::future::BoxFuture;
 use lakeport_admin_api::{CheckResult, Finding};
+use lakeport_diagnostics::shell_word;
 use lakeport_env::{Clock, SystemClock};
 use rustls::pki_types::CertificateDer;
 use std::time::Duration;
@@ -116,16 +117,6 @@ impl Check<'_> {
 /// Parts of a finding come from the server, and end up in a terminal.
 fn plain(text: &str) -> String {
     text.replace(char::is_control, " ")
-}
-
-/// A name as a word of a suggested command. Names may come from others, and the command is pasted into a shell.
-#[must_use]
-pub fn shell_word(name: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "_-.:,@+=/".contains(c);
-    match name.chars().all(is_plain) {
-        true => name.to_owned(),
-        false => format!("'{}'", name.replace('\'', r"'\''")),
-    }
 }
 
 fn now_s() -> i64 {

@@ -16,6 +16,9 @@ pub struct Profile {
     pub(crate) iceberg_endpoint: Option<Url>,
     pub(crate) credential: Credential,
     expires_s: Option<i64>,
+    /// Whether its token has the claims, and the properties, with which a recipient reads.
+    pub(crate) has_claims: bool,
+    pub(crate) has_properties: bool,
 }
 
 pub(crate) enum Credential {
@@ -84,13 +87,22 @@ impl Profile {
             iceberg_endpoint: iceberg.transpose()?,
             credential,
             expires_s: expires.map(OffsetDateTime::unix_timestamp),
+            has_claims: true,
+            has_properties: true,
         })
     }
 
     /// The same without the check of its expiry, for a token that was created for the run.
     #[must_use]
     pub fn temporary(mut self) -> Self {
-        self.expires_s = None;
+        (self.expires_s, self.has_claims) = (None, false);
+        self
+    }
+
+    /// Says whether such a token is that of a named recipient, or of the share.
+    #[must_use]
+    pub fn of_recipient(mut self, is_named: bool) -> Self {
+        self.has_properties = is_named;
         self
     }
 

@@ -3,7 +3,7 @@
 use crate::api::Session;
 use crate::http::{BODY_MAX, Failure, below, json, send};
 use crate::{Check, Run, files, shell_word};
-use lakeport_admin_api::{Finding, name_warning, unsendable_name};
+use lakeport_admin_api::{CheckResult, Finding, name_warning, unsendable_name};
 use lakeport_diagnostics::Code;
 use reqwest::header::USER_AGENT;
 use serde_json::{Value, json};
@@ -165,7 +165,8 @@ async fn check_table(
     }
     let Some(listed) = listed else {
         if let Some((_, failure)) = refusals.first() {
-            run.add(unreadable(check, table, failure));
+            let skipped = needs_recipient(check, session, failure);
+            run.add(skipped.unwrap_or_else(|| unreadable(check, table, failure)));
         }
         return;
     };
@@ -203,6 +204,22 @@ async fn check_table(
     if let Some((url, size)) = &listed.first {
         files::check_read(session, Check("range", &name), (url, *size), hosts, run).await;
     }
+}
+
+/// The finding about a table whose filter needs what only a recipient's own token has.
+fn needs_recipient(check: Check<'_>, session: &Session<'_>, failure: &Failure) -> Option<Finding> {
+    let (profile, code) = (&session.profile, Code::RecipientAttributeNeeded);
+    let remedy = match failure.to_string().contains("claim '") {
+        true if !profile.has_claims => {
+            "its filter uses a claim, so check it with the recipient's own profile"
+        }
+        false if !profile.has_properties => "check it as one of them, with --recipient NAME",
+        _ => return None,
+    };
+    let message = "each recipient gets its own rows";
+    failure
+        .is(code)
+        .then(|| check.finding(CheckResult::Skipped, message, Some(remedy)).with_code(code))
 }
 
 /// The finding about a table that no client can read.
