@@ -129,6 +129,7 @@ impl TableOptionsView {
             self_contained,
             // These withhold nothing.
             absent_columns: _,
+            exempt: _,
             by_name: _,
             allowed_locations: _,
             directory_access: _,

@@ -1,5 +1,6 @@
 //! Shares, which make tables available over Delta Sharing.
 
+use crate::table_options::{present, present_map};
 use crate::{TableChange, TableOptionsView, TablePreview, TableView};
 use lakeport_diagnostics::Diagnostic;
 use serde::{Deserialize, Serialize};
@@ -77,6 +78,16 @@ pub struct ShareView {
         skip_serializing_if = "Option::is_none"
     )]
     pub publish: Option<String>,
+    /// The restrictions of all its tables, including those that are added later.
+    #[serde(
+        default,
+        deserialize_with = "crate::table_options::present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub rule: Option<ShareRuleView>,
+    /// The properties that its filters need of each recipient; only in responses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub required_properties: Vec<String>,
     /// The version that recipients see of each table that has one, by `SCHEMA.TABLE`; only in the details of a share
     /// that does not publish at once, and in responses to its changes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -112,6 +123,62 @@ pub struct ShareView {
     /// How the change widens access; only in responses to changes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub widens: Vec<String>,
+}
+
+/// Restrictions that every table of a share has besides its own, unless it is `exempt`. A table that they don't fit is
+/// not shared. In responses, the options of tables include them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[schema(as = ShareRule)]
+pub struct ShareRuleView {
+    /// SQL condition that selects the rows to share; empty for all.
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub row_filter: Option<String>,
+    /// SQL condition on partition columns that selects the files to share; empty for all.
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub partition_filter: Option<String>,
+    /// Masks by column, as in the options of a table.
+    #[serde(deserialize_with = "present_map", skip_serializing_if = "Option::is_none")]
+    pub masks: Option<BTreeMap<String, String>>,
+    /// Columns not to share; empty for none.
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub exclude_columns: Option<Vec<String>>,
+    /// Masked or excluded columns that a table may lack.
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub absent_columns: Option<Vec<String>>,
+}
+
+impl ShareRuleView {
+    /// The same restrictions as options of a table.
+    pub fn options(&self) -> TableOptionsView {
+        let Self { row_filter, partition_filter, masks, exclude_columns, absent_columns } =
+            self.clone();
+        TableOptionsView {
+            row_filter,
+            partition_filter,
+            masks,
+            exclude_columns,
+            absent_columns,
+            ..TableOptionsView::default()
+        }
+    }
+}
+
+impl TryFrom<TableOptionsView> for ShareRuleView {
+    type Error = String;
+
+    fn try_from(mut options: TableOptionsView) -> Result<Self, String> {
+        let rule = Self {
+            row_filter: options.row_filter.take(),
+            partition_filter: options.partition_filter.take(),
+            masks: options.masks.take(),
+            exclude_columns: options.exclude_columns.take(),
+            absent_columns: options.absent_columns.take(),
+        };
+        let refusal =
+            "a share's rule can have only filters, masks, and excluded and absent columns";
+        options.is_empty().then_some(rule).ok_or_else(|| refusal.to_owned())
+    }
 }
 
 /// A schema of a share.
@@ -226,7 +293,7 @@ pub struct ShareList {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ShareChange {
-    /// Refuse the update unless the share still has this revision.
+    /// Refuse the update if the share was edited since this revision, like `If-Match`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub based_on: Option<u64>,
     /// A new description; empty clears it.
@@ -239,6 +306,16 @@ pub struct ShareChange {
         skip_serializing_if = "Option::is_none"
     )]
     pub publish: Option<String>,
+    /// A change of the share's rule. What is omitted stays.
+    #[serde(
+        default,
+        deserialize_with = "crate::table_options::present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub rule: Option<ShareRuleView>,
+    /// Remove the share's rule, or replace it with `rule`. Tables keep their own options.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub remove_rule: bool,
     /// Make the caller the share's owner.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopt: bool,

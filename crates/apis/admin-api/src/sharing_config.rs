@@ -1,6 +1,6 @@
 //! The declarative form of shares and recipients, which `lakeport apply` reads and exports. It holds no secret.
 
-use crate::{RecipientSpec, SourceView, TableOptionsView};
+use crate::{RecipientSpec, ShareRuleView, SourceView, TableOptionsView};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -39,6 +39,13 @@ pub struct ShareConfig {
         skip_serializing_if = "Option::is_none"
     )]
     pub publish: Option<String>,
+    /// The restrictions of all its tables, including those that are added later.
+    #[serde(
+        default,
+        deserialize_with = "crate::table_options::present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub rule: Option<ShareRuleView>,
     /// All of its schemas.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schemas: Vec<SchemaConfig>,

@@ -48,6 +48,9 @@ pub struct TableOptionsView {
     /// SQL condition on partition columns that selects the files to share; empty for all.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub partition_filter: Option<String>,
+    /// Share it without the rule of its share.
+    #[serde(deserialize_with = "switch", skip_serializing_if = "Option::is_none")]
+    pub exempt: Option<bool>,
     /// Folders (`s3://BUCKET/PREFIX`) outside a Delta table in which it may have files, as a shallow clone does.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub allowed_locations: Option<Vec<String>>,
@@ -65,7 +68,7 @@ pub struct TableOptionsView {
 /// Builds options from two others, field by field.
 macro_rules! combine {
     ($a:expr, $b:expr, |$x:ident, $y:ident| $value:expr) => {
-        combine!($a, $b, $x, $y, $value; history start_version by_name rewrite self_contained columns masks row_filter
+        combine!($a, $b, $x, $y, $value; history start_version by_name rewrite self_contained columns masks row_filter exempt
             exclude_columns absent_columns partition_filter allowed_locations directory_access delete_protection maintenance)
     };
     ($a:expr, $b:expr, $x:ident, $y:ident, $value:expr; $($field:ident)+) => {
@@ -172,7 +175,7 @@ pub(crate) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     T::deserialize(deserializer).map(Some)
 }
 
-fn present_map<'de, D: Deserializer<'de>>(
+pub(crate) fn present_map<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<BTreeMap<String, String>>, D::Error> {
     crate::properties::distinct(deserializer).map(Some)

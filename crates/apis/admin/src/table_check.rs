@@ -293,8 +293,8 @@ fn unreadable(
         }
         ErrorClass::NotFound => AdminError::new(ErrorClass::NotFound, "NoSuchTable", message)
             .with_remedy(match iceberg {
-                None => "the spec is NAME:delta:BUCKET:PATH, where PATH contains the _delta_log folder",
-                Some(_) => "the spec is NAME:iceberg:WAREHOUSE:NAMESPACE:TABLE, with the names used in the catalog",
+                None => "`lakeport table list ALIAS` lists the tables; a Delta table's path is the folder that contains _delta_log",
+                Some(_) => "`lakeport table list ALIAS` lists the tables",
             })
             .with_code(Code::TableNotFound),
         class => {

@@ -4,6 +4,7 @@ use crate::continuity::Stream;
 use crate::filter::Arguments;
 use crate::internal;
 use crate::mask::Mask;
+use crate::reads::Reader;
 use crate::rewriter::Rewriter;
 use crate::table::delta_table_ref;
 use futures::future::BoxFuture;
@@ -39,6 +40,8 @@ pub(crate) struct Rules {
     pub(crate) is_for_iceberg: bool,
     /// Whether the files of an Iceberg table must name their partitions even without a filter.
     pub(crate) needs_partitions: bool,
+    /// Who repeats this query to renew its URLs, and where it begins.
+    pub(crate) renewal: Option<(Reader, At)>,
 }
 
 impl Deref for Rules {
@@ -138,7 +141,7 @@ impl Rewriter {
             {
                 self.record_visible(view, &table, head.version).await?;
             }
-            if matches!(table.publishing, Publishing::Reference(_)) {
+            if table.serves_reference() {
                 (table.history, table.start_version) = (false, 0);
             }
             Ok(ResolvedTable { table, rules, epoch: recipient.epoch, stream: None })
@@ -161,6 +164,7 @@ impl Rewriter {
             table_id: Some(table.id),
             is_for_iceberg: false,
             needs_partitions: false,
+            renewal: None,
             arguments,
         })
     }

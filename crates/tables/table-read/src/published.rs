@@ -73,7 +73,22 @@ impl Head {
     /// The version that the owner published.
     pub fn pinned(published: &PublishedVersion) -> Self {
         let states = published.state.iter().map(|state| (published.version, state.clone()));
-        Self { states: states.collect(), ..Self::at(published.version) }
+        let is_reference = published.is_reference;
+        Self { states: states.collect(), is_reference, ..Self::at(published.version) }
+    }
+
+    /// The pin that keeps this version. That of an Iceberg table also needs its state.
+    pub fn pin(&self) -> PublishedVersion {
+        PublishedVersion {
+            version: self.version,
+            table_id: self.table_id.clone(),
+            is_reference: self.is_reference,
+            files_ms: match self.files_view {
+                ReadView::AsOf { at, .. } if at != LogLife::default().to => at.0,
+                _ => 0,
+            },
+            ..PublishedVersion::default()
+        }
     }
 
     /// As in engines, a branch has the table's current schema, and a tag that of its snapshot.

@@ -6,9 +6,9 @@ use crate::access::widens_by_discovery;
 use crate::error::AdminError;
 use crate::shares::edit::Edit;
 use crate::shares::lineage::withheld_names;
-use crate::shares::source;
 use crate::shares::terms::{Terms, folder_url, parse_folder, refuse_empty};
 use crate::shares::view::table_view;
+use crate::shares::{rule, source};
 use lakeport_admin_api::{
     IcebergTableRef, SchemaConfig, ShareConfig, ShareView, SourceView, StartVersion, TableConfig,
     TableRef, TableView, VolumeConfig,
@@ -39,6 +39,7 @@ pub(super) fn export(share: ShareView) -> ShareConfig {
         name: share.name,
         description: share.description,
         publish: share.publish,
+        rule: share.rule,
         schemas: schemas.collect(),
     }
 }
@@ -83,10 +84,14 @@ pub(super) async fn plan(
     check_sizes(wanted).map_err(|error| error.at(path))?;
     let publishing =
         edit.set_publishing(wanted.publish.as_deref()).await.map_err(|error| error.at(path))?;
-    let new = json!({ "description": wanted.description, "publish": publishing.text() });
-    match existing
-        .map(|old| json!({ "description": old.description, "publish": old.publishing.text() }))
-    {
+    let rule = edit.set_rule(wanted.rule.as_ref(), true).await.map_err(|error| error.at(path))?;
+    let new =
+        json!({ "description": wanted.description, "publish": publishing.text(), "rule": rule });
+    let old = existing.map(|old| {
+        let rule = old.rule.as_ref().map(rule::view_of);
+        json!({ "description": old.description, "publish": old.publishing.text(), "rule": rule })
+    });
+    match old {
         None => diff.create("share", &wanted.name, &new),
         Some(old) if old != new => diff.update("share", &wanted.name, &old, &new),
         Some(_) => {}
@@ -226,7 +231,7 @@ impl SchemaPlan<'_, '_> {
         let (schema, name) = (self.wanted.name.as_str(), self.qualified(&wanted.name));
         let source = table_ref(wanted)?;
         refuse_empty(&wanted.options)?;
-        let config = |terms: Terms| TableConfig { options: terms.view(), ..wanted.clone() };
+        let config = |terms: Terms| TableConfig { options: terms.own().view(), ..wanted.clone() };
         let Some(old) = old else {
             let terms = self
                 .edit
@@ -235,7 +240,8 @@ impl SchemaPlan<'_, '_> {
             self.diff.create("table", &name, &config(terms));
             return Ok(());
         };
-        let old_view = table_view(self.edit.view, old)?;
+        let options = Terms::of_table(old).own().view();
+        let old_view = TableView { options, ..table_view(self.edit.view, old)? };
         let terms = if old_view.source == source {
             if old_view.removed && wanted.options.by_name != Some(true) {
                 self.diff.warnings.push(format!(
@@ -243,12 +249,15 @@ impl SchemaPlan<'_, '_> {
                 ));
             }
             let terms = Terms::new(&wanted.options, false, wanted.delta.is_some())?;
-            let mut change = terms.change_from(&Terms::of_table(old));
+            let mut change = terms.change_from(&Terms::of_table(old).own());
             if wanted.options.start_version == Some(StartVersion::Current) {
                 change.start_version =
                     (!old.options.start_was_current).then_some(StartVersion::Current);
             }
             if change.is_empty() {
+                if self.edit.changes_rule() {
+                    self.edit.alter_table(old, &change).await?;
+                }
                 return Ok(());
             }
             change.absent_columns.clone_from(&wanted.options.absent_columns);
@@ -300,14 +309,16 @@ impl SchemaPlan<'_, '_> {
             self.diff.create("source", &name, &new_view);
             return self.edit.add_source(schema, new).await;
         };
-        if source::view_of(old) == new_view {
+        let old_view = source::view_of(&source::own(old));
+        if old_view != new_view {
+            self.diff.update("source", &name, &old_view, &new_view);
+        } else if !self.edit.changes_rule() {
             return Ok(());
         }
-        self.diff.update("source", &name, &source::view_of(old), &new_view);
         if source::source_location(old) != source::source_location(&new) {
             return self.edit.add_source(schema, new).await;
         }
-        let mut change = Terms::of_source(&new).change_from(&Terms::of_source(old));
+        let mut change = Terms::of_source(&new).change_from(&Terms::of_source(old).own());
         change.absent_columns =
             wanted.options.absent_columns.clone().filter(|_| !change.is_empty());
         let new = SchemaSource { bucket_id: old.bucket_id, ..new };

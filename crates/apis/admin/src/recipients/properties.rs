@@ -1,6 +1,7 @@
 //! Validates the properties of a recipient.
 
 use crate::error::AdminError;
+use crate::shares::rule::required_properties;
 use lakeport_metadata::control::limits::PROPERTIES_OF_RECIPIENT_BYTES_MAX as BYTES_MAX;
 use lakeport_metadata::control::{ControlView, Properties, SHARING_RULES};
 
@@ -41,4 +42,38 @@ pub(super) fn require_level(view: &ControlView, properties: &Properties) -> Resu
             Err(AdminError::needs_upgrade(format!("properties need feature level {SHARING_RULES}")))
         }
     }
+}
+
+/// About the properties that the filters of these shares need: missing ones, and values that look like mistakes.
+pub(super) fn warnings(
+    view: &ControlView,
+    properties: &Properties,
+    shares: &[String],
+) -> Result<Vec<String>, AdminError> {
+    let (mut warnings, mut used) = (Vec::new(), Properties::new());
+    for share in shares {
+        for name in required_properties(view, crate::shares::find(view, share)?.id)? {
+            match properties.get(&name) {
+                Some(values) => used.extend([(name, values.clone())]),
+                None => warnings.push(format!(
+                    "share '{share}' filters by the property '{name}', which this recipient lacks, so its queries of \
+                     those tables are refused: give it that property"
+                )),
+            }
+        }
+    }
+    for (name, values) in used {
+        if let Some(value) = values.iter().find(|value| value.trim() != value.as_str()) {
+            warnings.push(format!(
+                "property '{name}': {value:?} begins or ends with a space, so it matches only values that do too"
+            ));
+        }
+        if let Some(value) = values.iter().find(|value| value.contains([',', ';'])) {
+            warnings.push(format!(
+                "property '{name}': {value:?} is one value. For several, give the property once for each, and filter \
+                 with IN (current_recipient('{name}'))"
+            ));
+        }
+    }
+    Ok(warnings)
 }

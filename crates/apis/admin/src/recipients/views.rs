@@ -39,7 +39,13 @@ impl Admin {
         }
         let now = view.now(self.gateway.clock().wall());
         let warnings = tokens.iter().filter_map(|token| warning(view, token, now));
-        let warnings = warnings.collect();
+        let mut warnings: Vec<String> = warnings.collect();
+        // A list would read all tables of a share again for each of its recipients.
+        if ![Action::DeltaSharingListRecipients, Action::DeltaSharingListShares]
+            .contains(&caller.action())
+        {
+            warnings.extend(super::properties::warnings(view, &recipient.properties, &shares)?);
+        }
         let tokens = tokens.into_iter().map(|token| self.token_view(view, token));
         Ok(RecipientView {
             id: recipient.id.to_string(),

@@ -5,7 +5,7 @@ use super::lineage::withheld_names;
 use super::source::{self, name_in};
 use crate::error::AdminError;
 use lakeport_admin_api::{Alteration, ShareChange, TableOptionsView};
-use lakeport_diagnostics::Code;
+use lakeport_diagnostics::{Code, shell_word};
 use lakeport_metadata::control::{SchemaSource, fold_name};
 use lakeport_settings::SHARING_DEFAULT_HISTORY;
 use lakeport_types::ErrorClass;
@@ -26,6 +26,9 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
     if change.publish.is_some() {
         edit.set_publishing(change.publish.as_deref()).await?;
     }
+    if change.rule.is_some() || change.remove_rule {
+        edit.set_rule(change.rule.as_ref(), change.remove_rule).await?;
+    }
     if change.adopt {
         edit.adopt().await?;
     }
@@ -41,7 +44,7 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
         edit.add_volume((&volume.schema, &volume.name), &volume.bucket, &volume.location).await?;
         edit.need_schema(&volume.schema)?;
     }
-    if !change.alter.is_empty() {
+    if !change.alter.is_empty() || edit.changes_rule() {
         for table in view.tables(edit.id, None, usize::MAX)? {
             let (schema, name) = (table.schema.as_str(), table.name.as_str());
             if edit.is_removed(schema, name)
@@ -50,7 +53,7 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
                 continue;
             }
             let options = alterations.of_table(schema, name);
-            if !options.is_empty() {
+            if !options.is_empty() || (edit.changes_rule() && !table.discovered) {
                 edit.alter_table(&table, &options).await?;
             }
         }
@@ -121,7 +124,8 @@ async fn change_sources(
         if sources.contains_key(&folded) || added.contains(&folded) {
             let message = format!("schema '{schema}' already shares a namespace or prefix");
             let remedy = format!(
-                "use another schema, or replace it by also passing --remove \"{schema}/*\""
+                "use another schema, or replace it by also passing --remove {}",
+                shell_word(&format!("{schema}/*"))
             );
             return Err(AdminError::new(ErrorClass::AlreadyExists, "AlreadyExists", message)
                 .with_remedy(remedy));
@@ -132,10 +136,11 @@ async fn change_sources(
         edit.add_source(schema, source).await?;
     }
     for (folded, (schema, old)) in sources {
-        let mut new = old.clone();
+        let own = source::own(&old);
+        let mut new = own.clone();
         let options = alterations.alter_source(&schema, &mut new)?;
         source::exclude(&mut new, exclusions.get(&folded).map_or(&[], Vec::as_slice))?;
-        if new != old || !options.is_empty() {
+        if new != own || !options.is_empty() || edit.changes_rule() {
             edit.alter_source(&schema, (&old, new), &options).await?;
         }
     }

@@ -164,7 +164,7 @@ impl ShareDiscovery {
 
     /// Adds and removes tables of one schema. `false` if another round has more to do.
     pub(crate) async fn round(&self, share: Uuid, schema: &str) -> Result<bool, AdminError> {
-        let view = self.gateway.metadata().control(Freshness::Linearizable).await?;
+        let view = crate::request::control(&self.gateway, Freshness::Linearizable).await?;
         let source = view.schema(share, schema)?.and_then(|schema| schema.source);
         let (Some(share), Some(source)) = (view.share_by_id(share)?, source) else {
             return Ok(true);
@@ -217,11 +217,14 @@ impl ShareDiscovery {
         update.based_on = basis_revision(share.revision);
         let command = command::Kind::UpdateShare(update);
         let difference = Difference::of_command(view, &command, self.gateway.clock().wall())?;
-        match self.gateway.metadata().propose_control(command).await? {
+        match crate::request::submit(&self.gateway, command, crate::request::Origin::Discovery)
+            .await?
+        {
             outcome::Kind::Refused(refused) if refused.reason() == Reason::StaleRevision => {
                 Ok(false)
             }
             outcome::Kind::Refused(refused) => Err(AdminError::refused(&refused, &share.name)),
+            _ if crate::plan::is_planning() => Ok(true),
             _ => {
                 tracing::info!(
                     share = share.name,
@@ -327,14 +330,25 @@ impl ShareDiscovery {
             }
         }
         options.numbering = super::history::remembered(&round.former, name);
+        let absent = super::rule::absent_columns(options).to_vec();
         if !former.is_empty()
             && let Ok((id, _)) = rewriter.identify(&table.table, options).await
             && let Some(earlier) = former.get(&id)
             && let Ok(bound) =
-                rewriter.bind((&table.table, options, None), (earlier, None), &[]).await
+                rewriter.bind((&table.table, options, None), (earlier, None), &absent).await
         {
             // A table that returns may have dropped a masked column.
             options.schema_binding = bound;
+        }
+        if options.inherited.is_some() && options.schema_binding.is_empty() {
+            let bound = rewriter.bind((&table.table, options, None), ("", None), &absent).await;
+            options.schema_binding = bound.map_err(|error| match error {
+                TableError::InvalidView { what } => {
+                    let cause = what.split(". ").next().unwrap_or_default();
+                    AdminError::invalid(format!("{cause}; {}", super::rule::REMEDY))
+                }
+                error => table.unreadable(&error),
+            })?;
         }
         table.check(rewriter, "", options).await?;
         if let Some(earlier) = bound_table(&options.schema_binding).and_then(|id| former.get(&id)) {
@@ -370,8 +384,7 @@ impl ShareDiscovery {
         source: &SchemaSource,
     ) -> Result<Candidates, AdminError> {
         if view.bucket(&source.bucket)?.is_none_or(|bucket| bucket.id.0 != source.bucket_id) {
-            let reason =
-                "the bucket was deleted: remove this source from the share, and add it again";
+            let reason = "the bucket was deleted: to share the new one with the same options, pass `--reattach 'SCHEMA/*'` to `lakeport share update`";
             return Ok([("*".to_owned(), Err(reason.to_owned()))].into());
         }
         if !is_delta(source) {

@@ -1,6 +1,7 @@
 //! Builds one command that creates or changes a share. Each step checks permissions and reads the tables that it
 //! concerns; nothing changes before [`Edit::commit`].
 
+mod freeze;
 mod published;
 mod rebinding;
 mod rules;
@@ -18,15 +19,16 @@ use crate::share_access::{
 };
 use crate::table_check::{Source, new_row, requested};
 use lakeport_admin_api::{TableCheckView, TableOptionsView, TableRef};
+use lakeport_diagnostics::shell_word;
 use lakeport_gateway::Caller;
 use lakeport_metadata::control::limits::{
     COMMAND_BYTES_MAX, DESCRIPTION_BYTES_MAX, SCHEMAS_PER_SHARE_MAX, TABLES_PER_SHARE_MAX,
     VOLUMES_PER_SHARE_MAX,
 };
 use lakeport_metadata::control::{
-    ControlView, Restrictions, SHARE_HISTORY, SHARING_RULES, SchemaSource, Share, SharedTable,
-    TableOptions, TableSource, basis_revision, check_share_name, check_shared_name, fold_name,
-    level_of,
+    ControlView, Restrictions, SHARE_HISTORY, SHARING_RULES, SchemaSource, Share, ShareRule,
+    SharedTable, TableOptions, TableSource, basis_revision, check_share_name, check_shared_name,
+    fold_name, level_of,
 };
 use lakeport_proto::control::{
     AlterTable, CreateShare, NewSchema, SetSchemaSource, TableName, UpdateShare, VolumeRow, command,
@@ -54,6 +56,12 @@ pub(crate) struct Edit<'a> {
     /// `None` for a new share.
     existing: Option<Share>,
     command: UpdateShare,
+    /// That of the share after this edit; empty if it has none.
+    rule: ShareRule,
+    /// Whether the request has the rule, so that all options in it are the tables' own.
+    states_rule: bool,
+    /// Names of the tables of which the rule keeps a restriction that the request removes.
+    overridden: Vec<String>,
     /// Folded names of the tables and volumes that the command removes.
     removed: BTreeSet<(String, String)>,
     checks: Vec<TableCheckView>,
@@ -115,6 +123,9 @@ impl<'a> Edit<'a> {
             view,
             id: existing.as_ref().map_or_else(|| admin.new_uuid(), |share| share.id),
             name: name.to_owned(),
+            rule: existing.as_ref().and_then(|share| share.rule.clone()).unwrap_or_default(),
+            states_rule: false,
+            overridden: Vec::new(),
             existing,
             command: UpdateShare::default(),
             removed: BTreeSet::new(),
@@ -200,8 +211,11 @@ impl<'a> Edit<'a> {
         check_name(name)?;
         let full_name = format!("{schema}.{name}");
         let table = requested(table)?;
+        let replaced = self.view.table(self.id, schema, name)?;
+        let replaced = replaced.as_ref().map(Terms::of_table).unwrap_or_default();
         let terms = refuse_empty(options)
-            .and_then(|()| Terms::new(options, default_history, is_delta(&table)));
+            .and_then(|()| Terms::new(options, default_history, is_delta(&table)))
+            .and_then(|terms| self.impose_rule(&replaced, terms, is_delta(&table)));
         let mut terms = terms.map_err(|error| error.about(&format!("table '{full_name}'")))?;
         let source = Source::find(self.view, schema, name, table)?;
         self.authorize(&full_name, &source.table, &Terms::default(), &terms).await?;
@@ -291,7 +305,8 @@ impl<'a> Edit<'a> {
             let (schema, name) = (&old.schema, &old.name);
             self.cautions.push(format!(
                 "{schema}.{name}: it replaces a table with other version numbers, so streams and change feeds are \
-                 refused. Have recipients reload it, and then pass `--table {schema}/{name} --start-version 0`"
+                 refused. Have recipients reload it, and then pass `--table {} --start-version 0`",
+ shell_word(&format!("{schema}/{name}"))
             ));
         }
         Ok(())
@@ -335,8 +350,12 @@ impl<'a> Edit<'a> {
         addressed: Addressed,
     ) -> Result<(Terms, Option<TableCheckView>), AdminError> {
         let (name, old) = (format!("{}.{}", table.schema, table.name), Terms::of_table(table));
-        let new = old.changed(change, is_delta(&table.source));
-        let mut new = new.map_err(|error| error.about(&format!("table '{name}'")))?;
+        let mut new = self.changed_terms((&name, &old), change, is_delta(&table.source))?;
+        let is_by_rule = !sets_filters(change)
+            && Restrictions::of(&new.options).filters != Restrictions::of(&old.options).filters;
+        // A rule opens a closed table no more readily than the options of a source do.
+        let by_rule = is_by_rule.then(|| new.change_from(&old));
+        let request = by_rule.as_ref().map_or((change, addressed), |c| (c, Addressed::Implicitly));
         let followed = match old.options.by_name {
             true => table.source.clone(),
             false => self.renamed(table.source.clone())?,
@@ -355,6 +374,7 @@ impl<'a> Edit<'a> {
             .iter()
             .any(|l| !old.options.allowed_locations.contains(l));
         let is_read = sets_filters(change)
+            || is_by_rule
             || change.start_version.is_some()
             || new.options.rewrite != old.options.rewrite
             || new.options.self_contained != old.options.self_contained
@@ -363,7 +383,7 @@ impl<'a> Edit<'a> {
             return Ok((new, None));
         }
         let source = Source::of_shared(&self.admin.rewriter, self.view, table).await?;
-        let is_closed = self.stays_closed((&name, &source), (&old, &mut new), (change, addressed));
+        let is_closed = self.stays_closed((&name, &source), (&old, &mut new), request);
         if is_closed.await? {
             return Ok((new, None));
         }
@@ -438,7 +458,10 @@ impl<'a> Edit<'a> {
         check_name(schema)?;
         may_read_source(self.caller, &new).await?;
         source::bind(self.view, &mut new)?;
-        let terms = Terms::of_source(&new);
+        let replaced = self.view.schema(self.id, schema)?.and_then(|schema| schema.source);
+        let replaced = replaced.as_ref().map(Terms::of_source).unwrap_or_default();
+        let terms = self.impose_rule(&replaced, Terms::of_source(&new), source::is_delta(&new))?;
+        new.options = Some(terms.options.clone());
         if source::is_delta(&new) {
             may_write(
                 self.caller,
@@ -460,10 +483,12 @@ impl<'a> Edit<'a> {
     pub(crate) async fn alter_source(
         &mut self,
         schema: &str,
-        (old, new): (&SchemaSource, SchemaSource),
+        (old, mut new): (&SchemaSource, SchemaSource),
         change: &TableOptionsView,
     ) -> Result<(), AdminError> {
-        let terms = Terms::of_source(&new);
+        let (name, was) = (format!("{schema}.*"), Terms::of_source(old));
+        let terms = self.changed_terms((&name, &was), change, source::is_delta(&new))?;
+        new.options = Some(terms.options.clone());
         let only_excludes =
             change.is_empty() && old.exclude.iter().all(|p| new.exclude.contains(p));
         if !only_excludes {
@@ -477,7 +502,7 @@ impl<'a> Edit<'a> {
             .await?;
             self.expose(format!("{schema}.*"), &terms);
         }
-        let (mut n_altered, mut refusal) = (0, None);
+        let (mut n_altered, mut refusal, mut unfit) = (0, None, Vec::new());
         let addressed = Addressed::through(old, &new, change);
         if addressed == Addressed::Confirmed {
             self.confirmed.insert(fold_name(schema));
@@ -485,7 +510,7 @@ impl<'a> Edit<'a> {
         for table in self.discovered(schema)? {
             if is_excluded(&new, &table.name) {
                 self.remove_table(schema, &table.name);
-            } else if !change.is_empty() {
+            } else if !change.is_empty() || self.changes_rule() {
                 match self.altered(&table, change, addressed).await {
                     Ok((terms, _)) => {
                         self.push_alteration(&table, &terms);
@@ -500,6 +525,7 @@ impl<'a> Edit<'a> {
                     {
                         self.remove_table(schema, &table.name);
                         refusal.get_or_insert(error);
+                        unfit.push(format!("{schema}.{}", table.name));
                     }
                     Err(error) => return Err(error),
                 }
@@ -509,6 +535,10 @@ impl<'a> Edit<'a> {
             return Err(
                 error.about(&format!("the options fit no table of {}", source_location(&new)))
             );
+        }
+        if !unfit.is_empty() && self.changes_rule() {
+            let why = "no longer shared, because the share's rule does not fit";
+            self.cautions.push(format!("{}: {why}", some_of(&unfit)));
         }
         let new = SchemaSource { former: old.former.clone(), ..new };
         if new != *old {
@@ -551,6 +581,9 @@ impl<'a> Edit<'a> {
     pub(crate) fn command(&self, based_on: Option<u64>) -> command::Kind {
         let share_id = bytes_of(self.id);
         let update = self.command.clone();
+        // No table may come between reading the rule, or the tables that it covers, and this command.
+        let with_rule = self.existing.as_ref().filter(|s| s.rule.is_some() || self.changes_rule());
+        let based_on = based_on.or(with_rule.map(|share| share.revision));
         match self.existing {
             Some(_) => command::Kind::UpdateShare(UpdateShare {
                 share_id,
@@ -567,6 +600,7 @@ impl<'a> Edit<'a> {
                 sources: update.set_sources,
                 publishing: update.publishing,
                 owner: update.owner,
+                rule: update.rule,
             }),
         }
     }
@@ -648,7 +682,10 @@ impl<'a> Edit<'a> {
         if self.existing.is_none() && self.pins() {
             Box::pin(self.admin.publish(self.caller, &self.name)).await?;
         }
-        if self.protects_files() && self.view.map()?.is_some_and(|map| map.nodes.len() > 1) {
+        if self.protects_files()
+            && !crate::plan::is_planning()
+            && self.view.map()?.is_some_and(|map| map.nodes.len() > 1)
+        {
             tokio::time::sleep(STALENESS_MAX).await;
         }
         Ok(report)
@@ -679,6 +716,10 @@ impl<'a> Edit<'a> {
             (
                 &self.left_closed,
                 "stays closed. `share info` says why; to open it, name it with --table SCHEMA/TABLE and set all its filters",
+            ),
+            (
+                &self.overridden,
+                "keeps the restrictions of the share's rule. Change the rule (`--rule`), or mark the table as exempt (`--exempt on`)",
             ),
         ];
         let warnings = warnings.iter().filter(|(names, _)| !names.is_empty());

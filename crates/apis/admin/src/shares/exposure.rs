@@ -6,7 +6,7 @@ use super::source::{name_in, source_location};
 use super::terms::{Terms, folder_url};
 use super::view::{lost_bucket_message, some_of};
 use crate::error::AdminError;
-use lakeport_diagnostics::{Code, Diagnostic};
+use lakeport_diagnostics::{Code, Diagnostic, shell_word};
 use lakeport_metadata::control::{
     ControlView, SchemaSource, SharedTable, folder_contains, folders_overlap,
 };
@@ -132,7 +132,7 @@ impl Folders {
             if needs_view(&options)
                 || view
                     .share_by_id(share)?
-                    .is_some_and(|share| share.restrictions().is_restricted())
+                    .is_some_and(|share| share.restrictions().withholds_versions())
             {
                 let own = folder_url(&source.bucket, &source.prefix);
                 let urls = [&own].into_iter().chain(&options.allowed_locations);
@@ -225,6 +225,7 @@ pub(super) fn warnings(
             all.push(format!("{schema}.{name}: {message}"));
         }
     }
+    all.extend(super::rule::warnings(view, share, &tables)?);
     if let more @ 1.. = all.len().saturating_sub(WARNINGS_MAX) {
         all.truncate(WARNINGS_MAX);
         all.push(format!("{more} more warnings are omitted"));
@@ -259,10 +260,11 @@ fn source_warnings(
         }
     }
     if !restricted.is_empty() {
+        let all = shell_word(&format!("{schema}/*"));
         warnings.push(format!(
             "{}: restricted, but {schema}.* shares the other tables of {} without that restriction. Tables that take the \
              same name, and dbt's temporary tables, are withheld; a copy under any other name is published. Exclude such \
-             names with `--table \"{schema}/*\" --exclude PATTERN`, or give the restriction to \"{schema}/*\"",
+             names with `--table {all} --exclude PATTERN`, or give the restriction to {all}",
             some_of(&restricted),
             source_location(source)
         ));

@@ -37,6 +37,7 @@ pub(super) async fn warning(
     };
     Ok(Some(format!(
         "the owner of share '{name}', {owner}, {what}, and recipients still read it. Remove it, or take it over with \
-         `lakeport share update ALIAS/{name} --adopt`"
+         `lakeport share update ALIAS/{} --adopt`",
+        lakeport_diagnostics::shell_word(name)
     )))
 }

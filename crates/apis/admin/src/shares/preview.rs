@@ -11,14 +11,12 @@ use crate::tables::{PREVIEW_ROWS, preview_view};
 use axum::Json;
 use axum::extract::{Path, State};
 use lakeport_admin_api::{PreviewRequest, ShareView, TablePreview};
-use lakeport_diagnostics::{Code, Diagnostic};
+use lakeport_diagnostics::{Code, Diagnostic, shell_word};
 use lakeport_gateway::{Attributes, Caller, Resource, audit};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, Share};
-use lakeport_share_rewrite::parameters;
 use lakeport_table_read::Error as TableError;
-use lakeport_table_read::low_level::LiteralType;
 use std::collections::BTreeMap;
 
 const DEFAULT_ROWS: usize = 10;
@@ -90,7 +88,11 @@ async fn attributes_of(
                 share.name
             ));
             let (recipient, share) = (&name, &share.name);
-            let remedy = format!("`lakeport recipient grant ALIAS/{recipient} {share}` allows it");
+            let remedy = format!(
+                "`lakeport recipient grant ALIAS/{} {}` allows it",
+                shell_word(recipient),
+                shell_word(share)
+            );
             return Err(error
                 .with_remedy(remedy)
                 .with_code(Code::ShareNotGranted { recipient, share }));
@@ -107,11 +109,8 @@ pub(super) async fn warn_of_missing_properties(
     share: &Share,
     response: &mut ShareView,
 ) -> Result<(), AdminError> {
-    let tables = view.tables(share.id, None, usize::MAX)?;
-    let needed = tables.iter().flat_map(|table| parameters(&table.options));
-    let needed = needed.filter(|parameter| parameter.written_as == LiteralType::Property);
     let mut lacking: BTreeMap<String, Vec<String>> =
-        needed.map(|parameter| (parameter.text, Vec::new())).collect();
+        response.required_properties.iter().map(|name| (name.clone(), Vec::new())).collect();
     if lacking.is_empty() {
         return Ok(());
     }

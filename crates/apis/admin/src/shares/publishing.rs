@@ -10,7 +10,7 @@ use crate::share_access::{authorize_on_share, may_read_share};
 use axum::Json;
 use axum::extract::{Path, State};
 use lakeport_admin_api::ShareView;
-use lakeport_diagnostics::Code;
+use lakeport_diagnostics::{Code, shell_word};
 use lakeport_gateway::Caller;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{
@@ -37,7 +37,8 @@ pub(super) async fn publish(
     if share.publishing != Publishing::Manual {
         let message = format!("share '{name}' publishes by itself ({})", share.publishing);
         return Err(AdminError::invalid(message).with_remedy(format!(
-            "pin it with `lakeport share update ALIAS/{name} --publish manual`"
+            "pin it with `lakeport share update ALIAS/{} --publish manual`",
+            shell_word(&name)
         )));
     }
     may_read_share(&caller, &view, &share).await?;
@@ -125,14 +126,16 @@ impl Admin {
         let mut publish = Publish::default();
         for table in view.tables(share, None, usize::MAX)? {
             let (schema, name) = (&table.schema, &table.name);
-            let refuse =
-                |error| {
-                    let error = of_storage(error)
-                        .about(&format!("nothing was published: table '{schema}.{name}'"));
-                    error.with_remedy(format!(
-                    "repair it, or pass `--remove {schema}/{name}` to `lakeport share update`"
-                )).with_code(Code::TableBlocksPublishing { schema, table: name })
-                };
+            let word = shell_word(&format!("{schema}/{name}"));
+            let refuse = |error| {
+                let error = of_storage(error)
+                    .about(&format!("nothing was published: table '{schema}.{name}'"));
+                error
+                    .with_remedy(format!(
+                        "repair it, or pass `--remove {word}` to `lakeport share update`"
+                    ))
+                    .with_code(Code::TableBlocksPublishing { schema, table: name })
+            };
             if view.lost_bucket(&table)?.is_some() {
                 continue;
             }
@@ -149,8 +152,8 @@ impl Admin {
                          masks or filters"
                     );
                     return Err(AdminError::invalid(message).with_remedy(format!(
-                        "rebuild it with the same columns, or pass `--remove {schema}/{name}` and `--add` with options \
-                         that fit to `lakeport share update`, and publish again"
+                        "rebuild it with the same columns, or pass `--reattach {word}` with the options that must \
+                         change to `lakeport share update`, and publish again"
                     )));
                 }
                 return Err(refuse(error));
@@ -172,7 +175,7 @@ impl Admin {
         table: &SharedTable,
         version: u64,
     ) -> Option<String> {
-        if table.start_version > version && !matches!(table.publishing, Publishing::Reference(_)) {
+        if table.start_version > version && !table.serves_reference() {
             let why = "recipients can't read it until its start version is published, or you pass `--start-version current`";
             return Some(why.to_owned());
         }
@@ -182,7 +185,13 @@ impl Admin {
             return Some(format!("recipients can't read the published version: {error}"));
         }
         table.options.lineage.as_ref()?.pending.as_ref().map(|_| {
-            "it was rebuilt or dropped, and recipients keep the earlier table until the delay has passed".to_owned()
+            let until = match table.publishing {
+                Publishing::Manual => "the share is published",
+                _ => "the delay has passed",
+            };
+            format!(
+                "it was rebuilt or dropped, and recipients keep the earlier table until {until}"
+            )
         })
     }
 
@@ -208,7 +217,7 @@ impl Admin {
                 }
                 _ if table.awaits_publishing() => format!(
                     "hidden from recipients until `lakeport share publish ALIAS/{}`",
-                    share.name
+                    shell_word(&share.name)
                 ),
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => break,

@@ -114,6 +114,11 @@ pub(crate) fn bind(view: &ControlView, source: &mut SchemaSource) -> Result<(), 
     Ok(())
 }
 
+/// Without what the share's rule has added.
+pub(crate) fn own(source: &SchemaSource) -> SchemaSource {
+    SchemaSource { options: Some(Terms::of_source(source).own().options), ..source.clone() }
+}
+
 pub(crate) fn view_of(source: &SchemaSource) -> SourceView {
     SourceView {
         delta: is_delta(source).then(|| source_location(source)),

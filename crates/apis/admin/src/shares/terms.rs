@@ -42,6 +42,12 @@ impl Terms {
         }
     }
 
+    /// Without what the share's rule has added.
+    pub(crate) fn own(mut self) -> Self {
+        super::rule::lift(&mut self.options);
+        self
+    }
+
     /// The terms of a new table. A start version implies history.
     pub(crate) fn new(
         given: &TableOptionsView,
@@ -89,6 +95,7 @@ impl Terms {
                 lineage.pending = None;
             }
         }
+        options.exempt = change.exempt.unwrap_or(options.exempt);
         options.rewrite = change.rewrite.unwrap_or(options.rewrite);
         options.self_contained = change.self_contained.unwrap_or(options.self_contained);
         options.directory_access = change.directory_access.unwrap_or(options.directory_access);
@@ -188,6 +195,7 @@ impl Terms {
             history: Some(self.history),
             start_version: Some(StartVersion::Number(self.start_version)),
             by_name: Some(options.by_name),
+            exempt: Some(options.exempt),
             rewrite: Some(options.rewrite),
             self_contained: Some(options.self_contained),
             columns: Some(options.columns),
@@ -216,10 +224,12 @@ impl Terms {
 
     /// History, and the other options that are in use.
     pub(crate) fn view(&self) -> TableOptionsView {
+        let options = &self.options;
+        let mut absent = Rewriter::absent_columns(&options.schema_binding);
+        absent.retain(|n| options.masks.contains_key(n) || options.excluded_columns.contains(n));
         TableOptionsView {
             history: Some(self.history),
-            absent_columns: Some(Rewriter::absent_columns(&self.options.schema_binding))
-                .filter(|names| !names.is_empty()),
+            absent_columns: Some(absent).filter(|names| !names.is_empty()),
             ..self.all().without(&Self::default().all())
         }
     }

@@ -1,7 +1,7 @@
 //! Shares as the API shows them.
 
-use super::source;
 use super::terms::Terms;
+use super::{rule, source};
 use crate::error::AdminError;
 use crate::json::print_time;
 use lakeport_admin_api::{
@@ -33,9 +33,26 @@ pub(crate) fn share_view(view: &ControlView, share: &Share) -> Result<ShareView,
         updated_at: print_time(share.updated),
         revision: share.revision,
         publish: share.publishing.text(),
+        rule: share.rule.as_ref().map(rule::view_of),
+        required_properties: rule::required_properties(view, share.id)?,
         owner: share.owner.clone(),
         ..ShareView::default()
     })
+}
+
+/// A share whose tables and sources have only their own options, without those of its rule.
+pub(crate) fn declared_view(view: &ControlView, share: &Share) -> Result<ShareView, AdminError> {
+    let mut all = share_view(view, share)?;
+    for schema in all.schemas.iter_mut().filter(|_| share.rule.is_some()) {
+        let whole = view.schema(share.id, &schema.name)?.and_then(|schema| schema.source);
+        schema.source = whole.map(|whole| source::view_of(&source::own(&whole)));
+        for shown in &mut schema.tables {
+            if let Some(table) = view.table(share.id, &schema.name, &shown.name)? {
+                shown.options = Terms::of_table(&table).own().view();
+            }
+        }
+    }
+    Ok(all)
 }
 
 fn schema_view(

@@ -26,6 +26,11 @@ fn if_available<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     }
 }
 
+/// The time as of which the files of a pinned version are read.
+pub(super) fn files_time(published: &PublishedVersion) -> TimestampMs {
+    TimestampMs(if published.files_ms > 0 { published.files_ms } else { published.published_ms })
+}
+
 pub(super) fn during(table: &TableRef, life: LogLife) -> TableRef {
     table.with_views(life.view(), life.view())
 }
@@ -71,7 +76,7 @@ impl Rewriter {
         live: &TableRef,
         published: &PublishedVersion,
     ) -> Result<Option<Head>, Error> {
-        let (time, version) = (TimestampMs(published.published_ms), published.version);
+        let (time, version) = (files_time(published), published.version);
         let mut logs = self.logs_of(live).await?;
         // The table's id decides, because the clocks of nodes differ.
         logs.sort_by_key(|life| life.from > time);

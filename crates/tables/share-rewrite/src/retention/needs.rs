@@ -243,7 +243,7 @@ impl Rewriter {
     ) -> Result<bool, Error> {
         if !table.is_held_back()
             || matches!(table.source, TableSource::Uniform(_))
-            || table.published.as_ref().is_some_and(|published| written.0 <= published.published_ms)
+            || table.published.as_ref().is_some_and(|pin| written <= super::delta::files_time(pin))
         {
             return Ok(false);
         }

@@ -87,7 +87,7 @@ impl<'a> CatalogTable<'a> {
 
     fn is_promised(&self, version: u64) -> Result<bool, Error> {
         match &self.head {
-            Some(head) if head.is_reference => Ok(false),
+            Some(head) if head.is_reference => Ok(self.promised.versions.contains(&version)),
             Some(head) if head.version == version => Ok(true),
             _ => Ok(self.promised.versions.contains(&version)
                 || self.first_promised()?.is_some_and(|first| first <= version)),
@@ -114,7 +114,18 @@ impl<'a> CatalogTable<'a> {
     pub fn promised_state(&self) -> Result<IcebergState, Error> {
         let mut versions: BTreeSet<u64> = self.promised.versions.iter().copied().collect();
         versions.extend(self.first_promised()?.into_iter().flat_map(|first| first..=self.latest()));
-        Ok(IcebergState { earlier: Some(self.earlier(versions)?), ..self.state_of(self.latest())? })
+        let reference = self.head.as_ref().filter(|head| head.is_reference);
+        let latest = reference.map_or(self.latest(), |head| head.version);
+        Ok(IcebergState { earlier: Some(self.earlier(versions)?), ..self.state_of(latest)? })
+    }
+
+    /// A version with a metadata file that has its snapshot, as a pin records it.
+    pub fn row_to_pin(&self, version: u64) -> Result<DeltaVersionRow, Error> {
+        let mut row = self.row(version)?;
+        if row.metadata_location.is_empty() {
+            row.metadata_location = self.state_of(version)?.metadata_location;
+        }
+        Ok(row)
     }
 
     /// The state of `latest`, and those of a range whose changes it describes.

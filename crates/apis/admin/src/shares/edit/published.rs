@@ -1,7 +1,9 @@
 //! Reads a table for an edit: its latest version, and the one that recipients get.
 
+use super::rules::explain_rule;
 use super::{Edit, is_delta};
 use crate::error::AdminError;
+use crate::shares::rule;
 use crate::shares::terms::Terms;
 use crate::table_check::Source;
 use lakeport_admin_api::{StartVersion, TableCheckView, TableOptionsView};
@@ -19,9 +21,10 @@ impl Edit<'_> {
         let rewriter = &self.admin.rewriter;
         let held = self.held_back(source, old, terms).await?;
         // A branch or tag has other version numbers, and no start version.
-        let numbered = held.as_ref().filter(|(table, _)| !is_reference(&table.publishing));
+        let numbered = held.as_ref().filter(|(table, _)| !table.serves_reference());
         let published = numbered.map(|(_, version)| *version);
         let absent = change.absent_columns.as_deref().unwrap_or_default();
+        let absent = &[absent, rule::absent_columns(&terms.options)].concat();
         if !absent.is_empty() && !self.view.has_level(SHARE_HISTORY)? {
             let message = format!("absent columns need feature level {SHARE_HISTORY}");
             return Err(AdminError::needs_upgrade(message));
@@ -35,7 +38,8 @@ impl Edit<'_> {
                     absent,
                 )
                 .await;
-            terms.options.schema_binding = bound.map_err(|error| source.unreadable(&error))?;
+            terms.options.schema_binding =
+                bound.map_err(|error| explain_rule(source.unreadable(&error), terms))?;
         }
         let check = source.check(rewriter, &self.name, &mut terms.options).await?;
         let (about, latest) =
@@ -96,10 +100,11 @@ impl Edit<'_> {
     ) -> Result<Option<(SharedTable, u64)>, AdminError> {
         let was = self.existing.as_ref().map(|share| share.publishing.clone()).unwrap_or_default();
         let publishing = match &self.command.publishing {
-            Some(new) => Publishing::from(Some(new.clone())),
-            None => was.clone(),
+            Some(new) if old.is_none() || !self.freezes()? => Publishing::from(Some(new.clone())),
+            _ => was.clone(),
         };
-        if publishing == Publishing::Immediate || self.pins() {
+        if publishing == Publishing::Immediate || (publishing == Publishing::Manual && self.pins())
+        {
             return Ok(None);
         }
         let mut modes = vec![publishing.clone()];
@@ -107,7 +112,7 @@ impl Edit<'_> {
         let has_grants = self.existing.as_ref().is_some_and(|share| share.n_grants > 0);
         if old.is_some_and(|old| has_grants || !old.timeline.promises.is_empty())
             && was != publishing
-            && !is_reference(&was)
+            && !old.is_some_and(SharedTable::serves_reference)
             && !is_reference(&publishing)
             && self.view.has_level(SHARE_HISTORY)?
         {

@@ -1,18 +1,97 @@
-//! The steps of an edit that concern the whole share: its publishing, its owner, and the key of its masks.
+//! The steps of an edit that concern the whole share: its rule, its publishing, its owner, and the key of its masks.
 
 use super::Edit;
 use super::published::is_reference;
 use crate::error::AdminError;
 use crate::share_access::{may_read_share, may_retain};
-use crate::shares::owner;
-use crate::shares::terms::folder_url;
+use crate::shares::terms::{Terms, folder_url, refuse_empty};
+use crate::shares::{owner, rule};
+use lakeport_admin_api::{ShareRuleView, TableOptionsView};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::replicated::MASK_KEY;
-use lakeport_metadata::control::{ControlView, Publishing, SHARE_HISTORY, basis_absent, fold_name};
+use lakeport_metadata::control::{
+    ControlView, Publishing, Restrictions, SHARE_HISTORY, ShareRule, basis_absent, fold_name,
+};
 use lakeport_proto::control::{PutSealedSecret, UpdateShare, command};
 use lakeport_share_rewrite::has_hash_mask;
+use lakeport_types::{ErrorClass, HasClass};
+
+/// Adds the remedy for a table that a column of its share's rule does not fit.
+pub(super) fn explain_rule(error: AdminError, terms: &Terms) -> AdminError {
+    match error.class() == ErrorClass::InvalidInput && terms.options.inherited.is_some() {
+        true if error.body().remedy.is_empty() => error.with_remedy(rule::REMEDY),
+        _ => error,
+    }
+}
 
 impl Edit<'_> {
+    /// Changes or replaces the share's rule, and returns the new one. Call it before the steps for tables and sources,
+    /// and alter each of those if the edit then [changes the rule](Self::changes_rule).
+    pub(crate) async fn set_rule(
+        &mut self,
+        change: Option<&ShareRuleView>,
+        replaces: bool,
+    ) -> Result<Option<ShareRuleView>, AdminError> {
+        let none = ShareRule::default();
+        let mut new = if replaces { none.clone() } else { self.rule.clone() };
+        if let Some(change) = change {
+            let about = |error: AdminError| error.about("the share's rule");
+            if replaces {
+                refuse_empty(&change.options()).map_err(about)?;
+            }
+            new = rule::changed(&new, change).map_err(about)?;
+            if new == none && (replaces || self.rule == none) {
+                return Err(AdminError::invalid("the share's rule is empty")
+                    .with_remedy("give it a filter, a mask or an excluded column"));
+            }
+        }
+        if new != self.rule {
+            self.may_read_all().await?;
+            self.command.rule = Some(new.clone());
+        }
+        (self.rule, self.states_rule) = (new, true);
+        Ok((self.rule != none).then(|| rule::view_of(&self.rule)))
+    }
+
+    pub(crate) fn changes_rule(&self) -> bool {
+        self.command.rule.is_some()
+    }
+
+    /// Adds the share's rule to the terms that a request gives in place of `old`.
+    pub(super) fn impose_rule(
+        &self,
+        old: &Terms,
+        mut new: Terms,
+        is_delta: bool,
+    ) -> Result<Terms, AdminError> {
+        // A client may send back the options that it was shown, which include the rule.
+        if !self.states_rule && !new.options.exempt {
+            new.options.inherited.clone_from(&old.options.inherited);
+        }
+        rule::impose(&self.rule, &mut new.options)?;
+        if Restrictions::of(&new.options).filters != Restrictions::of(&old.options).filters {
+            new.options.schema_binding.clear();
+        }
+        new.validate(is_delta)?;
+        Ok(new)
+    }
+
+    /// The terms of a table or source after a change of its own options.
+    pub(super) fn changed_terms(
+        &mut self,
+        (name, old): (&str, &Terms),
+        change: &TableOptionsView,
+        is_delta: bool,
+    ) -> Result<Terms, AdminError> {
+        let new = old.clone().own().changed(change, is_delta);
+        let new = new.and_then(|new| self.impose_rule(old, new, is_delta));
+        let new = new.map_err(|error| error.about(&format!("table '{name}'")))?;
+        if !self.states_rule && rule::overrides(change, &new.options) {
+            self.overridden.push(name.to_owned());
+        }
+        Ok(new)
+    }
+
     /// Sets when recipients see commits, and returns that.
     pub(crate) async fn set_publishing(
         &mut self,
@@ -33,7 +112,17 @@ impl Edit<'_> {
         let Some(share) = &self.existing else {
             return Ok(());
         };
-        if is_reference(new) {
+        if self.freezes()? {
+            let note = match is_reference(&share.publishing) {
+                true => {
+                    "recipients keep the snapshots that they read now. `share publish` moves them to the latest version of the main branch"
+                }
+                false => {
+                    "recipients keep the versions that they read now. `share publish` moves them to the latest ones, without a delay"
+                }
+            };
+            self.exposed.insert(note.to_owned(), vec!["all tables".to_owned()]);
+        } else if is_reference(new) {
             let warning = "a branch or tag has its own version numbers and no history: streams and change feeds are \
                            refused while the share follows it";
             self.cautions.push(warning.to_owned());
@@ -82,7 +171,7 @@ impl Edit<'_> {
         }
     }
 
-    /// Whether it turns manual publishing on, which publishes the present versions.
+    /// Whether it turns manual publishing on.
     pub(super) fn pins(&self) -> bool {
         Publishing::from(self.command.publishing.clone()) == Publishing::Manual
     }
@@ -98,14 +187,19 @@ impl Edit<'_> {
         {
             self.authorize_retention(&after).await?;
         }
-        if self.pins() && self.existing.is_some() {
+        if self.freezes()? {
+            self.freeze().await?;
+        } else if self.pins() && self.existing.is_some() {
             let after = self.add_successors(after).await?;
             self.command.publish = Some(self.admin.latest_versions(&after, self.id).await?);
         }
         if self.options().any(has_hash_mask) && self.view.sealed_secret(MASK_KEY)?.is_none() {
             self.create_mask_key().await?;
         }
-        if self.command.publishing.is_some() && self.view.has_level(SHARE_HISTORY)? {
+        if self.command.publishing.is_some()
+            && !self.freezes()?
+            && self.view.has_level(SHARE_HISTORY)?
+        {
             self.record_visible().await?;
         }
         Ok(())

@@ -135,6 +135,10 @@ impl Work<'_> {
             return Ok(());
         };
         if let Some(last) = last {
+            if share.restrictions().filters.bypasses(&last.restrictions().filters) {
+                let change = "its rule was changed, and the audit log has no filter text: set the rule again before you add tables";
+                self.list(&subject.object, &share.name, change, false);
+            }
             // A mode that this release does not know publishes nothing.
             let wanted =
                 last.publish.as_ref().map(|text| text.parse().unwrap_or(Publishing::Manual));
