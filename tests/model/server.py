@@ -84,7 +84,7 @@ class Server(Store):
         return ["server", *self.layout, "--address", f"{self.address}:{self.port}", *self.args]
 
     def any_node(self) -> "Server":
-        return next(self.turns)
+        return next(node for node in self.turns if node is self or node.is_running)
 
     def kill(self) -> None:
         for node in self, *self.peers:
@@ -155,8 +155,8 @@ class Server(Store):
             if "error" in (result := session.post(f"{api}/import", file.read_bytes(), params=options).json()):
                 raise RuntimeError(result)
 
-    def admin(self, method: str, path: str, body: Any = None) -> Any:
-        return self.signed(method, f"/_lakeport/admin/v1{path}", body)
+    def admin(self, method: str, path: str, body: Any = None, **how: Any) -> Any:
+        return self.signed(method, f"/_lakeport/admin/v1{path}", body, **how)
 
     def catalog(self, method: str, path: str, body: Any = None, query: dict[str, str] | None = None) -> Any:
         return self.signed(method, f"/_iceberg/v1{path}", body, query)

@@ -13,7 +13,7 @@ from pyiceberg.types import StringType
 
 from ..actions import jobs, operator, rebuilds, replication
 from ..actions.rules import MASKS
-from ..data import DATA, DELTA, ICEBERG, NAMESPACE, TENANTS, Row
+from ..data import DATA, DELTA, ICEBERG, NAMESPACE, TENANTS
 from ..engines import identifier
 from ..server import Credentials, Server, checked
 from ..world import SHARE_HISTORY, Standby
@@ -54,8 +54,6 @@ def delete_row(line: Pipeline) -> None:
         else:
             world.engines.iceberg(table).delete(EqualTo("id", row.cells["id"]))
         row.removed_at = world.now
-        line.deletes.add(commit := Row({}))
-        line.pending[commit] = today()
 
 
 @event(0.3)
@@ -115,7 +113,6 @@ def engine_cleanup(line: Pipeline) -> None:
                 else:
                     before = reachable(loaded := world.engines.iceberg(table))
                     loaded.maintenance.expire_snapshots().older_than(dt.datetime.now(dt.UTC)).commit()
-                    line.note_expiry(table)
                     vended = Credentials.vended({"config": loaded.config})
                     for location in before - reachable(world.engines.iceberg(table)):
                         world.accepted(world.server.signed("DELETE", location.removeprefix("s3:/"), credentials=vended))
@@ -135,7 +132,6 @@ def store_cleanup(line: Pipeline) -> None:
             else:
                 for job in "icebergSnapshotManagement", "icebergUnreferencedFileRemoval":
                     checked(jobs.run_job(world, table, job))
-                line.note_expiry(table)
 
 
 def next_day(line: Pipeline, by_s: int = 60) -> None:
@@ -237,6 +233,13 @@ def restart(line: Pipeline) -> None:
     operator.restart(line.world)
 
 
+def lose_node(line: Pipeline) -> None:
+    """It stays down until the next restart."""
+    if peers := line.world.server.peers:
+        with line.world.step("kill a node"):
+            line.world.pick(peers).kill()
+
+
 @event(0.3)
 def new_consumer(line: Pipeline) -> None:
     job = line.world.pick(line.jobs)
@@ -261,10 +264,7 @@ def long_read(line: Pipeline) -> None:
             job.consumer.renew()
             world.counts["renewals"] += 1
         except Stopped as error:
-            if meanwhile is set_codec and "ids are gone" in str(error):
-                world.counts["errors (known fault: renewal after a new codec)"] += 1
-            else:
-                world.report("renewal-failed", f"{job}: {error}")
+            world.report("renewal-failed", f"{job}: {error}")
 
 
 def standby(line: Pipeline) -> Server:
@@ -282,10 +282,10 @@ def switchover(line: Pipeline) -> None:
         world.connect(other)
 
 
-def lose_commit(line: Pipeline, cause: Cause, go_back: Callable[[], None]) -> None:
-    """Consumers may read a commit that the store then loses. Later commits can take its number."""
+def lose_commit(line: Pipeline, cause: Cause, go_back: Callable[[], None], rate: float) -> None:
+    """At that rate, consumers read a commit that the store then loses. Later commits can take its number."""
     world, known = line.world, set(line.rows.values())
-    if world.chance(0.7):
+    if world.chance(rate):
         append(line)
         release(line)
         line.drain()
@@ -301,7 +301,7 @@ def lose_commit(line: Pipeline, cause: Cause, go_back: Callable[[], None]) -> No
 
 
 @event(0.08)
-def promote(line: Pipeline) -> None:
+def promote(line: Pipeline, rate: float = 0.7) -> None:
     world, other = line.world, standby(line)
     with world.step("let the standby catch up, and stop it"):
         replication.catch_up(world)
@@ -315,15 +315,15 @@ def promote(line: Pipeline) -> None:
         world.standby = None
         world.connect(other)
 
-    lose_commit(line, Cause.PROMOTION, go_back)
+    lose_commit(line, Cause.PROMOTION, go_back, rate)
 
 
 @event(0.05)
-def restore(line: Pipeline) -> None:
+def restore(line: Pipeline, rate: float = 0.7) -> None:
     world, server = line.world, line.world.server
     folder, key = server.home / "backups", ["--key-file", str(server.home / "backup.key")]
     # A delay would take a day, after which garbage collection has outdated the backup.
-    world.require(len(world.sites) == 1 and not server.peers and not folder.exists() and line.mode != DELAY)
+    world.require(not world.standby and not folder.exists() and line.mode != DELAY)
     with world.step("make a backup"):
         folder.mkdir()
         (server.home / "backup.key").write_text(world.rng.randbytes(32).hex())
@@ -333,11 +333,16 @@ def restore(line: Pipeline) -> None:
 
     def go_back() -> None:
         server.kill()
-        server.cli("admin", "backup", "restore", str(folder), str(server.drives[0]), *key, "--overwrite-metadata", "--yes")
+        surveys = {str(node.drives[0]): node.home / "survey.json" for node in (server, *server.peers)}
+        for drive, file in surveys.items():
+            file.write_text(server.cli("admin", "backup", "survey", drive).stdout)
+        for drive in surveys:
+            server.cli("admin", "backup", "restore", str(folder), drive, *key, "--survey", *map(str, surveys.values()),
+                       "--overwrite-metadata", "--yes")
         operator.start(world)
         server.cli("admin", "backup", "confirm", "it", "--yes")
 
-    lose_commit(line, Cause.RESTORE, go_back)
+    lose_commit(line, Cause.RESTORE, go_back, rate)
 
 
 @event(0.25, 0.7)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any
 
-from ..data import DATA, DELTA, ICEBERG, MARKED_COLUMNS, NAMESPACE, PREFIX, TENANTS, WAREHOUSE, Row, Table
+from ..data import DATA, DELTA, MARKED_COLUMNS, NAMESPACE, PREFIX, TENANTS, WAREHOUSE, Row, Table
 from ..engines import arrow
 from ..server import checked
 from ..world import SHARE_HISTORY, World
@@ -30,7 +30,7 @@ CONDITIONS: dict[str, Callable[[dict[str, str], int, str], bool]] = {
 
 
 class Cause(StrEnum):
-    """The only reasons for which a consumer may get an error."""
+    """The only reasons for which a consumer may get an error. `docs/guides/streams.md` lists them."""
 
     REPLACED = "table replaced"
     ACCESS = "access withdrawn"
@@ -40,11 +40,8 @@ class Cause(StrEnum):
     REF = "switch to or from ref:"
     RESTORE = "restore"
     PROMOTION = "promotion without a handover"
-    # These two end a stream only at the Iceberg endpoint.
-    DELETE = "rows deleted"
+    # This one ends a stream only at the Iceberg endpoint.
     SELECTION = "other rows or columns selected"
-    # No cause, but a known fault: streams of a table that is served with its own snapshots depend on those.
-    OWN_SNAPSHOTS = "known fault: own snapshots"
 
 
 def today() -> dt.date:
@@ -82,12 +79,7 @@ class Pipeline:
         # The rows that are not published yet, with the day of their commit; and those that a promotion or a restore has undone.
         self.pending: dict[Row, dt.date] = {}
         self.undone: set[Row] = set()
-        # Each stands in `pending` for a commit that deletes a row.
-        self.deletes: set[Row] = set()
         self.cause: Cause | None = None
-        # The Iceberg tables that have lost snapshots, and `serves_own_snapshots` after the last step.
-        self.expired: set[Table] = set()
-        self.served_own_snapshots = False
         self.first_day = today()
         world.invariants.append(self.observe)
 
@@ -166,14 +158,6 @@ class Pipeline:
         is_restricted = any([*chosen, is_masked, self.options.get("rewrite"), self.options.get("selfContained")])
         return chosen, is_restricted, OWN_ROWS in str(chosen) and self.tenant
 
-    def serves_own_snapshots(self) -> bool:
-        return ICEBERG in self.tables and self.mode == "immediate" and not self.selection()[1] and not self.options.get("startVersion")
-
-    def note_expiry(self, table: Table) -> None:
-        self.expired.add(table)
-        if self.serves_own_snapshots():
-            self.end_iceberg_streams(Cause.OWN_SNAPSHOTS)
-
     def end_iceberg_streams(self, cause: Cause) -> None:
         for job in self.jobs:
             if job.consumer.kind == "iceberg" and job.has_started:
@@ -195,12 +179,6 @@ class Pipeline:
         """Follows a step."""
         if self.mode in ("immediate", DELAY):
             self.pending = {row: day for row, day in self.pending.items() if self.mode == DELAY and day == today()}
-        if self.deletes - self.pending.keys():
-            self.deletes &= self.pending.keys()
-            self.end_iceberg_streams(Cause.DELETE)
-        if self.served_own_snapshots != self.serves_own_snapshots():
-            self.served_own_snapshots ^= True
-            self.end_iceberg_streams(Cause.OWN_SNAPSHOTS)
         withheld = self.withheld()
         for job in self.jobs:
             job.excused = job.excused | withheld if job.has_started else withheld
@@ -226,9 +204,6 @@ class Pipeline:
     def run(self, job: Job, batches: int | None = None, files: int = 1000, crashes: bool = False) -> None:
         """Within a step."""
         world, table = self.world, self.tables[job.consumer.table]
-        if job.consumer.kind == "iceberg" and not job.has_started and self.serves_own_snapshots() and table in self.expired:
-            world.counts[f"streams begun after expiry ({Cause.OWN_SNAPSHOTS})"] += 1
-            job.excused = set(table.rows)
         job.has_started, job.has_failed = True, False
         world.counts["resumptions inside a version"] += job.consumer.is_inside_version()
         try:

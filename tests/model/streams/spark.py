@@ -1,4 +1,4 @@
-"""Real Spark stops inside a version and resumes after each event, in both response formats and with the Iceberg source."""
+"""Real Spark stops inside a version and resumes after each event: in both response formats, as change feeds, and as Iceberg streams."""
 
 import atexit
 import functools
@@ -13,11 +13,12 @@ from ..data import DELTA, ICEBERG, SSE_S3
 from ..world import World
 from . import events
 from .consumers import SCHEMA, SHARE, Consumer, Record, Stopped
-from .pipeline import DELAY, OWN_ROWS, WINDOW, Job, Pipeline
+from .pipeline import COLUMNS, DELAY, OWN_ROWS, WINDOW, Job, Pipeline
 
 PACKAGES = ["io.delta:delta-sharing-spark_2.12:3.3.2", "org.apache.iceberg:iceberg-spark-runtime-3.5_2.12:1.12.0",
             "org.apache.iceberg:iceberg-aws-bundle:1.12.0"]
-KINDS = ["parquet", "delta", "iceberg"]
+# The connector streams a change feed only in the parquet format.
+KINDS = ["parquet", "delta", "iceberg", "parquet feed"]
 CRASH = "the test ends this run"
 
 
@@ -56,6 +57,9 @@ def session() -> Any:
 class SparkStream(Consumer):
     """Each run goes to the next node. One with a number of batches always ends by a crash."""
 
+    # Without one, it begins with a snapshot.
+    starting_version: int | None = None
+
     def __init__(self, world: World, kind: str, table: str, token: str) -> None:
         super().__init__(world, kind, table, token)
         self.checkpoint = world.sites[0].home / f"checkpoint-{uuid.uuid4().hex}"
@@ -80,10 +84,15 @@ class SparkStream(Consumer):
             for key, value in settings.items():
                 spark.conf.set(f"spark.sql.catalog.{name}{key}", value)
             reader = spark.readStream.format("iceberg").option("streaming-max-files-per-micro-batch", files)
+            reader = reader.options(**{f"streaming-skip-{operation}-snapshots": True for operation in ("delete", "overwrite")})
             return reader.load(f"{name}.{SCHEMA}.{self.table}")
         profile = self.checkpoint.with_name(f"{name}.share")
         profile.write_text(json.dumps({"shareCredentialsVersion": 1, "endpoint": f"{endpoint}/delta-sharing", "bearerToken": self.token}))
-        reader = spark.readStream.format("deltaSharing").options(responseFormat=self.kind, maxFilesPerTrigger=files)
+        reader = spark.readStream.format("deltaSharing").options(responseFormat=self.kind.split()[0], maxFilesPerTrigger=files)
+        if "feed" in self.kind:
+            reader = reader.option("readChangeFeed", True)
+        if self.starting_version is not None:
+            reader = reader.option("startingVersion", self.starting_version)
         return reader.load(f"{profile}#{SHARE}.{SCHEMA}.{self.table}")
 
     def run(self, batches: int | None, files: int, crashes: bool) -> Iterator[Record]:
@@ -107,7 +116,10 @@ class SparkStream(Consumer):
         finally:
             if query:
                 query.stop()
-        yield from (record for batch in taken for record in batch)
+        for record in (record for batch in taken for record in batch):
+            if "feed" in self.kind and record["_change_type"] != "insert":
+                self.world.report("share-differs", f"the {self.kind} of a table that only grows has {record}")
+            yield record
         if failure:
             raise Stopped(failure)
 
@@ -123,9 +135,10 @@ SCRIPT: list[list[Callable[[Pipeline], None]]] = [
     [events.midnight],
     [lambda line: line.alter(masks={"ssn": "redact"}), events.set_codec],
     [lambda line: line.alter(excludeColumns=["note"], partitionFilter="region <> 'r1'")],
-    [lambda line: line.alter(excludeColumns=[], partitionFilter="", rowFilter="tenant = 'acme'", selfContained=True)],
+    [lambda line: line.alter(excludeColumns=[], partitionFilter="", rowFilter="tenant = 'acme'", selfContained=True),
+     lambda line: line.alter(columns=COLUMNS, rewrite=True)],
     [lambda line: events.set_mode(line, DELAY), events.append, rotate_keys],
-    [lambda line: events.set_mode(line, "manual"), events.store_cleanup, events.engine_cleanup],
+    [lambda line: events.set_mode(line, "manual"), events.store_cleanup, events.engine_cleanup, events.lose_node],
     [events.restart],
     [events.switchover],
 ]
@@ -145,15 +158,25 @@ def run_spark(world: World, counts: Counter[str], only: frozenset[str]) -> None:
     line.share([DELTA, ICEBERG], len(SCRIPT) + 5,
                {"rowFilter": f"{OWN_ROWS} AND {WINDOW}", "masks": {"ssn": "last:4"}, "byName": True})
     line.jobs = [Job(SparkStream(world, kind, table, line.new_token())) for table in line.tables for kind in sorted(only) or KINDS]
+    for job in line.jobs:
+        if isinstance(job.consumer, SparkStream) and "feed" in job.consumer.kind:
+            job.consumer.starting_version = 0
     for happenings in SCRIPT:
         for happen in happenings:
             happen(line)
         take_one_file(line)
     for happen in events.switchover, events.append, events.release, Pipeline.drain, events.engine_cleanup, events.rebuild:
         happen(line)
-    line.alter(rowFilter="", masks={"ssn": "off"}, selfContained=False)
+    line.alter(rowFilter="", masks={"ssn": "off"}, selfContained=False, columns=[], rewrite=False)
     take_one_file(line)
     for happen in events.append, events.engine_cleanup, events.release, Pipeline.drain:
+        happen(line)
+    # So the store that is promoted, and then restored, is the one with all the nodes.
+    events.switchover(line)
+    events.promote(line, rate=1)
+    events.restore(line, rate=1)
+    line.alter(rowFilter=OWN_ROWS)
+    for happen in events.append, events.release, take_one_file, events.change_property, events.append, events.release, Pipeline.drain:
         happen(line)
     # Without history, a new Iceberg stream still gets all rows.
     line.jobs = [line.reload(job) for job in line.jobs if job.consumer.kind == "iceberg"]
