@@ -1,6 +1,7 @@
 """Runs seeds in parallel against the binary in LAKEPORT_BIN, prints those that fail, and sums up."""
 
 import argparse
+import logging
 import multiprocessing
 import os
 import resource
@@ -103,6 +104,7 @@ def trust_one_certificate(folder: Path) -> None:
 def main() -> int:
     options, began, outcomes = arguments(), time.monotonic(), []
     warnings.simplefilter("ignore")
+    logging.getLogger("pyiceberg").setLevel(logging.ERROR)
     # Flushes cost nothing in memory, and no step cuts the power.
     memory = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
     with TemporaryDirectory(prefix="lakeport-model-") as build, TemporaryDirectory(prefix="lakeport-model-", dir=memory) as work:

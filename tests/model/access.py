@@ -186,6 +186,10 @@ class Share:
     token: str = ""
     token_id: str = ""
     grants: list[Grant] = field(default_factory=list)
+    # How many edits were accepted, the number of the last one that changed something, and each owner's `View`.
+    n_edits: int = 0
+    last_change: int = 0
+    views: dict[Any, Any] = field(default_factory=dict)
 
     def of_kind(self, kind: str, schema: str | None = None) -> list[Grant]:
         return [grant for grant in self.grants if grant.kind == kind and schema in (None, grant.schema)]

@@ -55,6 +55,7 @@ class Table:
     partitioned_by: str | None = None
     has_change_feed: bool = False
     has_renamed_columns: bool = False
+    has_numeric_ids: bool = False
     # The KMS key that the catalog assigns to its files.
     own_key: str | None = None
     was_maintained: bool = False
@@ -87,6 +88,12 @@ class Table:
     @property
     def required_key(self) -> str | None:
         return self.own_key or self.bucket.required_key
+
+    def place(self) -> dict[str, str]:
+        """As a share's entry names it."""
+        if self.format == DELTA:
+            return {"sourceType": DELTA, "bucket": self.bucket.name, "location": self.path}
+        return {"sourceType": ICEBERG, "warehouse": self.bucket.name, "namespace": self.parent, "table": self.name}
 
     def move(self, path: str) -> None:
         self.former_paths.add(self.path)

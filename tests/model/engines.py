@@ -31,13 +31,13 @@ def requested_encryption(table: Table) -> str | None:
 
 
 def arrow(table: Table, rows: list[Row]) -> pa.Table:
-    arrays = {}
+    arrays, types = {}, {"day": pa.date32(), "id": pa.int64() if table.has_numeric_ids else pa.string()}
     for column, name in table.columns.items():
         cells = [row.cells.get(column) for row in rows]
         if column == "customer":
             arrays[name] = pa.array([uuid.UUID(CUSTOMERS[str(tenant)]).bytes for tenant in cells], pa.binary(16)).cast(pa.uuid())
         else:
-            arrays[name] = pa.array(cells, pa.string()).cast(pa.date32() if column == "day" else pa.string())
+            arrays[name] = pa.array(cells, pa.string()).cast(types.get(column, pa.string()))
     return pa.table(arrays)
 
 

@@ -1,5 +1,6 @@
 """Markers are random values, each of which is written to one cell or object. Finding one anywhere tells what got there."""
 
+import base64
 import contextlib
 import functools
 import random
@@ -30,10 +31,29 @@ def values(data: bytes) -> tuple[str, ...]:
     return tuple(found.decode() for found in PATTERN.findall(str(table.to_pydict()).encode()))
 
 
+@functools.lru_cache(maxsize=512)
+def beside_rows(data: bytes) -> frozenset[str]:
+    """The markers in a Parquet file's dictionary pages, and in the Arrow schema that its footer has in base64."""
+    footer = pq.read_metadata(pa.BufferReader(data))
+    chunks = [footer.row_group(group).column(n) for group in range(footer.num_row_groups) for n in range(footer.num_columns)]
+    pages = [dictionary_page(data, chunk) for chunk in chunks if chunk.has_dictionary_page]
+    return frozenset(search(b" ".join([*pages, base64.b64decode((footer.metadata or {}).get(b"ARROW:schema", b""))])))
+
+
+def dictionary_page(data: bytes, chunk: pq.ColumnChunkMetaData) -> bytes:
+    """Decompressed. Its header begins with three Thrift integers: the type and the two sizes. It ends where the data pages begin."""
+    start = chunk.dictionary_page_offset
+    fields = re.findall(rb"\x15([\x80-\xff]*[\x00-\x7f])", data[start:start + 14])[:3]
+    _, size, stored = (sum((byte & 0x7f) << 7 * n for n, byte in enumerate(field)) // 2 for field in fields)
+    end = chunk.data_page_offset if chunk.num_values else start + chunk.total_compressed_size
+    page = data[end - stored:end]
+    return page if chunk.compression == "UNCOMPRESSED" or not size else bytes(pa.decompress(page, size, chunk.compression))
+
+
 def decode(data: bytes) -> set[str]:
     """The markers that a reader of the file's format finds, or a byte search."""
     if data.startswith(b"PAR1"):
-        return search(data) | set(values(data))
+        return search(data) | set(values(data)) | beside_rows(data)
     return search(uncompressed(data))
 
 

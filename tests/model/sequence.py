@@ -13,13 +13,14 @@ from .actions import ACTIONS, Action
 from .data import DATA, DELTA, ICEBERG, KMS_KEYS, SSE_S3, VAULT, WAREHOUSE
 from .invariants import invariants
 from .invariants.storage import listing
+from .owners import create_owners
 from .server import Server, checked
 from .violations import Violated, Violation
-from .world import REPLICATION, NotApplicable, World
+from .world import PLANS, REPLICATION, NotApplicable, World
 
 # The multiples of this get the actions of replication, which take several times as long as the others.
 REPLICATED_EVERY = 4
-# The multiples of this get shares with a rule for each recipient.
+# The multiples of this get shares with a rule for each recipient, and the seeds after those get the actions of `tenants`.
 RULES_EVERY = 3
 
 
@@ -106,10 +107,13 @@ def run_actions(world: World, counts: Counter[str], n_steps: int) -> None:
     for name in KMS_KEYS:
         if name in world.encryptions:
             checked(world.server.admin("PUT", f"/kms/keys/{name}"))
+    if world.feature_level >= PLANS:
+        create_owners(world)
     actions = [action for action in ACTIONS if not action.is_recent or world.feature_level >= action.level]
     is_replicated = world.seed % REPLICATED_EVERY == 0 and world.feature_level >= REPLICATION
     actions = [action for action in actions if is_replicated or not action.name.startswith("replication.")]
     actions = [action for action in actions if world.seed % RULES_EVERY == 0 or not action.name.startswith("rules.")]
+    actions = [action for action in actions if world.seed % RULES_EVERY == 1 or not action.name.startswith("tenants.")]
     weights = draw_weights(world, actions)
     named = {action.name: action for action in ACTIONS}
     opening = ["writer.create_table", *["writer.create_table"] * world.chance(0.7), "owner.create_share",
@@ -123,6 +127,9 @@ def run_actions(world: World, counts: Counter[str], n_steps: int) -> None:
         perform(world, world.rng.choices(actions, weights)[0], counts)
     if world.seed % RULES_EVERY == 0:
         perform(world, named["rules.share_by_rule"], counts)
+    for action in actions:
+        if action.name.startswith("tenants.") and not counts[action.name]:
+            perform(world, action, counts)
     if is_replicated:
         for name in "add_standby", "verify", world.pick(["switchover", "promote"]):
             perform(world, named[f"replication.{name}"], counts)

@@ -14,7 +14,9 @@ import pyarrow.parquet as pq
 import pytest
 from harness.last_release import RELEASE_4FED1F5, built, needs_4fed1f5
 
-from .markers import decode, new_marker, search
+from .markers import decode, new_marker, search, values
+
+needs_566f0a91 = pytest.mark.skipif(not built("566f0a91"), reason="needs the binary of 566f0a91: run `make last-release RELEASE=566f0a91`")
 
 
 def run(*args, binary=None):
@@ -26,7 +28,8 @@ def test_seeds_pass_and_the_checks_see_data():
     done = run("--seeds", "1..8")
     assert done.returncode == 0, done.stdout + done.stderr
     for check in ("recipient reads", "old URLs tried", "stream polls", "tables read", "unencrypted markers found on the drive",
-                  "versions verified on the standby", "failovers", "events awaited", "reads under a rule", "samples in the portal"):
+                  "versions verified on the standby", "failovers", "events awaited", "reads under a rule", "samples in the portal",
+                  "conflicts that list the changes", "dry runs that must widen", "reads of a tenant", "corrections"):
         assert re.search(rf"\b[1-9]\d* {check}", done.stdout), done.stdout
 
 
@@ -46,6 +49,22 @@ def test_markers_are_found_in_compressed_files():
         assert (search(data), decode(data)) == (set(), {marker})
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize("codec", ["snappy", "gzip", "zstd"])
+def test_markers_are_found_in_dictionaries_and_footers(codec):
+    used, unused, described = (new_marker(random.Random(n)) for n in range(3))
+    schema, file = pa.schema([pa.field("note", pa.dictionary(pa.int32(), pa.string()), metadata={"example": described})]), io.BytesIO()
+    pq.write_table(pa.table([pa.array([used, unused * 20]).dictionary_encode()[:1]], schema=schema), file, compression=codec)
+    assert (values(file.getvalue()), decode(file.getvalue())) == ((used,), {used, unused, described})
+
+
+@needs_566f0a91
+def test_other_tenants_dictionaries_are_found_in_an_earlier_release():
+    done = run("--seeds", "1,10", "--steps", "1", binary=built("566f0a91"))
+    for format in "iceberg", "delta":
+        assert re.search(rf"dictionaries to {format} .*\n  withheld-value", done.stdout), done.stdout + done.stderr
+
+
 @needs_4fed1f5
 def test_faults_of_an_earlier_release_are_found():
     faults = {7: "withheld-row", 10: "plaintext-object", 14: "table-damaged", 17: "stale-url", 29: "lock-broken"}
@@ -54,12 +73,19 @@ def test_faults_of_an_earlier_release_are_found():
         assert re.search(rf"^{kind} .*: seeds .*\b{seed}\b", done.stdout, re.MULTILINE), done.stdout + done.stderr
 
 
-def test_streams_pass_and_stop_inside_versions():
-    done = run("--streams", "--seeds", "1..10")
+@pytest.mark.parametrize("seeds", [pytest.param("1..3", marks=pytest.mark.ci), "4..13"])
+def test_streams_pass_and_stop_inside_versions(seeds):
+    done = run("--streams", "--seeds", seeds)
     assert done.returncode == 0, done.stdout + done.stderr
     complete = [rf"complete reads \({kind}\)" for kind in ("parquet", "delta", "iceberg", "poller")]
     for check in "resumptions inside a version", "empty files read", *complete:
         assert re.search(rf"\b[1-9]\d* {check}", done.stdout), done.stdout
+
+
+def test_a_poller_is_stopped_after_a_lost_publication():
+    done = run("--streams", "--seeds", "155,170", "--verbose")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert len(re.findall(r"share publish\n.*read to the end\n.*(?:restore|promotion)", done.stdout)) >= 2, done.stdout
 
 
 # File ids differ from run to run, so a new order shows only in some of the seeds that can have one.
@@ -76,7 +102,7 @@ STREAM_FAULTS = {
 }
 
 
-@pytest.mark.skipif(not built("566f0a91"), reason="needs the binary of 566f0a91: run `make last-release RELEASE=566f0a91`")
+@needs_566f0a91
 @pytest.mark.parametrize("fault", STREAM_FAULTS)
 def test_stream_faults_of_an_earlier_release_are_found(fault):
     selection, violation = STREAM_FAULTS[fault]

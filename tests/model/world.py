@@ -24,6 +24,8 @@ REPLICATION = 12
 SHARING_RULES = 13
 # The one that gave shared tables a history of their own, and excluded columns.
 SHARE_HISTORY = 14
+# The one that brought plans, rules of whole shares, and corrections of tables.
+PLANS = 15
 
 
 @dataclass(frozen=True)

@@ -5,9 +5,10 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
+from .. import owners
 from ..access import Filter, Grant, Share, Terms, options_of
 from ..data import DATA, DELTA, NAMESPACE, PREFIX, TENANTS, WAREHOUSE, Table
-from ..server import checked
+from ..server import checked, describe, succeeded
 from ..world import PROTECTION, World
 from .registry import action
 
@@ -78,9 +79,24 @@ def editing(world: World, share: Share, description: str, request: Any, *terms: 
     with world.step(f"{'apply: ' * ('config' in request)}{share.name}: {description}"):
         may_refuse, before = is_in_doubt(world, share, *terms), share.allowed(world.tables, world.documents, world.now)
         method, path = ("POST", "/sharing/apply") if "config" in request else ("PATCH", f"/shares/{share.name}")
-        response = world.server.admin(method, path, request)
+        plan = owners.dry_run(world, method, path, request)
+        if plan is not None and world.chance(0.1):
+            world.note("only a dry run")
+            world.epoch += 1
+            yield False
+            return
+        response = (owners.apply if "config" in request else owners.update)(world, share, request)
+        if plan is not None and succeeded(plan) != succeeded(response):
+            world.report("dry-run-differs", f"the dry run gave {describe(plan)}, and the command {describe(response)}")
         yield world.accepted(response, may_refuse)
         gained = share.allowed(world.tables, world.documents, world.now) - before
+        if gained and not may_refuse:
+            owners.expect_widening(world, plan, world.explain(gained))
+        elif gained and plan is not None:
+            # The server may have left a table closed that the model allows.
+            certain = {marker for offer in share.offers(world.tables) if offer.is_certain for marker in offer.markers(world.now)}
+            if gained & certain:
+                owners.expect_widening(world, plan, world.explain(gained & certain))
         if gained and not may_refuse and world.feature_level >= PROTECTION and not response.json().get("widens"):
             world.report("widening-unreported", world.explain(gained))
 
@@ -90,6 +106,8 @@ def pick_grant(world: World, kind: str) -> tuple[Share, Grant]:
 
 
 def issue_token(world: World, share: Share) -> None:
+    if share.allowed(world.tables, world.documents, world.now):
+        owners.expect_widening(world, owners.dry_run(world, "POST", f"/shares/{share.name}/tokens", {}), "a new token")
     issued = checked(world.server.admin("POST", f"/shares/{share.name}/tokens", {})).json()
     share.token, share.token_id = issued["token"], issued["tokenId"]
 
@@ -107,6 +125,7 @@ def create_share(world: World) -> None:
 def remove_share(world: World) -> None:
     share = world.pick(world.shares)
     with world.step(f"remove the share {share.name}"):
+        owners.dry_run(world, "DELETE", f"/shares/{share.name}")
         checked(world.server.admin("DELETE", f"/shares/{share.name}"))
         world.shares.remove(share)
     create_share(world)

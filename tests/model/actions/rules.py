@@ -5,12 +5,13 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from ..data import DATA, DELTA, ICEBERG, TENANTS, WAREHOUSE, Row, Table, markers_of
+from ..data import ICEBERG, TENANTS, Row, Table, markers_of
 from ..invariants.recipient import REVOKED_WITHIN_S
 from ..invariants.routes import Recipient
 from ..markers import search
+from ..owners import dry_run, expect_widening
 from ..server import checked, describe, eventually, succeeded
-from ..world import SHARE_HISTORY, SHARING_RULES, NotApplicable, World
+from ..world import PLANS, SHARE_HISTORY, SHARING_RULES, NotApplicable, World
 from . import jobs, operator, replication, writer
 from .registry import action
 
@@ -32,23 +33,25 @@ class Rule:
     mode: str = "immediate"
     # The rows that were live when it was last published, and all that had been written by then.
     published: tuple[list[Row], list[Row]] = ([], [])
-    # Whether no version is published.
+    # Whether no version is published, and whether a tag's was published last.
     is_hidden: bool = False
+    is_of_ref: bool = False
     recipients: dict[str, Recipient] = field(default_factory=dict)
     tenants: dict[str, str | None] = field(default_factory=dict)
 
-    def admin(self, method: str, path: str, body: Any = None) -> Any:
+    def admin(self, method: str, path: str, body: Any = None, gained: str | None = None) -> Any:
+        plan = dry_run(self.world, method, path, body)
+        if gained:
+            expect_widening(self.world, plan, gained)
         response = checked(self.world.server.admin(method, path, body))
         return response.json() if response.data else None
 
     def create(self) -> None:
         world, table = self.world, self.table
-        place = {"bucket": DATA, "location": table.path} if table.format == DELTA else {
-            "warehouse": WAREHOUSE, "namespace": table.parent, "table": table.name}
         options = {"rowFilter": f"{table.columns['tenant']} = current_recipient('tenant') AND {table.columns['ssn']} LIKE 'MK%'",
                    "masks": {table.columns[self.masked]: world.pick(MASKS)}, "history": world.chance(0.7)}
         with world.step(f"share {table} as {self.name} with {options}"):
-            entry = {"name": "t", "sourceType": table.format, "options": options} | place
+            entry = {"name": "t", "options": options} | table.place()
             self.admin("POST", "/shares", {"name": self.name, "schemas": [{"name": "s", "tables": [entry]}]})
             for tenant in TENANTS:
                 name = f"{self.name}-{tenant}"
@@ -70,22 +73,26 @@ class Rule:
             if mode.startswith("ref:"):
                 loaded, table.before_append = world.engines.iceberg(table), None
                 loaded.manage_snapshots().create_tag(loaded.current_snapshot().snapshot_id, mode[4:]).commit()
+            # A delay takes no version back, and a freeze pins what recipients see.
+            is_freeze = mode == "manual" != self.mode and world.feature_level >= PLANS
+            stays = (mode.startswith("delay") or is_freeze) and self.mode != "immediate"
+            is_behind = self.mode != "immediate" and bool(set(table.live_rows()) - set(self.published[1]))
+            gained = "the pending rows" if is_behind and not stays else None
             if mode == self.mode == "manual":
-                self.admin("POST", f"/shares/{self.name}/publish")
+                self.admin("POST", f"/shares/{self.name}/publish", gained=gained)
             else:
-                self.admin("PATCH", f"/shares/{self.name}", {"publish": mode})
-            # A delay takes no version back.
-            if not mode.startswith("delay") or self.mode == "immediate":
-                self.published = table.live_rows(), list(table.rows)
-            if mode != self.mode:
-                self.is_hidden = mode.startswith("delay") and (world.feature_level < SHARE_HISTORY or self.mode.startswith("ref:"))
+                self.admin("PATCH", f"/shares/{self.name}", {"publish": mode}, gained)
+            if not stays:
+                self.published, self.is_hidden, self.is_of_ref = (table.live_rows(), list(table.rows)), False, mode.startswith("ref:")
+            self.is_hidden |= mode.startswith("delay") and (world.feature_level < SHARE_HISTORY or self.is_of_ref)
             self.mode = mode
 
     def move_mask(self) -> None:
         other = "note" if self.masked == "ssn" else "ssn"
         masks = {self.table.columns[self.masked]: "off", self.table.columns[other]: self.world.pick(MASKS)}
         with self.world.step(f"{self.name}: mask {masks}"):
-            changed = self.admin("PATCH", f"/shares/{self.name}", {"alter": [{"schema": "s", "name": "t", "options": {"masks": masks}}]})
+            request = {"alter": [{"schema": "s", "name": "t", "options": {"masks": masks}}]}
+            changed = self.admin("PATCH", f"/shares/{self.name}", request, gained=f"`{self.masked}`")
             if not changed.get("widens"):
                 self.world.report("widening-unreported", f"`{self.masked}` is no longer masked")
             self.masked = other
@@ -96,7 +103,7 @@ class Rule:
         name = self.world.pick(self.recipients)
         tenant = self.world.pick(one for one in (*TENANTS, None) if one != self.tenants[name])
         with self.world.step(f"set the tenant of {name} to {tenant}"):
-            self.admin("PATCH", f"/recipients/{name}", {"properties": {"tenant": tenant or []}})
+            self.admin("PATCH", f"/recipients/{name}", {"properties": {"tenant": tenant or []}}, gained=tenant)
             self.tenants[name] = tenant
             self.expect_ended(self.recipients[name])
 

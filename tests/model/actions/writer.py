@@ -74,6 +74,8 @@ def write_table(world: World, table: Table) -> None:
         world.engines.write_delta(table, table.rows, partition_by=table.partitioned_by, configuration=properties)
     else:
         with world.engines.stage_iceberg(table) as transaction:
+            if table.partitioned_by:
+                transaction.update_spec().add_identity(table.partitioned_by).commit()
             transaction.append(arrow(table, table.rows))
     world.tables.append(table)
 
@@ -126,10 +128,17 @@ def delete_row(world: World) -> None:
         row.removed_at = world.now
 
 
+def importable(world: World) -> list[Table]:
+    return [table for table in writable(world) if "customer" not in table.columns and not table.bucket.denies_plaintext]
+
+
 @action(2, level=PROTECTION, is_recent=True)
 def import_file(world: World) -> None:
+    import_into(world, world.pick(importable(world)))
+
+
+def import_into(world: World, table: Table) -> None:
     """`lakeport import` sends no encryption header: it must find the table's encryption itself."""
-    table = world.pick(table for table in writable(world) if "customer" not in table.columns and not table.bucket.denies_plaintext)
     mode, file = world.pick(["--append", "--overwrite"]), world.server.home / "import.parquet"
     in_console, path = world.now % 2 == 0, f"{table.bucket.name}/{table.path}"
     with writing(world, table, f"import {mode}{' in the console' * in_console}:"):
