@@ -128,6 +128,12 @@ def test_no_stream_begins_with_delete_files(store, options):
     owner = Owner(store, rows(1, 2))
     iceberg_tables.delete_by_value(owner.iceberg(), pa.table({"id": [1, 3]}), 1)
     owner.append(rows(3))
+    # Engines count delete files in the summary, and the harness does not.
+    last = json.loads(owner.iceberg().current_snapshot().model_dump_json())
+    counted = {"snapshot-id": 7, "parent-snapshot-id": last["snapshot-id"], "sequence-number": last["sequence-number"] + 1,
+               "summary": {"operation": "append", "total-delete-files": "1"}}
+    iceberg_tables.commit(owner.iceberg(), {"action": "add-snapshot", "snapshot": last | counted})
+    set_main(owner.iceberg(), 7)
     iceberg_tables.remove_history(owner.iceberg())
     reader = owner.share(*options).recipient()
     with pytest.raises(FileNotFoundError, match=r"delete-files.*rewrite-on"):

@@ -222,7 +222,10 @@ impl SnapshotChain {
             None => self.snapshot_of(table, version).await?.into_iter().collect(),
         };
         snapshots.retain(|snapshot| after.is_none() || snapshot.operation() == Some("append"));
-        Ok((snapshots, self.rewriter.state_of(&self.table, At::Version(version)).await?))
+        let mut state = self.rewriter.state_of(&self.table, At::Version(version)).await?;
+        // Even if it is the latest, the snapshots before it may only be retained.
+        state.earlier.get_or_insert_default();
+        Ok((snapshots, state))
     }
 
     /// Copies entries in the order of the source's manifests, which never change.
