@@ -170,6 +170,8 @@ def test_bucket_rules_objects_groups_and_protection(console_store, own_store, ta
         ui.click(f"Edit {title}")
         edit()
         ui.click("Save")
+        if title == "Bucket policy":
+            ui.give_access()
         expect(ui.page.locator("main")).to_contain_text(text)
     ui.click("Add rule")
     ui.fill(Name="logs", Prefix="a&<b>/", Expire_objects_after_days="30")
@@ -201,6 +203,7 @@ def test_bucket_rules_objects_groups_and_protection(console_store, own_store, ta
     for name in "readonly", "bob":
         ui.click(name, "checkbox")
     ui.click("Create")
+    ui.give_access()
     ui.check("groups", "analysts")
     (group,) = store.cli_json("admin", "group", "info", "it", "analysts")
     assert (group["policies"], group["members"]) == (["readonly"], ["bob"])

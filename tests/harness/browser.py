@@ -56,6 +56,10 @@ class Console:
     def click(self, name: str, role: Any = "button") -> None:
         self.top().get_by_role(role, name=name, exact=True).first.click()
 
+    def give_access(self) -> None:
+        """Agrees to a change that widens access."""
+        self.click("Give access")
+
     def follow(self, name: str) -> None:
         self.click(name, "link")
 

@@ -54,11 +54,14 @@ function differences(before, after, names = []) {
 
 /** Shows what changed, and moves the basis to `now` if the user goes on. The form below keeps its input either way. */
 async function resolveConflict(basis, now, changes) {
-  const lines = changes?.length ? changes : differences(basis.seen, now);
+  // The server knows who changed it, but keeps no filters or documents.
+  const values = differences(basis.seen, now);
+  const lines = changes?.length ? changes : values;
   go();
   await ask("Changed since this page was loaded", [
     notice("warn", h("strong", null, "Your change is not saved yet. This changed meanwhile:"), bullets(lines.length ? lines : ["It was saved again, with the same settings."])),
-    h("p", null, "You can apply your change on top of that. Where you both edited the same field, yours replaces theirs."),
+    lines !== values && values.length > 0 && h("details", null, h("summary", null, "Old and new values"), bullets(values)),
+    h("p", null, "You can apply your change on top of that. Lists are merged. Where you both edited one value or document, yours replaces theirs."),
   ], "Apply my change");
   basis.seen = now;
 }
@@ -89,7 +92,7 @@ export async function writeOn(basis, write, explain) {
 
 function warningsOf(response) {
   const ofCheck = ({ table, warnings = [], clients = [] }) => {
-    const unable = Map.groupBy(clients.filter(({ readable }) => readable === false), ({ reason }) => reason);
+    const unable = Map.groupBy(clients.filter(({ readable, reason }) => readable === false && !warnings.some((text) => text.includes(reason))), ({ reason }) => reason);
     const lines = [...unable].map(([reason, some]) => `not readable by ${some.map(({ client }) => client).join(", ")}: ${reason}`);
     return [...warnings, ...lines].map((text) => `${table}: ${text}`);
   };

@@ -1,11 +1,17 @@
 import { admin, path, unlessDenied } from "../api.js";
-import { ABSENT, basisOf, change, merged } from "../changes.js";
+import { ABSENT, basisOf, change, ensureUnchanged, merged } from "../changes.js";
 import { button, checkbox, checkboxes, confirm, fields, form, input } from "../dialog.js";
 import { badge, card, empty, go, joined, link } from "../dom.js";
 import { actionColumn, grid } from "../grid.js";
 import { may } from "../permissions.js";
 
-const groupBasis = (group) => basisOf(group, path`/user-groups/${group.name}`);
+/** Members are stored with the users, so a group's revision does not cover them. */
+async function groupBasis(group) {
+  const basis = basisOf(group, path`/user-groups/${group.name}`);
+  await ensureUnchanged(basis);
+  return basis;
+}
+
 const settingsOf = ({ description = "", policies = [], members = [], enabled } = {}) => ({ description, policies, members, enabled });
 
 async function edit(group) {
@@ -21,7 +27,7 @@ async function edit(group) {
     await change("PUT", path`/user-groups/${group?.name ?? data.get("name")}`, (now) => {
       const [{ members: after, ...rest }, before] = [merged(settingsOf(group), wanted, settingsOf(now)), now.members ?? []];
       return { ...rest, addMembers: after.filter((name) => !before.includes(name)), removeMembers: before.filter((name) => !after.includes(name)) };
-    }, group ? groupBasis(group) : ABSENT);
+    }, group ? await groupBasis(group) : ABSENT);
     go();
   });
 }
@@ -30,7 +36,7 @@ export async function groups() {
   const { groups: all } = await admin("GET", "/user-groups");
   const create = (style) => may("admin:AddUserToGroup") && button("Create group", () => edit(), { style });
   const remove = (group) => () => confirm(`Delete ${group.name}?`, "Only a group without members can be deleted.", "Delete", async () => {
-    await change("DELETE", path`/user-groups/${group.name}`, undefined, groupBasis(group));
+    await change("DELETE", path`/user-groups/${group.name}`, undefined, await groupBasis(group));
     go();
   });
   return card("Groups", grid("groups", [

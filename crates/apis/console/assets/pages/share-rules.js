@@ -66,10 +66,10 @@ export const contentsOf = (names = []) => Promise.all(names.map(async (name) => 
 }));
 
 /**
- * `chosen()` gives the tables that the rules are for, and `shareRule()` the rule of their share. The result has `read()`,
+ * `chosen()` gives the tables that the rules are for, and `share()` their share, if it exists. The result has `read()`,
  * `update()` for when those or the form's other options change, and `outcome`, an element that states what will be shared.
  */
-export function rulesEditor(chosen, shareRule, old = {}) {
+export function rulesEditor(chosen, share, old = {}) {
   // These alone decide what is shared, so a stored rule survives a schema that can't be read.
   let listed = old.columns?.length ? [...old.columns] : undefined;
   const masks = new Map(Object.entries(old.masks ?? {}));
@@ -78,8 +78,8 @@ export function rulesEditor(chosen, shareRule, old = {}) {
   const names = () => schema.map(({ name }) => name);
 
   const outcome = h("div.notice.outcome", { role: "status", tabindex: 0 });
-  const exemption = checkbox("Exempt from the share's rule", "exempt", { checked: old.exempt, hint: "Only the table's own columns, masks and filters then apply." });
-  const inherited = () => (exemption.querySelector("input").checked ? undefined : shareRule());
+  const exemption = checkbox("Exempt from the share's rule", "exempt", { checked: old.exempt, hint: "Also from a later one. Only the table's own options apply." });
+  const inherited = () => (exemption.querySelector("input").checked ? undefined : share()?.rule);
 
   const all = checkbox("All columns, and those that are added later", null, { checked: !listed, oninput: ({ target }) => {
     listed = target.checked ? undefined : names();
@@ -142,13 +142,13 @@ export function rulesEditor(chosen, shareRule, old = {}) {
   });
   function update() {
     if (element.open) preview.update();
-    exemption.hidden = !shareRule() && !old.exempt;
+    exemption.hidden = !share();
     const [tables, history] = [chosen(), element.closest("form")?.elements.history.checked ?? old.history];
     if (!tables.length || listed?.length === 0) return fill(outcome, `No ${tables.length ? "column" : "table"} is selected.`);
     fill(outcome, `From ${tables.length > LISTED_TABLES_MAX ? plural(tables.length, "table") : tables.map(({ name }) => name).join(", ")}, recipients get `, h("strong", null, extentOf({ ...withRule(read(), inherited()), history })), ".",
       inherited() && " This includes the share's rule.");
   }
-  const element = h("details", { open: Boolean(listed || old.excludeColumns?.length || masks.size || old.rowFilter || old.partitionFilter), ontoggle: update, oninput: update },
+  const element = h("details", { open: Boolean(share()?.rule || listed || old.excludeColumns?.length || masks.size || old.rowFilter || old.partitionFilter), ontoggle: update, oninput: update },
     h("summary", null, "Share only some columns or rows"),
     h("div.stack.beside-preview", null,
       h("div.stack.tight", null, all, list, h("div.row.toolbar", null, total, clear),

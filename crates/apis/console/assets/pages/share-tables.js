@@ -28,7 +28,7 @@ function optionFields(rules, options = {}) {
 
 function picker(share) {
   const chosen = new Map();
-  const rules = rulesEditor(() => [...chosen.values()], () => share?.rule);
+  const rules = rulesEditor(() => [...chosen.values()], () => share);
   const total = h("span.muted", { role: "status" }, "0 selected");
   const choose = (tables, isChosen) => {
     for (const table of tables) isChosen ? chosen.set(keyOf(table), table) : chosen.delete(keyOf(table));
@@ -102,7 +102,7 @@ export async function shareTable(table) {
     rules.update();
   };
   const target = select("Share", "share", [...(may(sharing("CreateShare")) ? [["", "A new share"]] : []), ...shares.map((share) => share.name)], { onchange });
-  const rules = rulesEditor(() => [table], () => chosen()?.rule);
+  const rules = rulesEditor(() => [table], chosen);
   onchange();
   form(`Share ${table.name}`, [fields(target, name, schemaInput()), optionFields(rules)], "Share", (data) => save(chosen(), data, [table], rules), { isWide: true, footer: rules.outcome });
 }
@@ -133,7 +133,7 @@ function alteration(old, edited, present, rule, isReopened) {
 
 export function editOptions(share, schema, table) {
   const old = withoutRule(table.options, share.rule);
-  const rules = rulesEditor(() => [table], () => share.rule, old);
+  const rules = rulesEditor(() => [table], () => share, old);
   const ofDelta = isDelta(table) && fields(
     input("Compact and checkpoint every", "maintenance", { value: old.maintenance, placeholder: "Off", hint: "Such as 6h or 1d." }),
     checkbox("Delete protection", "deleteProtection", { checked: old.deleteProtection, hint: "Refuses S3 deletes of the table's live files." }));
