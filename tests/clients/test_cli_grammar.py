@@ -63,8 +63,9 @@ def test_commands_take_a_table_by_its_name_or_location(own_store, tmp_path):
     for command in "info", "preview", "location list", "encrypt info", "maintenance info", "maintenance status":
         assert store.cli_json("table", *command.split(), location) == store.cli_json("table", *command.split(), name)
     assert "table maintenance run" in store.cli("table", "vacuum", name, "--yes", check=False).stderr
-    for wrong in f"{location}/data", location[:-1], f"s3://{owner.name}", owner.location:
+    for wrong in f"{location}/data", location[:-1], f"s3://{owner.name}":
         assert store.cli("table", "remove", wrong, check=False).returncode == 5
+    assert "--purge" in store.cli("table", "remove", owner.location, check=False).stderr and len(owner.delta().to_pyarrow_table()) == 3
 
     owner.update("--add", f"again:{location}", "--remove", owner.location)
     assert "again/i or s/i" in owner.refusal("--remove", name) and "does not have" in owner.refusal("--remove", owner.location)

@@ -5,7 +5,7 @@
 
 use crate::output::escaped;
 use crate::{ClientError, Output};
-use lakeport_admin_api::{AccessChange, Plan};
+use lakeport_admin_api::{AccessChange, AccessObject, Plan};
 use serde_json::json;
 
 /// Lines that are printed of each list: a namespace may have thousands of tables.
@@ -52,6 +52,10 @@ fn plan_text(plan: &Plan) -> String {
 /// With the signs of `apply`.
 fn change_line(change: &AccessChange) -> String {
     let sign = match (&change.before, &change.after) {
+        // The real change would generate another ID.
+        (None, _) if matches!(change.object, AccessObject::Token | AccessObject::AccessKey) => {
+            return format!("+ {}", change.object);
+        }
         (None, _) => '+',
         (_, None) => '-',
         _ => '~',
