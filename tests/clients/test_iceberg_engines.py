@@ -122,7 +122,7 @@ def test_a_table_that_delta_cannot_express(cli, shared, table):
     table.catalog.create_table(f"n.{table.name}_alike", alike.schema).append(alike)
     spec = f"{table.spec}_alike"
     refused = cli.run("table", "share", "create", f"it/{table.name}", "s", spec)
-    assert refused.returncode and f'"{spec}:readable"' in refused.stderr, refused.stderr
+    assert refused.returncode and f"use {spec}:readable" in refused.stderr, refused.stderr
     profile = shared(f"{spec}:readable")
     assert load(profile).scan().to_arrow().to_pydict() == alike.to_pydict()
     url = json.loads(profile.path.read_text())["endpoint"] + f"/shares/{profile.share}/schemas/s/tables/t/query"

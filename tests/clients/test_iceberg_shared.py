@@ -319,7 +319,7 @@ def test_columns_that_recipients_cannot_read(lake, shared, cli):
     refused = cli.run("table", "share", "create", "it/strange", "s", spec)
     assert refused.returncode != 0
     said = refused.stdout + refused.stderr
-    assert "'at' (time)" in said and "'key' (uuid)" in said and f'"{spec}:readable"' in said, said
+    assert "'at' (time)" in said and "'key' (uuid)" in said and f"use {spec}:readable" in said, said
     profile = shared(f"{spec}:readable")
     assert content(delta_sharing.load_as_pandas(profile.table("strange"))) == (["id"], {1: {"id": 1}})
 

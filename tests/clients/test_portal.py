@@ -30,6 +30,8 @@ def test_from_a_csv_file_to_the_snippets_of_the_portal(console_store, tab, tmp_p
         ui.click(f"Edit delta_sharing.{key}")
         ui.fill(Value=value)
         ui.click("Save")
+        if key == "self_rotation":
+            ui.give_access()
         expect(ui.page.get_by_role("cell", name=value, exact=True)).to_be_visible()
     ui.check("settings", "Northwind")
     ui.follow("Tables")

@@ -142,10 +142,12 @@ def test_a_discovered_table_leaves_when_its_drop_is_published(store, mode):
 
 
 @pytest.mark.parametrize(("table", "rebuild"), REBUILDS)
-def test_pinning_publishes_a_pending_successor(store, table, rebuild):
+def test_pinning_holds_a_pending_successor_back(store, table, rebuild):
     owner, reader = delayed(store, "1h")
     rebuild(owner, 2)
     owner.update("--publish", "manual")
+    assert reader.ids(table) == [1]
+    store.cli("share", "publish", owner.path)
     assert reader.ids(table) == [2]
 
 

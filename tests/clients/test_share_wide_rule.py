@@ -187,6 +187,7 @@ def test_properties_are_asked_for_and_the_doctor_uses_them(store):
     for value, words in ("a,b", "is one value"), ("a ", "with a space"), ("a", ""):
         assert words in store.cli("recipient", "update", owner.path, "--property", f"tenant={value}").stderr
     assert (results(), results("--recipient", owner.name)) == ({"skipped"}, {"ok"})
+    assert "need the property 'org'" in owner.update("--rule", "--row-filter", "tenant = current_recipient('org')")
     owner.update("--rule", "--row-filter", "tenant = current_recipient_claim('org')")
     assert results("--recipient", owner.name) == {"skipped"}
     assert not store.cli_json("recipient", "token", "list", owner.path)

@@ -160,11 +160,14 @@ impl Source {
         };
         if !source.leave_out_columns {
             return Err(self.unreadable(error).with_remedy(format!(
-                "to share it as it is, with Iceberg clients only, use \"{}:iceberg:{}:{}:{}:readable\"",
-                self.name,
-                source.warehouse,
-                source.namespace.join("."),
-                source.table
+                "to share it as it is, with Iceberg clients only, use {}",
+                lakeport_diagnostics::shell_word(&format!(
+                    "{}:iceberg:{}:{}:{}:readable",
+                    self.name,
+                    source.warehouse,
+                    source.namespace.join("."),
+                    source.table
+                ))
             )));
         }
         Ok(TableReport {
@@ -301,10 +304,13 @@ fn unreadable(
             let refusal = AdminError::new(class, "TableUnreadable", message);
             match (error, iceberg) {
                 (Error::UnreadableColumns { .. }, Some(source)) => refusal.with_remedy(format!(
-                    "to share it without these columns, use \"{name}:uniform:{}:{}:{}:readable\"",
-                    source.warehouse,
-                    source.namespace.join("."),
-                    source.table
+                    "to share it without these columns, use {}",
+                    lakeport_diagnostics::shell_word(&format!(
+                        "{name}:uniform:{}:{}:{}:readable",
+                        source.warehouse,
+                        source.namespace.join("."),
+                        source.table
+                    ))
                 )),
                 (Error::OutsidePath { .. }, None) => refusal.with_remedy(
                     "if it is a shallow clone, allow the folder of its source table with --allowed-location s3://BUCKET/PATH",

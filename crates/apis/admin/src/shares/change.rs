@@ -59,7 +59,8 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
         }
     }
     change_sources(edit, change, &mut alterations, &exclusions).await?;
-    alterations.finish()
+    alterations.finish()?;
+    edit.warn_of_missing_properties().await
 }
 
 /// Removes tables and volumes. A table of the schema's source must also be excluded, or it would be discovered again.

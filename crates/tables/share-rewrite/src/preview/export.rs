@@ -12,10 +12,8 @@ use arrow::error::ArrowError;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use lakeport_table_read::Error;
-use parquet::arrow::ArrowWriter;
-use parquet::basic::Compression;
-use parquet::file::properties::WriterProperties;
+use lakeport_table_read::{Error, TableMetadata};
+use lakeport_table_write::{FileWriter, WriteSpec};
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +24,6 @@ use tokio::time::timeout;
 const ROWS_MAX: usize = 1_000_000;
 /// The server and the browser each hold the whole file.
 const BYTES_MAX: usize = 64 << 20;
-/// Memory of the Parquet writer at which it ends a row group.
-const ROW_GROUP_BYTES: usize = 16 << 20;
 /// Together they are less than the minute that load balancers wait for a response.
 const WAITING_MAX: Duration = Duration::from_secs(10);
 const READING_MAX: Duration = Duration::from_secs(45);
@@ -67,7 +63,7 @@ impl AsRef<[u8]> for Reserved {
 
 enum Encoder {
     Csv(String),
-    Parquet(Box<ArrowWriter<Vec<u8>>>),
+    Parquet(Box<FileWriter<Vec<u8>>>),
 }
 
 struct File {
@@ -84,9 +80,9 @@ impl File {
                 Encoder::Csv(format!("\u{feff}{}\r\n", names.join(",")))
             }
             ExportFormat::Parquet => {
-                let properties = WriterProperties::builder().set_compression(Compression::SNAPPY);
+                let spec = WriteSpec::shared_copy(&TableMetadata::default(), &[], None);
                 let schema = Arc::new(Schema::new(fields));
-                let writer = ArrowWriter::try_new(Vec::new(), schema, Some(properties.build()));
+                let writer = FileWriter::new(&spec, &schema, None, Vec::new());
                 Encoder::Parquet(Box::new(writer.map_err(internal)?))
             }
         };
@@ -99,7 +95,10 @@ impl File {
         }
         let mut content = match self.encoder {
             Encoder::Csv(text) => text.into_bytes(),
-            Encoder::Parquet(writer) => writer.into_inner().map_err(internal)?,
+            Encoder::Parquet(mut writer) => {
+                writer.finish().map_err(internal)?;
+                std::mem::take(writer.sink())
+            }
         };
         if content.len() > BYTES_MAX {
             return Ok(Export::TooLarge(format!("{} MiB", BYTES_MAX >> 20)));
@@ -114,7 +113,7 @@ impl Sink for File {
     fn is_full(&self) -> bool {
         let bytes = match &self.encoder {
             Encoder::Csv(text) => text.len(),
-            Encoder::Parquet(writer) => writer.bytes_written(),
+            Encoder::Parquet(writer) => usize::try_from(writer.size()).unwrap_or(usize::MAX),
         };
         self.n_rows > ROWS_MAX || bytes > BYTES_MAX
     }
@@ -125,12 +124,7 @@ impl Sink for File {
             Encoder::Csv(text) => add_lines(text, batch).map_err(|error| Error::Unsupported {
                 what: format!("a value can't be written as CSV, so download Parquet: {error}"),
             })?,
-            Encoder::Parquet(writer) => {
-                writer.write(batch).map_err(internal)?;
-                if writer.memory_size() > ROW_GROUP_BYTES {
-                    writer.flush().map_err(internal)?;
-                }
-            }
+            Encoder::Parquet(writer) => writer.write(batch).map_err(internal)?,
         }
         Ok(!self.is_full())
     }

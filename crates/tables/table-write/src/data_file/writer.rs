@@ -118,7 +118,7 @@ impl<W: Write + Send> FileWriter<W> {
         Ok(FileStats::of(&file.finish()?))
     }
 
-    pub(crate) fn sink(&mut self) -> &mut W {
+    pub fn sink(&mut self) -> &mut W {
         self.inner.inner_mut()
     }
 }

@@ -5,15 +5,15 @@ use super::published::is_reference;
 use crate::error::AdminError;
 use crate::share_access::{may_read_share, may_retain};
 use crate::shares::terms::{Terms, folder_url, refuse_empty};
-use crate::shares::{owner, rule};
-use lakeport_admin_api::{ShareRuleView, TableOptionsView};
+use crate::shares::{owner, preview, rule};
+use lakeport_admin_api::{ShareRuleView, ShareView, TableOptionsView};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::replicated::MASK_KEY;
 use lakeport_metadata::control::{
     ControlView, Publishing, Restrictions, SHARE_HISTORY, ShareRule, basis_absent, fold_name,
 };
 use lakeport_proto::control::{PutSealedSecret, UpdateShare, command};
-use lakeport_share_rewrite::has_hash_mask;
+use lakeport_share_rewrite::{has_hash_mask, parameters};
 use lakeport_types::{ErrorClass, HasClass};
 
 /// Adds the remedy for a table that a column of its share's rule does not fit.
@@ -90,6 +90,20 @@ impl Edit<'_> {
             self.overridden.push(name.to_owned());
         }
         Ok(new)
+    }
+
+    /// Names the recipients that the filters of this edit would refuse.
+    pub(crate) async fn warn_of_missing_properties(&mut self) -> Result<(), AdminError> {
+        if self.options().all(|options| parameters(options).is_empty()) {
+            return Ok(());
+        }
+        if let (Some(share), Some(after)) = (&self.existing, self.preview()?) {
+            let required_properties = rule::required_properties(&after, self.id)?;
+            let mut found = ShareView { required_properties, ..ShareView::default() };
+            preview::warn_of_missing_properties(self.caller, &after, share, &mut found).await?;
+            self.cautions.extend(found.warnings);
+        }
+        Ok(())
     }
 
     /// Sets when recipients see commits, and returns that.
