@@ -296,7 +296,7 @@ def test_a_poller_reloads_another_table_that_was_added_under_the_name(store):
     other.append(rows([11]))
     for table, spec in ("d", f"delta:{other.name}:d"), ("i", f"iceberg:{other.name}:n:i"):
         assert ids(files(ask(reader, table, agent=BATCH, startingVersion=FIRST[table]))) == [0]
-        owner.update("--remove", f"s:{table}")
+        owner.update("--remove", f"s/{table}")
         owner.update("--add", f"s:{table}:{spec}")
         refused = ask(reader, table, agent=BATCH, startingVersion=FIRST[table] + 1)
         assert refused.status_code == 400 and "reload" in refused.text

@@ -25,7 +25,7 @@ use std::sync::Arc;
 const EXACT_WRITERS: [&str; 4] =
     ["parquet-mr version ", "parquet-rs version ", "delta-rs version ", "lakeport version "];
 const BATCH_ROWS: usize = 1_024;
-/// Older writers repeat a chunk's metadata behind it, with bounds of up to 4 KiB in two forms.
+/// Some writers repeat a chunk's metadata behind it, with bounds of up to 4 KiB in two forms.
 const REPEATED_METADATA_BYTES_MAX: i64 = 20 << 10;
 
 macro_rules! with_physical_type {
@@ -78,8 +78,10 @@ fn has_unreferenced_bytes(file: &impl ChunkReader, footer: &ParquetMetaData) -> 
     for chunk in footer.row_groups().iter().flat_map(RowGroupMetaData::columns) {
         let start = chunk.dictionary_page_offset().unwrap_or(chunk.data_page_offset());
         parts.push((start, chunk.compressed_size()));
-        if chunk.file_offset() == start.saturating_add(chunk.compressed_size()) {
-            parts.push((chunk.file_offset(), REPEATED_METADATA_BYTES_MAX));
+        let end = start.saturating_add(chunk.compressed_size());
+        // The offset that Polars gives for it is too high by the size of the dictionary.
+        if chunk.file_offset() >= end {
+            parts.push((end, REPEATED_METADATA_BYTES_MAX));
         }
         let indexes = [
             chunk.bloom_filter_offset().zip(chunk.bloom_filter_length()),
