@@ -113,7 +113,8 @@ def test_every_kind_of_object_has_a_precondition(site, visit, other):
         expect(ui.top()).to_contain_text(text)
 
     for route, button, method, path, theirs, text in [
-        ("recipients/acme", "Edit", "PATCH", "/recipients/acme", {"allowedAddresses": ["203.0.113.0/24"], "properties": {"a": ["b"]}}, "203.0.113"),
+        ("recipients/acme", "Edit", "PATCH", "/recipients/acme",
+         {"allowedAddresses": ["203.0.113.0/24"], "properties": {"a": ["b"]}}, "203.0.113"),
         ("access?tab=Groups", "Edit team", "PUT", "/user-groups/team", {"policies": ["readonly"], "enabled": False}, "readonly"),
         ("access/users/bob", "Edit", "PUT", "/users/bob", {"policies": [], "enabled": False}, "readonly"),
     ]:
@@ -131,12 +132,13 @@ def test_every_kind_of_object_has_a_precondition(site, visit, other):
     conflict("settings", f"Edit {setting}", lambda: other("PUT", f"/config/{setting}", {"value": "7m"}), "7m", Value="2h")
     conflict(rules, "Edit Quota", lambda: other("PUT", "/buckets/files/quota", {"bytes": 123456789}), "123456789")
     conflict(rules, "Edit Bucket policy", lambda: s3.put_bucket_policy(Bucket="files", Policy=json.dumps(deny)), "PutObjectTagging")
-    conflict(rules, "Edit Versioning", lambda: s3.put_bucket_versioning(Bucket="files", VersioningConfiguration={"Status": "Enabled"}), "Enabled")
+    conflict(rules, "Edit Versioning", lambda: s3.put_bucket_versioning(Bucket="files", VersioningConfiguration={"Status": "Enabled"}),
+             "Enabled")
     s3.put_object(Bucket="files", Key="report", Body=b"old")
     conflict("buckets/files", "Delete report", lambda: s3.put_object(Bucket="files", Key="report", Body=b"newer"), "5 B", "Delete")
     lifecycle = {"Rules": [{"ID": "theirs", "Status": "Enabled", "Filter": {"Prefix": "a/"}, "Expiration": {"Days": 9}}]}
-    conflict(rules, "Add rule", lambda: s3.put_bucket_lifecycle_configuration(Bucket="files", LifecycleConfiguration=lifecycle), "theirs", "Add",
-             Name="mine", Expire_objects_after_days="30")
+    conflict(rules, "Add rule", lambda: s3.put_bucket_lifecycle_configuration(Bucket="files", LifecycleConfiguration=lifecycle),
+             "theirs", "Add", Name="mine", Expire_objects_after_days="30")
     ui.click("Apply my change")
     saved(ui)
     assert [rule["ID"] for rule in s3.get_bucket_lifecycle_configuration(Bucket="files")["Rules"]] == ["theirs", "mine"]
@@ -215,6 +217,13 @@ def test_a_rule_by_clicks_with_properties_and_the_doctor(site, visit, other):
         ui.see("Activation link created")
         ui.click("Close")
     assert [other("GET", f"/recipients/{name}")["properties"]["region"] for name in ("acme", "known")] == [["emea"], ["apac", "emea"]]
+    ui.click("Invite recipient")
+    ui.choose("Recipient", "acme")
+    ui.see("Its property region is emea")
+    ui.click("Create link")
+    ui.give_access()
+    ui.see("Activation link created")
+    ui.click("Close")
     ui.click("Run doctor")
     expect(ui.top().get_by_label("Run as")).to_have_value("acme")
     ui.check("doctor-as-recipient", "0 failed")
@@ -272,7 +281,8 @@ def test_a_user_sees_what_it_may_use(site, visit, other):
         expect(ui.page.get_by_role("alert")).to_have_count(0)
     visit("", key_of(other, "nobody")).check("no-pages", "Your policies allow no page")
 
-    statements = [allow(["admin:DeltaSharingListShares", "admin:DeltaSharingGetShare"]), allow("admin:*", "arn:lakeport:sharing:::share/own")]
+    statements = [allow(["admin:DeltaSharingListShares", "admin:DeltaSharingGetShare"]),
+                  allow("admin:*", "arn:lakeport:sharing:::share/own")]
     ui = visit("", key_of(other, "steward", statements=statements))
     ui.follow(owner.name)
     ui.check("share-read-only", "all rows and columns")

@@ -138,7 +138,7 @@ export function rulesEditor(chosen, share, old = {}) {
     const rows = await admin("POST", recipient ? path`/recipients/${recipient}/preview` : "/tables/preview", { ...given, options: { ...given.options, ...rules } });
     // A box that narrowed the preview would pass for a row filter.
     return [other && muted(`The rules apply to every selected table. This is ${table.name}.`), rowGrid(rows, { pageSize: 5, isSearchable: false }),
-      [...masks.values()].includes("hash") && muted("Recipients get other hashes, because each share has its own key.")];
+      Object.values(rules.masks ?? {}).includes("hash") && muted("Recipients get other hashes, because each share has its own key.")];
   });
   function update() {
     if (element.open) preview.update();
