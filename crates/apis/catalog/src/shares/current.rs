@@ -23,8 +23,8 @@ use lakeport_gateway::{
     split_generated,
 };
 use lakeport_iceberg_format::{
-    Entry, EntryStatus, ListedManifest, ManifestCopier, ManifestList, Snapshot, TableMetadata,
-    read_listed_manifests,
+    Entry, EntryStatus, ListedManifest, ManifestCopier, ManifestCounts, ManifestFile, ManifestList,
+    Snapshot, TableMetadata, read_listed_manifests,
 };
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{
@@ -257,10 +257,26 @@ fn make_first_snapshot(table: &mut Value, id: i64, has_delete_files: bool) {
 /// An incremental scan skips an `overwrite` without an error. This gives it a parent on which the scan fails.
 fn refuse_streams(table: &mut Value, id: i64, location: &Location) {
     let mut current = table["snapshots"][0].take();
-    let list = format!("{}/{GENERATED_FOLDER}/{}", location.url(), SnapshotChain::REFUSED_LIST);
+    let list = format!("{}/{GENERATED_FOLDER}/{}{id}.avro", location.url(), SnapshotChain::REFUSAL);
     let base = SnapshotChain::base_of(&current, id, list);
     current["parent-snapshot-id"] = id.into();
     table["snapshots"] = json!([base, current]);
+}
+
+/// The manifest list of such a parent, whose name ends with `rest`. Spark names a missing manifest, but not a missing list.
+fn refusing_list(bucket: &str, key: &str, rest: &str) -> Option<Bytes> {
+    let snapshot_id: i64 = rest.strip_suffix(".avro")?.parse().ok()?;
+    let manifest = ManifestFile {
+        path: format!("s3://{bucket}/{}-manifest.avro", key.strip_suffix(".avro")?),
+        spec_id: Some(0),
+        added_snapshot_id: Some(snapshot_id),
+        ..ManifestFile::default()
+    };
+    // Clients would skip an empty one.
+    let counts = Some(ManifestCounts { files: [1, 0, 0], rows: [1, 0, 0] });
+    let listed = ListedManifest { manifest, len: 1_024, counts, ..ListedManifest::default() };
+    let list = ManifestList { format_version: 2, snapshot_id, parent_id: None, sequence_number: 0 };
+    list.write(&[listed], [0; 16]).ok().map(Bytes::from)
 }
 
 /// The manifest copies of one snapshot. Every node produces the same bytes, so nodes can write them
@@ -585,6 +601,9 @@ impl CatalogApi {
         key: &str,
     ) -> Result<Bytes, Error> {
         if let Some(name) = SnapshotChain::name_in(key) {
+            if let Some(rest) = name.strip_prefix(SnapshotChain::REFUSAL) {
+                return refusing_list(table.source.bucket(), key, rest).ok_or_else(no_such_file);
+            }
             let chain = chain::of_grant(self, view, (grant, table), At::Latest).await?;
             return chain.ok_or_else(no_such_file)?.file(name).await.map_err(explain);
         }
@@ -625,7 +644,9 @@ impl CurrentFiles for CatalogApi {
     ) -> Option<bool> {
         // No object is read for such a key, and only the recipient's own chain generates it.
         if let Some(name) = SnapshotChain::name_in(key) {
-            return Some(name == SnapshotChain::REFUSED_LIST || SnapshotChain::exists(view, table));
+            return Some(
+                name.starts_with(SnapshotChain::REFUSAL) || SnapshotChain::exists(view, table),
+            );
         }
         let is_current = Box::pin(self.is_current(view, table, grant.commit_order, key)).await;
         if if_readable(is_current).ok()? == Some(true) {

@@ -196,10 +196,10 @@ impl IcebergCopies {
 }
 
 impl SnapshotChain {
-    /// The manifest list of a base whose files have delete files, which incremental readers would ignore. It can't be read,
-    /// and clients report only its name.
-    pub const REFUSED_LIST: &'static str =
-        "chain-cannot-start-with-delete-files-ask-the-provider-to-share-with-rewrite-on.avro";
+    /// Begins the names of the files of a base with delete files, which incremental readers would ignore. The base's id
+    /// follows. Its manifest can't be read, and clients report only that name.
+    pub const REFUSAL: &'static str =
+        "chain-cannot-start-with-delete-files-ask-the-provider-to-share-with-rewrite-on-";
 
     /// A table that publishes every commit is served with the expired snapshots of so many versions, about 6 MB of metadata.
     pub const VERSIONS_MAX: u64 = 10_000;

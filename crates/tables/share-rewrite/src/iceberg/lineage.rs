@@ -228,7 +228,7 @@ impl Lineage {
             if let Some(base) = line.is_empty().then(|| ancestor.base()).flatten() {
                 let name = match ancestor.snapshot.summary("total-delete-files") {
                     None | Some("0") => format!("{PREFIX}{}-list-0.avro", base.id),
-                    Some(_) => SnapshotChain::REFUSED_LIST.to_owned(),
+                    Some(_) => format!("{}{}.avro", SnapshotChain::REFUSAL, base.id),
                 };
                 line.push(SnapshotChain::base_of(&snapshot, base.id, chain.uri(base, &name)));
                 if ancestor.snapshot.operation() != Some("append") {
