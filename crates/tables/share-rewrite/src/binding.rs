@@ -308,7 +308,10 @@ impl Rewriter {
             }
             let bound = parse(earlier, plan.version)?;
             if compare(&plan, &bound)?.is_some() {
-                return self.bind_plan(&plan, bound.hidden.as_slice(), Vec::new()).await;
+                // `compare` has verified the columns that were hidden before.
+                let absent = options.inherited.as_ref().map(|rule| rule.absent_columns.clone());
+                let absent = absent.unwrap_or_default();
+                return self.bind_plan(&plan, bound.hidden.as_slice(), absent).await;
             }
             context.plan(&snapshot).await?;
             Ok(earlier.to_owned())

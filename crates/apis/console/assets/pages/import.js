@@ -5,6 +5,7 @@ import { catalogPath, deltaTable, forgetInventory, icebergTable, isDelta, keyOf,
 import { ask, checkbox, fields, filePicker, input, select, suggesting, whileBusy } from "../dialog.js";
 import { actions, card, errorNotice, fill, h, heading, live, meter, muted, notice, toast } from "../dom.js";
 import { bytes, plural } from "../format.js";
+import { mayOpen } from "../permissions.js";
 import { inClicks } from "../remedies.js";
 import { rowGrid } from "../rows.js";
 import { sendFile } from "../upload.js";
@@ -47,10 +48,10 @@ async function simpleColumns(table) {
   return schema.fields.filter(({ type }) => typeof type === "string");
 }
 
-/** Asks before an import replaces or converts the rows of a shared table. `plan` is the result of its check. */
+/** Asks before an import replaces or converts the rows of a table that is or may be shared. `plan` is the result of its check. */
 async function confirmShared(table, plan, isOverwrite) {
   const shares = shareNames((await sharesByTable()).get(keyOf(table)));
-  if (!shares.length) return;
+  if (plan.basedOn === "none" || (!shares.length && mayOpen("shares"))) return;
   await ask(isOverwrite ? `Replace all rows of ${table.name}?` : `Change column types of ${table.name}?`, [
     isOverwrite && h("p", null, `The table will have only the ${plural(plan.rows, "row")} of this file.`), plan.changes.map((text) => h("p", null, text)),
     sharedNotice(shares, "Recipients get the change as a new version, and the rules of each share are kept."),

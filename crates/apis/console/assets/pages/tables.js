@@ -4,7 +4,7 @@ import { button, copyable } from "../dialog.js";
 import { actions, badge, card, empty, facts, h, heading, later, linkButton, muted, notice, row, tabs } from "../dom.js";
 import { bytes, count, plural, time } from "../format.js";
 import { grid } from "../grid.js";
-import { mayShare, permissionsOn } from "../permissions.js";
+import { mayOpen, mayShare, permissionsOn } from "../permissions.js";
 import { rowGrid, schemaGrid } from "../rows.js";
 import { inClicks } from "../remedies.js";
 import { folderCrumbs, folderPage, shareLinks, sharesByTable, withTree } from "./browser.js";
@@ -132,7 +132,8 @@ async function tablePage(table, folder, segments, query) {
       loaded ? icebergHistory(loaded.metadata) : await deltaHistory(table, description.version),
     ],
     Clients: async () => clients(await described),
-    Maintenance: () => maintenance(table, uses ?? []),
+    Maintenance: (loaded ? can("s3tables:GetTableMaintenanceConfiguration") && can("s3tables:GetTableMaintenanceJobStatus") : mayOpen("shares"))
+      && (() => maintenance(table, uses ?? [])),
   };
   return [
     heading(table.name, {

@@ -36,6 +36,7 @@ async fn all_shares(alias: &str, context: &Context) -> Option<ShareList> {
 pub(crate) struct Uses {
     alias: String,
     all: Vec<Use>,
+    is_known: bool,
 }
 
 struct Use {
@@ -43,11 +44,14 @@ struct Use {
     /// Such as `sales (as emea.orders)`.
     label: String,
     table: TableView,
+    /// Whether the share still serves its published version after the table is dropped.
+    is_retained: bool,
 }
 
 impl Uses {
     pub(crate) async fn of(alias: &str, source: &TableRef, context: &Context) -> Self {
-        let shares = all_shares(alias, context).await.map(|list| list.shares).unwrap_or_default();
+        let shares = all_shares(alias, context).await.map(|list| list.shares);
+        let (is_known, shares) = (shares.is_some(), shares.unwrap_or_default());
         let is_meant = |shared: &TableView| {
             let mut own = shared.source.clone();
             if let TableRef::Uniform { leave_out_columns, .. } = &mut own {
@@ -55,7 +59,11 @@ impl Uses {
             }
             !shared.removed && own == *source
         };
-        Self { alias: alias.to_owned(), all: matches(&shares, is_meant) }
+        Self { alias: alias.to_owned(), all: matches(&shares, is_meant), is_known }
+    }
+
+    pub(crate) fn may_be_shared(&self) -> bool {
+        !self.is_known || !self.all.is_empty()
     }
 
     /// The names of the shares.
@@ -134,8 +142,19 @@ impl Uses {
         ))
     }
 
+    pub(crate) fn retention_warning(&self) -> Option<String> {
+        let shares = listed(self.all.iter().filter(|one| one.is_retained))?;
+        Some(format!(
+            "pinned and delayed shares retain its files, and go on serving what they have published until you remove \
+             the table from them: {shares}."
+        ))
+    }
+
     pub(crate) fn warn_of_removal(&self, context: &Context) {
-        if let Some(shares) = self.listed() {
+        if let Some(warning) = self.retention_warning() {
+            context.out.warning(&warning);
+        }
+        if let Some(shares) = listed(self.all.iter().filter(|one| !one.is_retained)) {
             context.out.warning(&format!(
                 "it was shared, and its recipients can't read it any more: {shares}. `lakeport table share info \
                  {}/SHARE` says what to do",
@@ -153,6 +172,8 @@ fn matches(shares: &[ShareView], is_meant: impl Fn(&TableView) -> bool) -> Vec<U
                 share: share.name.clone(),
                 label: format!("{} (as {}.{})", share.name, schema.name, table.name),
                 table: table.clone(),
+                is_retained: matches!(table.source, TableRef::Delta { .. })
+                    && share.publish.as_deref().is_some_and(|mode| mode != "immediate"),
             }));
         }
     }

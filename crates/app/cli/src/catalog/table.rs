@@ -100,7 +100,7 @@ pub(crate) struct RemoveArgs {
     /// Skip the confirmation prompt of --purge
     #[arg(long, requires = "purge")]
     force: bool,
-    /// Print the shares that would lose the table; drop nothing
+    /// Print the shares that have the table; drop nothing
     #[arg(long)]
     dry_run: bool,
     /// Fail unless this is the table's latest Delta version or Iceberg snapshot ID
@@ -117,10 +117,13 @@ impl RemoveArgs {
         context: &Context,
     ) -> Result<bool, ClientError> {
         if self.dry_run {
-            let object = json!({ "table": name, "purged": self.purge, "shares": uses.names() });
+            let warnings = Vec::from_iter(uses.retention_warning());
+            warnings.iter().for_each(|warning| context.out.warning(warning));
+            let object = json!({
+                "table": name, "purged": self.purge, "shares": uses.names(), "warnings": warnings,
+            });
             let files = if self.purge { " with its files" } else { "" };
-            let shares =
-                uses.listed().map(|shares| format!(" These shares would lose it: {shares}."));
+            let shares = uses.listed().map(|shares| format!(" It is in these shares: {shares}."));
             let text = format!(
                 "Dry run: table '{name}' would be removed{files}.{}",
                 shares.unwrap_or_default()

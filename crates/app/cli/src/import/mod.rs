@@ -102,7 +102,7 @@ async fn into_table(
     let ask = async |(alias, table): (String, lakeport_admin_api::TableView)| {
         if args.overwrite && !args.force && !args.dry_run && Uses::can_ask(context) {
             let uses = Uses::of(&alias, &table.source, context).await;
-            if uses.listed().is_some() {
+            if uses.may_be_shared() {
                 uses.ask(&format!("Replace all rows of table '{name}'?")).await?;
             }
         }

@@ -238,7 +238,7 @@ impl<'a> Append<'a> {
             }
             // The manifests that an import adds have only its own files.
             let is_last = |listed: &ListedManifest| {
-                listed.manifest.added_snapshot_id == table.current_snapshot_id()
+                listed.manifest.added_snapshot_id == self.table.current_snapshot_id()
             };
             for listed in current.iter().filter(|listed| self.is_overwrite || is_last(listed)) {
                 let bytes = self.io.read(&listed.manifest.path).await?;
@@ -270,9 +270,11 @@ impl<'a> Append<'a> {
                 Some(staged) => staged,
                 None => self.stage(&after, files, &current).await?,
             };
-            let commit = staged.apply(&after, current, self.now(), io).await;
+            let commit = staged.apply(&table, current, self.now(), io).await;
             let mut request = commit.map_err(|error| self.explain(error))?.request;
-            request["updates"][0]["snapshot"]["summary"][IMPORT_MARK] = self.mark().into();
+            let snapshot = &mut request["updates"][0]["snapshot"];
+            snapshot["schema-id"] = after.current_schema().id().into();
+            snapshot["summary"][IMPORT_MARK] = self.mark().into();
             evolution.add_to(&mut request, &table);
             let Err(error) = self.catalog.commit(&request).await else {
                 return Ok(());

@@ -7,7 +7,7 @@ use super::{Metadata, schema};
 use crate::data_file::Transform;
 use crate::{Conversions, WriteSpec};
 use lakeport_iceberg_format::{
-    CommitContext, Committed, CreateTable, NewTable, TableCommit, TableMetadata, commit,
+    CommitContext, Committed, CreateTable, MAIN, NewTable, TableCommit, TableMetadata, commit,
 };
 use lakeport_table_read::low_level::NAME_MAPPING;
 use lakeport_types::TimestampMs;
@@ -137,12 +137,17 @@ impl Evolution {
         Self { fields, updates }
     }
 
-    /// The table as the catalog will change it. The error says why the catalog would refuse.
+    /// The table as the catalog will change it, for writing its new files. It may lack `main`, whose old
+    /// rows need not fit the new schema. The error says why the catalog would refuse.
     pub(super) fn apply(&self, table: &TableMetadata) -> Result<TableMetadata, String> {
         if self.updates.is_empty() {
             return Ok(table.clone());
         }
-        let request = json!({ "requirements": [], "updates": self.updates }).to_string();
+        let mut updates = self.updates.clone();
+        if table.current_snapshot_id().is_some() {
+            updates.push(json!({ "action": "remove-snapshot-ref", "ref-name": MAIN }));
+        }
+        let request = json!({ "requirements": [], "updates": updates }).to_string();
         let context = CommitContext {
             now: TimestampMs(table.last_updated_ms().unsigned_abs()),
             metadata_location: None,
@@ -157,7 +162,7 @@ impl Evolution {
         }
     }
 
-    /// Turns the commit of a snapshot for the result of [`Self::apply`] into one for `table`, which makes these changes too.
+    /// Adds these changes to a commit to `table`.
     pub(super) fn add_to(&self, request: &mut Value, table: &TableMetadata) {
         if self.updates.is_empty() {
             return;
