@@ -95,8 +95,11 @@ pub(crate) async fn set_quota(
     let changed = admin.engine.configure_bucket(&bucket, change, required).await;
     if changed == Err(Error::StaleRevision) {
         let now = admin.engine.bucket_settings(&bucket).await?.quota_bytes;
-        let change =
-            if now == 0 { "it was removed".to_owned() } else { format!("it is now {now} bytes") };
+        let change = if now == 0 {
+            "there is none now".to_owned()
+        } else {
+            format!("it is now {now} bytes")
+        };
         return Err(AdminError::stale(&format!("the quota of '{name}'")).with_changes(vec![change]));
     }
     changed?;

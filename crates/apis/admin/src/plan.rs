@@ -64,6 +64,7 @@ struct Remarks {
     warnings: Vec<String>,
     notes: Vec<String>,
     diagnostics: Vec<lakeport_diagnostics::Diagnostic>,
+    schemas: Vec<lakeport_admin_api::SchemaView>,
     checks: Vec<lakeport_admin_api::TableCheckView>,
 }
 
@@ -104,15 +105,25 @@ impl Rehearsal {
     ) -> Result<Plan, AdminError> {
         // The handler has built it in memory.
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap_or_default();
-        let Remarks { warnings, notes, diagnostics, checks } =
+        let Remarks { warnings, notes, diagnostics, schemas, checks } =
             serde_json::from_slice(&body).unwrap_or_default();
         let mut plan = Plan { warnings, notes, diagnostics, ..Plan::default() };
+        for schema in schemas {
+            for table in &schema.skipped {
+                plan.warnings.push(format!(
+                    "{}: {:?} is not shared: {}",
+                    schema.name, table.name, table.reason
+                ));
+            }
+        }
         for mut check in checks {
             check.clients.retain(|client| client.readable == Some(false));
             for alike in check.clients.chunk_by(|a, b| a.reason == b.reason) {
                 let names: Vec<&str> = alike.iter().map(|one| one.client.as_str()).collect();
                 let reason = alike[0].reason.as_deref().unwrap_or_default();
-                check.warnings.push(format!("not readable by {}: {reason}", names.join(", ")));
+                if !check.warnings.iter().any(|warning| warning.contains(reason)) {
+                    check.warnings.push(format!("not readable by {}: {reason}", names.join(", ")));
+                }
             }
             plan.warnings
                 .extend(check.warnings.iter().map(|warning| format!("{}: {warning}", check.table)));

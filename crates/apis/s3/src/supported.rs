@@ -218,6 +218,7 @@ impl Operation {
 
     fn refusal(&self, method: &Method, name: &str, value: &[u8]) -> Option<&'static str> {
         const UPLOADS: &str = "PutObject CopyObject CreateMultipartUpload UploadPart UploadPartCopy CompleteMultipartUpload";
+        const REVISED: &str = "PutBucketVersioning PutBucketEncryption DeleteBucketEncryption PutBucketLifecycleConfiguration DeleteBucketLifecycle";
         let is_write = !method.is_safe();
         let is_true = value.eq_ignore_ascii_case(b"true");
         match name {
@@ -241,6 +242,7 @@ impl Operation {
             }
             "if-match" if self.name == "DeleteObject" => None,
             "if-match" | "if-none-match" if contains(UPLOADS, self.name) => None,
+            "if-match" | "if-none-match" if contains(REVISED, self.name) => None,
             "if-match" | "if-none-match" | "if-unmodified-since"
                 if is_write && !value.is_empty() =>
             {
