@@ -13,7 +13,8 @@ import pytest
 import test_import_tables as base
 import test_import_text as text
 import xlsxwriter
-from harness.store import BINARY
+from harness.browser import expect
+from harness.store import BINARY, free_port
 from test_import_values import warnings
 
 delta, plan = base.delta, text.plan
@@ -210,3 +211,21 @@ def test_named_standard_input_is_read_like_the_file(plan, name, content):
     command = [BINARY, "table", "import", "-", "--stdin-name", name, "--dry-run", "--json"]
     piped, found = json.loads(subprocess.check_output(command, input=content, text=True)), plan(content, name=name)
     assert all(piped[key] == found[key] for key in ("schema", "preview", "warnings"))
+
+
+def test_the_console_reads_files_like_the_command(own_store, tab, tmp_path):
+    address = f"127.0.0.1:{free_port()}"
+    store = own_store(env={"LAKEPORT_CONSOLE_ADDRESS": address})
+    console = tab(f"http://{address}")
+    console.sign_in(store.user, store.password)
+    console.see("Sign out")
+    console.page.goto(f"{console.url}/#/import")
+    cells = console.top().locator("tbody td")
+    console.upload("Choose file", base.written(tmp_path / "--prices & more.tsv", "item\tprice, EUR\nbolt\t1,5\n"))
+    expect(cells).to_have_text(["bolt", "1.5"])
+    (path := tmp_path / "a.xlsx").write_bytes(by_openpyxl(PEOPLE, hide_by_openpyxl))
+    console.upload("Choose file", path)
+    console.top().get_by_text("Options", exact=True).click()
+    console.check("import-hidden", "“Hidden cells” skip")
+    console.choose("Hidden cells", "skip")
+    expect(cells).to_have_text(["1", "Al", "3", "Cy"])
