@@ -164,7 +164,8 @@ def test_plans_of_identities_settings_and_bucket_policies(store, api, name):
     assert api.plan("PUT", "/config/s3.block_public_access", {"value": "off"})["widens"]
     assert not api.plan("PUT", "/config/scrub.every", {"value": "9d"})["widens"]
 
-    path, public = f"/buckets/{name}/policy", {"policy": json.dumps(policy("s3:GetObject", resource=f"arn:aws:s3:::{name}/*", Principal="*"))}
+    path = f"/buckets/{name}/policy"
+    public = {"policy": json.dumps(policy("s3:GetObject", resource=f"arn:aws:s3:::{name}/*", Principal="*"))}
     api("PUT", "/config/s3.block_public_access", {"value": "on"})
     assert api.send("PUT", f"/plan{path}", public).status_code == 403
     api("PUT", "/config/s3.block_public_access", {"value": "off"})
@@ -183,7 +184,8 @@ def test_a_plan_is_refused_like_its_change_and_tells_no_more(store, api, name):
     user = Api(store, (key["accessKey"], key["secretKey"]))
     for who, method, path, body in [
         (user, "PUT", f"/users/{name}", {}), (api, "PUT", f"/users/{name}", {"policies": ["absent"]}), (api, "PUT", f"/users/{name}", "["),
-        (api, "DELETE", f"/policies/{name}", None), (api, "PATCH", "/shares/absent", {}), (api, "PUT", "/config/scrub.every", {"value": "x"}),
+        (api, "DELETE", f"/policies/{name}", None), (api, "PATCH", "/shares/absent", {}),
+        (api, "PUT", "/config/scrub.every", {"value": "x"}),
     ]:
         planned, real = who.send(method, f"/plan{path}", body), who.send(method, path, body)
         assert not real.ok and (planned.status_code, planned.json()) == (real.status_code, real.json())
@@ -236,7 +238,8 @@ def test_configurations_of_buckets_and_warehouses_have_etags(store, api, name):
         ("versioning", "Versioning", "<Status>{}</Status>", ("Enabled", "Suspended")), ("lifecycle", "Lifecycle", rule, "ab"),
         ("encryption", "ServerSideEncryption", blocked, ("SSE-C", "NONE")),
     ]:
-        path, (first, second) = f"/{name}?{kind}=", (f"<{root}Configuration>{content.format(value)}</{root}Configuration>" for value in values)
+        path = f"/{name}?{kind}="
+        first, second = (f"<{root}Configuration>{content.format(value)}</{root}Configuration>" for value in values)
         plain("PUT", path, first, revision=None if kind == "versioning" else 0)
         seen = plain.send("GET", path).headers["ETag"].strip('"')
         api("PUT", f"/buckets/{name}/quota", {"bytes": len(root)})
@@ -261,7 +264,8 @@ def test_one_of_several_edits_on_different_nodes_wins(tmp_path):
         with ThreadPoolExecutor(len(nodes)) as pool:
             for _ in range(10):
                 seen = nodes[0]("GET", "/recipients/r")["revision"]
-                sent = [pool.submit(node.send, "PATCH", "/recipients/r", {"description": f"{seen}-{n}"}, seen) for n, node in enumerate(nodes)]
+                sent = [pool.submit(node.send, "PATCH", "/recipients/r", {"description": f"{seen}-{n}"}, seen)
+                        for n, node in enumerate(nodes)]
                 won, *lost = sorted((one.result() for one in sent), key=lambda response: response.status_code)
                 assert won.ok and all(one.status_code == 412 and won.json()["description"] in one.text for one in lost)
     finally:
