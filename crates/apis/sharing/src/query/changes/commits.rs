@@ -42,12 +42,8 @@ impl Read<'_> {
             At::Latest => latest.version(),
         };
         self.found.check_start(start)?;
-        let common_ms = self.found.for_history().0.share_history().unwrap_or_default().common_ms;
         let known = match request.start {
-            // A fork loses publications too, so nothing says which versions were visible at that time.
-            At::Timestamp(time) if time > common_ms.cast_signed() => Some(u64::MAX),
-            // The recipient may have read another commit under the number that is found now.
-            At::Timestamp(_) => Some(start),
+            At::Timestamp(time) => Some(self.last_known(time, start).await?),
             At::Version(_) | At::Latest => start.checked_sub(1),
         };
         self.check_known(&latest, (start, known)).await?;
@@ -62,6 +58,21 @@ impl Read<'_> {
         }
         let end = end.min(latest.version());
         Ok((latest, (start, end)))
+    }
+
+    /// The highest version that a recipient may have read by a time after which `next` was published first. A fork loses
+    /// publications too, so that can be any version, unless `next` was published before the fork.
+    async fn last_known(&self, time: i64, next: u64) -> Result<u64, Error> {
+        let (view, table, _) = self.found.for_history();
+        let common_ms = view.share_history().unwrap_or_default().common_ms.cast_signed();
+        if time > common_ms {
+            return Ok(u64::MAX);
+        }
+        match self.api.tables.published_from(table, common_ms).await {
+            Ok(first) if first <= next => Ok(u64::MAX),
+            Ok(_) | Err(TableError::NoSuchTimestamp { .. }) => Ok(next),
+            Err(error) => Err(self.found.explain(error)),
+        }
     }
 
     /// Refuses changes from a version on if the last one that the recipient knows may have had other content.
