@@ -12,6 +12,7 @@ use crate::changes::plans_of;
 use crate::filter::{fields_on, name_of};
 use crate::internal;
 use crate::plan::Plan;
+use crate::projection::is_within;
 use crate::rewriter::{Candidate, Rewriter};
 use crate::rules::Rules;
 use futures::future::BoxFuture;
@@ -194,8 +195,13 @@ fn compare(plan: &Plan, binding: &Binding) -> Result<Option<String>, Error> {
         let mut names = bound.keys().chain(given.keys());
         unmatched =
             names.find(|name| bound.contains_key(*name) != given.contains_key(*name)).cloned();
-    } else if let Some(name) = plan.projection.absent().next() {
-        return Err(changed(plan.version, name));
+    } else {
+        for name in plan.projection.absent() {
+            if binding.columns.keys().any(|own| is_within(own, name) || is_within(name, own)) {
+                return Err(changed(plan.version, name));
+            }
+            unmatched = Some(name.clone());
+        }
     }
     for name in binding.columns.keys().chain(now.keys()) {
         match binding.columns.get(name).zip(now.get(name)) {
