@@ -38,10 +38,17 @@ impl Document {
     /// Notes that the changes at a path can be planned.
     pub fn add_plan(&mut self, path: &str) {
         self.content::<crate::Plan>();
-        if let Some(item) = self.paths.paths.get_mut(path) {
-            item.description = Some(format!(
-                "A change that is sent to `/plan{path}` is not made, and returns a `Plan`."
-            ));
+        let Some(item) = self.paths.paths.get_mut(path) else {
+            return;
+        };
+        // Programs take every key of a path for a method, so the note goes into each operation.
+        let note = format!(" Sent to `/plan{path}`, it changes nothing and returns a `Plan`.");
+        let changes = [&mut item.post, &mut item.put, &mut item.patch, &mut item.delete];
+        for operation in changes.into_iter().flatten() {
+            let description = operation.description.get_or_insert_default();
+            if !description.ends_with(&note) {
+                description.push_str(&note);
+            }
         }
     }
 
@@ -141,7 +148,7 @@ mod tests {
         let schemas = document["components"]["schemas"].as_object().unwrap();
         assert_eq!(
             schemas.keys().map(String::as_str).collect::<Vec<_>>().join(" "),
-            "Alteration ClientCheck Diagnostic Error ErrorBody NamespaceRef SchemaSource Share ShareChange ShareSchema SkippedTable \
+            "Alteration ClientCheck Diagnostic Error ErrorBody NamespaceRef SchemaSource Share ShareChange ShareRule ShareSchema SkippedTable \
              SourceChange Table TableChange TableCheck TableOptions Volume VolumeChange"
         );
         let required = json!(["name", "sourceType", "schema"]);
