@@ -1,6 +1,7 @@
 """A partition's own file is served unchanged only if it holds nothing of other partitions."""
 
 import io
+import json
 import random
 import uuid
 
@@ -13,6 +14,7 @@ import pyarrow.parquet as pq
 import pytest
 import requests
 from deltalake import Schema, convert_to_deltalake
+from harness.delta_fixture import put_commit, put_vector
 from harness.last_release import OLD, needs_old
 from harness.rule_owner import Owner, counted
 from harness.store import BINARY, Store
@@ -120,6 +122,29 @@ def written(table):
     content = io.BytesIO()
     pq.write_table(table, content)
     return content.getvalue()
+
+
+def test_a_copy_takes_the_column_mapping_and_deletion_vector_of_its_source(store):
+    owner, s3 = Owner(store, pa.table({"id": [0], "tenant": ["acme"]}), "tenant").share(), store.s3()
+    fields = [
+        {"name": name, "type": kind, "nullable": True, "metadata": {"delta.columnMapping.id": n, "delta.columnMapping.physicalName": stored}}
+        for n, name, kind, stored in [(1, "id", "long", "id"), (2, "renamed", "string", "client"), (3, "tenant", "string", "tenant")]
+    ]
+    content, features = written(categorical()), ["deletionVectors", "columnMapping"]
+    s3.put_object(Bucket=owner.name, Key="c/own.parquet", Body=content)
+    protocol = {"minReaderVersion": 3, "minWriterVersion": 7, "readerFeatures": features, "writerFeatures": features}
+    metadata = {"id": str(uuid.uuid4()), "format": {"provider": "parquet", "options": {}}, "partitionColumns": ["tenant"]}
+    metadata |= {"schemaString": json.dumps({"type": "struct", "fields": fields}), "configuration": {"delta.columnMapping.mode": "name"}}
+    add = {"path": "own.parquet", "size": len(content), "modificationTime": 1, "dataChange": True, "partitionValues": {"tenant": "acme"}}
+    add |= {"stats": '{"numRecords":2,"maxValues":{"client":"z of globex"}}', "deletionVector": put_vector(s3, owner.name, "c", [0])}
+    put_commit(s3, owner.name, "c", 0, [{"protocol": protocol}, {"metaData": metadata}, {"add": add}])
+    owner.update("--add", f"s:c:delta:{owner.name}:c")
+    owner.update(*RULES[0])
+    reader = owner.recipient("acme", "tenant=acme")
+    assert reader.pandas("c", use_delta_format=True) == [{"id": 3, "renamed": "z of acme", "tenant": "acme"}]
+    response = ask(reader, "c", agent=BATCH, form="delta;readerfeatures=deletionvectors,columnmapping")
+    [file] = files(response)
+    assert "globex" not in response.text + text_of(requests.get(file["path"]).content)
 
 
 def test_a_large_file_is_decoded_once(own_store):

@@ -309,11 +309,12 @@ impl Table {
         decoder.flush().unwrap().unwrap()
     }
 
-    /// A data file with small row groups. Its footer names every column, as those of Spark and pandas do.
+    /// A data file with small row groups. Its footer names every column, as those of Iceberg, Spark and pandas do.
     pub(super) fn parquet(&self, file: &DataFile) -> Vec<u8> {
         let columns: Vec<usize> = (self.n_partitions..self.columns.len()).collect();
         let batch = self.batch(&columns, &file.rows.iter().collect::<Vec<_>>(), Side::Stored);
-        let note = KeyValue::new("schema".to_owned(), delta_schema(&self.columns).to_string());
+        let note =
+            KeyValue::new("iceberg.schema".to_owned(), delta_schema(&self.columns).to_string());
         let properties = WriterProperties::builder()
             .set_max_row_group_row_count(Some(3))
             .set_key_value_metadata(Some(vec![note]));
