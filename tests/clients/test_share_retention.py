@@ -4,6 +4,7 @@ import datetime as dt
 import io
 import json
 import random
+from concurrent.futures import ThreadPoolExecutor
 
 import delta_sharing
 import pyarrow as pa
@@ -196,6 +197,23 @@ def test_a_pinned_table_outlives_its_rebuild(store, rule, is_versioned):
         owner.update("--remove", "s/i")
         store.cli("share", "publish", owner.path)
         assert reader.ids("d") == [8, 9]
+
+
+def test_a_pinned_table_is_readable_during_its_rebuild(store):
+    # Only a folder's first rebuild after the publication can overtake a request.
+    for _ in range(8):
+        owner = Owner(store, rows(1))
+        owner.append(rows(2))
+        reader = owner.share("--publish", "manual", "--mask", "note=redact").recipient()
+        with ThreadPoolExecutor(5) as pool:
+            rebuilding = pool.submit(rebuild, owner, 7)
+            list(pool.map(read_during, [rebuilding] * 4, [reader] * 4))
+            rebuilding.result()
+
+
+def read_during(work, reader):
+    while not work.done():
+        assert ids_in(reader.lines("d")) == [1, 2] and ids_in(reader.lines("d", "add", startingVersion=1)) == [2]
 
 
 def test_a_delay_publishes_each_rebuild_in_its_turn(tmp_path):

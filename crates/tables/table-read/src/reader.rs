@@ -112,12 +112,25 @@ impl TableReader {
         at: At,
     ) -> BoxFuture<'a, Result<Arc<TableSnapshot>, Error>> {
         Box::pin(async move {
-            let snapshot = self.open_as_listed(table, at).await?;
+            let opened = self.open_as_listed(table, at).await;
+            if let Some(table) = self.before_rebuild(table).await? {
+                return self.open(&table, at).await;
+            }
+            let snapshot = opened?;
             match self.without_stale_checkpoint(&snapshot).await? {
                 Some(table) => self.open(&table, at).await,
                 None => Ok(snapshot),
             }
         })
+    }
+
+    /// The table with the view of [`ReadOnlyStore::ended_view`], if its folder was rebuilt.
+    pub(crate) async fn before_rebuild(&self, table: &TableRef) -> Result<Option<TableRef>, Error> {
+        let Some(view) = self.store.ended_view(table).await? else {
+            return Ok(None);
+        };
+        let files_view = if table.files_view == table.log_view { view } else { table.files_view };
+        Ok(Some(table.with_views(view, files_view)))
     }
 
     fn open_as_listed<'a>(

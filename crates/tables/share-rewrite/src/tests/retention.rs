@@ -9,7 +9,7 @@ use lakeport_proto::control::{
     CreateShare, DeltaSource, NewTable, Publish, PublishedVersion, RemoveShare, UpdateShare,
     command, new_table, outcome,
 };
-use lakeport_table_read::{EngineTableStore, TableReader, TableStore, WriteMode};
+use lakeport_table_read::{At, EngineTableStore, TableReader, TableStore, WriteMode};
 use lakeport_types::BucketName;
 use serde_json::json;
 use std::sync::Arc;
@@ -145,4 +145,23 @@ async fn an_unreadable_table_keeps_its_retained_files_until_they_are_erased() {
     let erased = pinned.rewriter.erase_copies(&pinned.table().await.source).await.unwrap();
     assert_eq!((erased.files, erased.bytes), (5, 20));
     assert!(pinned.left_by_release().await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_keeps_its_log_when_the_folder_is_rebuilt() {
+    let pinned = Pinned::new(true).await;
+    let (view, table) = (pinned.rewriter.catalog().await.unwrap(), pinned.table().await);
+    let log = pinned.rewriter.promised_ref(&view, &table, 3).await.unwrap();
+    let earlier = pinned.rewriter.reader.open(&log, At::Version(3)).await.unwrap();
+    let commits = [0, 1, 2, 3, 4].map(|version| format!("t/_delta_log/{version:020}.json"));
+    for _ in 0..2 {
+        pinned.store.delete_all(BUCKET, &commits).await.unwrap();
+        // Logs are told apart by their times in milliseconds.
+        tokio::time::sleep(std::time::Duration::from_millis(2)).await;
+        pinned.put(&commits[0], "{".to_owned()).await;
+        let opened = pinned.rewriter.reader.open(&log, At::Version(3)).await.unwrap();
+        assert_eq!((opened.version, opened.metadata.id.as_str()), (3, "id"));
+        let mut files = pinned.rewriter.reader.files(&earlier).await.unwrap();
+        while files.next().await.transpose().unwrap().is_some() {}
+    }
 }

@@ -83,9 +83,14 @@ impl TableReader {
                 return Err(Error::TooManyVersions { start, end });
             }
             let first = self.open(table, At::Version(start)).await?;
-            let _permit = self.scan_limits.take(client).await?;
+            let (log, permit) = (first.table.clone(), self.scan_limits.take(client).await?);
             let look = move |cancel: &Cancel| Look::new(first, end, wanted)?.run(cancel);
-            self.pool.run(COMMITS_DEADLINE, look).await.map(Arc::new)
+            let found = self.pool.run(COMMITS_DEADLINE, look).await;
+            drop(permit);
+            match self.before_rebuild(&log).await? {
+                Some(log) => self.commits_for(&log, start..=end, wanted, client).await,
+                None => found.map(Arc::new),
+            }
         })
     }
 }

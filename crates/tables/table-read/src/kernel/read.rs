@@ -47,7 +47,7 @@ pub(crate) fn build_engine(
     table: &TableRef,
     executor: &Arc<Executor>,
 ) -> KernelEngine {
-    let store = ScopedStore::new(store.clone(), table.bucket.clone(), &table.prefix);
+    let store = ScopedStore::new(store.clone(), table);
     let engine = DefaultEngineBuilder::new(Arc::new(store))
         .with_task_executor(Arc::clone(executor))
         .with_buffer_size(NonZero::new(READ_AHEAD).expect("not zero"))

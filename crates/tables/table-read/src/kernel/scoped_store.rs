@@ -15,15 +15,19 @@ use object_store::{
 };
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 /// The log folder of one table as an `ObjectStore`: nothing else of the store can be named through
 /// it, and nothing can be written. Listings have log files only, and `_last_checkpoint` exists only if it is valid.
 #[derive(Clone)]
 pub(crate) struct ScopedStore {
     store: ReadOnlyStore,
-    bucket: String,
+    table: TableRef,
     /// Ends in a slash, or is empty.
     prefix: String,
+    /// The folder was not rebuilt by this time, so files that are no newer are the table's own.
+    verified_ms: Arc<AtomicI64>,
 }
 
 /// Ranges of one file read at once.
@@ -32,9 +36,10 @@ const RANGES_AT_ONCE: usize = 4;
 const LOG: &str = "_delta_log/";
 
 impl ScopedStore {
-    pub(crate) fn new(store: ReadOnlyStore, bucket: String, prefix: &str) -> Self {
+    pub(crate) fn new(store: ReadOnlyStore, table: &TableRef) -> Self {
+        let prefix = &table.prefix;
         let prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
-        Self { store, bucket, prefix }
+        Self { store, table: table.clone(), prefix, verified_ms: Arc::default() }
     }
 
     /// The key behind a path. Sidecars may be named by their absolute path: it is accepted when it
@@ -65,7 +70,7 @@ impl ScopedStore {
     }
 
     fn log(&self) -> LogFolder {
-        LogFolder::new(&self.store, &TableRef::new(&self.bucket, &self.prefix))
+        LogFolder::new(&self.store, &TableRef::new(&self.table.bucket, &self.prefix))
     }
 
     /// `_last_checkpoint` with nothing but a version whose checkpoint is complete. The kernel fails on a hint at a
@@ -86,6 +91,51 @@ impl ScopedStore {
                 e_tag: None,
                 version: None,
             },
+            attributes: object_store::Attributes::default(),
+            extensions: Default::default(),
+        })
+    }
+
+    async fn fetch(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
+        let key = self.key(location).map_err(wrap)?;
+        if location.filename() == Some(LAST_CHECKPOINT) {
+            return self.checkpoint_hint(location, key).await;
+        }
+        let no_meta =
+            || wrap(StoreError::Damaged { what: "a timestamp is out of range".to_owned() });
+        if options.head {
+            let facts = self.store.head(&self.table.bucket, &key).await.map_err(wrap)?;
+            let meta = self.meta(&facts).ok_or_else(no_meta)?;
+            options.check_preconditions(&meta)?;
+            return Ok(GetResult {
+                payload: GetResultPayload::Stream(stream::empty().boxed()),
+                range: 0..meta.size,
+                meta,
+                attributes: object_store::Attributes::default(),
+                extensions: Default::default(),
+            });
+        }
+        let range = match options.range.clone() {
+            None => None,
+            Some(GetRange::Bounded(range)) => Some(range),
+            Some(GetRange::Offset(from)) => Some(from..u64::MAX),
+            Some(GetRange::Suffix(n)) => {
+                let facts = self.store.head(&self.table.bucket, &key).await.map_err(wrap)?;
+                Some(facts.size.saturating_sub(n)..facts.size)
+            }
+        };
+        let limit = limit_of(&key);
+        let (facts, range, body) =
+            self.store.read(&self.table.bucket, &key, range).await.map_err(wrap)?;
+        if range.end - range.start > limit {
+            return Err(wrap(StoreError::TooLarge { key, limit }));
+        }
+        let meta = self.meta(&facts).ok_or_else(no_meta)?;
+        options.check_preconditions(&meta)?;
+        Ok(GetResult {
+            payload: GetResultPayload::Stream(body.map_err(wrap).boxed()),
+            meta,
+            range,
             attributes: object_store::Attributes::default(),
             extensions: Default::default(),
         })
@@ -119,7 +169,7 @@ fn read_only() -> object_store::Error {
 
 impl fmt::Display for ScopedStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "log of {}/{}", self.bucket, self.prefix)
+        write!(f, "log of {}/{}", self.table.bucket, self.prefix)
     }
 }
 
@@ -131,49 +181,20 @@ impl fmt::Debug for ScopedStore {
 
 #[async_trait]
 impl ObjectStore for ScopedStore {
+    /// A scan reads commits long after their listing, when a rebuild may have put another table's in their place.
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
-        let key = self.key(location).map_err(wrap)?;
-        if location.filename() == Some(LAST_CHECKPOINT) {
-            return self.checkpoint_hint(location, key).await;
+        let found = self.fetch(location, options.clone()).await;
+        let written_ms =
+            found.as_ref().ok().map(|found| found.meta.last_modified.timestamp_millis());
+        if written_ms.is_some_and(|time| time <= self.verified_ms.load(Ordering::Relaxed)) {
+            return found;
         }
-        let no_meta =
-            || wrap(StoreError::Damaged { what: "a timestamp is out of range".to_owned() });
-        if options.head {
-            let facts = self.store.head(&self.bucket, &key).await.map_err(wrap)?;
-            let meta = self.meta(&facts).ok_or_else(no_meta)?;
-            options.check_preconditions(&meta)?;
-            return Ok(GetResult {
-                payload: GetResultPayload::Stream(stream::empty().boxed()),
-                range: 0..meta.size,
-                meta,
-                attributes: object_store::Attributes::default(),
-                extensions: Default::default(),
-            });
+        if let Some(view) = self.store.ended_view(&self.table).await.map_err(wrap)? {
+            let own = Self { store: self.store.with_view(view), ..self.clone() };
+            return own.fetch(location, options).await;
         }
-        let range = match options.range.clone() {
-            None => None,
-            Some(GetRange::Bounded(range)) => Some(range),
-            Some(GetRange::Offset(from)) => Some(from..u64::MAX),
-            Some(GetRange::Suffix(n)) => {
-                let facts = self.store.head(&self.bucket, &key).await.map_err(wrap)?;
-                Some(facts.size.saturating_sub(n)..facts.size)
-            }
-        };
-        let limit = limit_of(&key);
-        let (facts, range, body) =
-            self.store.read(&self.bucket, &key, range).await.map_err(wrap)?;
-        if range.end - range.start > limit {
-            return Err(wrap(StoreError::TooLarge { key, limit }));
-        }
-        let meta = self.meta(&facts).ok_or_else(no_meta)?;
-        options.check_preconditions(&meta)?;
-        Ok(GetResult {
-            payload: GetResultPayload::Stream(body.map_err(wrap).boxed()),
-            meta,
-            range,
-            attributes: object_store::Attributes::default(),
-            extensions: Default::default(),
-        })
+        self.verified_ms.fetch_max(written_ms.unwrap_or(0), Ordering::Relaxed);
+        found
     }
 
     /// Each range by itself: columns of a row group lie side by side, and read as one they would

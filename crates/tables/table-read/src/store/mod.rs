@@ -12,6 +12,7 @@ pub use local_file::{LocalFile, LocalReader};
 pub use memory::MemoryTableStore;
 pub use payload::Payload;
 
+use crate::table_ref::TableRef;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
@@ -208,6 +209,31 @@ impl ReadOnlyStore {
             _ => None,
         };
         Self { later, ..self.with_view(view) }
+    }
+
+    /// The view of a folder's last Delta log has no end, so it shows another table once the folder is rebuilt. If that has
+    /// happened, returns a view that ends with the table's own log.
+    pub(crate) async fn ended_view(
+        &self,
+        table: &TableRef,
+    ) -> Result<Option<ReadView>, StoreError> {
+        let ReadView::AsOf { at: TimestampMs(u64::MAX), removed_after } = table.log_view else {
+            return Ok(None);
+        };
+        let (key, mut at) =
+            (table.key("_delta_log/00000000000000000000.json"), TimestampMs(u64::MAX));
+        loop {
+            let view = ReadView::AsOf { at, removed_after };
+            match self.with_view(view).head(&table.bucket, &key).await {
+                Ok(first) if removed_after < first.modified && first.modified <= at => {
+                    at = TimestampMs(first.modified.0 - 1);
+                }
+                Ok(_) | Err(StoreError::NotFound { .. }) => {
+                    return Ok((view != table.log_view).then_some(view));
+                }
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     pub async fn head(&self, bucket: &str, key: &str) -> Result<ObjectFacts, StoreError> {
