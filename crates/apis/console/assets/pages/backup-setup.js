@@ -1,7 +1,7 @@
 // Sets up backups. The key stays in the browser: the store gets only the half that encrypts (crates/services/backup/src/key.rs).
 
 import { ApiError, admin } from "../api.js";
-import { basisOf, ensureUnchanged } from "../changes.js";
+import { basisOf, change } from "../changes.js";
 import { button, fields, form, input } from "../dialog.js";
 import { go, h, muted, row, saveFile } from "../dom.js";
 
@@ -22,9 +22,10 @@ async function recipientOf(file) {
   return toHex(await subtle.deriveBits({ name: "X25519", public: basePoint }, own, 256)) + await derive("authenticator");
 }
 
-export const backupBasis = (config) => basisOf(config, async () => (await admin("GET", "/backup")).config);
+const settingsOf = ({ config, revision }) => ({ ...config, revision });
+export const backupBasis = (status) => basisOf(settingsOf(status), async () => settingsOf(await admin("GET", "/backup")));
 
-export async function setUpBackups(old) {
+export async function setUpBackups(old, basis) {
   if (!await crypto.subtle?.generateKey("X25519", false, ["deriveBits"]).catch(() => null)) {
     throw new ApiError("this browser can't process the backup key here", { remedy: "open the console over HTTPS in a current browser, or run lakeport admin backup configure" });
   }
@@ -41,8 +42,7 @@ export async function setUpBackups(old) {
     row(button("Generate a key file", () => saveFile("backup.key", `${toHex(crypto.getRandomValues(new Uint8Array(32)))}\n`)), old && muted("Earlier backups still need their own key.")),
   ], "Save", async (data) => {
     const { key, location, every, keep, ...s3 } = Object.fromEntries([...data].filter(([, value]) => value));
-    await ensureUnchanged(backupBasis(old));
-    await admin("PUT", "/backup", { location, every, keep: Number(keep), recipient: await recipientOf(key), ...(!ofS3.hidden && s3) });
+    await change("PUT", "/backup", { location, every, keep: Number(keep), recipient: await recipientOf(key), ...(!ofS3.hidden && s3) }, basis);
     go();
   });
 }

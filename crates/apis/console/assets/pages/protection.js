@@ -1,7 +1,7 @@
 // Replication and backups. Restores, copies in S3 and changes of a site's role stay on the command line.
 
 import { admin, path } from "../api.js";
-import { basisOf, ensureUnchanged } from "../changes.js";
+import { basisOf, change } from "../changes.js";
 import { button, checkbox, confirm, fields, form, input } from "../dialog.js";
 import { badge, card, empty, facts, go, h, heading, later, muted, notice, tabs, toast } from "../dom.js";
 import { bytes, count, duration, time, words } from "../format.js";
@@ -14,9 +14,10 @@ const act = (...request) => admin(...request).then(() => go());
 
 /** `shown` is absent for a new one. */
 async function changeReplica(method, name, shown, body) {
-  const settings = (one) => one && { endpoint: one.endpoint, location: one.location, buckets: one.buckets, paused: one.state === "paused" };
-  await ensureUnchanged(basisOf(settings(shown), async () => settings((await admin("GET", "/replication")).replicas?.find((one) => one.name === name))));
-  await act(method, path`/replication/replicas/${name}`, body);
+  const settings = ({ revision, endpoint, location, buckets, state } = {}) => ({ revision, endpoint, location, buckets, paused: state === "paused" });
+  const reread = async () => settings((await admin("GET", "/replication")).replicas?.find((one) => one.name === name));
+  await change(method, path`/replication/replicas/${name}`, body, basisOf(settings(shown), reread));
+  go();
 }
 
 function addStandby() {
@@ -58,9 +59,10 @@ async function replication() {
 }
 
 async function backups() {
-  const { config, nextAt, running, lastSuccess, lastFailure, pendingRestore, coverage } = await admin("GET", "/backup");
+  const { config, nextAt, running, lastSuccess, lastFailure, pendingRestore, coverage, revision } = await admin("GET", "/backup");
+  const basis = backupBasis({ config, revision });
   if (!config) {
-    return card(null, empty("Backups are off", "A backup has the metadata: buckets, object records, tables, shares and users.", button("Set up backups", () => setUpBackups(), { style: "primary" })));
+    return card(null, empty("Backups are off", "A backup has the metadata: buckets, object records, tables, shares and users.", button("Set up backups", () => setUpBackups(null, basis), { style: "primary" })));
   }
   const list = async () => grid("backups", [
     { title: "Created", value: (one) => one.createdAt, cell: (one) => time(one.createdAt, "–") },
@@ -74,8 +76,8 @@ async function backups() {
     coverage?.warnings?.map((text) => notice("warn", text)),
     card("Schedule", facts([["Location", config.location], ["Contents", coverage?.contents], ["Every", config.every], ["Kept", config.keep],
       ["Next", time(nextAt, "Not scheduled")], ["Running since", running && time(running.startedAt)]]),
-    button("Edit", () => setUpBackups(config)),
-    button("Turn off", () => confirm("Turn off backups?", "Existing ones stay.", "Turn off", () => ensureUnchanged(backupBasis(config)).then(() => act("DELETE", "/backup"))), { style: "danger" }),
+    button("Edit", () => setUpBackups(config, basis)),
+    button("Turn off", () => confirm("Turn off backups?", "Existing ones stay.", "Turn off", () => change("DELETE", "/backup", undefined, basis).then(() => go())), { style: "danger" }),
     button("Back up now", () => act("POST", "/backups").then(() => toast("Backup started.")), { style: "primary" })),
     card("Backups", later(list)),
   ];
