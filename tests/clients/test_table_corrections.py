@@ -274,10 +274,11 @@ def test_a_path_without_a_table_says_what_it_is(store):
 
 @both
 def test_a_terminal_is_asked_before_the_rows_of_a_shared_table_change(store, name):
-    def asked(answer, *words):
+    def asked(answer, *words, is_typed=True):
         terminal, own = pty.openpty()
         os.write(terminal, f"{answer}\n".encode())
-        subprocess.run([BINARY, "table", *words, table.target], stdin=own, stdout=own, stderr=own, env=store.env, timeout=120, check=False)
+        job = {"stdin": own, "stdout": own, "stderr": own, "process_group": 0 if is_typed else None}
+        subprocess.run([BINARY, "table", *words, table.target], **job, env=store.env, timeout=120, check=False)
         os.write(own, b"END")
         text = b""
         while not text.endswith(b"END"):
@@ -294,6 +295,7 @@ def test_a_terminal_is_asked_before_the_rows_of_a_shared_table_change(store, nam
     assert asked("y", "update", "--undo-import") == (True, [1, 2])
     assert asked("n", *overwrite) == (True, [1, 2])
     assert asked("n", *overwrite, "--force") == (False, [3])
+    assert asked("n", "import", table.file(HEADER + "4,5,eu,1\n"), "--overwrite", is_typed=False) == (False, [4])
 
 
 def test_corrections_need_the_permissions_of_a_writer(store):

@@ -79,7 +79,14 @@ impl Uses {
 
     /// Whether a person can see and answer a question.
     pub(crate) fn can_ask(context: &Context) -> bool {
-        std::io::stdin().is_terminal() && std::io::stderr().is_terminal() && !context.out.json
+        // A script inherits the terminal too, but only an interactive shell gives each command its own process group.
+        let own = rustix::process::getpid();
+        let is_typed =
+            rustix::process::getpgrp() == own && rustix::process::getsid(None) != Ok(own);
+        is_typed
+            && std::io::stdin().is_terminal()
+            && std::io::stderr().is_terminal()
+            && !context.out.json
     }
 
     pub(crate) async fn ask(&self, question: &str) -> Result<(), ClientError> {
