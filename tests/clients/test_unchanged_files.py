@@ -69,10 +69,8 @@ def shared(store, contents, *rule):
     owner = Owner(store, pa.table({"id": [0], "tenant": ["acme"]}), "tenant").share()
     for content in contents:
         store.s3().put_object(Bucket=owner.name, Key=f"c/tenant=acme/{uuid.uuid4()}.parquet", Body=content)
-    partitions = pa.schema([("tenant", pa.string())])
-    convert_to_deltalake(
-        f"s3://{owner.name}/c", partition_by=Schema.from_arrow(partitions), partition_strategy="hive", storage_options=store.storage_options()
-    )
+    partitions = Schema.from_arrow(pa.schema([("tenant", pa.string())]))
+    convert_to_deltalake(f"s3://{owner.name}/c", partition_by=partitions, partition_strategy="hive", storage_options=store.storage_options())
     owner.update("--add", f"s:c:delta:{owner.name}:c")
     owner.update(*rule)
     return owner.recipient("acme", "tenant=acme")
@@ -127,8 +125,8 @@ def written(table):
 def test_a_copy_takes_the_column_mapping_and_deletion_vector_of_its_source(store):
     owner, s3 = Owner(store, pa.table({"id": [0], "tenant": ["acme"]}), "tenant").share(), store.s3()
     fields = [
-        {"name": name, "type": kind, "nullable": True, "metadata": {"delta.columnMapping.id": n, "delta.columnMapping.physicalName": stored}}
-        for n, name, kind, stored in [(1, "id", "long", "id"), (2, "renamed", "string", "client"), (3, "tenant", "string", "tenant")]
+        {"name": name, "type": kind, "nullable": True, "metadata": {"delta.columnMapping.id": n, "delta.columnMapping.physicalName": own}}
+        for n, name, kind, own in [(1, "id", "long", "id"), (2, "renamed", "string", "client"), (3, "tenant", "string", "tenant")]
     ]
     content, features = written(categorical()), ["deletionVectors", "columnMapping"]
     s3.put_object(Bucket=owner.name, Key="c/own.parquet", Body=content)
