@@ -69,8 +69,8 @@ def shared(store, contents, *rule):
     owner = Owner(store, pa.table({"id": [0], "tenant": ["acme"]}), "tenant").share()
     for content in contents:
         store.s3().put_object(Bucket=owner.name, Key=f"c/tenant=acme/{uuid.uuid4()}.parquet", Body=content)
-    partitions = Schema.from_arrow(pa.schema([("tenant", pa.string())]))
-    convert_to_deltalake(f"s3://{owner.name}/c", partition_by=partitions, partition_strategy="hive", storage_options=store.storage_options())
+    tenant = Schema.from_arrow(pa.schema([("tenant", pa.string())]))
+    convert_to_deltalake(f"s3://{owner.name}/c", partition_by=tenant, partition_strategy="hive", storage_options=store.storage_options())
     owner.update("--add", f"s:c:delta:{owner.name}:c")
     owner.update(*rule)
     return owner.recipient("acme", "tenant=acme")
