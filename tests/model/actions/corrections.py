@@ -46,7 +46,7 @@ def drop_delta_table(world: World) -> None:
     table = world.pick(table for table in world.live(DELTA) if not table.bucket.has_object_lock)
     has_inner = any(other.path.startswith(f"{table.path}/") for other in world.live(DELTA))
     with world.step(f"table remove --purge: {table}"):
-        if world.server.cli("table", "remove", f"it/{DATA}/{table.path}", "--purge", check=not has_inner).returncode:
+        if world.server.cli("table", "remove", f"it/{DATA}/{table.path}", "--purge", "--force", check=not has_inner).returncode:
             world.note("refused")
             return
         table.state = "erased"

@@ -4,11 +4,11 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from ..access import Offer, Share
-from ..data import DATA, DELTA, MARKED_COLUMNS, markers_of
+from ..access import Grant, Offer, Share
+from ..data import DATA, DELTA, MARKED_COLUMNS, Table, markers_of
 from ..markers import decode
 from ..server import checked, describe, eventually, succeeded
-from ..world import SHARING_RULES, World
+from ..world import SHARE_HISTORY, SHARING_RULES, World
 from .routes import Recipient, Result
 from .stream import Followers
 
@@ -23,6 +23,8 @@ class Recipients:
         self.world, self.after_reading, self.followers = world, after_reading, Followers(world)
         self.by_token: dict[str, Recipient] = {}
         self.checked: dict[object, object] = {}
+        # The last offer of each table.
+        self.offered: dict[tuple[Grant, Table], Offer] = {}
 
     def check(self) -> None:
         world, allowed, reads = self.world, {}, self.world.counts["recipient reads"]
@@ -30,13 +32,23 @@ class Recipients:
             recipient.server = world.server
         for share in world.shares:
             self.check_share(share, self.by_token.setdefault(share.token, Recipient(world.server, share.name, share.token)))
-            allowed[share.token] = share.allowed(world.tables, world.documents, world.now, is_held=True)
+            allowed[share.token] = share.allowed(world.tables, world.documents, world.now, is_held=True) | self.promised(share)
         if world.counts["recipient reads"] > reads:
             self.after_reading()
         for token, recipient in self.by_token.items():
             if token not in allowed and self.is_new(token, None) and succeeded(recipient.sharing("GET", "all-tables")):
                 world.report("outsider-admitted", f"a revoked token of {recipient.share} lists its tables")
             self.check_held(recipient, allowed.get(token, set()))
+
+    def promised(self, share: Share) -> set[str]:
+        """The URLs of versions that were read as changes outlast the deletion of their table, but not a purge in the catalog."""
+        world, markers = self.world, set[str]()
+        self.offered |= {(offer.grant, offer.table): offer for offer in share.offers(world.tables)}
+        for (grant, table), offer in self.offered.items():
+            is_retained = table.state == ("erased" if table.format == DELTA else "dropped") and world.feature_level >= SHARE_HISTORY
+            if is_retained and grant in share.grants and grant.terms.history and grant.terms.restrictions().keys() <= offer.bound.keys():
+                markers |= offer.allowed(world.now, is_held=True)
+        return markers
 
     def is_new(self, subject: object, state: object) -> bool:
         before, self.checked[subject] = self.checked.get(subject), (self.world.epoch, state)

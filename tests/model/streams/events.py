@@ -20,7 +20,8 @@ from ..world import SHARE_HISTORY, Standby
 from .consumers import SCHEMA, SHARE, SharingStream, Stopped
 from .pipeline import COLUMNS, CONDITIONS, DELAY, Cause, Pipeline, today
 
-Event = Callable[[Pipeline], None]
+# It takes the pipeline, and may have optional parameters.
+Event = Callable[..., None]
 # With the share of the seeds that have each, and its weight in those.
 EVENTS: dict[Event, tuple[float, float]] = {}
 # Well within `delta_sharing.history_window`.
