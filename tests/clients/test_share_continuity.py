@@ -121,6 +121,8 @@ def test_a_position_survives_new_keys_codecs_and_copies(store):
 
     assert_resumes(reader, event, ALL, ALL)
     assert {file["id"] for file in files(ask(reader, "d"))} == known["d"], "the same bytes"
+    assert {file["id"] for file in files(ask(reader, "i"))} == known["i"], "a running batch keeps its codec"
+    owner.append(rows([30]))
     assert not {file["id"] for file in files(ask(reader, "i"))} & known["i"], "other bytes"
 
 
