@@ -173,6 +173,7 @@ def test_another_table_under_the_same_name_ends_streams(store):
     for table in "d", "i":
         assert_streams_end(reader, table)
         owner.update("--table", f"s/{table}", "--start-version", "0")
+        assert reader.ask(table).ok, "the reload that a job other than a stream needs"
         assert reader.ask(table, startingVersion=1).ok
 
 
