@@ -67,7 +67,8 @@ class Rule:
 
     def publish(self) -> None:
         world, table = self.world, self.table
-        can_tag = table.format == ICEBERG and table in writer.writable(world)
+        # A tag has its snapshot's schema. If the rule's names meant other columns there, the table is closed.
+        can_tag = table.format == ICEBERG and table in writer.writable(world) and not table.has_renamed_columns
         mode = world.pick(["manual", "manual", "manual", "immediate", "delay:30d", *[f"ref:step{world.now}"] * 2 * can_tag])
         with world.step(f"{self.name}: publish {mode}"):
             if mode.startswith("ref:"):
