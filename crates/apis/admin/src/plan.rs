@@ -61,6 +61,10 @@ pub(crate) struct Rehearsal {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Remarks {
+    /// Only `apply` has it.
+    #[serde(rename = "dryRun")]
+    dry_run: Option<bool>,
+    widens: Vec<String>,
     warnings: Vec<String>,
     notes: Vec<String>,
     diagnostics: Vec<lakeport_diagnostics::Diagnostic>,
@@ -105,7 +109,7 @@ impl Rehearsal {
     ) -> Result<Plan, AdminError> {
         // The handler has built it in memory.
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap_or_default();
-        let Remarks { warnings, notes, diagnostics, schemas, checks } =
+        let Remarks { dry_run, mut widens, warnings, notes, diagnostics, schemas, checks } =
             serde_json::from_slice(&body).unwrap_or_default();
         let mut plan = Plan { warnings, notes, diagnostics, ..Plan::default() };
         for schema in schemas {
@@ -159,6 +163,10 @@ impl Rehearsal {
             }
             tokio::task::yield_now().await;
         }
+        // Only `apply` knows of a table that it removes and that a source will discover.
+        let known: BTreeSet<&String> = plan.widens.iter().collect();
+        widens.retain(|line| dry_run.is_some() && !known.contains(line));
+        plan.widens.extend(widens);
         plan.affected.extend(named);
         plan.affected
             .extend((!hidden.is_empty()).then(|| format!("{} that you may not see", hidden.len())));
