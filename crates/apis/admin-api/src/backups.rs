@@ -204,6 +204,9 @@ pub struct ObjectCheckPage {
     pub degraded: u64,
     /// Those that can't be read.
     pub unreadable: Vec<UnreadableObject>,
+    /// Deleted or overwritten versions that are retained for a share or a recovery window, and can't be read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreadable_retained: Vec<UnreadableObject>,
     /// Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,

@@ -44,6 +44,10 @@ pub struct BucketUsage {
     /// Retained objects and delete markers.
     #[serde(default)]
     pub retained_objects: u64,
+    /// Its recovery window, if it has one. A listing leaves it out, so that it is the same on a primary and its standby.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub recovery_window: Option<crate::RecoveryWindow>,
     /// False until a bucket from an earlier release has been counted: the numbers are too low then.
     pub complete: bool,
 }

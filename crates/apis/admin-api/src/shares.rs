@@ -56,6 +56,12 @@ pub struct ErasedCopies {
     pub erased_files: u64,
     /// Their bytes, before erasure coding.
     pub erased_bytes: u64,
+    /// The erasures of the table's locations from recovery windows and replicas.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub erasures: Vec<crate::Erasure>,
+    /// What was left.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A share with its tables. A request needs only `name`, `description` and `schemas`.

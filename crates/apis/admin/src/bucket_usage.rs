@@ -26,7 +26,11 @@ const PAGE_MAX: usize = 1_000;
 const CONCURRENCY: usize = 32;
 
 /// Whoever may list all versions could add them up, so only an explicit Deny withholds the sums.
-async fn may_see(admin: &Admin, caller: &Caller, name: &str) -> Result<bool, AdminError> {
+pub(crate) async fn may_see(
+    admin: &Admin,
+    caller: &Caller,
+    name: &str,
+) -> Result<bool, AdminError> {
     let (bucket, context) = (Resource::Bucket(name.to_owned()), caller.context());
     let (who, action) = (&caller.principal, Action::DataUsageInfo);
     Ok(caller.allows_also(action, &bucket).await?
@@ -54,6 +58,7 @@ async fn usage_of(
         delete_markers: usage.delete_markers,
         retained_bytes: retained.bytes,
         retained_objects: retained.objects,
+        recovery_window: None,
         complete: usage.is_complete,
     })
 }
@@ -67,7 +72,10 @@ async fn get(
         caller.authorize(&Resource::Bucket(name.clone())).await?;
     }
     let (bucket, deadline) = (find(&admin, &name).await?, Instant::now() + COUNTING_MAX);
-    Ok(Json(usage_of(&admin, &bucket, deadline).await?))
+    let window = admin.engine.recovery_window(&bucket).await?;
+    let recovery_window =
+        (window.period_ms > 0).then(|| crate::recovery_window::describe(name, &window));
+    Ok(Json(api::BucketUsage { recovery_window, ..usage_of(&admin, &bucket, deadline).await? }))
 }
 
 async fn list(

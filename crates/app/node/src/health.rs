@@ -56,6 +56,8 @@ pub(crate) struct NodeHealth {
     pub(crate) jobs: JobHealth,
     pub(crate) rebuilds: crate::auto_rebuild::Notices,
     pub(crate) backup_notices: Arc<RwLock<Vec<String>>>,
+    pub(crate) window_notices: RwLock<Vec<String>>,
+    pub(crate) replication_notices: RwLock<Vec<String>>,
     kms: Arc<Kms>,
 }
 
@@ -72,6 +74,8 @@ impl NodeHealth {
             jobs: JobHealth::new(node.node(), runner),
             rebuilds: Default::default(),
             backup_notices: Arc::default(),
+            window_notices: RwLock::default(),
+            replication_notices: RwLock::default(),
             kms,
             node,
             peers,
@@ -447,7 +451,13 @@ impl Health for NodeHealth {
                 && readiness.takes_writes
                 && has_drives,
             reasons,
-            notices: [self.rebuilds.all(), self.backup_notices.read().clone()].concat(),
+            notices: [
+                self.rebuilds.all(),
+                self.backup_notices.read().clone(),
+                self.window_notices.read().clone(),
+                self.replication_notices.read().clone(),
+            ]
+            .concat(),
             clock_paused: readiness.clock_paused.is_some(),
             can_lose_drives: left.map(|t| u32::from(t.drives)),
             can_lose_disks: disks_left.map(u32::from),

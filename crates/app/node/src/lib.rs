@@ -37,6 +37,7 @@ mod new_store;
 mod notify;
 mod ranges;
 mod recover;
+mod recovery_window;
 mod replace;
 mod restore;
 mod sealing;

@@ -13,6 +13,13 @@ settings! {
         parse: |text| parse::duration(text, "5s", "30d"),
     }
 
+    REPLICA_RECOVERY_WINDOW: Option<Duration> {
+        name: "replication.recovery_window",
+        default: "7d",
+        help: "How long a replica keeps what its primary deletes or overwrites, 1s to 365d, or off; set it on a standby, or on the primary for its copies in S3",
+        parse: |text| parse::duration_or_off(text, "1s", "365d"),
+    }
+
     // A start with a clock that is ahead by less passes for downtime, and makes things expire that much early.
     CLOCK_MAX_DOWNTIME: Duration {
         name: "clock.max_downtime",

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 pub use lakeport_settings_core::{
     CLOCK_MAX_DOWNTIME, ENCRYPTION_DEFAULT, FEATURE_LEVEL_HOLD, MULTIPART_EXPIRY, RANGES_AUTO,
-    RANGES_SPLIT_OBJECTS, RANGES_SPLIT_WRITES, REBALANCE, SHARING_HISTORY_WINDOW, STANDBY_TIMEOUT,
+    RANGES_SPLIT_OBJECTS, RANGES_SPLIT_WRITES, REBALANCE, REPLICA_RECOVERY_WINDOW,
+    SHARING_HISTORY_WINDOW, STANDBY_TIMEOUT,
 };
 
 settings! {
@@ -242,6 +243,16 @@ settings! {
     }
 
     STANDBY_TIMEOUT,
+
+    REPLICA_RECOVERY_WINDOW,
+
+    // The default is where garbage collection shortens its grace, so released space comes back within minutes.
+    RECOVERY_MIN_FREE_PERCENT: u64 {
+        name: "recovery_window.min_free_percent",
+        default: "10",
+        help: "Free space of the fullest drive below which recovery windows give way, oldest first, 3 to 100",
+        parse: |text| Some(parse::count(text)?).filter(|n| (3..=100).contains(n)).ok_or_else(|| "must be from 3 to 100".to_owned()),
+    }
 
     REPLICATION_UPLOAD_PRIORITY: Option<Duration> {
         name: "replication.upload_priority",

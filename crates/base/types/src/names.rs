@@ -49,6 +49,8 @@ impl BucketName {
     pub const AUDIT_ARCHIVE: &str = "_audit-log";
     /// All of the store's own buckets.
     pub const INTERNAL: [&str; 2] = [Self::REWRITE_CACHE, Self::AUDIT_ARCHIVE];
+    /// Followed by its id, the name of a deleted bucket during its recovery window. It sorts after all other names.
+    pub const DELETED_PREFIX: &str = "~deleted-";
 
     /// As [`Self::new`], but also accepts the store's own buckets. Never for a name that a client sent.
     pub fn stored(name: impl Into<String>) -> Result<Self, NameError> {
@@ -58,9 +60,9 @@ impl BucketName {
         }
     }
 
-    /// Whether a bucket is the store's own, and hidden from all users.
+    /// Whether a bucket is the store's own or a deleted one, and so hidden from all users.
     pub fn is_internal(name: &str) -> bool {
-        Self::INTERNAL.contains(&name)
+        Self::INTERNAL.contains(&name) || name.starts_with(Self::DELETED_PREFIX)
     }
 
     pub fn as_str(&self) -> &str {

@@ -11,6 +11,7 @@ use crate::object_info::{ObjectInfo, version_id};
 use crate::object_meta::{ObjectMeta, from_headers, from_tags};
 use crate::put::{Committed, PutRequest, RetryToken, STANDARD, committed, new_nonce};
 use crate::ranges::Via;
+use crate::retained::ReadView;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use lakeport_checksum::s3::Algorithm;
@@ -191,6 +192,10 @@ impl Engine {
         });
         let is_across =
             request.source.bucket.id == request.bucket.id && !self.is_in_one_group(request);
+        let from_window = matches!(
+            request.source.bucket.view,
+            ReadView::Recovery { .. } | ReadView::Recoverable(_)
+        );
         let make = |range_epoch| {
             if is_across {
                 return command::Kind::CommitVersion(index::CommitVersion {
@@ -210,7 +215,10 @@ impl Engine {
                 bucket_id: request.bucket.id.0,
                 range_epoch,
                 key: request.key.as_str().to_owned(),
-                precondition: Some(request.precondition.clone()),
+                precondition: Some(index::Precondition {
+                    from_window,
+                    ..request.precondition.clone()
+                }),
                 object: Some(object.clone()),
                 retry: retry.clone(),
             })

@@ -37,6 +37,10 @@ pub enum ReadView {
     AsOf { at: TimestampMs, removed_after: TimestampMs },
     /// This version, if it is current or retained.
     CommitOrder(u64),
+    /// The one that was current at `at`, as far as the recovery window has it. Never for recipients or S3 clients.
+    Recovery { at: TimestampMs },
+    /// This version, if its key or the recovery window has it.
+    Recoverable(u64),
 }
 
 impl ReadView {
@@ -120,12 +124,19 @@ impl Engine {
         let (at_ms, removed_after_ms, commit_order) = match bucket.view {
             ReadView::Live => return Ok(None),
             ReadView::AsOf { at, removed_after } => (at.0, removed_after.0, None),
-            ReadView::CommitOrder(order) => (0, 0, Some(order)),
+            ReadView::Recovery { at } => (at.0, at.0, None),
+            ReadView::CommitOrder(order) | ReadView::Recoverable(order) => (0, 0, Some(order)),
         };
+        let is_recovery =
+            matches!(bucket.view, ReadView::Recovery { .. } | ReadView::Recoverable(_));
+        if is_recovery {
+            self.require_recovery_window().await?;
+        }
         Ok(self.can_retain().await?.then_some(index::ReadView {
             at_ms,
             removed_after_ms,
             commit_order,
+            is_recovery,
         }))
     }
 

@@ -5,6 +5,7 @@ use crate::cache::{
 };
 use crate::eviction::PAGE;
 use crate::internal;
+use crate::retention::locations_of;
 use crate::rewriter::Rewriter;
 use futures::future::BoxFuture;
 use lakeport_metadata::Freshness;
@@ -12,6 +13,7 @@ use lakeport_metadata::control::{ControlView, IcebergSource, SharedTable, TableS
 use lakeport_object::{DeleteItem, ListObjects, ObjectInfo, ObjectsPage, ReadView};
 use lakeport_table_read::{Error, StoreError};
 use lakeport_types::ObjectKey;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A file is stored before its entry. One that has none at this age will never be listed.
@@ -115,6 +117,36 @@ impl Rewriter {
                 files: own.files + unknown.files + retained.files,
                 bytes: own.bytes + unknown.bytes + retained.bytes,
             })
+        })
+    }
+
+    /// Deletes the copies of all shared tables that can have files with this prefix.
+    pub fn erase_copies_under<'a>(
+        &'a self,
+        bucket: &'a str,
+        prefix: &'a str,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let (view, mut tables, mut folders) =
+                (self.catalog().await?, Vec::new(), BTreeSet::new());
+            view.for_each_shared_table(|_, table| {
+                tables.push((folder_of(&table.source), locations_of(&view, &table)));
+            })?;
+            let overlaps = |(name, location): &(String, String)| {
+                let is_inside = location.is_empty() || prefix.starts_with(&format!("{location}/"));
+                name == bucket && (is_inside || location.starts_with(prefix))
+            };
+            for (folder, locations) in tables {
+                if locations?.iter().any(overlaps) {
+                    folders.extend([String::new(), folder]);
+                }
+            }
+            for folder in folders {
+                self.unstored.clear();
+                self.listings.clear();
+                self.cache.erase(&folder).await?;
+            }
+            Ok(())
         })
     }
 

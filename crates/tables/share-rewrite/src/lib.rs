@@ -59,7 +59,7 @@ pub use iceberg::{IcebergCopies, SnapshotChain};
 pub use mask::Mask;
 pub use preview::{Export, ExportFormat, MaskedField, Preview, TableNotes};
 pub use reads::Reader;
-pub use retention::iceberg_sources;
+pub use retention::{iceberg_sources, locations_of};
 pub use rewriter::Rewriter;
 pub use rules::{ResolvedTable, has_hash_mask};
 pub use slots::Label;

@@ -1,7 +1,8 @@
-//! Erases the rewritten copies of a shared table.
+//! Erases the rewritten copies and the retained files of a shared table.
 
 use super::{find, find_table};
 use crate::error::AdminError;
+use crate::recovery_window;
 use crate::router::Admin;
 use crate::share_access::authorize_on_share;
 use axum::Json;
@@ -9,6 +10,7 @@ use axum::extract::{Path, State};
 use lakeport_admin_api::ErasedCopies;
 use lakeport_gateway::Caller;
 use lakeport_metadata::Freshness;
+use lakeport_proto::control::ErasureRow;
 
 pub(super) async fn erase(
     State(admin): State<Admin>,
@@ -23,5 +25,44 @@ pub(super) async fn erase(
     let erased = erased.map_err(|error| {
         AdminError::unavailable(format!("copies of '{name}' may remain: {error}"))
     })?;
-    Ok(Json(ErasedCopies { table: name, erased_files: erased.files, erased_bytes: erased.bytes }))
+    let mut done = ErasedCopies {
+        table: name,
+        erased_files: erased.files,
+        erased_bytes: erased.bytes,
+        ..ErasedCopies::default()
+    };
+    if view.is_read_only() || !admin.engine.has_recovery_window().await? {
+        return Ok(Json(done));
+    }
+    let has_replicas = admin.replication.has_replicas(&view)?;
+    let locations = lakeport_share_rewrite::locations_of(&view, &found);
+    for (bucket, folder) in locations.map_err(|error| AdminError::unavailable(error.to_string()))? {
+        let only_deleted = view.bucket(&bucket)?.is_none();
+        let has_window =
+            view.deleted_buckets()?.iter().flat_map(|b| &b.deleted).any(|b| b.name == bucket)
+                || !only_deleted
+                    && crate::buckets::find(&admin, &bucket).await?.settings.recovery_period_ms > 0;
+        // The right to share a table is not one to take away its owner's means of recovery.
+        if !recovery_window::may_change(&caller, &bucket).await? {
+            done.warnings.extend((has_window || has_replicas).then(|| format!(
+                "recovery windows may still hold deleted files of {bucket}/{folder}: erasing them needs admin:RecoveryWindow"
+            )));
+            continue;
+        }
+        let prefix = if folder.is_empty() { folder } else { folder + "/" };
+        let row = ErasureRow {
+            bucket,
+            prefix,
+            only_deleted,
+            spares_promised: true,
+            ..ErasureRow::default()
+        };
+        if has_window || has_replicas {
+            done.erasures.push(recovery_window::erase(&admin, row).await?);
+        } else if !only_deleted {
+            // Only for the record, from which the restore of an earlier backup repeats it.
+            recovery_window::erase(&admin, row).await?;
+        }
+    }
+    Ok(Json(done))
 }

@@ -23,7 +23,10 @@ pub(super) async fn run(args: UsageArgs, context: &Context) -> Result<(), Client
             "some buckets of an earlier release are not counted yet: finish the upgrade, and run this again",
         );
     }
-    let headings = ["BUCKET", "SIZE", "OBJECTS", "VERSIONS", "DELETE MARKERS", "RETAINED"];
+    let mut headings = vec!["BUCKET", "SIZE", "OBJECTS", "VERSIONS", "DELETE MARKERS", "RETAINED"];
+    let before_retained = headings.len() - 1;
+    let has_windows = buckets.iter().any(|usage| usage.recovery_window.is_some());
+    headings.extend(has_windows.then_some("RECOVERY WINDOW"));
     context.out.list("BucketUsage", &buckets, &headings, |usage| {
         let mut row = vec![usage.bucket.clone()];
         if usage.complete {
@@ -32,8 +35,9 @@ pub(super) async fn run(args: UsageArgs, context: &Context) -> Result<(), Client
                 [usage.objects, usage.versions, usage.delete_markers].map(|n| n.to_string()),
             );
         }
-        row.resize(headings.len() - 1, "-".to_owned());
+        row.resize(before_retained, "-".to_owned());
         row.push(human_bytes(usage.retained_bytes));
+        row.extend(usage.recovery_window.as_ref().map(super::recovery_window::summary));
         row
     })
 }

@@ -120,8 +120,20 @@ pub(crate) async fn run(args: WarehouseArgs, context: &Context) -> Result<(), Cl
             let form = "table warehouse info ALIAS/WAREHOUSE";
             let (alias, name) = parse_warehouse(&words, form)?;
             let catalog = context.catalog(&alias)?;
-            let warehouse = catalog.get(&["warehouses", &name], &[]).await?;
-            context.out.result("Warehouse", &warehouse, || info_text(&warehouse))
+            let mut warehouse = catalog.get(&["warehouses", &name], &[]).await?;
+            let mut text = info_text(&warehouse);
+            // The caller may have no right to it, and an older server has none.
+            let window =
+                context.api(&alias)?.get(&lakeport_admin_api::GET_RECOVERY_WINDOW, [&name]).await;
+            let window = window.ok().filter(|window| window.seconds > 0);
+            if let Some((window, fields)) = window.zip(warehouse.as_object_mut()) {
+                text = format!(
+                    "{text}\nRecovery window: {}",
+                    crate::admin::recovery_window::summary(&window)
+                );
+                fields.insert("recovery-window".to_owned(), json!(window));
+            }
+            context.out.result("Warehouse", &warehouse, || text)
         }
         Verb::Remove(args) => remove(&args, context).await,
         Verb::Maintenance(args) => maintenance::run(args, context).await,

@@ -30,9 +30,20 @@ pub(super) async fn erase(mut args: EraseArgs, context: &Context) -> Result<(), 
     let store = context.api(&name.alias)?;
     let path = [name.share.as_str(), schema, table];
     let erased = store.call(&api::ERASE_COPIES, path, &()).await?;
-    let text = format!(
+    let mut text = format!(
         "Erased the rewritten copies of '{}': {} files, {} bytes.",
         erased.table, erased.erased_files, erased.erased_bytes
     );
+    for erasure in &erased.erasures {
+        text = format!(
+            "{text}\n{}",
+            crate::admin::recovery_window::erasure_text(erasure, &name.alias)
+        );
+    }
+    for warning in
+        erased.warnings.iter().chain(erased.erasures.iter().flat_map(|one| &one.warnings))
+    {
+        context.out.warning(warning);
+    }
     context.out.done("ErasedCopies", &erased, &text)
 }

@@ -40,13 +40,15 @@ impl Backups {
         let map = view.map()?;
         let groups = map.iter().flat_map(|map| map.placement_groups.keys());
         let placement_groups: Vec<u32> = groups.map(|group| group.0).collect();
-        let mut page = ObjectCheckPage::default();
+        let (mut page, mut n_retained) = (ObjectCheckPage::default(), 0);
         for _ in 0..QUERIES_PER_PAGE {
-            let Some(current) = bucket.as_ref().filter(|_| page.checked < OBJECTS_PER_PAGE) else {
+            let Some(current) =
+                bucket.as_ref().filter(|_| page.checked + n_retained < OBJECTS_PER_PAGE)
+            else {
                 break;
             };
             // Nobody could upload or delete the store's own objects, and their readers handle a loss.
-            if BucketName::is_internal(&current.name) {
+            if BucketName::is_internal(&current.name) && current.deleted.is_none() {
                 (bucket, after) = (view.buckets("", Some(&current.name), 1)?.pop(), Vec::new());
                 continue;
             }
@@ -73,8 +75,18 @@ impl Backups {
                 }
                 answer::Kind::Bodies(mut bodies) => {
                     // A retained object is deleted already, and its key and version ID may be those of a healthy one.
-                    bodies.bodies.retain(|body| !body.is_retained);
-                    bodies.encrypted.retain(|body| !body.is_retained);
+                    let retained = BodyPage {
+                        bodies: bodies.bodies.extract_if(.., |body| body.is_retained).collect(),
+                        encrypted: bodies
+                            .encrypted
+                            .extract_if(.., |body| body.is_retained)
+                            .collect(),
+                        ..BodyPage::default()
+                    };
+                    let mut apart = ObjectCheckPage::default();
+                    self.check_bodies(current, &retained, &mut apart).await?;
+                    page.unreadable_retained.append(&mut apart.unreadable);
+                    n_retained += retained.bodies.len() as u64;
                     self.check_bodies(current, &bodies, &mut page).await?;
                     bodies.next.to_vec()
                 }
@@ -116,7 +128,7 @@ impl Backups {
         let conditions: Vec<Condition> = checks.try_collect().await?;
         let mut conditions = conditions.into_iter();
         let describe = |version: &StoredBody, lost, without_key| UnreadableObject {
-            bucket: bucket.name.clone(),
+            bucket: bucket.deleted.as_ref().map_or(&bucket.name, |deleted| &deleted.name).clone(),
             key: version.key.clone(),
             version_id: version.version_id.clone(),
             lost,

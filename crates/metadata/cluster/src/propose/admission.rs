@@ -75,6 +75,7 @@ pub(crate) fn index_command_grows(command: &index::command::Kind) -> bool {
         | Kind::ReplicateBucket(_)
         | Kind::ReplicateChange(_)
         | Kind::ReleaseRetained(_)
+        | Kind::Window(_)
         | Kind::DropGarbage(_)
         | Kind::QueueOrphans(_) => false,
     }
@@ -83,7 +84,7 @@ pub(crate) fn index_command_grows(command: &index::command::Kind) -> bool {
 /// As [`index_command_grows`], of a command to the control plane. What takes rights away must always
 /// be possible, and adding drives is a way out.
 pub(crate) fn control_command_grows(command: &control::command::Kind) -> bool {
-    use control::{command::Kind, entry_change::Change};
+    use control::command::Kind;
     match command {
         Kind::BeginCreateBucket(_)
         | Kind::CreateShare(_)
@@ -101,10 +102,7 @@ pub(crate) fn control_command_grows(command: &control::command::Kind) -> bool {
         Kind::UpdateWarehouse(update) => !update.set.is_empty(),
         Kind::UpdateNamespace(update) => !update.set.is_empty(),
         // A commit adds to what is known of its table, and its files were refused anyway.
-        Kind::ChangeEntries(command) => {
-            let adds = |change: &Change| matches!(change, Change::Create(_) | Change::Swap(_));
-            command.changes.iter().filter_map(|c| c.change.as_ref()).any(adds)
-        }
+        Kind::ChangeEntries(command) => command.changes.iter().any(entry_change_grows),
         Kind::Initialize(_)
         | Kind::StartIncarnation(_)
         | Kind::SetNodeState(_)
@@ -155,6 +153,8 @@ pub(crate) fn control_command_grows(command: &control::command::Kind) -> bool {
         | Kind::BeginDeleteBucket(_)
         | Kind::CancelDeleteBucket(_)
         | Kind::FinishDeleteBucket(_)
+        | Kind::HideBucket(_)
+        | Kind::PutErasure(_)
         | Kind::RemoveShare(_)
         | Kind::RemoveRecipient(_)
         | Kind::RevokeShare(_)
@@ -167,4 +167,9 @@ pub(crate) fn control_command_grows(command: &control::command::Kind) -> bool {
         | Kind::RemoveWarehouse(_)
         | Kind::RemoveNamespace(_) => false,
     }
+}
+
+fn entry_change_grows(entry: &control::EntryChange) -> bool {
+    use control::entry_change::Change;
+    matches!(entry.change, Some(Change::Create(_) | Change::Swap(_)))
 }

@@ -18,10 +18,13 @@ pub(super) mod table {
     pub(crate) const HOSTED: u8 = 0x14;
     pub(crate) const DIRTY: u8 = 0x15;
     pub(crate) const RETAINED_USAGE: u8 = 0x16;
+    pub(crate) const RECOVERABLE_USAGE: u8 = 0x17;
+    pub(crate) const REMOVAL: u8 = 0x18;
     pub(crate) const CURRENT: u8 = 0x20;
     pub(crate) const OLDER: u8 = 0x21;
     pub(crate) const NULL_AMONG_OLDER: u8 = 0x22;
     pub(crate) const RETAINED: u8 = 0x23;
+    pub(crate) const RECOVERABLE: u8 = 0x24;
     pub(crate) const UPLOAD: u8 = 0x28;
     pub(crate) const PART: u8 = 0x29;
     pub(crate) const ADOPTED: u8 = 0x2a;
@@ -41,6 +44,8 @@ pub(super) mod table {
     pub(crate) const CHANGE: u8 = 0x50;
     pub(crate) const CURSORS: u8 = 0x51;
     pub(crate) const UNREPLICATED: u8 = 0x52;
+    pub(crate) const QUEUED: u8 = 0x58;
+    pub(crate) const QUEUE_LENGTHS: u8 = 0x59;
 }
 
 pub(super) const UPLOAD_ID_LEN: usize = 16;
@@ -106,6 +111,26 @@ pub(super) fn retained(bucket_id: u64, key: &str, commit_order: u64) -> Vec<u8> 
     let mut row = older(bucket_id, key, commit_order);
     row[0] = table::RETAINED;
     row
+}
+
+/// A version that a recovery window retains.
+pub(super) fn recoverable(bucket_id: u64, key: &str, commit_order: u64) -> Vec<u8> {
+    let mut row = older(bucket_id, key, commit_order);
+    row[0] = table::RECOVERABLE;
+    row
+}
+
+/// Orders a bucket's recoverable rows by the time of their removal.
+pub(super) fn removal(recoverable: &[u8], removed_ms: u64) -> Vec<u8> {
+    let (head, rest) = recoverable.split_at(BUCKET_HEAD_LEN);
+    build(table::REMOVAL, &[&head[1..], &removed_ms.to_be_bytes(), rest])
+}
+
+/// The inverse of [`removal`].
+pub(super) fn parse_removal(row: &[u8]) -> Option<(Vec<u8>, u64)> {
+    let (head, rest) = row.split_at_checked(BUCKET_HEAD_LEN)?;
+    let (removed_ms, rest) = rest.split_first_chunk::<8>()?;
+    Some((build(table::RECOVERABLE, &[&head[1..], rest]), u64::from_be_bytes(*removed_ms)))
 }
 
 /// Object key and commit order of an older or retained version's row, from what follows table and bucket.

@@ -15,11 +15,12 @@ use prost::Message;
 use std::ops::Bound;
 
 /// Their tables, in key order. All but the last are ordered by bucket and object key.
-pub(super) const TABLES: [u8; 6] = [
+pub(super) const TABLES: [u8; 7] = [
     table::CURRENT,
     table::OLDER,
     table::NULL_AMONG_OLDER,
     table::RETAINED,
+    table::RECOVERABLE,
     table::UPLOAD,
     table::REMEMBERED,
 ];
@@ -42,7 +43,9 @@ impl<'k> RowKind<'k> {
 
     fn parse(key: &'k [u8]) -> Option<Self> {
         match *key.first()? {
-            table::CURRENT | table::OLDER | table::RETAINED => Some(Self::Version),
+            table::CURRENT | table::OLDER | table::RETAINED | table::RECOVERABLE => {
+                Some(Self::Version)
+            }
             table::NULL_AMONG_OLDER => Some(Self::NullPointer),
             table::REMEMBERED => key[1..].try_into().ok().map(Self::Remembered),
             table::UPLOAD => {

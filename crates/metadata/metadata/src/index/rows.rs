@@ -57,6 +57,7 @@ pub(super) fn whole_bucket(rows: &dyn Rows, mut head: BucketRow) -> Result<Bucke
             object_lock: own.object_lock,
             quota_bytes: own.quota_bytes,
             is_counted: own.is_counted,
+            recovery_window_ms: own.recovery_window_ms,
             notifications: own.notifications,
             ..details
         });
@@ -90,7 +91,10 @@ pub(super) fn current(
     version_at(rows, &keys::current(bucket_id, key))
 }
 
-fn version_at(rows: &dyn Rows, row_key: &[u8]) -> Result<Option<VersionRow>, ApplyError> {
+pub(super) fn version_at(
+    rows: &dyn Rows,
+    row_key: &[u8],
+) -> Result<Option<VersionRow>, ApplyError> {
     rows.get(row_key)?.map(|raw| VersionRow::parse(raw, row_key)).transpose()
 }
 
@@ -200,6 +204,19 @@ pub(super) fn version_of_order(
     }
     let older = older(rows, bucket_id, key, commit_order)?;
     Ok(older.map(|row| (VersionSlot::Older(commit_order), row)))
+}
+
+/// The version with a commit order, whether its key still has it or the recovery window does.
+pub(super) fn live_or_recoverable(
+    rows: &dyn Rows,
+    bucket_id: u64,
+    key: &str,
+    commit_order: u64,
+) -> Result<Option<VersionRow>, ApplyError> {
+    match version_of_order(rows, bucket_id, key, commit_order)? {
+        Some((_, row)) => Ok(Some(row)),
+        None => version_at(rows, &keys::recoverable(bucket_id, key, commit_order)),
+    }
 }
 
 pub(super) const INCARNATION: &str = "incarnation row";

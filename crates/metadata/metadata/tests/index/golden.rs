@@ -330,6 +330,12 @@ fn retained_versions_leave_the_recorded_rows() {
     assert!(tables.contains(&0x16) && tables.contains(&0x23));
 }
 
+#[test]
+fn a_recovery_window_leaves_the_recorded_rows() {
+    let tables = assert_history("index-recovery-window.txt", script::recovery_window());
+    assert!([0x17, 0x18, 0x24].iter().all(|table| tables.contains(table)));
+}
+
 /// Compares commands, and the rows that they leave, with a file. Returns the tables of these rows.
 fn assert_history(file: &str, commands: Vec<command::Kind>) -> BTreeSet<u8> {
     let commands: Vec<_> =

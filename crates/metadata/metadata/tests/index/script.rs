@@ -366,3 +366,20 @@ pub(super) fn level_14() -> Vec<Kind> {
     }));
     script
 }
+
+/// Two overwrites in a bucket with a recovery window, which has a gap.
+pub(super) fn recovery_window() -> Vec<Kind> {
+    let mut script = incarnations_and_buckets();
+    let change = Some(set_bucket_settings::Change::RecoveryWindowMs(60_000));
+    script.push(Kind::SetBucketSettings(SetBucketSettings {
+        bucket_id: PLAIN,
+        based_on_revision: 0,
+        change,
+    }));
+    script.extend(
+        (1..=3).map(|n| Kind::CommitVersion(put(PLAIN, "k", body::Kind::Striped(striped(n))))),
+    );
+    let kind = Some(window_command::Kind::Gap(WindowGap { from_ms: 2_000, to_ms: 3_000 }));
+    script.push(Kind::Window(WindowCommand { bucket_id: PLAIN, kind }));
+    script
+}

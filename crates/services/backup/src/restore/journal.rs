@@ -1,5 +1,6 @@
 //! The part of a node's audit journal that a restore needs.
 
+use super::erasures::Erasure;
 use lakeport_admin_api::{
     Access, AccessChange, AccessObject as Object, AuditOutcome, AuditRecord, BASE,
 };
@@ -48,6 +49,8 @@ pub(super) struct Entry {
     /// The recipient's ID, or in the record of an earlier release its name.
     pub(super) recipient: Option<String>,
     pub(super) changes: Vec<AccessChange>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) erasures: Vec<Erasure>,
     /// The request in words, if it may have taken access away and `changes` do not say how.
     pub(super) request: Option<String>,
     /// That counts only if an earlier release has recorded it.
@@ -86,7 +89,8 @@ impl Entry {
         for change in &mut entry.changes {
             change.widens.clear();
         }
-        (!entry.changes.is_empty() || entry.request.is_some()).then_some(entry)
+        (!entry.changes.is_empty() || !entry.erasures.is_empty() || entry.request.is_some())
+            .then_some(entry)
     }
 
     /// Reads what it can from the path and detail of a record without changes.
@@ -110,6 +114,18 @@ impl Entry {
             lists.next()?.ok()
         });
         self.is_legacy = !OPAQUE_ACTIONS.contains(&action) && segments != ["signing-key"];
+        if matches!(
+            segments[..],
+            ["buckets", _, "erasures"] | ["shares", _, "schemas", _, "tables", _, "copies"]
+        ) {
+            let erasures = Erasure::all_in(detail);
+            self.is_legacy = erasures.is_some();
+            self.erasures = erasures.unwrap_or_default();
+            if !self.erasures.is_empty() {
+                self.is_legacy = false;
+                return;
+            }
+        }
         match (record.method.as_str(), &segments[..], shares) {
             ("DELETE", [kind, name], _) if object_at(kind).is_some() => {
                 self.changes.extend(object_at(kind).map(|object| change(object, name, None)));

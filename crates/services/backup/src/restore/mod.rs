@@ -4,6 +4,7 @@
 //! [`Plan`]: the cluster map as the drives are now, and the voters of each group. The surveys also have the nodes'
 //! audit journals, from which a [`Replay`] repeats the revocations and locks that the backup lacks.
 
+mod erasures;
 mod journal;
 mod new_drives;
 mod plan;
@@ -13,6 +14,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
+pub use erasures::erasure_detail;
 pub use journal::Journal;
 pub use new_drives::{NewDrives, drives_of_node};
 pub use plan::{Findings, PendingRestore, Plan, latest_restore};

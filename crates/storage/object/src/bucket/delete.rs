@@ -17,7 +17,7 @@ pub(super) const GIVE_UP_AT_ONCE: usize = 32;
 
 impl Engine {
     /// Deletes an empty bucket, with its retained objects and incomplete uploads. Its id is never
-    /// used again.
+    /// used again. One with a recovery window stays out of sight until that ends.
     ///
     /// The bucket is sealed before anything of it goes: a deletion that is refused has changed
     /// nothing, and one that is cut off behind the seal is carried to its end by whoever finds it.
@@ -158,15 +158,33 @@ impl Engine {
             Ok(()) | Err(Error::NoSuchBucket { .. }) => {}
             Err(error) => return Err(error),
         }
+        let row = self.home_row(id, hosts[0]).await?;
+        let stays = row.is_some_and(|row| row.is_deleted() || row.recovery_period_ms() > 0);
+        self.remove_sealed(name, id, hosts, stays).await
+    }
+
+    /// Frees the name of a sealed bucket without uploads. Its rows go, unless it `stays` for its recovery window.
+    pub(crate) async fn remove_sealed(
+        &self,
+        name: &BucketName,
+        id: BucketId,
+        hosts: &[IndexGroupId],
+        stays: bool,
+    ) -> Result<(), Error> {
+        let bucket_id = id.0;
+        let named = control::FinishDeleteBucket { name: name.as_str().to_owned(), bucket_id };
+        let (command, finish) = if stays {
+            let kind = Some(index::window_command::Kind::Hide(index::Done {}));
+            let hide = index::command::Kind::Window(index::WindowCommand { bucket_id, kind });
+            (hide, control::command::Kind::HideBucket(named))
+        } else {
+            let drop = index::command::Kind::DropBucket(index::DropBucket { bucket_id });
+            (drop, control::command::Kind::FinishDeleteBucket(named))
+        };
         for group in hosts.iter().rev() {
-            let drop = index::command::Kind::DropBucket(index::DropBucket { bucket_id: id.0 });
-            self.change_group(name, *group, drop).await?;
+            self.change_group(name, *group, command.clone()).await?;
         }
         self.bucket_cache().forget(id);
-        let finish = control::command::Kind::FinishDeleteBucket(control::FinishDeleteBucket {
-            name: name.as_str().to_owned(),
-            bucket_id: id.0,
-        });
         match self.propose_bucket_change(finish).await? {
             // Gone: another who took the intent over has finished it.
             Begun::Bucket(_) | Begun::Gone => Ok(()),

@@ -79,6 +79,9 @@ impl Engine {
         let bucket_id = bucket.id.0;
         let ask = query::Kind::GetBucket(GetBucket { bucket_id });
         let found = self.metadata().query_index(bucket.index_group, ask).await;
-        matches!(found, Ok(answer::Kind::Missing(_)))
+        match found {
+            Ok(answer::Kind::Bucket(row)) => row.is_deleted(),
+            found => matches!(found, Ok(answer::Kind::Missing(_))),
+        }
     }
 }

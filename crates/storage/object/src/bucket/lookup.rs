@@ -59,8 +59,9 @@ impl Engine {
         group: IndexGroupId,
     ) -> Result<Option<BucketHandle>, Error> {
         match self.bucket_cache().get(id, self.clock().monotonic()) {
-            Some(handle) => Ok(Some(handle)),
-            None => self.read_handle(name, id, group).await,
+            // A deleted bucket has another name.
+            Some(handle) if handle.name == *name => Ok(Some(handle)),
+            _ => self.read_handle(name, id, group).await,
         }
     }
 
@@ -73,6 +74,7 @@ impl Engine {
         let (now, generation) = (self.clock().monotonic(), self.bucket_cache().generation());
         let ask = query::Kind::GetBucket(GetBucket { bucket_id: id.0 });
         match self.metadata().query_index(group, ask).await? {
+            answer::Kind::Bucket(row) if row.is_deleted() && row.name == name.as_str() => Ok(None),
             answer::Kind::Bucket(row) => {
                 let handle = BucketHandle::of(name.clone(), group, &row);
                 self.bucket_cache().keep(now, generation, handle.clone());

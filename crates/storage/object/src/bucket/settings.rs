@@ -33,6 +33,8 @@ pub struct BucketSettings {
     pub default_encryption: Option<index::Encryption>,
     /// The wrapped keys of its encrypted objects.
     pub keys: Vec<index::BucketKey>,
+    /// How long it keeps removed versions at this site; 0 if it does not.
+    pub recovery_period_ms: u64,
 }
 
 /// A part of a bucket's settings that is edited as a whole.
@@ -87,6 +89,8 @@ pub enum SettingsChange {
     StartCounting,
     /// Replaces the notification rules. Needs [`Engine::has_change_log`].
     Notifications(index::NotificationRules),
+    /// The recovery window in milliseconds; 0 ends it.
+    RecoveryWindow(u64),
 }
 
 impl Engine {
@@ -159,6 +163,10 @@ impl Engine {
                 SettingsChange::DefaultEncryption(default) => {
                     Change::DefaultEncryption(default.unwrap_or_default())
                 }
+                SettingsChange::RecoveryWindow(ms) => {
+                    self.require_recovery_window().await?;
+                    Change::RecoveryWindowMs(ms)
+                }
                 SettingsChange::Key(key) => Change::Key(key),
                 SettingsChange::StartCounting => Change::StartCounting(index::Done {}),
                 SettingsChange::Notifications(rules) => Change::Notifications(rules),
@@ -195,7 +203,7 @@ impl Engine {
     }
 
     /// Puts a committed change of settings into force in all ranges. If this fails, a background job does it.
-    async fn spread_settings(&self, bucket: &BucketHandle) -> Result<(), Error> {
+    pub(crate) async fn spread_settings(&self, bucket: &BucketHandle) -> Result<(), Error> {
         let spread = async {
             let map = self.range_map(bucket).await?;
             Ok::<_, Error>(ranges::sync_settings(self.metadata(), &map).await?)
@@ -210,6 +218,7 @@ impl Engine {
 }
 
 pub(super) fn settings_of(row: index::BucketRow) -> BucketSettings {
+    let recovery_period_ms = row.recovery_period_ms();
     let settings = row.settings.unwrap_or_default();
     BucketSettings {
         versioning: Versioning::of(settings.versioning()),
@@ -221,5 +230,6 @@ pub(super) fn settings_of(row: index::BucketRow) -> BucketSettings {
         usage: row.usage.filter(|_| settings.quota_bytes > 0),
         default_encryption: settings.default_encryption,
         keys: settings.keys,
+        recovery_period_ms,
     }
 }

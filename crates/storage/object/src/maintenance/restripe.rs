@@ -172,7 +172,10 @@ impl Engine {
         let key = ObjectKey::new(&body.key)
             .map_err(|_| Error::Corrupt { what: "the index contains an invalid key".to_owned() })?;
         // Retained null versions of a key have the same ID.
-        let by_order = bucket.with_view(ReadView::CommitOrder(body.commit_order));
+        let by_order = bucket.with_view(match body.is_recoverable {
+            true => ReadView::Recoverable(body.commit_order),
+            false => ReadView::CommitOrder(body.commit_order),
+        });
         let get = GetRequest {
             bucket: &by_order,
             key,

@@ -180,7 +180,7 @@ impl Engine {
     ) -> Result<Option<Plan>, Error> {
         for map in maps {
             let all: Vec<Range> = map.ranges().collect();
-            if all.len() <= RANGES_KEPT {
+            if all.len() <= RANGES_KEPT || BucketName::is_internal(&map.bucket) {
                 continue;
             }
             for (before, range) in all.iter().zip(&all[1..]) {

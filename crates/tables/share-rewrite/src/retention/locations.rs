@@ -37,7 +37,7 @@ pub fn iceberg_sources(table: &SharedTable) -> Vec<IcebergSource> {
 }
 
 /// The buckets and prefixes of a shared table's files.
-pub(super) fn locations_of(
+pub fn locations_of(
     view: &ControlView,
     table: &SharedTable,
 ) -> Result<Vec<(String, String)>, Error> {

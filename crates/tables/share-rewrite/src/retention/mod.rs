@@ -12,7 +12,7 @@ mod locations;
 mod needs;
 mod release;
 
-pub use locations::iceberg_sources;
+pub use locations::{iceberg_sources, locations_of};
 
 use crate::rewriter::Rewriter;
 use locations::Locations;

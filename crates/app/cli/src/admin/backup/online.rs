@@ -170,6 +170,10 @@ pub(super) async fn check(api: &Api, context: &Context) -> Result<(), ClientErro
                 || format!("{word}: {bucket}/{} (version {version})", object.key.escape_debug());
             context.out.result("UnreadableObject", object, text)?;
         }
+        for object in &page.unreadable_retained {
+            let (bucket, key) = (&object.bucket, object.key.escape_debug());
+            context.out.warning(&format!("a retained version of {bucket}/{key} can't be read"));
+        }
         request.cursor = page.cursor;
         if request.cursor.is_none() {
             break;

@@ -13,9 +13,9 @@ use crate::control::limits::{BUCKET_DELETE_TAKEOVER_MS, BUCKET_SETTINGS_BYTES_MA
 use bytes::Bytes;
 use lakeport_proto::control::outcome::Kind as OutcomeKind;
 use lakeport_proto::control::{
-    BeginCreateBucket, BeginDeleteBucket, BucketAccessRow, BucketRow, BucketState,
-    CancelDeleteBucket, FinishCreateBucket, FinishDeleteBucket, IndexGroupRow, IndexGroupState,
-    PutBucketAccess, Reason,
+    BeginCreateBucket, BeginDeleteBucket, BucketAccessRow, BucketRangesRow, BucketRow, BucketState,
+    CancelDeleteBucket, DeletedBucket, FinishCreateBucket, FinishDeleteBucket, IndexGroupRow,
+    IndexGroupState, PutBucketAccess, Reason,
 };
 use lakeport_types::{BucketName, NameError};
 
@@ -65,6 +65,13 @@ pub(super) fn begin_replica(change: &mut Change<'_>, wanted: BucketRow) -> Appli
             return Err(refuse(Reason::BucketExists, format!("bucket {name} already exists")));
         }
         None => change.grow(|c| &mut c.n_buckets, BUCKETS_MAX, "buckets")?,
+    }
+    // It was deleted here, but the primary has it. Its rows are still in its groups.
+    if let Some(hidden) = lookup(change, &hidden_name(wanted.bucket_id))? {
+        change.delete(&key::name(key::BUCKET, &hidden.name));
+        count_in_group(change, hidden.index_group, 1)?;
+        let row = renamed(change, BucketRow { deleted: None, ..hidden }, name)?;
+        return Ok(put(change, row, BucketState::BucketCreating));
     }
     let row = BucketRow {
         name,
@@ -149,11 +156,9 @@ pub(super) fn finish_delete(change: &mut Change<'_>, command: &FinishDeleteBucke
         bucket_is_gone(change, &row)?;
         change.delete(&key::name(key::BUCKET_ACCESS, &row.name));
     }
-    change.shrink(|c| &mut c.n_buckets);
-    let group_key = key::number32(key::INDEX_GROUP, row.index_group);
-    if let Some(mut group) = change.lookup::<IndexGroupRow>("index group", &group_key)? {
-        group.n_buckets = group.n_buckets.saturating_sub(1);
-        change.put(&group_key, &group);
+    if row.deleted.is_none() {
+        change.shrink(|c| &mut c.n_buckets);
+        count_in_group(change, row.index_group, -1)?;
     }
     change.delete(&key::name(key::PENDING_BUCKET, &row.name));
     if row.range_epoch != 0 {
@@ -161,6 +166,48 @@ pub(super) fn finish_delete(change: &mut Change<'_>, command: &FinishDeleteBucke
     }
     change.delete(&key::name(key::BUCKET, &row.name));
     Ok(super::change::done(revision))
+}
+
+/// As [`finish_delete`], but the bucket stays under an internal name. There, all that looks after the store's own buckets
+/// finds it, and no request does. It counts for no limit.
+pub(super) fn hide(change: &mut Change<'_>, command: &FinishDeleteBucket) -> Applied {
+    let there = lookup(change, &command.name)?;
+    let Some(mut row) = there.filter(|row| row.bucket_id == command.bucket_id) else {
+        return Ok(super::change::done(change.counters.buckets_revision));
+    };
+    row.deleted = Some(DeletedBucket {
+        name: row.name.clone(),
+        deleted_ms: change.now_ms(),
+        access: change.lookup("bucket access", &key::name(key::BUCKET_ACCESS, &row.name))?,
+    });
+    let row = renamed(change, row, hidden_name(command.bucket_id))?;
+    finish_delete(change, command)?;
+    Ok(put(change, row, BucketState::BucketReady))
+}
+
+fn hidden_name(bucket_id: u64) -> String {
+    format!("{}{bucket_id}", BucketName::DELETED_PREFIX)
+}
+
+/// Moves a bucket's range map to another name, and returns its row for that name.
+fn renamed(change: &mut Change<'_>, mut row: BucketRow, name: String) -> Result<BucketRow, Stop> {
+    let old_key = key::name(key::BUCKET_RANGES, &row.name);
+    if let Some(ranges) = change.lookup::<BucketRangesRow>("bucket ranges", &old_key)? {
+        row.range_epoch = change.revise(Area::Buckets);
+        let ranges = BucketRangesRow { name: name.clone(), epoch: row.range_epoch, ..ranges };
+        change.delete(&old_key);
+        change.put(&key::name(key::BUCKET_RANGES, &name), &ranges);
+    }
+    Ok(BucketRow { name, ..row })
+}
+
+fn count_in_group(change: &mut Change<'_>, index_group: u32, by: i8) -> Result<(), Stop> {
+    let group_key = key::number32(key::INDEX_GROUP, index_group);
+    if let Some(mut group) = change.lookup::<IndexGroupRow>("index group", &group_key)? {
+        group.n_buckets = group.n_buckets.saturating_add_signed(by.into());
+        change.put(&group_key, &group);
+    }
+    Ok(())
 }
 
 pub(super) fn put_access(change: &mut Change<'_>, command: PutBucketAccess) -> Applied {

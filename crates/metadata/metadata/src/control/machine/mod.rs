@@ -14,6 +14,7 @@ mod edits;
 mod entries;
 mod entry_edit;
 mod entry_locations;
+mod erasures;
 mod events;
 mod groups;
 mod history;
@@ -25,12 +26,14 @@ mod membership;
 mod namespaces;
 mod nodes;
 mod once;
+mod past_catalog;
 mod placement;
 mod policies;
 mod properties;
 mod ranges;
 mod recipients;
 mod removed_tokens;
+mod resume_sharing;
 mod retained_tables;
 mod sealing;
 mod secrets;
@@ -161,6 +164,7 @@ fn run(
             return Err(site::read_only());
         }
         if is_replicated {
+            past_catalog::record(rows, &counters, &mut changes)?;
             change_log::record(rows, &mut counters, &mut changes)?;
         }
         changes.insert(0, (key::single(key::COUNTERS), Some(counters.encode_to_vec().into())));
@@ -229,6 +233,8 @@ fn dispatch(change: &mut Change<'_>, kind: Kind) -> Applied {
         Kind::BeginDeleteBucket(c) => buckets::begin_delete(change, &c),
         Kind::CancelDeleteBucket(c) => buckets::cancel_delete(change, &c),
         Kind::FinishDeleteBucket(c) => buckets::finish_delete(change, &c),
+        Kind::HideBucket(c) => buckets::hide(change, &c),
+        Kind::PutErasure(c) => erasures::put(change, c),
         Kind::PutBucketAccess(c) => buckets::put_access(change, c),
         Kind::ChangeRanges(c) => ranges::change(change, c),
         Kind::CreateShare(c) => shares::create_share(change, c),

@@ -74,7 +74,7 @@ fn begin(
     map: &mut RangeMap,
     wanted: RangeMoveRow,
 ) -> Result<(), Stop> {
-    if bucket.state() != BucketState::BucketReady {
+    if bucket.state() != BucketState::BucketReady || bucket.deleted.is_some() {
         let detail = format!("bucket {} is being created or deleted", bucket.name);
         return Err(refuse(Reason::BucketBusy, detail));
     }

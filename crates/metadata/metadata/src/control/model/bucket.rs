@@ -1,7 +1,7 @@
 use super::map::known;
 use super::shape::RowShapeError;
 use bytes::Bytes;
-use lakeport_proto::control::{BucketRow, BucketState};
+use lakeport_proto::control::{BucketRow, BucketState, DeletedBucket};
 use lakeport_types::{BucketId, IndexGroupId, TimestampMs};
 
 /// Where a bucket name leads.
@@ -26,6 +26,8 @@ pub struct Bucket {
     pub revision: u64,
     /// Epoch of its range map; 0 if `index_group` has always had all its keys.
     pub range_epoch: u64,
+    /// Set if it was deleted and stays for its recovery window. Its name is then an internal one.
+    pub deleted: Option<DeletedBucket>,
 }
 
 impl Bucket {
@@ -51,6 +53,7 @@ impl TryFrom<BucketRow> for Bucket {
             settings: row.settings,
             revision: row.revision,
             range_epoch: row.range_epoch,
+            deleted: row.deleted,
         })
     }
 }

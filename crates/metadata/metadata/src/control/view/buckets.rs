@@ -4,7 +4,8 @@ use crate::control::model::Bucket;
 use crate::control::read_error::ReadError;
 use crate::control::rows::{corrupt, rest_as_text, scan};
 use crate::ranges::RangeMap;
-use lakeport_proto::control::{BucketAccessRow, BucketRangesRow, BucketRow};
+use lakeport_proto::control::{BucketAccessRow, BucketRangesRow, BucketRow, ErasureRow};
+use lakeport_types::BucketName;
 
 impl ControlView {
     /// Where a bucket name leads, in any state: see [`Bucket::is_visible`].
@@ -51,6 +52,17 @@ impl ControlView {
             },
         };
         self.list::<BucketRow, _>("bucket", &key::name(key::BUCKET, prefix), inside, max)
+    }
+
+    /// The deleted buckets that stay for their recovery windows.
+    pub fn deleted_buckets(&self) -> Result<Vec<Bucket>, ReadError> {
+        self.buckets(BucketName::DELETED_PREFIX, None, usize::MAX)
+    }
+
+    /// The erasures with a higher id than `after`, in order.
+    pub fn erasures(&self, after: u64) -> Result<Vec<ErasureRow>, ReadError> {
+        let after = after.to_be_bytes();
+        self.list::<ErasureRow, _>("erasure", &[key::ERASURE], Some(&after[..]), usize::MAX)
     }
 
     /// Buckets whose creation or deletion was begun and not finished, in name order. Anybody may

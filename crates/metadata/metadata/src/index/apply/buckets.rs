@@ -1,6 +1,6 @@
 //! Buckets: create, seal, drop, settings, and the check that every other command begins with.
 
-use super::{Step, Stop, Tx, change_log, quota, replica, retained};
+use super::{Step, Stop, Tx, change_log, quota, replica, retained, window};
 use crate::ApplyError;
 use crate::index::hosted;
 use crate::index::keys::{self, table};
@@ -28,11 +28,13 @@ pub(super) struct Bucket {
     pub(super) object_lock: Option<LockConfiguration>,
     /// 0: none.
     pub(super) quota_bytes: u64,
+    pub(super) has_window: bool,
 }
 
 /// The bucket, when this group takes writes to the key under this range epoch.
 pub(super) fn open(tx: &Tx<'_, '_>, bucket_id: u64, range_epoch: u64, key: &str) -> Step<Bucket> {
     let head = existing(tx, bucket_id)?;
+    let has_window = head.recovery_period_ms() > 0;
     if let Some(hosted) = hosted::read(tx.rows(), bucket_id)? {
         if !head.sealed && !Mutant::UnownedWrites.is_on() {
             super::ranges::check_writable(&hosted, key)?;
@@ -64,6 +66,7 @@ pub(super) fn open(tx: &Tx<'_, '_>, bucket_id: u64, range_epoch: u64, key: &str)
         notifications: settings.notifications,
         object_lock: settings.object_lock,
         quota_bytes: settings.quota_bytes,
+        has_window,
     })
 }
 
@@ -98,7 +101,7 @@ pub(super) fn create(tx: &mut Tx<'_, '_>, c: CreateBucket) -> Step<Outcome> {
             format!("bucket id {} was used before", c.bucket_id),
         ));
     }
-    let head = BucketRow {
+    let mut head = BucketRow {
         bucket_id: c.bucket_id,
         name: c.name,
         created_ms: tx.stamp_ms,
@@ -108,7 +111,9 @@ pub(super) fn create(tx: &mut Tx<'_, '_>, c: CreateBucket) -> Step<Outcome> {
         sealed: false,
         owner: c.owner,
         usage: None,
+        window: None,
     };
+    window::follow(tx, &mut head, 0, &settings);
     quota::follow(tx, c.bucket_id, &settings)?;
     Ok(Outcome::Bucket(store(tx, head, settings)))
 }
@@ -125,6 +130,7 @@ pub(super) fn store(
         object_lock: None,
         quota_bytes: 0,
         is_counted: false,
+        recovery_window_ms: 0,
         notifications: Vec::new(),
         ..settings.clone()
     };
@@ -204,9 +210,11 @@ pub(super) fn drop(tx: &mut Tx<'_, '_>, c: &DropBucket) -> Step<Outcome> {
     if any_with_prefix(tx.rows(), &keys::of_bucket(table::UPLOAD, c.bucket_id))? {
         return Err(Stop::refused(Reason::BucketNotEmpty, "abort its uploads first"));
     }
-    let released = retained::release_page(tx, c.bucket_id)?;
-    if released.objects > 0 {
-        return Ok(Outcome::Retained(released));
+    for table in [table::RETAINED, table::RECOVERABLE] {
+        let released = retained::release_page(tx, table, c.bucket_id)?;
+        if released.objects > 0 {
+            return Ok(Outcome::Retained(released));
+        }
     }
     forget_usage(tx, c.bucket_id)?;
     tx.delete(keys::of_bucket(table::BUCKET, c.bucket_id));
@@ -221,7 +229,9 @@ pub(super) fn drop(tx: &mut Tx<'_, '_>, c: &DropBucket) -> Step<Outcome> {
 
 pub(super) fn set_settings(tx: &mut Tx<'_, '_>, c: SetBucketSettings) -> Step<Outcome> {
     let head = existing(tx, c.bucket_id)?;
-    if head.sealed {
+    // The keys of a deleted bucket follow the rotations of their master keys.
+    let is_rewrap = head.recovery_period_ms() > 0 && matches!(c.change, Some(Change::Key(_)));
+    if head.sealed && !is_rewrap {
         return Err(no_such_bucket(c.bucket_id));
     }
     if c.based_on_revision != 0 && c.based_on_revision != head.revision {
@@ -240,6 +250,7 @@ pub(super) fn set_settings(tx: &mut Tx<'_, '_>, c: SetBucketSettings) -> Step<Ou
         Some(_) => head.range_epoch += 1,
         None => {}
     }
+    let period_ms = head.recovery_period_ms();
     let mut settings = head.settings.take().unwrap_or_default();
     match c.change {
         Some(Change::Versioning(wanted)) => set_versioning(&mut settings, wanted)?,
@@ -254,6 +265,10 @@ pub(super) fn set_settings(tx: &mut Tx<'_, '_>, c: SetBucketSettings) -> Step<Ou
         }
         Some(Change::Key(key)) => put_key(&mut settings.keys, key)?,
         Some(Change::StartCounting(_)) => settings.is_counted = true,
+        Some(Change::RecoveryWindowMs(ms)) => {
+            settings.recovery_window_ms = ms;
+            head.window.get_or_insert_default().standby_ms = 0;
+        }
         Some(Change::Notifications(wanted)) => {
             let document = Document {
                 name: crate::index::NOTIFICATION_DOCUMENT.to_owned(),
@@ -267,6 +282,7 @@ pub(super) fn set_settings(tx: &mut Tx<'_, '_>, c: SetBucketSettings) -> Step<Ou
     }
     check_details(&settings)?;
     quota::follow(tx, c.bucket_id, &settings)?;
+    window::follow(tx, &mut head, period_ms, &settings);
     change_log::record_settings(tx, &head);
     head.revision += 1;
     Ok(Outcome::Bucket(store(tx, head, settings)))

@@ -23,7 +23,9 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: CopyVersion) -> Step<Outcome> {
     {
         return Ok(first);
     }
-    let source = source(tx, c.source_bucket_id, &c.source_key, c.source_commit_order)?;
+    let from_window = c.precondition.as_ref().is_some_and(|p| p.from_window);
+    let source =
+        find_source(tx, c.source_bucket_id, &c.source_key, c.source_commit_order, from_window)?;
     let current = rows::current(tx.rows(), bucket.id, &c.key)?;
     let live = versions::live(current.as_ref())?;
     precondition::check(c.precondition.as_ref(), live.as_ref())?;
@@ -61,12 +63,28 @@ pub(super) fn source(
     key: &str,
     commit_order: u64,
 ) -> Step<ObjectVersion> {
+    find_source(tx, bucket_id, key, commit_order, false)
+}
+
+fn find_source(
+    tx: &Tx<'_, '_>,
+    bucket_id: u64,
+    key: &str,
+    commit_order: u64,
+    from_window: bool,
+) -> Step<ObjectVersion> {
     validate::key(key)?;
     if !hosted::owns(tx.rows(), bucket_id, key)? {
         return Err(Stop::refused(Reason::StaleRange, "the source is in another group"));
     }
-    match rows::version_of_order(tx.rows(), bucket_id, key, commit_order)? {
-        Some((_, row)) if !row.is_delete_marker() => Ok(row.full()?),
+    let found = match from_window {
+        true => rows::live_or_recoverable(tx.rows(), bucket_id, key, commit_order)?,
+        false => {
+            rows::version_of_order(tx.rows(), bucket_id, key, commit_order)?.map(|(_, row)| row)
+        }
+    };
+    match found {
+        Some(row) if !row.is_delete_marker() => Ok(row.full()?),
         _ => Err(Stop::refused(Reason::SourceGone, "the source of the copy is gone")),
     }
 }

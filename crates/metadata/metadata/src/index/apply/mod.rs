@@ -41,6 +41,7 @@ mod tx;
 mod uploads;
 mod validate;
 mod versions;
+mod window;
 
 pub(super) use housekeeping::run as housekeeping;
 pub(super) use tx::{Step, Stop, Tx, load_group};
@@ -87,6 +88,7 @@ pub(super) fn run(tx: &mut Tx<'_, '_>, command: Command) -> Step<Outcome> {
         Command::ReplicateBucket(c) => replica::bucket(tx, c),
         Command::ReplicateChange(c) => replica::change(tx, c),
         Command::ReleaseRetained(c) => retained::apply_release(tx, &c),
+        Command::Window(c) => window::apply(tx, c),
     }
 }
 

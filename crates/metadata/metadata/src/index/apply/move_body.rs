@@ -16,32 +16,35 @@ use lakeport_types::WriteId;
 
 /// Has a version, or one of its parts, hold another write with the same bytes. Repeated, it changes nothing.
 pub(super) fn apply(tx: &mut Tx<'_, '_>, c: MoveBody) -> Step<Outcome> {
-    let bucket = buckets::open(tx, c.bucket_id, c.range_epoch, &c.key)?;
+    // The ranges of a deleted bucket no longer move.
+    if !buckets::existing(tx, c.bucket_id)?.is_deleted() {
+        buckets::open(tx, c.bucket_id, c.range_epoch, &c.key)?;
+    }
     validate::key(&c.key)?;
     let Some(write) = &c.write else {
         return Err(Stop::invalid("bytes are moved to a write"));
     };
     let id = validate::striped(tx, write)?;
-    let live = rows::version_of_order(tx.rows(), bucket.id, &c.key, c.commit_order)?;
-    let retained = rows::retained(tx.rows(), bucket.id, &c.key, c.commit_order)?;
-    let found = [live.map(|(slot, row)| (Some(slot), row)), retained.map(|row| (None, row))];
     // A retained version may be a noncurrent one as well.
     let mut outcome = Err(gone());
-    for (slot, row) in found.into_iter().flatten().filter(|(_, row)| !row.is_delete_marker()) {
-        match (move_version(tx, &c, row.full()?, write.clone(), &id), slot) {
-            (Ok(Some(object)), Some(slot)) => {
-                versions::rewrite(tx, bucket.id, &c.key, slot, object)
-            }
-            (Ok(Some(object)), None) => {
-                let row_key = keys::retained(bucket.id, &c.key, c.commit_order);
-                tx.put_raw(row_key, VersionRow::encode(object));
-            }
-            (Ok(None), _) => {}
-            (Err(refusal @ Stop::Refused(_)), _) => {
+    for row_key in [
+        keys::current(c.bucket_id, &c.key),
+        keys::older(c.bucket_id, &c.key, c.commit_order),
+        keys::retained(c.bucket_id, &c.key, c.commit_order),
+        keys::recoverable(c.bucket_id, &c.key, c.commit_order),
+    ] {
+        let Some(row) = rows::version_at(tx.rows(), &row_key)? else { continue };
+        if row.is_delete_marker() || row.summary()?.commit_order != c.commit_order {
+            continue;
+        }
+        match move_version(tx, &c, row.full()?, write.clone(), &id) {
+            Ok(Some(object)) => tx.put_raw(row_key, VersionRow::encode(object)),
+            Ok(None) => {}
+            Err(refusal @ Stop::Refused(_)) => {
                 outcome = outcome.or(Err(refusal));
                 continue;
             }
-            (Err(failure), _) => return Err(failure),
+            Err(failure) => return Err(failure),
         }
         outcome = Ok(Outcome::Done(Done {}));
     }

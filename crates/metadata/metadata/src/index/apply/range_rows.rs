@@ -93,7 +93,7 @@ fn replace(tx: &mut Tx<'_, '_>, row: &MovedRow, transfer: &mut Transfer) -> Step
         holds::release(tx, &held)?;
     }
     match row.key.first() {
-        Some(&table::RETAINED) => {
+        Some(&(table::RETAINED | table::RECOVERABLE)) => {
             retained::count(tx, &row.key, before.value.as_ref(), row.value.as_ref())?
         }
         _ => count(tx, &before, row, transfer)?,

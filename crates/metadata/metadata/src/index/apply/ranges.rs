@@ -80,6 +80,11 @@ fn sync_bucket(tx: &mut Tx<'_, '_>, mut row: BucketRow) -> Step<()> {
         Some(_) if !load(tx, bucket_id)?.is_copy => {
             return Err(Stop::invalid("this is the bucket's home"));
         }
+        // A standby has got a deleted bucket again.
+        Some(head) if head.is_deleted() && !row.sealed && head.revision < row.revision => {
+            let hosted = HostedRanges { closing_attempt: 0, ..load(tx, bucket_id)? };
+            store(tx, bucket_id, &hosted);
+        }
         Some(head) if head.sealed || head.revision >= row.revision => return Ok(()),
         Some(_) => {}
         None => {

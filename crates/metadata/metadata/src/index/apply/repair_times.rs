@@ -2,7 +2,7 @@
 //!
 //! They were written no later than now, so the present time never makes one seem older than it is.
 
-use super::{Step, Stop, Tx, buckets, contradiction, object_lock};
+use super::{Step, Stop, Tx, buckets, contradiction, object_lock, retained};
 use crate::ApplyError;
 use crate::clock::is_future;
 use crate::index::keys::{self, table};
@@ -20,11 +20,12 @@ const ROWS_MAX: usize = 2_000;
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The tables that have times, in key order.
-const TABLES: [u8; 8] = [
+const TABLES: [u8; 9] = [
     table::BUCKET,
     table::CURRENT,
     table::OLDER,
     table::RETAINED,
+    table::RECOVERABLE,
     table::UPLOAD,
     table::PART,
     table::RELEASED_SET,
@@ -72,6 +73,10 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: &RepairTimes) -> Step<Outcome> {
             {
                 tx.group.next_set_ms = tx.group.next_set_ms.min(expires_ms);
             }
+            if key[0] == table::RECOVERABLE {
+                let before = tx.value(&key)?;
+                retained::count(tx, &key, before.as_ref(), value.as_ref())?;
+            }
             match value {
                 Some(value) => tx.put_raw(key, value),
                 None => tx.delete(key),
@@ -84,10 +89,7 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: &RepairTimes) -> Step<Outcome> {
 impl Repair {
     fn row(&mut self, tx: &Tx<'_, '_>, table: u8, key: &[u8], value: Bytes) -> Step<()> {
         match table {
-            table::BUCKET => {
-                self.found.n_others +=
-                    self.message(key, value, |row: &mut BucketRow| &mut row.created_ms)?;
-            }
+            table::BUCKET => self.bucket(key, value)?,
             table::UPLOAD => {
                 self.found.n_uploads +=
                     self.message(key, value, |row: &mut Upload| &mut row.created_ms)?;
@@ -96,7 +98,7 @@ impl Repair {
                 self.found.n_others +=
                     self.message(key, value, |row: &mut Part| &mut row.modified_ms)?;
             }
-            table::RETAINED => self.retained(key, value)?,
+            table::RETAINED | table::RECOVERABLE => self.retained(key, value)?,
             table::RELEASED_SET => self.released_set(key)?,
             table::GARBAGE => self.garbage(tx, key)?,
             _ => self.version(tx, key, value)?,
@@ -118,6 +120,24 @@ impl Repair {
         *field(&mut row) = self.now.0;
         self.put(key.to_vec(), row.encode_to_vec().into());
         Ok(1)
+    }
+
+    fn bucket(&mut self, key: &[u8], value: Bytes) -> Step<()> {
+        let before = BucketRow::decode(value).map_err(|_| corrupt(key))?;
+        let mut row = before.clone();
+        let mut times = vec![&mut row.created_ms];
+        if let Some(window) = &mut row.window {
+            times.extend([&mut window.since_ms, &mut window.gave_way_ms]);
+            times.extend(window.gaps.iter_mut().flat_map(|gap| [&mut gap.from_ms, &mut gap.to_ms]));
+        }
+        for ms in times.into_iter().filter(|ms| is_future(**ms, self.now)) {
+            *ms = self.now.0;
+        }
+        if row != before {
+            self.found.n_others += 1;
+            self.put(key.to_vec(), row.encode_to_vec().into());
+        }
+        Ok(())
     }
 
     fn version(&mut self, tx: &Tx<'_, '_>, key: &[u8], value: Bytes) -> Step<()> {

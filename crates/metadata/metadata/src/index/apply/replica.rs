@@ -2,7 +2,7 @@
 //! more than once.
 
 use super::buckets::{self, Bucket};
-use super::{Step, Stop, Tx, object_lock, quota, retained, validate, versions};
+use super::{Step, Stop, Tx, object_lock, quota, retained, validate, versions, window};
 use crate::index::hosted;
 use crate::index::keys::{self, table};
 use crate::index::limits::INITIAL_RANGE_EPOCH;
@@ -50,11 +50,21 @@ pub(super) fn bucket(tx: &mut Tx<'_, '_>, c: ReplicateBucket) -> Step<Outcome> {
     let (bucket_id, mut settings) = (wanted.bucket_id, wanted.settings.take().unwrap_or_default());
     settings.is_counted = true;
     buckets::check_details(&settings)?;
-    let head = match rows::bucket_head(tx.rows(), bucket_id)? {
+    let mut there = rows::bucket_head(tx.rows(), bucket_id)?;
+    let period_ms = there.as_ref().map_or(0, BucketRow::recovery_period_ms);
+    let is_back = there.as_ref().is_some_and(BucketRow::is_deleted);
+    if let Some(head) = there.as_mut().filter(|_| is_back) {
+        window::unhide(tx, head);
+    }
+    wanted.window = there.as_ref().and_then(|head| head.window.clone());
+    let mut head = match there {
         Some(head) if head.sealed => return Err(buckets::no_such_bucket(bucket_id)),
         Some(head) => {
             let head = rows::whole_bucket(tx.rows(), head)?;
-            if head.settings.as_ref() == Some(&settings) && head.created_ms == wanted.created_ms {
+            if !is_back
+                && head.settings.as_ref() == Some(&settings)
+                && head.created_ms == wanted.created_ms
+            {
                 return Ok(Outcome::Bucket(head));
             }
             let has_ranges = hosted::read(tx.rows(), bucket_id)?.is_some();
@@ -71,6 +81,7 @@ pub(super) fn bucket(tx: &mut Tx<'_, '_>, c: ReplicateBucket) -> Step<Outcome> {
         }
     };
     quota::follow(tx, bucket_id, &settings)?;
+    window::follow(tx, &mut head, period_ms, &settings);
     Ok(Outcome::Bucket(buckets::store(tx, head, settings)))
 }
 
@@ -124,14 +135,28 @@ pub(super) fn put(
         return versions::put_newest(tx, bucket, key, object, None);
     }
     if let Some((slot, row)) = rows::version_of_order(tx.rows(), bucket.id, key, order)? {
-        versions::release_body(tx, object.body.take())?;
-        update(tx, bucket, key, (slot, row.full()?), object);
+        let mut there = row.full()?;
+        if may_rewrite(tx, &there, &object) {
+            quota::count_version(tx, bucket, key, -1, &there)?;
+            quota::count_version(tx, bucket, key, 1, &object)?;
+            versions::count_log_change(tx, bucket.id, key, false)?;
+            versions::release_body(tx, there.body.take())?;
+            there = ObjectVersion {
+                lock: there.lock,
+                modified_ms: there.modified_ms,
+                ..object.clone()
+            };
+        } else {
+            versions::release_body(tx, object.body.take())?;
+        }
+        update(tx, bucket, key, (slot, there), object);
         return Ok(committed);
     }
     if object.is_null_version
         && let Some((slot, row)) = rows::version(tx.rows(), bucket.id, key, VersionId::Null)?
     {
         let there = row.summary()?;
+        window::estimate_removal(tx, &there, &object);
         let is_forced = tx.origin.as_ref().is_some_and(|origin| origin.replaces_null);
         if there.commit_order > order && !is_forced
             || object_lock::check_compliance(tx, &there).is_err()
@@ -154,6 +179,17 @@ pub(super) fn put(
         }
         current => versions::put_newest(tx, bucket, key, object, current.as_ref()),
     }
+}
+
+/// Whether a version takes the record and bytes that the primary sends as a repair. One under a compliance retention
+/// keeps its content.
+fn may_rewrite(tx: &Tx<'_, '_>, there: &ObjectVersion, wanted: &ObjectVersion) -> bool {
+    let is_same =
+        (there.size, &there.etag, there.crc64nvme) == (wanted.size, &wanted.etag, wanted.crc64nvme);
+    tx.origin.as_ref().is_some_and(|origin| origin.replaces_version)
+        && (there.delete_marker, there.is_null_version)
+            == (wanted.delete_marker, wanted.is_null_version)
+        && (is_same || object_lock::check_compliance(tx, there).is_ok())
 }
 
 /// Takes over what can change of a version. A compliance retention is never weakened, whatever the primary sends.

@@ -2,6 +2,8 @@
 //!
 //! The proposer of a delete or an overwrite decides. The row is independent of the noncurrent version that a versioned
 //! bucket keeps: it counts for no quota or precondition, and only a query with a view finds it.
+//!
+//! Recovery windows (`window`) keep rows of the same kind in a table of their own, which the views of shares never read.
 
 use super::buckets::{self, Bucket};
 use super::{Step, Tx, change_log, origin, validate, versions};
@@ -71,7 +73,7 @@ pub(super) fn update_replica(
     put_replica(tx, bucket, key, version)
 }
 
-fn hold(tx: &mut Tx<'_, '_>, version: &ObjectVersion) -> Step<()> {
+pub(super) fn hold(tx: &mut Tx<'_, '_>, version: &ObjectVersion) -> Step<()> {
     let body = version.body.as_ref().and_then(|body| body.kind.as_ref());
     body.map_or(Ok(()), |body| versions::hold(tx, body))
 }
@@ -98,8 +100,8 @@ pub(super) fn release(
 }
 
 /// Releases one page of a bucket that is being dropped.
-pub(super) fn release_page(tx: &mut Tx<'_, '_>, bucket_id: u64) -> Step<Retained> {
-    let page = scan_prefix(tx.rows(), &keys::of_bucket(table::RETAINED, bucket_id)).take(MAX_PAGE);
+pub(super) fn release_page(tx: &mut Tx<'_, '_>, table: u8, bucket_id: u64) -> Step<Retained> {
+    let page = scan_prefix(tx.rows(), &keys::of_bucket(table, bucket_id)).take(MAX_PAGE);
     let page: Vec<Bytes> = page.map(|row| row.map(|(key, _)| key)).collect::<Result<_, _>>()?;
     let mut released = Retained::default();
     for row_key in page {
@@ -110,7 +112,7 @@ pub(super) fn release_page(tx: &mut Tx<'_, '_>, bucket_id: u64) -> Step<Retained
 }
 
 /// Writes or removes a row. Returns the version that it had, whose body has lost a holder.
-fn replace(
+pub(super) fn replace(
     tx: &mut Tx<'_, '_>,
     row_key: &[u8],
     version: Option<ObjectVersion>,
@@ -127,24 +129,31 @@ fn replace(
     Ok(Some(version))
 }
 
-/// Keeps the bucket's sum equal to this group's rows when one of them changes.
+/// Keeps the bucket's sum, and a window's order of removals, in step with this group's rows when one of them changes.
 pub(super) fn count(
     tx: &mut Tx<'_, '_>,
     row_key: &[u8],
     before: Option<&Bytes>,
     after: Option<&Bytes>,
 ) -> Step<()> {
-    let size = |value: &Bytes| -> Step<u64> {
-        Ok(VersionRow::parse(value.clone(), row_key)?.summary()?.size)
-    };
-    let sum_key = [&[table::RETAINED_USAGE], &row_key[1..keys::BUCKET_HEAD_LEN]].concat();
+    let summary = |value: &Bytes| VersionRow::parse(value.clone(), row_key)?.summary();
+    let is_recoverable = row_key.first() == Some(&table::RECOVERABLE);
+    let sums = if is_recoverable { table::RECOVERABLE_USAGE } else { table::RETAINED_USAGE };
+    let sum_key = [&[sums], &row_key[1..keys::BUCKET_HEAD_LEN]].concat();
     let mut sum: Retained = tx.get(&sum_key, "retained usage")?.unwrap_or_default();
-    if let Some(value) = after {
-        sum += Retained { objects: 1, bytes: size(value)? };
-    }
-    if let Some(value) = before {
+    if let Some(version) = before.map(summary).transpose()? {
         sum.objects = sum.objects.saturating_sub(1);
-        sum.bytes = sum.bytes.saturating_sub(size(value)?);
+        sum.bytes = sum.bytes.saturating_sub(version.size);
+        if is_recoverable {
+            tx.delete(keys::removal(row_key, version.removed_ms));
+        }
+    }
+    if let Some(version) = after.map(summary).transpose()? {
+        let one = Retained { objects: 1, bytes: version.size };
+        sum += one;
+        if is_recoverable {
+            tx.put(keys::removal(row_key, version.removed_ms), &one);
+        }
     }
     match sum.objects {
         0 => tx.delete(sum_key),

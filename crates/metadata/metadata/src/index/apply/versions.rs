@@ -8,7 +8,7 @@ use super::buckets::Bucket;
 use super::change_log::{self, Removal};
 use super::{
     Step, Stop, Tx, contradiction, holds, object_lock, origin, part_sets, quota, references,
-    replica, retained,
+    replica, retained, window,
 };
 use crate::ApplyError;
 use crate::index::delta_logs;
@@ -77,6 +77,7 @@ pub(super) fn put(
     object.is_null_version = bucket.versioning != Versioning::Enabled;
     object.imported_id = Bytes::new();
     object.removed_ms = 0;
+    object.is_removal_estimated = false;
     match tx.origin.clone() {
         None => object_lock::apply_default(bucket, &mut object),
         Some(origin) => {
@@ -303,6 +304,7 @@ fn release(tx: &mut Tx<'_, '_>, bucket: &Bucket, key: &str, row: &VersionRow) ->
     let version = row.summary()?;
     tx.group.n_objects = tx.group.n_objects.saturating_sub((!version.delete_marker).into());
     quota::count_version(tx, bucket, key, -1, &version)?;
+    window::keep(tx, bucket, key, row)?;
     match change_log::record_removal(tx, bucket, key, &version, row) {
         Removal::Unreplicated => Ok(()),
         Removal::Final => release_body(tx, row.body()?),

@@ -34,7 +34,7 @@ pub(super) fn run(
         n_rows: 0,
         n_bytes: 0,
     };
-    for table in [table::CURRENT, table::OLDER, table::RETAINED] {
+    for table in [table::CURRENT, table::OLDER, table::RETAINED, table::RECOVERABLE] {
         let head = keys::of_bucket(table, q.bucket_id);
         let from = match q.after.first() {
             Some(last) if *last > table => continue,
@@ -82,7 +82,8 @@ impl Search<'_> {
         {
             return Ok(());
         }
-        self.page.n_objects += u64::from(row_key.first() != Some(&table::RETAINED));
+        self.page.n_objects +=
+            u64::from(matches!(row_key.first(), Some(&(table::CURRENT | table::OLDER))));
         if !self.keys.is_empty()
             && let Some(encryption) = row.rest()?.encryption
             && self.keys.contains(&encryption.bucket_key_id)
@@ -158,6 +159,7 @@ fn of_version(row: &[u8], object: &ObjectVersion) -> Result<StoredBody, ApplyErr
         version_id: VersionId::of(object).to_string(),
         commit_order: object.commit_order,
         is_retained: object.removed_ms != 0,
+        is_recoverable: row.first() == Some(&table::RECOVERABLE),
         storage_class: object.storage_class.clone(),
         crc64nvme: object.crc64nvme,
         has_crc64nvme: object.has_crc64nvme,
@@ -170,7 +172,9 @@ fn object_key(row: &[u8]) -> Result<String, ApplyError> {
     let corrupt = || ApplyError::corrupt_row("version row", row);
     let rest = row.get(BUCKET_HEAD_LEN..).ok_or_else(corrupt)?;
     let key = match row.first() {
-        Some(&(table::OLDER | table::RETAINED)) => keys::parse_older(rest).ok_or_else(corrupt)?.0,
+        Some(&(table::OLDER | table::RETAINED | table::RECOVERABLE)) => {
+            keys::parse_older(rest).ok_or_else(corrupt)?.0
+        }
         _ => rest,
     };
     String::from_utf8(key.to_vec()).map_err(|_| corrupt())

@@ -19,6 +19,7 @@ mod ranges;
 mod raw;
 mod retained;
 mod view;
+mod window;
 
 use crate::ApplyError;
 use crate::index::rows;
@@ -44,6 +45,7 @@ pub(super) fn run(
         QueryKind::LookupInView(q) => lookup::in_view(rows, &q).map(encode),
         QueryKind::ListRetained(q) => retained::list(rows, &q).map(encode),
         QueryKind::RetainedUsage(bucket_id) => retained::usage(rows, bucket_id).map(encode),
+        QueryKind::MeasureWindows(q) => window::measure(rows, q).map(encode),
         QueryKind::ListObjects(q) => list_objects::run(rows, &q),
         QueryKind::ListVersions(q) => list_versions::run(rows, &q),
         QueryKind::ListUploads(q) => list_uploads::run(rows, &q).map(encode),

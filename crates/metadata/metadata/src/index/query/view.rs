@@ -1,5 +1,7 @@
 //! The keys of a bucket, each with one object: its current one, or the one that a view selects among its current and
 //! retained versions. Noncurrent ones are in no view, so nothing comes back that was never retained, or is released.
+//!
+//! A view for recovery selects among the current, noncurrent and recoverable versions instead.
 
 use super::cursor::Cursor;
 use crate::ApplyError;
@@ -21,6 +23,7 @@ pub(super) fn find(
     let current = rows::current(rows, bucket_id, key)?;
     if let Some(order) = view.commit_order {
         let found = match current {
+            _ if view.is_recovery => rows::live_or_recoverable(rows, bucket_id, key, order)?,
             Some(row) if row.summary()?.commit_order == order => Some(row),
             _ => rows::retained(rows, bucket_id, key, order)?,
         };
@@ -121,6 +124,8 @@ fn name_at<'c>(cursor: &'c Cursor<'_>) -> Result<Option<(&'c [u8], u64)>, ApplyE
 struct Past<'r> {
     view: ReadView,
     retained: Cursor<'r>,
+    rows: &'r dyn Rows,
+    bucket_id: u64,
 }
 
 impl<'r> Past<'r> {
@@ -131,7 +136,38 @@ impl<'r> Past<'r> {
         from: &[u8],
         view: ReadView,
     ) -> Result<Self, ApplyError> {
-        Ok(Self { view, retained: Cursor::open(rows, table::RETAINED, bucket_id, prefix, from)? })
+        let table = if view.is_recovery { table::RECOVERABLE } else { table::RETAINED };
+        let retained = Cursor::open(rows, table, bucket_id, prefix, from)?;
+        Ok(Self { view, retained, rows, bucket_id })
+    }
+
+    /// Of the versions that the key had at the view's time, the newest was current.
+    fn select_for_recovery(
+        &mut self,
+        key: &[u8],
+        mut live: Option<VersionRow>,
+        cost: &mut Cost,
+    ) -> Result<Option<VersionRow>, ApplyError> {
+        let ReadView { at_ms, commit_order, .. } = self.view;
+        let fits = |row: &VersionRow| -> Result<bool, ApplyError> {
+            let version = row.summary()?;
+            let existed =
+                version.modified_ms <= at_ms && !(1..=at_ms).contains(&version.removed_ms);
+            Ok(commit_order.map_or(existed, |order| order == version.commit_order))
+        };
+        if live.as_ref().map(fits).transpose()? == Some(false) {
+            let versions = [key, &[0]].concat();
+            let mut older = Cursor::open(self.rows, table::OLDER, self.bucket_id, &versions, &[])?;
+            while live.as_ref().map(fits).transpose()? == Some(false) {
+                live = cost.take(&mut older)?.map(|(_, row)| row);
+            }
+        }
+        while let Some(row) = self.take_newest(key, &mut live, cost)? {
+            if fits(&row)? {
+                return Ok(Some(row).filter(is_object));
+            }
+        }
+        Ok(None)
     }
 
     /// Takes the newest version of the key that is left.
@@ -159,7 +195,10 @@ impl<'r> Past<'r> {
         mut current: Option<VersionRow>,
         cost: &mut Cost,
     ) -> Result<Option<VersionRow>, ApplyError> {
-        let ReadView { at_ms, removed_after_ms, commit_order } = self.view;
+        let ReadView { at_ms, removed_after_ms, commit_order, is_recovery } = self.view;
+        if is_recovery {
+            return self.select_for_recovery(key, current, cost);
+        }
         // Once a delete marker was found to be current: since when the versions that follow are noncurrent.
         let mut hidden_ms: Option<u64> = None;
         let mut removed = None;

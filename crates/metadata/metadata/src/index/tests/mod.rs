@@ -3,6 +3,7 @@
 mod buckets;
 mod clock;
 mod delta_logs;
+mod events;
 mod fence;
 mod governance;
 mod harness;
@@ -19,3 +20,4 @@ mod replication;
 mod retained;
 mod retries;
 mod versioning;
+mod window;

@@ -8,14 +8,14 @@ use lakeport_proto::index::command::Kind as Command;
 use lakeport_proto::index::query::Kind as Query;
 use lakeport_proto::index::*;
 
-const KEYS: [&str; 5] = ["a", "a/", "a/b", "a\u{1}", "c/d"];
+pub(super) const KEYS: [&str; 5] = ["a", "a/", "a/b", "a\u{1}", "c/d"];
 
 fn retaining() -> Option<Precondition> {
     Some(Precondition { retain: true, ..Precondition::default() })
 }
 
-fn as_of(at_ms: u64, removed_after_ms: u64) -> ReadView {
-    ReadView { at_ms, removed_after_ms, commit_order: None }
+pub(super) fn as_of(at_ms: u64, removed_after_ms: u64) -> ReadView {
+    ReadView { at_ms, removed_after_ms, ..ReadView::default() }
 }
 
 pub(super) fn release(key: &str, commit_order: u64) -> Command {
@@ -60,7 +60,7 @@ impl Group {
         all
     }
 
-    fn etag_in(&self, key: &str, view: ReadView) -> Option<String> {
+    pub(super) fn etag_in(&self, key: &str, view: ReadView) -> Option<String> {
         let ask = LookupInView { bucket_id: BUCKET, key: key.to_owned(), view: Some(view) };
         match self.query(Query::LookupInView(ask)) {
             Answer::Object(object) => Some(object.etag),
@@ -69,7 +69,7 @@ impl Group {
     }
 
     /// Keys with their ETags, and common prefixes, of listings with and without a delimiter.
-    fn listed_in(&self, view: Option<ReadView>) -> Vec<String> {
+    pub(super) fn listed_in(&self, view: Option<ReadView>) -> Vec<String> {
         let mut all = Vec::new();
         for (delimiter, max_keys) in [("", 1), ("/", 1), ("", 9), ("/", 9)] {
             let mut next = Some(String::new());

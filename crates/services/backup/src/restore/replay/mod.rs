@@ -21,6 +21,7 @@ use crate::manifest::Summary;
 use lakeport_admin_api::{Access, AccessObject as Object, digest_of};
 use lakeport_metadata::ApplyError;
 use lakeport_metadata::control::{ControlView, OfflineControl, PROTECTION, fold_name};
+use lakeport_proto::control::PutErasure;
 use lakeport_proto::control::command::Kind;
 use lakeport_types::TimestampMs;
 use serde::Serialize;
@@ -128,6 +129,21 @@ impl Replay {
         let later: Vec<&Entry> = later.collect();
         let mut work = Work { control, restrictions: Vec::new() };
         work.repeat(&subjects(&later)).map_err(Error::failed)?;
+        for erasure in later.iter().flat_map(|entry| &entry.erasures) {
+            let row = erasure.clone().into_row();
+            let name = format!("{}/{}", row.bucket, row.prefix);
+            let put = Kind::PutErasure(PutErasure { row: Some(row), forget: Vec::new() });
+            let repeatable = work.control.apply(put).map_err(Error::failed)?.is_none();
+            let change =
+                "retained versions erased; objects that the backup still has are not deleted"
+                    .to_owned();
+            work.restrictions.push(Restriction {
+                object: "erasure".to_owned(),
+                name,
+                change,
+                repeatable,
+            });
+        }
         let mut restrictions = work.restrictions;
         restrictions.extend(locks.finish());
         let requests = later.iter().filter_map(|entry| entry.request.clone());

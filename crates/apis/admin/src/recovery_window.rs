@@ -1,0 +1,182 @@
+//! Recovery windows of buckets, and erasures of what they retain.
+
+use crate::buckets::find;
+use crate::error::AdminError;
+use crate::json::{Body, print_time};
+use crate::router::Admin;
+use crate::routes::Routes;
+use axum::Json;
+use axum::extract::{Path, State};
+use lakeport_admin_api as api;
+use lakeport_gateway::{Caller, Resource, audit};
+use lakeport_iam::Action;
+use lakeport_object::{ListVersions, RecoveryWindow};
+use lakeport_proto::control::ErasureRow;
+use lakeport_types::{BucketName, ObjectKey, TimestampMs};
+use std::time::Duration;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::GET_RECOVERY_WINDOW, get)
+        .on(&api::PUT_RECOVERY_WINDOW, put)
+        .on(&api::LIST_RECOVERY_WINDOWS, list)
+        .on(&api::CREATE_ERASURE, create_erasure)
+        .on(&api::LIST_ERASURES, list_erasures)
+}
+
+/// Rounds up to the second, so that a restore accepts the printed time.
+fn print_start(at: TimestampMs) -> String {
+    print_time(at.plus(Duration::from_millis(999)))
+}
+
+pub(crate) fn describe(bucket: String, window: &RecoveryWindow) -> api::RecoveryWindow {
+    let gaps = window.gaps.iter();
+    api::RecoveryWindow {
+        bucket,
+        deleted_at: None,
+        seconds: window.period_ms / 1_000,
+        own_seconds: window.own_ms / 1_000,
+        complete_from: (window.period_ms > 0).then(|| print_start(window.complete_from)),
+        gaps: gaps
+            .map(|(from, to)| api::RecoveryGap { from: print_time(*from), to: print_start(*to) })
+            .collect(),
+        gave_way_at: window.gave_way.map(print_time),
+        held_bytes: window.held.bytes,
+        held_versions: window.held.objects,
+    }
+}
+
+pub(crate) async fn may_change(caller: &Caller, bucket: &str) -> Result<bool, AdminError> {
+    Ok(caller.allows_also(Action::RecoveryWindow, &Resource::Bucket(bucket.to_owned())).await?)
+}
+
+async fn may_see(admin: &Admin, caller: &Caller, bucket: &str) -> Result<bool, AdminError> {
+    Ok(crate::bucket_usage::may_see(admin, caller, bucket).await?
+        || may_change(caller, bucket).await?)
+}
+
+async fn require_level(admin: &Admin) -> Result<(), AdminError> {
+    match admin.engine.has_recovery_window().await? {
+        true => Ok(()),
+        false => {
+            Err(AdminError::needs_upgrade("recovery windows need feature level 16".to_owned()))
+        }
+    }
+}
+
+async fn get(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(name): Path<String>,
+) -> Result<Json<api::RecoveryWindow>, AdminError> {
+    if !may_see(&admin, &caller, &name).await? {
+        caller.authorize(&Resource::Bucket(name.clone())).await?;
+    }
+    let window = admin.engine.recovery_window(&find(&admin, &name).await?).await?;
+    Ok(Json(describe(name, &window)))
+}
+
+async fn put(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(name): Path<String>,
+    body: Body<api::RecoveryWindowSpec>,
+) -> Result<Json<api::RecoveryWindow>, AdminError> {
+    caller.authorize(&Resource::Bucket(name.clone())).await?;
+    let (bucket, seconds) = (find(&admin, &name).await?, body.parse()?.seconds);
+    audit::detail(&format_args!("bucket={name} seconds={seconds}"));
+    require_level(&admin).await?;
+    admin.engine.set_recovery_window(&bucket, Duration::from_secs(seconds)).await?;
+    Ok(Json(describe(name, &admin.engine.recovery_window(&bucket).await?)))
+}
+
+async fn list(
+    State(admin): State<Admin>,
+    caller: Caller,
+) -> Result<Json<api::RecoveryWindows>, AdminError> {
+    let mut windows = Vec::new();
+    for (bucket, window) in admin.engine.recovery_windows().await? {
+        let deleted_at = bucket.deleted.as_ref().map(|end| print_time(TimestampMs(end.deleted_ms)));
+        let name = bucket.deleted.map_or(bucket.name, |deleted| deleted.name);
+        if may_see(&admin, &caller, &name).await? {
+            windows.push(api::RecoveryWindow { deleted_at, ..describe(name, &window) });
+        }
+    }
+    if windows.is_empty() {
+        caller.authorize(&Resource::Server).await?;
+    }
+    windows.sort_by(|a, b| a.bucket.cmp(&b.bucket));
+    Ok(Json(api::RecoveryWindows { windows }))
+}
+
+/// Does an erasure that is authorised already.
+pub(crate) async fn erase(admin: &Admin, row: ErasureRow) -> Result<api::Erasure, AdminError> {
+    let row = admin.replication.begin_erasure(row).await?;
+    Ok(admin.replication.finish_erasure(row).await?)
+}
+
+async fn create_erasure(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(bucket): Path<String>,
+    body: Body<api::ErasureSpec>,
+) -> Result<Json<api::Erasure>, AdminError> {
+    caller.authorize(&Resource::Bucket(bucket.clone())).await?;
+    let api::ErasureSpec { key, prefix, only_deleted } = body.parse()?;
+    let name = BucketName::new(&bucket).map_err(|error| AdminError::invalid(error.to_string()))?;
+    let is_key = key.is_some();
+    let prefix =
+        key.xor(prefix).ok_or_else(|| AdminError::invalid("give either a key or a prefix"))?;
+    if is_key || !prefix.is_empty() {
+        ObjectKey::new(&prefix).map_err(|error| AdminError::invalid(error.to_string()))?;
+    }
+    require_level(&admin).await?;
+    let row = ErasureRow { bucket, prefix, is_key, only_deleted, ..ErasureRow::default() };
+    let warning = if only_deleted { None } else { what_stays(&admin, &name, &row).await? };
+    let mut erasure = erase(&admin, row.clone()).await?;
+    erasure.warnings.extend(warning);
+    admin.rewriter.erase_copies_under(&row.bucket, &row.prefix).await.map_err(|error| {
+        AdminError::unavailable(format!("rewritten copies of shared tables may remain: {error}"))
+    })?;
+    Ok(Json(erasure))
+}
+
+/// A warning if the bucket still has versions that an erasure names.
+async fn what_stays(
+    admin: &Admin,
+    name: &BucketName,
+    row: &ErasureRow,
+) -> Result<Option<String>, AdminError> {
+    let bucket = match admin.engine.bucket(name).await {
+        Err(lakeport_object::Error::NoSuchBucket { .. }) => return Ok(None),
+        found => found?,
+    };
+    let first = ListVersions {
+        bucket: &bucket,
+        prefix: row.prefix.clone(),
+        delimiter: String::new(),
+        key_marker: String::new(),
+        version_marker: String::new(),
+        max_keys: 1,
+    };
+    let page = admin.engine.list_versions(&first).await?;
+    Ok(page.versions.iter().any(|version| row.covers(&version.key)).then(|| {
+        "current and noncurrent versions there are not erased: to be rid of them, delete them and erase again".to_owned()
+    }))
+}
+
+async fn list_erasures(
+    State(admin): State<Admin>,
+    caller: Caller,
+) -> Result<Json<api::Erasures>, AdminError> {
+    let mut erasures = Vec::new();
+    for erasure in admin.replication.erasures().await? {
+        if may_change(&caller, &erasure.bucket).await? {
+            erasures.push(erasure);
+        }
+    }
+    if erasures.is_empty() {
+        caller.authorize(&Resource::Server).await?;
+    }
+    Ok(Json(api::Erasures { erasures }))
+}

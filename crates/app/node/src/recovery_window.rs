@@ -1,0 +1,281 @@
+//! The jobs that look after recovery windows: expiry, unfinished erasures, lack of space, and the health notices
+//! about that and about replication.
+
+use crate::health::NodeHealth;
+use lakeport_jobs::{Failure, Job, JobSet};
+use lakeport_kv::{Headroom, Kv};
+use lakeport_lifecycle::Lifecycle;
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::RECOVERY_WINDOW;
+use lakeport_object::Retained;
+use lakeport_proto::control::SiteRole;
+use lakeport_replication::Replication;
+use lakeport_settings::{RECOVERY_MIN_FREE_PERCENT, REPLICA_RECOVERY_WINDOW};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const EVERY: Duration = Duration::from_secs(2);
+/// A round that asks about each bucket is followed by a pause this many times as long.
+const PAUSE_PER_ROUND: u32 = 20;
+const PAUSE_MAX: Duration = Duration::from_mins(5);
+/// Below this percentage of free space, writes are refused or about to be.
+const FULL_PERCENT: u64 = 3;
+/// The windows may hold the free space divided by this. Where other files fill a drive, releasing so little would not help.
+const NEGLIGIBLE_PART: u64 = 10;
+/// That does not apply if an operator asks for more free space than the default.
+const STRICT_ABOVE_PERCENT: u64 = 10;
+/// To estimate what windows take in the index: the rows of a version, and the size up to which its body is in them.
+const ROWS_BYTES: u64 = 512;
+const SMALL_BYTES: u64 = 16 << 10;
+/// Releasing less makes no room there.
+const NEGLIGIBLE_METADATA_BYTES: u64 = 8 << 20;
+/// How long released bytes may take to become free space: the grace of garbage while space is short, and a compaction.
+const FREED_WITHIN: Duration = Duration::from_mins(7);
+const FREED_WHEN_FULL_WITHIN: Duration = Duration::from_secs(150);
+
+#[derive(Clone)]
+pub(crate) struct Windows {
+    store: Arc<Lifecycle>,
+    replication: Arc<Replication>,
+    health: Arc<NodeHealth>,
+    kv: Arc<dyn Kv>,
+    is_leader: Arc<dyn Fn() -> bool + Send + Sync>,
+}
+
+#[derive(Default)]
+struct Progress {
+    /// The setting that all buckets have, and the revision of the site's role then.
+    followed: Option<(Option<Duration>, u64)>,
+    /// The erasures that the round before found unfinished. A newer one is left to its request.
+    unfinished: Vec<u64>,
+}
+
+/// What was released and is not free space yet. Without it, one shortage would empty all windows.
+#[derive(Default)]
+struct Pending {
+    bytes: u64,
+    /// The shortage in the round before.
+    lacked: u64,
+    since: Option<Instant>,
+}
+
+impl Pending {
+    /// How much more to release for a shortage of `lacking` bytes.
+    fn uncovered(&mut self, lacking: u64, patience: Duration, now: Instant) -> u64 {
+        let freed = self.lacked.saturating_sub(lacking);
+        (self.bytes, self.lacked) = (self.bytes.saturating_sub(freed), lacking);
+        if lacking == 0 || self.since.is_none_or(|since| now - since >= patience) {
+            self.bytes = 0;
+        }
+        lacking.saturating_sub(self.bytes)
+    }
+
+    fn add(&mut self, bytes: u64, now: Instant) {
+        (self.bytes, self.since) = (self.bytes.saturating_add(bytes), Some(now));
+    }
+}
+
+fn pause_after(began: Instant) -> Duration {
+    (began.elapsed() * PAUSE_PER_ROUND).clamp(EVERY, PAUSE_MAX)
+}
+
+fn publish(held: Retained) {
+    metrics::gauge!("lakeport_recovery_window_bytes").set(held.bytes as f64);
+    metrics::gauge!("lakeport_recovery_window_versions").set(held.objects as f64);
+}
+
+impl Windows {
+    pub(crate) fn start(
+        jobs: &mut JobSet,
+        (store, replication, health): (&Arc<Lifecycle>, &Arc<Replication>, &Arc<NodeHealth>),
+        kv: Arc<dyn Kv>,
+        is_leader: Arc<dyn Fn() -> bool + Send + Sync>,
+    ) {
+        let (store, replication, health) =
+            (Arc::clone(store), Arc::clone(replication), Arc::clone(health));
+        let windows = Self { store, replication, health, kv, is_leader };
+        jobs.spawn("recovery-expiry", &windows, Self::expire);
+        jobs.spawn("recovery-space", &windows, Self::make_room);
+        jobs.spawn("recovery-watch", &windows, Self::watch);
+        jobs.every("replication-watch", EVERY, &windows, |windows| async move {
+            let notice = windows.replication.health_notice().await;
+            *windows.health.replication_notices.write() = Vec::from_iter(notice);
+            Ok::<_, Failure>(())
+        });
+    }
+
+    async fn expire(self, job: Job) {
+        job.allow_long_rounds();
+        let mut last = Progress::default();
+        loop {
+            let began = Instant::now();
+            job.round(self.expire_once(&mut last)).await;
+            job.idle(tokio::time::sleep(pause_after(began))).await;
+        }
+    }
+
+    async fn expire_once(&self, last: &mut Progress) -> Result<(), Failure> {
+        if !(self.is_leader)() {
+            // Only the leader reports them, so that a sum over the nodes is right.
+            publish(Retained::default());
+            *last = Progress::default();
+            return Ok(());
+        }
+        let (engine, view) =
+            (&self.store.engine, self.store.metadata.control(Freshness::Confirmed).await?);
+        if !view.has_level(RECOVERY_WINDOW)? {
+            return Ok(());
+        }
+        let site = view.site()?;
+        let wanted = Some((REPLICA_RECOVERY_WINDOW.try_get(&view)?, site.revision));
+        if site.role() == SiteRole::Standby && last.followed != wanted {
+            for bucket in view.buckets("", None, usize::MAX)? {
+                engine.follow_standby_window(&bucket.name).await?;
+            }
+            last.followed = wanted;
+        }
+        let (before, mut result) = (std::mem::take(&mut last.unfinished), Ok(()));
+        for row in view.erasures(0)? {
+            if row.applied_ms == 0 {
+                last.unfinished.push(row.id);
+                if before.contains(&row.id) {
+                    result = result.and(engine.apply_erasure(&row).await.map(drop));
+                }
+            }
+        }
+        if !view.is_maintenance_suspended() {
+            publish(engine.expire_windows().await?);
+        }
+        Ok(result?)
+    }
+
+    async fn make_room(self, job: Job) {
+        job.allow_long_rounds();
+        metrics::counter!("lakeport_recovery_window_gave_way_bytes_total").increment(0);
+        let (mut data, mut metadata_at) = (Pending::default(), None);
+        loop {
+            job.round_after(EVERY, async {
+                self.room_for_data(&mut data).await?;
+                self.room_for_metadata(&mut metadata_at).await
+            })
+            .await;
+        }
+    }
+
+    async fn room_for_data(&self, pending: &mut Pending) -> Result<(), Failure> {
+        if !(self.is_leader)() {
+            return Ok(());
+        }
+        let (engine, view) =
+            (&self.store.engine, self.store.metadata.control(Freshness::Confirmed).await?);
+        // Until a restore is confirmed, nothing that is released becomes free space.
+        let map = view.map()?.filter(|_| !view.is_restore_pending());
+        let Some(free) = map.and_then(|map| engine.least_free_percent(&map)) else { return Ok(()) };
+        let least = RECOVERY_MIN_FREE_PERCENT.get(&view);
+        // Nobody knows how much a refused writer still has to write.
+        let (wanted, patience) = if free < FULL_PERCENT {
+            (2 * least, FREED_WHEN_FULL_WITHIN)
+        } else {
+            (least, FREED_WITHIN)
+        };
+        let drives = engine.drive_space();
+        let one_percent: u64 = drives.iter().map(|(_, total)| total / 100).sum();
+        // Releasing an object also frees its parity, which is the margin until the next shortage.
+        let lacking = wanted.saturating_sub(free).saturating_mul(one_percent);
+        let mut bytes = pending.uncovered(lacking, patience, Instant::now());
+        if bytes > 0 && least <= STRICT_ABOVE_PERCENT {
+            let least_free = drives.iter().map(|(free, _)| *free).min().unwrap_or(0);
+            let negligible = least_free / NEGLIGIBLE_PART * drives.len() as u64;
+            bytes = bytes.min(self.held().await?.bytes.saturating_sub(negligible));
+        }
+        let released = self.give_way(bytes).await?;
+        if released > 0 {
+            pending.add(released, Instant::now());
+        }
+        Ok(())
+    }
+
+    /// Small objects are stored in the index, whose drives only their own node watches. A quarter goes at a time.
+    async fn room_for_metadata(&self, last: &mut Option<Instant>) -> Result<(), Failure> {
+        if self.kv.headroom() < Headroom::Enough
+            && last.is_none_or(|at| at.elapsed() >= FREED_WHEN_FULL_WITHIN)
+        {
+            *last = Some(Instant::now());
+            let held = self.held().await?;
+            let is_mostly_inline = held.bytes <= held.objects.saturating_mul(SMALL_BYTES);
+            let in_index = held.objects.saturating_mul(ROWS_BYTES)
+                + if is_mostly_inline { held.bytes } else { 0 };
+            if in_index >= NEGLIGIBLE_METADATA_BYTES {
+                self.give_way(held.bytes / 4 + 1).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn held(&self) -> Result<Retained, Failure> {
+        let mut held = Retained::default();
+        for (_, window) in self.store.engine.recovery_windows().await? {
+            held += window.held;
+        }
+        Ok(held)
+    }
+
+    async fn give_way(&self, bytes: u64) -> Result<u64, Failure> {
+        let Retained { objects, bytes } = self.store.engine.give_way(bytes).await?;
+        if objects > 0 {
+            tracing::warn!(
+                versions = objects,
+                bytes,
+                "space is short, so recovery windows gave way, oldest first"
+            );
+            metrics::counter!("lakeport_recovery_window_gave_way_bytes_total").increment(bytes);
+        }
+        Ok(bytes)
+    }
+
+    async fn watch(self, job: Job) {
+        job.allow_long_rounds();
+        loop {
+            let began = Instant::now();
+            job.round(async {
+                // Health reports an index group that does not respond anyway. The last notice stays meanwhile.
+                if let Ok(notice) = self.replication.shortened_windows().await {
+                    *self.health.window_notices.write() = Vec::from_iter(notice);
+                }
+                Ok::<_, Failure>(())
+            })
+            .await;
+            job.idle(tokio::time::sleep(pause_after(began).max(self.health.until_next_look())))
+                .await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shortage_is_covered_once_unless_the_space_does_not_come() {
+        let (mut pending, start) = (Pending::default(), Instant::now());
+        let rounds = [
+            (0, 0, 0),
+            (1, 50, 50),
+            (2, 50, 0),
+            (3, 70, 20),
+            (4, 30, 0),
+            (5, 40, 10),
+            (500, 40, 40),
+            (501, 0, 0),
+            (502, 10, 10),
+        ];
+        for (seconds, lacking, released) in rounds {
+            let now = start + Duration::from_secs(seconds);
+            assert_eq!(pending.uncovered(lacking, FREED_WITHIN, now), released, "at {seconds}");
+            if released > 0 {
+                pending.add(released, now);
+            }
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Recovery windows: a bucket retains every version and delete marker that it removes for good.
+//!
+//! The rows are each site's own, so the change log never mentions them. A proposer records in the bucket's home that the
+//! window is incomplete before it releases anything early.
+
+use super::buckets::{self, Bucket};
+use super::{Step, Stop, Tx, contradiction, retained};
+use crate::index::hosted;
+use crate::index::keys::{self, table};
+use crate::index::rows::{scan_from, scan_prefix};
+use crate::index::version_row::VersionRow;
+use bytes::Bytes;
+use lakeport_proto::index::outcome::Kind as Outcome;
+use lakeport_proto::index::window_command::Kind;
+use lakeport_proto::index::{
+    BucketRow, BucketSettings, Done, EraseRemoved, ObjectVersion, Reason, Retained, WindowCommand,
+    WindowGap, WindowState, WindowStep,
+};
+
+/// Rows that one command reads. They may have inline bodies, and the group's other commands wait.
+const STEP_ROWS: usize = 256;
+/// Gaps are in the row that every write reads. Beyond this number, the two nearest become one.
+const GAPS_MAX: usize = 32;
+
+/// Retains a version that its key loses, if the bucket has a window. Its body gets one more holder.
+pub(super) fn keep(tx: &mut Tx<'_, '_>, bucket: &Bucket, key: &str, row: &VersionRow) -> Step<()> {
+    if !bucket.has_window {
+        return Ok(());
+    }
+    let mut version = row.full()?;
+    let told_ms = tx.origin.as_ref().filter(|_| tx.is_replica()).map(|origin| origin.removed_ms);
+    version.removed_ms =
+        told_ms.filter(|ms| *ms != 0).or(tx.replaced_ms).unwrap_or(tx.stamp_ms).max(1);
+    // A standby may have missed a delete or a version between this one and its successor.
+    version.is_removal_estimated = told_ms == Some(0) || tx.replaced_ms.is_some();
+    retained::hold(tx, &version)?;
+    let row_key = keys::recoverable(bucket.id, key, version.commit_order);
+    retained::replace(tx, &row_key, Some(version)).map(drop)
+}
+
+/// Notes when a standby's null version ended at the latest. If an older one takes its place, that is now.
+pub(super) fn estimate_removal(tx: &mut Tx<'_, '_>, old: &ObjectVersion, new: &ObjectVersion) {
+    let is_later = new.commit_order > old.commit_order && new.modified_ms >= old.modified_ms;
+    tx.replaced_ms = Some(if is_later { new.modified_ms } else { tx.stamp_ms });
+}
+
+/// Follows a change of the period in force from `before_ms`. A longer one does not bring back what has expired.
+pub(super) fn follow(tx: &Tx<'_, '_>, head: &mut BucketRow, before_ms: u64, own: &BucketSettings) {
+    let standby_ms = head.window.as_ref().map_or(0, |window| window.standby_ms);
+    if own.recovery_window_ms.max(standby_ms) != before_ms {
+        begin_at(head.window.get_or_insert_default(), tx.stamp_ms.saturating_sub(before_ms));
+    }
+}
+
+/// A standby gets a bucket again that it had deleted. It has missed what happened to it meanwhile.
+pub(super) fn unhide(tx: &Tx<'_, '_>, head: &mut BucketRow) {
+    head.sealed = false;
+    let window = head.window.get_or_insert_default();
+    window.is_deleted = false;
+    begin_at(window, tx.stamp_ms);
+}
+
+fn begin_at(window: &mut WindowState, to_ms: u64) {
+    add_gap(window, WindowGap { from_ms: 0, to_ms });
+}
+
+fn add_gap(window: &mut WindowState, gap: WindowGap) {
+    let mut all = std::mem::take(&mut window.gaps);
+    all.push(gap);
+    all.sort_by_key(|gap| gap.from_ms);
+    for gap in all.into_iter().filter(|gap| gap.from_ms < gap.to_ms) {
+        let end_ms = window.gaps.last_mut().map_or(&mut window.since_ms, |last| &mut last.to_ms);
+        if gap.from_ms <= *end_ms {
+            *end_ms = gap.to_ms.max(*end_ms);
+        } else {
+            window.gaps.push(gap);
+        }
+    }
+    let gaps = &mut window.gaps;
+    if gaps.len() > GAPS_MAX
+        && let Some(at) = (1..gaps.len()).min_by_key(|at| gaps[*at].from_ms - gaps[at - 1].to_ms)
+    {
+        gaps[at - 1].to_ms = gaps.remove(at).to_ms;
+    }
+}
+
+pub(super) fn apply(tx: &mut Tx<'_, '_>, c: WindowCommand) -> Step<Outcome> {
+    let mut head = buckets::existing(tx, c.bucket_id)?;
+    let hosted = hosted::read(tx.rows(), c.bucket_id)?;
+    let is_moving = hosted.as_ref().is_some_and(|hosted| hosted.transfer.is_some());
+    let (period_ms, is_closing) = (head.recovery_period_ms(), head.sealed && !head.is_deleted());
+    let window = head.window.get_or_insert_default();
+    match c.kind.ok_or_else(|| Stop::invalid("an empty window command"))? {
+        // Only outside a move does the group own all the rows that it has.
+        Kind::TrimMs(_) | Kind::Erase(_) if is_moving => {
+            return Err(Stop::refused(Reason::StaleRange, "a key range of the bucket is moving"));
+        }
+        Kind::TrimMs(through_ms) => return trim(tx, c.bucket_id, through_ms),
+        Kind::Erase(erasure) => return erase(tx, c.bucket_id, &erasure),
+        // All who finish a deletion must decide alike whether the bucket stays.
+        Kind::StandbyMs(_) if is_closing => return Err(buckets::no_such_bucket(c.bucket_id)),
+        Kind::StandbyMs(ms) => {
+            window.standby_ms = ms;
+            let own = head.settings.clone().unwrap_or_default();
+            follow(tx, &mut head, period_ms, &own);
+            head.revision += 1;
+            head.range_epoch += u64::from(hosted.is_some());
+        }
+        Kind::Gap(gap) => {
+            let oldest_ms = tx.due_until_ms().saturating_sub(period_ms);
+            begin_at(window, oldest_ms);
+            add_gap(window, gap);
+        }
+        Kind::GiveWayMs(through_ms) => {
+            begin_at(window, through_ms);
+            window.gave_way_ms = tx.stamp_ms;
+        }
+        Kind::Hide(_) if !head.sealed => {
+            return Err(Stop::refused(Reason::BucketNotEmpty, "seal the bucket first"));
+        }
+        Kind::Hide(_) => {
+            let released = retained::release_page(tx, table::RETAINED, c.bucket_id)?;
+            if released.objects > 0 {
+                return Ok(Outcome::Retained(released));
+            }
+            window.is_deleted = true;
+        }
+    }
+    tx.put(keys::of_bucket(table::BUCKET, c.bucket_id), &head);
+    Ok(Outcome::Done(Done {}))
+}
+
+fn trim(tx: &mut Tx<'_, '_>, bucket_id: u64, through_ms: u64) -> Step<Outcome> {
+    let (mut due, mut next) = (Vec::new(), Bytes::new());
+    for row in scan_prefix(tx.rows(), &keys::of_bucket(table::REMOVAL, bucket_id)) {
+        let (key, _) = row?;
+        let (row_key, removed_ms) =
+            keys::parse_removal(&key).ok_or_else(|| contradiction("removal row", &key))?;
+        if removed_ms > through_ms {
+            break;
+        }
+        if due.len() == STEP_ROWS {
+            next = key;
+            break;
+        }
+        due.push(row_key);
+    }
+    release(tx, &due, next)
+}
+
+fn erase(tx: &mut Tx<'_, '_>, bucket_id: u64, c: &EraseRemoved) -> Step<Outcome> {
+    let mut prefix = keys::of_bucket(table::RECOVERABLE, bucket_id);
+    prefix.extend(c.prefix.bytes().chain(c.is_key.then_some(0)));
+    let (mut due, mut next) = (Vec::new(), Bytes::new());
+    let from = std::cmp::max(&c.from[..], &prefix[..]);
+    for (n_read, row) in scan_from(tx.rows(), from, &prefix).enumerate() {
+        let (key, value) = row?;
+        if n_read == STEP_ROWS {
+            next = key;
+            break;
+        }
+        let version = VersionRow::parse(value, &key)?.summary()?;
+        if version.removed_ms <= c.at_ms
+            || version.is_removal_estimated && version.modified_ms <= c.at_ms
+        {
+            due.push(key.to_vec());
+        }
+    }
+    release(tx, &due, next)
+}
+
+fn release(tx: &mut Tx<'_, '_>, row_keys: &[Vec<u8>], next: Bytes) -> Step<Outcome> {
+    let mut released = Retained::default();
+    for row_key in row_keys {
+        let version = retained::replace(tx, row_key, None)?
+            .ok_or_else(|| contradiction("removal without a version", row_key))?;
+        released += Retained { objects: 1, bytes: version.size };
+    }
+    Ok(Outcome::Window(WindowStep { released: Some(released), next }))
+}

@@ -1,0 +1,169 @@
+//! Erasures of retained versions, in this store and on all its replicas.
+
+use crate::config::{REPLICA, ReplicaConfig, Stored};
+use crate::error::{Error, Result};
+use crate::node::Replication;
+use lakeport_admin_api as api;
+use lakeport_backup::print_time;
+use lakeport_backup::restore::erasure_detail;
+use lakeport_gateway::audit;
+use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW};
+use lakeport_proto::control::ErasureRow;
+use lakeport_types::TimestampMs;
+use std::time::Duration;
+
+/// Finished erasures that stay recorded, for a replica that is rolled back or added again.
+const FINISHED_KEPT: usize = 1_000;
+/// Each round of a sender reads all records.
+const RECORDS_MAX: usize = 10_000;
+/// The status must come even if an index group does not respond.
+const WINDOWS_WAIT: Duration = Duration::from_secs(2);
+
+fn describe(row: &ErasureRow, replicas: &[Stored<ReplicaConfig>]) -> api::Erasure {
+    let pending = replicas.iter().filter(|replica| !row.replicas.contains(&replica.id));
+    let pending_replicas: Vec<_> = pending.map(|replica| replica.name().to_owned()).collect();
+    api::Erasure {
+        id: row.id,
+        bucket: row.bucket.clone(),
+        key: row.is_key.then(|| row.prefix.clone()),
+        prefix: (!row.is_key).then(|| row.prefix.clone()),
+        only_deleted: row.only_deleted,
+        at: print_time(TimestampMs(row.at_ms)),
+        done_here: row.applied_ms != 0,
+        complete: row.applied_ms != 0 && pending_replicas.is_empty(),
+        pending_replicas,
+        ..api::Erasure::default()
+    }
+}
+
+impl Replication {
+    /// Whether a standby or a copy in S3 is configured.
+    pub fn has_replicas(&self, view: &ControlView) -> Result<bool> {
+        Ok(!self.all_stored::<ReplicaConfig>(view, REPLICA)?.is_empty())
+    }
+
+    /// Dates and records an erasure. From then on it will be done, also if [`Self::finish_erasure`] is never called.
+    pub async fn begin_erasure(&self, mut row: ErasureRow) -> Result<ErasureRow> {
+        let view = self.view().await?;
+        if view.is_read_only() {
+            return Err(Error::conflict(
+                "this store is a read-only standby",
+                "erase on its primary",
+            ));
+        }
+        let is_known = view.bucket(&row.bucket)?.is_some() && !row.only_deleted
+            || view
+                .deleted_buckets()?
+                .iter()
+                .flat_map(|b| &b.deleted)
+                .any(|b| b.name == row.bucket);
+        // A replica may have a deleted bucket of which this store knows nothing.
+        let has_replicas = self.has_replicas(&view)?;
+        if !(is_known || has_replicas && row.only_deleted) {
+            let (what, remedy) = match (row.only_deleted, has_replicas) {
+                (true, _) => ("deleted bucket", ""),
+                (false, true) => {
+                    ("bucket", "if it was deleted, add --deleted to erase it from the replicas")
+                }
+                (false, false) => ("bucket", ""),
+            };
+            return Err(Error::new(
+                "NoSuchBucket",
+                format!("there is no {what} '{}'", row.bucket),
+                remedy,
+            ));
+        }
+        let all = self.erasures().await?;
+        let finished = all.iter().rev().filter(|one| one.complete).skip(FINISHED_KEPT);
+        let forget: Vec<u64> = finished.map(|one| one.id).collect();
+        if all.len() - forget.len() >= RECORDS_MAX {
+            return Err(Error::conflict(
+                "too many erasures are waiting for a replica",
+                "bring it back or remove it; see `lakeport admin replication status`",
+            ));
+        }
+        self.deps.engine.date_erasure(&mut row).await?;
+        row.id = self.deps.engine.record_erasure(row.clone(), forget).await?;
+        audit::detail(&erasure_detail(&row));
+        audit::before_change().await;
+        Ok(row)
+    }
+
+    /// Does a recorded erasure in this store. If that fails, the result says so, and a background job goes on.
+    pub async fn finish_erasure(&self, mut row: ErasureRow) -> Result<api::Erasure> {
+        let replicas = self.all_stored(&self.view().await?, REPLICA)?;
+        match self.deps.engine.apply_erasure(&row).await {
+            Ok(erased) => {
+                row.applied_ms = self.now_ms();
+                let (erased_versions, erased_bytes) = (Some(erased.objects), Some(erased.bytes));
+                Ok(api::Erasure { erased_versions, erased_bytes, ..describe(&row, &replicas) })
+            }
+            Err(error) => {
+                let warnings = vec![format!("the erasure goes on in the background: {error}")];
+                Ok(api::Erasure { warnings, ..describe(&row, &replicas) })
+            }
+        }
+    }
+
+    /// The recorded erasures, oldest first.
+    pub async fn erasures(&self) -> Result<Vec<api::Erasure>> {
+        let view = self.view().await?;
+        let replicas =
+            if view.is_read_only() { Vec::new() } else { self.all_stored(&view, REPLICA)? };
+        Ok(view.erasures(0)?.iter().map(|row| describe(row, &replicas)).collect())
+    }
+
+    /// The record makes this store pass the erasure on after a promotion.
+    pub(crate) async fn erase_as_standby(&self, row: ErasureRow) -> Result<()> {
+        let before = row.id.checked_sub(1).ok_or_else(|| Error::malformed("an erasure"))?;
+        let known = self.view().await?.erasures(before)?;
+        if !known.first().is_some_and(|known| known.id == row.id && known.applied_ms != 0) {
+            self.deps.engine.record_erasure(row.clone(), Vec::new()).await?;
+            self.deps.engine.apply_erasure(&row).await?;
+        }
+        let all = self.view().await?.erasures(0)?;
+        let finished = all.iter().rev().filter(|one| one.applied_ms != 0).skip(RECORDS_MAX);
+        let forget: Vec<u64> = finished.map(|one| one.id).collect();
+        if !forget.is_empty() {
+            self.deps.engine.record_erasure(row, forget).await?;
+        }
+        Ok(())
+    }
+
+    /// A sentence for operators while recovery windows are shorter than their periods for lack of space.
+    pub async fn shortened_windows(&self) -> Result<Option<String>> {
+        if !self.deps.engine.has_recovery_window().await? {
+            return Ok(None);
+        }
+        let mut all = self.deps.engine.recovery_windows().await?;
+        all.retain(|(_, window)| window.gave_way.is_some());
+        Ok(all.iter().map(|(_, window)| window.complete_from).max().map(|from| {
+            format!(
+                "recovery windows gave way for lack of space (buckets: {}), and the shortest begins at {}: add drives or \
+                 shorten the windows; see `lakeport admin recovery-window info`",
+                all.len(),
+                print_time(from)
+            )
+        }))
+    }
+
+    /// What the status says of recovery windows and erasures.
+    pub(crate) async fn recovery_notes(&self) -> Result<Vec<String>> {
+        if !self.recent_view().await?.has_level(RECOVERY_WINDOW)? {
+            return Ok(Vec::new());
+        }
+        let shortened = tokio::time::timeout(WINDOWS_WAIT, self.shortened_windows()).await;
+        let mut notes: Vec<_> = shortened.ok().and_then(Result::ok).flatten().into_iter().collect();
+        let mut pending: Vec<_> =
+            self.erasures().await?.into_iter().flat_map(|one| one.pending_replicas).collect();
+        pending.sort();
+        notes.extend(pending.chunk_by(|a, b| a == b).map(|same| {
+            format!(
+                "replica {} still has erasures to do ({}); see `lakeport admin erase --list`",
+                same[0],
+                same.len()
+            )
+        }));
+        Ok(notes)
+    }
+}

@@ -1,0 +1,152 @@
+//! Releases what recovery windows hold: when its time is over, or earlier for lack of space.
+
+use super::{RecoveryWindow, name_of};
+use crate::engine::Engine;
+use crate::error::Error;
+use futures::future::BoxFuture;
+use lakeport_metadata::control::Bucket;
+use lakeport_metadata::ranges::RangeMap;
+use lakeport_metadata::{Freshness, MetadataError};
+use lakeport_proto::index::window_command::Kind;
+use lakeport_proto::index::{Retained, WindowGap, WindowHolding};
+use lakeport_types::{IndexGroupId, TimestampMs};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The versions that give way in one step. No query returns more.
+const OLDEST_AT_ONCE: u16 = 1_000;
+
+type Buckets = BTreeMap<u64, (Bucket, RangeMap)>;
+/// What each group holds of a bucket.
+type Holdings = Vec<(IndexGroupId, WindowHolding)>;
+
+impl Engine {
+    async fn buckets_by_id(&self) -> Result<Buckets, MetadataError> {
+        let (view, mut all) =
+            (self.metadata().control(Freshness::Linearizable).await?, Buckets::new());
+        for bucket in view.buckets("", None, usize::MAX)? {
+            let map = view.range_map(&bucket)?;
+            all.insert(bucket.id.0, (bucket, map));
+        }
+        Ok(all)
+    }
+
+    /// The holdings by bucket id, and the oldest versions of all.
+    async fn holdings(&self, n_oldest: u16) -> Result<(BTreeMap<u64, Holdings>, Holdings), Error> {
+        let (mut by_bucket, mut oldest) = (BTreeMap::<u64, Holdings>::new(), Holdings::new());
+        if self.has_recovery_window().await? {
+            let map = self.map(Freshness::Confirmed).await?;
+            for group in map.index_groups.keys() {
+                let usage = self.measure_windows(*group, 0, n_oldest.into()).await?;
+                for holding in usage.buckets {
+                    by_bucket.entry(holding.bucket_id).or_default().push((*group, holding));
+                }
+                oldest.extend(usage.oldest.into_iter().map(|one| (*group, one)));
+                oldest.sort_by_key(|(_, one)| one.oldest_ms);
+                oldest.truncate(n_oldest.into());
+            }
+        }
+        Ok((by_bucket, oldest))
+    }
+
+    /// All buckets that have a window, or still hold something for one. It asks for the row of every bucket.
+    pub fn recovery_windows(&self) -> BoxFuture<'_, Result<Vec<(Bucket, RecoveryWindow)>, Error>> {
+        Box::pin(async move {
+            let (mut held, mut all) = (self.holdings(0).await?.0, Vec::new());
+            for (id, (bucket, _)) in self.buckets_by_id().await? {
+                let Some(row) = self.home_row(bucket.id, bucket.index_group).await? else {
+                    continue;
+                };
+                let mut window = RecoveryWindow::of(row, self.metadata().clock().running_time());
+                for (_, holding) in held.remove(&id).unwrap_or_default() {
+                    window.held += holding.held.unwrap_or_default();
+                }
+                if window.period_ms > 0 || window.held.objects > 0 {
+                    all.push((bucket, window));
+                }
+            }
+            Ok(all)
+        })
+    }
+
+    /// Releases the versions and deleted buckets whose window has ended, and returns what the windows held before.
+    /// Nothing ends while the cluster time is paused. A bucket that fails does not hold up the others.
+    pub fn expire_windows(&self) -> BoxFuture<'_, Result<Retained, Error>> {
+        Box::pin(async move {
+            // Read before the periods, so that a window that is extended meanwhile loses nothing that it claims to have.
+            let now = self.metadata().clock().now().ok();
+            let (mut held, mut sum, mut result) =
+                (self.holdings(0).await?.0, Retained::default(), Ok(()));
+            for (id, (bucket, map)) in self.buckets_by_id().await? {
+                let holdings = held.remove(&id).unwrap_or_default();
+                for (_, holding) in &holdings {
+                    sum += holding.held.unwrap_or_default();
+                }
+                let has_work = !holdings.is_empty() || bucket.deleted.is_some();
+                if let Some(now) = now.filter(|_| has_work && map.moving.is_none()) {
+                    result = result.and(self.expire(&bucket, &map, holdings, now).await);
+                }
+            }
+            result.map(|()| sum)
+        })
+    }
+
+    async fn expire(
+        &self,
+        bucket: &Bucket,
+        map: &RangeMap,
+        holdings: Holdings,
+        now: TimestampMs,
+    ) -> Result<(), Error> {
+        let row = self.home_row(bucket.id, bucket.index_group).await?;
+        let through_ms = now.0.saturating_sub(row.map_or(0, |row| row.recovery_period_ms()));
+        if bucket.deleted.as_ref().is_some_and(|deleted| deleted.deleted_ms <= through_ms) {
+            return self.drop_deleted(bucket, map).await;
+        }
+        for (group, holding) in holdings {
+            if holding.oldest_ms <= through_ms {
+                self.change_window(bucket.id, group, Kind::TrimMs(through_ms)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes a deleted bucket for good, with its settings and keys.
+    pub(super) async fn drop_deleted(&self, bucket: &Bucket, map: &RangeMap) -> Result<(), Error> {
+        let Some(deleted) = &bucket.deleted else { return Ok(()) };
+        let all = WindowGap { from_ms: 0, to_ms: deleted.deleted_ms };
+        self.change_window(bucket.id, bucket.index_group, Kind::Gap(all)).await?;
+        self.remove_sealed(&name_of(bucket)?, bucket.id, map.hosts(), false).await?;
+        tracing::info!(bucket = deleted.name, "a deleted bucket can no longer be restored");
+        Ok(())
+    }
+
+    /// Releases the oldest versions of all windows until they add up to `bytes`, or none is left. Each window records
+    /// first that it is shorter. Fails when it comes to a bucket with a moving key range.
+    pub fn give_way(&self, bytes: u64) -> BoxFuture<'_, Result<Retained, Error>> {
+        Box::pin(async move {
+            let mut released = Retained::default();
+            while released.bytes < bytes {
+                let (mut sum, mut through_ms, mut places) = (released.bytes, 0, BTreeSet::new());
+                for (group, one) in self.holdings(OLDEST_AT_ONCE).await?.1 {
+                    if sum < bytes {
+                        sum = sum.saturating_add(one.held.unwrap_or_default().bytes);
+                        through_ms = one.oldest_ms;
+                        places.insert((one.bucket_id, group));
+                    }
+                }
+                let (buckets, before) = (self.buckets_by_id().await?, released);
+                for (id, group) in places {
+                    let Some((bucket, _)) = buckets.get(&id) else { continue };
+                    self.change_window(bucket.id, bucket.index_group, Kind::GiveWayMs(through_ms))
+                        .await?;
+                    released +=
+                        self.change_window(bucket.id, group, Kind::TrimMs(through_ms)).await?;
+                }
+                if released == before {
+                    break;
+                }
+            }
+            Ok(released)
+        })
+    }
+}
