@@ -1,11 +1,12 @@
 //! Compares a replica with this store while both are in use. It changes nothing.
 
+use crate::access::{has_grants, is_withholding};
 use crate::error::{Error, Result};
 use crate::node::Replication;
 use crate::roles::CATCH_UP_MAX;
 use crate::rows::SiteRows;
 use crate::sender::{CLASSES, Link, changed_keys, differing_keys, source_of};
-use crate::versions::{bucket_digest, buckets_of};
+use crate::versions::{UNREADABLE_DIGEST, bucket_digest, buckets_of};
 use crate::wire::{BucketRef, Call, Comparison, Item, Probe, Scan};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -18,7 +19,7 @@ use tokio::time::Instant;
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 /// Bytes that one request reads on each side, beyond its last object.
-const DATA_PAGE_BYTES: u64 = 1 << 30;
+pub(crate) const DATA_PAGE_BYTES: u64 = 1 << 30;
 
 /// What differs, by its name: the digests of this store and of the replica.
 type Suspects = BTreeMap<String, (Bytes, Bytes)>;
@@ -28,19 +29,39 @@ fn confirmed(before: &Suspects, after: Suspects) -> Vec<String> {
     let lasting = after
         .into_iter()
         .filter(|(name, (own, _))| before.get(name).is_some_and(|(earlier, _)| earlier == own));
-    let describe =
-        |(name, (own, theirs)): (String, (Bytes, Bytes))| match (own.is_empty(), theirs.is_empty())
-        {
-            (true, _) => format!("{name}: only on the replica"),
-            (_, true) => format!("{name}: missing on the replica"),
-            _ => format!("{name}: different on the replica"),
-        };
+    let describe = |(name, (own, theirs)): (String, (Bytes, Bytes))| match (
+        own.is_empty(),
+        theirs.is_empty(),
+    ) {
+        (true, _) => format!("{name}: only on the replica"),
+        (_, is_missing) if own == UNREADABLE_DIGEST => match is_missing || theirs == own {
+            true => format!("{name}: can't be read on either side; write it again, or delete it"),
+            false => format!(
+                "{name}: can't be read on this store; restore it from the replica, which `resync` leaves as it is"
+            ),
+        },
+        _ if theirs == UNREADABLE_DIGEST => format!("{name}: can't be read on the replica"),
+        (_, true) => format!("{name}: missing on the replica"),
+        _ => format!("{name}: different on the replica"),
+    };
     lasting.map(describe).collect()
 }
 
 impl Replication {
     /// Waits until a replica has everything that was committed before the call.
     pub(crate) async fn catch_up(&self, link: &Link) -> Result<()> {
+        match self.wait_for(link).await?.first() {
+            Some(first) => Err(Error::conflict(
+                format!("the replica lacks what was set aside: {first}"),
+                "resolve what `lakeport admin replication status` lists",
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// The same, except for what is set aside, which it returns.
+    async fn wait_for(&self, link: &Link) -> Result<Vec<String>> {
+        self.check_not_diverged(link).await?;
         if link.config.value.is_paused {
             return Err(Error::conflict(
                 "the replica is paused",
@@ -51,12 +72,18 @@ impl Replication {
         let (heads, source) =
             (self.logs.heads(&view).await?.positions(), source_of(&view, &link.config.value)?);
         let last = view.counters().log.unwrap_or_default().last;
+        let mut set_aside = Vec::new();
         for lane in [Lane::Catalog, Lane::Access] {
             loop {
                 let found = link.target.call(0, Call::State(lane.into())).await?;
                 let (state, at) = (found.state, found.checkpoint);
                 let has_objects = at.source == source
                     && at.comparison.is_none()
+                    && at
+                        .ledger
+                        .selection
+                        .as_ref()
+                        .is_none_or(|known| known.names == link.config.value.buckets)
                     && at.buckets_revision >= view.buckets_revision()
                     && heads.iter().all(|(group, head)| at.deletes.get(group) >= Some(head));
                 if has_objects
@@ -64,7 +91,11 @@ impl Replication {
                     && (state.position >= last
                         || changed_keys(&view, lane, state.position)?
                             .is_some_and(|keys| keys.is_empty()))
+                    && (lane == Lane::Catalog
+                        || at.lacks_removals()
+                        || has_grants(link, &view).await?)
                 {
+                    set_aside = at.set_aside();
                     break;
                 }
                 if Instant::now() > until {
@@ -76,7 +107,7 @@ impl Replication {
                 tokio::time::sleep(POLL_EVERY).await;
             }
         }
-        Ok(())
+        Ok(set_aside)
     }
 
     /// Compares one page: first the metadata, then each bucket's versions as either side lists them.
@@ -152,7 +183,7 @@ impl Replication {
         let mut probe = Probe { items, with_data: with_data && is_own };
         let before = self.suspect_versions(link, &mut probe).await?;
         if !before.is_empty() {
-            self.catch_up(link).await?;
+            self.wait_for(link).await?;
             result.differences = confirmed(&before, self.suspect_versions(link, &mut probe).await?);
         }
         Ok(page.next)
@@ -165,11 +196,8 @@ impl Replication {
         for (item, digests) in
             std::mem::take(&mut probe.items).into_iter().zip(own.into_iter().zip(theirs))
         {
-            if digests.0 != digests.1 {
-                suspects.insert(
-                    format!("{} (version {:016x})", item.path(), item.commit_order),
-                    digests,
-                );
+            if digests.0 != digests.1 || digests.0 == UNREADABLE_DIGEST {
+                suspects.insert(item.label(), digests);
                 probe.items.push(item);
             }
         }
@@ -197,23 +225,33 @@ impl Replication {
     }
 
     async fn verify_metadata(&self, link: &Link) -> Result<Vec<String>> {
-        self.catch_up(link).await?;
-        let (before, mut differences) = (self.suspect_buckets(link).await?, Vec::new());
+        let set_aside = self.wait_for(link).await?;
+        let mut differences: Vec<_> =
+            set_aside.iter().map(|line| format!("set aside: {line}")).collect();
+        let before = self.suspect_buckets(link).await?;
         if !before.is_empty() {
-            self.catch_up(link).await?;
-            differences = confirmed(&before, self.suspect_buckets(link).await?);
+            self.wait_for(link).await?;
+            differences.extend(confirmed(&before, self.suspect_buckets(link).await?));
         }
+        differences.extend(self.key_differences(link).await?);
         for (lane, what) in
             [(Lane::Access, "identities, shares and settings"), (Lane::Catalog, "the catalog")]
         {
             let position = link.target.call(0, Call::State(lane.into())).await?.state.position;
             let view = self.view().await?;
+            // Grants that were made meanwhile are on their way.
+            if lane == Lane::Access && is_withholding(link, &view).await? {
+                continue;
+            }
             let keys = differing_keys(
                 &SiteRows::new(self, &view, Some(&link.config.value))?,
                 &*link.target,
                 lane,
             )
             .await?;
+            if lane == Lane::Access && is_withholding(link, &view).await? {
+                continue;
+            }
             let changed = changed_keys(&self.view().await?, lane, position)?.unwrap_or_default();
             match keys.difference(&changed).count() {
                 0 => {}

@@ -3,19 +3,20 @@
 use crate::error::{Error, Result};
 use crate::node::{Replication, run_all};
 use crate::rows::short;
-use crate::wire::{Action, Bucket, BucketRef, Item, Probe, Response, Scan};
+use crate::target::UNREADABLE;
+use crate::wire::{Bucket, BucketRef, Item, Probe, Response, Scan};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
 use lakeport_env::Backoff;
 use lakeport_metadata::control::{self, ControlView};
 use lakeport_metadata::index::limits::MAX_FOUND_VERSIONS;
 use lakeport_metadata::ranges::RangeMap;
-use lakeport_object::{BodyError, BodyStream, Engine};
+use lakeport_object::{BodyError, BodyStream, Engine, body_of};
 use lakeport_proto::index::{
     self, FoundVersion, GetBucket, GetVersions, Multipart, ScanVersions, Striped, VersionClass,
     VersionName, answer, body, query,
 };
-use lakeport_types::{BucketName, HasClass, IndexGroupId};
+use lakeport_types::{BucketName, ErrorClass, HasClass, IndexGroupId};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,6 +27,8 @@ const MOVE_RETRIES: Backoff = Backoff::constant(Duration::from_millis(200)).atte
 pub(crate) const ITEMS_AT_ONCE: usize = 32;
 /// The progress of a site's own lifecycle job.
 const LOCAL_DOCUMENT: &str = "lifecycle-status";
+/// The digest of a version whose bytes can't be read.
+pub(crate) const UNREADABLE_DIGEST: &[u8] = b"unreadable";
 
 /// An item with a stream for each of its [`Item::writes`]. They are read one after the other.
 pub(crate) struct Loaded {
@@ -48,7 +51,10 @@ impl Loaded {
             }
             for mut body in self.bodies {
                 while let Some(bytes) = body.next().await {
-                    hasher.update(&bytes?);
+                    hasher.update(&bytes.map_err(|error| match error.class() {
+                        ErrorClass::Throttled => Error::from(error),
+                        _ => Error::new(UNREADABLE, error, ""),
+                    })?);
                 }
             }
         }
@@ -57,6 +63,7 @@ impl Loaded {
 }
 
 pub(crate) fn bucket_digest(mut bucket: Bucket) -> Bytes {
+    crate::keys::drop_forgotten(&mut bucket);
     for key in &mut bucket.row.settings.get_or_insert_default().keys {
         key.wrapped.clear();
     }
@@ -118,12 +125,7 @@ impl Replication {
         settings.documents.remove(LOCAL_DOCUMENT);
         settings.is_counted = true;
         for key in &settings.keys {
-            keys.push(match key.is_forgotten {
-                true => Bytes::new(),
-                false => Bytes::copy_from_slice(
-                    self.deps.engine.kms()?.unwrap(&key.master_key, &key.wrapped).await?.expose(),
-                ),
-            });
+            keys.push(self.plain_key(key).await.unwrap_or_default());
         }
         let row = index::BucketRow {
             bucket_id: wanted.id,
@@ -184,7 +186,7 @@ impl Replication {
         let mut found = vec![FoundVersion::default(); items.len()];
         let mut by_bucket: BTreeMap<(u64, bool), Vec<usize>> = BTreeMap::new();
         for (at, item) in items.iter().enumerate() {
-            if !matches!(item.action(), Action::Remove | Action::Replaced) {
+            if !item.is_removal() {
                 by_bucket.entry((item.bucket.id, item.is_retained())).or_default().push(at);
             }
         }
@@ -250,6 +252,7 @@ impl Replication {
 
     /// Completes an item that has its stored record. No byte is read until a body is polled.
     pub(crate) async fn load(&self, mut item: Item) -> Result<Loaded> {
+        let mut skipped = item.resume_at.unwrap_or(0);
         if let Some(body::Kind::Multipart(set)) =
             item.object.as_mut().and_then(|object| object.body.as_mut()?.kind.as_mut())
         {
@@ -260,17 +263,28 @@ impl Replication {
                 answer::Kind::Parts(page) if page.parts.len() == set.n_parts as usize => {
                     item.parts = page.parts
                 }
-                _ => return Err(Error::failed("its parts are gone").about(item.path())),
+                _ => {
+                    return Err(Error::new(UNREADABLE, "its parts are gone", "").about(item.path()));
+                }
             }
             item.parts.iter_mut().for_each(|part| part.modified_ms = 0);
         }
-        let (path, mut bodies) = (item.path(), Vec::new());
+        let mut bodies = Vec::new();
         for write in item.writes() {
             let write =
                 std::mem::replace(write, Striped { size: write.size, ..Striped::default() });
-            bodies.push(read(self.deps.engine.clone(), write, path.clone()));
+            let from = skipped.min(write.size);
+            skipped -= from;
+            bodies.push(read(self.deps.engine.clone(), write, from));
         }
         Ok(Loaded { item, bodies })
+    }
+
+    async fn data_digest(&self, item: Item) -> Result<Bytes> {
+        match self.load(item).and_then(|loaded| loaded.digest(true)).await {
+            Err(error) if error.code == UNREADABLE => Ok(Bytes::from_static(UNREADABLE_DIGEST)),
+            result => result,
+        }
     }
 
     /// The digest of each version; an empty one if it is missing, or only the change log has it. `items` has their sizes.
@@ -281,7 +295,7 @@ impl Replication {
             items.push(item.clone());
             item.object = version.object.filter(|_| version.removed_order == 0);
             work.push(match probe.with_data {
-                true => self.load(item).and_then(|loaded| loaded.digest(true)).boxed(),
+                true => self.data_digest(item).boxed(),
                 false => Loaded { item, bodies: Vec::new() }.digest(false).boxed(),
             });
         }
@@ -293,15 +307,13 @@ impl Replication {
     }
 }
 
-fn read(engine: Engine, write: Striped, path: String) -> BodyStream {
-    let bytes = async move { engine.read_stored(&write).await }.try_flatten_stream();
-    Box::pin(bytes.map_err(move |error| BodyError::Source {
-        class: error.class(),
-        what: match error {
-            lakeport_object::Error::Corrupt { .. } => format!(
-                "{path}: {error}; delete that version, and run `lakeport admin replication resync`"
-            ),
-            _ => format!("{path}: {error}"),
-        },
-    }))
+/// The stored bytes of a write, from an offset on.
+pub(crate) fn read(engine: Engine, write: Striped, from: u64) -> BodyStream {
+    if from >= write.size {
+        return body_of(Bytes::new());
+    }
+    let bytes = async move { engine.read_stored_from(&write, from).await }.try_flatten_stream();
+    Box::pin(
+        bytes.map_err(|error| BodyError::Source { class: error.class(), what: error.to_string() }),
+    )
 }

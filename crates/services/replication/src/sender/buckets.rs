@@ -2,9 +2,11 @@
 
 use super::Session;
 use crate::error::Result;
+use crate::node::run_all;
 use crate::versions::buckets_of;
-use crate::wire::{Action, BucketRef, Call, Scan};
+use crate::wire::{Action, BucketRef, Call, Extent, Scan};
 use bytes::Bytes;
+use futures::FutureExt;
 use lakeport_metadata::control::ControlView;
 use lakeport_proto::index::VersionClass;
 use std::collections::BTreeMap;
@@ -12,6 +14,8 @@ use std::collections::BTreeMap;
 /// In the order in which a bucket is emptied.
 pub(crate) const CLASSES: [VersionClass; 4] =
     [VersionClass::Pointer, VersionClass::Data, VersionClass::Marker, VersionClass::Retained];
+/// The log fills while they are sent.
+const BUCKETS_AT_ONCE: usize = 8;
 
 impl Session<'_> {
     /// Sends the buckets that the replica lacks. Returns those that it should not have, unless a new one needs their name.
@@ -19,32 +23,104 @@ impl Session<'_> {
         let theirs = self.call(Call::ListBuckets(())).await?.buckets;
         let mut theirs: BTreeMap<_, _> =
             theirs.into_iter().map(|bucket| (bucket.name.clone(), bucket)).collect();
-        let sent = self.buckets_revision.unwrap_or(self.checkpoint.buckets_revision);
+        // An interrupted session may have dropped the bucket.
+        self.checkpoint.ledger.set_aside.retain(|one| {
+            !one.item.is_removal() || theirs.get(&one.item.bucket.name) == Some(&one.item.bucket)
+        });
+        let (sent, mut wanted, mut replaced) = (self.buckets_sent(), Vec::new(), Vec::new());
         for (bucket, row) in buckets_of(view)? {
             if !self.config().includes(&bucket.name) {
                 continue;
             }
-            match theirs.remove(&bucket.name) {
-                Some(there) if there == bucket && row.revision <= sent => continue,
-                Some(there) if there != bucket => self.drop_bucket(there).await?,
-                _ => {}
+            let there = theirs.remove(&bucket.name);
+            if (there.as_ref() != Some(&bucket) || row.revision > sent)
+                && !self.is_left_out(&bucket)
+            {
+                replaced.extend(there.clone().filter(|there| *there != bucket));
+                wanted.push((bucket, there));
             }
-            self.send_bucket(&bucket).await?;
         }
+        let gone: Vec<_> = theirs.into_values().collect();
+        self.note_unsent([replaced, gone.clone()].concat()).await?;
+        self.place_buckets(wanted).await?;
         self.buckets_revision = Some(view.buckets_revision());
-        Ok(theirs.into_values().collect())
+        Ok(gone)
+    }
+
+    /// The revision of the buckets that the replica has.
+    pub(super) fn buckets_sent(&self) -> u64 {
+        let compared = self.checkpoint.comparison.as_ref().map_or(0, |at| at.buckets_revision);
+        self.buckets_revision.unwrap_or(self.checkpoint.buckets_revision.max(compared))
+    }
+
+    /// Sends buckets, each in place of the one that has its name on the replica.
+    pub(super) async fn place_buckets(
+        &mut self,
+        wanted: Vec<(BucketRef, Option<BucketRef>)>,
+    ) -> Result<()> {
+        let mut free = Vec::new();
+        for (bucket, there) in wanted {
+            let is_there = there.as_ref() == Some(&bucket);
+            if let Some(former) = there.filter(|_| !is_there) {
+                // The replica's catalog names the former bucket until a round has sent its rows.
+                self.mark_incomplete().await?;
+                self.empty_bucket(&former).await?;
+                let dropped = self.drop_empty_bucket(&former).await;
+                if dropped.is_err() {
+                    self.bucket_done((Extent::Bucket, &bucket), true, dropped).await?;
+                    continue;
+                }
+            }
+            free.push((if is_there { Extent::Settings } else { Extent::Bucket }, bucket));
+        }
+        for some in free.chunks(BUCKETS_AT_ONCE) {
+            let (mut work, mut first) = (Vec::new(), Ok(()));
+            for (_, bucket) in some {
+                work.push(self.send_bucket(bucket).map(Ok).boxed());
+            }
+            let results = run_all(BUCKETS_AT_ONCE, work).await?;
+            for ((extent, bucket), result) in some.iter().zip(results) {
+                first = first.and(self.bucket_done((*extent, bucket), false, result).await);
+            }
+            first?;
+        }
+        Ok(())
     }
 
     pub(super) async fn send_bucket(&self, bucket: &BucketRef) -> Result<()> {
         let found =
             self.node.export_bucket(bucket).await.map_err(|error| error.about(&bucket.name))?;
         if let Some(found) = found {
-            self.call(Call::PutBucket(Box::new(found))).await?;
+            self.note_keys(&found)?;
+            self.call(Call::PutBucket(Box::new(found)))
+                .await
+                .map_err(|error| error.about(&bucket.name))?;
         }
         Ok(())
     }
 
-    pub(super) async fn drop_bucket(&self, bucket: BucketRef) -> Result<()> {
+    /// Sets aside those that the replica can't drop.
+    pub(super) async fn drop_buckets(&mut self, gone: Vec<BucketRef>) -> Result<()> {
+        for bucket in gone {
+            self.empty_bucket(&bucket).await?;
+            let dropped = self.drop_empty_bucket(&bucket).await;
+            self.bucket_done((Extent::Bucket, &bucket), false, dropped).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn drop_bucket(&mut self, bucket: BucketRef) -> Result<()> {
+        self.empty_bucket(&bucket).await?;
+        self.drop_empty_bucket(&bucket).await
+    }
+
+    async fn drop_empty_bucket(&mut self, bucket: &BucketRef) -> Result<()> {
+        self.call(Call::DropBucket(bucket.clone())).await?;
+        self.checkpoint.ledger.set_aside.retain(|one| one.item.bucket != *bucket);
+        Ok(())
+    }
+
+    async fn empty_bucket(&mut self, bucket: &BucketRef) -> Result<()> {
         for class in CLASSES {
             let mut next = Some(Bytes::new());
             while let Some(cursor) = next {
@@ -55,6 +131,6 @@ impl Session<'_> {
                 self.send_as(Action::Remove, page.items).await?;
             }
         }
-        self.call(Call::DropBucket(bucket)).await.map(drop)
+        Ok(())
     }
 }

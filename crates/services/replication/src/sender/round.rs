@@ -1,23 +1,57 @@
 //! One round: everything up to a cut of all logs, in the order that keeps every table on the replica valid.
 
 use super::Session;
+use super::aside::Name;
 use crate::error::{Error, Result};
-use crate::wire::{Action, BucketRef, Item, Pass};
+use crate::target::OUT_OF_SPACE;
+use crate::wire::{Action, BucketRef, Call, Comparison, Item, Pass};
 use lakeport_change_log::{Heads, Positions, Reader};
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::index::{class_of, log_folder};
 use lakeport_proto::control::{ControlCursor, site_command};
 use lakeport_proto::index::change_log_command::Kind;
 use lakeport_proto::index::{Change, ChangeKind, LogCursor, LogScope, VersionClass};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// A cut is taken again if a bucket or range changes meanwhile.
 const CUT_ATTEMPTS: usize = 10;
+/// How often an idle standby is told that it is still current, and one of an earlier release is asked for its capabilities.
+const REFRESH_EVERY: Duration = Duration::from_secs(2);
+/// Each attempt to send to a full replica wastes bandwidth.
+const FULL_PAUSE: Duration = Duration::from_secs(4);
+
+/// What the leader remembers from one session to the next.
+#[derive(Default)]
+pub(super) struct Memory {
+    /// Since the last step that succeeded.
+    pub(super) failures: BTreeMap<Name, u32>,
+    pub(super) full_since: Option<Instant>,
+    /// The last retry of what is set aside, and the pause after it.
+    pub(super) retry: Option<(Instant, Duration)>,
+}
+
+/// What a session knows about its transfers.
+#[derive(Default)]
+pub(super) struct Flow {
+    /// Both sites have feature level 16, so the replica stores the checkpoint's ledger.
+    pub(super) is_capable: bool,
+    /// Until then, the replica may have a part of what is to be sent.
+    pub(super) has_caught_up: bool,
+    /// The replica has no unfinished transfers.
+    pub(super) is_tidy: bool,
+    /// What this step has set aside.
+    pub(super) failed: BTreeSet<Name>,
+    refreshed: Option<Instant>,
+}
 
 /// Groups share no clock, so the heads are read three times. What a writer did before a change that one reading
 /// includes is in the next: a delete's pointer, and a pointer's files.
 struct Cut {
     began_ms: u64,
+    /// Versions that were removed up to this order are left out. `deletes` includes all those removals.
+    horizon: u64,
     deletes: Positions,
     view: ControlView,
     pointers: Positions,
@@ -25,7 +59,7 @@ struct Cut {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+pub(super) enum Phase {
     Data,
     Pointers,
     Deletes,
@@ -55,31 +89,99 @@ fn classify(change: &Change) -> Option<(Phase, Action, VersionClass)> {
 }
 
 impl Session<'_> {
-    /// A round, if one is due and possible, and a page of the comparison, if there is one.
+    /// A round, if one is due and possible, and some pages of the comparison, if there is one.
     pub(super) async fn step(&mut self, is_round_due: bool) -> Result<()> {
+        self.mark_access().await?;
+        self.resend_keys().await?;
+        self.flow.failed.clear();
+        if let Err(error) = Box::pin(self.advance(is_round_due)).await {
+            if error.code == OUT_OF_SPACE {
+                self.link.memory.lock().full_since.get_or_insert_with(Instant::now);
+                self.node.note_result(self.id(), self.lane as usize, Some(&error));
+                sleep(FULL_PAUSE).await;
+            }
+            return Err(error);
+        }
+        self.link.memory.lock().failures.clear();
+        Box::pin(self.retry_set_aside()).await?;
+        self.flow.has_caught_up = self.checkpoint.comparison.is_none();
+        if self.flow.has_caught_up && self.flow.is_capable && !self.flow.is_tidy {
+            self.call(Call::DropUnfinished(())).await?;
+            self.flow.is_tidy = true;
+        }
+        if !self.checkpoint.lacks_removals() {
+            self.send_erasures().await?;
+        }
+        Ok(())
+    }
+
+    async fn advance(&mut self, is_round_due: bool) -> Result<()> {
+        let is_first = self.flow.refreshed.is_none();
+        let is_refresh = self.flow.refreshed.is_none_or(|at| at.elapsed() >= REFRESH_EVERY);
+        let is_copy = self.config().location.is_some();
+        if is_refresh {
+            self.flow.refreshed = Some(Instant::now());
+            self.flow.is_capable = self.flow.is_capable
+                || self.node.deps.engine.has_recovery_window().await?
+                    && (is_copy
+                        || self.link.target.call(0, Call::Ping(())).await?.capabilities > 0);
+        }
         let began_ms = self.node.now_ms();
         let view = self.node.view().await?;
         let heads = self.node.logs.heads(&view).await?;
-        let pass = self.checkpoint.comparison.as_ref().map(crate::wire::Comparison::pass);
-        // Copying the data takes longest, and loses nothing by an overflow.
-        if self.checkpoint.source != self.source
-            || pass != Some(Pass::CopyData) && !self.is_log_intact(&heads).await?
-        {
+        if self.checkpoint.source != self.source {
             return self.begin_comparison().await;
         }
-        if is_round_due && pass.is_none_or(Pass::has_rounds) {
-            let is_idle = heads.positions() == self.checkpoint.deletes
+        if is_first && Box::pin(self.follow_selection(&view)).await? {
+            return Ok(());
+        }
+        let is_intact = self.is_log_intact(&heads).await?;
+        // Copying the data takes longest, and loses nothing by an overflow.
+        let is_copying = |at: &Comparison| at.pass() == Pass::CopyData && at.only.names.is_empty();
+        if !is_intact && !self.checkpoint.comparison.as_ref().is_some_and(is_copying) {
+            return self.begin_comparison().await;
+        }
+        if is_round_due && is_intact && self.allow_round(&view, &heads).await? {
+            let at = &self.checkpoint;
+            let is_idle = heads.positions() == at.deletes
                 && !self.is_behind(&view)
-                && view.sharing_revision() <= self.checkpoint.revision
-                && view.buckets_revision() == self.checkpoint.buckets_revision;
+                && (view.sharing_revision() <= at.revision || at.lacks_removals())
+                && view.buckets_revision() == at.buckets_revision
+                && (at.is_consistent || !self.can_be_complete())
+                && self.obsolete().await?.is_empty();
             if is_idle {
-                self.checkpoint.as_of_ms = began_ms;
+                self.note_current(began_ms);
+                if is_refresh && !is_copy {
+                    self.save().await?;
+                }
                 self.acknowledge(&heads, &view).await?;
             } else {
                 Box::pin(self.round()).await?;
             }
         }
-        Box::pin(self.compare_page()).await
+        Box::pin(self.compare_pages()).await?;
+        self.link.memory.lock().full_since = None;
+        Ok(())
+    }
+
+    fn note_current(&mut self, as_of_ms: u64) {
+        if self.checkpoint.comparison.as_ref().is_none_or(Comparison::has_rounds) {
+            self.checkpoint.as_of_ms = as_of_ms;
+        }
+    }
+
+    /// Before a change that may leave a table invalid. A round ends it once [`Self::can_be_complete`].
+    pub(super) async fn mark_incomplete(&mut self) -> Result<()> {
+        if std::mem::take(&mut self.checkpoint.is_consistent) {
+            self.save().await?;
+        }
+        Ok(())
+    }
+
+    /// Whether all tables are valid when the replica has the pointers and the catalog of a round.
+    fn can_be_complete(&self) -> bool {
+        let is_harmless = |at: &Comparison| at.has_rounds() && at.pass() != Pass::CopyMarkers;
+        self.checkpoint.comparison.as_ref().is_none_or(is_harmless) && !self.has_broken_tables()
     }
 
     /// Whether every log has all rows after the checkpoint. It enrols a group that is new, and still empty.
@@ -116,7 +218,7 @@ impl Session<'_> {
     }
 
     async fn cut(&mut self) -> Result<Cut> {
-        let logs = &self.node.logs;
+        let (logs, horizon) = (&self.node.logs, self.horizon().await?);
         for _ in 0..CUT_ATTEMPTS {
             let (began_ms, before) = (self.node.now_ms(), self.node.view().await?);
             let deletes = logs.heads(&before).await?.positions();
@@ -127,37 +229,56 @@ impl Session<'_> {
                 return Err(overflow());
             }
             if logs.is_unchanged_since(&before).await? {
-                return Ok(Cut { began_ms, deletes, view, pointers, data });
+                return Ok(Cut { began_ms, horizon, deletes, view, pointers, data });
             }
         }
         Err(Error::failed("buckets or key ranges change too often"))
     }
 
     pub(super) async fn round(&mut self) -> Result<()> {
+        let (is_full, obsolete) = (self.is_full(), self.obsolete().await?);
         let cut = self.cut().await?;
+        self.narrow_access().await?;
         let view = &cut.view;
-        let gone = match view.buckets_revision() == self.checkpoint.buckets_revision {
+        let mut gone = match view.buckets_revision() == self.checkpoint.buckets_revision {
             true => Vec::new(),
-            false => self.send_buckets(view).await?,
+            false => Box::pin(self.send_buckets(view)).await?,
         };
         self.checkpoint.last_order = cut.data.last_order();
-        self.replay(view, Phase::Data, cut.data.positions()).await?;
-        self.replay(view, Phase::Pointers, cut.pointers).await?;
+        if is_full {
+            Box::pin(self.drop_early(std::mem::take(&mut gone))).await?;
+            Box::pin(self.delete_early(view, cut.deletes.clone(), cut.horizon)).await?;
+            self.link.memory.lock().full_since = None;
+        }
+        Box::pin(self.replay(&cut, Phase::Data, cut.data.positions())).await?;
+        Box::pin(self.replay(&cut, Phase::Pointers, cut.pointers.clone())).await?;
         if self.is_behind(view) {
             self.send_rows(view, true).await?;
         }
-        self.replay(view, Phase::Deletes, cut.deletes).await?;
-        for bucket in gone {
-            self.drop_bucket(bucket).await?;
+        for one in obsolete {
+            self.checkpoint.ledger.set_aside.retain(|other| other.item != one.item);
+            self.note_gap(Some(one.item.bucket), one.since_ms, cut.began_ms).await?;
         }
-        let checkpoint = &mut self.checkpoint;
-        (checkpoint.revision, checkpoint.buckets_revision, checkpoint.as_of_ms) =
-            (view.revision(), view.buckets_revision(), cut.began_ms);
+        self.checkpoint.ledger.has_skipped = false;
+        if !self.checkpoint.is_consistent && self.can_be_complete() {
+            self.checkpoint.is_consistent = true;
+            self.save().await?;
+        }
+        Box::pin(self.replay(&cut, Phase::Deletes, cut.deletes.clone())).await?;
+        Box::pin(self.drop_buckets(gone)).await?;
+        self.checkpoint.buckets_revision = view.buckets_revision();
+        if !self.checkpoint.lacks_removals() {
+            self.checkpoint.revision = view.revision();
+        }
+        self.note_current(cut.began_ms);
         self.save().await?;
         self.acknowledge(&cut.data, view).await
     }
 
     async fn acknowledge(&self, heads: &Heads, view: &ControlView) -> Result<()> {
+        if !self.checkpoint.lacks_removals() {
+            self.release_access().await?;
+        }
         let (name, position) = (self.id().to_owned(), self.state.position);
         self.node.logs.advance(&name, &heads.positions_of(&name), &self.checkpoint.deletes).await?;
         if !view.cursors()?.iter().any(|cursor| cursor.name == name && cursor.position >= position)
@@ -173,24 +294,29 @@ impl Session<'_> {
         Ok(())
     }
 
-    async fn replay(&mut self, view: &ControlView, phase: Phase, end: Positions) -> Result<()> {
+    async fn replay(&mut self, cut: &Cut, phase: Phase, end: Positions) -> Result<()> {
         let mut reader = Reader::new(&self.node.logs, self.positions(phase).clone(), end.clone());
         while let Some(page) = reader.next().await? {
             if page.n_missed > 0 {
                 return Err(overflow());
             }
-            let (buckets, items) = self.select(view, phase, page.changes)?;
-            for bucket in buckets.values() {
-                self.send_bucket(bucket).await?;
-            }
+            let (buckets, items) = self.select(&cut.view, phase, page.changes)?;
+            let changed = buckets.into_values().map(|bucket| (bucket.clone(), Some(bucket)));
+            Box::pin(self.place_buckets(changed.collect())).await?;
+            let mut items = self.skip_dead(items, (cut.horizon, cut.began_ms)).await?;
+            self.check_set_aside(&items).await?;
+            items.retain(|item| !self.is_left_out(&item.bucket) && !self.is_held_back(item));
             let is_sent = !items.is_empty();
             if phase == Phase::Pointers {
+                if is_sent && self.checkpoint.ledger.has_skipped {
+                    self.mark_incomplete().await?;
+                }
                 self.send(items, true).await?;
             } else {
                 let (puts, others): (Vec<_>, _) = items.into_iter().partition(Item::is_put);
                 let (retained, puts) = puts.into_iter().partition(Item::is_retained);
                 // First, since a put may replace the version.
-                self.send_retained(retained).await?;
+                Box::pin(self.reconcile(retained, false)).await?;
                 self.send(puts, false).await?;
                 self.send(others, false).await?;
             }
@@ -204,7 +330,7 @@ impl Session<'_> {
     }
 
     /// The buckets whose settings changed, and the items, of one phase.
-    fn select(
+    pub(super) fn select(
         &self,
         view: &ControlView,
         phase: Phase,
@@ -228,8 +354,13 @@ impl Session<'_> {
                 BucketRef { id: change.bucket_id.wrapping_sub(offset), name: change.bucket };
             match class {
                 _ if !is_included => {}
-                None if phase == Phase::Data => drop(buckets.insert(bucket.id, bucket)),
-                Some((_, Action::Replaced, _)) if self.config().location.is_none() => {}
+                None if phase == Phase::Data && !self.is_left_out(&bucket) => {
+                    drop(buckets.insert(bucket.id, bucket))
+                }
+                // A standby removes it with its successor, if it gets that. Of a log's file, that is not known yet.
+                Some((Phase::Deletes, Action::Replaced, _))
+                    if self.config().location.is_none()
+                        && change.commit_order > self.checkpoint.ledger.unsent_order => {}
                 // A pointer may name a file that is visible again.
                 Some((own, action, class))
                     if own == phase
@@ -242,6 +373,7 @@ impl Session<'_> {
                         commit_order: change.commit_order,
                         class: class.into(),
                         size: change.size,
+                        removed_ms: change.stamp_ms,
                         ..Item::default()
                     })
                 }

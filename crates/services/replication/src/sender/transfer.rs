@@ -1,22 +1,24 @@
 //! Shares items out over the nodes, each of which reads and sends its own.
 
+use super::aside::{is_about_item, name_of};
 use super::{Link, Session};
 use crate::error::{Error, Result};
-use crate::node::{Replication, lanes, map_of, run_all};
+use crate::node::{Replication, lanes, map_of};
 use crate::peers::TRANSFER;
-use crate::target::Items;
+use crate::target::{DAMAGED, Items, OUT_OF_SPACE, SMALL_BYTES, UNREADABLE};
 use crate::versions::Loaded;
-use crate::wire::{Action, Batch, Item, Transfer};
+use crate::wire::{Action, Batch, Call, Item, Transfer};
 use bytes::Bytes;
-use futures::{FutureExt, StreamExt, stream};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use lakeport_metadata::index::limits::MAX_FOUND_VERSIONS;
 use lakeport_metadata::index::pointer_folder;
-use lakeport_object::BodyStream;
+use lakeport_object::{BodyError, BodyStream};
 use lakeport_proto::control::NodeState;
 use lakeport_settings::REPLICATION_UPLOAD_PRIORITY;
-use lakeport_types::NodeId;
+use lakeport_types::{ErrorClass, HasClass, NodeId};
 use prost::Message;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -31,6 +33,8 @@ const TRANSFER_TIME_MAX: Duration = Duration::from_hours(48);
 /// Pieces that wait for the bandwidth limit, and how far a sender may catch up after a pause.
 const PIECE_BYTES: usize = 64 << 10;
 const BURST: Duration = Duration::from_millis(100);
+/// The largest single PUT or part.
+const BODY_BYTES_MAX: u64 = 5 << 30;
 
 fn batches(items: Vec<Item>) -> Vec<Vec<Item>> {
     let (mut batches, mut bytes) = (Vec::<Vec<Item>>::new(), 0);
@@ -52,7 +56,7 @@ fn batches(items: Vec<Item>) -> Vec<Vec<Item>> {
 
 impl Session<'_> {
     /// Sends what a listing has found, in any order.
-    pub(super) async fn send_as(&self, action: Action, items: Vec<Item>) -> Result<()> {
+    pub(super) async fn send_as(&mut self, action: Action, items: Vec<Item>) -> Result<()> {
         let items = items.into_iter().map(|item| Item {
             action: action.into(),
             object: None,
@@ -63,35 +67,105 @@ impl Session<'_> {
     }
 
     /// Ordered items keep their order within each folder.
-    pub(super) async fn send(&self, items: Vec<Item>, is_ordered: bool) -> Result<()> {
+    pub(super) async fn send(&mut self, items: Vec<Item>, is_ordered: bool) -> Result<()> {
         if items.is_empty() {
             return Ok(());
         }
-        let nodes = self.nodes().await?;
-        let at_once = BATCHES_PER_NODE * nodes.len();
-        let batches = match is_ordered {
-            true => lanes(at_once, items, |item| pointer_folder(&item.key).unwrap_or_default()),
+        self.cover().await?;
+        let (items, nodes) = (self.skip_arrived(items).await?, self.nodes().await?);
+        // The items of a batch that has failed go alone, which tells the bad ones.
+        let (mut together, mut alone) = (Vec::new(), Vec::new());
+        let group = |items| match is_ordered {
+            true => lanes(BATCHES_PER_NODE * nodes.len(), items, |item: &Item| {
+                pointer_folder(&item.key).unwrap_or_default()
+            }),
             false => batches(items),
         };
-        let bandwidth = self.config().bandwidth.div_ceil(nodes.len().min(batches.len()) as u64);
-        let mut work = Vec::new();
-        for (items, node) in batches.into_iter().zip(nodes.into_iter().cycle()) {
-            let batch = Batch { session: self.state.session, is_ordered, n_items: 0 };
-            work.push(
-                self.transfer_on(
-                    node,
-                    Transfer {
-                        replica: self.link.config.name().to_owned(),
-                        batch,
-                        items,
-                        bandwidth,
-                        pause_max_ms: 0,
-                    },
-                )
-                .boxed(),
-            );
+        for item in items {
+            if !self.is_suspect(&item) {
+                together.push(item);
+            } else if is_ordered {
+                self.send_batches(group(std::mem::take(&mut together)), &nodes, true).await?;
+                self.send_batches(vec![vec![item]], &nodes, true).await?;
+            } else {
+                alone.push(vec![item]);
+            }
         }
-        run_all(at_once, work).await.map(drop)
+        alone.extend(group(together));
+        self.send_batches(alone, &nodes, is_ordered).await
+    }
+
+    fn is_suspect(&self, item: &Item) -> bool {
+        let memory = self.link.memory.lock();
+        !memory.failures.is_empty() && memory.failures.contains_key(&name_of(item))
+    }
+
+    /// A failure ends the session, since items may still be on their way. That of one bad item which went alone need not.
+    async fn send_batches(
+        &mut self,
+        batches: Vec<Vec<Item>>,
+        nodes: &[NodeId],
+        is_ordered: bool,
+    ) -> Result<()> {
+        let (mut errors, mut is_set_aside) = (Vec::new(), false);
+        for (items, error) in Box::pin(self.run_batches(batches, nodes, is_ordered)).await {
+            match <[Item; 1]>::try_from(items) {
+                _ if !is_about_item(&error) => errors.push(error),
+                Ok([item]) => match self.item_failed(item, error) {
+                    Ok(()) => is_set_aside = true,
+                    Err(error) => errors.push(error),
+                },
+                Err(items) => {
+                    for item in &items {
+                        self.count_failure(item);
+                    }
+                    errors.push(error);
+                }
+            }
+        }
+        if is_set_aside {
+            self.save().await?;
+        }
+        let rank = |error: &Error| (error.later_epoch.is_none(), error.code != OUT_OF_SPACE);
+        errors.into_iter().min_by_key(rank).map_or(Ok(()), Err)
+    }
+
+    /// Returns those that have failed. One dropped connection stops no other; after many in a row, no further batch begins.
+    async fn run_batches(
+        &self,
+        batches: Vec<Vec<Item>>,
+        nodes: &[NodeId],
+        is_ordered: bool,
+    ) -> Vec<(Vec<Item>, Error)> {
+        let bandwidth =
+            self.config().bandwidth.div_ceil(nodes.len().min(batches.len()).max(1) as u64);
+        let (mut waiting, mut running) = (batches.into_iter().enumerate(), FuturesUnordered::new());
+        let (mut failed, mut n_in_a_row) = (Vec::new(), 0);
+        loop {
+            while running.len() + n_in_a_row < BATCHES_PER_NODE * nodes.len()
+                && let Some((at, items)) = waiting.next()
+            {
+                let transfer = Transfer {
+                    replica: self.link.config.name().to_owned(),
+                    batch: Batch { session: self.state.session, is_ordered, ..Batch::default() },
+                    items: items.clone(),
+                    bandwidth,
+                    pause_max_ms: 0,
+                    can_resume: self.flow.is_capable,
+                    is_retry: !self.flow.has_caught_up,
+                };
+                let sent = self.transfer_on(nodes[at % nodes.len()], transfer);
+                running.push(sent.map(|result| (items, result)).boxed());
+            }
+            match running.next().await {
+                None => return failed,
+                Some((_, Ok(()))) => n_in_a_row = 0,
+                Some((items, Err(error))) => {
+                    n_in_a_row += usize::from(!is_about_item(&error));
+                    failed.push((items, error));
+                }
+            }
+        }
     }
 
     /// The nodes to use, beginning at a random one.
@@ -124,8 +198,10 @@ impl Session<'_> {
                 self.node.ask(node, TRANSFER, transfer.encode_to_vec(), TRANSFER_TIME_MAX).await
             }
         };
-        result.inspect_err(|_| {
-            self.link.failed.lock().insert(node, Instant::now());
+        result.inspect_err(|error| {
+            if error.code == UNREADABLE || !is_about_item(error) {
+                self.link.failed.lock().insert(node, Instant::now());
+            }
         })
     }
 }
@@ -161,16 +237,37 @@ impl Replication {
                 (Action::Update, Some(object)) => object.body = None,
                 _ => {}
             }
+            if transfer.can_resume && item.is_put() && item.size > SMALL_BYTES {
+                // A copy rewrites in place, so it can't tell the new bytes from the damaged ones.
+                let is_in_place = item.rewrites && link.config.value.location.is_some();
+                item.resume_at = Some(match transfer.is_retry && !is_in_place {
+                    true => {
+                        let ask = Call::Resume(Box::new(self.load(item.clone()).await?.item));
+                        link.target.call(transfer.batch.session, ask).await?.resume_at
+                    }
+                    false => 0,
+                });
+            }
             items.push(item);
         }
         let (n_items, bytes) = (
             items.len() as u64,
             items.iter().filter(|item| item.is_put()).map(|item| item.size).sum(),
         );
-        let pacer = Pacer { link: Arc::clone(&link), bandwidth: transfer.bandwidth };
-        link.target
-            .apply(Batch { n_items, ..transfer.batch }, pacer.load_all(Arc::clone(self), items))
-            .await?;
+        let reread = items.iter().map(|item| match item.resume_at > Some(0) {
+            _ if item.rewrites => item.size,
+            true => item.size.min(BODY_BYTES_MAX),
+            false => 0,
+        });
+        let batch = Batch { n_items, reread_bytes: reread.max().unwrap_or(0), ..transfer.batch };
+        let fault = Arc::new(OnceLock::new());
+        let pacer = Pacer {
+            link: Arc::clone(&link),
+            bandwidth: transfer.bandwidth,
+            fault: Arc::clone(&fault),
+        };
+        let applied = link.target.apply(batch, pacer.load_all(Arc::clone(self), items)).await;
+        applied.map_err(|error| fault.get().cloned().unwrap_or(error))?;
         metrics::counter!("lakeport_replication_sent_changes_total", "replica" => transfer.replica.clone()).increment(n_items);
         metrics::counter!("lakeport_replication_sent_bytes_total", "replica" => transfer.replica)
             .increment(bytes);
@@ -183,6 +280,17 @@ impl Replication {
 struct Pacer {
     link: Arc<Link>,
     bandwidth: u64,
+    /// The first item that this store could not read. To the replica that is a dropped connection.
+    fault: Arc<OnceLock<Error>>,
+}
+
+fn read_fault(error: &BodyError) -> Error {
+    let remedy = "write it again, or delete that version";
+    match error.class() {
+        ErrorClass::Throttled => Error::failed(error),
+        ErrorClass::Corruption => Error::new(DAMAGED, error, remedy),
+        _ => Error::new(UNREADABLE, error, format!("bring its drives back, {remedy}")),
+    }
 }
 
 impl Pacer {
@@ -191,7 +299,15 @@ impl Pacer {
     }
 
     async fn load(self, node: Arc<Replication>, item: Item) -> Result<Loaded> {
-        let mut loaded = node.load(item).await?;
+        let mut loaded = node.load(item).await.inspect_err(|error| {
+            self.fault.get_or_init(|| error.clone());
+        })?;
+        for body in std::mem::take(&mut loaded.bodies) {
+            let (fault, path) = (Arc::clone(&self.fault), loaded.item.path());
+            loaded.bodies.push(Box::pin(body.inspect_err(move |error| {
+                fault.get_or_init(|| read_fault(error).about(&path));
+            })));
+        }
         if self.bandwidth > 0 {
             loaded.bodies = loaded.bodies.into_iter().map(|body| self.clone().pace(body)).collect();
             let bytes = loaded.item.encoded_len();

@@ -2,12 +2,11 @@
 //! the link opens it.
 
 use super::Standby;
-use crate::config::SOURCE_KEY;
 use crate::error::{Error, Result};
 use crate::node::Replication;
 use crate::target::{Items, PATH, SMALL_BYTES, Target, body_error, token_of};
 use crate::versions::Loaded;
-use crate::wire::{self, Call, Item, PROTOCOL, Request};
+use crate::wire::{self, Batch, Call, Item, PROTOCOL, Request};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use axum::Router;
 use axum::body::{Body, BodyDataStream};
@@ -19,14 +18,16 @@ use http::header::AUTHORIZATION;
 use http::{HeaderMap, StatusCode};
 use lakeport_gateway::Sealer;
 use lakeport_object::{BodyStream, body_of};
-use lakeport_proto::control::SiteRole;
+use lakeport_proto::control::{SiteRole, SiteRow};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 
 /// The record of an object with 10,000 parts fits.
 const FRAME_BYTES_MAX: u64 = 32 << 20;
 const IDLE_MAX: Duration = Duration::from_mins(2);
+/// Closing a connection with unread bytes resets it, and the primary would not learn why its batch has failed.
+const LINGER: Duration = Duration::from_secs(2);
 
 impl Replication {
     /// The route for this store's primary.
@@ -38,8 +39,8 @@ impl Replication {
         let given = headers.get(AUTHORIZATION).map_or(&[][..], |value| value.as_bytes());
         for is_current in [false, true] {
             let view = if is_current { self.view().await? } else { self.recent_view().await? };
-            if let Some(key) = self.stored::<String>(&view, SOURCE_KEY)? {
-                let sealer = self.sealer_of(&key.value)?;
+            for key in self.link_keys(&view)? {
+                let sealer = self.sealer_of(&key)?;
                 if verify_slices_are_equal(token_of(&sealer).as_bytes(), given).is_ok() {
                     return Ok(Some(sealer));
                 }
@@ -48,15 +49,48 @@ impl Replication {
         Ok(None)
     }
 
-    async fn receive(&self, mut frames: Frames) -> Result<wire::Response> {
+    /// In a task of its own, which keeps what has arrived when the connection drops.
+    async fn apply_batch(
+        self: &Arc<Self>,
+        site: SiteRow,
+        batch: Batch,
+        frames: Frames,
+    ) -> Result<()> {
+        let (node, (respond, response)) = (Arc::clone(self), oneshot::channel());
+        tokio::spawn(async move {
+            let frames = Arc::new(Mutex::new(frames));
+            let items = items(Arc::clone(&frames), batch.n_items);
+            let result = Standby { node: &node, site }.apply(batch, items).await;
+            let has_failed = result.is_err();
+            if respond.send(result).is_ok() && has_failed {
+                tokio::time::sleep(LINGER).await;
+            }
+        });
+        response.await.map_err(Error::failed)?
+    }
+
+    async fn respond(self: &Arc<Self>, frames: Frames) -> Result<wire::Response> {
+        let is_capable = self.deps.engine.has_recovery_window().await?;
+        let capabilities = if is_capable { wire::CAPABILITIES } else { 0 };
+        Ok(wire::Response { capabilities, ..self.receive(frames).await? })
+    }
+
+    async fn receive(self: &Arc<Self>, mut frames: Frames) -> Result<wire::Response> {
         let request: Request = frames.message("request").await?;
         let call = request
             .call
             .filter(|_| request.protocol == PROTOCOL)
             .ok_or_else(|| Error::malformed("the request"))?;
+        let sealer = Arc::clone(&frames.sealer);
+        if let Some(response) =
+            Box::pin(self.answer_in_any_role(&sealer, request.epoch, &call)).await?
+        {
+            return Ok(response);
+        }
         let site = self.view().await?.site()?;
         match call {
             Call::Ping(()) => Ok(wire::Response::default()),
+            Call::Past(request) => Box::pin(self.serve_past(*request)).await,
             _ if site.epoch > request.epoch => Err(Error::superseded(site.epoch)),
             _ if site.role() != SiteRole::Standby
                 || site.has_own_writes
@@ -68,8 +102,7 @@ impl Replication {
                 ))
             }
             Call::Apply(batch) => {
-                let items = items(frames, batch.n_items);
-                Standby { node: self, site }.apply(batch, items).await?;
+                self.apply_batch(site, batch, frames).await?;
                 Ok(wire::Response::default())
             }
             call => Standby { node: self, site }.call(request.session, call).await,
@@ -85,7 +118,7 @@ async fn serve(State(node): State<Arc<Replication>>, headers: HeaderMap, body: B
     };
     let frames =
         Frames { body: body.into_data_stream(), rest: Bytes::new(), sealer: Arc::clone(&sealer) };
-    match Box::pin(node.receive(frames)).await {
+    match Box::pin(node.respond(frames)).await {
         Ok(response) => wire::seal(&sealer, "response", &response).into_response(),
         Err(error) => {
             tracing::info!(%error, "refused a request of the primary");
@@ -132,8 +165,7 @@ impl Frames {
     }
 }
 
-fn items(frames: Frames, n_items: u64) -> Items {
-    let frames = Arc::new(Mutex::new(frames));
+fn items(frames: Arc<Mutex<Frames>>, n_items: u64) -> Items {
     Box::pin(stream::iter(0..n_items).then(move |_| next_item(Arc::clone(&frames))))
 }
 
@@ -141,7 +173,11 @@ fn items(frames: Frames, n_items: u64) -> Items {
 async fn next_item(frames: Arc<Mutex<Frames>>) -> Result<Loaded> {
     let mut frames = frames.lock_owned().await;
     let mut item: Item = frames.message("item").await?;
-    let (sizes, mut bodies) = (item.body_sizes(), Vec::new());
+    let (mut sizes, mut bodies) = (item.body_sizes(), Vec::new());
+    let mut skipped = item.resume_at.unwrap_or(0);
+    for size in &mut sizes {
+        (*size, skipped) = (size.saturating_sub(skipped), skipped.saturating_sub(*size));
+    }
     if sizes.iter().fold(0u64, |sum, size| sum.saturating_add(*size)) <= SMALL_BYTES {
         for size in sizes {
             bodies.push(body_of(frames.exactly(size).await?));

@@ -6,7 +6,7 @@
 use super::{Items, SMALL_BYTES, Target, body_error};
 use crate::config::ReplicaConfig;
 use crate::error::{Error, Result};
-use crate::node::Replication;
+use crate::node::{Replication, SimulatedNetwork};
 use crate::versions::{ITEMS_AT_ONCE, Loaded};
 use crate::wire::{self, Batch, Call, Item, PROTOCOL, Request, Response};
 use async_trait::async_trait;
@@ -32,6 +32,8 @@ pub(crate) const PATH: &str = "/_lakeport/replication/v1";
 const SILENCE_MAX: Duration = Duration::from_secs(45);
 /// The same for a request that has the standby read objects.
 const READING_MAX: Duration = Duration::from_hours(6);
+/// The least speed at which a standby joins the pieces of a resumed body.
+const REREAD_BYTES_PER_S: u64 = 5 << 20;
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// Bytes of a batch that are read before the connection takes them. With more, buffers leave the processor's cache and the
 /// pool, and page faults become half of the sender's work.
@@ -45,6 +47,7 @@ pub(crate) fn token_of(sealer: &Sealer) -> String {
 
 pub(crate) struct Remote {
     client: reqwest::Client,
+    simulated: Option<Arc<dyn SimulatedNetwork>>,
     endpoint: String,
     sealer: Arc<Sealer>,
     epoch: u64,
@@ -84,10 +87,17 @@ async fn encode(
 
 impl Remote {
     pub(crate) fn new(node: &Replication, config: &ReplicaConfig, epoch: u64) -> Result<Self> {
-        let builder =
-            ClientBuilder::new(Destination::Standby).ca_file(node.deps.ca_file.as_deref());
+        let simulated = node.simulated_network.get().cloned();
+        let client = match &simulated {
+            Some(network) => network.client(),
+            None => ClientBuilder::new(Destination::Standby)
+                .ca_file(node.deps.ca_file.as_deref())
+                .and_then(ClientBuilder::build)
+                .map_err(Error::failed)?,
+        };
         Ok(Self {
-            client: builder.and_then(ClientBuilder::build).map_err(Error::failed)?,
+            client,
+            simulated,
             endpoint: config.endpoint.clone(),
             sealer: Arc::new(node.sealer_of(&config.key)?),
             epoch,
@@ -104,7 +114,13 @@ impl Remote {
     }
 
     async fn send(&self, request: reqwest::RequestBuilder) -> Result<(http::StatusCode, Bytes)> {
-        let mut response = request.send().await.map_err(|error| self.unreachable(error))?;
+        let mut response = match &self.simulated {
+            Some(network) => {
+                let request = request.build().map_err(Error::invalid)?;
+                network.send(request).await.map_err(Error::failed)?
+            }
+            None => request.send().await.map_err(|error| self.unreachable(error))?,
+        };
         let mut body = BytesMut::new();
         while let Some(bytes) = response.chunk().await.map_err(|error| self.unreachable(error))? {
             body.extend_from_slice(&bytes);
@@ -118,6 +134,9 @@ impl Remote {
     async fn exchange(&self, session: u64, call: Call, rest: BodyStream) -> Result<Response> {
         let idle_timeout = match &call {
             Call::Probe(probe) if probe.with_data => READING_MAX,
+            Call::Apply(batch) => {
+                SILENCE_MAX + Duration::from_secs(batch.reread_bytes / REREAD_BYTES_PER_S)
+            }
             _ => SILENCE_MAX,
         };
         let request = Request { protocol: PROTOCOL, epoch: self.epoch, session, call: Some(call) };

@@ -100,11 +100,21 @@ impl Engine {
         &'a self,
         write: &'a index::Striped,
     ) -> BoxFuture<'a, Result<ObjectBody, Error>> {
+        self.read_stored_from(write, 0)
+    }
+
+    /// The same from the byte `start` on, which is within the write.
+    pub fn read_stored_from<'a>(
+        &'a self,
+        write: &'a index::Striped,
+        start: u64,
+    ) -> BoxFuture<'a, Result<ObjectBody, Error>> {
         Box::pin(async move {
-            let span =
-                Span { salt: Bytes::new(), size: write.size, range: ByteRange::all(write.size) };
+            let range = ByteRange::new(start, write.size)
+                .ok_or(Error::RangeNotSatisfiable { size: write.size })?;
+            let span = Span { salt: Bytes::new(), size: write.size, range };
             let piece = self.striped(write, &span, &mut Groups::new()).await?;
-            let mut body = ObjectBody::new(self.clone(), vec![piece], write.size, None, None);
+            let mut body = ObjectBody::new(self.clone(), vec![piece], range.len(), None, None);
             body.fetch_first().await?;
             Ok(body)
         })

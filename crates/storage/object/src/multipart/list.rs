@@ -98,6 +98,7 @@ impl Engine {
                 upload_id: request.upload.to_bytes(),
                 after: request.after,
                 max_parts: request.max_parts.min(MAX_PAGE),
+                with_bodies: false,
             });
             match self.query_key(bucket, request.key.as_str(), &ask).await?.1 {
                 answer::Kind::Parts(page) => Ok(PartsPage {

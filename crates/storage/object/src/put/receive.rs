@@ -76,13 +76,23 @@ impl Engine {
         spec: BodySpec<'a>,
         body: BodyStream,
     ) -> BoxFuture<'a, Result<Received, Error>> {
+        self.receive_sized(spec.size, spec, body)
+    }
+
+    /// The same. Without a `required` size, the body may be shorter than announced.
+    pub(crate) fn receive_sized<'a>(
+        &'a self,
+        required: Option<u64>,
+        spec: BodySpec<'a>,
+        body: BodyStream,
+    ) -> BoxFuture<'a, Result<Received, Error>> {
         Box::pin(async move {
             if spec.size.is_some_and(|size| size > spec.limit) {
                 return Err(Error::TooLarge { limit: spec.limit });
             }
             let stored = spec.checks.stored();
             let mut digester = Digester::new(self.md5_queue(), &spec.checks.algorithms());
-            let mut source = Source::new(body, spec.size, spec.limit, self.settings().body_idle);
+            let mut source = Source::new(body, required, spec.limit, self.settings().body_idle);
             let (head, ended) = read_head(&mut source).await?;
             let salt = spec.key.as_ref().map(|_| self.new_salt()).unwrap_or_default();
             if ended {

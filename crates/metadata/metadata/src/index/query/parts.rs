@@ -38,7 +38,7 @@ pub(super) fn get_upload(rows: &dyn Rows, q: &GetUpload) -> Result<AnswerKind, A
     }
 }
 
-/// The parts of an upload under way, by number, without their bodies.
+/// The parts of an upload under way, by number.
 pub(super) fn list(rows: &dyn Rows, q: &ListParts) -> Result<AnswerKind, ApplyError> {
     let Some((id, _)) = find_upload(rows, q.bucket_id, &q.key, &q.upload_id)? else {
         return missing_in(rows, q.bucket_id, Reason::NoSuchUpload);
@@ -56,7 +56,11 @@ pub(super) fn list(rows: &dyn Rows, q: &ListParts) -> Result<AnswerKind, ApplyEr
             break;
         }
         let mut part = decode_part(&key, value)?;
-        part.body = None;
+        if !q.with_bodies {
+            part.body = None;
+        } else if let Some(part::Body::Striped(write)) = &mut part.body {
+            refresh_striped(rows, write)?;
+        }
         page.next_after = part.number;
         page.parts.push(part);
     }

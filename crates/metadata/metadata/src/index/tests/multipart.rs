@@ -127,6 +127,7 @@ fn list_parts(g: &Group, n: u8, after: u32, max_parts: u32) -> PartPage {
         upload_id: id(n),
         after,
         max_parts,
+        with_bodies: false,
     })) {
         Answer::Parts(page) => page,
         answer => panic!("{answer:?}"),

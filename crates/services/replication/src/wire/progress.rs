@@ -1,0 +1,188 @@
+//! What a checkpoint records beside its positions: the history that a replica has missed, and the items that it lacks.
+
+use super::{Action, BucketRef, Checkpoint, Comparison, Item, Pass};
+use prost::{Enumeration, Message};
+
+/// The checkpoint is written in every round, so it stays small. Beyond this, gaps are merged.
+const GAPS_MAX: usize = 64;
+
+/// A span of time, `from_ms..to_ms`, of which the replica may lack versions or the times of their removal.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Gap {
+    /// `None` for all.
+    #[prost(message, optional, tag = "1")]
+    pub(crate) bucket: Option<BucketRef>,
+    #[prost(uint64, tag = "2")]
+    pub(crate) from_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) to_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
+pub(crate) enum Extent {
+    Version = 0,
+    /// The replica gets no change of the bucket.
+    Bucket = 1,
+    /// Versions of the bucket for which the list had no room.
+    Unlisted = 2,
+    /// The settings and keys of a bucket that the replica has.
+    Settings = 3,
+}
+
+/// Something that could not be read, or that the replica refused.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct SetAside {
+    #[prost(enumeration = "Extent", tag = "1")]
+    pub(crate) extent: i32,
+    /// Without its record.
+    #[prost(message, required, tag = "2")]
+    pub(crate) item: Item,
+    #[prost(string, tag = "3")]
+    pub(crate) reason: String,
+    /// The replica had everything until then.
+    #[prost(uint64, tag = "4")]
+    pub(crate) since_ms: u64,
+    /// A table on the replica may need it.
+    #[prost(bool, tag = "5")]
+    pub(crate) breaks_tables: bool,
+}
+
+impl SetAside {
+    /// Whether only a comparison can tell what the replica has missed.
+    pub(crate) fn needs_comparison(&self) -> bool {
+        matches!(self.extent(), Extent::Bucket | Extent::Unlisted)
+    }
+
+    pub(crate) fn describe(&self) -> String {
+        let (item, reason) = (&self.item, &self.reason);
+        match self.extent() {
+            Extent::Version => format!("{}: {reason}", item.label()),
+            Extent::Bucket => format!("bucket {}: {reason}", item.bucket.name),
+            Extent::Settings => format!("the settings of bucket {}: {reason}", item.bucket.name),
+            Extent::Unlisted => format!("more versions in bucket {}: {reason}", item.bucket.name),
+        }
+    }
+}
+
+/// Names of buckets. An empty list means all.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Selection {
+    #[prost(string, repeated, tag = "1")]
+    pub(crate) names: Vec<String>,
+}
+
+impl Selection {
+    pub(crate) fn includes(&self, bucket: &str) -> bool {
+        self.names.is_empty() || self.names.iter().any(|name| name == bucket)
+    }
+}
+
+/// A standby below feature level 16 does not store it.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Ledger {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) gaps: Vec<Gap>,
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) set_aside: Vec<SetAside>,
+    /// The buckets that the replica gets; `None` if an earlier release wrote the checkpoint.
+    #[prost(message, optional, tag = "3")]
+    pub(crate) selection: Option<Selection>,
+    /// The highest commit order that was not sent. The successor of an older null version may never have replaced it.
+    #[prost(uint64, tag = "4")]
+    pub(crate) unsent_order: u64,
+    /// The unfinished round has left out versions that its earlier pointers may name.
+    #[prost(bool, tag = "5")]
+    pub(crate) has_skipped: bool,
+    /// When the last `resync --data` that has finished was requested.
+    #[prost(uint64, tag = "6")]
+    pub(crate) resynced_data_ms: u64,
+    /// The place of a pass that runs ahead of the comparison, to free space.
+    #[prost(message, optional, tag = "7")]
+    pub(crate) pruning: Option<Comparison>,
+}
+
+impl Ledger {
+    /// No time that a gap has covered is ever uncovered.
+    pub(crate) fn add_gap(&mut self, mut new: Gap) {
+        self.gaps.retain(|gap| {
+            let is_joined =
+                gap.bucket == new.bucket && gap.from_ms <= new.to_ms && new.from_ms <= gap.to_ms;
+            if is_joined {
+                (new.from_ms, new.to_ms) = (new.from_ms.min(gap.from_ms), new.to_ms.max(gap.to_ms));
+            }
+            !is_joined
+        });
+        self.gaps.push(new);
+        if self.gaps.len() <= GAPS_MAX {
+            return;
+        }
+        // The closest two, so that the least time is lost.
+        self.gaps.sort_by_key(|gap| gap.from_ms);
+        let distance = |at: &usize| self.gaps[*at].from_ms.saturating_sub(self.gaps[at - 1].to_ms);
+        let at = (1..self.gaps.len()).min_by_key(distance).unwrap_or(1);
+        let (later, earlier) = (self.gaps.remove(at), &mut self.gaps[at - 1]);
+        earlier.to_ms = earlier.to_ms.max(later.to_ms);
+        if earlier.bucket != later.bucket {
+            earlier.bucket = None;
+        }
+    }
+}
+
+impl Item {
+    pub(crate) fn label(&self) -> String {
+        format!("{} (version {:016x})", self.path(), self.commit_order)
+    }
+
+    pub(crate) fn is_removal(&self) -> bool {
+        matches!(self.action(), Action::Remove | Action::Replaced)
+    }
+}
+
+impl Checkpoint {
+    /// The spans `from_ms..to_ms` for which the replica can't tell what a bucket held.
+    pub(crate) fn gaps_of(&self, bucket: &BucketRef) -> Vec<(u64, u64)> {
+        let Ledger { gaps, set_aside, .. } = &self.ledger;
+        let past =
+            gaps.iter().filter(|gap| gap.bucket.as_ref().is_none_or(|of| of.id == bucket.id));
+        let compared = self.comparison.iter().filter(|at| at.only.includes(&bucket.name));
+        let left_out = set_aside
+            .iter()
+            .filter(|one| one.needs_comparison() && one.item.bucket.id == bucket.id);
+        let open = compared.map(|at| at.since_ms).chain(left_out.map(|one| one.since_ms));
+        past.map(|gap| (gap.from_ms, gap.to_ms)).chain(open.map(|ms| (ms, u64::MAX))).collect()
+    }
+
+    /// A line for each item that is set aside.
+    pub(crate) fn set_aside(&self) -> Vec<String> {
+        self.ledger.set_aside.iter().map(SetAside::describe).collect()
+    }
+
+    /// Whether the replica may still have a version that the primary removed before the last round.
+    pub(crate) fn lacks_removals(&self) -> bool {
+        let is_removal = |one: &SetAside| one.needs_comparison() || one.item.is_removal();
+        self.comparison.as_ref().is_some_and(|at| !at.is_new && at.pass() != Pass::PruneRetained)
+            || self.ledger.set_aside.iter().any(is_removal)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gaps_are_bounded_and_none_is_forgotten() {
+        let bucket = |n: u64| BucketRef { id: n % 3, name: String::new() };
+        let mut checkpoint = Checkpoint::default();
+        let start = |n: u64| n * n % 1_009 * 100;
+        for n in 0..300 {
+            let gap = Gap { bucket: Some(bucket(n)), from_ms: start(n), to_ms: start(n) + 10 };
+            checkpoint.ledger.add_gap(gap);
+            assert!(checkpoint.ledger.gaps.len() <= GAPS_MAX);
+            assert!(n > 0 || checkpoint.gaps_of(&bucket(1)).is_empty());
+        }
+        for n in 0..300 {
+            let covers = |(from, to): &(u64, u64)| *from <= start(n) && start(n) + 10 <= *to;
+            assert!(checkpoint.gaps_of(&bucket(n)).iter().any(covers), "{n}");
+        }
+    }
+}
