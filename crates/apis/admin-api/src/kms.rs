@@ -12,6 +12,8 @@ routes! {
     ROTATE_MASTER_KEY: Post "/kms/keys/{name}/rotate", KeyRotate, MasterKeyRotation => MasterKeyRotated;
     /// Give up the missing versions of a master key, and the objects that need them
     FORGET_MASTER_KEY: Post "/kms/keys/{name}/forget", KeyRotate, () => MasterKeyForgotten;
+    /// Fetch the bucket keys whose master keys are missing from a replica
+    RECOVER_BUCKET_KEYS: Post "/replication/replicas/{name}/recover-keys", KeyRotate, () => BucketKeysRecovered;
 }
 
 /// A master key.
@@ -91,4 +93,14 @@ pub struct MasterKeyRotated {
     pub name: String,
     /// Buckets whose key was rewrapped.
     pub buckets: u64,
+}
+
+/// The result of fetching bucket keys from a replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BucketKeysRecovered {
+    /// Buckets that got a key back.
+    pub recovered: Vec<String>,
+    /// Buckets with a forgotten key that the replica lacks too.
+    pub missing: Vec<String>,
 }

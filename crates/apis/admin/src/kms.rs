@@ -21,6 +21,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&api::CREATE_MASTER_KEY, create)
         .on(&api::ROTATE_MASTER_KEY, rotate)
         .on(&api::FORGET_MASTER_KEY, forget)
+        .on(&api::RECOVER_BUCKET_KEYS, recover)
 }
 
 async fn list(
@@ -84,6 +85,15 @@ async fn forget(
             .with_remedy("`lakeport admin kms list ALIAS` shows the missing ones")
     })?;
     Ok(Json(api::MasterKeyForgotten { name, buckets }))
+}
+
+async fn recover(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(replica): Path<String>,
+) -> Result<Json<api::BucketKeysRecovered>, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    Ok(Json(admin.replication.recover_keys(&replica).await?))
 }
 
 async fn create(

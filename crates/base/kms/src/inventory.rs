@@ -137,7 +137,7 @@ impl Inventory {
 fn missing(version: &Version, why: &str) -> Error {
     Error::Missing(format!(
         "{why}. Until then no master key is created or taken into use. If it is lost for good, run `lakeport admin \
-         kms forget ALIAS {}`",
+         kms recover ALIAS --from REPLICA`, or without a replica `lakeport admin kms forget ALIAS {}`",
         version.name
     ))
 }

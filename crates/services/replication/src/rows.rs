@@ -1,16 +1,21 @@
 //! Control rows in the form that is the same at every site: with the family's bucket ids, and secrets in plaintext.
 
+use crate::access::{State, WITHHELD_KEY};
 use crate::config::ReplicaConfig;
 use crate::error::{Error, Result};
 use crate::node::Replication;
 use bytes::Bytes;
 use lakeport_gateway::{Sealer, access_key_purpose, signing_key_purpose};
 use lakeport_metadata::control::ControlView;
-use lakeport_metadata::control::replicated::{Owner, SecretRow, owner_of, shift_bucket_ids};
+use lakeport_metadata::control::replicated::{
+    Owner, SecretRow, lane_of, owner_of, shift_bucket_ids,
+};
 use lakeport_proto::control::{Counters, Lane, ReplicatedRow, Sealed};
 
 /// Rows of one message, and so of one command, which may have 1 MiB.
 pub(crate) const PAGE_BYTES: usize = 256 << 10;
+/// Most prefixes have few rows, and a page runs past their end.
+const SCAN_BYTES: usize = 4 << 10;
 
 pub(crate) struct SiteRows<'a> {
     pub(crate) view: &'a ControlView,
@@ -54,6 +59,15 @@ impl<'a> SiteRows<'a> {
             _ => None,
         };
         Ok(ReplicatedRow { key, value })
+    }
+
+    /// The access rows under as many of these keys as fit a message.
+    pub(crate) fn values(&self, keys: Vec<Bytes>) -> Result<Vec<ReplicatedRow>> {
+        let mut rows = keys.into_iter().map(|key| match lane_of(&key) {
+            Some(Lane::Access) => self.export(key),
+            _ => Err(Error::malformed("the request")),
+        });
+        Ok(take_page(&mut rows)?.0)
     }
 
     fn export_value(&self, key: &[u8], value: Bytes) -> Result<Bytes> {
@@ -102,12 +116,32 @@ impl<'a> SiteRows<'a> {
         let (mut digests, mut next) = (Vec::new(), Bytes::new());
         for (key, value) in self.view.lane_rows(lane, after, 4 * PAGE_BYTES)? {
             next = key.clone();
-            if self.is_included(&key)? {
+            if key != WITHHELD_KEY && self.is_included(&key)? {
                 let value = self.export_value(&key, value)?;
                 digests.push(digest(key, value)?);
             }
         }
         Ok((digests, next))
+    }
+}
+
+impl State for SiteRows<'_> {
+    fn row(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        // A promoted store's list is about its own past.
+        Ok(self.export(Bytes::copy_from_slice(key))?.value.filter(|_| key != WITHHELD_KEY))
+    }
+
+    fn keys_under(&self, prefix: &[u8]) -> Result<Vec<Bytes>> {
+        let mut keys = Vec::<Bytes>::new();
+        loop {
+            let after = keys.last().map_or(prefix, |last| &last[..]);
+            let (page, n_before) =
+                (self.view.lane_rows(Lane::Access, after, SCAN_BYTES)?, keys.len());
+            keys.extend(page.into_iter().map(|(key, _)| key).filter(|key| key.starts_with(prefix)));
+            if keys.len() == n_before {
+                return Ok(keys);
+            }
+        }
     }
 }
 

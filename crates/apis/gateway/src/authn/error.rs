@@ -48,7 +48,7 @@ pub enum AuthError {
     },
     /// This standby may have missed a revocation.
     #[error(
-        "this server is a standby that is not up to date: try again later, or ask the provider"
+        "this server is a standby that is not up to date, or was promoted before it was: try again later, or ask the provider"
     )]
     StaleStandby,
     /// Control state could not be confirmed.

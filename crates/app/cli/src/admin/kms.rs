@@ -56,7 +56,7 @@ enum Verb {
     #[command(
         before_help = "Examples:\n  lakeport admin kms forget here/finance --yes",
         after_help = "Only for a key that has no backup. Its objects stay listed and can be deleted, and new ones get a \
-                      new key. See docs/operations/master-keys.md."
+                      new key. Replicas keep their keys, so try `kms recover` first. See docs/operations/master-keys.md."
     )]
     /// Give up the missing versions of a master key, so that keys can be created again
     Forget {
@@ -67,6 +67,19 @@ enum Verb {
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
+    },
+    #[command(
+        before_help = "Examples:\n  lakeport admin kms recover here --from standby",
+        after_help = "It gives up the missing master keys and wraps the bucket keys with new ones. It also works after \
+                      `kms forget`. See docs/operations/master-keys.md."
+    )]
+    /// Fetch the bucket keys whose master keys are lost from a standby or a copy in S3
+    Recover {
+        /// Alias of the store
+        alias: String,
+        /// Name of the replica, as `replication status` shows it
+        #[arg(long, value_name = "REPLICA")]
+        from: String,
     },
 }
 
@@ -97,11 +110,13 @@ pub(super) async fn run(args: KmsArgs, context: &Context) -> Result<(), ClientEr
             let text = format!(
                 "Missing versions of '{name}' forgotten. Buckets with objects that may be unreadable: {}. `lakeport \
                  admin backup check {alias}` lists the objects. If you find the key file, append it to the current \
-                 one: never replace that.",
+                 one: never replace that. Replicas keep their keys: `lakeport admin kms recover {alias} --from \
+                 REPLICA` fetches them back.",
                 done.buckets
             );
             context.out.done("MasterKeyForgotten", &done, &text)
         }
+        Verb::Recover { alias, from } => recover(&alias, &from, context).await,
         Verb::Create { alias, name } => {
             let api = context.api_for(&alias, "master key", &name)?;
             api.call(&api::CREATE_MASTER_KEY, [&name], &()).await?;
@@ -120,6 +135,28 @@ pub(super) async fn run(args: KmsArgs, context: &Context) -> Result<(), ClientEr
             context.out.done("MasterKeyRotated", &done, &text)
         }
     }
+}
+
+async fn recover(alias: &str, replica: &str, context: &Context) -> Result<(), ClientError> {
+    let api = context.api_for(alias, "replica", replica)?;
+    let done = api.call(&api::RECOVER_BUCKET_KEYS, [replica], &()).await?;
+    let text = match (done.recovered.is_empty(), done.missing.is_empty()) {
+        (true, true) => "No bucket key is missing.".to_owned(),
+        (true, false) => "No key was recovered.".to_owned(),
+        (false, _) => format!(
+            "Buckets whose keys were recovered: {}. If the master keys are in a key file, back that up again.",
+            done.recovered.join(", ")
+        ),
+    };
+    context.out.done("BucketKeysRecovered", &done, &text)?;
+    if done.missing.is_empty() {
+        return Ok(());
+    }
+    let message =
+        format!("the replica lacks keys of these buckets too: {}", done.missing.join(", "));
+    Err(ClientError::refused(409, "KeysNotRecovered", &message).with_remedy(
+        "try another replica; `lakeport admin backup check ALIAS` lists the unreadable objects",
+    ))
 }
 
 fn print_keys(

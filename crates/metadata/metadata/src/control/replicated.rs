@@ -20,6 +20,35 @@ pub const MASK_KEY: &str = "mask-key";
 /// some that never arrived.
 pub const PROMOTION_GAP: u64 = 1 << 32;
 
+/// The generation of a shared table or volume that reached a replica before its data. It is not served, even after a
+/// promotion. This is the largest integer that every JSON parser reads exactly.
+pub const WITHHELD_GENERATION: u64 = (1 << 53) - 1;
+
+/// The first key bytes of the rows that replication treats by their kind.
+pub mod tag {
+    macro_rules! export {
+        ($($name:ident)*) => { $(pub const $name: u8 = super::key::$name;)* };
+    }
+    export!(SETTING USER GROUP ACCESS_KEY POLICY HOLDER IDENTITY_PROVIDER BUCKET_ACCESS);
+    export!(SHARE SCHEMA TABLE TABLE_ID VOLUME VOLUME_ID PUBLICATION RECIPIENT GRANT GRANTEE TOKEN);
+    export!(PAST_CATALOG);
+    /// A replica's list of the grants that wait for data. Only replication writes it.
+    pub const WITHHELD: u8 = 0x6f;
+}
+
+/// The keys of the index rows by which policies and groups find the user, group or identity provider under `row_key`.
+pub fn holder_keys(row_key: &[u8], policies: &[String], groups: &[String]) -> Vec<Vec<u8>> {
+    let holding = match row_key.first() {
+        Some(&key::USER) => key::Holding::PolicyOfUser,
+        Some(&key::GROUP) => key::Holding::PolicyOfGroup,
+        Some(&key::IDENTITY_PROVIDER) => key::Holding::PolicyOfIdentityProvider,
+        _ => return Vec::new(),
+    };
+    let holder = String::from_utf8_lossy(&row_key[1..]);
+    let groups = groups.iter().map(|name| key::holder(key::Holding::GroupOfUser, name, &holder));
+    policies.iter().map(|name| key::holder(holding, name, &holder)).chain(groups).collect()
+}
+
 /// Settings about the data. The others are about a site's hardware, addresses and operation.
 const SETTINGS: [&str; 6] =
     ["delta_sharing.", "iceberg.", "lifecycle.", "multipart.", "encryption.", "s3."];
@@ -41,6 +70,7 @@ pub fn lane_of(row_key: &[u8]) -> Option<Lane> {
         | key::BUCKET_ACCESS
         | key::SHARE..key::WAREHOUSE => Some(Lane::Access),
         key::ONCE | key::ONCE_DONE => None,
+        key::PAST_CATALOG => Some(Lane::Catalog),
         key::WAREHOUSE..=key::RETAINED_LOCATION => Some(Lane::Catalog),
         _ => None,
     }
@@ -66,6 +96,7 @@ pub fn owner_of(row_key: &[u8]) -> Option<Owner<'_>> {
         key::KEY_OF_USER => text(0)?.split_once('\0').map(|(_, id)| Owner::AccessKey(id)),
         key::BUCKET_ACCESS | key::WAREHOUSE_NAME => text(0).map(Owner::Bucket),
         key::DROPPED_TABLE => text(16).map(Owner::Bucket),
+        key::PAST_CATALOG => text(12).map(Owner::Bucket),
         key::DROP_ORDER => text(24).map(Owner::Bucket),
         key::WAREHOUSE..=key::RETAINED_LOCATION => {
             Uuid::from_slice(rest.get(..16)?).ok().map(Owner::Warehouse)

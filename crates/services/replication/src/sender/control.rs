@@ -1,17 +1,20 @@
 //! Sends the control rows of a lane.
 
 use super::Session;
+use crate::access::WITHHELD_KEY;
 use crate::error::Result;
 use crate::rows::{SiteRows, take_page};
 use crate::target::Target;
 use crate::versions::find_bucket;
 use crate::wire::{Call, RowPage, Rows};
 use bytes::Bytes;
-use lakeport_metadata::control::ControlView;
-use lakeport_metadata::control::replicated::{Owner, lane_of, owner_of};
-use lakeport_proto::control::{BucketAccessRow, Lane, LaneState, ReplicatedRow};
+use lakeport_metadata::control::past_catalog::is_history;
+use lakeport_metadata::control::replicated::{Owner, lane_of, owner_of, tag};
+use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW};
+use lakeport_proto::control::{BucketAccessRow, Counters, Lane, LaneState, ReplicatedRow};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 
 const LOG_PAGE: usize = 256;
 
@@ -46,16 +49,26 @@ pub(crate) async fn differing_keys(
     target: &dyn Target,
     lane: Lane,
 ) -> Result<BTreeSet<Bytes>> {
-    let (mut theirs, mut after) = (BTreeMap::new(), Bytes::new());
-    loop {
+    differing_after(own, target, lane, Bytes::new()).await
+}
+
+async fn differing_after(
+    own: &SiteRows<'_>,
+    target: &dyn Target,
+    lane: Lane,
+    first: Bytes,
+) -> Result<BTreeSet<Bytes>> {
+    let (mut theirs, mut after) = (BTreeMap::new(), first.clone());
+    let takes_history = loop {
         let page = target.call(0, Call::RowDigests(RowPage { lane: lane.into(), after })).await?;
         theirs.extend(page.rows.into_iter().map(|row| (row.key, row.value)));
         after = page.next;
         if after.is_empty() {
-            break;
+            break page.capabilities >= 1;
         }
-    }
-    let mut keys = BTreeSet::new();
+    };
+    theirs.remove(WITHHELD_KEY);
+    let (mut keys, mut after) = (BTreeSet::new(), first);
     loop {
         let (rows, next) = own.digests(lane, &after)?;
         keys.extend(
@@ -65,6 +78,7 @@ pub(crate) async fn differing_keys(
         );
         if next.is_empty() {
             keys.extend(theirs.into_keys());
+            keys.retain(|key| takes_history || !is_history(key));
             return Ok(keys);
         }
         after = next;
@@ -75,6 +89,7 @@ pub(crate) async fn differing_keys(
 impl Session<'_> {
     pub(super) fn is_behind(&self, view: &ControlView) -> bool {
         self.state.source != self.source
+            || self.lacks_history()
             || self.state.position < view.counters().log.unwrap_or_default().last
     }
 
@@ -117,7 +132,31 @@ impl Session<'_> {
         view: &ControlView,
         is_heartbeat: bool,
     ) -> Result<bool> {
-        let own = SiteRows::new(self.node, view, Some(&self.link.config.value))?;
+        match self.lane {
+            Lane::Access => Box::pin(self.send_access(view, is_heartbeat)).await,
+            Lane::Catalog => Box::pin(self.mirror_rows(view, is_heartbeat)).await,
+        }
+    }
+
+    fn lacks_history(&self) -> bool {
+        let slot = &self.link.access;
+        self.lane == Lane::Catalog
+            && self.config().location.is_none()
+            && slot.is_upgraded.load(Relaxed)
+            && !slot.has_history.load(Relaxed)
+    }
+
+    /// Sends the rows as they are: those of the catalog, and those of access below feature level 16.
+    pub(super) async fn mirror_rows(
+        &mut self,
+        view: &ControlView,
+        is_heartbeat: bool,
+    ) -> Result<bool> {
+        let config = match self.lane {
+            Lane::Access => self.config().clone(),
+            Lane::Catalog => self.rows_config(view)?,
+        };
+        let own = SiteRows::new(self.node, view, Some(&config))?;
         let changed = match self.state.source == self.source {
             true => changed_keys(view, self.lane, self.state.position)?,
             false => None,
@@ -135,6 +174,13 @@ impl Session<'_> {
             Some(keys) => keys,
             None => differing_keys(&own, &*self.link.target, self.lane).await?,
         };
+        let lacks_history = self.lacks_history();
+        if lacks_history {
+            let first = Bytes::from_static(&[tag::PAST_CATALOG]);
+            keys.extend(differing_after(&own, &*self.link.target, self.lane, first).await?);
+        } else if self.config().location.is_none() && !self.link.access.is_upgraded.load(Relaxed) {
+            keys.retain(|key| !is_history(key));
+        }
         keys.extend(std::mem::take(&mut self.closed).into_keys());
         self.closed = self.policies_of_former_buckets(view, &keys).await?;
         // Without its source, the next session compares all rows.
@@ -144,20 +190,33 @@ impl Session<'_> {
             None => own.export(key),
             value => Ok(ReplicatedRow { key, value }),
         });
+        self.commit_rows(view, (self.lane, &sent), &mut rows, own.export_counters()).await?;
+        self.link.access.has_history.fetch_or(lacks_history, Relaxed);
+        self.state = state;
+        Ok(true)
+    }
+
+    /// Sends rows that appear all at once.
+    pub(super) async fn commit_rows(
+        &self,
+        view: &ControlView,
+        (lane, state): (Lane, &LaneState),
+        mut rows: &mut (dyn Iterator<Item = Result<ReplicatedRow>> + Send),
+        counters: Counters,
+    ) -> Result<()> {
+        let feature_level = match crate::node::map_of(view)?.cluster.feature_level {
+            // This level adds no restriction that a standby of the one before could ignore.
+            RECOVERY_WINDOW if !self.link.access.is_upgraded.load(Relaxed) => RECOVERY_WINDOW - 1,
+            level => level,
+        };
         loop {
             let (rows, is_last) = take_page(&mut rows)?;
-            let commit = is_last.then(|| own.export_counters());
-            self.call(Call::Rows(Box::new(Rows {
-                lane: self.lane.into(),
-                feature_level: crate::node::map_of(view)?.cluster.feature_level,
-                state: sent.clone(),
-                rows,
-                commit,
-            })))
-            .await?;
+            let commit = is_last.then_some(counters);
+            let rows =
+                Rows { lane: lane.into(), feature_level, state: state.clone(), rows, commit };
+            self.call(Call::Rows(Box::new(rows))).await?;
             if is_last {
-                self.state = state;
-                return Ok(true);
+                return Ok(());
             }
         }
     }

@@ -1,14 +1,16 @@
 //! Creates and updates a standby's buckets.
 
 use super::Standby;
+use crate::config::REBUILD;
 use crate::error::{Error, Result};
 use crate::versions::find_bucket;
 use crate::wire::{Bucket, BucketRef};
+use bytes::Bytes;
 use lakeport_metadata::ranges::sync_settings;
-use lakeport_object::{BucketHandle, KmsError};
+use lakeport_object::BucketHandle;
 use lakeport_proto::control::{self, AddReplicaBucket, FinishCreateBucket, site_command};
-use lakeport_proto::index::{ReplicateBucket, command, outcome};
-use lakeport_types::{BucketName, Secret};
+use lakeport_proto::index::{BucketKey, ReplicateBucket, command, outcome};
+use lakeport_types::BucketName;
 
 impl Standby<'_> {
     pub(super) async fn handle(&self, wanted: &BucketRef) -> Result<BucketHandle> {
@@ -47,16 +49,7 @@ impl Standby<'_> {
         let known =
             node.bucket_row(&own).await?.and_then(|row| row.settings).unwrap_or_default().keys;
         let settings = row.settings.get_or_insert_default();
-        for (key, plain) in settings.keys.iter_mut().zip(bucket.keys) {
-            let known = known.iter().find(|known| known.id == key.id && !known.is_forgotten);
-            match (known, <[u8; 32]>::try_from(&plain[..])) {
-                (Some(known), _) => key.wrapped.clone_from(&known.wrapped),
-                (None, Ok(plain)) => {
-                    key.wrapped = self.wrap(&key.master_key, &Secret::new(plain)).await?
-                }
-                (None, Err(_)) => {}
-            }
-        }
+        self.wrap_keys(&mut settings.keys, &bucket.keys, known).await?;
         let command =
             command::Kind::ReplicateBucket(ReplicateBucket { session, bucket: Some(row) });
         if let outcome::Kind::Refused(refused) =
@@ -74,19 +67,39 @@ impl Standby<'_> {
             let finish = FinishCreateBucket { name: own.name, bucket_id: own.id.0 };
             node.propose(control::command::Kind::FinishCreateBucket(finish)).await?;
         }
+        node.deps.engine.follow_standby_window(&wanted.name).await?;
         Ok(())
     }
 
-    /// With this site's master key of the same name, so that nothing of the lost site is needed to read.
-    async fn wrap(&self, name: &str, key: &Secret<[u8; 32]>) -> Result<String> {
-        let engine = &self.node.deps.engine;
-        let kms = engine.kms()?;
-        match kms.wrap(engine, name, key).await {
-            Err(KmsError::NoSuchKey(_)) => match kms.create(engine, name).await {
-                Ok(()) | Err(KmsError::Exists(_)) => Ok(kms.wrap(engine, name, key).await?),
-                Err(error) => Err(error.into()),
-            },
-            wrapped => Ok(wrapped?),
+    /// Wraps keys with this site's master keys, so that nothing of the lost site is needed to read. A `known` key is
+    /// replaced only if its master key is missing here.
+    async fn wrap_keys(
+        &self,
+        keys: &mut Vec<BucketKey>,
+        plain: &[Bytes],
+        mut known: Vec<BucketKey>,
+    ) -> Result<()> {
+        // Nobody would send the key again to a store that is rebuilt.
+        let is_rebuild = self.node.view().await?.sealed_secret(REBUILD)?.is_some();
+        for (key, plain) in keys.iter_mut().zip(plain) {
+            if let Some(at) = known.iter().position(|known| known.id == key.id) {
+                let own = known.remove(at);
+                key.wrapped = own.wrapped;
+                match self.node.is_master_key_missing(&key.master_key, &key.wrapped).await {
+                    Ok(false) => continue,
+                    Err(_) if !own.is_forgotten => continue,
+                    _ => {}
+                }
+            }
+            match self.node.wrap_key(&key.master_key, plain).await {
+                Ok(wrapped) => key.wrapped = wrapped,
+                Err(error) if is_rebuild && !plain.is_empty() => return Err(error),
+                // Otherwise it would count as missing, and no other bucket could get a master key. The sender retries.
+                Err(_) => key.is_forgotten = true,
+            }
         }
+        // Objects that only this store has may need them.
+        keys.extend(known.into_iter().map(|key| BucketKey { is_forgotten: true, ..key }));
+        Ok(())
     }
 }

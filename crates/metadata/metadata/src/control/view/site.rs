@@ -3,7 +3,7 @@
 use super::ControlView;
 use crate::control::keys as key;
 use crate::control::read_error::ReadError;
-use crate::control::replicated::lane_of;
+use crate::control::replicated::{WITHHELD_GENERATION, lane_of};
 use crate::control::rows::lookup;
 use bytes::Bytes;
 use lakeport_kv::Direction;
@@ -39,9 +39,10 @@ impl ControlView {
     }
 
     /// Whether a table or volume was shared, or its rules changed, after the data that this standby has. Its owner may
-    /// have deleted rows first.
+    /// have deleted rows first. One that was withheld stays so after a promotion, until its owner shares it again.
     pub fn is_ahead_of_data(&self, generation: u64) -> bool {
-        self.counters().standby.is_some_and(|standby| generation > standby.data_revision)
+        generation == WITHHELD_GENERATION
+            || self.counters().standby.is_some_and(|standby| generation > standby.data_revision)
     }
 
     /// Rows of the change log after this number.
