@@ -1,39 +1,75 @@
 //! A copy in any S3 service, laid out as in `docs/internals/formats/replication.md`.
 //!
-//! A version is a sealed record, written after its bodies and removed before them. Bodies are the stored bytes, so an
-//! encrypted object stays encrypted.
+//! A version is a sealed record, written after its chunks. Chunks hold the stored bytes, so an encrypted object stays
+//! encrypted.
 
-use super::{Items, Target, apply_each, body_error};
+mod chunks;
+mod maintenance;
+mod past;
+mod records;
+mod service;
+mod window;
+
+pub(crate) use chunks::DamageWatch;
+pub(crate) use service::if_intact;
+
+use super::{Items, Target, apply_each};
 use crate::config::ReplicaConfig;
 use crate::error::{Error, Result};
-use crate::node::{Replication, run_all};
-use crate::versions::{ITEMS_AT_ONCE, Loaded, bucket_digest};
-use crate::wire::{
-    self, Action, Batch, Bucket, BucketRef, Call, CopyHead, Item, PROTOCOL, Probe, Response, Scan,
-};
+use crate::node::{Replication, map_of, run_all};
+use crate::versions::{ITEMS_AT_ONCE, bucket_digest};
+use crate::wire::copy::CopyWindow;
+use crate::wire::{Batch, Bucket, BucketRef, CAPABILITIES, Call, Checkpoint, CopyHead, Response};
 use async_trait::async_trait;
-use bytes::{Bytes, BytesMut};
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures::FutureExt;
+use lakeport_admin_api::CopyStatus;
 use lakeport_backup::{Location, Repository};
 use lakeport_gateway::{Gateway, Sealer};
-use lakeport_object::BodyStream;
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW};
 use lakeport_proto::control::Lane;
-use lakeport_proto::index::ObjectVersion;
-use lakeport_types::root_cause;
+use lakeport_settings::REPLICA_RECOVERY_WINDOW;
+use object_store::ObjectStore;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt};
 use parking_lot::Mutex;
 use prost::Message;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
-/// A body is cut into objects of this size, so that no multipart upload is ever left behind.
-const CHUNK_BYTES: usize = 8 << 20;
-/// Bodies that a node uploads at once, each with a chunk in memory.
+/// The protocol of a copy from feature level 16 on. A release that knows only protocol 1 refuses it.
+const UPGRADED: u64 = 2;
+/// Versions that a node uploads at once, each with a chunk in memory.
 const UPLOADS_MAX: usize = 32;
-const SCAN_PAGE: usize = 500;
+/// Names of one listing.
+const PAGE: usize = 500;
+/// How long a transfer goes on without noticing that the copy is to be encrypted.
+const MODE_VALID_FOR: Duration = Duration::from_secs(2);
 pub(crate) const HEAD: &str = "site";
+const CHECKPOINT: &str = "checkpoint";
+/// The code of an error about one object of the copy, which no retry helps.
+pub(crate) const DAMAGED: &str = "Damaged";
+
+pub(super) fn damaged(message: impl Display) -> Error {
+    Error::new(
+        DAMAGED,
+        message,
+        "if its primary is alive, run `lakeport admin replication resync --data`",
+    )
+}
+
+/// How the copy is written.
+#[derive(Clone, Copy, Default)]
+struct Mode {
+    is_upgraded: bool,
+    encrypts: bool,
+    window_ms: u64,
+    read_at: Option<Instant>,
+}
 
 #[derive(Clone)]
 pub(crate) struct Archive {
@@ -42,18 +78,59 @@ pub(crate) struct Archive {
     location: Arc<Location>,
     sealer: Arc<Sealer>,
     epoch: u64,
+    bandwidth: u64,
     uploads: Arc<Semaphore>,
+    mode: Arc<Mutex<Mode>>,
+    maintenance: Arc<tokio::sync::Mutex<maintenance::Maintenance>>,
+    /// Since the last maintenance.
+    has_changed: Arc<AtomicBool>,
+    /// Held while the recovery window is shortened.
+    releasing: Arc<tokio::sync::Mutex<()>>,
+    unsaved_window: Arc<Mutex<Option<CopyWindow>>>,
     pub(super) gateway: Arc<Gateway>,
     /// The segments of each lane that are written and not committed yet.
     pub(super) staged: Arc<Mutex<BTreeMap<Lane, Vec<String>>>>,
-}
-
-fn records(bucket: &BucketRef, class: i32) -> String {
-    format!("records/{:016x}/{class}", bucket.id)
+    /// The lanes whose rows were compared in their present session.
+    pub(super) compared: Arc<Mutex<BTreeSet<Lane>>>,
 }
 
 fn bucket_name(bucket_id: u64) -> String {
     format!("buckets/{bucket_id:016x}")
+}
+
+fn can_upgrade(view: &ControlView) -> Result<bool> {
+    Ok(map_of(view)?.cluster.feature_level >= RECOVERY_WINDOW)
+}
+
+/// In milliseconds; `None` below its feature level.
+fn window_of(view: &ControlView) -> Result<Option<u64>> {
+    let window = REPLICA_RECOVERY_WINDOW.try_get(view)?.unwrap_or_default();
+    Ok(can_upgrade(view)?.then_some(window.as_secs() * 1_000))
+}
+
+fn needs_level(what: &str) -> Error {
+    Error::conflict(
+        format!("{what} needs feature level {RECOVERY_WINDOW}"),
+        "upgrade all nodes, and reset the setting feature_level.hold",
+    )
+}
+
+impl ReplicaConfig {
+    /// Nothing turns it off again.
+    pub(crate) fn encrypt_if(&mut self, is_wanted: bool, view: &ControlView) -> Result<()> {
+        if is_wanted && self.location.is_none() {
+            return Err(Error::new(
+                "InvalidArgument",
+                "--encrypt is for a copy in S3",
+                "a standby stores objects as its primary does, so encrypt the buckets",
+            ));
+        }
+        if is_wanted && !can_upgrade(view)? {
+            return Err(needs_level("an encrypted copy"));
+        }
+        self.encrypts |= is_wanted;
+        Ok(())
+    }
 }
 
 impl Archive {
@@ -72,93 +149,93 @@ impl Archive {
             location: Arc::new(location),
             sealer: Arc::new(node.sealer_of(&config.key)?),
             epoch,
+            bandwidth: config.bandwidth,
             uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
+            mode: Arc::new(Mutex::new(Mode { encrypts: config.encrypts, ..Mode::default() })),
+            maintenance: Arc::default(),
+            has_changed: Arc::default(),
+            releasing: Arc::default(),
+            unsaved_window: Arc::default(),
             gateway: Arc::clone(&node.deps.gateway),
             staged: Arc::default(),
+            compared: Arc::default(),
         })
     }
 
-    pub(crate) fn path(&self, name: &str) -> Path {
-        self.prefix.parts().chain(Path::from(name).parts()).collect()
+    async fn view(&self) -> Result<ControlView> {
+        Ok(self.gateway.metadata().control(Freshness::Confirmed).await?)
     }
 
-    fn failure(&self, error: &object_store::Error) -> Error {
-        let text = error.to_string();
-        let element =
-            |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
-        let cause = match element("Code").zip(element("Message")) {
-            Some((code, message)) => format!("{code}: {message}"),
-            None => root_cause(error).to_string(),
-        };
-        Error::failed(format!(
-            "{} at {}: {cause}",
-            self.location,
-            self.location.endpoint().unwrap_or_default()
-        ))
+    fn now_ms(&self) -> u64 {
+        self.gateway.clock().wall().0
     }
 
-    async fn get(&self, name: &str) -> Result<Option<Bytes>> {
-        match async { self.store.get(&self.path(name)).await?.bytes().await }.await {
-            Ok(bytes) => Ok(Some(bytes)),
-            Err(object_store::Error::NotFound { .. }) => Ok(None),
-            Err(error) => Err(self.failure(&error)),
+    fn mode(&self) -> Mode {
+        *self.mode.lock()
+    }
+
+    async fn recent_mode(&self) -> Result<Mode> {
+        if self.mode().read_at.is_none_or(|at| at.elapsed() >= MODE_VALID_FOR) {
+            self.check_epoch().await?;
         }
-    }
-
-    async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
-        self.store
-            .put(&self.path(name), bytes.into())
-            .await
-            .map(drop)
-            .map_err(|error| self.failure(&error))
-    }
-
-    pub(crate) async fn delete(&self, name: &str) -> Result<()> {
-        match self.store.delete(&self.path(name)).await {
-            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(self.failure(&error)),
-        }
-    }
-
-    /// A message is sealed for its name, so none can take the place of another.
-    pub(crate) async fn read<M: Message + Default>(&self, name: &str) -> Result<Option<M>> {
-        self.get(name).await?.map(|sealed| wire::open(&self.sealer, name, &sealed)).transpose()
-    }
-
-    pub(crate) async fn write(&self, name: &str, message: &impl Message) -> Result<()> {
-        self.put(name, wire::seal(&self.sealer, name, message)).await
-    }
-
-    /// Names in a folder, at any depth.
-    pub(crate) async fn list(&self, folder: &str, after: &str, max: usize) -> Result<Vec<String>> {
-        let folder = self.path(folder);
-        let mut listing = match after.is_empty() {
-            true => self.store.list(Some(&folder)),
-            false => self.store.list_with_offset(Some(&folder), &self.path(after)),
-        };
-        let mut names = Vec::new();
-        while names.len() < max
-            && let Some(object) = listing.next().await
-        {
-            let path = object.map_err(|error| self.failure(&error))?.location;
-            let name = path.as_ref().strip_prefix(self.prefix.as_ref()).unwrap_or_default();
-            names.push(name.trim_start_matches('/').to_owned());
-        }
-        Ok(names)
+        Ok(self.mode())
     }
 
     pub(crate) async fn head(&self) -> Result<Option<CopyHead>> {
-        match self.read::<CopyHead>(HEAD).await? {
-            Some(head) if head.protocol != PROTOCOL => Err(Error::malformed("the copy")),
-            head => Ok(head),
+        let began = Instant::now();
+        let head = match self.read::<CopyHead>(HEAD).boxed().await {
+            Ok(Some(head)) => head,
+            Err(error) if error.code == DAMAGED => {
+                return Err(Error::new(
+                    "InvalidArgument",
+                    format!("'{HEAD}' is damaged, or was encrypted with another key"),
+                    "use the key that the replica was added with",
+                ));
+            }
+            none => return none,
+        };
+        if !(1..=UPGRADED).contains(&head.protocol) {
+            return Err(Error::malformed("the copy"));
         }
+        let mut mode = self.mode.lock();
+        mode.is_upgraded |= head.protocol == UPGRADED;
+        mode.encrypts |= head.encrypts;
+        mode.read_at = Some(began);
+        Ok(Some(head))
+    }
+
+    /// The head of a copy that a user has named.
+    pub(crate) async fn existing_head(&self) -> Result<CopyHead> {
+        self.head().await?.ok_or_else(|| {
+            Error::new(
+                "InvalidArgument",
+                "the location has no copy of a store",
+                "name the bucket and prefix that the replica was added with",
+            )
+        })
+    }
+
+    /// Writes the head with the protocol of this store's feature level. An encrypted copy stays so.
+    pub(crate) async fn write_head(&self, head: CopyHead) -> Result<()> {
+        let (is_upgraded, mode) = (can_upgrade(&self.view().await?)?, self.mode());
+        if mode.is_upgraded && !is_upgraded {
+            return Err(needs_level("this copy"));
+        }
+        let protocol = if is_upgraded { UPGRADED } else { 1 };
+        let head = CopyHead { protocol, encrypts: mode.encrypts, ..head };
+        if is_upgraded {
+            self.write_one(&format!("{}{HEAD}", service::SPARE), &head).await?;
+        }
+        self.write_one(HEAD, &head).await?;
+        self.mode.lock().is_upgraded |= is_upgraded;
+        Ok(())
     }
 
     /// S3 fences nobody, so a primary looks before it publishes or deletes.
-    pub(super) async fn check_epoch(&self) -> Result<()> {
+    async fn check_epoch(&self) -> Result<CopyHead> {
         match self.head().await? {
             Some(head) if head.epoch > self.epoch => Err(Error::superseded(head.epoch)),
-            Some(_) => Ok(()),
+            Some(head) => Ok(head),
             None => Err(Error::conflict(
                 format!("the copy in {} is gone", self.location),
                 "remove the replica, and add it again",
@@ -166,171 +243,140 @@ impl Archive {
         }
     }
 
-    async fn read_all<M: Message + Default>(&self, names: &[String]) -> Result<Vec<M>> {
-        let work = names.iter().map(|name| self.read(name).boxed()).collect();
-        Ok(run_all(ITEMS_AT_ONCE, work).await?.into_iter().flatten().collect())
+    /// Checks the epoch, and announces a new protocol before anything uses it.
+    async fn begin_change(&self) -> Result<()> {
+        let (head, window) = (self.check_epoch().await?, window_of(&self.view().await?)?);
+        if window.is_some() && (head.protocol, head.encrypts) != (UPGRADED, self.mode().encrypts) {
+            self.write_head(head).boxed().await?;
+        }
+        self.mode.lock().window_ms = window.unwrap_or(0);
+        Ok(())
     }
 
+    /// A lost one is like that of an incomplete copy.
+    pub(crate) async fn checkpoint(&self) -> Result<Checkpoint> {
+        Ok(if_intact(self.read(CHECKPOINT).await)?.unwrap_or_default())
+    }
+
+    /// The messages that exist, and the names of those that are damaged.
+    async fn read_all<M: Message + Default>(
+        &self,
+        names: Vec<String>,
+    ) -> Result<(Vec<M>, Vec<(String, Error)>)> {
+        let read = |name| async move {
+            match self.read::<M>(name).await {
+                Err(error) if error.code != DAMAGED => Err(error),
+                read => Ok(read),
+            }
+        };
+        let work = names.iter().map(|name| read(name.as_str()).boxed()).collect();
+        let (mut messages, mut damaged) = (Vec::new(), Vec::new());
+        for (read, name) in run_all(ITEMS_AT_ONCE, work).await?.into_iter().zip(&names) {
+            match read {
+                Ok(message) => messages.extend(message),
+                Err(error) => damaged.push((name.clone(), error)),
+            }
+        }
+        Ok((messages, damaged))
+    }
+
+    /// Those whose records are intact.
     pub(crate) async fn buckets(&self) -> Result<Vec<Bucket>> {
-        self.read_all(&self.list("buckets", "", usize::MAX).await?).await
+        Ok(self.read_all(self.list_messages("buckets", "", usize::MAX).await?).await?.0)
     }
 
-    /// It reveals no key, and spreads the objects over folders for services that keep them in a file system.
-    fn version_name(&self, item: &Item) -> String {
-        let hash =
-            blake3::keyed_hash(self.sealer.derive("copy names").expose(), item.key.as_bytes())
-                .to_hex();
-        format!("{}/{}-{:016x}", &hash[..3], &hash[3..32], item.commit_order)
-    }
-
-    fn record_name(&self, item: &Item) -> String {
-        format!("{}/{}", records(&item.bucket, item.class), self.version_name(item))
-    }
-
-    /// The names of the chunks of each body.
-    fn chunk_names(&self, item: &mut Item) -> Vec<Vec<String>> {
-        // A retained version has chunks of its own, because those of the version go with its record.
-        let folder = if item.is_retained() { "retained" } else { "bodies" };
-        let stem = format!("{folder}/{:016x}/{}", item.bucket.id, self.version_name(item));
-        let chunks = |(body, size): (usize, u64)| {
-            (0..size.div_ceil(CHUNK_BYTES as u64))
-                .map(|chunk| format!("{stem}.{body}.{chunk}"))
-                .collect()
-        };
-        item.body_sizes().into_iter().enumerate().map(chunks).collect()
-    }
-
-    /// A record with its bodies.
-    pub(crate) fn load(&self, mut item: Item) -> Loaded {
-        let read = |names: Vec<String>| -> BodyStream {
-            let archive = self.clone();
-            Box::pin(
-                stream::iter(names)
-                    .then(move |name| archive.clone().chunk(name))
-                    .map_err(body_error),
-            )
-        };
-        Loaded { bodies: self.chunk_names(&mut item).into_iter().map(read).collect(), item }
-    }
-
-    async fn chunk(self, name: String) -> Result<Bytes> {
-        self.get(&name)
-            .await?
-            .ok_or_else(|| Error::failed(format!("{name} is missing in {}", self.location)))
-    }
-
-    async fn upload(&self, names: Vec<String>, mut body: BodyStream) -> Result<()> {
-        let _slot = self.uploads.acquire().await;
-        let mut buffer = BytesMut::new();
-        for name in names {
-            while buffer.len() < CHUNK_BYTES
-                && let Some(bytes) = body.next().await
-            {
-                buffer.extend_from_slice(&bytes?);
-            }
-            self.put(&name, buffer.split_to(buffer.len().min(CHUNK_BYTES)).freeze()).await?;
+    /// Of all buckets that have a record, or versions.
+    pub(crate) async fn bucket_ids(&self) -> Result<BTreeSet<u64>> {
+        let (mut names, mut after) =
+            (self.list_messages("buckets", "", usize::MAX).await?, String::new());
+        while let Some(name) = self.list("records", &after, 1).await?.pop() {
+            after = format!("records/{}/z", name.split('/').nth(1).unwrap_or_default())
+                .max(name.clone());
+            names.push(name);
         }
+        let id = |name: &String| u64::from_str_radix(name.split('/').nth(1)?, 16).ok();
+        Ok(names.iter().filter_map(id).collect())
+    }
+
+    async fn bucket_record(&self, id: u64) -> Result<Option<Bucket>> {
+        if_intact(self.read(&bucket_name(id)).await)
+    }
+
+    async fn state(&self, lane: Lane, response: &mut Response) -> Result<()> {
+        self.check_epoch().await?;
+        response.state = self.lane(lane).await?.state;
+        response.state.session = 1;
+        response.checkpoint = self.checkpoint().await?;
+        response.timeline = Some(Box::new(self.timeline(lane).await?));
         Ok(())
-    }
-
-    async fn apply_one(&self, Loaded { mut item, bodies }: Loaded) -> Result<()> {
-        let name = self.record_name(&item);
-        if item.is_put() {
-            for (names, body) in self.chunk_names(&mut item).into_iter().zip(bodies) {
-                self.upload(names, body).await?;
-            }
-            item.set_action(Action::Put);
-            return self.write(&name, &item).await;
-        }
-        let Some(mut there) = self.read::<Item>(&name).await? else {
-            return Ok(());
-        };
-        if item.action() == Action::Update {
-            let body = there.object.and_then(|object| object.body);
-            there.object = item.object.map(|object| ObjectVersion { body, ..object });
-            return self.write(&name, &there).await;
-        }
-        self.delete(&name).await?;
-        for chunk in self.chunk_names(&mut there).concat() {
-            self.delete(&chunk).await?;
-        }
-        Ok(())
-    }
-
-    /// Its items have their records.
-    async fn scan(&self, scan: Scan) -> Result<Response> {
-        let names = self
-            .list(
-                &records(&scan.bucket, scan.class),
-                &String::from_utf8_lossy(&scan.cursor),
-                SCAN_PAGE,
-            )
-            .await?;
-        let next = names.get(SCAN_PAGE - 1).cloned().unwrap_or_default().into();
-        Ok(Response { items: self.read_all(&names).await?, next, ..Response::default() })
-    }
-
-    async fn digest(&self, item: Item, with_data: bool) -> Result<Bytes> {
-        let found = self.read::<Item>(&self.record_name(&item)).await?;
-        self.load(found.unwrap_or_default())
-            .digest(with_data)
-            .await
-            .map_err(|error| error.about(item.path()))
-    }
-
-    async fn probe(&self, probe: Probe) -> Result<Vec<Bytes>> {
-        let work = probe
-            .items
-            .into_iter()
-            .map(|item| self.digest(item, probe.with_data).boxed())
-            .collect();
-        run_all(ITEMS_AT_ONCE, work).await
     }
 }
 
 #[async_trait]
 impl Target for Archive {
     async fn call(&self, session: u64, call: Call) -> Result<Response> {
-        if session != 0 {
-            self.check_epoch().await?;
+        if session != 0 || matches!(call, Call::SwapTimeline(_)) {
+            self.begin_change().await?;
         }
-        let mut response = Response::default();
+        let capabilities = if can_upgrade(&self.view().await?)? { CAPABILITIES } else { 0 };
+        let mut response = Response { capabilities, ..Response::default() };
         match call {
-            Call::Ping(()) => self.check_epoch().await?,
+            Call::Ping(()) => drop(self.check_epoch().await?),
             Call::Open(lane) | Call::State(lane) => {
                 let lane = Lane::try_from(lane).unwrap_or_default();
-                self.check_epoch().await?;
                 if matches!(call, Call::Open(_)) {
                     self.staged.lock().remove(&lane);
+                    self.compared.lock().remove(&lane);
+                    self.has_changed.store(true, Ordering::Relaxed);
                 }
-                response.state = self.lane(lane).await?.state;
-                response.state.session = 1;
-                response.checkpoint = self.read("checkpoint").await?.unwrap_or_default();
+                self.state(lane, &mut response).await?;
             }
+            Call::SwapTimeline(swap) => self.swap_timeline(*swap).await?,
             Call::Rows(rows) => self.write_rows(*rows).await?,
             Call::RowDigests(page) => response.rows = self.row_digests(page.lane()).await?,
-            Call::Save(checkpoint) => self.write("checkpoint", &*checkpoint).await?,
+            Call::RowValues(wanted) => response.rows = self.access_rows(wanted.keys).await?,
+            Call::Save(checkpoint) => {
+                self.has_changed.store(true, Ordering::Relaxed);
+                self.write(CHECKPOINT, &*checkpoint).await?;
+            }
             Call::ListBuckets(()) => {
                 response.buckets = self.buckets().await?.iter().map(BucketRef::from).collect()
             }
-            Call::PutBucket(bucket) => {
-                self.write(&bucket_name(bucket.row.bucket_id), &*bucket).await?
+            Call::PutBucket(mut bucket) => {
+                let id = bucket.row.bucket_id;
+                crate::keys::keep(&mut bucket, self.bucket_record(id).await?);
+                self.write(&bucket_name(id), &*bucket).await?;
             }
-            Call::BucketDigest(bucket) => response
-                .digests
-                .extend(self.read(&bucket_name(bucket.id)).await?.map(bucket_digest)),
-            Call::DropBucket(bucket) => self.delete(&bucket_name(bucket.id)).await?,
-            Call::Scan(scan) => return self.scan(scan).await,
-            Call::Probe(probe) => response.digests = self.probe(probe).await?,
-            Call::TakeOver(_) | Call::Apply(_) => {
-                return Err(Error::invalid("a copy in S3 can't become a primary"));
+            Call::BucketDigest(bucket) => {
+                let found = if_intact(self.read_one(&bucket_name(bucket.id)).await)?;
+                response.digests.extend(found.map(bucket_digest));
             }
+            Call::BucketKeys(bucket) => {
+                response.rows = crate::keys::by_id(self.bucket_record(bucket.id).await?)
+            }
+            Call::DropBucket(bucket) => self.drop_bucket(bucket.id).await?,
+            Call::Scan(scan) => {
+                let page = self.scan(&scan).await?;
+                (response.items, response.next) = (page.items, page.next);
+            }
+            Call::Probe(probe) => response.digests = self.probe(probe, session != 0).await?,
+            Call::Resume(item) => response.resume_at = self.uploaded_bytes(*item).await?,
+            Call::DropUnfinished(()) => self.drop_unfinished().await?,
+            Call::Erase(erase) => response.next = self.erase(&erase).await?,
+            // The checkpoint has the gaps.
+            Call::Gap(_) => {}
+            Call::TakeOver(_) => return Err(Error::invalid("a copy in S3 can't become a primary")),
+            Call::Apply(_) | Call::Past(_) => return Err(Error::malformed("the request")),
         }
         Ok(response)
     }
 
     async fn apply(&self, batch: Batch, items: Items) -> Result<()> {
-        self.check_epoch().await?;
+        self.begin_change().await?;
         apply_each(&batch, items, |loaded| self.apply_one(loaded).boxed()).await
+    }
+
+    async fn maintain(&self) -> Result<Option<CopyStatus>> {
+        self.maintain_copy().await.map(Some)
     }
 }

@@ -1,6 +1,6 @@
 //! Control rows in a copy in S3: segments of changes, which one small object commits.
 
-use super::Archive;
+use super::archive::{Archive, damaged, if_intact};
 use crate::error::{Error, Result};
 use crate::node::run_all;
 use crate::rows::{digest, take_page};
@@ -22,20 +22,28 @@ fn name_of(lane: Lane) -> &'static str {
 }
 
 impl Archive {
+    /// A lost one is empty, so that the primary sends all its rows again.
     pub(crate) async fn lane(&self, lane: Lane) -> Result<CopyLane> {
-        Ok(self.read(name_of(lane)).await?.unwrap_or_default())
+        Ok(if_intact(self.read(name_of(lane)).await)?.unwrap_or_default())
     }
 
     /// All rows of a lane, in memory.
     pub(crate) async fn rows(&self, lane: &CopyLane) -> Result<BTreeMap<Bytes, Bytes>> {
-        let mut all = BTreeMap::new();
+        match self.readable_rows(lane).await? {
+            (rows, true) => Ok(rows),
+            _ => Err(damaged("a segment of the copy's metadata is missing or damaged")),
+        }
+    }
+
+    /// The rows of the intact segments, and whether those are all.
+    async fn readable_rows(&self, lane: &CopyLane) -> Result<(BTreeMap<Bytes, Bytes>, bool)> {
+        let (mut all, mut is_complete) = (BTreeMap::new(), true);
         for names in lane.segments.chunks(ITEMS_AT_ONCE) {
-            let work = names.iter().map(|name| self.read::<Rows>(name).boxed()).collect();
+            let work =
+                names.iter().map(|name| self.read::<Rows>(name).map(if_intact).boxed()).collect();
             for segment in run_all(ITEMS_AT_ONCE, work).await? {
-                for row in segment
-                    .ok_or_else(|| Error::failed("a segment of the copy's metadata is missing"))?
-                    .rows
-                {
+                is_complete &= segment.is_some();
+                for row in segment.unwrap_or_default().rows {
                     match row.value {
                         Some(value) => all.insert(row.key, value),
                         None => all.remove(&row.key),
@@ -43,11 +51,20 @@ impl Archive {
                 }
             }
         }
-        Ok(all)
+        Ok((all, is_complete))
+    }
+
+    pub(super) async fn access_rows(&self, keys: Vec<Bytes>) -> Result<Vec<ReplicatedRow>> {
+        let (all, _) = self.readable_rows(&self.lane(Lane::Access).await?).await?;
+        Ok(keys
+            .into_iter()
+            .map(|key| ReplicatedRow { value: all.get(&key).cloned(), key })
+            .collect())
     }
 
     pub(super) async fn row_digests(&self, lane: Lane) -> Result<Vec<ReplicatedRow>> {
-        let rows = self.rows(&self.lane(lane).await?).await?;
+        let (rows, _) = self.readable_rows(&self.lane(lane).await?).await?;
+        self.compared.lock().insert(lane);
         rows.into_iter().map(|(key, value)| digest(key, value)).collect()
     }
 
@@ -67,26 +84,36 @@ impl Archive {
         let Some(counters) = rows.commit else {
             return Ok(());
         };
-        let mut stored = CopyLane {
-            state: rows.state,
-            feature_level: rows.feature_level,
-            counters,
-            ..self.lane(lane).await?
-        };
+        let former = self.lane(lane).await?;
+        let is_compared = self.compared.lock().remove(&lane);
+        if former == CopyLane::default() && !is_compared {
+            // The next session sends all rows.
+            return Err(Error::failed(format!("the copy has lost its object '{}'", name_of(lane))));
+        }
+        // The primary has then sent whatever the intact segments lack.
+        let is_repaired =
+            is_compared && former.state.source != rows.state.source && !former.segments.is_empty();
+        let mut stored =
+            CopyLane { state: rows.state, feature_level: rows.feature_level, counters, ..former };
         stored.segments.extend(self.staged.lock().remove(&lane).unwrap_or_default());
+        if is_repaired {
+            return self.compact(lane, self.readable_rows(&stored).await?.0, stored).await;
+        }
         self.write(name_of(lane), &stored).await?;
         match stored.segments.len() as u64 > 2 * stored.n_compacted + SEGMENTS_MAX {
-            true => self.compact(lane, stored).await,
+            true => self.compact(lane, self.rows(&stored).await?, stored).await,
             false => Ok(()),
         }
     }
 
-    async fn compact(&self, lane: Lane, mut stored: CopyLane) -> Result<()> {
-        let mut rows = self
-            .rows(&stored)
-            .await?
-            .into_iter()
-            .map(|(key, value)| Ok(ReplicatedRow { key, value: Some(value) }));
+    async fn compact(
+        &self,
+        lane: Lane,
+        rows: BTreeMap<Bytes, Bytes>,
+        mut stored: CopyLane,
+    ) -> Result<()> {
+        let mut rows =
+            rows.into_iter().map(|(key, value)| Ok(ReplicatedRow { key, value: Some(value) }));
         let former = self.list(&format!("rows/{}", name_of(lane)), "", usize::MAX).await?;
         stored.segments.clear();
         while let Some(name) = self.write_segment(lane, take_page(&mut rows)?.0).await? {

@@ -1,13 +1,15 @@
 //! AES-256-GCM in blocks, each of which can be decrypted alone.
 
+use crate::body::{BodyError, BodyStream};
 use crate::error::Error;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
 use bytes::Bytes;
+use futures::StreamExt;
 use lakeport_env::AlignedBuf;
 use lakeport_kms::Key;
 use lakeport_metadata::index::limits::{PLAIN_BLOCK_BYTES, TAG_BYTES, stored_size};
-use lakeport_types::ByteRange;
+use lakeport_types::{ByteRange, HasClass};
 use std::collections::VecDeque;
 
 const PLAIN: u64 = PLAIN_BLOCK_BYTES as u64;
@@ -110,6 +112,23 @@ impl Span {
             start: self.range.start / PLAIN * block,
             end: (self.range.end.div_ceil(PLAIN) * block).min(self.stored_size()),
         }
+    }
+}
+
+impl crate::engine::Engine {
+    /// Passes on the ciphertext of a body with `size` bytes of plaintext, and fails at a block that is damaged.
+    pub fn authenticated(key: Key, salt: Bytes, size: u64, stored: BodyStream) -> BodyStream {
+        let span = Span { salt, size, range: ByteRange::all(size) };
+        let mut decryptor = Decryptor::new(key, vec![span]);
+        Box::pin(stored.map(move |bytes| {
+            let bytes = bytes?;
+            match decryptor.decrypt(&bytes) {
+                Ok(_) => Ok(bytes),
+                Err(error) => {
+                    Err(BodyError::Source { class: error.class(), what: error.to_string() })
+                }
+            }
+        }))
     }
 }
 

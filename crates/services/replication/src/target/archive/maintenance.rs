@@ -1,0 +1,172 @@
+//! What the control leader does in a copy between rounds: it releases expired versions, and encrypts older chunks.
+
+use super::chunks::CHUNK_BYTES;
+use super::service::if_intact;
+use super::{Archive, CHECKPOINT, MODE_VALID_FOR};
+use crate::error::Result;
+use crate::node::run_all;
+use crate::versions::ITEMS_AT_ONCE;
+use crate::wire::copy::{Conversion, CopyWindow};
+use futures::FutureExt;
+use lakeport_admin_api::CopyStatus;
+use lakeport_backup::print_time;
+use lakeport_metadata::control::ControlView;
+use lakeport_types::TimestampMs;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const CONVERSION: &str = "encryption";
+/// How often a copy that changes is examined, and a failed step is repeated. An idle one costs no requests.
+const CHECK_EVERY: Duration = Duration::from_secs(3);
+/// A step may take as long as the round before it, so that it keeps up with the deletes, but no longer than this.
+const STEP_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(super) struct Maintenance {
+    error: Option<String>,
+    window_ms: Option<u64>,
+    window: Option<CopyWindow>,
+    oldest_ms: Option<u64>,
+    conversion: Conversion,
+    /// Set while chunks are left to convert.
+    convert_at: Option<Instant>,
+    checked: Option<Instant>,
+    ended: Option<Instant>,
+}
+
+/// What was removed until then has expired. Nothing does while the clock is in doubt.
+fn expired_through(view: &ControlView, window_ms: u64) -> u64 {
+    let now = view.clock().now_for_age(Duration::from_millis(window_ms));
+    now.map_or(0, |now| now.0.saturating_sub(window_ms))
+}
+
+impl Archive {
+    /// Its failures are in the status, and don't hold up the rounds.
+    pub(super) async fn maintain_copy(&self) -> Result<CopyStatus> {
+        let (view, mut state) = (self.view().await?, self.maintenance.lock().await);
+        let Some(window_ms) = super::window_of(&view)? else {
+            return Ok(CopyStatus { has_plaintext: true, ..CopyStatus::default() });
+        };
+        let (through_ms, now) = (expired_through(&view, window_ms), Instant::now());
+        let may_check = state.checked.is_none_or(|at| now >= at + CHECK_EVERY);
+        let is_due = match state.error {
+            Some(_) => may_check,
+            None => {
+                state.window_ms != Some(window_ms)
+                    || state.oldest_ms.is_some_and(|oldest| oldest <= through_ms)
+                    || state.convert_at.is_some_and(|at| at <= now)
+                    || may_check && self.has_changed.swap(false, Ordering::Relaxed)
+            }
+        };
+        if is_due {
+            let allowed = state.ended.map_or(Duration::ZERO, |at| now - at).min(STEP_MAX);
+            let step = async {
+                self.begin_change().await?;
+                let expired = self.expire(&mut state, (window_ms, through_ms), allowed).await;
+                expired.and(self.convert(&mut state, allowed).await)
+            };
+            let error = step.boxed().await.err();
+            state.error = error.map(|error| error.to_string());
+            (state.window_ms, state.checked) = (Some(window_ms), Some(Instant::now()));
+        }
+        state.ended = Some(Instant::now());
+        let time = |ms| print_time(TimestampMs(ms));
+        let window = state.window.filter(|window| window.complete_from_ms != u64::MAX);
+        Ok(CopyStatus {
+            encrypts: self.mode().encrypts,
+            has_plaintext: !state.conversion.is_done,
+            window_seconds: window_ms / 1_000,
+            kept_since: window.map(|window| time(window.complete_from_ms.max(through_ms))),
+            gave_way_at: window.map(|w| w.gave_way_ms).filter(|ms| *ms > through_ms).map(time),
+            error: state.error.clone(),
+        })
+    }
+
+    async fn expire(
+        &self,
+        state: &mut Maintenance,
+        (window_ms, through_ms): (u64, u64),
+        allowed: Duration,
+    ) -> Result<()> {
+        let (_alone, began) = (self.releasing.lock().await, Instant::now());
+        loop {
+            let entries = self.oldest_entries().await?;
+            let n_due = entries.partition_point(|entry| entry.removed_ms <= through_ms);
+            self.release_all(&entries[..n_due], 0).await?;
+            state.oldest_ms = entries.get(n_due).or(entries.last()).map(|entry| entry.removed_ms);
+            if n_due == 0 || n_due < entries.len() || began.elapsed() >= allowed {
+                break;
+            }
+        }
+        self.flush_window().await?;
+        let mut window = self.window().await?;
+        if (window_ms == 0) != (window.complete_from_ms == u64::MAX) {
+            window.complete_from_ms = if window_ms == 0 { u64::MAX } else { self.now_ms() };
+            self.save_window(window).await?;
+        }
+        state.window = Some(self.unsaved_window.lock().unwrap_or(window));
+        Ok(())
+    }
+
+    async fn convert(&self, state: &mut Maintenance, allowed: Duration) -> Result<()> {
+        if !self.mode().encrypts || state.conversion.is_done {
+            return Ok(());
+        }
+        if state.convert_at.is_none() {
+            state.conversion = if_intact(self.read(CONVERSION).await)?.unwrap_or_default();
+            // By then every transfer in progress knows of the change. A new copy has none.
+            let is_new = if_intact(self.get(CHECKPOINT).await)?.is_none();
+            let pause = if is_new { Duration::ZERO } else { MODE_VALID_FOR };
+            state.convert_at = (!state.conversion.is_done).then(|| Instant::now() + pause);
+        }
+        let began = Instant::now();
+        while state.convert_at.is_some_and(|at| at <= Instant::now()) {
+            let (start, chunks) =
+                (Instant::now(), self.chunks_after(&state.conversion.after).await?);
+            let work = chunks.iter().map(|(name, _)| self.encrypt(name).boxed()).collect();
+            run_all(ITEMS_AT_ONCE, work).await?;
+            let after = chunks.last().map(|(name, _)| name.clone());
+            let next = Conversion { is_done: after.is_none(), after: after.unwrap_or_default() };
+            self.write(CONVERSION, &next).await?;
+            let bytes: u64 = chunks.iter().map(|(_, size)| size).sum();
+            let pause =
+                Duration::from_millis((bytes * 1_000).checked_div(self.bandwidth).unwrap_or(0));
+            (state.convert_at, state.conversion) = ((!next.is_done).then(|| start + pause), next);
+            if began.elapsed() >= allowed {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The next chunks to convert: with a bandwidth limit, about a second's worth.
+    async fn chunks_after(&self, after: &str) -> Result<Vec<(String, u64)>> {
+        let mut chunks = Vec::new();
+        for folder in ["bodies", "retained"] {
+            let is_within = after.starts_with(folder);
+            if chunks.is_empty() && (is_within || after < folder) {
+                let after = if is_within { after } else { "" };
+                chunks = self.list_sizes((folder, ""), after, super::PAGE).await?;
+            }
+        }
+        let most = (ITEMS_AT_ONCE * CHUNK_BYTES / 2) as u64;
+        let mut left = if self.bandwidth == 0 { most } else { most.min(self.bandwidth) };
+        chunks.retain(|(_, size)| {
+            let fits = left > 0;
+            left = left.saturating_sub(*size);
+            fits
+        });
+        Ok(chunks)
+    }
+
+    async fn encrypt(&self, name: &str) -> Result<()> {
+        let sealer = self.codec().sealer_of(name);
+        match self.get(name).await? {
+            Some(bytes) if sealer.open(name, &bytes).is_err() => {
+                self.put(name, sealer.seal(name, &bytes).into()).await
+            }
+            _ => Ok(()),
+        }
+    }
+}

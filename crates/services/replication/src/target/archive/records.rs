@@ -1,0 +1,233 @@
+//! The records of versions.
+//!
+//! **Invariant:** a version's chunks stay while any of its records does: the live one, the one for shares, or the one
+//! in the recovery window. Each is written before the one that it follows is deleted.
+
+use super::chunks::{DamageWatch, content_of};
+use super::service::{SPARE, if_intact};
+use super::{Archive, DAMAGED, PAGE};
+use crate::error::Result;
+use crate::node::run_all;
+use crate::restore::Page;
+use crate::versions::{ITEMS_AT_ONCE, Loaded};
+use crate::wire::{Action, Item, Probe, Scan};
+use bytes::Bytes;
+use futures::FutureExt;
+use lakeport_metadata::index::class_of;
+use lakeport_proto::index::{ObjectVersion, VersionClass};
+use std::collections::BTreeSet;
+
+/// No digest of bytes has this length.
+const DAMAGED_DIGEST: Bytes = Bytes::from_static(b"damaged");
+
+pub(super) fn record_name(stem: &str, class: VersionClass) -> String {
+    let (bucket, version) = stem.split_once('/').unwrap_or_default();
+    format!("records/{bucket}/{}/{version}", class as i32)
+}
+
+pub(super) fn removed_name(stem: &str) -> String {
+    format!("removed/{stem}")
+}
+
+/// A record with the tags and locks of an update. `None` if that is about other bytes.
+fn updated(there: Item, update: &Item) -> Option<Item> {
+    let content = content_of(&there);
+    let object = Some(ObjectVersion { body: there.object?.body, ..update.object.clone()? });
+    Some(Item { object, removed_ms: 0, ..there }).filter(|item| content_of(item) == content)
+}
+
+impl Archive {
+    /// It reveals no key, and spreads the objects over folders for services that keep them in a file system.
+    pub(super) fn key_hash(&self, key: &str) -> String {
+        let hash = blake3::keyed_hash(self.sealer.derive("copy names").expose(), key.as_bytes());
+        let hash = hash.to_hex();
+        format!("{}/{}", &hash[..3], &hash[3..32])
+    }
+
+    /// `BUCKET/HASH-ORDER`, which is part of all names of a version.
+    pub(super) fn stem(&self, item: &Item) -> String {
+        format!("{:016x}/{}-{:016x}", item.bucket.id, self.key_hash(&item.key), item.commit_order)
+    }
+
+    pub(super) async fn apply_one(&self, Loaded { item, bodies }: Loaded) -> Result<()> {
+        match item.action() {
+            Action::Put | Action::Repair => self.put_version(Loaded { item, bodies }).boxed().await,
+            Action::Update => self.update_version(item).boxed().await,
+            Action::Remove | Action::Replaced => self.remove_version(item).boxed().await,
+        }
+    }
+
+    async fn put_version(&self, Loaded { mut item, bodies }: Loaded) -> Result<()> {
+        let (stem, is_upgraded) = (self.stem(&item), self.mode().is_upgraded);
+        let (name, skipped) = (record_name(&stem, item.class()), item.resume_at.take());
+        let (is_repair, rewrites) = (item.action() == Action::Repair, item.rewrites);
+        item.set_action(Action::Put);
+        (item.rewrites, item.removed_ms) = (false, 0);
+        (item.has_chunk_tags, item.shares_chunks) =
+            (is_upgraded, is_upgraded && item.is_retained());
+        let chunks = self.chunks(&mut item);
+        let names: BTreeSet<_> = chunks.concat().into_iter().map(|chunk| chunk.name).collect();
+        if is_upgraded && !names.is_empty() {
+            if is_repair {
+                // A version that returns must not lose its new chunks when the window gives way.
+                if if_intact(self.get(&removed_name(&stem)).await)?.is_some() {
+                    self.delete_one(&removed_name(&stem)).await?;
+                }
+            } else if let Some(retained) =
+                if_intact(self.read_one::<Item>(&record_name(&stem, VersionClass::Retained)).await)?
+                && retained.shares_chunks
+                && content_of(&retained) == content_of(&item)
+            {
+                item.has_chunk_tags = retained.has_chunk_tags;
+                return self.write(&name, &item).await;
+            }
+        }
+        let former = match rewrites {
+            true => if_intact(self.read::<Item>(&name).await)?,
+            false => None,
+        };
+        let former = self.chunks(&mut former.unwrap_or_default()).concat();
+        let marker = (is_upgraded && names.len() > 1).then(|| format!("unfinished/{stem}"));
+        if let Some(marker) = &marker {
+            self.put(marker, Bytes::new()).await?;
+        }
+        self.upload(chunks, bodies, skipped.unwrap_or(0)).await?;
+        self.write(&name, &item).await?;
+        let mut unused: Vec<String> = former.into_iter().map(|chunk| chunk.name).collect();
+        unused.retain(|name| !names.contains(name));
+        unused.extend(marker);
+        self.delete_all(unused).await
+    }
+
+    async fn update_version(&self, item: Item) -> Result<()> {
+        let stem = self.stem(&item);
+        let name = record_name(&stem, item.class());
+        let mut there = if_intact(self.read::<Item>(&name).await)?;
+        if there.is_none() && item.is_retained() && self.mode().is_upgraded {
+            let is_marker = item.object.as_ref().is_some_and(|object| object.delete_marker);
+            let live = record_name(&stem, class_of(&item.key, is_marker));
+            there = if_intact(self.read_version(&live, &stem).await)?.map(|live| Item {
+                class: item.class,
+                shares_chunks: true,
+                ..live
+            });
+        }
+        match there.and_then(|there| updated(there, &item)) {
+            Some(record) => self.write(&name, &record).await,
+            None => Ok(()),
+        }
+    }
+
+    /// A record, also if it has just moved into the recovery window.
+    pub(super) async fn read_version(&self, name: &str, stem: &str) -> Result<Option<Item>> {
+        if let Some(item) = self.read(name).await? {
+            return Ok(Some(item));
+        }
+        self.read_one(&removed_name(stem)).await
+    }
+
+    async fn remove_version(&self, item: Item) -> Result<()> {
+        let stem = self.stem(&item);
+        let name = record_name(&stem, item.class());
+        let Some(mut there) = if_intact(self.read::<Item>(&name).await)? else {
+            self.delete(&name).await?;
+            return self.delete_unused_chunks(&stem).await;
+        };
+        let is_kept = !item.is_retained() && self.keep(&there, item.removed_ms).await?;
+        self.delete(&name).await?;
+        let chunks = self.chunks(&mut there).concat();
+        let is_shared = self.mode().is_upgraded && (there.shares_chunks || !there.is_retained());
+        if is_kept || chunks.is_empty() || is_shared && self.is_held(&stem).await? {
+            return Ok(());
+        }
+        let names = chunks.into_iter().map(|chunk| chunk.name).collect();
+        self.delete_all(names).await
+    }
+
+    /// Whether the version's chunks are needed apart from the recovery window. A damaged record counts.
+    pub(super) async fn is_in_use(&self, stem: &str) -> Result<bool> {
+        for class in [VersionClass::Data, VersionClass::Pointer, VersionClass::Retained] {
+            match self.read::<Item>(&record_name(stem, class)).await {
+                Ok(None) => {}
+                Ok(Some(item)) if item.is_retained() && !item.shares_chunks => {}
+                Err(error) if error.code != DAMAGED => return Err(error),
+                _ => return Ok(true),
+            }
+        }
+        Ok(false)
+    }
+
+    /// A damaged one counts.
+    pub(crate) async fn has_record(&self, item: &Item) -> Result<bool> {
+        match self.read::<Item>(&record_name(&self.stem(item), item.class())).await {
+            Err(error) if error.code == DAMAGED => Ok(true),
+            read => Ok(read?.is_some()),
+        }
+    }
+
+    async fn is_held(&self, stem: &str) -> Result<bool> {
+        Ok(self.is_in_use(stem).await? || if_intact(self.get(&removed_name(stem)).await)?.is_some())
+    }
+
+    pub(super) async fn delete_all(&self, names: Vec<String>) -> Result<()> {
+        for name in names {
+            self.delete_one(&name).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes what an interrupted upload or removal has left.
+    pub(super) async fn delete_unused_chunks(&self, stem: &str) -> Result<()> {
+        let found = self.list_prefix(&format!("bodies/{stem}")).await?;
+        let names: Vec<String> = found.into_iter().map(|(name, _)| name).collect();
+        if names.is_empty() || self.is_held(stem).await? {
+            return Ok(());
+        }
+        self.delete_all(names).await
+    }
+
+    pub(super) async fn drop_unfinished(&self) -> Result<()> {
+        for marker in self.list("unfinished", "", PAGE).await? {
+            self.delete_unused_chunks(marker.trim_start_matches("unfinished/")).await?;
+            self.delete_one(&marker).await?;
+        }
+        Ok(())
+    }
+
+    /// Its items have their records.
+    pub(crate) async fn scan(&self, scan: &Scan) -> Result<Page> {
+        let folder = format!("records/{:016x}/{}", scan.bucket.id, scan.class);
+        let names =
+            self.list_messages(&folder, &String::from_utf8_lossy(&scan.cursor), PAGE).await?;
+        let next = names.get(PAGE - 1).cloned().unwrap_or_default().into();
+        let (items, damaged) = self.read_all(names).await?;
+        Ok(Page { items, damaged, next })
+    }
+
+    /// A record of which only the spare is left counts as missing, so that it is repaired.
+    async fn digest(&self, item: Item, with_data: bool, may_write: bool) -> Result<Bytes> {
+        let name = record_name(&self.stem(&item), item.class());
+        let Some(found) = if_intact(self.read_one::<Item>(&name).await)? else {
+            return Ok(Bytes::new());
+        };
+        let spare = format!("{SPARE}{name}");
+        if may_write
+            && self.mode().is_upgraded
+            && if_intact(self.read_one::<Item>(&spare).await)?.is_none()
+        {
+            self.write_one(&spare, &found).await?;
+        }
+        let mut loaded = self.load(found);
+        let watch = DamageWatch::over(&mut loaded);
+        match loaded.digest(with_data).await {
+            Err(_) if watch.take().is_some() => Ok(DAMAGED_DIGEST),
+            digest => digest.map_err(|error| error.about(item.path())),
+        }
+    }
+
+    pub(super) async fn probe(&self, probe: Probe, may_write: bool) -> Result<Vec<Bytes>> {
+        let digest = |item| self.digest(item, probe.with_data, may_write).boxed();
+        let work = probe.items.into_iter().map(digest).collect();
+        run_all(ITEMS_AT_ONCE, work).await
+    }
+}
