@@ -34,7 +34,7 @@ const SPAWNS: &[(&str, usize)] = &[
     ("kv", 7),
     ("node", 8),
     ("object", 11),
-    ("replication", 1),
+    ("replication", 2),
     ("rpc", 5),
     ("shard", 1),
     ("share-rewrite", 4),

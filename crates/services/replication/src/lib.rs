@@ -6,13 +6,18 @@
 //! **Invariants:** a pointer reaches a replica after the files that it names, and a delete after the pointer that
 //! stops naming its file. Nothing is acknowledged to the log before the replica has it.
 
+mod access;
 mod config;
+mod discard;
+mod erase;
 mod error;
 mod jobs;
+mod keys;
 mod manage;
 mod node;
 mod peers;
 mod rebuild;
+mod restore;
 mod roles;
 mod rows;
 mod sender;
@@ -21,6 +26,7 @@ mod status;
 mod target;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod verify;
 mod versions;
 mod webhooks;
@@ -28,4 +34,4 @@ mod wire;
 
 pub use config::REPLICA;
 pub use error::Error;
-pub use node::{Deps, Replication};
+pub use node::{Deps, Replication, SimulatedNetwork};

@@ -16,7 +16,7 @@ use lakeport_types::{NodeId, Secret};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 pub struct Deps {
     /// Metadata, the clock and the sealing key.
@@ -33,6 +33,16 @@ pub struct Deps {
     pub region: String,
 }
 
+/// Carries the requests between sites in the deterministic simulation.
+pub trait SimulatedNetwork: Send + Sync {
+    /// Only builds requests.
+    fn client(&self) -> reqwest::Client;
+    fn send(
+        &self,
+        request: reqwest::Request,
+    ) -> BoxFuture<'static, std::io::Result<reqwest::Response>>;
+}
+
 pub struct Replication {
     pub(crate) deps: Deps,
     pub(crate) logs: Logs,
@@ -41,6 +51,9 @@ pub struct Replication {
     /// The connections to each replica.
     pub(crate) links: Mutex<BTreeMap<String, Arc<Link>>>,
     pub(crate) saturation: Saturation,
+    pub(crate) catalog: OnceLock<Arc<dyn lakeport_table_write::restore::Catalog>>,
+    pub(crate) own_runs: crate::timeline::OwnRuns,
+    pub(crate) simulated_network: OnceLock<Arc<dyn SimulatedNetwork>>,
 }
 
 impl Replication {
@@ -53,7 +66,15 @@ impl Replication {
             progress: Mutex::default(),
             links: Mutex::default(),
             saturation: Saturation::default(),
+            own_runs: crate::timeline::OwnRuns::default(),
+            catalog: OnceLock::new(),
+            simulated_network: OnceLock::new(),
         })
+    }
+
+    /// Replaces the network. Only the first call has an effect.
+    pub fn simulate_network(&self, network: Arc<dyn SimulatedNetwork>) {
+        self.simulated_network.get_or_init(|| network);
     }
 
     pub(crate) async fn view(&self) -> Result<ControlView> {

@@ -2,6 +2,18 @@
 //!
 //! **Invariant:** a field number keeps its meaning.
 
+pub(crate) mod copy;
+pub(crate) mod restore;
+
+pub(crate) mod timeline;
+
+mod erase;
+mod progress;
+
+pub(crate) use erase::Erase;
+pub(crate) use progress::{Extent, Gap, Ledger, Selection, SetAside};
+pub(crate) mod access;
+
 use crate::error::{Error, Result};
 use bytes::Bytes;
 use lakeport_change_log::Positions;
@@ -14,6 +26,8 @@ use prost::{Enumeration, Message, Oneof};
 
 /// Rises when a site must refuse what it would otherwise misread.
 pub(crate) const PROTOCOL: u64 = 1;
+/// What a site at the current feature level announces in [`Response::capabilities`].
+pub(crate) const CAPABILITIES: u32 = 1;
 
 pub(crate) fn seal(sealer: &Sealer, purpose: &str, message: &impl Message) -> Bytes {
     sealer.seal(purpose, &message.encode_to_vec()).into()
@@ -74,6 +88,21 @@ pub(crate) struct Item {
     pub(crate) object: Option<ObjectVersion>,
     #[prost(message, repeated, tag = "8")]
     pub(crate) parts: Vec<Part>,
+    /// In a copy in S3: its chunks have authentication tags.
+    #[prost(bool, tag = "35")]
+    pub(crate) has_chunk_tags: bool,
+    /// In a copy in S3: a retained version uses the chunks in `bodies`.
+    #[prost(bool, tag = "36")]
+    pub(crate) shares_chunks: bool,
+    /// When the primary removed it; of a put, the null version that it replaces. 0 if unknown.
+    #[prost(uint64, tag = "25")]
+    pub(crate) removed_ms: u64,
+    /// Set if the replica keeps what arrives of its bodies. They are sent without so many of their first bytes.
+    #[prost(uint64, optional, tag = "26")]
+    pub(crate) resume_at: Option<u64>,
+    /// Of a `Repair`: it replaces the record and the bytes that the replica has of this version.
+    #[prost(bool, tag = "27")]
+    pub(crate) rewrites: bool,
 }
 
 impl Item {
@@ -122,6 +151,9 @@ pub(crate) struct Batch {
     pub(crate) is_ordered: bool,
     #[prost(uint64, tag = "3")]
     pub(crate) n_items: u64,
+    /// The longest body that a standby may have to read by itself before it responds.
+    #[prost(uint64, tag = "25")]
+    pub(crate) reread_bytes: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -162,6 +194,17 @@ pub(crate) struct Comparison {
     pub(crate) last_order: u64,
     #[prost(uint64, tag = "5")]
     pub(crate) n_compared: u64,
+    #[prost(message, required, tag = "25")]
+    pub(crate) only: Selection,
+    /// The replica had nothing of these buckets before.
+    #[prost(bool, tag = "26")]
+    pub(crate) is_new: bool,
+    /// The replica had everything until then.
+    #[prost(uint64, tag = "27")]
+    pub(crate) since_ms: u64,
+    /// Of the buckets that it has sent.
+    #[prost(uint64, tag = "28")]
+    pub(crate) buckets_revision: u64,
 }
 
 /// How far a replica is. The replica stores it, so it is lost with its data and never ahead of it.
@@ -189,6 +232,17 @@ pub(crate) struct Checkpoint {
     pub(crate) buckets_revision: u64,
     #[prost(uint64, tag = "10")]
     pub(crate) last_order: u64,
+    /// The replica has everything up to this mark.
+    #[prost(message, optional, tag = "20")]
+    pub(crate) complete: Option<timeline::Mark>,
+    /// The marks that a standby gave its own index groups before it stored this checkpoint.
+    #[prost(btree_map = "uint32, uint64", tag = "21")]
+    pub(crate) group_marks: Positions,
+    #[prost(message, required, tag = "25")]
+    pub(crate) ledger: Ledger,
+    /// The last erasure that the replica has done.
+    #[prost(uint64, tag = "40")]
+    pub(crate) erased: u64,
 }
 
 /// Rows with their secrets in plaintext.
@@ -281,6 +335,28 @@ pub(crate) enum Call {
     TakeOver(TakeOver),
     #[prost(message, tag = "23")]
     Apply(Batch),
+    #[prost(message, tag = "24")]
+    SwapTimeline(Box<timeline::Swap>),
+    /// Reads the replica as of a time.
+    #[prost(message, tag = "45")]
+    Past(Box<restore::PastRequest>),
+    /// Returns how many bytes of an item's bodies have arrived.
+    #[prost(message, tag = "25")]
+    Resume(Box<Item>),
+    /// Discards what has arrived of unfinished items.
+    #[prost(message, tag = "26")]
+    DropUnfinished(()),
+    /// Tells a standby's recovery window.
+    #[prost(message, tag = "27")]
+    Gap(Gap),
+    /// Returns the access rows under the first of these keys, with their values.
+    #[prost(message, tag = "30")]
+    RowValues(access::RowKeys),
+    /// Returns a bucket's keys by their ids, as rows; no value for one that the replica can't unwrap.
+    #[prost(message, tag = "31")]
+    BucketKeys(BucketRef),
+    #[prost(message, tag = "40")]
+    Erase(Erase),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -291,7 +367,10 @@ pub(crate) struct Request {
     pub(crate) epoch: u64,
     #[prost(uint64, tag = "3")]
     pub(crate) session: u64,
-    #[prost(oneof = "Call", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23")]
+    #[prost(
+        oneof = "Call",
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 40, 45"
+    )]
     pub(crate) call: Option<Call>,
 }
 
@@ -317,6 +396,17 @@ pub(crate) struct Response {
     /// Of a scan or a probe: the store has feature level 14. An earlier release takes retained versions for data.
     #[prost(bool, tag = "8")]
     pub(crate) can_retain: bool,
+    /// 1 if the replica supports the calls and fields of feature level 16, otherwise 0.
+    #[prost(uint32, tag = "9")]
+    pub(crate) capabilities: u32,
+    /// With a lane's state, from feature level 16 on.
+    #[prost(message, optional, boxed, tag = "20")]
+    pub(crate) timeline: Option<Box<timeline::Timeline>>,
+    #[prost(message, optional, boxed, tag = "45")]
+    pub(crate) past: Option<Box<restore::PastResponse>>,
+    /// Of a `Resume`.
+    #[prost(uint64, tag = "25")]
+    pub(crate) resume_at: u64,
 }
 
 /// The object `site` of a copy in S3.
@@ -333,6 +423,9 @@ pub(crate) struct CopyHead {
     /// The cluster id of its primary.
     #[prost(string, tag = "5")]
     pub(crate) writer: String,
+    /// Every new chunk is encrypted.
+    #[prost(bool, tag = "35")]
+    pub(crate) encrypts: bool,
 }
 
 /// A lane of a copy in S3.
@@ -366,6 +459,12 @@ pub(crate) struct Transfer {
     /// How long the node may pause first, for its uploads.
     #[prost(uint64, tag = "5")]
     pub(crate) pause_max_ms: u64,
+    /// The replica keeps what arrives of a large item.
+    #[prost(bool, tag = "25")]
+    pub(crate) can_resume: bool,
+    /// It may have some of these items in part.
+    #[prost(bool, tag = "26")]
+    pub(crate) is_retry: bool,
 }
 
 impl From<&Bucket> for BucketRef {

@@ -736,6 +736,9 @@ pub struct BucketRow {
     /// that of its BucketRangesRow; 0: it has none
     #[prost(uint64, tag = "280")]
     pub range_epoch: u64,
+    /// feature level 16: it stays for its recovery window, under an internal name
+    #[prost(message, optional, tag = "40")]
+    pub deleted: ::core::option::Option<DeletedBucket>,
 }
 /// Which index groups have which keys of a bucket. It is removed with the bucket. Feature level 11.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1543,7 +1546,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 450, 400, 300"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 450, 400, 300, 470, 471"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -1716,6 +1719,12 @@ pub mod command {
         /// feature level 12
         #[prost(message, tag = "300")]
         Site(super::SiteCommand),
+        /// feature level 16: it stays for its recovery window
+        #[prost(message, tag = "470")]
+        HideBucket(super::FinishDeleteBucket),
+        /// feature level 16
+        #[prost(message, tag = "471")]
+        PutErasure(super::PutErasure),
     }
 }
 /// The first command of a cluster; refused ever after.
@@ -2564,7 +2573,10 @@ pub struct EntryChange {
     pub levels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, tag = "3")]
     pub name: ::prost::alloc::string::String,
-    #[prost(oneof = "entry_change::Change", tags = "4, 5, 6, 7, 8, 9, 120, 190, 191")]
+    #[prost(
+        oneof = "entry_change::Change",
+        tags = "4, 5, 6, 7, 8, 9, 120, 190, 191, 50"
+    )]
     pub change: ::core::option::Option<entry_change::Change>,
 }
 /// Nested message and enum types in `EntryChange`.
@@ -2596,6 +2608,9 @@ pub mod entry_change {
         /// levels and name are ignored
         #[prost(message, tag = "191")]
         Release(super::ReleaseTable),
+        /// feature level 16
+        #[prost(message, tag = "50")]
+        Recover(super::RecoverEntry),
     }
 }
 /// Gives a table a master key, by its name; an empty one removes it.
@@ -2757,6 +2772,8 @@ pub struct ControlLog {
     pub last: u64,
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
+    #[prost(uint64, tag = "55")]
+    pub last_sequence: u64,
 }
 /// What one command changed of the rows that are replicated.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2772,6 +2789,9 @@ pub struct ControlChange {
     pub is_incomplete: bool,
     #[prost(message, repeated, tag = "5")]
     pub events: ::prost::alloc::vec::Vec<ControlEvent>,
+    /// of its events: it rises across restores too. Feature level 16; before, `number`
+    #[prost(uint64, tag = "55")]
+    pub sequence: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ControlEvent {
@@ -2855,10 +2875,18 @@ pub struct SiteRow {
     /// a fenced primary: it may have what its successor lacks
     #[prost(bool, tag = "13")]
     pub has_own_writes: bool,
+    /// Feature level 16:
+    #[prost(message, optional, tag = "20")]
+    pub access_timeline: ::core::option::Option<StoredTimeline>,
+    #[prost(message, optional, tag = "21")]
+    pub catalog_timeline: ::core::option::Option<StoredTimeline>,
+    /// a primary for a drill: it keeps its epoch, and so fences nobody
+    #[prost(bool, tag = "22")]
+    pub is_drill: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SiteCommand {
-    #[prost(oneof = "site_command::Kind", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "site_command::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 20")]
     pub kind: ::core::option::Option<site_command::Kind>,
 }
 /// Nested message and enum types in `SiteCommand`.
@@ -2882,6 +2910,9 @@ pub mod site_command {
         Cursor(super::ControlCursor),
         #[prost(string, tag = "7")]
         RemoveCursor(::prost::alloc::string::String),
+        /// feature level 16
+        #[prost(message, tag = "20")]
+        Timeline(super::SetTimeline),
     }
 }
 /// Based on `row.revision`. It ends all sessions.
@@ -2894,6 +2925,27 @@ pub struct SetSite {
     pub is_current: bool,
     #[prost(message, repeated, tag = "3")]
     pub secrets: ::prost::alloc::vec::Vec<PutSealedSecret>,
+    /// later revisions are higher; feature level 16
+    #[prost(uint64, tag = "20")]
+    pub revision_floor: u64,
+}
+/// Which history a lane's data belongs to. Only replication reads the value. SetSite keeps the one with the higher version.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoredTimeline {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+}
+/// Refused unless it has the next version.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetTimeline {
+    #[prost(enumeration = "Lane", tag = "1")]
+    pub lane: i32,
+    #[prost(uint64, tag = "2")]
+    pub site_revision: u64,
+    #[prost(message, optional, tag = "3")]
+    pub timeline: ::core::option::Option<StoredTimeline>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenSession {
@@ -3122,7 +3174,7 @@ pub struct DayLease {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HistoryCommand {
-    #[prost(oneof = "history_command::Kind", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "history_command::Kind", tags = "1, 2, 3, 4, 50")]
     pub kind: ::core::option::Option<history_command::Kind>,
 }
 /// Nested message and enum types in `HistoryCommand`.
@@ -3138,6 +3190,9 @@ pub mod history_command {
         /// commits from before this time may have been lost
         #[prost(uint64, tag = "4")]
         RecoveredMs(u64),
+        /// feature level 16
+        #[prost(message, tag = "50")]
+        Resume(super::ResumeSharing),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3181,6 +3236,107 @@ pub struct ForgetHistory {
     pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(uint64, tag = "2")]
     pub before_ms: u64,
+}
+/// A row of the catalog as it was until a command changed it. Feature level 16.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PastCatalogRow {
+    #[prost(uint64, tag = "1")]
+    pub until_ms: u64,
+    /// of a warehouse, a namespace or an entry
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// absent: there was no such row
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub value: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CatalogHistoryRow {
+    /// that all PastCatalogRows take
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    /// rows that ended by this time may be forgotten
+    #[prost(uint64, tag = "2")]
+    pub complete_from_ms: u64,
+}
+/// Creates a table or view again, with the locations, the KMS key and the place in shares that it had.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecoverEntry {
+    #[prost(message, optional, tag = "1")]
+    pub entry: ::core::option::Option<EntryRow>,
+    /// as in CreateEntry
+    #[prost(message, repeated, tag = "2")]
+    pub history: ::prost::alloc::vec::Vec<DeltaVersionRow>,
+}
+/// Lets a share serve what was restored. It changes none of the share's rules.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResumeSharing {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub share_id: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub schema: ::prost::alloc::string::String,
+    /// of a table or volume; empty: the schema's source
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    /// the restored bucket; absent: it keeps its bucket
+    #[prost(message, optional, tag = "4")]
+    pub bucket: ::core::option::Option<BoundBucket>,
+    /// the bucket that this replaces
+    #[prost(uint64, tag = "5")]
+    pub former_bucket_id: u64,
+    /// of a Delta table whose later version numbers will be used again
+    #[prost(uint64, optional, tag = "6")]
+    pub last_version: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeletedBucket {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub deleted_ms: u64,
+    #[prost(message, optional, tag = "3")]
+    pub access: ::core::option::Option<BucketAccessRow>,
+}
+/// An order to erase the versions that were removed by a time. A standby records it when its primary asks it to erase.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ErasureRow {
+    /// rises; the same at all sites
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// all buckets that have or had this name
+    #[prost(string, tag = "2")]
+    pub bucket: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub prefix: ::prost::alloc::string::String,
+    /// the prefix is a whole key
+    #[prost(bool, tag = "4")]
+    pub is_key: bool,
+    #[prost(uint64, tag = "5")]
+    pub at_ms: u64,
+    /// it spares the bucket that had the name then
+    #[prost(bool, tag = "6")]
+    pub only_deleted: bool,
+    /// that bucket's id in the family; 0: none
+    #[prost(uint64, tag = "7")]
+    pub live_bucket_id: u64,
+    /// it leaves what is retained for shares
+    #[prost(bool, tag = "8")]
+    pub spares_promised: bool,
+    /// Each site's own:
+    ///
+    /// when this store had done it; 0: not yet
+    #[prost(uint64, tag = "9")]
+    pub applied_ms: u64,
+    /// the ids of those that have done it
+    #[prost(string, repeated, tag = "10")]
+    pub replicas: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Adds a row, with a new id if it has none, or adds its progress to the stored one. The outcome's revision is the id.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PutErasure {
+    #[prost(message, optional, tag = "1")]
+    pub row: ::core::option::Option<ErasureRow>,
+    #[prost(uint64, repeated, tag = "2")]
+    pub forget: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

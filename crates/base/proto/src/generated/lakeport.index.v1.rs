@@ -247,6 +247,11 @@ pub struct ObjectVersion {
     /// only of a retained version: when it stopped being current. Feature level 14
     #[prost(uint64, tag = "340")]
     pub removed_ms: u64,
+    /// In a recovery window, `removed_ms` is when it was removed for good. Feature level 16
+    ///
+    /// the primary may have removed it earlier
+    #[prost(bool, tag = "40")]
+    pub is_removal_estimated: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BucketSettings {
@@ -279,6 +284,9 @@ pub struct BucketSettings {
     pub is_counted: bool,
     #[prost(message, repeated, tag = "301")]
     pub notifications: ::prost::alloc::vec::Vec<NotificationRule>,
+    /// feature level 16; 0: none
+    #[prost(uint64, tag = "40")]
+    pub recovery_window_ms: u64,
 }
 /// Bytes of all versions of a bucket that has a quota or is counted.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -324,6 +332,9 @@ pub struct BucketRow {
     /// in responses, if it has a quota; stored in a row of its own
     #[prost(message, optional, tag = "9")]
     pub usage: ::core::option::Option<BucketUsage>,
+    /// feature level 16
+    #[prost(message, optional, tag = "40")]
+    pub window: ::core::option::Option<WindowState>,
 }
 /// Outcome of each kind, when it isn't Refused:
 ///    Epoch      OpenIncarnation, RenewEpoch
@@ -340,9 +351,12 @@ pub struct Command {
     /// feature level 11; without it, retention ends by the entry's stamp
     #[prost(message, optional, tag = "150")]
     pub time: ::core::option::Option<ClusterTime>,
+    /// feature level 16, of commands that can be events; without it, filters are literal
+    #[prost(message, optional, tag = "355")]
+    pub source: ::core::option::Option<RequestSource>,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 230, 50, 51, 52, 53, 54, 55, 151, 280, 300, 301, 302, 303, 340"
+        tags = "10, 11, 12, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 230, 50, 51, 52, 53, 54, 55, 151, 280, 300, 301, 302, 303, 340, 460"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -432,6 +446,9 @@ pub mod command {
         /// feature level 14
         #[prost(message, tag = "340")]
         ReleaseRetained(super::ReleaseRetained),
+        /// feature level 16
+        #[prost(message, tag = "460")]
+        Window(super::WindowCommand),
     }
 }
 /// The proposer's guarded cluster time.
@@ -535,7 +552,7 @@ pub struct SetBucketSettings {
     pub based_on_revision: u64,
     #[prost(
         oneof = "set_bucket_settings::Change",
-        tags = "3, 4, 5, 6, 7, 8, 9, 300, 301"
+        tags = "3, 4, 5, 6, 7, 8, 9, 300, 301, 40"
     )]
     pub change: ::core::option::Option<set_bucket_settings::Change>,
 }
@@ -565,6 +582,9 @@ pub mod set_bucket_settings {
         StartCounting(super::Done),
         #[prost(message, tag = "301")]
         Notifications(super::NotificationRules),
+        /// feature level 16; it also ends the period that the bucket got on a standby
+        #[prost(uint64, tag = "40")]
+        RecoveryWindowMs(u64),
     }
 }
 /// Counts the next keys of a bucket whose usage is incomplete.
@@ -626,6 +646,9 @@ pub struct Precondition {
     /// no condition: the version that stops being current is retained. Feature level 14
     #[prost(bool, tag = "340")]
     pub retain: bool,
+    /// no condition: the source of this CopyVersion may be in the recovery window. Feature level 16
+    #[prost(bool, tag = "40")]
+    pub from_window: bool,
 }
 /// The facts by which a lifecycle rule expires a version. All must still hold when the delete is applied.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -935,7 +958,7 @@ pub struct MoveBody {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Outcome {
-    #[prost(oneof = "outcome::Kind", tags = "1, 2, 3, 4, 5, 150, 280, 340, 10")]
+    #[prost(oneof = "outcome::Kind", tags = "1, 2, 3, 4, 5, 150, 280, 340, 460, 10")]
     pub kind: ::core::option::Option<outcome::Kind>,
 }
 /// Nested message and enum types in `Outcome`.
@@ -960,6 +983,8 @@ pub mod outcome {
         /// what was released
         #[prost(message, tag = "340")]
         Retained(super::Retained),
+        #[prost(message, tag = "460")]
+        Window(super::WindowStep),
         /// nothing was changed
         #[prost(message, tag = "10")]
         Refused(super::Refused),
@@ -1017,7 +1042,7 @@ pub struct Refused {
 pub struct Query {
     #[prost(
         oneof = "query::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 230, 10, 11, 12, 13, 15, 280, 300, 301, 302, 303, 340, 341, 342"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 230, 10, 11, 12, 13, 15, 280, 300, 301, 302, 303, 340, 341, 460, 342"
     )]
     pub kind: ::core::option::Option<query::Kind>,
 }
@@ -1076,6 +1101,9 @@ pub mod query {
         LookupInView(super::LookupInView),
         #[prost(message, tag = "341")]
         ListRetained(super::ListRetained),
+        /// feature level 16
+        #[prost(message, tag = "460")]
+        MeasureWindows(super::MeasureWindows),
         /// a bucket id, or 0 for all buckets; Retained
         #[prost(uint64, tag = "342")]
         RetainedUsage(u64),
@@ -1168,6 +1196,9 @@ pub struct ListParts {
     pub after: u32,
     #[prost(uint32, tag = "5")]
     pub max_parts: u32,
+    /// for a standby that resumes a transfer. Feature level 16
+    #[prost(bool, tag = "25")]
+    pub with_bodies: bool,
 }
 /// The adopted parts that hold bytes [start, end) of a multipart object.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1269,7 +1300,7 @@ pub struct ListBodies {
 pub struct Answer {
     #[prost(
         oneof = "answer::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 280, 281, 282, 283, 284, 300, 301, 302, 340, 341, 20"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 280, 281, 282, 283, 284, 300, 301, 302, 340, 341, 460, 20"
     )]
     pub kind: ::core::option::Option<answer::Kind>,
 }
@@ -1323,6 +1354,8 @@ pub mod answer {
         RetainedPage(super::RetainedPage),
         #[prost(message, tag = "341")]
         Retained(super::Retained),
+        #[prost(message, tag = "460")]
+        Windows(super::WindowUsage),
         /// read at its source: it is not there
         #[prost(message, tag = "20")]
         Missing(super::Missing),
@@ -1500,6 +1533,9 @@ pub struct StoredBody {
     pub part_set: ::core::option::Option<Multipart>,
     #[prost(bool, tag = "340")]
     pub is_retained: bool,
+    /// a recovery window retains it
+    #[prost(bool, tag = "40")]
+    pub is_recoverable: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BodyPage {
@@ -2092,9 +2128,15 @@ pub struct Origin {
     /// Not 0: a replica. Its record is stored as it is, with its commit order, and the fields above are unused.
     #[prost(uint64, tag = "5")]
     pub session: u64,
+    /// of a replica: it replaces the version of the same commit order. Feature level 16
+    #[prost(bool, tag = "25")]
+    pub replaces_version: bool,
     /// of a replica: it replaces a null version with a higher commit order too
     #[prost(bool, tag = "6")]
     pub replaces_null: bool,
+    /// of a replica: when the primary removed what this removes; 0: unknown. Feature level 16
+    #[prost(uint64, tag = "40")]
+    pub removed_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NotificationRule {
@@ -2162,6 +2204,13 @@ pub struct Change {
     /// a delete marker was removed, and an object is current again
     #[prost(bool, tag = "15")]
     pub is_undelete: bool,
+    /// Feature level 16, and only if a rule matched or a listener is there:
+    #[prost(message, optional, tag = "55")]
+    pub source: ::core::option::Option<RequestSource>,
+    #[prost(message, repeated, tag = "56")]
+    pub headers: ::prost::alloc::vec::Vec<Header>,
+    #[prost(message, repeated, tag = "57")]
+    pub user_metadata: ::prost::alloc::vec::Vec<Header>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeLog {
@@ -2186,6 +2235,9 @@ pub struct ChangeLog {
     pub n_retained: u64,
     #[prost(uint64, tag = "8")]
     pub retained_bytes: u64,
+    /// by which replication detects a rollback of this group; feature level 16
+    #[prost(uint64, tag = "20")]
+    pub mark: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogCursor {
@@ -2205,14 +2257,14 @@ pub struct LogCursors {
     #[prost(message, repeated, tag = "1")]
     pub cursors: ::prost::alloc::vec::Vec<LogCursor>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeLogCommand {
-    #[prost(oneof = "change_log_command::Kind", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "change_log_command::Kind", tags = "1, 2, 3, 4, 5, 6, 55, 20")]
     pub kind: ::core::option::Option<change_log_command::Kind>,
 }
 /// Nested message and enum types in `ChangeLogCommand`.
 pub mod change_log_command {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Kind {
         /// adds or moves a cursor; a position outside the log means its nearest end
         #[prost(message, tag = "1")]
@@ -2229,14 +2281,66 @@ pub mod change_log_command {
         Limit(u64),
         #[prost(uint64, tag = "6")]
         WatchMs(u64),
+        /// feature level 16
+        #[prost(message, tag = "55")]
+        EditQueues(super::EditQueues),
+        /// raises the mark; feature level 16
+        #[prost(uint64, tag = "20")]
+        Mark(u64),
     }
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+/// With `queue` (feature level 16), it reads the rows of that queue from that key on, instead of changes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadChanges {
     #[prost(uint64, tag = "1")]
     pub after: u64,
     #[prost(uint32, tag = "2")]
     pub max: u32,
+    #[prost(message, optional, tag = "55")]
+    pub queue: ::core::option::Option<QueueRow>,
+}
+/// The request that caused a command. Of the server's own work it has only the node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestSource {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub user_agent: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub node: u64,
+}
+/// A row that a reader keeps beside its cursor. In an edit, an empty value deletes it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueRow {
+    #[prost(string, tag = "1")]
+    pub cursor: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub queue: u32,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub value: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EditQueues {
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<QueueRow>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueLength {
+    #[prost(string, tag = "1")]
+    pub cursor: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub queue: u32,
+    #[prost(uint64, tag = "3")]
+    pub n_rows: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueueLengths {
+    #[prost(message, repeated, tag = "1")]
+    pub queues: ::prost::alloc::vec::Vec<QueueLength>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangePage {
@@ -2250,6 +2354,10 @@ pub struct ChangePage {
     pub last_order: u64,
     #[prost(message, optional, tag = "5")]
     pub role: ::core::option::Option<GroupRole>,
+    #[prost(message, repeated, tag = "55")]
+    pub queues: ::prost::alloc::vec::Vec<QueueLength>,
+    #[prost(message, repeated, tag = "56")]
+    pub queued: ::prost::alloc::vec::Vec<QueueRow>,
 }
 /// What the store's role in replication means for a group. As a command it is ignored unless its revision is higher.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2380,6 +2488,9 @@ pub struct ReadView {
     /// this one instead
     #[prost(uint64, optional, tag = "3")]
     pub commit_order: ::core::option::Option<u64>,
+    /// among all its versions and those in the recovery window instead. Feature level 16
+    #[prost(bool, tag = "4")]
+    pub is_recovery: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LookupInView {
@@ -2406,6 +2517,105 @@ pub struct RetainedPage {
     pub versions: ::prost::alloc::vec::Vec<ListedObject>,
     #[prost(message, optional, tag = "2")]
     pub next: ::core::option::Option<VersionName>,
+}
+/// What a site knows of a bucket's window. It is not replicated.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WindowState {
+    /// the period that it got on a standby; the longer of this and its own is in force
+    #[prost(uint64, tag = "1")]
+    pub standby_ms: u64,
+    /// earlier states are incomplete
+    #[prost(uint64, tag = "2")]
+    pub since_ms: u64,
+    /// and so are these, in order
+    #[prost(message, repeated, tag = "3")]
+    pub gaps: ::prost::alloc::vec::Vec<WindowGap>,
+    /// when it last gave way for lack of space
+    #[prost(uint64, tag = "4")]
+    pub gave_way_ms: u64,
+    /// the bucket is sealed, and stays only for its window
+    #[prost(bool, tag = "5")]
+    pub is_deleted: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WindowGap {
+    #[prost(uint64, tag = "1")]
+    pub from_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub to_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WindowCommand {
+    #[prost(uint64, tag = "1")]
+    pub bucket_id: u64,
+    #[prost(oneof = "window_command::Kind", tags = "2, 3, 4, 5, 6, 7")]
+    pub kind: ::core::option::Option<window_command::Kind>,
+}
+/// Nested message and enum types in `WindowCommand`.
+pub mod window_command {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// To the bucket's home:
+        #[prost(uint64, tag = "2")]
+        StandbyMs(u64),
+        #[prost(message, tag = "3")]
+        Gap(super::WindowGap),
+        /// what was removed by then is about to be released early
+        #[prost(uint64, tag = "4")]
+        GiveWayMs(u64),
+        /// To each of its groups, a page at a time:
+        ///
+        /// releases what was removed by then
+        #[prost(uint64, tag = "5")]
+        TrimMs(u64),
+        #[prost(message, tag = "6")]
+        Erase(super::EraseRemoved),
+        /// instead of DropBucket; `Retained` until nothing is retained for shares
+        #[prost(message, tag = "7")]
+        Hide(super::Done),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EraseRemoved {
+    #[prost(string, tag = "1")]
+    pub prefix: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub is_key: bool,
+    #[prost(uint64, tag = "3")]
+    pub at_ms: u64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub from: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WindowStep {
+    #[prost(message, optional, tag = "1")]
+    pub released: ::core::option::Option<Retained>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub next: ::prost::bytes::Bytes,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MeasureWindows {
+    #[prost(uint64, tag = "1")]
+    pub bucket_id: u64,
+    #[prost(uint32, tag = "2")]
+    pub n_oldest: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WindowUsage {
+    #[prost(message, repeated, tag = "1")]
+    pub buckets: ::prost::alloc::vec::Vec<WindowHolding>,
+    /// single versions, in the order of their removal
+    #[prost(message, repeated, tag = "2")]
+    pub oldest: ::prost::alloc::vec::Vec<WindowHolding>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WindowHolding {
+    #[prost(uint64, tag = "1")]
+    pub bucket_id: u64,
+    #[prost(message, optional, tag = "2")]
+    pub held: ::core::option::Option<Retained>,
+    #[prost(uint64, tag = "3")]
+    pub oldest_ms: u64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -6,11 +6,11 @@
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
     AlterTable, DriveState, EntryChange, NewTable, SetDriveState, SetSchemaSource, TableOptions,
-    UpdateShare, entry_change, new_table,
+    UpdateShare, entry_change, new_table, site_command,
 };
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 15;
+pub const FEATURE_LEVEL: u32 = 16;
 /// Shares refer to catalog tables by UUID instead of by name.
 pub const SHARED_BY_UUID: u32 = 4;
 /// A node may hold more positions of a closed placement group than the group's limit per node (s),
@@ -61,6 +61,8 @@ pub const SHARE_HISTORY: u32 = 14;
 /// A share can have a rule for all its tables, and pinning a share keeps the versions that its
 /// recipients have.
 pub const SHARE_RULE: u32 = 15;
+/// Buckets have recovery windows, and replicas detect a primary that has lost data.
+pub const RECOVERY_WINDOW: u32 = 16;
 
 /// Returns the feature level that the cluster must have reached before `command` may be proposed.
 /// Below that level, a node of an older version could stop at the command, or ignore fields that it
@@ -138,8 +140,15 @@ fn level_without_options(command: &Kind) -> u32 {
         _ if has_sharing_rules(command) => SHARING_RULES,
         Kind::PutMasterKey(_) => PROTECTION,
         Kind::SetClock(_) => PROTECTION,
+        Kind::History(lakeport_proto::control::HistoryCommand {
+            kind: Some(lakeport_proto::control::history_command::Kind::Resume(_)),
+        }) => RECOVERY_WINDOW,
         Kind::History(_) => SHARE_HISTORY,
+        Kind::HideBucket(_) | Kind::PutErasure(_) => RECOVERY_WINDOW,
         Kind::Edit(_) => SHARE_RULE,
+        Kind::Site(site) if matches!(site.kind, Some(site_command::Kind::Timeline(_))) => {
+            RECOVERY_WINDOW
+        }
         Kind::Site(_) => REPLICATION,
         Kind::ChangeRanges(_) => PROTECTION,
         Kind::BeginCreateBucket(begin)
@@ -203,6 +212,7 @@ fn has_sharing_rules(command: &Kind) -> bool {
 fn level_of_entries(changes: &[EntryChange]) -> u32 {
     let levels = changes.iter().map(|change| match &change.change {
         Some(entry_change::Change::Locations(_)) => TABLE_LOCATIONS,
+        Some(entry_change::Change::Recover(_)) => RECOVERY_WINDOW,
         Some(entry_change::Change::KmsKey(_)) => PROTECTION,
         Some(entry_change::Change::Undrop(_) | entry_change::Change::Release(_)) => PROTECTION,
         Some(entry_change::Change::Remove(remove)) if remove.stays_published => SHARE_HISTORY,

@@ -20,9 +20,11 @@ mod machine;
 mod model;
 mod names;
 mod offline;
+pub mod past_catalog;
 mod read_error;
 pub mod replicated;
 mod restore;
+mod row_names;
 mod rows;
 mod table_locations;
 mod view;
@@ -36,7 +38,7 @@ pub use lakeport_restrictions::{Aspect, Filters, Restrictions};
 pub use level::{
     BUCKET_GOVERNANCE, CLOSED_GROUPS_COLOCATED, FEATURE_LEVEL, INDEX_GROUPS_ADDED, NODES_REJOIN,
     OBJECTS_RESTRIPED, PLACEMENT_FENCES, PROTECTION, REBUILD_BY_LOCALITY, RECIPIENT_SETTINGS,
-    REPLICATION, SEALING_KEY_ROTATED, SHARE_HISTORY, SHARE_RULE, SHARED_BY_UUID,
+    RECOVERY_WINDOW, REPLICATION, SEALING_KEY_ROTATED, SHARE_HISTORY, SHARE_RULE, SHARED_BY_UUID,
     SHARES_END_WITH_TABLE, SHARING_OPTIONS, SHARING_RULES, SMALL_CELLS, TABLE_LOCATIONS, level_of,
 };
 pub use location_remedy::{location_remedy, location_remedy_for, table_path};

@@ -196,7 +196,8 @@ fn unknown_commands_stop_the_node() {
     let rows = kv.rows(Family("rows"));
     let ctx = ApplyContext { index: 1, term: 1, stamp: TimestampMs(1) };
     let apply = |command: &[u8]| machine.apply(&mut Overlay::new(&*rows), ctx, command);
-    let newer = lakeport_proto::index::Command { version: 2, kind: Some(seal()), time: None };
+    let newer =
+        lakeport_proto::index::Command { version: 2, kind: Some(seal()), ..Default::default() };
     assert!(matches!(
         apply(&newer.encode_to_vec()),
         Err(ApplyError::UnknownCommand { version: 2, .. })
