@@ -83,6 +83,7 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("model/seeds", ("model", "SEEDS=1..100")),
         Suite("model/streams", ("model", "SEEDS=1..500", "MODEL=--streams")),
         Suite("sim", ("sim", "SEEDS=1..500")),
+        Suite("sim/sites", ("sim", "SEEDS=1..2001", "SIM=--sites")),
         Suite("fuzz", ("fuzz",)),
         *(Suite(f"chaos/{name}", ("chaos", f"SCENARIO={name}", "SECONDS=120"), ("root",)) for name in scenarios),
         Suite("mutants", ("mutants",), ("root",)),

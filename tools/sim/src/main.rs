@@ -4,7 +4,7 @@ mod many;
 
 use anyhow::anyhow;
 use clap::Parser;
-use lakeport_sim::{Coverage, Mutant, Options, run};
+use lakeport_sim::{Mutant, Options, run, run_sites};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use std::ops::Range;
@@ -18,6 +18,9 @@ const STACK_BYTES: usize = 8 * 1024 * 1024;
 /// The cluster core on one thread, under faults that a seed chooses.
 #[derive(Parser)]
 struct Args {
+    /// Simulate replication between three stores instead of one cluster.
+    #[arg(long)]
+    sites: bool,
     /// Seed of one run.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -27,7 +30,8 @@ struct Args {
     /// How many faults there are in a run.
     #[arg(long, default_value_t = 15)]
     steps: u32,
-    /// Make a mistake on purpose: vote-not-flushed, flush-lies, ack-before-commit or old-read-index.
+    /// Make a mistake on purpose: vote-not-flushed, flush-lies, ack-before-commit or old-read-index; with --sites,
+    /// trusting-replicas or unlisted-discard.
     #[arg(long)]
     mutant: Option<Mutant>,
     /// Print the trace of one run.
@@ -55,8 +59,18 @@ fn main() -> anyhow::Result<ExitCode> {
         Options { seed: args.seed, steps: args.steps, mutant: args.mutant, print: args.trace };
     // Each thread draws the secret of its hash maps when it makes its first one: this one has made some.
     let thread = thread::Builder::new().stack_size(STACK_BYTES);
-    let report = thread.spawn(move || run(options))?.join();
-    let report = report.map_err(|_| anyhow!("the simulation itself has panicked"))?;
+    let report = match args.sites {
+        true => {
+            // The job runner would restart a job that panics.
+            std::panic::set_hook(Box::new(|panic| {
+                eprintln!("{panic}");
+                std::process::exit(1);
+            }));
+            thread.spawn(move || run_sites(options))?.join()
+        }
+        false => thread.spawn(move || Ok(run(options)))?.join(),
+    };
+    let report = report.map_err(|_| anyhow!("the simulation itself has panicked"))??;
     println!(
         "seed {}: trace {} of {} lines, {} s of simulated time",
         args.seed,
@@ -64,11 +78,8 @@ fn main() -> anyhow::Result<ExitCode> {
         report.n_lines,
         report.elapsed.as_secs(),
     );
-    let Coverage { n_incarnations, n_leaders, n_purges, n_snapshots } = report.coverage;
-    println!(
-        "  {} operations, {n_incarnations} lives, {n_leaders} leaders, {n_purges} purges, {n_snapshots} snapshots",
-        report.n_operations
-    );
+    let counts: Vec<_> = report.counts.iter().map(|(what, n)| format!("{n} {what}")).collect();
+    println!("  {}", counts.join(", "));
     let Some(violation) = report.violation else {
         return Ok(ExitCode::SUCCESS);
     };

@@ -2,7 +2,6 @@
 
 use crate::Args;
 use anyhow::{Context, Result};
-use lakeport_sim::Mutant;
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::process::Command;
@@ -40,7 +39,10 @@ pub(crate) fn run_all(args: &Args, seeds: Range<u64>) -> Result<bool> {
                 tally.done += 1;
                 if let Some(found) = found {
                     tally.found += 1;
-                    println!("{found}\n  again: {}", command_of(seed, args.steps, args.mutant));
+                    let arguments = arguments_of(args, seed).join(" ");
+                    println!(
+                        "{found}\n  again: cargo run --release -p lakeport-sim -- {arguments}"
+                    );
                 }
                 if tally.done % TELL_EVERY == 0 {
                     println!("{} of {n} seeds, {} with findings", tally.done, tally.found);
@@ -61,11 +63,7 @@ pub(crate) fn run_all(args: &Args, seeds: Range<u64>) -> Result<bool> {
 /// Runs one seed and returns its output, when that is a finding.
 fn run_one(args: &Args, seed: u64) -> Result<Option<String>> {
     let mut child = Command::new(std::env::current_exe()?);
-    child.args(["--seed", &seed.to_string()]);
-    child.args(["--steps", &args.steps.to_string()]);
-    if let Some(mutant) = args.mutant {
-        child.args(["--mutant", &mutant.to_string()]);
-    }
+    child.args(arguments_of(args, seed));
     let output = child.output().context("a run can't be started")?;
     if output.status.success() {
         return Ok(None);
@@ -75,8 +73,9 @@ fn run_one(args: &Args, seed: u64) -> Result<Option<String>> {
     Ok(Some(format!("seed {seed}: {}\n{printed}{errors}", output.status)))
 }
 
-fn command_of(seed: u64, steps: u32, mutant: Option<Mutant>) -> String {
-    let mutant = mutant.map(|mutant| format!(" --mutant {mutant}"));
-    let mutant = mutant.unwrap_or_default();
-    format!("cargo run --release -p lakeport-sim -- --seed {seed} --steps {steps}{mutant}")
+fn arguments_of(args: &Args, seed: u64) -> Vec<String> {
+    let mut all = vec![format!("--seed={seed}"), format!("--steps={}", args.steps)];
+    all.extend(args.sites.then(|| "--sites".to_owned()));
+    all.extend(args.mutant.map(|mutant| format!("--mutant={mutant}")));
+    all
 }

@@ -12,12 +12,22 @@ pub enum Mutant {
     AckBeforeCommit,
     /// Copies answer by an old word of the leader about how far they must be.
     OldReadIndex,
+    /// The sites run at a feature level at which a replica follows a primary that has lost data.
+    TrustingReplicas,
+    /// The list that precedes a discard is empty.
+    UnlistedDiscard,
 }
 
 impl Mutant {
     /// All of them.
-    pub const ALL: [Self; 4] =
-        [Self::VoteNotFlushed, Self::FlushLies, Self::AckBeforeCommit, Self::OldReadIndex];
+    pub const ALL: [Self; 6] = [
+        Self::VoteNotFlushed,
+        Self::FlushLies,
+        Self::AckBeforeCommit,
+        Self::OldReadIndex,
+        Self::TrustingReplicas,
+        Self::UnlistedDiscard,
+    ];
 }
 
 impl fmt::Display for Mutant {
@@ -27,6 +37,8 @@ impl fmt::Display for Mutant {
             Self::FlushLies => "flush-lies",
             Self::AckBeforeCommit => "ack-before-commit",
             Self::OldReadIndex => "old-read-index",
+            Self::TrustingReplicas => "trusting-replicas",
+            Self::UnlistedDiscard => "unlisted-discard",
         })
     }
 }

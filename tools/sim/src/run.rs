@@ -37,10 +37,8 @@ pub struct Report {
     pub digest: String,
     /// Lines of the trace.
     pub n_lines: u64,
-    /// What clients did.
-    pub n_operations: usize,
-    /// What happened to the nodes.
-    pub coverage: Coverage,
+    /// How often each kind of event happened.
+    pub counts: Vec<(&'static str, u64)>,
     /// Simulated time.
     pub elapsed: Duration,
     /// What was violated, if anything.
@@ -82,11 +80,17 @@ pub fn run(options: Options) -> Report {
         world.violated(broken);
     }
     let (digest, n_lines) = world.digest();
+    let Coverage { n_incarnations, n_leaders, n_purges, n_snapshots } = world.coverage();
     Report {
         digest,
         n_lines,
-        n_operations: world.history.lock().len(),
-        coverage: world.coverage(),
+        counts: vec![
+            ("operations", world.history.lock().len() as u64),
+            ("incarnations", n_incarnations as u64),
+            ("leaders", n_leaders as u64),
+            ("purges", n_purges as u64),
+            ("snapshots", n_snapshots as u64),
+        ],
         elapsed: sim.elapsed(),
         violation: world.violation(),
     }

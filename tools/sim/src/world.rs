@@ -32,15 +32,15 @@ pub(crate) struct World {
 
 /// How much of what matters has happened in a run: faults that touch nothing test nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Coverage {
+pub(crate) struct Coverage {
     /// Processes that began an incarnation.
-    pub n_incarnations: usize,
+    pub(crate) n_incarnations: usize,
     /// Leaders that a group got.
-    pub n_leaders: usize,
+    pub(crate) n_leaders: usize,
     /// Cuts of a log.
-    pub n_purges: usize,
+    pub(crate) n_purges: usize,
     /// Snapshots that took the place of a state.
-    pub n_snapshots: usize,
+    pub(crate) n_snapshots: usize,
 }
 
 #[derive(Default)]

@@ -7,11 +7,12 @@ use crate::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use lakeport_env::{Clock, SystemClock};
-use lakeport_kv::{Durability, Family, Kv, MemKv, WriteBatch};
+use lakeport_kv::{Direction, Durability, Family, Kv, MemKv, WriteBatch};
 use lakeport_proto::{control, index};
 use lakeport_types::{IndexGroupId, TimestampMs};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
+use std::ops::Bound::Unbounded;
 use std::sync::Arc;
 
 const ROWS: Family = Family("rows");
@@ -63,6 +64,21 @@ impl MemoryMetadata {
             clock,
             faults: Mutex::default(),
         }
+    }
+
+    /// An independent copy, in which each group has the state that it has in `source(plane)`.
+    pub fn copy_from<'a>(source: impl Fn(Plane) -> &'a Self) -> Result<Self, MetadataError> {
+        let first = source(Plane::Control);
+        let n_groups = u32::try_from(first.groups.len()).unwrap_or(u32::MAX);
+        let copy = Self::with_clock(n_groups, first.clock.clone());
+        for store in copy.groups.iter().chain([&copy.control]) {
+            let original = match store.plane {
+                Plane::Control => &first.control,
+                Plane::Index(group) => source(store.plane).group(group)?,
+            };
+            store.fill_from(original).map_err(|e| store.failed(&e))?;
+        }
+        Ok(copy)
     }
 
     /// Accepts the wall clock after a jump, as an operator does.
@@ -147,7 +163,7 @@ struct Store {
     state: Mutex<Applied>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Applied {
     index: u64,
     stamp: TimestampMs,
@@ -158,6 +174,16 @@ struct Applied {
 impl Store {
     fn new(plane: Plane, machine: Box<dyn StateMachine>) -> Self {
         Self { plane, machine, kv: MemKv::new(), state: Mutex::default() }
+    }
+
+    fn fill_from(&self, original: &Self) -> Result<(), ApplyError> {
+        let (state, mut batch) = (original.state.lock(), WriteBatch::new());
+        for row in original.kv.rows(ROWS).scan(Unbounded, Unbounded, Direction::Forward) {
+            let (key, value) = row?;
+            batch.put(ROWS, key, value);
+        }
+        self.state.lock().clone_from(&state);
+        Ok(self.kv.write(batch, Durability::Buffered)?)
     }
 
     fn propose(&self, command: &[u8], now: TimestampMs) -> Result<Vec<u8>, MetadataError> {

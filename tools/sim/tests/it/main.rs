@@ -40,3 +40,24 @@ fn mistakes_are_found() {
         assert!(is_found && stdout.contains(invariant), "{mutant}: {stdout}");
     }
 }
+
+#[test]
+fn a_run_of_sites_is_reproducible() {
+    let args = ["--sites", "--seed", "3", "--trace"];
+    assert_eq!(simulate(&args), simulate(&args));
+}
+
+/// `make release-check` runs 2,000 seeds.
+#[test]
+fn sites_keep_the_last_copy_and_converge() {
+    let (is_fine, stdout) = simulate(&["--sites", "--seeds", "1..25"]);
+    assert!(is_fine, "{stdout}");
+}
+
+#[test]
+fn a_lost_last_copy_is_found() {
+    for mutant in ["trusting-replicas", "unlisted-discard"] {
+        let (is_found, stdout) = simulate(&["--sites", "--seeds", "1..101", "--mutant", mutant]);
+        assert!(is_found && stdout.contains("last copy"), "{mutant}: {stdout}");
+    }
+}
