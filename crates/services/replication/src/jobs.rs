@@ -4,6 +4,7 @@ use crate::config::{REBUILD, REPLICA};
 use crate::error::Result;
 use crate::node::{Replication, has_level};
 use crate::peers::Progress;
+use crate::restore::CopiedPolicies;
 use crate::roles::CATCH_UP_MAX;
 use crate::status::retained_bytes;
 use crate::webhooks::describe;
@@ -30,7 +31,7 @@ const KEPT_FOR: Duration = Duration::from_secs(15);
 /// With less free space, deletes free theirs at once, at the price of a comparison of listings.
 const SHORT_PERCENT: u64 = 5;
 
-/// The senders, deliveries and rebuild that run, with the revisions of their configurations.
+/// The senders, deliveries, restores and rebuild that run, with the revisions of their configurations.
 type Workers = BTreeMap<String, (u64, Fuse<BoxFuture<'static, ()>>)>;
 
 #[derive(Default)]
@@ -44,6 +45,15 @@ struct Maintenance {
 impl Replication {
     pub fn start(self: &Arc<Self>, jobs: &mut JobSet) {
         jobs.spawn("replication", self, Self::supervise);
+        jobs.spawn("policy-copies", self, |node, job| async move {
+            let mut copied = CopiedPolicies::default();
+            loop {
+                job.round_after(CONFIG_EVERY, async {
+                    Ok::<_, Failure>(Box::pin(node.copy_policies(&mut copied)).await?)
+                })
+                .await;
+            }
+        });
         jobs.spawn("change-log", self, |node, job| async move {
             let mut state = Maintenance::default();
             loop {
@@ -105,6 +115,10 @@ impl Replication {
             if let Some(copy) = self.stored(view, REBUILD)? {
                 wanted.push((copy.id, copy.revision, Arc::clone(self).rebuild(copy.value).boxed()));
             }
+            for restore in self.stored_restores(view)? {
+                let (id, revision) = (restore.id.clone(), restore.revision);
+                wanted.push((id, revision, Arc::clone(self).run_restore(restore).boxed()));
+            }
             if view.site()?.role() != SiteRole::Standby {
                 for replica in self.replicas(view)? {
                     wanted.push((
@@ -150,7 +164,7 @@ impl Replication {
         // After the heads, so that it knows the reader of each of their cursors.
         let view = self.view().await?;
         let site = view.site()?;
-        if heads.0.values().any(|head| head.role.unwrap_or_default().revision < site.revision) {
+        if heads.0.values().any(|head| head.role.unwrap_or_default().revision != site.revision) {
             self.enforce_role().await?;
         }
         // The node that ran the switchover is gone.
@@ -233,6 +247,10 @@ impl Replication {
             (gauge!("lakeport_change_log_retained_bytes"), retained_bytes(heads) as f64),
             (gauge!("lakeport_replication_read_only"), view.is_read_only().into()),
             (
+                gauge!("lakeport_replication_standby_diverged"),
+                crate::status::is_diverged(&view.site()?).into(),
+            ),
+            (
                 gauge!("lakeport_replication_standby_stale"),
                 view.refuses_recipients(TimestampMs(self.now_ms())).into(),
             ),
@@ -242,6 +260,7 @@ impl Replication {
             let status =
                 self.replica_status(view, heads, &replica, progress.remove(&replica.id)).await?;
             values.extend([
+                (gauge!("lakeport_replication_diverged", "replica" => status.name.clone()), (status.state == "diverged").into()),
                 (gauge!("lakeport_replication_lag_seconds", "replica" => status.name.clone()), status.lag_seconds),
                 (gauge!("lakeport_replication_pending_changes", "replica" => status.name.clone()), status.pending_changes as f64),
                 (gauge!("lakeport_replication_failing", "replica" => status.name), status.error.is_some().into()),

@@ -234,6 +234,9 @@ fn events() -> Vec<(&'static str, &'static str, String, Value)> {
     let routes = [
         ("PUT", "/webhooks/{name}", json!({"url": "http://localhost/", "tables": true})),
         ("GET", "/webhooks", Value::Null),
+        ("POST", "/webhooks/{name}/skipped", json!({"key": "", "prefix": true})),
+        ("GET", "/webhooks/{name}/skipped", Value::Null),
+        ("DELETE", "/webhooks/{name}/skipped", Value::Null),
         ("DELETE", "/webhooks/{name}", Value::Null),
         ("GET", "/replication", Value::Null),
     ];
@@ -324,9 +327,11 @@ async fn bodies_are_as_the_document_says() {
             }
         }
     }
-    // None is described and never sent, apart from those that need a second store: `test_replication.py` sends these.
+    // None is described and never sent, apart from those that need a second store or the leader's jobs: client tests send these.
     let mut local = document.clone();
-    local["paths"].as_object_mut().unwrap().retain(|path, _| !path.starts_with("/replication/"));
+    let elsewhere = ["/replication/", "/restores", "/recovery-window", "/erasures"];
+    let paths = local["paths"].as_object_mut().unwrap();
+    paths.retain(|path, _| !elsewhere.iter().any(|part| path.contains(part)));
     let described = local.to_string().matches("application/json").count();
     assert_eq!(n_bodies + 1, described, "one more: that of errors");
 

@@ -22,7 +22,9 @@ mod prometheus;
 mod quota;
 mod range;
 mod rebuild;
+pub(crate) mod recovery_window;
 mod replication;
+mod restore;
 mod usage;
 mod user;
 mod user_group;
@@ -79,6 +81,12 @@ enum Noun {
     Range(range::RangeArgs),
     /// Replicate to a standby or to S3, and fail over
     Replication(replication::ReplicationArgs),
+    /// Keep what is deleted or overwritten in a bucket for a set time
+    RecoveryWindow(recovery_window::WindowArgs),
+    /// Erase retained versions here and on all replicas
+    Erase(recovery_window::EraseArgs),
+    /// Restore a key, prefix, table or bucket as of a time
+    Restore(restore::RestoreArgs),
     /// Manage the webhooks that receive events
     Webhook(webhook::WebhookArgs),
     /// See what lifecycle rules have deleted, or would delete
@@ -123,6 +131,9 @@ pub fn run<'a>(args: AdminArgs, context: &'a Context, restorer: &'a dyn Restorer
             Noun::Quota(args) => quota::run(args, context).await,
             Noun::Range(args) => range::run(args, context).await,
             Noun::Replication(args) => Box::pin(replication::run(args, context)).await,
+            Noun::RecoveryWindow(args) => recovery_window::run(args, context).await,
+            Noun::Erase(args) => recovery_window::erase(args, context).await,
+            Noun::Restore(args) => Box::pin(restore::run(args, context)).await,
             Noun::Webhook(args) => webhook::run(args, context).await,
             Noun::Lifecycle(args) => lifecycle::run(args, context).await,
             Noun::Clock(args) => clock::run(args, context).await,

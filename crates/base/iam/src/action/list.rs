@@ -192,6 +192,10 @@ actions! {
     Backup = "admin:Backup",
     /// Configuring replication, and changing the store's role. A replica gets all data and secrets.
     Replication = "admin:Replication",
+    /// Setting a bucket's recovery window, and erasing what it retains.
+    RecoveryWindow = "admin:RecoveryWindow",
+    /// Restoring objects, tables and buckets as of a time, in any bucket.
+    Restore = "admin:Restore",
     /// Adding and removing the webhooks that receive events.
     Webhooks = "admin:Webhooks",
     /// Searching all audit records, and reading the status of the audit log.
