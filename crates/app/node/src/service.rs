@@ -10,6 +10,7 @@ use crate::drive_watch::{Watch, places};
 use crate::health::NodeHealth;
 use crate::listener::{ApiListener, peer_route};
 use crate::notify::{self, notify};
+use crate::recovery_window::Windows;
 use crate::replace::Replacer;
 use crate::restore::sweep_after_restore;
 use crate::sealing::KeyRotation;
@@ -176,8 +177,11 @@ impl Service {
         let cluster = (links.as_deref(), &store.node);
         let (maintenance, catalog, catalog_api) =
             super::apis::catalog(&gateway, &engine, &rewriter, led, cluster, &budgets);
-        let lifecycle =
-            crate::lifecycle::lifecycle(catalog_api, audit.clone(), setup.args.lifecycle_day);
+        let lifecycle = crate::lifecycle::lifecycle(
+            Arc::clone(&catalog_api),
+            audit.clone(),
+            setup.args.lifecycle_day,
+        );
         let voters = Arc::clone(&store.node);
         let member = links.is_some().then(|| {
             let (cluster, node) = (store.cluster, store.node.node());
@@ -191,6 +195,7 @@ impl Service {
         let backups = Backups::new(setup, &store, &engine, &health, &healer);
         let key_rotation = KeyRotation::new(setup, &store);
         let replication = replication(setup, &store, &gateway, &engine);
+        replication.restore_tables_with(catalog_api);
         let admin = lakeport_admin::router(AdminSettings {
             replication: Arc::clone(&replication),
             audit: audit.clone(),
@@ -305,6 +310,8 @@ impl Service {
         crate::ranges::start(&mut jobs, &self.lifecycle, is_leader.clone());
         self.replication.start(&mut jobs);
         crate::usage::start(&mut jobs, &self.lifecycle, is_leader.clone());
+        let parts = (&self.lifecycle, &self.replication, &self.health);
+        Windows::start(&mut jobs, parts, self.store.kv.clone(), is_leader.clone());
         self.rewriter.start_releasing(&mut jobs, is_leader.clone());
         self.rewriter.start(&mut jobs, is_leader);
         self.rewriter.start_preparing(&mut jobs, self.store.node.node());

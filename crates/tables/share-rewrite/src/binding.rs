@@ -382,6 +382,14 @@ impl History {
         let key = blake3::hash(key.as_bytes());
         let client = Uuid::from_slice(&key.as_bytes()[..16]).map_err(internal)?;
         let (mut first, mut last) = self.verified.get(&key).unwrap_or((bound, bound));
+        if plan.version < first {
+            // A log that was restored may end before the bound version.
+            let latest = reader.open(&source.table, At::Latest).await?.version.max(plan.version);
+            if latest < first {
+                (first, last) = (latest, latest);
+                self.verified.insert(key, (first, last));
+            }
+        }
         while plan.version < first || last < plan.version {
             let is_later = last < plan.version;
             let (start, end) = match is_later {

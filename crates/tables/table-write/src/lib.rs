@@ -4,6 +4,7 @@
 //!   It also corrects a table: its column types, its descriptions, or its last import.
 //! - [`DeltaMaintenance`] compacts, checkpoints and vacuums a Delta table.
 //! - [`survey_files`] and [`rewrite_files`] compact the data files of an Iceberg table; the caller plans and commits.
+//! - [`restore`] returns a Delta table to an earlier version, and declares what the catalog does for an Iceberg table.
 //! - [`WriteSpec`] says how a table's data files are written, and [`FileWriter`] writes every one of them.
 //! - [`SnapshotBuilder`] builds every Iceberg snapshot that Lakeport commits.
 //! - [`write_iceberg_metadata`] lets Iceberg engines read a Delta table.
@@ -26,6 +27,7 @@ mod file_io;
 mod iceberg_commit;
 mod iceberg_rewrite;
 pub mod import;
+pub mod restore;
 mod retry;
 pub mod variant;
 

@@ -125,6 +125,10 @@ fn result_in(
             let file = swap.facts.as_ref().map(|f| f.metadata_location.clone());
             by_id(&swap.uuid)?.filter(|row| file_of(row) == file)
         }
+        Some(Change::Recover(recover)) => {
+            let was = recover.entry.clone().unwrap_or_default();
+            by_id(&was.uuid)?.filter(|row| file_of(row) == file_of(&was))
+        }
         Some(Change::Rename(rename)) => by_id(&rename.uuid)?
             .filter(|row| row.levels == rename.to_levels && row.name == rename.to_name),
         Some(Change::Locations(edit)) => by_id(&edit.uuid)?.filter(|row| {

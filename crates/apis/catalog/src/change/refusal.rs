@@ -42,6 +42,7 @@ fn of_entry(why: &Refused, change: &EntryChange) -> Option<Error> {
         Change::Create(create) | Change::Restore(create) | Change::Undrop(create) => {
             (name, create.facts.as_ref())
         }
+        Change::Recover(recover) => (name, recover.entry.as_ref()?.facts.as_ref()),
         Change::Swap(swap) => (name, swap.facts.as_ref()),
         Change::Remove(_) | Change::Locations(_) | Change::KmsKey(_) | Change::Release(_) => {
             (name, None)

@@ -7,7 +7,7 @@
 mod again;
 mod encryption;
 mod erase;
-mod gzip;
+pub(crate) mod gzip;
 mod name;
 mod workers;
 

@@ -13,6 +13,7 @@ mod register;
 mod relocate;
 mod rename;
 mod reports;
+mod restore;
 pub(crate) mod undrop;
 pub(crate) mod validated;
 

@@ -7,6 +7,7 @@ import { badge, card, fill, go, h, heading, joined, link, linkButton, muted, rou
 import { bytes, count, time } from "../format.js";
 import { grid } from "../grid.js";
 import { mayOpen } from "../permissions.js";
+import { restoreButton } from "./table-restore.js";
 
 /** Entries of one node in the tree. The list has all. */
 const CHILDREN_MAX = 100;
@@ -137,7 +138,7 @@ export async function folderPage(folder, query) {
     heading(folder.at(-1) || "Tables", {
       crumbs: folder.length > 0 && folderCrumbs(folder.slice(0, -1)),
       subtitle: !folder.length && "Iceberg tables and views of the catalog, and Delta tables in buckets.",
-      buttons: [button("Refresh", refresh), linkButton("Import a file", ["import"], target, "primary")],
+      buttons: [button("Refresh", refresh), restoreButton("Restore a table", { bucket: folder[0] }), linkButton("Import a file", ["import"], target, "primary")],
     }),
     card(null, [status, view]),
   ]);

@@ -1,4 +1,4 @@
-// Replication and backups. Restores, copies in S3 and changes of a site's role stay on the command line.
+// Replication and backups. Restores of backups, copies in S3 and changes of a site's role stay on the command line.
 
 import { admin, path } from "../api.js";
 import { basisOf, change } from "../changes.js";
@@ -9,7 +9,7 @@ import { actionColumn, grid } from "../grid.js";
 import { may } from "../permissions.js";
 import { backupBasis, setUpBackups } from "./backup-setup.js";
 
-const TONES = { current: "good", sending: "good", comparing: "info", paused: "warn", failing: "bad" };
+const TONES = { current: "good", sending: "good", comparing: "info", paused: "warn", failing: "bad", diverged: "bad", drill: "warn" };
 const act = (...request) => admin(...request).then(() => go());
 
 /** `shown` is absent for a new one. */

@@ -73,10 +73,10 @@ export async function dropTable(shown) {
   const purge = [["purge", "on"], ["force", "on"]];
   const plan = await run("remove", shown, [...purge, ["dry-run", "on"]]);
   form(`Drop the ${formatOf(table)} table ${table.name}?`, [
-    h("p", null, isDelta(table) ? "Its log and the data files of all its versions are deleted. This can't be undone." : "It is removed from the catalog."),
+    h("p", null, isDelta(table) ? "Its log and the data files of all its versions are deleted. This can't be undone, except from a recovery window or a replica." : "It is removed from the catalog."),
     sharedNotice(plan.shares, `Recipients will no longer be able to read it${plan.warnings.length ? ", with the exception below" : ""}.`),
     warningNotices(plan),
-    !isDelta(table) && checkbox("Also delete its files", "purge", { hint: "This can't be undone, except during an undrop period if one is set." }),
+    !isDelta(table) && checkbox("Also delete its files", "purge", { hint: "This can't be undone, except during an undrop period, or from a recovery window or a replica." }),
   ], "Drop table", async (data) => {
     const { filesKept, otherObjectsKept } = await run("remove", shown, isDelta(table) || data.has("purge") ? purge : []).finally(forgetInventory);
     toast(`Dropped ${table.name}.${filesKept ? ` Its files stay: ${filesKept}.` : otherObjectsKept ? " Other objects in its folder are kept." : ""}`);

@@ -11,6 +11,7 @@ import { folderCrumbs, folderPage, shareLinks, sharesByTable, withTree } from ".
 import { maintenance } from "./maintenance.js";
 import { shareTable } from "./share-tables.js";
 import { changeType, dropTable, editDescriptions, undoImport } from "./table-edits.js";
+import { restoreButton } from "./table-restore.js";
 
 /** Commits of a Delta table that the history shows. */
 const COMMITS = 25;
@@ -128,7 +129,7 @@ async function tablePage(table, folder, segments, query) {
       properties(loaded ? loaded.metadata.properties : description.properties),
     ],
     Snapshots: async () => [
-      mayWrite && actions(button("Undo last import", () => undoImport(shown))),
+      actions(restoreButton("Restore", table), mayWrite && button("Undo last import", () => undoImport(shown))),
       loaded ? icebergHistory(loaded.metadata) : await deltaHistory(table, description.version),
     ],
     Clients: async () => clients(await described),

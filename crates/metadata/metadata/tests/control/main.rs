@@ -24,6 +24,7 @@ mod limits;
 mod map;
 mod namespaces;
 mod once;
+mod past_catalog;
 mod publishing;
 mod recipients;
 mod removed_tokens;

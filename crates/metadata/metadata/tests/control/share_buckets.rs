@@ -2,11 +2,12 @@
 
 use crate::lake::{lake, new, raise_level_to, rename, table};
 use crate::world::{World, create_share, delta_table, id, uuid};
-use lakeport_metadata::control::{BUCKET_GOVERNANCE, PROTECTION, TableOptions};
+use lakeport_metadata::control::{BUCKET_GOVERNANCE, PROTECTION, RECOVERY_WINDOW, TableOptions};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
-    AlterTable, BeginCreateBucket, BeginDeleteBucket, FinishCreateBucket, FinishDeleteBucket,
-    Reason, UpdateShare, VolumeRow,
+    AlterTable, BeginCreateBucket, BeginDeleteBucket, BoundBucket, FinishCreateBucket,
+    FinishDeleteBucket, HistoryCommand, Reason, ResumeSharing, UpdateShare, VolumeRow,
+    history_command,
 };
 
 /// The bucket of [`delta_table`].
@@ -155,4 +156,31 @@ fn a_table_remembers_its_first_and_its_last_names() {
     }
     let names = world.entry("a.t10").unwrap().former_names;
     assert_eq!(names, ["t0", "t3", "t4", "t5", "t6", "t7", "t8", "t9"]);
+}
+
+#[test]
+fn a_share_follows_only_the_restore_of_its_own_bucket() {
+    let mut world = shared_at(RECOVERY_WINDOW);
+    let bucket = |world: &World| world.view().bucket(OWN).unwrap().unwrap().id.0;
+    let former = bucket(&world);
+    recreate(&mut world, OWN);
+    let bucket_id = bucket(&world);
+    let resume = |name: &str, former_bucket_id| {
+        let resume = ResumeSharing {
+            share_id: id(1),
+            schema: "s".into(),
+            name: name.into(),
+            bucket: Some(BoundBucket { name: OWN.into(), bucket_id }),
+            former_bucket_id,
+            last_version: None,
+        };
+        Kind::History(HistoryCommand { kind: Some(history_command::Kind::Resume(resume)) })
+    };
+    for (name, expected) in [("t", [true, false]), ("v", [true, true])] {
+        world.refused(resume(name, former + 100), Reason::StaleRevision);
+        world.done(resume(name, former));
+        assert_eq!(served(&world), expected);
+    }
+    world.done(resume("removed", former));
+    assert!(world.view().table(uuid(1), "s", "removed").unwrap().is_none());
 }

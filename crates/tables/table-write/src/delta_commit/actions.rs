@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use lakeport_env::{Randomness, SystemRandom};
-use lakeport_table_read::{DeletionVector, FileRow, TableSnapshot};
+use lakeport_table_read::{DeletionVector, FileRow, TableMetadata, TableSnapshot};
 use lakeport_types::TimestampMs;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -65,6 +65,8 @@ pub(crate) enum Operation {
     },
     /// Converts columns, sets descriptions or undoes an import. `name` is Spark's for such an operation.
     Correct { name: &'static str, is_overwrite: bool, metadata: Option<Value> },
+    /// Returns to an earlier version. `added` are the `add` actions of its files, which a failure must not delete.
+    Restore { version: u64, metadata: Option<Value>, added: Vec<Value> },
     /// Moves rows into other files.
     Optimize { target_bytes: u64 },
 }
@@ -104,6 +106,7 @@ pub(super) fn entry(
             line("metaData", metadata);
         }
         Operation::Write { metadata: Some(metadata), .. }
+        | Operation::Restore { metadata: Some(metadata), .. }
         | Operation::Correct { metadata: Some(metadata), .. } => line("metaData", metadata),
         _ => {}
     }
@@ -123,6 +126,11 @@ pub(super) fn entry(
                 "stats": file.stats,
             });
             line("add", &add);
+        }
+    }
+    if let Operation::Restore { added, .. } = operation {
+        for add in added {
+            line("add", add);
         }
     }
     text.into()
@@ -146,6 +154,10 @@ fn commit_info(base: Option<&TableSnapshot>, operation: &Operation, changes: &[C
         Operation::Correct { name, is_overwrite, .. } => {
             let parameters = if *is_overwrite { json!({ "mode": "Overwrite" }) } else { json!({}) };
             json!({ "operation": name, "operationParameters": parameters, "isBlindAppend": false })
+        }
+        Operation::Restore { version, .. } => {
+            let parameters = json!({ "version": version.to_string() });
+            json!({ "operation": "RESTORE", "operationParameters": parameters, "isBlindAppend": false })
         }
         Operation::Optimize { target_bytes } => {
             let removed = changes.iter().flat_map(|change| &change.removed);
@@ -225,7 +237,7 @@ impl OldVector {
 }
 
 /// The key of a logical file: with another deletion vector it is another file.
-pub(super) fn identity(path: &str, vector: Option<DeletionVector<'_>>) -> String {
+pub(crate) fn identity(path: &str, vector: Option<DeletionVector<'_>>) -> String {
     match vector {
         None => path.to_owned(),
         Some(vector) => {
@@ -233,4 +245,22 @@ pub(super) fn identity(path: &str, vector: Option<DeletionVector<'_>>) -> String
             format!("{path}\n{}{}@{offset}", vector.storage_type, vector.path_or_inline)
         }
     }
+}
+
+/// The `metaData` action.
+pub(crate) fn metadata_action(table: &TableMetadata) -> Value {
+    let mut action = json!({
+        "id": table.id,
+        "name": table.name,
+        "description": table.description,
+        "format": { "provider": table.format_provider, "options": table.format_options },
+        "schemaString": table.schema_string,
+        "partitionColumns": table.partition_columns,
+        "configuration": table.configuration,
+        "createdTime": table.created_time,
+    });
+    if let Some(fields) = action.as_object_mut() {
+        fields.retain(|_, value| !value.is_null());
+    }
+    action
 }

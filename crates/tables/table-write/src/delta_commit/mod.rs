@@ -10,12 +10,14 @@ mod tests;
 
 #[cfg(test)]
 pub(crate) use actions::OldVector;
-pub(crate) use actions::{AddFile, Change, OldFile, Operation, Partition, owned};
+pub(crate) use actions::{
+    AddFile, Change, OldFile, Operation, Partition, identity, metadata_action, owned,
+};
 
 use crate::OVERWRITE_FILES_MAX;
 use crate::delta_encryption::of_last_commit;
 use crate::retry::{COMMIT_TRIES, back_off};
-use actions::{entry, identity};
+use actions::entry;
 use bytes::Bytes;
 use lakeport_env::Clock;
 use lakeport_table_read::{

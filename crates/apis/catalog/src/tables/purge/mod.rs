@@ -16,6 +16,7 @@ mod erase;
 mod record;
 
 pub use delay::Delay;
+pub(super) use record::RECORDS;
 pub use record::{DelayedPurge, delayed_purges, finish_purges};
 
 use super::validated::{file_of, location_of};
@@ -40,7 +41,7 @@ use uuid::Uuid;
 
 /// How often a running purge checks whether its table is back. It deletes a few thousand files per
 /// second in between.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How far the time of a catalog entry may be ahead of that of an object written after it.
 /// Different Raft groups stamp them, and each advances by at least a millisecond for every command.

@@ -26,7 +26,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 /// The folder of a warehouse's purge records.
-const RECORDS: &str = ".lakeport-purges";
+pub(crate) const RECORDS: &str = ".lakeport-purges";
 
 /// The size limit of a record, most of which is the table's locations.
 const RECORD_BYTES_MAX: u64 = 1024 * 1024;

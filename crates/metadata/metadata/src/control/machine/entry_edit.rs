@@ -14,7 +14,7 @@ use lakeport_env::Mutant;
 use lakeport_proto::control::entry_change::Change as Requested;
 use lakeport_proto::control::{
     ChangeLocations, CreateEntry, EntryChange, EntryFacts, EntryKind, EntryRow, Reason,
-    RemoveEntry, RenameEntry, SwapPointer, WarehouseRow,
+    RecoverEntry, RemoveEntry, RenameEntry, SwapPointer, WarehouseRow,
 };
 use uuid::Uuid;
 
@@ -63,6 +63,7 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
             }
             Some(Requested::Restore(create)) => self.create(named, create),
             Some(Requested::Undrop(create)) => self.undrop(named, create),
+            Some(Requested::Recover(recover)) => self.recover(named, recover),
             Some(Requested::Release(release)) => {
                 retained_tables::release(self.change, self.warehouse_id, &release)
             }
@@ -117,11 +118,29 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
     fn undrop(&mut self, named: EntryRow, create: CreateEntry) -> Result<EntryRow, Stop> {
         let uuid = check::id("table", &create.uuid)?;
         let retained = retained_tables::get(self.change, self.warehouse_id, uuid)?;
-        let mut was = retained.entry.unwrap_or_default();
+        let was = retained.entry.unwrap_or_default();
         if was.facts != create.facts || was.kind != named.kind {
             let detail = format!("table {uuid} was undropped and dropped concurrently");
             return Err(refuse(Reason::PointerMoved, detail));
         }
+        self.recreate(named, was, create)
+    }
+
+    /// The same from a row that a restore has found, of a table or a view.
+    fn recover(&mut self, named: EntryRow, recover: RecoverEntry) -> Result<EntryRow, Stop> {
+        let was = recover.entry.filter(|was| was.kind == named.kind);
+        let was = was.ok_or_else(|| check::invalid("the table or view to recover is missing"))?;
+        let (uuid, facts) = (was.uuid.clone(), was.facts.clone());
+        self.recreate(named, was, CreateEntry { uuid, facts, history: recover.history })
+    }
+
+    fn recreate(
+        &mut self,
+        named: EntryRow,
+        mut was: EntryRow,
+        create: CreateEntry,
+    ) -> Result<EntryRow, Stop> {
+        let uuid = check::id("table or view", &create.uuid)?;
         if was.name != named.name {
             remember_name(&mut was);
         }

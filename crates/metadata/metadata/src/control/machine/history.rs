@@ -146,6 +146,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: HistoryCommand) -> Applied
     match command.kind.ok_or_else(|| check::invalid("an empty history command"))? {
         Kind::Read(read) => record_read(change, &read)?,
         Kind::Reader(put) => put_reader(change, put)?,
+        Kind::Resume(resume) => super::resume_sharing::apply(change, &resume)?,
         Kind::Forget(expired) => forget(change, expired)?,
         // Every surviving node reports the same recovery.
         Kind::RecoveredMs(at_ms) => {

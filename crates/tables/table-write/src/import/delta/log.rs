@@ -7,6 +7,7 @@ use super::super::problem::{printable, type_option};
 use super::super::schema::listed;
 use crate::data_file::Transform;
 use crate::delta_commit::Operation;
+pub(super) use crate::delta_commit::metadata_action as action;
 use crate::import::ImportError;
 use crate::{ColumnForm, Conversions, WriteSpec};
 use lakeport_table_read::{ColumnMapping, TableMetadata, TableProtocol, delta_schema};
@@ -86,24 +87,6 @@ pub(crate) fn new_spec(columns: &[Column], by: &PartitionBy) -> Result<WriteSpec
 pub(super) fn create(table: &TableMetadata, columns: &[Column]) -> Operation {
     let (protocol, metadata) = (protocol(columns), action(table));
     Operation::Create { protocol, metadata }
-}
-
-/// The `metaData` action.
-pub(super) fn action(table: &TableMetadata) -> Value {
-    let mut action = json!({
-        "id": table.id,
-        "name": table.name,
-        "description": table.description,
-        "format": { "provider": table.format_provider, "options": table.format_options },
-        "schemaString": table.schema_string,
-        "partitionColumns": table.partition_columns,
-        "configuration": table.configuration,
-        "createdTime": table.created_time,
-    });
-    if let Some(fields) = action.as_object_mut() {
-        fields.retain(|_, value| !value.is_null());
-    }
-    action
 }
 
 /// The metadata of a table that gets `columns`: its own in their given types, followed at each level by the new ones.

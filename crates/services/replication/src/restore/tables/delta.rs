@@ -1,0 +1,391 @@
+//! Restores a Delta table: with a new commit if its log can be continued, and otherwise by writing the earlier log.
+
+use super::files::{AT_ONCE, etag};
+use super::shares::Restored;
+use super::{Run, Tables};
+use crate::error::{Error, Result};
+use crate::node::run_all;
+use crate::wire::{BucketRef, Item};
+use bytes::Bytes;
+use futures::FutureExt;
+use lakeport_object::ListObjects;
+use lakeport_table_read::{
+    DELETE_KEYS_MAX, EngineTableStore, Error as TableError, MemoryTableStore, Payload, Settings,
+    TableReader, TableRef, TableStore, WriteMode,
+};
+use lakeport_table_write::restore::{DeltaState, Failure, Rollback, Step};
+use lakeport_types::{ErrorClass, HasClass, TimestampMs};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const LOG: &str = "_delta_log/";
+const HINT: &str = "_last_checkpoint";
+/// The names of a log are held in memory.
+const LOG_FILES_MAX: usize = 1_000_000;
+/// So are its last checkpoint and the commits after it, while they are replayed.
+const REPLAYED_BYTES_MAX: u64 = 1 << 30;
+/// The reader of an earlier log opens one snapshot.
+const CACHE_BYTES: u64 = 64 << 20;
+
+/// ETags by the names in a log's folder.
+type Log = BTreeMap<String, String>;
+
+fn version_of(name: &str) -> Option<u64> {
+    name.split_once('.').filter(|(digits, _)| digits.len() == 20)?.0.parse().ok()
+}
+
+fn commit(version: u64) -> String {
+    format!("{version:020}.json")
+}
+
+pub(super) fn commit_key(root: &str, version: u64) -> String {
+    format!("{root}{LOG}{}", commit(version))
+}
+
+/// Whether adding the missing files to `live` gives `past`.
+fn is_part_of(live: &Log, past: &Log) -> bool {
+    live.iter().all(|(name, etag)| version_of(name).is_none() || past.get(name) == Some(etag))
+}
+
+/// The groups in which files are written. The newest commit comes first, so that no reader ever takes an older version for
+/// the latest. The oldest comes last, because shares take its time for the beginning of the log.
+fn write_order<'a>(names: impl DoubleEndedIterator<Item = &'a String>) -> Vec<Vec<&'a String>> {
+    let (versions, mut others): (Vec<_>, Vec<_>) =
+        names.rev().partition(|name| version_of(name).is_some());
+    let hint = others.extract_if(.., |name| *name == HINT).collect();
+    let mut groups: Vec<_> = others.chunks(AT_ONCE).map(<[_]>::to_vec).collect();
+    let (newest, versions) = versions.split_at(versions.len().min(1));
+    groups.push(newest.to_vec());
+    for run in versions
+        .split_inclusive(|name| name.contains(".checkpoint.") || version_of(name) == Some(0))
+    {
+        // A checkpoint or the first commit makes a version readable, so all later commits must be there.
+        let (commits, base) = run.split_at(run.len() - 1);
+        groups.extend(commits.chunks(AT_ONCE).chain([base]).map(<[_]>::to_vec));
+    }
+    groups.push(hint);
+    groups
+}
+
+fn check_size(log: &Log) -> Result<()> {
+    let message = format!("its log has more than {LOG_FILES_MAX} files");
+    if log.len() > LOG_FILES_MAX { Err(Error::invalid(message)) } else { Ok(()) }
+}
+
+/// Whether this was the folder of a Delta table.
+pub(super) async fn has_log(run: &Run, bucket: &BucketRef, root: &str) -> Result<bool> {
+    let (prefix, mut cursor) = (format!("{root}{LOG}0"), Bytes::new());
+    loop {
+        let page = run.source.list(bucket, run.at_ms, &prefix, cursor).await?;
+        if !page.items.is_empty() || page.next.is_empty() {
+            return Ok(!page.items.is_empty());
+        }
+        cursor = page.next;
+    }
+}
+
+impl Tables<'_> {
+    pub(super) async fn restore_delta(
+        &self,
+        name: &str,
+        root: &str,
+    ) -> Result<Option<(Step, String)>, Failure> {
+        let run = self.run;
+        if !root.starts_with(&self.area.from.prefix) && !self.is_in_place() {
+            return Err("a log is not copied without its table; name the table's folder".into());
+        }
+        let table =
+            TableRef::new(&self.area.to.bucket, self.area.key_of(root).trim_end_matches('/'));
+        let (past, mut live) = (self.past_log(root).await?, self.live_log(&table).await?);
+        let version = past.keys().filter_map(|name| version_of(name)).max().unwrap_or(0);
+        let state = self.replay(root, &past, &table).await?;
+        let (step, rollback) = self.plan(&table, (&past, &live), state.as_ref()).await?;
+        if !self.may(name, step)? {
+            return Ok(None);
+        }
+        let restored = Restored::Delta { root, location: &table.prefix, version };
+        self.check_shares(restored, step).await?;
+        match &state {
+            Some(state) if state.require_files(self).await? == 0 => {}
+            _ if run.has_failed_under(self.area, root) => {
+                return Err("some of its files were not restored; remove the cause, and restore it again".into());
+            }
+            Some(_) => run.note(format!("Table '{name}' has files in other buckets, which are not checked.")),
+            None => run.note(format!("The log of '{name}' is of a kind that can't be read here, so its files are not checked.")),
+        }
+        if let Some(rollback) = rollback {
+            if !run.spec.dry_run {
+                rollback.commit(&self.store(), &**run.node.deps.gateway.clock()).await?;
+            }
+        } else if step != Step::Nothing {
+            if !is_part_of(&live, &past) {
+                self.check_unprotected(restored)?;
+                self.set_aside(&table, &std::mem::take(&mut live)).await?;
+            }
+            self.renumber_shares(restored).await?;
+            if run.spec.dry_run {
+                let n_missing = past.keys().filter(|name| !live.contains_key(*name)).count();
+                run.report(|report| report.restored += n_missing as u64);
+                run.did(format!("{}/{}", table.bucket, table.key(LOG)), "restore");
+            } else {
+                self.write_log((root, &table), &past, &live).await?;
+            }
+        }
+        self.resume_shares(restored, step).await?;
+        Ok(Some((step, format!("version {version}"))))
+    }
+
+    fn store(&self) -> EngineTableStore {
+        let store = EngineTableStore::new(self.run.node.deps.engine.clone());
+        self.area.target.iter().cloned().fold(store, EngineTableStore::in_bucket)
+    }
+
+    async fn plan(
+        &self,
+        table: &TableRef,
+        (past, live): (&Log, &Log),
+        then: Option<&DeltaState>,
+    ) -> Result<(Step, Option<Rollback>), Failure> {
+        let spec = &self.run.spec;
+        if past == live {
+            return Ok((Step::Nothing, None));
+        }
+        let is_part = is_part_of(live, past);
+        let (Some(then), Some(catalog), false) =
+            (then, self.run.node.catalog.get(), live.is_empty())
+        else {
+            return Ok((if is_part { Step::Recreate } else { Step::Replace }, None));
+        };
+        let now = match DeltaState::open(catalog.table_reader(), table).await {
+            Ok(now) => now,
+            Err(error) if !is_damage(&error) => return Err(error.into()),
+            Err(_) if is_part || spec.table.is_some() || spec.overwrite => {
+                return Ok((Step::Recreate, None));
+            }
+            Err(error) => {
+                return Err(format!(
+                    "its log is damaged ({error}); pass --overwrite to set that aside"
+                )
+                .into());
+            }
+        };
+        let last = commit(then.snapshot.version);
+        let has_last = past.get(&last).is_some_and(|etag| live.get(&last) == Some(etag));
+        Ok(match now.snapshot.version {
+            version if has_last && version == then.snapshot.version => (Step::Nothing, None),
+            _ if is_part => (Step::Recreate, None),
+            _ if !has_last && now.snapshot.metadata.id != then.snapshot.metadata.id => {
+                (Step::Replace, None)
+            }
+            _ if spec.table.is_none() && !spec.overwrite => (Step::RollBack, None),
+            _ => match now.rollback_to(then).await? {
+                None => (Step::Nothing, None),
+                rollback => (Step::RollBack, rollback),
+            },
+        })
+    }
+
+    async fn past_log(&self, root: &str) -> Result<Log> {
+        let (prefix, mut log, mut cursor) = (format!("{root}{LOG}"), Log::new(), Bytes::new());
+        loop {
+            let page =
+                self.run.source.list(&self.area.source, self.run.at_ms, &prefix, cursor).await?;
+            // It may be the last commit.
+            if let Some((name, error)) = page.damaged.into_iter().next() {
+                return Err(error.about(name));
+            }
+            for item in &page.items {
+                log.extend(
+                    item.key.strip_prefix(&prefix).map(|name| (name.into(), etag(item).into())),
+                );
+            }
+            check_size(&log)?;
+            if page.next.is_empty() {
+                return Ok(log);
+            }
+            cursor = page.next;
+        }
+    }
+
+    async fn live_log(&self, table: &TableRef) -> Result<Log> {
+        let (prefix, mut log, mut next) = (table.key(LOG), Log::new(), Some(String::new()));
+        while let (Some(bucket), Some(after)) = (&self.area.target, next) {
+            let request = ListObjects { after, ..ListObjects::new(bucket, prefix.clone(), 1_000) };
+            let page = self.run.node.deps.engine.list_objects(&request).await?;
+            log.extend(
+                page.objects.into_iter().map(|o| (o.key[prefix.len()..].to_owned(), o.etag)),
+            );
+            check_size(&log)?;
+            next = page.next_after;
+        }
+        Ok(log)
+    }
+
+    /// Opens the earlier log as if it were at its destination. `None` if it may be valid, but can't be read here.
+    async fn replay(
+        &self,
+        root: &str,
+        log: &Log,
+        table: &TableRef,
+    ) -> Result<Option<DeltaState>, Failure> {
+        let names: Vec<_> = log.keys().rev().filter(|name| version_of(name).is_some()).collect();
+        if names.is_empty() || self.run.node.catalog.get().is_none() {
+            return Ok(None);
+        }
+        let memory = Arc::new(MemoryTableStore::new());
+        let settings = Settings { threads: 1, cache_bytes: CACHE_BYTES, ..Settings::default() };
+        let reader = TableReader::new(
+            Arc::clone(&memory) as _,
+            settings,
+            tokio::runtime::Handle::current(),
+        )?;
+        let mut wanted: Vec<_> = log.keys().filter(|name| name.starts_with("_sidecars/")).collect();
+        let (mut room, mut cause) =
+            (REPLAYED_BYTES_MAX, "it has no checkpoint and no first commit".to_owned());
+        let versions: Vec<_> = names.chunk_by(|a, b| version_of(a) == version_of(b)).collect();
+        for files in versions {
+            wanted.extend(files);
+            if !files.iter().any(|name| name.contains(".checkpoint.") || **name == commit(0)) {
+                continue;
+            }
+            for name in std::mem::take(&mut wanted) {
+                let item = self.item(&format!("{root}{LOG}{name}"), self.run.at_ms).await?;
+                if item.size > room || has_customer_key(&item) {
+                    return Ok(None);
+                }
+                let bytes = self.run.read(self.area, item, room).await?;
+                room = room.saturating_sub(bytes.len() as u64);
+                // A checksum that seems older than its commit is ignored: it may be left from another table.
+                let time = TimestampMs(version_of(name).is_some_and(|v| *name == commit(v)).into());
+                memory.put(&table.bucket, &table.key(&format!("{LOG}{name}")), bytes, time);
+            }
+            match DeltaState::open(&reader, table).await {
+                Ok(state) => return Ok(Some(state)),
+                Err(TableError::Unsupported { .. }) => return Ok(None),
+                Err(error) if is_damage(&error) => cause = error.to_string(),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Err(format!("it was no valid table at that time ({cause}); choose an earlier time").into())
+    }
+
+    /// Moves a log to a folder that readers and vacuums ignore. The oldest files go first, so no earlier version shows.
+    async fn set_aside(&self, table: &TableRef, log: &Log) -> Result<(), Failure> {
+        let (store, bucket) = (self.store(), &table.bucket);
+        let folder = table.key("_replaced_logs");
+        self.run.note(format!(
+            "The present log of '{bucket}/{}' is moved below '{folder}/'.",
+            table.prefix
+        ));
+        if self.run.spec.dry_run {
+            return Ok(());
+        }
+        let (now_ms, mut keys) = (self.run.node.now_ms(), Vec::new());
+        for name in log.keys() {
+            let key = table.key(&format!("{LOG}{name}"));
+            let encryption = store.encryption(bucket, &key).await?;
+            let bytes = store.read_all(bucket, &key, REPLAYED_BYTES_MAX).await?;
+            let payload = Payload::from(bytes).derived_from(encryption);
+            store
+                .write(bucket, &format!("{folder}/{now_ms}/{name}"), payload, WriteMode::Create)
+                .await?;
+            keys.push(key);
+        }
+        for keys in keys.chunks(DELETE_KEYS_MAX) {
+            store.delete_all(bucket, keys).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_log(
+        &self,
+        (root, table): (&str, &TableRef),
+        past: &Log,
+        live: &Log,
+    ) -> Result<(), Failure> {
+        const BUSY: &str =
+            "another writer is using its log; stop that writer, and restore the table again";
+        if !is_part_of(&self.live_log(table).await?, past) {
+            return Err(BUSY.into());
+        }
+        let is_hint_stale = live.get(HINT).is_some_and(|etag| past.get(HINT) != Some(etag));
+        if is_hint_stale {
+            self.store().delete_all(&table.bucket, &[table.key(&format!("{LOG}{HINT}"))]).await?;
+        }
+        let groups = write_order(
+            past.keys()
+                .filter(|name| !live.contains_key(*name) || (is_hint_stale && *name == HINT)),
+        );
+        for group in groups {
+            let mut copies = Vec::new();
+            for name in group {
+                copies.push(self.copy_log_file(format!("{root}{LOG}{name}")).boxed());
+            }
+            run_all(AT_ONCE, copies).await?;
+        }
+        match is_part_of(past, &self.live_log(table).await?) {
+            true => Ok(()),
+            false => Err(BUSY.into()),
+        }
+    }
+
+    async fn copy_log_file(&self, key: String) -> Result<()> {
+        match self.run.copy(self.area, self.item(&key, self.run.at_ms).await?).await {
+            true => Ok(()),
+            false => Err(Error::conflict(
+                format!("its log is incomplete, because '{key}' was not restored"),
+                "remove the cause, and restore the table again",
+            )),
+        }
+    }
+}
+
+fn has_customer_key(item: &Item) -> bool {
+    item.object.iter().flat_map(|object| &object.encryption).any(|sse| !sse.key_check.is_empty())
+}
+
+fn is_damage(error: &TableError) -> bool {
+    !matches!(error, TableError::Unsupported { .. })
+        && matches!(
+            error.class(),
+            ErrorClass::InvalidInput | ErrorClass::NotFound | ErrorClass::Corruption
+        )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn log(commits: &[(u64, &str)]) -> Log {
+        commits.iter().map(|(version, etag)| (commit(*version), (*etag).to_owned())).collect()
+    }
+
+    #[test]
+    fn only_the_same_log_is_completed() {
+        let past = log(&[(0, "a"), (1, "b")]);
+        let lives = [log(&[]), log(&[(1, "b")]), log(&[(0, "x")]), log(&[(1, "b"), (2, "c")])];
+        assert_eq!(lives.map(|live| is_part_of(&live, &past)), [true, true, false, false]);
+    }
+
+    #[test]
+    fn no_earlier_version_is_ever_the_latest() {
+        let mut past = log(&[(0, ""), (1, ""), (2, ""), (3, "")]);
+        let checkpoint = format!("{:020}.checkpoint.parquet", 2);
+        past.extend(
+            [HINT, "_sidecars/a", &checkpoint].map(|name| (name.to_owned(), String::new())),
+        );
+        let groups = write_order(past.keys());
+        let groups: Vec<Vec<String>> =
+            groups.iter().map(|g| g.iter().copied().cloned().collect()).collect();
+        let expected = [
+            vec!["_sidecars/a".to_owned()],
+            vec![commit(3)],
+            vec![commit(2)],
+            vec![checkpoint],
+            vec![commit(1)],
+            vec![commit(0)],
+            vec![HINT.to_owned()],
+        ];
+        assert_eq!(groups, expected);
+    }
+}

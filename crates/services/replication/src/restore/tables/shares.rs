@@ -1,0 +1,347 @@
+//! The shares of restored tables: which may serve them, and what their recipients must be told.
+
+use super::delta::commit_key;
+use super::{Area, Run, Tables, folder, time};
+use crate::error::Result;
+use lakeport_metadata::control::{
+    Publishing, SchemaSource, Share, SharedTable, TableSource, Volume,
+};
+use lakeport_proto::control::{
+    BoundBucket, EntryKind, HistoryCommand, ResumeSharing, command, history_command,
+};
+use lakeport_table_write::restore::{Failure, PastTable, Step};
+use std::sync::Arc;
+use uuid::Uuid;
+
+#[derive(Clone, Copy)]
+pub(super) enum Restored<'a> {
+    /// `root` is its folder in the source, and `location` that in the store.
+    Delta {
+        root: &'a str,
+        location: &'a str,
+        version: u64,
+    },
+    Iceberg(&'a PastTable),
+}
+
+struct Shared<T> {
+    share: Arc<Share>,
+    item: T,
+    /// Whether it was shared from the deleted bucket that is being restored.
+    is_detached: bool,
+}
+
+/// What is shared from the destination's bucket, or from the source's. That of any other bucket of the name stays closed.
+#[derive(Default)]
+pub(super) struct Shares {
+    former_bucket_id: u64,
+    tables: Vec<Shared<SharedTable>>,
+    /// With the name of the schema.
+    sources: Vec<Shared<(String, SchemaSource)>>,
+    volumes: Vec<Shared<Volume>>,
+}
+
+impl<T> Shared<T> {
+    fn new(share: &Arc<Share>, item: T, is_detached: Option<bool>) -> Option<Self> {
+        Some(Self { share: Arc::clone(share), item, is_detached: is_detached? })
+    }
+}
+
+impl Shares {
+    pub(super) async fn of(run: &Run, area: &Area) -> Result<Self> {
+        let (view, bucket) = (run.node.view().await?, &area.to.bucket);
+        let former_bucket_id = area.source.id.wrapping_add(view.site()?.bucket_offset);
+        let live = view.bucket(bucket)?;
+        let is_in_place = (&area.from.bucket, &area.from.prefix) == (bucket, &area.to.prefix);
+        // Early releases recorded no id, and mean the bucket that existed then.
+        let is_detached = |id: u64, added_ms: u64| match &live {
+            Some(live) if live.id.0 == id || (id == 0 && live.created.0 <= added_ms) => Some(false),
+            _ if !is_in_place || added_ms < area.created_ms => None,
+            _ => (id == former_bucket_id || (id == 0 && added_ms <= run.at_ms)).then_some(true),
+        };
+        let mut all = Self { former_bucket_id, ..Self::default() };
+        for share in view.shares(None, usize::MAX)? {
+            let share = Arc::new(share);
+            for table in view.tables(share.id, None, usize::MAX)? {
+                let bound = table.buckets.iter().find(|bound| bound.name == *bucket);
+                let state = is_detached(bound.map_or(0, |bound| bound.bucket_id), table.added.0);
+                let state = state.filter(|_| table.source.bucket() == bucket);
+                all.tables.extend(Shared::new(&share, table, state));
+            }
+            for schema in view.schemas(share.id, None, usize::MAX)? {
+                if let Some(source) = schema.source.filter(|source| source.bucket == *bucket) {
+                    let state = is_detached(source.bucket_id, share.updated.0);
+                    all.sources.extend(Shared::new(&share, (schema.name, source), state));
+                }
+            }
+            for volume in view.volumes(share.id, None, usize::MAX)? {
+                let state = is_detached(volume.bucket_id, volume.added.0);
+                let state = state.filter(|_| volume.bucket == *bucket);
+                all.volumes.extend(Shared::new(&share, volume, state));
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(all)
+    }
+
+    fn tables_of(&self, restored: Restored<'_>) -> Vec<&Shared<SharedTable>> {
+        let is_it = |table: &SharedTable| match (&table.source, restored) {
+            (TableSource::Delta { location: own, .. }, Restored::Delta { location, .. }) => {
+                own == location
+            }
+            (TableSource::Uniform(source), Restored::Iceberg(PastTable { row, .. })) => {
+                let has_name = (&source.namespace, &source.table) == (&row.levels, &row.name);
+                let has_uuid = source.uuid.is_some_and(|uuid| row.uuid == uuid.as_bytes()[..]);
+                (has_uuid && row.created_revision <= source.shared_revision)
+                    || (has_name && table.options.by_name)
+            }
+            _ => false,
+        };
+        self.tables.iter().filter(|shared| is_it(&shared.item)).collect()
+    }
+
+    /// Those that may discover it.
+    fn sources_of(&self, restored: Restored<'_>) -> Vec<&Shared<(String, SchemaSource)>> {
+        let finds = |source: &SchemaSource| match restored {
+            Restored::Delta { location, .. } => {
+                let parent = location.rsplit_once('/').unwrap_or_default().0;
+                source.namespace.is_empty() && source.prefix == parent
+            }
+            Restored::Iceberg(PastTable { row, .. }) => {
+                row.kind() == EntryKind::EntryTable && source.namespace == row.levels
+            }
+        };
+        self.sources.iter().filter(|shared| finds(&shared.item.1)).collect()
+    }
+}
+
+impl Tables<'_> {
+    /// Refuses to show a share's recipients a version that was never theirs: its owner may have deleted rows before sharing.
+    pub(super) async fn check_shares(
+        &self,
+        restored: Restored<'_>,
+        step: Step,
+    ) -> Result<(), Failure> {
+        let mut shown = Vec::new();
+        for Shared { share, item: table, is_detached } in self.shares.tables_of(restored) {
+            if step == Step::Nothing && !is_detached {
+                continue;
+            }
+            let name = format!("{}.{}", table.schema, table.name);
+            if self.precedes_start(restored, table).await? {
+                return Err(format!(
+                    "share '{}' withholds the versions of '{name}' before {}; choose a later time, or lower its start version first",
+                    share.name, table.start_version
+                ).into());
+            }
+            // These rows are made again for each table that takes the name.
+            let is_renewed =
+                table.discovered || table.options.lineage.iter().any(|l| l.is_successor);
+            shown.push((share, name, if is_renewed { share.created } else { table.added }));
+        }
+        for Shared { share, item: (schema, _), .. } in self.shares.sources_of(restored) {
+            shown.extend(
+                (step != Step::Nothing).then(|| (share, format!("{schema}.*"), share.created)),
+            );
+        }
+        for (share, name, since) in shown {
+            let is_pinned = matches!(share.publishing, Publishing::Manual);
+            let share = &share.name;
+            if !self.is_in_place() {
+                return Err(format!("share '{share}' would serve the copy as '{name}'; restore it to a folder that is not shared").into());
+            }
+            if !is_pinned
+                && since.0 > self.run.at_ms
+                && !self.was_current(restored, since.0).await?
+            {
+                return Err(format!(
+                    "share '{share}' has had '{name}' only since {}, and would show rows from before; choose a later \
+                     time, or remove it from the share first",
+                    time(since.0)
+                ).into());
+            }
+        }
+        Ok(())
+    }
+
+    async fn precedes_start(&self, restored: Restored<'_>, table: &SharedTable) -> Result<bool> {
+        let row = match restored {
+            Restored::Delta { version, .. } => return Ok(version < table.start_version),
+            Restored::Iceberg(past) if past.row.delta_version >= table.start_version => {
+                return Ok(false);
+            }
+            Restored::Iceberg(past) => &past.row,
+        };
+        // That number is only a lower bound, so the time of the start version decides.
+        let (view, name) = (self.run.node.view().await?, &self.area.to.bucket);
+        let id = |bytes: &[u8]| Uuid::from_slice(bytes).unwrap_or_default();
+        let warehouse = id(&view.warehouse(name)?.unwrap_or_default().warehouse_id);
+        let dropped = view.last_drop(name, id(&row.uuid))?.unwrap_or_default();
+        let mut versions =
+            dropped.versions.into_iter().rev().zip((0..=dropped.delta_version).rev());
+        let start = view.delta_version(warehouse, id(&row.uuid), table.start_version)?;
+        let start = start.or_else(|| Some(versions.find(|(_, n)| *n == table.start_version)?.0));
+        Ok(start.is_none_or(|start| start.committed_ms.max(start.timestamp_ms) > self.run.at_ms))
+    }
+
+    /// Whether the restored version was still the latest at a later time.
+    async fn was_current(&self, restored: Restored<'_>, at_ms: u64) -> Result<bool> {
+        match restored {
+            Restored::Iceberg(past) => Ok(past.until_ms.is_none_or(|until_ms| until_ms > at_ms)),
+            Restored::Delta { root, version, .. } => {
+                let (own, next) =
+                    (commit_key(root, version), commit_key(root, version.saturating_add(1)));
+                let then = self.find(&own, self.run.at_ms).await?.map(|item| item.commit_order);
+                let later = self.find(&own, at_ms).await?.map(|item| item.commit_order);
+                Ok(then.is_some() && then == later && self.find(&next, at_ms).await?.is_none())
+            }
+        }
+    }
+
+    pub(super) fn check_unprotected(&self, restored: Restored<'_>) -> Result<(), Failure> {
+        let mut tables = self.shares.tables_of(restored).into_iter();
+        match tables.find(|one| one.item.options.delete_protection && !one.is_detached) {
+            Some(one) => Err(format!(
+                "share '{}' protects its present log; turn off its delete protection first",
+                one.share.name
+            )
+            .into()),
+            None => Ok(()),
+        }
+    }
+
+    /// Comes before a log is written whose next version numbers recipients may have seen.
+    pub(super) async fn renumber_shares(&self, restored: Restored<'_>) -> Result<()> {
+        let Restored::Delta { location, version, .. } = restored else {
+            return Ok(());
+        };
+        for Shared { share, item: table, .. } in self.shares.tables_of(restored) {
+            self.resume(share, (&table.schema, &table.name), false, Some(version)).await?;
+            let consequence = match &table.publishing {
+                _ if table
+                    .published
+                    .iter()
+                    .any(|pin| pin.version.max(pin.previous_version) > version) =>
+                {
+                    "has published a later version, so it must be published again"
+                }
+                Publishing::Delayed(_) => "may not serve it until its delay has passed",
+                Publishing::Immediate if table.history => {
+                    "has recipients reload it before they get changes, and stops streams that have read later versions"
+                }
+                _ => continue,
+            };
+            self.run.note(format!(
+                "'{}.{}': share '{}' {consequence}.",
+                table.schema, table.name, share.name
+            ));
+        }
+        // A discovered table has left its share, but its streams find it again by name.
+        let name = location.rsplit('/').next().unwrap_or_default();
+        let view = self.run.node.view().await?;
+        for Shared { share, item: (schema, _), .. } in self.shares.sources_of(restored) {
+            if view.table(share.id, schema, name)?.is_none() {
+                self.resume(share, (schema, name), false, Some(version)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn resume_shares(&self, restored: Restored<'_>, step: Step) -> Result<()> {
+        let tables = self.shares.tables_of(restored);
+        for Shared { share, item: table, is_detached } in &tables {
+            if *is_detached {
+                let last = match restored {
+                    Restored::Delta { version, .. } => Some(version),
+                    Restored::Iceberg(_) => None,
+                };
+                self.resume(share, (&table.schema, &table.name), true, last).await?;
+            }
+            if *is_detached || step != Step::Nothing || self.run.spec.table.is_some() {
+                if share.updated.0 > self.run.at_ms {
+                    self.run.note(format!(
+                        "Share '{}' has changed since that time: check that its rules suit the restored rows.",
+                        share.name
+                    ));
+                }
+                let (share, schema, name) = (&share.name, &table.schema, &table.name);
+                self.run.note(format!(
+                    "Share '{share}' serves '{schema}.{name}' under its current rules."
+                ));
+            }
+        }
+        for Shared { share, item: (schema, _), .. } in self.shares.sources_of(restored) {
+            if step != Step::Nothing && tables.iter().all(|one| one.share.id != share.id) {
+                self.run.note(format!(
+                    "Share '{}' discovers restored tables in '{schema}.*' under its current rules.",
+                    share.name
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// A namespace, a prefix or a volume opens whatever it holds, so it follows only a bucket that the restore has created.
+    pub(super) async fn resume_folders(&self) -> Result<()> {
+        let (run, area) = (self.run, self.area);
+        for Shared { share, item: (schema, _), is_detached } in &self.shares.sources {
+            if *is_detached && area.is_new {
+                self.resume(share, (schema, ""), true, None).await?;
+                run.note(format!(
+                    "Share '{}' discovers restored tables in '{schema}.*' under its current rules.",
+                    share.name
+                ));
+            } else if *is_detached {
+                run.note(format!(
+                    "'{schema}.*' of share '{}' stays closed until you reattach it.",
+                    share.name
+                ));
+            }
+        }
+        for Shared { share, item: volume, is_detached } in &self.shares.volumes {
+            let (own, name) =
+                (folder(&volume.location), format!("{}.{}", volume.schema, volume.name));
+            if !own.starts_with(&area.to.prefix) && !area.to.prefix.starts_with(&own) {
+                continue;
+            }
+            if *is_detached && (!area.is_new || volume.added.0 > run.at_ms) {
+                run.note(format!(
+                    "Volume '{name}' of share '{}' stays closed until you reattach it.",
+                    share.name
+                ));
+                continue;
+            }
+            if *is_detached {
+                self.resume(share, (&volume.schema, &volume.name), true, None).await?;
+            }
+            run.note(format!(
+                "Share '{}' serves the restored files in its volume '{name}'.",
+                share.name
+            ));
+        }
+        Ok(())
+    }
+
+    async fn resume(
+        &self,
+        share: &Share,
+        (schema, name): (&str, &str),
+        attaches: bool,
+        last_version: Option<u64>,
+    ) -> Result<()> {
+        let Some(target) = self.area.target.as_ref().filter(|_| !self.run.spec.dry_run) else {
+            return Ok(());
+        };
+        let resume = ResumeSharing {
+            share_id: share.id.as_bytes().to_vec().into(),
+            schema: schema.to_owned(),
+            name: name.to_owned(),
+            bucket: attaches
+                .then(|| BoundBucket { name: self.area.to.bucket.clone(), bucket_id: target.id.0 }),
+            former_bucket_id: self.shares.former_bucket_id,
+            last_version,
+        };
+        let kind = Some(history_command::Kind::Resume(resume));
+        self.run.node.propose(command::Kind::History(HistoryCommand { kind })).await.map(drop)
+    }
+}

@@ -1,0 +1,73 @@
+//! What a restore as of a time needs to know of table formats. The job is in `lakeport-replication`.
+
+mod delta;
+
+pub use delta::{DeltaState, Rollback};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use lakeport_proto::control::EntryRow;
+use lakeport_table_read::TableReader;
+use std::sync::Arc;
+
+/// Why a table was not restored, or that this is unknown.
+pub type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// The source of a restore. Keys are those of the table's bucket, and the time `u64::MAX` is the present.
+#[async_trait]
+pub trait PastFiles: Send + Sync {
+    /// The time to restore.
+    fn at_ms(&self) -> u64;
+
+    async fn exists(&self, key: &str, at_ms: u64) -> Result<bool, Failure>;
+
+    async fn read(&self, key: &str, at_ms: u64) -> Result<Bytes, Failure>;
+
+    /// Fails unless the store has these files as they were, or would have after a run that is not dry.
+    async fn require(&self, keys: Vec<String>) -> Result<(), Failure>;
+}
+
+/// What restoring a table takes, in the order of how much it undoes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Step {
+    /// Its log or its catalog entry is as it was.
+    Nothing,
+    /// It is gone or can't be read.
+    Recreate,
+    /// It has later commits, or another name.
+    RollBack,
+    /// Another table has taken its place.
+    Replace,
+}
+
+/// An Iceberg table or view as it was.
+#[derive(Clone, Debug)]
+pub struct PastTable {
+    /// Its `delta_version` may be too low.
+    pub row: EntryRow,
+    /// When it was next changed.
+    pub until_ms: Option<u64>,
+}
+
+/// The Iceberg catalog, which alone writes metadata files and moves pointers.
+#[async_trait]
+pub trait Catalog: Send + Sync {
+    fn table_reader(&self) -> &Arc<TableReader>;
+
+    /// Goes back from a row that may have later commits to the one of the time.
+    async fn rewind(&self, files: &dyn PastFiles, later: PastTable) -> Result<PastTable, Failure>;
+
+    /// Requires every file of the current snapshot.
+    async fn require_files(&self, files: &dyn PastFiles, past: &EntryRow) -> Result<(), Failure>;
+
+    async fn plan(&self, files: &dyn PastFiles, past: &EntryRow) -> Result<Step, Failure>;
+
+    /// Takes the step that was planned. The namespace and the files must exist.
+    async fn restore(
+        &self,
+        files: &dyn PastFiles,
+        past: &EntryRow,
+        step: Step,
+        owner: &str,
+    ) -> Result<(), Failure>;
+}
