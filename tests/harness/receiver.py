@@ -2,6 +2,7 @@
 
 import json
 import threading
+from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
@@ -13,6 +14,8 @@ class Receiver(ThreadingHTTPServer):
         super().__init__((host, 0), Handler)
         self.url, self.status = f"http://{host}:{self.server_port}/secret-path", 200
         self.records: list[Any] = []
+        # The status for a message.
+        self.answer: Callable[[Any], int] = lambda _: self.status
         self.tokens: set[str | None] = set()
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
@@ -29,7 +32,8 @@ class Handler(BaseHTTPRequestHandler):
     server: Receiver
 
     def do_POST(self) -> None:
-        message, status = json.loads(self.rfile.read(int(self.headers["content-length"]))), self.server.status
+        message = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        status = self.server.answer(message)
         if status == 200:
             self.server.tokens.add(self.headers["authorization"])
             self.server.records.extend(message["Records"])

@@ -10,6 +10,64 @@ routes! {
     PUT_WEBHOOK: Put "/webhooks/{name}", Webhooks, WebhookSpec => WebhookList;
     /// Remove a webhook, and drop its backlog
     DELETE_WEBHOOK: Delete "/webhooks/{name}", Webhooks, () => ();
+    /// Set failing events aside, so that the later events of their keys are sent
+    SKIP_EVENTS: Post "/webhooks/{name}/skipped", Webhooks, SkipEvents => FailedEvents;
+    /// List the latest 1,000 events that were set aside
+    LIST_SKIPPED_EVENTS: Get "/webhooks/{name}/skipped", Webhooks, () => FailedEvents;
+    /// Forget the events that were set aside
+    CLEAR_SKIPPED_EVENTS: Delete "/webhooks/{name}/skipped", Webhooks, () => ();
+}
+
+/// Whose values a record has where S3 and MinIO differ.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum EventFormat {
+    /// Amazon S3's.
+    #[default]
+    S3,
+    /// MinIO's `eventName`, `eventSource`, `eventVersion` and encoding of the key.
+    Minio,
+}
+
+/// Which events to set aside.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SkipEvents {
+    /// The key of a failing event.
+    pub key: String,
+    /// Whether every failing key that begins with `key` is meant.
+    #[serde(default)]
+    pub prefix: bool,
+    /// Whether the events that now wait behind the failing one are set aside too.
+    #[serde(default)]
+    pub all: bool,
+}
+
+/// An event that its webhook has not accepted.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct FailedEvent {
+    /// `BUCKET/KEY`, a table's location or UUID, or `shares`.
+    pub key: String,
+    /// Such as `s3:ObjectCreated:Put`.
+    pub event_name: String,
+    /// When it occurred.
+    pub event_time: String,
+    /// As in its record.
+    pub sequencer: String,
+    /// Why its last request failed; empty if it was set aside without one.
+    pub error: String,
+    /// The JSON to post; only in the list of the events that were set aside.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub body: Option<String>,
+}
+
+/// Events that a webhook has not accepted.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct FailedEvents {
+    /// Those of one key are in order.
+    pub events: Vec<FailedEvent>,
 }
 
 /// Where to send events. It is stored encrypted.
@@ -27,6 +85,12 @@ pub struct WebhookSpec {
     /// Whether it gets the events of all shares.
     #[serde(default)]
     pub shares: bool,
+    /// How long a request may take, from 1 to 900; by default 15.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout_seconds: Option<u64>,
+    /// By default `s3`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<EventFormat>,
 }
 
 /// A webhook, without its secrets.
@@ -43,7 +107,7 @@ pub struct Webhook {
     pub tables: bool,
     /// Whether it gets the events of all shares.
     pub shares: bool,
-    /// Rows of the change log that it has not passed. Not each is an event for it.
+    /// Rows of the change log that it has not passed, and events that wait for their key. Not each row is an event for it.
     pub backlog: u64,
     /// Events that the change log had no room for.
     pub dropped: u64,
@@ -53,6 +117,21 @@ pub struct Webhook {
     /// For the `If-Match` header of an update.
     #[serde(default)]
     pub revision: u64,
+    /// How long a request may take.
+    #[serde(default)]
+    pub timeout_seconds: u64,
+    /// The format of its records.
+    #[serde(default)]
+    pub format: EventFormat,
+    /// Keys whose next event has failed.
+    #[serde(default)]
+    pub failing_keys: u64,
+    /// The first 100 of these events, by key.
+    #[serde(default)]
+    pub failing: Vec<FailedEvent>,
+    /// Events that were set aside and are still kept.
+    #[serde(default)]
+    pub skipped: u64,
 }
 
 /// All webhooks.

@@ -43,6 +43,7 @@ struct Listener {
     watch: Watch,
     rule: NotificationRule,
     region: String,
+    owner: String,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -96,7 +97,13 @@ impl Listeners {
         let watch =
             Watch::begin(Logs(Arc::clone(self.gateway.metadata())), bucket.to_owned(), found.id);
         let watch = watch.await.map_err(|error| from_engine(error.into()))?;
-        let listener = Listener { watch, rule, region: self.region.clone(), _slot: slot };
+        let listener = Listener {
+            watch,
+            rule,
+            region: self.region.clone(),
+            owner: found.owner.clone(),
+            _slot: slot,
+        };
         let lines = futures::stream::try_unfold(listener, |listener| Box::pin(listener.next()));
         let lines = futures::StreamExt::chain(futures::stream::iter([Ok(PING)]), lines);
         let allowed = Allowed { principal, action, resource, context };
@@ -117,11 +124,13 @@ impl Listener {
                 return Err(io::Error::other("the listener fell behind the change log"));
             }
             let mut lines = String::new();
+            let context =
+                s3_event::Context { rule_id: "", region: &self.region, bucket_owner: &self.owner };
             for change in
                 page.changes.iter().filter(|change| self.rule.matches(change.kind(), &change.key))
             {
                 // MinIO's clients expect the prefix `s3:`, and a key that is not encoded.
-                let mut record = s3_event::record(change, "", &self.region);
+                let mut record = s3_event::record(change, context);
                 record["eventName"] = s3_event::name_of(change.kind()).into();
                 record["s3"]["object"]["key"] = change.key.as_str().into();
                 lines += &json!({ "Records": [record] }).to_string();

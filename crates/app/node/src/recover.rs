@@ -14,6 +14,10 @@ use lakeport_cluster::{
 use lakeport_env::{Clock, SystemClock, SystemRandom};
 use lakeport_kv::Kv;
 use lakeport_metadata::Freshness;
+use lakeport_metadata::control::ControlView;
+use lakeport_metadata::control::replicated::{EVENT_TARGET_PREFIX, PROMOTION_GAP};
+use lakeport_metadata::index::ORDERS_PER_MS;
+use lakeport_metadata::ranges::raise_order;
 use lakeport_proto::control::{HistoryCommand, command, history_command, outcome};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -114,7 +118,26 @@ pub(crate) async fn report_recovery(node: &ClusterNode, kv: &dyn Kv) -> Result<(
             bail!("could not record the recovery: {}", refused.detail);
         }
     }
+    skip_sequencers(node, &view, at_ms).await?;
     Ok(RecoveryMark(None).write(kv)?)
+}
+
+/// Webhooks may have had events of the lost commits, so the commit orders jump ahead, as in a restore.
+async fn skip_sequencers(node: &ClusterNode, view: &ControlView, at_ms: u64) -> Result<()> {
+    let has_webhooks =
+        view.sealed_secrets()?.iter().any(|row| row.name.starts_with(EVENT_TARGET_PREFIX));
+    let Some(map) = view.map()?.filter(|_| has_webhooks && !view.is_read_only()) else {
+        return Ok(());
+    };
+    let floor =
+        at_ms.saturating_mul(ORDERS_PER_MS).max(view.site()?.order_floor + PROMOTION_GAP / 2);
+    for &group in map.index_groups.keys() {
+        // A group that is lost must not keep the node from starting.
+        if let Err(error) = node.client().propose_index(group, raise_order(floor)).await {
+            tracing::warn!(group = group.0, %error, "events of this index group may repeat sequencers");
+        }
+    }
+    Ok(())
 }
 
 impl Store {

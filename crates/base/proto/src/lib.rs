@@ -3,6 +3,9 @@
 //!
 //! **Invariant:** a field number, once released, keeps its meaning for ever.
 
+mod notification;
+mod recovery;
+
 /// Records, commands and queries of the index plane.
 pub mod index {
     #![allow(clippy::all)]
@@ -68,6 +71,7 @@ impl index::BucketSettings {
             object_lock: self.object_lock,
             quota_bytes: self.quota_bytes,
             is_counted: self.is_counted,
+            recovery_window_ms: self.recovery_window_ms,
             notifications: self.notifications.clone(),
             ..Self::default()
         }
@@ -99,13 +103,6 @@ impl std::ops::AddAssign for index::Retained {
     }
 }
 
-impl index::NotificationRule {
-    /// Whether a change of this key is an event for the rule's target.
-    pub fn matches(&self, kind: index::ChangeKind, key: &str) -> bool {
-        self.kinds & kind.bit() != 0 && key.starts_with(&self.prefix) && key.ends_with(&self.suffix)
-    }
-}
-
 impl index::ChangeKind {
     /// Its bit in [`index::NotificationRule::kinds`].
     pub const fn bit(self) -> u32 {
@@ -115,5 +112,11 @@ impl index::ChangeKind {
     /// Whether the change added an object, which a delete marker is not.
     pub fn is_creation(self) -> bool {
         matches!(self, Self::Put | Self::Copy | Self::Complete)
+    }
+
+    /// Whether the change added an object, or changed its tags or lock.
+    pub fn leaves_an_object(self) -> bool {
+        self.is_creation()
+            || matches!(self, Self::PutTags | Self::DeleteTags | Self::Retention | Self::LegalHold)
     }
 }

@@ -6,11 +6,13 @@
 //! **Invariant:** a reader learns of every row that it has missed.
 
 mod logs;
+mod queues;
 mod reader;
 pub mod s3_event;
 mod trim;
 mod watch;
 
 pub use logs::{Heads, Logs, Positions};
+pub use queues::Queues;
 pub use reader::{Page, Reader};
 pub use watch::Watch;

@@ -60,7 +60,15 @@ impl Logs {
         after: u64,
         max: u32,
     ) -> Result<ChangePage, MetadataError> {
-        let ask = query::Kind::ReadChanges(ReadChanges { after, max });
+        self.ask(group, ReadChanges { after, max, queue: None }).await
+    }
+
+    pub(crate) async fn ask(
+        &self,
+        group: u32,
+        ask: ReadChanges,
+    ) -> Result<ChangePage, MetadataError> {
+        let ask = query::Kind::ReadChanges(ask);
         match self.0.query_index(IndexGroupId(group), ask).await? {
             answer::Kind::Changes(page) => Ok(page),
             _ => Err(unexpected(group, "the response is not a page of changes")),

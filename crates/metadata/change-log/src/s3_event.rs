@@ -1,6 +1,7 @@
 //! S3's names of events, and its message format.
 
 use lakeport_proto::index::{Change, ChangeKind};
+use lakeport_types::RequestId;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::macros::format_description;
@@ -30,6 +31,11 @@ pub fn parse_kinds<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<u32, 
     let advice = "use s3:ObjectCreated:*, s3:ObjectRemoved:*, s3:ObjectTagging:* or s3:LifecycleExpiration:*";
     let mut kinds = 0;
     for wanted in names {
+        let wanted = match wanted {
+            "s3:ObjectCreated:PutTagging" => name_of(ChangeKind::PutTags),
+            "s3:ObjectCreated:DeleteTagging" => name_of(ChangeKind::DeleteTags),
+            other => other,
+        };
         let found = NAMES.iter().filter(|(kind, name)| match wanted.strip_suffix(":*") {
             Some(family) => {
                 name.rsplit_once(':').is_some_and(|(own, _)| own == family)
@@ -65,31 +71,101 @@ pub fn print_time(ms: u64) -> String {
     time.ok().and_then(|time| time.format(form).ok()).unwrap_or_default()
 }
 
-/// An element of `Records`, as S3 writes it.
-pub fn record(change: &Change, rule_id: &str, region: &str) -> Value {
-    let key: String = url::form_urlencoded::byte_serialize(change.key.as_bytes()).collect();
-    let mut object =
-        json!({ "key": key.replace("%2F", "/"), "sequencer": format!("{:016X}", change.order) });
-    if change.kind().is_creation() {
+/// What a record says beside the change.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Context<'a> {
+    pub rule_id: &'a str,
+    pub region: &'a str,
+    pub bucket_owner: &'a str,
+}
+
+/// The address of the server's own changes, and of those that were logged without one. Parsers require an address.
+const OWN_ADDRESS: &str = "127.0.0.1";
+
+/// An element of `Records` as S3 writes it, with the fields that MinIO adds.
+pub fn record(change: &Change, context: Context<'_>) -> Value {
+    let source = change.source.clone().unwrap_or_default();
+    let address = if source.address.is_empty() { OWN_ADDRESS } else { &source.address };
+    json!({
+        "eventVersion": "2.1",
+        "eventSource": "aws:s3",
+        "awsRegion": context.region,
+        "eventTime": print_time(change.stamp_ms),
+        "eventName": name_of(change.kind()).trim_start_matches("s3:"),
+        "userIdentity": { "principalId": change.principal },
+        "requestParameters": {
+            "sourceIPAddress": address,
+            "principalId": change.principal,
+            "region": context.region,
+        },
+        "responseElements": {
+            "x-amz-request-id": RequestId(source.id).to_string(),
+            "x-amz-id-2": source.node.to_string(),
+        },
+        "s3": {
+            "s3SchemaVersion": "1.0",
+            "configurationId": context.rule_id,
+            "bucket": {
+                "name": change.bucket,
+                "ownerIdentity": { "principalId": context.bucket_owner },
+                "arn": format!("arn:aws:s3:::{}", change.bucket),
+            },
+            "object": object(change),
+        },
+        "source": { "host": address, "port": "", "userAgent": source.user_agent },
+    })
+}
+
+fn object(change: &Change) -> Value {
+    let key = encoded(&change.key).replace("%2F", "/");
+    let mut object = json!({ "key": key, "sequencer": format!("{:016X}", change.order) });
+    let is_described = change.source.is_some() && change.kind().leaves_an_object();
+    if is_described || change.kind().is_creation() {
         (object["size"], object["eTag"]) = (change.size.into(), change.etag.as_str().into());
     }
     if !change.version_id.is_empty() {
         object["versionId"] = change.version_id.as_str().into();
     }
-    json!({
-        "eventVersion": "2.1",
-        "eventSource": "aws:s3",
-        "awsRegion": region,
-        "eventTime": print_time(change.stamp_ms),
-        "eventName": name_of(change.kind()).trim_start_matches("s3:"),
-        "userIdentity": { "principalId": change.principal },
-        "requestParameters": {},
-        "responseElements": {},
-        "s3": {
-            "s3SchemaVersion": "1.0",
-            "configurationId": rule_id,
-            "bucket": { "name": change.bucket, "arn": format!("arn:aws:s3:::{}", change.bucket) },
-            "object": object,
-        },
-    })
+    if is_described {
+        let mut metadata = json!({ "content-type": "binary/octet-stream" });
+        for header in &change.headers {
+            metadata[&header.name] = header.value.as_str().into();
+        }
+        for entry in &change.user_metadata {
+            metadata[format!("X-Amz-Meta-{}", capitalised(&entry.name))] =
+                entry.value.as_str().into();
+        }
+        object["contentType"] = metadata["content-type"].clone();
+        object["userMetadata"] = metadata;
+    }
+    object
+}
+
+/// Gives a record MinIO's values where they differ from S3's.
+pub fn to_minio(record: &mut Value, change: &Change) {
+    record["eventVersion"] = "2.0".into();
+    record["eventSource"] = "minio:s3".into();
+    record["eventName"] = match change.kind() {
+        ChangeKind::PutTags => "s3:ObjectCreated:PutTagging",
+        ChangeKind::DeleteTags => "s3:ObjectCreated:DeleteTagging",
+        ChangeKind::Expired => name_of(ChangeKind::Delete),
+        ChangeKind::ExpiredMarker => name_of(ChangeKind::Marker),
+        kind => name_of(kind),
+    }
+    .into();
+    record["s3"]["object"]["key"] =
+        encoded(&change.key).replace('*', "%2A").replace("%7E", "~").into();
+}
+
+fn encoded(key: &str) -> String {
+    url::form_urlencoded::byte_serialize(key.as_bytes()).collect()
+}
+
+/// A header's name as Go writes it.
+fn capitalised(name: &str) -> String {
+    let before = std::iter::once('-').chain(name.chars());
+    name.chars()
+        .zip(before)
+        .map(|(c, before)| if before == '-' { c.to_ascii_uppercase() } else { c })
+        .collect()
 }

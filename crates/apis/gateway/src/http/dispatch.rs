@@ -20,6 +20,7 @@ use axum::response::IntoResponse;
 use futures::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
+use lakeport_metadata::index::request::{Caller, on_behalf_of};
 use std::sync::Arc;
 use tower::ServiceExt;
 
@@ -49,6 +50,13 @@ pub struct Apis {
     pub audit: Option<Arc<dyn AuditLog>>,
 }
 
+/// What events say of a request; `None` if it only reads.
+fn caller_of(request: &Request<Incoming>) -> Option<Caller> {
+    let info = request.extensions().get::<RequestInfo>().filter(|_| !request.method().is_safe())?;
+    let agent = request.headers().get(http::header::USER_AGENT);
+    Some(Caller::new(info.id, info.remote, agent.map_or(&[][..], |agent| agent.as_bytes())))
+}
+
 impl Apis {
     pub fn into_dispatch(self) -> Dispatch {
         let gateway = Arc::clone(&self.gateway);
@@ -59,7 +67,9 @@ impl Apis {
             let is_of_bucket = !is_reserved(path) || apis.names_bucket(&request);
             let format = ErrorFormat::of(request.method(), (!is_of_bucket).then_some(path));
             let trace = apis.trace(&request, is_of_bucket);
+            let caller = caller_of(&request);
             let handler = async move { apis.call(request, is_of_bucket).await };
+            let handler = on_behalf_of(caller, handler);
             let handler = panics::catch(format, handler);
             match trace {
                 Some(trace) => Box::pin(trace.follow(Arc::clone(&gateway), handler)),

@@ -4,8 +4,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::{Either, select};
 use lakeport_diagnostics::Code;
-use lakeport_metadata::control::{ControlMachine, ControlView, level_of};
-use lakeport_metadata::index::IndexMachine;
+use lakeport_metadata::control::{ControlMachine, ControlView, RECOVERY_WINDOW, level_of};
+use lakeport_metadata::index::{IndexMachine, request};
 use lakeport_metadata::{ApplyError, Freshness, MetadataClient, MetadataError, Plane};
 use lakeport_proto::{control, index};
 use lakeport_types::IndexGroupId;
@@ -39,7 +39,9 @@ impl MetadataClient for Groups {
         }
         // Commands carry the time only from the feature level at which every node can read it.
         let time = status.is_recorded.then(|| guard.command_time());
-        let command = Bytes::from(IndexMachine::encode_timed(command, time));
+        let source = request::source_of(&command, self.node)
+            .filter(|_| self.control.is_known_to_have(RECOVERY_WINDOW));
+        let command = Bytes::from(IndexMachine::encode_sourced(command, time, source));
         let outcome = self.propose(plane, command).await?;
         IndexMachine::decode_outcome(&outcome).map_err(|e| corrupt(plane, &e))
     }

@@ -80,6 +80,12 @@ impl ControlFreshness {
         self.transport.set_addresses(addresses.collect());
     }
 
+    /// Whether the last confirmed view, however old, has this feature level. The level never falls.
+    pub(crate) fn is_known_to_have(&self, level: u32) -> bool {
+        let map = self.confirmed.borrow().as_ref().and_then(|c| c.view.map().ok()?);
+        map.is_some_and(|map| map.cluster.feature_level >= level)
+    }
+
     pub(crate) fn age(&self) -> Option<Duration> {
         let at = self.confirmed.borrow().as_ref().map(|c| c.at)?;
         Some(self.clock.monotonic().saturating_sub(at))

@@ -4,7 +4,7 @@ use super::query;
 use crate::{ApplyContext, ApplyError, Overlay, StateMachine};
 use bytes::Bytes;
 use lakeport_kv::Rows;
-use lakeport_proto::index::{self, Answer, ClusterTime, Command, Outcome, Query};
+use lakeport_proto::index::{self, Answer, ClusterTime, Command, Outcome, Query, RequestSource};
 use lakeport_types::IndexGroupId;
 use prost::Message;
 
@@ -28,8 +28,16 @@ impl IndexMachine {
 
     /// As [`Self::encode_command`], with the cluster time. Nodes below feature level 11 would ignore it.
     pub fn encode_timed(command: index::command::Kind, time: Option<ClusterTime>) -> Vec<u8> {
-        let command = Command { version: COMMAND_VERSION, kind: Some(command), time };
-        command.encode_to_vec()
+        Self::encode_sourced(command, time, None)
+    }
+
+    /// As [`Self::encode_timed`], with what events say of the request. Nodes below feature level 16 would ignore it.
+    pub fn encode_sourced(
+        command: index::command::Kind,
+        time: Option<ClusterTime>,
+        source: Option<RequestSource>,
+    ) -> Vec<u8> {
+        Command { version: COMMAND_VERSION, kind: Some(command), time, source }.encode_to_vec()
     }
 
     /// Decodes what [`StateMachine::apply`] returned.
@@ -55,9 +63,11 @@ impl IndexMachine {
         ctx: ApplyContext,
         command: index::command::Kind,
         time: Option<ClusterTime>,
+        source: Option<RequestSource>,
     ) -> Result<index::outcome::Kind, ApplyError> {
         let n_writes = rows.n_writes();
         let mut tx = Tx::begin(rows, self.group, ctx, time)?;
+        tx.source = source;
         match apply::run(&mut tx, command) {
             Ok(outcome) => match apply::housekeeping(&mut tx) {
                 Ok(()) => {
@@ -104,7 +114,7 @@ impl StateMachine for IndexMachine {
                 return Err(ApplyError::UnknownCommand { machine: NAME, version });
             }
         };
-        let outcome = self.apply_timed(rows, ctx, kind, command.time)?;
+        let outcome = self.apply_timed(rows, ctx, kind, command.time, command.source)?;
         let outcome = Outcome { kind: Some(outcome) };
         Ok(outcome.encode_to_vec())
     }

@@ -18,6 +18,8 @@ mod machine;
 mod moved_rows;
 mod pointers;
 mod query;
+mod queues;
+pub mod request;
 mod restore;
 mod rows;
 #[cfg(test)]
@@ -37,3 +39,6 @@ const NAME: &str = "index";
 
 /// The bucket document with the notification configuration, as the S3 API wrote it.
 pub const NOTIFICATION_DOCUMENT: &str = "notification";
+
+/// No group commits so many changes in a millisecond. After a loss of commits, the orders go on from the time in this unit.
+pub const ORDERS_PER_MS: u64 = 1_000;

@@ -1,67 +1,47 @@
 //! Posts events to one webhook: at least once, and those of one key, table or share in order.
+//!
+//! Two loops share a [`Schedule`]: one posts, and the other reads the logs and stores the progress.
 
+use super::event::{Event, FAILING, HELD, SKIPPED, SKIPS, decode};
+use super::schedule::{Place, Schedule};
+use super::{PAGE_ROWS, SKIPPED_MAX, TIMEOUT_SECONDS, can_hold, read_all};
 use crate::config::Stored;
 use crate::error::{Error, Result};
-use crate::node::{Replication, lanes};
+use crate::node::Replication;
 use crate::status::control_position;
+use futures::stream::{FuturesUnordered, StreamExt};
 use http::header::AUTHORIZATION;
 use lakeport_admin_api::WebhookSpec;
-use lakeport_change_log::{Reader, s3_event};
-use lakeport_env::Backoff;
+use lakeport_change_log::{Heads, Queues, Reader};
 use lakeport_http::{ClientBuilder, Destination, authorization};
 use lakeport_metadata::control::ControlView;
-use lakeport_metadata::index::commit_of_file;
 use lakeport_proto::control::{ControlCursor, site_command};
 use lakeport_proto::index::Change;
 use lakeport_types::causes;
-use serde_json::{Value, json};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
-/// Requests to one webhook at once.
-const LANES: usize = 32;
-const REQUEST_TIME_MAX: Duration = Duration::from_secs(15);
-/// The pause after a failure doubles up to this.
-const PAUSE_MAX: Duration = Duration::from_secs(10);
-const CONTROL_PAGE: usize = 1_000;
-
-struct Event {
-    /// Events with the same subject keep their order.
-    subject: String,
-    body: Value,
-}
-
-impl Event {
-    /// `EventName` and `Key` are what receivers that were written for MinIO read.
-    fn new(name: &str, subject: String, record: &Value) -> Self {
-        Self { body: json!({ "EventName": name, "Key": subject, "Records": [record] }), subject }
-    }
-
-    fn of_lakeport(
-        name: &str,
-        subject: String,
-        (stamp_ms, sequence): (u64, u64),
-        fields: &Value,
-    ) -> Self {
-        let noun = if name.starts_with("Share:") { "share" } else { "table" };
-        let record = json!({
-            "eventVersion": "1.0",
-            "eventSource": "lakeport",
-            "eventTime": s3_event::print_time(stamp_ms),
-            "eventName": name,
-            "sequencer": format!("{sequence:016X}"),
-            noun: fields,
-        });
-        Self::new(&format!("lakeport:{name}"), subject, &record)
-    }
-}
+const CLIENT_RETRY: Duration = Duration::from_secs(10);
 
 struct Delivery<'a> {
     node: &'a Replication,
     webhook: &'a Stored<WebhookSpec>,
     client: reqwest::Client,
+    schedule: Mutex<Schedule>,
+    wake_poster: Notify,
+    wake_reader: Notify,
+}
+
+/// How far the logs are read.
+#[derive(Default)]
+struct Reading {
+    has_begun: bool,
+    at: Place,
+    reader: Option<Reader>,
 }
 
 impl Replication {
@@ -71,136 +51,251 @@ impl Replication {
             let builder = ClientBuilder::new(Destination::Webhook);
             match builder.ca_file(self.deps.ca_file.as_deref()).and_then(ClientBuilder::build) {
                 Ok(client) => break client,
-                Err(why) => self.note_result(&webhook.id, LANES, Some(&Error::failed(why))),
+                Err(why) => self.note_result(&webhook.id, 0, Some(&Error::failed(why))),
             }
-            sleep(PAUSE_MAX).await;
+            sleep(CLIENT_RETRY).await;
         };
-        let delivery = Delivery { node: &self, webhook: &webhook, client };
-        loop {
-            let result = Box::pin(delivery.round()).await;
-            self.note_result(&webhook.id, LANES, result.err().as_ref());
-            sleep(POLL_EVERY).await;
-        }
+        let delivery = Delivery {
+            node: &self,
+            webhook: &webhook,
+            client,
+            schedule: Mutex::default(),
+            wake_poster: Notify::new(),
+            wake_reader: Notify::new(),
+        };
+        futures::future::join(delivery.keep_reading(), delivery.keep_posting()).await;
     }
 }
 
 impl Delivery<'_> {
-    async fn round(&self) -> Result<()> {
+    async fn keep_reading(&self) {
+        let mut reading = Reading::default();
+        loop {
+            let result = Box::pin(self.round(&mut reading)).await;
+            let has_more = matches!(result, Ok(true));
+            let error = result.err().or_else(|| self.schedule.lock().error().map(Error::failed));
+            self.node.note_result(&self.webhook.id, 0, error.as_ref());
+            self.wake_poster.notify_one();
+            // Even with more to read, the requests and the leader's other work get their turn.
+            let pause = if has_more { Duration::from_millis(1) } else { POLL_EVERY };
+            let _ = timeout(pause, self.wake_reader.notified()).await;
+        }
+    }
+
+    /// Returns whether there is more to do at once.
+    async fn round(&self, reading: &mut Reading) -> Result<bool> {
         let (logs, id) = (&self.node.logs, &self.webhook.id);
         let view = self.node.view().await?;
         let heads = logs.heads(&view).await?;
-        let mut at = heads.positions_of(id);
-        let is_due = heads.backlog_of(id) > 0
-            && at.len() == heads.0.len()
-            && logs.is_unchanged_since(&view).await?;
-        self.control_events(view).await?;
-        let mut reader = Reader::new(logs, at.clone(), heads.positions());
-        while is_due && let Some(page) = reader.next().await? {
-            let events = page.changes.iter().flat_map(|change| self.events_of(change)).collect();
-            self.post_all(events).await;
-            logs.advance(id, &at, reader.positions()).await?;
-            at.clone_from(reader.positions());
+        let cursors =
+            Place { index: heads.positions_of(id), control: control_position(&view, id)? };
+        if cursors.index.len() < heads.0.len() {
+            return Ok(false);
+        }
+        let (queues, can_hold) = (Queues::of(logs, &heads, id), can_hold(&view)?);
+        // A former leader may have held events after this one began.
+        let has_orphans = heads.n_queued(id, HELD) > 0 && self.schedule.lock().n_holding() == 0;
+        if can_hold && (!reading.has_begun || has_orphans) {
+            self.adopt(&queues, reading.has_begun).await?;
+        }
+        reading.has_begun = true;
+        for (group, position) in &cursors.index {
+            reading.at.index.entry(*group).or_insert(*position);
+        }
+        reading.at.control = cursors.control.and(reading.at.control.max(cursors.control));
+        let has_more = self.read(&view, &heads, reading).await?;
+        drop(view);
+        self.wake_poster.notify_one();
+        if !has_more || !self.schedule.lock().has_room() {
+            self.schedule.lock().sweep();
+            if heads.n_queued(id, SKIPS) > 0 {
+                for row in read_all(&queues, SKIPS).await? {
+                    self.schedule.lock().skip(&String::from_utf8_lossy(&row.key), decode(&row)?);
+                }
+            }
+        }
+        let n_held = can_hold.then(|| heads.n_queued(id, HELD));
+        let has_loaded = self.store(&queues, n_held, &cursors).await?;
+        queues.drop_first(SKIPPED, heads.n_queued(id, SKIPPED).saturating_sub(SKIPPED_MAX)).await?;
+        Ok(has_loaded || (has_more && self.schedule.lock().has_room()))
+    }
+
+    /// Finds the subjects that have held events, and at the start those that were failing.
+    async fn adopt(&self, queues: &Queues, has_begun: bool) -> Result<()> {
+        let mut from = Vec::new();
+        loop {
+            let rows = queues.read(HELD, from.clone(), PAGE_ROWS).await?;
+            if rows.is_empty() {
+                break;
+            }
+            for row in &rows {
+                let subject = decode::<Event>(row)?.subject;
+                from = [subject.as_bytes(), &[1]].concat();
+                self.schedule.lock().adopt_held(subject);
+            }
+        }
+        if !has_begun {
+            for row in read_all(queues, FAILING).await? {
+                self.schedule.lock().adopt_failure(decode(&row)?);
+            }
         }
         Ok(())
     }
 
-    fn events_of(&self, change: &Change) -> Vec<Event> {
-        let rules = change.rules.iter().filter(|rule| rule.target == self.webhook.id);
-        let mut events: Vec<Event> = rules
-            .map(|rule| {
-                let record = s3_event::record(change, &rule.id, &self.node.deps.region);
-                Event::new(
-                    s3_event::name_of(change.kind()),
-                    format!("{}/{}", change.bucket, change.key),
-                    &record,
-                )
-            })
-            .collect();
-        if let Some((table, version)) = commit_of_file(&change.key)
-            .filter(|_| self.webhook.value.tables && change.kind().is_creation())
-        {
-            let location = format!("s3://{}/{}", change.bucket, table.trim_end_matches('/'));
-            let fields =
-                json!({ "format": "delta", "location": location, "version": version.to_string() });
-            events.push(Event::of_lakeport(
-                "Table:Committed",
-                location,
-                (change.stamp_ms, change.order),
-                &fields,
-            ));
+    /// Reads one page of each kind of log, if there is room. Returns whether more may follow.
+    async fn read(&self, view: &ControlView, heads: &Heads, reading: &mut Reading) -> Result<bool> {
+        if !self.schedule.lock().has_room() {
+            return Ok(true);
         }
-        events
+        let has_control = self.read_control(view, &mut reading.at)?;
+        let (logs, end) = (&self.node.logs, heads.positions());
+        let mut reader = match reading.reader.take() {
+            Some(reader) => reader,
+            None if end == reading.at.index => return Ok(has_control),
+            None if !logs.is_unchanged_since(view).await? => return Ok(true),
+            None => Reader::new(logs, reading.at.index.clone(), end),
+        };
+        let Some(page) = reader.next().await? else {
+            let n_unread = heads
+                .positions()
+                .values()
+                .sum::<u64>()
+                .saturating_sub(reading.at.index.values().sum());
+            return Ok(has_control || n_unread >= u64::from(PAGE_ROWS));
+        };
+        let events = self.events_of(view, page.changes)?;
+        reading.at.index.extend(reader.positions());
+        self.schedule.lock().add(events, reading.at.clone());
+        reading.reader = Some(reader);
+        Ok(true)
     }
 
-    async fn control_events(&self, view: ControlView) -> Result<()> {
-        let Some(after) = control_position(&view, &self.webhook.id)? else {
-            return Ok(());
+    fn events_of(&self, view: &ControlView, changes: Vec<Change>) -> Result<Vec<Event>> {
+        let (id, mut events) = (&self.webhook.id, Vec::new());
+        for change in changes {
+            events.extend(Event::of_commit(&change).filter(|_| self.webhook.value.tables));
+            if change.rules.iter().any(|rule| rule.target == *id) {
+                let bucket =
+                    view.bucket(&change.bucket)?.filter(|bucket| bucket.id.0 == change.bucket_id);
+                let owner = bucket.map(|bucket| bucket.owner).unwrap_or_default();
+                events.extend(Event::of_rules(change, id, &owner));
+            }
+        }
+        Ok(events)
+    }
+
+    /// Returns whether the page was full.
+    fn read_control(&self, view: &ControlView, at: &mut Place) -> Result<bool> {
+        let Some(after) = at.control else {
+            return Ok(false);
         };
-        let (changes, epoch) = (view.changes(after, CONTROL_PAGE)?, view.site()?.epoch);
-        // A dead endpoint must not keep a snapshot of the metadata open.
-        drop(view);
+        let (changes, epoch) = (view.changes(after, PAGE_ROWS as usize)?, view.site()?.epoch);
         let (spec, mut events) = (&self.webhook.value, Vec::new());
         for change in &changes {
-            for event in &change.events {
+            at.control = Some(change.number);
+            for (event, index) in change.events.iter().zip(0..) {
                 // A token's event names no share, so all events of shares keep one order.
                 let (is_wanted, subject) = event
                     .fields
                     .get("uuid")
                     .map_or((spec.shares, "shares"), |uuid| (spec.tables, uuid));
-                if is_wanted {
+                events.extend(is_wanted.then(|| Event {
+                    subject: subject.to_owned(),
                     // Each site counts for itself, and the sequencer must go on rising after a promotion.
-                    let sequence = epoch << 48 | change.number;
-                    events.push(Event::of_lakeport(
-                        &event.name,
-                        subject.to_owned(),
-                        (change.stamp_ms, sequence),
-                        &json!(event.fields),
-                    ));
-                }
+                    sequencer: (epoch << 48) + change.number.max(change.sequence),
+                    index,
+                    stamp_ms: change.stamp_ms,
+                    other: Some(event.clone()),
+                    ..Event::default()
+                }));
             }
         }
-        self.post_all(events).await;
-        if let Some(last) = changes.last() {
-            let cursor = ControlCursor {
-                name: self.webhook.id.clone(),
-                position: last.number,
-                n_dropped: 0,
-            };
+        self.schedule.lock().add(events, at.clone());
+        Ok(changes.len() == PAGE_ROWS as usize)
+    }
+
+    /// Stores the edits, and only then moves the cursors and reads held events. Returns whether it read any.
+    /// `n_held` is `None` below the feature level that has queues.
+    async fn store(&self, queues: &Queues, n_held: Option<u64>, cursors: &Place) -> Result<bool> {
+        let (passed, (to_load, max), edits) = {
+            let mut schedule = self.schedule.lock();
+            match n_held {
+                Some(n_held) => schedule.hold(n_held),
+                // They are written when the level has risen.
+                None => schedule.edits.retain(|_, value| !value.is_empty()),
+            }
+            let edits = n_held.map(|_| schedule.edits.clone()).unwrap_or_default();
+            (schedule.passed(), schedule.to_load(), edits)
+        };
+        let mut rows: Vec<_> = edits
+            .iter()
+            .map(|((queue, key), value)| queues.row(*queue, key.clone(), value.clone()))
+            .collect();
+        // An event that is set aside has its new row before it loses the old one.
+        rows.sort_by_key(|row| row.value.is_empty());
+        queues.edit(&rows).await?;
+        self.schedule.lock().edits.retain(|key, value| edits.get(key) != Some(&*value));
+        self.node.logs.advance(&self.webhook.id, &cursors.index, &passed.index).await?;
+        if let Some((from, position)) = cursors.control.zip(passed.control)
+            && from < position
+        {
+            let cursor = ControlCursor { name: self.webhook.id.clone(), position, n_dropped: 0 };
             self.node.change_site(site_command::Kind::Cursor(cursor)).await?;
         }
-        Ok(())
+        for name in to_load.iter().take(PAGE_ROWS as usize) {
+            let prefix = [name.as_bytes(), &[0]].concat();
+            let rows =
+                queues.read(HELD, prefix.clone(), u32::try_from(max).unwrap_or(PAGE_ROWS)).await?;
+            let events = rows
+                .iter()
+                .filter(|row| row.key.starts_with(&prefix))
+                .map(decode)
+                .collect::<Result<_>>()?;
+            self.schedule.lock().load(name, events);
+            self.wake_poster.notify_one();
+        }
+        Ok(!to_load.is_empty())
     }
 
-    /// Returns when the webhook has accepted them all.
-    async fn post_all(&self, events: Vec<Event>) {
-        let lanes = lanes(LANES, events, |event| &event.subject).into_iter().enumerate();
-        let lanes: Vec<_> = lanes.map(|(lane, events)| self.post_in_order(lane, events)).collect();
-        futures::future::join_all(lanes).await;
-    }
-
-    async fn post_in_order(&self, lane: usize, events: Vec<Event>) {
-        let count = |result| {
-            metrics::counter!("lakeport_webhook_requests_total", "webhook" => self.webhook.name().to_owned(), "result" => result).increment(1)
-        };
-        for event in events {
-            let mut retries = Backoff::doubling(POLL_EVERY, PAUSE_MAX).start();
-            while let Err(why) = self.post(&event.body).await {
-                count("failed");
-                self.node.note_result(&self.webhook.id, lane, Some(&Error::failed(why)));
-                retries.wait().await;
+    async fn keep_posting(&self) {
+        let mut requests = FuturesUnordered::new();
+        loop {
+            let due = {
+                let mut schedule = self.schedule.lock();
+                while let Some(event) = schedule.start() {
+                    requests.push(async move { (self.post(&event).await, event) });
+                }
+                schedule.next_retry().unwrap_or_else(|| Instant::now() + POLL_EVERY)
+            };
+            let (result, event) = tokio::select! {
+                biased;
+                Some(ended) = requests.next() => ended,
+                _ = timeout_at(due, self.wake_poster.notified()) => continue,
+            };
+            let label = if result.is_ok() { "delivered" } else { "failed" };
+            metrics::counter!("lakeport_webhook_requests_total", "webhook" => self.webhook.name().to_owned(), "result" => label).increment(1);
+            if self.schedule.lock().finish(event, result) {
+                self.wake_reader.notify_one();
             }
-            count("delivered");
-            self.node.note_result(&self.webhook.id, lane, None);
         }
     }
 
-    async fn post(&self, body: &Value) -> Result<(), String> {
-        let mut request =
-            self.client.post(&self.webhook.value.url).timeout(REQUEST_TIME_MAX).json(body);
-        if let Some(token) = &self.webhook.value.token {
+    async fn post(&self, event: &Event) -> Result<(), String> {
+        let spec = &self.webhook.value;
+        let body = event.body(spec.format.unwrap_or_default(), &self.node.deps.region);
+        let allowed = Duration::from_secs(spec.timeout_seconds.unwrap_or(TIMEOUT_SECONDS));
+        let mut request = self.client.post(&spec.url).timeout(allowed).json(&body);
+        if let Some(token) = &spec.token {
             request = request.header(AUTHORIZATION, authorization(token)?);
         }
-        let mut response = request.send().await.map_err(|error| causes(&error.without_url()))?;
+        let mut response = request.send().await.map_err(|error| {
+            match error.is_timeout() && !error.is_connect() {
+                true => {
+                    format!("the request timed out after {allowed:?} (see `webhook add --timeout`)")
+                }
+                false => causes(&error.without_url()),
+            }
+        })?;
         // So that the connection is used again.
         while let Ok(Some(_)) = response.chunk().await {}
         match response.status() {

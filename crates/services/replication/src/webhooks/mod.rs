@@ -1,23 +1,96 @@
 //! Webhooks: their configuration, and their cursors in the logs.
 
 mod deliver;
+mod event;
+mod schedule;
+mod skip;
 
 use crate::config::{self, Stored, removal};
 use crate::error::{Error, Result};
-use crate::node::Replication;
+use crate::node::{Replication, map_of};
 use crate::versions::buckets_of;
+use event::{FAILING, HELD, SKIPPED, decode};
 use futures::future::BoxFuture;
-use lakeport_admin_api::{Webhook, WebhookList, WebhookSpec};
-use lakeport_change_log::Heads;
+use lakeport_admin_api::{EventFormat, Webhook, WebhookList, WebhookSpec};
+use lakeport_change_log::{Heads, Queues};
 use lakeport_http::validate_endpoint;
-use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::replicated::EVENT_TARGET_PREFIX;
+use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW};
+use lakeport_metadata::ranges::raise_order;
 use lakeport_proto::control::{Basis, ControlCursor, site_command};
 use lakeport_proto::index::change_log_command::Kind;
-use lakeport_proto::index::{LogCursor, LogScope};
+use lakeport_proto::index::{LogCursor, LogScope, QueueRow};
+use lakeport_types::IndexGroupId;
 
 /// Each reads the logs by itself.
 const WEBHOOKS_MAX: usize = 16;
+/// The default time-out of a request.
+const TIMEOUT_SECONDS: u64 = 15;
+/// A request that hangs takes one of the webhook's few places for so long.
+const TIMEOUT_SECONDS_MAX: u64 = 900;
+const PAGE_ROWS: u32 = 1_000;
+/// The list names so many failing events of each webhook.
+const NAMED_MAX: u32 = 100;
+/// So many of the latest events that were set aside are kept. One response has them all.
+const SKIPPED_MAX: u64 = 1_000;
+/// The stored URL has the time-out and format after this, as a fragment. A standby with an older version reads the
+/// same configuration, and would refuse further fields.
+const OPTIONS: &str = "#lakeport=";
+
+fn to_stored(spec: &WebhookSpec) -> WebhookSpec {
+    let mut stored = spec.clone();
+    let options = (stored.timeout_seconds.take(), stored.format.take());
+    if options != (None, None) || stored.url.contains(OPTIONS) {
+        stored.url = format!("{}{OPTIONS}{}", spec.url, serde_json::json!(options));
+    }
+    stored
+}
+
+fn read_options(spec: &mut WebhookSpec) {
+    if let Some(at) = spec.url.rfind(OPTIONS)
+        && let Ok(options) = serde_json::from_str::<(Option<u64>, Option<EventFormat>)>(
+            &spec.url[at + OPTIONS.len()..],
+        )
+    {
+        (spec.timeout_seconds, spec.format) = options;
+        spec.url.truncate(at);
+    }
+}
+
+/// Whether all nodes know the queues of webhooks.
+fn can_hold(view: &ControlView) -> Result<bool> {
+    Ok(map_of(view)?.cluster.feature_level >= RECOVERY_WINDOW)
+}
+
+fn require_level(view: &ControlView, what: &str) -> Result<()> {
+    match can_hold(view)? {
+        true => Ok(()),
+        false => Err(Error::conflict(
+            format!("{what} needs feature level {RECOVERY_WINDOW}"),
+            "upgrade all nodes, and reset the setting feature_level.hold",
+        )),
+    }
+}
+
+fn no_such_webhook(name: &str) -> Error {
+    Error::new(
+        "NoSuchWebhook",
+        format!("there is no webhook '{name}'"),
+        "see `lakeport admin webhook list`",
+    )
+}
+
+/// For the queues that are no longer than the schedule has subjects.
+async fn read_all(queues: &Queues, queue: u32) -> Result<Vec<QueueRow>> {
+    let mut rows = Vec::<QueueRow>::new();
+    loop {
+        let from = rows.last().map(|last| [&last.key[..], &[0]].concat()).unwrap_or_default();
+        match queues.read(queue, from, PAGE_ROWS).await? {
+            page if page.is_empty() => return Ok(rows),
+            page => rows.extend(page),
+        }
+    }
+}
 
 pub(crate) fn describe(
     view: &ControlView,
@@ -35,16 +108,25 @@ pub(crate) fn describe(
         origin: validate_endpoint("webhook", &webhook.value.url, None).unwrap_or_default(),
         tables: webhook.value.tables,
         shares: webhook.value.shares,
-        backlog: backlog + heads.backlog_of(&webhook.id),
+        backlog: backlog + heads.backlog_of(&webhook.id) + heads.n_queued(&webhook.id, HELD),
         dropped: dropped
             + heads.cursors(&webhook.id).map(|(_, cursor)| cursor.n_dropped).sum::<u64>(),
         error: None,
+        timeout_seconds: webhook.value.timeout_seconds.unwrap_or(TIMEOUT_SECONDS),
+        format: webhook.value.format.unwrap_or_default(),
+        failing_keys: heads.n_queued(&webhook.id, FAILING),
+        failing: Vec::new(),
+        skipped: heads.n_queued(&webhook.id, SKIPPED),
     })
 }
 
 impl Replication {
     pub(crate) fn stored_webhooks(&self, view: &ControlView) -> Result<Vec<Stored<WebhookSpec>>> {
-        self.all_stored(view, EVENT_TARGET_PREFIX)
+        let mut webhooks = self.all_stored(view, EVENT_TARGET_PREFIX)?;
+        for webhook in &mut webhooks {
+            read_options(&mut webhook.value);
+        }
+        Ok(webhooks)
     }
 
     pub fn webhooks(&self) -> BoxFuture<'_, Result<WebhookList>> {
@@ -56,7 +138,14 @@ impl Replication {
                     (self.logs.heads(&view).await?, self.leader_progress().await?);
                 for webhook in &stored {
                     let error = progress.get(&webhook.id).and_then(crate::peers::Progress::error);
-                    list.webhooks.push(Webhook { error, ..describe(&view, &heads, webhook)? });
+                    let mut status = Webhook { error, ..describe(&view, &heads, webhook)? };
+                    if status.failing_keys > 0 {
+                        let queues = Queues::of(&self.logs, &heads, &webhook.id);
+                        for row in queues.read(FAILING, Vec::new(), NAMED_MAX).await? {
+                            status.failing.push(skip::describe(decode(&row)?));
+                        }
+                    }
+                    list.webhooks.push(status);
                 }
             }
             Ok(list)
@@ -74,7 +163,15 @@ impl Replication {
             config::check_name(name)?;
             validate_endpoint("webhook", &spec.url, spec.token.as_deref())
                 .map_err(Error::invalid)?;
+            if spec.timeout_seconds.is_some_and(|n| !(1..=TIMEOUT_SECONDS_MAX).contains(&n)) {
+                return Err(Error::invalid(format!(
+                    "the time-out is 1 to {TIMEOUT_SECONDS_MAX} seconds"
+                )));
+            }
             let view = self.upgraded_view().await?;
+            if spec.timeout_seconds.is_some() || spec.format.is_some() {
+                require_level(&view, "a webhook's time-out or format")?;
+            }
             if self.stored_webhooks(&view)?.iter().filter(|other| other.name() != name).count()
                 >= WEBHOOKS_MAX
             {
@@ -82,7 +179,16 @@ impl Replication {
             }
             let id = format!("{EVENT_TARGET_PREFIX}{name}");
             let heads = self.logs.heads(&view).await?;
-            self.store(self.sealed(&id, &spec), based_on).await?;
+            let (is_new, is_first) =
+                (view.sealed_secret(&id)?.is_none(), self.stored_webhooks(&view)?.is_empty());
+            self.store(self.sealed(&id, &to_stored(&spec)), based_on).await?;
+            if is_new {
+                // The removal of a namesake may have been interrupted.
+                Queues::of(&self.logs, &heads, &id).clear().await?;
+            }
+            if is_first {
+                self.align_orders(&heads).await?;
+            }
             self.ensure_cursors(&view, &heads, (&id, &spec), true).await
         })
     }
@@ -97,11 +203,7 @@ impl Replication {
         Box::pin(async move {
             let (view, id) = (self.view().await?, format!("{EVENT_TARGET_PREFIX}{name}"));
             if view.sealed_secret(&id)?.is_none() {
-                return Err(Error::new(
-                    "NoSuchWebhook",
-                    format!("there is no webhook '{name}'"),
-                    "see `lakeport admin webhook list`",
-                ));
+                return Err(no_such_webhook(name));
             }
             for (_, bucket) in buckets_of(&view)? {
                 let settings = self
@@ -117,8 +219,21 @@ impl Replication {
                 }
             }
             self.store(removal(&id), based_on).await?;
-            self.remove_unused_cursors(&self.logs.heads(&view).await?).await
+            self.remove_unused_cursors(&self.logs.heads(&view).await?).await?;
+            let heads = self.logs.heads(&view).await?;
+            Ok(Queues::of(&self.logs, &heads, &id).clear().await?)
         })
+    }
+
+    /// While the store had no webhook, a bucket may have been created again in a group with lower sequencers.
+    async fn align_orders(&self, heads: &Heads) -> Result<()> {
+        let highest = heads.last_order();
+        for (group, head) in &heads.0 {
+            if head.last_order < highest {
+                self.logs.0.propose_index(IndexGroupId(*group), raise_order(highest)).await?;
+            }
+        }
+        Ok(())
     }
 
     /// A missing cursor begins at these heads if `is_new`, and otherwise at the oldest row.

@@ -4,6 +4,7 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::object_meta::to_tags;
 use futures::future::BoxFuture;
+use lakeport_metadata::control::replicated::EVENT_TARGET_PREFIX;
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::{control, index};
 use lakeport_types::{BucketId, BucketName, IndexGroupId};
@@ -86,8 +87,26 @@ impl Engine {
         })
     }
 
+    /// Raises a group's commit order to the highest of the store, if the store has webhooks. The orders are the sequencers
+    /// of events, and a deleted bucket with the same name may have been in any group.
+    pub async fn continue_sequencers(&self, group: IndexGroupId) -> Result<(), Error> {
+        let view = self.metadata().control(Freshness::Linearizable).await?;
+        let secrets = view.sealed_secrets().map_err(MetadataError::from)?;
+        let has_webhooks = secrets.iter().any(|row| row.name.starts_with(EVENT_TARGET_PREFIX));
+        let Some(map) = view.map().map_err(MetadataError::from)?.filter(|_| has_webhooks) else {
+            return Ok(());
+        };
+        let (mut orders, highest) =
+            self.last_orders_of(map.index_groups.keys().copied().collect()).await?;
+        orders.retain(|(other, _)| *other == group);
+        self.raise_orders(orders, highest).await
+    }
+
     /// The deed and the end of an intent to create. Does nothing twice.
     pub(super) async fn finish_create(&self, intent: &Intent) -> Result<(), Error> {
+        if !BucketName::is_internal(&intent.name) {
+            Box::pin(self.continue_sequencers(intent.group)).await?;
+        }
         let create = index::command::Kind::CreateBucket(index::CreateBucket {
             bucket_id: intent.id.0,
             name: intent.name.clone(),

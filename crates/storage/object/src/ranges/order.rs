@@ -29,6 +29,13 @@ impl Engine {
     ) -> Result<(Vec<(IndexGroupId, u64)>, u64), MetadataError> {
         let mut groups: BTreeSet<IndexGroupId> = map.ranges().map(|range| range.group).collect();
         groups.extend(map.moving.as_ref().map(|moving| moving.target));
+        self.last_orders_of(groups).await
+    }
+
+    pub(crate) async fn last_orders_of(
+        &self,
+        groups: BTreeSet<IndexGroupId>,
+    ) -> Result<(Vec<(IndexGroupId, u64)>, u64), MetadataError> {
         let mut asked = Vec::new();
         for group in groups {
             asked.push(async move {
@@ -47,7 +54,11 @@ impl Engine {
         Ok((orders, highest.unwrap_or(0)))
     }
 
-    async fn raise_orders(&self, orders: Vec<(IndexGroupId, u64)>, to: u64) -> Result<(), Error> {
+    pub(crate) async fn raise_orders(
+        &self,
+        orders: Vec<(IndexGroupId, u64)>,
+        to: u64,
+    ) -> Result<(), Error> {
         let mut raised = Vec::new();
         for (group, order) in orders {
             if order < to {

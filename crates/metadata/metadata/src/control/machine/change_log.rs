@@ -4,17 +4,21 @@ use super::change::{Applied, Change, Stop, done};
 use super::{Changes, check, events};
 use crate::control::keys as key;
 use crate::control::replicated::lane_of;
-use crate::control::rows::{decode, scan};
+use crate::control::rows::{decode, lookup, scan};
 use crate::index::limits::MAX_CURSORS;
 use bytes::Bytes;
 use lakeport_kv::Rows;
-use lakeport_proto::control::{ControlChange, ControlCursor, Counters};
+use lakeport_proto::control::{ClusterRow, ControlChange, ControlCursor, Counters};
 use prost::Message;
 
 /// About 100,000 table commits. Every node has the whole log.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 /// Beyond this a comparison of all rows costs a replica little more.
 const KEY_BYTES_MAX: usize = 256 << 10;
+/// The sequence of events follows the time, which a restore does not set back. No store commits so many in a millisecond.
+const SEQUENCES_PER_MS: u64 = 64;
+/// The higher bits of a sequencer count promotions.
+const SEQUENCE_MAX: u64 = 1 << 48;
 
 /// Adds the row for a command to its changes. `before` are the rows without them.
 pub(super) fn record(
@@ -27,13 +31,23 @@ pub(super) fn record(
     };
     let keys = || changes.iter().map(|(key, _)| key).filter(|key| lane_of(key).is_some());
     let is_incomplete = keys().map(Vec::len).sum::<usize>() > KEY_BYTES_MAX;
-    let row = ControlChange {
+    let mut row = ControlChange {
         number: log.last + 1,
         stamp_ms: counters.last_stamp_ms,
         keys: keys().filter(|_| !is_incomplete).map(|key| Bytes::copy_from_slice(key)).collect(),
         is_incomplete,
         events: events::of(before, changes)?,
+        sequence: 0,
     };
+    if !row.events.is_empty()
+        && lookup::<ClusterRow>(before, "cluster", &key::single(key::CLUSTER))?
+            .is_some_and(|cluster| cluster.feature_level >= crate::control::RECOVERY_WINDOW)
+    {
+        let by_time = row.stamp_ms.saturating_mul(SEQUENCES_PER_MS);
+        let floor = if by_time < SEQUENCE_MAX { by_time } else { 0 };
+        row.sequence = (log.last_sequence + 1).max(row.number).max(floor);
+        log.last_sequence = row.sequence;
+    }
     log.bytes += row.encoded_len() as u64;
     let mut dropped = Vec::new();
     while log.bytes > LOG_BYTES_MAX && log.trimmed < log.last {

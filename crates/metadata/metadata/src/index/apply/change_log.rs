@@ -8,14 +8,14 @@ use super::{Step, Stop, Tx, contradiction, origin, versions};
 use crate::index::delta_logs::commit_of_file;
 use crate::index::keys::{self, table};
 use crate::index::limits::{CHANGE_LOG_ROWS, MAX_CURSORS, TRIM_ROWS};
-use crate::index::rows;
 use crate::index::version_row::VersionRow;
+use crate::index::{queues, rows};
 use lakeport_proto::index::change_log_command::Kind;
 use lakeport_proto::index::command::Kind as Command;
 use lakeport_proto::index::outcome::Kind as Outcome;
 use lakeport_proto::index::{
     BucketRow, Change, ChangeKind, ChangeLog, ChangeLogCommand, Done, LegalHold, LogCursor,
-    LogCursors, LogScope, MatchedRule, ObjectVersion,
+    LogCursors, LogScope, MatchedRule, ObjectVersion, QueueLength, QueueLengths, QueueRow,
 };
 use lakeport_types::BucketName;
 
@@ -173,13 +173,16 @@ fn describe(
     version: &ObjectVersion,
 ) -> Option<Change> {
     let (kind, log) = (tx.cause.kind, log(tx));
-    let rules = bucket.notifications.iter().filter(|rule| rule.matches(kind, key));
+    let rules = bucket.notifications.iter().filter(|rule| {
+        rule.matches(kind, key) || (tx.source.is_some() && rule.matches_as_pattern(kind, key))
+    });
     let rules: Vec<_> = rules
         .map(|rule| MatchedRule { id: rule.id.clone(), target: rule.target.clone() })
         .collect();
-    let is_needed = !rules.is_empty()
-        || tx.stamp_ms < log.watched_until_ms
-        || is_in_scope(log.scope(), kind, key);
+    let is_event = !rules.is_empty() || tx.stamp_ms < log.watched_until_ms;
+    let source = tx.source.as_ref().filter(|_| is_event);
+    let described = source.and(Some(version)).filter(|_| kind.leaves_an_object());
+    let is_needed = is_event || is_in_scope(log.scope(), kind, key);
     (is_needed && !tx.is_replica() && !BucketName::is_internal(&bucket.name)).then(|| Change {
         kind: kind.into(),
         bucket_id: bucket.id,
@@ -192,6 +195,9 @@ fn describe(
         principal: tx.cause.principal.clone(),
         is_undelete: tx.cause.is_undelete,
         rules,
+        source: source.cloned(),
+        headers: described.map(|version| version.headers.clone()).unwrap_or_default(),
+        user_metadata: described.map(|version| version.user_metadata.clone()).unwrap_or_default(),
         ..Change::default()
     })
 }
@@ -231,9 +237,37 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: ChangeLogCommand) -> Step<Outcome> {
         Kind::Trim(through) => trim(tx, &cursors, through)?,
         Kind::Limit(limit) => log_mut(tx).limit = limit,
         Kind::WatchMs(ms) => log_mut(tx).watched_until_ms = tx.stamp_ms.saturating_add(ms),
+        Kind::Mark(mark) => log_mut(tx).mark = now.mark.max(mark),
+        Kind::EditQueues(edit) => edit_queues(tx, &cursors, edit.rows)?,
     }
     store(tx, cursors);
     Ok(Outcome::Done(Done {}))
+}
+
+/// A reader that was removed gets no new rows.
+fn edit_queues(tx: &mut Tx<'_, '_>, cursors: &[LogCursor], rows: Vec<QueueRow>) -> Step<()> {
+    let has_cursor = |row: &QueueRow| cursors.iter().any(|cursor| cursor.name == row.cursor);
+    if rows.iter().any(|row| !row.value.is_empty() && !has_cursor(row)) {
+        return Err(Stop::invalid("the change log has no such reader"));
+    }
+    let mut lengths = queues::lengths(tx.rows())?;
+    for row in rows {
+        let key = queues::key_of(&row);
+        let known = lengths.iter().position(|q| q.cursor == row.cursor && q.queue == row.queue);
+        let at = known.unwrap_or_else(|| {
+            lengths.push(QueueLength { cursor: row.cursor, queue: row.queue, n_rows: 0 });
+            lengths.len() - 1
+        });
+        let n_others = lengths[at].n_rows.saturating_sub(tx.exists(&key)?.into());
+        lengths[at].n_rows = n_others + u64::from(!row.value.is_empty());
+        match row.value.is_empty() {
+            true => tx.delete(key),
+            false => tx.put_raw(key, row.value),
+        }
+    }
+    lengths.retain(|queue| queue.n_rows > 0);
+    tx.put([table::QUEUE_LENGTHS], &QueueLengths { queues: lengths });
+    Ok(())
 }
 
 fn store(tx: &mut Tx<'_, '_>, cursors: Vec<LogCursor>) {

@@ -3,7 +3,9 @@ use crate::index::rows::read_message;
 use crate::index::{keys, moved_rows};
 use crate::{ApplyContext, ApplyError, Overlay};
 use lakeport_kv::Rows;
-use lakeport_proto::index::{ClusterTime, GroupRow, Origin, Reason, Refused, Striped};
+use lakeport_proto::index::{
+    ClusterTime, GroupRow, Origin, Reason, Refused, RequestSource, Striped,
+};
 use lakeport_types::{IndexGroupId, TimestampMs, WriteId};
 use prost::Message;
 
@@ -60,10 +62,14 @@ pub(crate) struct Tx<'t, 'o> {
     pub(super) reservation: Option<super::holds::Reservation>,
     /// How the change log describes the command.
     pub(super) cause: super::change_log::Cause,
+    /// The request that caused the command. Commands below feature level 16 have none.
+    pub(crate) source: Option<RequestSource>,
     /// Set if the command's version comes from another store.
     pub(super) origin: Option<Origin>,
     /// Whether the version that stops being current is retained.
     pub(super) retains: bool,
+    /// On a standby, the time of the version that replaces the null version.
+    pub(super) replaced_ms: Option<u64>,
     before: GroupRow,
 }
 
@@ -92,8 +98,10 @@ impl<'t, 'o> Tx<'t, 'o> {
             touched: Vec::new(),
             reservation: None,
             cause: super::change_log::Cause::default(),
+            source: None,
             origin: None,
             retains: false,
+            replaced_ms: None,
         })
     }
 

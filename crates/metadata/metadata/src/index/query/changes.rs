@@ -7,7 +7,7 @@ use crate::index::keys::{self, BUCKET_HEAD_LEN, table};
 use crate::index::limits::{MAX_FOUND_VERSIONS, MAX_PAGE, SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS};
 use crate::index::rows::{self, scan_from};
 use crate::index::version_row::VersionRow;
-use crate::index::{class_of, hosted};
+use crate::index::{class_of, hosted, queues};
 use lakeport_kv::Rows;
 use lakeport_proto::index::answer::Kind as AnswerKind;
 use lakeport_proto::index::{
@@ -21,11 +21,18 @@ pub(super) fn read(rows: &dyn Rows, q: ReadChanges) -> Result<AnswerKind, ApplyE
     let group = load_group(rows)?;
     let log = group.log.unwrap_or_default();
     let (after, mut changes) = (q.after.max(log.trimmed), Vec::new());
-    if after < log.last && q.max > 0 {
+    let (mut queued, mut bytes) = (Vec::new(), 0);
+    if let Some(from) = q.queue {
+        queued = queues::read(rows, &from, MAX_PAGE.min(q.max as usize))?;
+    } else if after < log.last && q.max > 0 {
         for row in scan_from(rows, &keys::change(after + 1), &[table::CHANGE])
             .take(MAX_PAGE.min(q.max as usize))
         {
             let (key, value) = row?;
+            if bytes >= queues::PAGE_BYTES_MAX {
+                break;
+            }
+            bytes += value.len();
             changes.push(
                 Change::decode(value)
                     .map_err(|_| ApplyError::corrupt_row("change log row", &key))?,
@@ -38,6 +45,8 @@ pub(super) fn read(rows: &dyn Rows, q: ReadChanges) -> Result<AnswerKind, ApplyE
         cursors: rows::cursors(rows)?,
         last_order: group.last_order,
         role: group.role,
+        queues: queues::lengths(rows)?,
+        queued,
     }))
 }
 

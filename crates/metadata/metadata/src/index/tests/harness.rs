@@ -26,6 +26,8 @@ pub(super) struct Group {
     pub(super) now_ms: u64,
     /// What commands carry from feature level 11 on.
     pub(super) time: Option<ClusterTime>,
+    /// What they carry from feature level 16 on.
+    pub(super) source: Option<lakeport_proto::index::RequestSource>,
     next_counter: u64,
     next_nonce: u64,
 }
@@ -40,6 +42,7 @@ impl Group {
             log: Vec::new(),
             now_ms: 1_000_000,
             time: None,
+            source: None,
             next_counter: 0,
             next_nonce: 0,
         };
@@ -70,7 +73,12 @@ impl Group {
         self.raft_index += 1;
         let timed: Vec<(u64, Vec<u8>)> = commands
             .into_iter()
-            .map(|command| (self.now_ms, IndexMachine::encode_timed(command, self.time.clone())))
+            .map(|command| {
+                (
+                    self.now_ms,
+                    IndexMachine::encode_sourced(command, self.time.clone(), self.source.clone()),
+                )
+            })
             .collect();
         let outcomes = apply_batch(&self.machine, &self.kv, self.raft_index, &timed);
         for ((now_ms, command), outcome) in timed.into_iter().zip(&outcomes) {

@@ -12,7 +12,7 @@ use lakeport_proto::index::*;
 
 const SESSION: u64 = 5;
 
-fn cursor(name: &str, scope: LogScope, position: u64) -> LogCursor {
+pub(super) fn cursor(name: &str, scope: LogScope, position: u64) -> LogCursor {
     LogCursor { name: name.to_owned(), position, scope: scope.into(), n_dropped: 0 }
 }
 
@@ -46,11 +46,11 @@ impl Group {
         }));
     }
 
-    fn change_log(&mut self, kind: Log) {
+    pub(super) fn change_log(&mut self, kind: Log) {
         self.ok(Command::ChangeLog(ChangeLogCommand { kind: Some(kind) }));
     }
 
-    fn configure(&mut self, change: set_bucket_settings::Change) {
+    pub(super) fn configure(&mut self, change: set_bucket_settings::Change) {
         self.ok(Command::SetBucketSettings(SetBucketSettings {
             bucket_id: BUCKET,
             based_on_revision: 0,
@@ -58,9 +58,9 @@ impl Group {
         }));
     }
 
-    fn changes(&self) -> ChangePage {
+    pub(super) fn changes(&self) -> ChangePage {
         let Answer::Changes(page) =
-            self.query(Query::ReadChanges(ReadChanges { after: 0, max: 1_000 }))
+            self.query(Query::ReadChanges(ReadChanges { after: 0, max: 1_000, queue: None }))
         else {
             panic!()
         };
