@@ -21,7 +21,7 @@ KMS_KEY = "finance"
 class Minio:
     """The server, and mc with the alias `old` for it."""
 
-    def __init__(self, home: Path, region: str = "") -> None:
+    def __init__(self, home: Path, region: str = "", env: dict[str, str] | None = None, drives: str = "data") -> None:
         address = f"127.0.0.1:{free_port()}"
         self.home, self.region, self.endpoint = home, region, f"http://{address}"
         self.env = {
@@ -35,8 +35,8 @@ class Minio:
             "MINIO_KMS_SECRET_KEY": f"{KMS_KEY}:{base64.b64encode(bytes(32)).decode()}",
             "MC_HOST_old": f"http://{':'.join(ROOT)}@{address}",
             "MC_CONFIG_DIR": str(home / "mc"),
-        }
-        command = [str(PROGRAMS / "minio"), "server", "--address", address, str(home / "data")]
+        } | (env or {})
+        command = [str(PROGRAMS / "minio"), "server", "--address", address, str(home / drives)]
         self.process = subprocess.Popen(command, env=self.env, stdout=subprocess.DEVNULL, stderr=subprocess.STDOUT)
 
     def wait_ready(self) -> None:

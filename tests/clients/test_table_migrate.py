@@ -146,6 +146,23 @@ def test_an_update_does_not_overwrite_a_later_commit(lake, source, target):
     assert target._session.post(f"{ENDPOINT}/_iceberg/v1/{lake}/namespaces/sales/register", json=request).status_code == 409
 
 
+@pytest.mark.parametrize("kind", ["branch", "tag"])
+def test_the_files_of_branches_and_tags_are_checked(s3, lake, source, target, migrate, kind):
+    table = source.load_table("sales.orders")
+    first, file = table.current_snapshot().snapshot_id, next(key for key in keys(s3, lake) if "/data/" in key)
+    getattr(table.manage_snapshots(), f"create_{kind}")(first, "year-end").commit()
+    table.overwrite(ROWS[:1])
+    table.manage_snapshots().create_tag(table.current_snapshot().snapshot_id, "audit").commit()
+    table.append(ROWS)
+    body = s3.get_object(Bucket=lake, Key=file)["Body"].read()
+    s3.delete_object(Bucket=lake, Key=file)
+    failed = json.dumps(migrate(code=9)[0]["orders"])
+    assert f"{kind} 'year-end'" in failed and file in failed
+    s3.put_object(Bucket=lake, Key=file, Body=body)
+    migrate()
+    assert len(target.load_table("sales.orders").scan(snapshot_id=first).to_arrow()) == len(ROWS)
+
+
 def test_one_bad_table_stops_everything(s3, lake, bucket, source, target, migrate):
     def create(name, **options):
         return source.create_table(f"sales.{name}", ROWS.schema, **options)

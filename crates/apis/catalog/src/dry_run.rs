@@ -18,13 +18,14 @@ use futures::{StreamExt, TryStreamExt, stream};
 use http::StatusCode;
 use lakeport_gateway::Resource;
 use lakeport_iam::Action as A;
-use lakeport_iceberg_format::{Entry, TableMetadata};
+use lakeport_iceberg_format::{Entry, Snapshot, TableMetadata};
 use lakeport_metadata::control::{ControlView, TableLocations};
 use lakeport_object::GetRequest;
 use lakeport_proto::control::command::Kind as Command;
 use lakeport_proto::control::{ChangeEntries, CreateNamespace, UpdateNamespace};
 use lakeport_types::ObjectKey;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 /// After this many files a request starts no further manifest, so that it ends long before its time
 /// limit.
@@ -90,7 +91,21 @@ pub(crate) async fn registered(
     preview(&req.api, &view, &Command::ChangeEntries(command))
 }
 
-/// Checks that a page of the current snapshot's files exists, and returns the response.
+/// The snapshots of all branches and tags, the current one first, each with what to call it in an error.
+fn named_snapshots(table: &TableMetadata) -> Vec<(&Snapshot, Option<String>)> {
+    let named = table.refs().iter().filter_map(|(name, one)| {
+        let kind = if one.is_tag { "tag" } else { "branch" };
+        Some((table.snapshot(one.snapshot_id)?, Some(format!("{kind} '{name}'"))))
+    });
+    let mut all: Vec<_> =
+        table.current_snapshot().map(|one| (one, None)).into_iter().chain(named).collect();
+    let mut seen = BTreeSet::new();
+    all.retain(|(snapshot, _)| seen.insert(snapshot.id));
+    all
+}
+
+/// Checks that a page of the files of the branches and tags exists, and returns the response. A page token is the number of
+/// a manifest, and after the first snapshot `SNAPSHOT:MANIFEST`.
 pub(crate) async fn check_files(
     req: &CatalogRequest,
     warehouse: &Warehouse,
@@ -98,23 +113,61 @@ pub(crate) async fn check_files(
     locations: &TableLocations,
 ) -> Result<Value, Error> {
     let token = req.query("pageToken").filter(|token| !token.is_empty());
-    let first = token.map_or(Ok(0), str::parse::<usize>);
-    let first = first.map_err(|_| Error::malformed("pageToken is not from this route"))?;
+    let token = token.unwrap_or("0");
+    let (number, first) = token.split_once(':').unwrap_or(("0", token));
+    let place = number.parse::<usize>().ok().zip(first.parse::<usize>().ok());
+    let (number, first) =
+        place.ok_or_else(|| Error::malformed("pageToken is not from this route"))?;
     let site = Site {
         engine: &req.api.engine,
         bucket: &req.api.bucket(warehouse).await?,
         location: &Location::parse(table.location())?,
         owner: &warehouse.row.owner,
     };
-    let snapshot = table.current_snapshot();
-    let manifests = match snapshot {
-        Some(snapshot) => site.manifests(snapshot).await?,
-        None => Vec::new(),
-    };
+    let (snapshots, mut outside, mut next) = (named_snapshots(table), None, None);
+    if let Some((snapshot, name)) = snapshots.get(number) {
+        let before = number.checked_sub(1).map(|before| snapshots[before].0);
+        let page = check_snapshot(req, site, locations, (before, snapshot), first).await;
+        let (found, rest) = page.map_err(|mut error| {
+            if let Some(name) = name {
+                error.message = format!("{name}: {}", error.message);
+            }
+            error
+        })?;
+        outside = found;
+        next = match rest {
+            Some(at) if number == 0 => Some(at.to_string()),
+            Some(at) => Some(format!("{number}:{at}")),
+            None => (number + 1 < snapshots.len()).then(|| format!("{}:0", number + 1)),
+        };
+    }
+    Ok(json!({
+        "uuid": table.uuid().map(|uuid| uuid.to_string()),
+        "current-snapshot-id": table.current_snapshot().map(|snapshot| snapshot.id),
+        "file-outside-locations": outside,
+        "next-page-token": next,
+    }))
+}
+
+/// Checks the manifests from `first` on that the snapshot `before` lacks. Returns a file outside the table's locations, and
+/// the number of the next manifest.
+async fn check_snapshot(
+    req: &CatalogRequest,
+    site: Site<'_>,
+    locations: &TableLocations,
+    (before, snapshot): (Option<&Snapshot>, &Snapshot),
+    first: usize,
+) -> Result<(Option<String>, Option<usize>), Error> {
+    let mut manifests = site.manifests(snapshot).await?;
+    if let Some(before) = before {
+        let checked: BTreeSet<_> =
+            site.manifests(before).await?.into_iter().map(|one| one.path).collect();
+        manifests.retain(|manifest| !checked.contains(&manifest.path));
+    }
     let (mut n_files, mut outside, mut next) = (0, None, None);
     for (at, manifest) in manifests.into_iter().enumerate().skip(first) {
         if n_files >= FILES_PER_PAGE || at - first >= MANIFESTS_PER_PAGE {
-            next = Some(at.to_string());
+            next = Some(at);
             break;
         }
         outside = outside.or(check_file(req, site, locations, manifest.path.clone()).await?);
@@ -125,12 +178,7 @@ pub(crate) async fn check_files(
         let found: Vec<_> = checks.buffered(CONCURRENCY).try_collect().await?;
         outside = outside.or(found.into_iter().flatten().next());
     }
-    Ok(json!({
-        "uuid": table.uuid().map(|uuid| uuid.to_string()),
-        "current-snapshot-id": snapshot.map(|snapshot| snapshot.id),
-        "file-outside-locations": outside,
-        "next-page-token": next,
-    }))
+    Ok((outside, next))
 }
 
 /// Returns the path if the file is outside the table's locations. The caller then needs a

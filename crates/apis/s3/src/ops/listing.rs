@@ -23,6 +23,12 @@ const LOOKUPS: usize = 16;
 /// Whether a listing is to include user metadata and tags.
 pub(crate) fn wants_metadata(query: &[(String, String)]) -> bool {
     parameter(query, "metadata").is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        || wants_all(query)
+}
+
+/// Whether it is to include the headers of encryption and Object Lock too, which a migration compares.
+fn wants_all(query: &[(String, String)]) -> bool {
+    parameter(query, "metadata") == Some("all")
 }
 
 /// Adds headers, user metadata and tags to the entries of a page if the request asks for them, as
@@ -38,9 +44,10 @@ pub(super) async fn add_metadata<T: Sync>(
         return Ok(entries);
     }
     let s3_caller = S3Caller::of(req)?;
+    let is_all = wants_all(&parameters(&req.uri));
     let lookups: Vec<_> = entries
         .into_iter()
-        .map(|entry| with_metadata(api, &s3_caller, bucket, entry, by_version))
+        .map(|entry| with_metadata(api, &s3_caller, bucket, entry, by_version, is_all))
         .collect();
     futures::stream::iter(lookups).buffered(LOOKUPS).try_collect().await
 }
@@ -51,6 +58,7 @@ async fn with_metadata(
     bucket: &BucketHandle,
     entry: ObjectInfo,
     by_version: bool,
+    is_all: bool,
 ) -> S3Result<ObjectInfo> {
     let version_id = by_version.then(|| entry.version_id.clone());
     let [get, get_tags] = match by_version {
@@ -75,6 +83,16 @@ async fn with_metadata(
     };
     found.is_latest = entry.is_latest;
     found.headers.retain(|(name, _)| name != crate::convert::sse::BUCKET_KEY);
+    if is_all {
+        let mut more =
+            crate::convert::sse::response(found.encryption.as_ref(), &http::HeaderMap::new());
+        super::object_lock::show(api, s3_caller, bucket.name.as_str(), &found, &mut more).await?;
+        for (name, value) in &more {
+            found
+                .headers
+                .push((name.to_string(), String::from_utf8_lossy(value.as_bytes()).into_owned()));
+        }
+    }
     if !sees_metadata {
         found.headers.clear();
         found.user_metadata.clear();

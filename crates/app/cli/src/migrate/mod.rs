@@ -5,6 +5,8 @@
 //! [`target::Claim`] in the target. MinIO is never changed.
 
 mod identities;
+mod inspect;
+mod isolation;
 mod minio;
 mod objects;
 mod plan;
@@ -22,6 +24,8 @@ use clap::{Args, Subcommand};
 use minio::Minio;
 use plan::Plan;
 use report::Report;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use target::Target;
 
 /// Move from another object store
@@ -64,7 +68,7 @@ struct MinioArgs {
     /// Also read every version from both stores, and compare the bytes
     #[arg(long)]
     compare_content: bool,
-    /// Leave out an item that the plan names, or any bucket:NAME, user:NAME, key:ID or policy:NAME (repeatable)
+    /// Leave out an item that the plan names, or any bucket:NAME, object:BUCKET/KEY, user:NAME, key:ID or policy:NAME (repeatable)
     #[arg(long, value_name = "ITEM")]
     skip: Vec<String>,
     /// Objects to work on at a time
@@ -78,6 +82,12 @@ struct Migration {
     source: Minio,
     target: Target,
     report: Report,
+    /// Versions that the plan keeps in memory.
+    n_remembered: Cell<usize>,
+    /// Items in a row that got no response.
+    n_unanswered: Cell<u32>,
+    /// As items. The run does nothing more with them.
+    failed_buckets: RefCell<BTreeSet<String>>,
 }
 
 pub fn run(args: MigrateArgs, context: &Context) -> Task<'_> {
@@ -89,6 +99,9 @@ pub fn run(args: MigrateArgs, context: &Context) -> Task<'_> {
             source: Minio::connect(source, &context.trust).await?,
             target: Target::connect(target, &context.trust).await?,
             report: Report::new(context.out, &args.skip),
+            n_remembered: Cell::default(),
+            n_unanswered: Cell::default(),
+            failed_buckets: RefCell::default(),
             args,
         };
         Box::pin(migration.run()).await
@@ -98,6 +111,11 @@ pub fn run(args: MigrateArgs, context: &Context) -> Task<'_> {
 impl Migration {
     fn parallel(&self) -> usize {
         self.args.parallel.into()
+    }
+
+    /// Whether a version that both stores list with the same attributes needs no request of its own.
+    fn trusts_listings(&self) -> bool {
+        self.target.lists_all_metadata && !self.args.verify_only && !self.args.compare_content
     }
 
     async fn run(&self) -> Result<(), ClientError> {
@@ -114,7 +132,12 @@ impl Migration {
         Box::pin(objects::compare(self, &plan)).await?;
         Box::pin(rights::compare(self, &plan)).await?;
         for bucket in &plan.buckets {
-            bucket.settings.compare(self).await?;
+            self.in_bucket(
+                &bucket.listing.bucket,
+                "comparing its settings",
+                bucket.settings.compare(self),
+            )
+            .await?;
         }
         let ends = self.args.is_final && self.report.is_equal();
         if ends || (self.args.verify_only && plan.claim.is_none()) {
@@ -140,7 +163,8 @@ impl Migration {
         identities::apply(self, &plan.identities).await?;
         self.target.claim(&self.source.deployment, plan.identities.root_keys()).await?;
         for bucket in &plan.buckets {
-            bucket.settings.apply(self, bucket.listing.is_in_target).await?;
+            let apply = bucket.settings.apply(self, bucket.listing.is_in_target);
+            self.in_bucket(&bucket.listing.bucket, "copying its settings", apply).await?;
         }
         objects::copy(self, plan).await
     }
@@ -156,7 +180,7 @@ impl Migration {
         })?;
         if totals.differences > 0 {
             return Err(ClientError::ChecksFailed(format!(
-                "differences between the stores: {}; if MinIO was written to meanwhile, run the migration again",
+                "differences between the stores: {}; if MinIO was written to meanwhile, run the migration again; --skip ITEM goes on without an item",
                 totals.differences
             )));
         }

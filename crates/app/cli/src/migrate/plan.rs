@@ -53,9 +53,12 @@ impl Plan {
             if let Err(error) = BucketName::new(name) {
                 run.report.block(&item, error);
             } else if listing.is_in_source {
-                let settings = Settings::read(run, name).await?;
-                let inventory = Inventory::take(run, &listing).await?;
-                plan.buckets.push(Bucket { listing, settings, inventory });
+                let read = async {
+                    let settings = Settings::read(run, name).await?;
+                    let inventory = Inventory::take(run, &listing).await?;
+                    Ok(Bucket { listing, settings, inventory })
+                };
+                plan.buckets.extend(run.in_bucket(name, "reading", read).await?);
             } else if objects::is_all_imported(run, &listing).await? {
                 run.report.note(&item, "MinIO no longer has it, so its copy is to be removed");
                 plan.removed.push(listing);
@@ -114,8 +117,6 @@ impl Plan {
             }
         }
         if self.claim.is_none() {
-            let why = "MinIO may not list a key 'a/b' while there is an object 'a', and what it does not list is not copied";
-            run.report.note("hidden-keys", why);
             run.report.note("configuration", "MinIO's server configuration is not carried over: identity providers, event targets, tiers, automatic encryption and allowed origins (s3.cors_origins)");
         }
         Ok(())

@@ -7,7 +7,7 @@ use crate::s3::S3;
 use crate::store::Store;
 use crate::{ClientError, Trust};
 use lakeport_admin_api as api;
-use lakeport_metadata::control::REPLICATION;
+use lakeport_metadata::control::{RECOVERY_WINDOW, REPLICATION};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A disabled group without members, whose description holds the [`Claim`].
@@ -24,6 +24,8 @@ pub(super) struct Claim {
 pub(super) struct Target {
     pub(super) s3: S3,
     pub(super) api: Api,
+    /// Whether all its nodes can list locks and encryption.
+    pub(super) lists_all_metadata: bool,
 }
 
 /// The buckets and identities of the target at one time.
@@ -47,7 +49,11 @@ impl Target {
             return Err(ClientError::refused(412, "FeatureLevel", &message)
                 .with_remedy("upgrade all nodes, and reset the setting feature_level.hold"));
         }
-        Ok(Self { s3: S3::new(Store::new(alias, trust)?), api })
+        Ok(Self {
+            s3: S3::new(Store::new(alias, trust)?),
+            api,
+            lists_all_metadata: level >= RECOVERY_WINDOW,
+        })
     }
 
     pub(super) async fn contents(&self) -> Result<Contents, ClientError> {

@@ -4,7 +4,7 @@ use super::{Element, Request, S3};
 use crate::ClientError;
 use percent_encoding::percent_decode_str;
 use reqwest::Method;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -25,6 +25,14 @@ pub(crate) struct Version {
     pub(crate) kms_key: String,
     /// Likewise.
     pub(crate) has_customer_key: bool,
+    /// Likewise: its headers but `Expires`, by their names in lower case.
+    pub(crate) headers: BTreeMap<String, String>,
+    /// Likewise.
+    pub(crate) tags: BTreeMap<String, String>,
+    /// Whether MinIO listed it with all these. Its older releases leave out some or all.
+    pub(crate) is_described: bool,
+    /// Whether its copy is made without the tags that S3 reserves.
+    pub(crate) drops_reserved_tags: bool,
 }
 
 /// A listing in progress. It holds one page.
@@ -50,6 +58,12 @@ impl<'a> Versions<'a> {
     /// Uses MinIO's extension that adds the headers of each version.
     pub(crate) fn with_metadata(mut self) -> Self {
         self.first = self.first.query("metadata", "true");
+        self
+    }
+
+    /// The same of a Lakeport store, which then also lists locks and encryption.
+    pub(crate) fn with_all_metadata(mut self) -> Self {
+        self.first = self.first.query("metadata", "all");
         self
     }
 
@@ -130,6 +144,16 @@ fn version(entry: &Element) -> Option<Version> {
         version.size = entry.text_at("Size").parse().ok()?;
         version.kms_key = encryption("aws-kms-key-id").to_owned();
         version.has_customer_key = !encryption("customer-algorithm").is_empty();
+        let headers = entry.find("UserMetadata").into_iter().flat_map(|all| &all.children);
+        version.headers = headers.map(|one| (one.name.to_lowercase(), one.text.clone())).collect();
+        version.headers.remove("expires");
+        version
+            .headers
+            .insert("x-amz-storage-class".to_owned(), entry.text_at("StorageClass").to_owned());
+        version.tags = url::form_urlencoded::parse(entry.text_at("UserTags").as_bytes())
+            .into_owned()
+            .collect();
+        version.is_described = entry.find("Internal").is_some();
     }
     Some(version)
 }

@@ -2,7 +2,7 @@
 
 use super::Object;
 use crate::ClientError;
-use crate::s3::{Element, Request, S3, parse_time_ms};
+use crate::s3::{Element, Request, S3, Version, parse_time_ms};
 use crate::store::encode;
 use lakeport_s3_format::{encoded_words, headers::is_stored};
 use reqwest::Method;
@@ -40,24 +40,10 @@ impl Attributes {
         object: Object<'_>,
         headers: &HeaderMap,
     ) -> Result<Self, ClientError> {
-        let get = |name: &str| headers.get(name).map(text).filter(|value| !value.is_empty());
-        let is_kept = |name: &str, value: &HeaderValue| match name {
-            // Other classes are MinIO's remote tiers.
-            STORAGE_CLASS => value == "REDUCED_REDUNDANCY",
-            _ => is_stored(name) && (!value.is_empty() || name.starts_with("x-amz-meta-")),
-        };
-        let kept = headers.iter().filter(|(name, value)| is_kept(name.as_str(), value));
-        let key = get(KMS_KEY).map(|id| lakeport_kms::key_name(&id).unwrap_or(&id).to_owned());
-        let until = get(UNTIL)
-            .filter(|until| parse_time_ms(until).is_none_or(|ms| ms > s3.store().now().0));
-        let mut attributes = Self {
-            headers: kept.map(|(name, value)| (name.to_string(), text(value))).collect(),
-            encryption: get(ENCRYPTION).map(|algorithm| (algorithm, key)),
-            tags: BTreeMap::new(),
-            retention: get(MODE).map(|mode| mode.to_uppercase()).zip(until),
-            has_legal_hold: get(LEGAL_HOLD).is_some_and(|hold| hold.eq_ignore_ascii_case("ON")),
-        };
-        if get("x-amz-tagging-count").is_some_and(|count| count != "0") {
+        let headers: BTreeMap<_, _> =
+            headers.iter().map(|(name, value)| (name.to_string(), text(value))).collect();
+        let mut attributes = Self::of_headers(s3, &headers);
+        if headers.get("x-amz-tagging-count").is_some_and(|count| count != "0") {
             let tagging = s3.fetch_xml(&object.request(Method::GET).query("tagging", "")).await?;
             for tag in tagging.children.iter().flat_map(|set| &set.children) {
                 attributes
@@ -65,7 +51,33 @@ impl Attributes {
                     .insert(tag.text_at("Key").to_owned(), tag.text_at("Value").to_owned());
             }
         }
+        attributes.tags.retain(|key, _| !(object.version.drops_reserved_tags && is_reserved(key)));
         Ok(attributes)
+    }
+
+    /// From a listing with metadata.
+    pub(super) fn listed(s3: &S3, version: &Version) -> Self {
+        Self { tags: version.tags.clone(), ..Self::of_headers(s3, &version.headers) }
+    }
+
+    fn of_headers(s3: &S3, headers: &BTreeMap<String, String>) -> Self {
+        let get = |name: &str| headers.get(name).filter(|value| !value.is_empty()).cloned();
+        let mut kept = headers.clone();
+        kept.retain(|name, value| match name.as_str() {
+            // Other classes are MinIO's remote tiers.
+            STORAGE_CLASS => value == "REDUCED_REDUNDANCY",
+            _ => is_stored(name) && (!value.is_empty() || name.starts_with("x-amz-meta-")),
+        });
+        let key = get(KMS_KEY).map(|id| lakeport_kms::key_name(&id).unwrap_or(&id).to_owned());
+        let until = get(UNTIL)
+            .filter(|until| parse_time_ms(until).is_none_or(|ms| ms > s3.store().now().0));
+        Self {
+            headers: kept,
+            encryption: get(ENCRYPTION).map(|algorithm| (algorithm, key)),
+            tags: BTreeMap::new(),
+            retention: get(MODE).map(|mode| mode.to_uppercase()).zip(until),
+            has_legal_hold: get(LEGAL_HOLD).is_some_and(|hold| hold.eq_ignore_ascii_case("ON")),
+        }
     }
 
     /// Adds them to a request that creates an object.
@@ -132,6 +144,11 @@ impl Attributes {
         }
         updates
     }
+}
+
+/// Whether S3 refuses a tag with this key, which MinIO accepts.
+pub(super) fn is_reserved(tag: &str) -> bool {
+    tag.starts_with("aws:")
 }
 
 pub(super) fn legal_hold(is_on: bool) -> (&'static str, Element) {

@@ -1,7 +1,7 @@
 //! Compares every version in both stores.
 //!
-//! Tags, locks and some metadata change without a trace in a listing. So this is where a copying run finds such changes:
-//! it updates the copy, and compares it again.
+//! Tags and locks change without a new version. So this is where a copying run follows such changes: it reads each version
+//! whose attributes the listings don't show to be equal, updates the copy, and compares it again.
 
 use super::attributes::{self, Attributes};
 use super::copy::Copier;
@@ -9,7 +9,7 @@ use super::listing::History;
 use super::{Object, settle};
 use crate::ClientError;
 use crate::migrate::Migration;
-use crate::migrate::plan::Plan;
+use crate::migrate::plan::{Bucket, Plan};
 use crate::migrate::target::bucket_names;
 use crate::s3::S3;
 use crate::store::chain;
@@ -23,13 +23,21 @@ pub(in crate::migrate) async fn compare(run: &Migration, plan: &Plan) -> Result<
         try_join(bucket_names(&run.source.s3), bucket_names(&run.target.s3)).await?;
     let total: u64 = plan.buckets.iter().map(|bucket| bucket.inventory.versions).sum();
     let copier = &Copier::new(run, None);
-    for listing in plan.buckets.iter().map(|bucket| &bucket.listing) {
+    for Bucket { listing, inventory, .. } in &plan.buckets {
         if !of_target.contains(&listing.bucket) {
             continue;
         }
         of_source.remove(&listing.bucket);
+        if inventory.is_settled {
+            report.totals.borrow_mut().compared_versions += inventory.versions;
+            continue;
+        }
         let compare = |history: History| async move {
             let path = listing.path(&history.key);
+            if let Some(why) = listing.obstacle(&history) {
+                run.leave(&format!("object:{path}"), why);
+                return Ok(());
+            }
             let result = Box::pin(compare_key(run, copier, &path, &history)).await;
             report.totals.borrow_mut().compared_versions += history.source.len() as u64;
             report.progress(
@@ -37,14 +45,15 @@ pub(in crate::migrate) async fn compare(run: &Migration, plan: &Plan) -> Result<
                 report.totals.borrow().compared_versions,
                 Some(total),
             );
-            settle(run, &path, "comparing", result)
+            settle(run, &path, "comparing", result).await
         };
-        listing.histories(run).try_for_each_concurrent(run.parallel(), compare).await?;
+        let all = listing.histories(run).try_for_each_concurrent(run.parallel(), compare);
+        run.in_bucket(&listing.bucket, "comparing", all).await?;
     }
     let left =
         plan.removed.iter().map(|listing| &listing.bucket).filter(|name| of_target.contains(*name));
     for item in of_source.iter().chain(left).map(|name| format!("bucket:{name}")) {
-        if !report.skips(&item) {
+        if !report.skips(&item) && !run.failed_buckets.borrow().contains(&item) {
             report.difference(&item, "only one store has it");
         }
     }
@@ -62,7 +71,9 @@ async fn compare_key(
         run.report.difference(&item, difference);
         return Ok(());
     }
-    for (at, version) in history.source.iter().enumerate().filter(|(_, v)| !v.is_marker) {
+    for (at, version) in
+        history.source.iter().enumerate().filter(|(at, _)| !history.is_settled(run, *at))
+    {
         let object = Object { path, version };
         let read = |s3| State::read(s3, object, run.args.compare_content);
         let (wanted, mut found) = try_join(read(&run.source.s3), read(&run.target.s3)).await?;

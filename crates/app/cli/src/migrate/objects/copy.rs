@@ -33,18 +33,37 @@ pub(super) struct Copier<'a> {
 pub(in crate::migrate) async fn copy(run: &Migration, plan: &Plan) -> Result<(), ClientError> {
     let total = plan.buckets.iter().map(|bucket| bucket.inventory.bytes_to_copy).sum();
     let copier = &Copier::new(run, Some(Progress::new(total, run.report.out)));
-    for listing in plan.removed.iter().chain(plan.buckets.iter().map(|bucket| &bucket.listing)) {
-        abort_uploads(run, listing).await?;
-        let follow = |history: History| async move {
-            check_imported(listing, &history)?;
-            let (path, (stale, missing)) = (listing.path(&history.key), history.changes());
-            let result = Box::pin(copier.replace(&path, &stale, missing)).await;
-            settle(run, &path, "copying", result)
-        };
-        listing.histories(run).try_for_each_concurrent(run.parallel(), follow).await?;
-        if !listing.is_in_source {
-            run.target.s3.delete_bucket(&listing.bucket).await?;
+    let kept =
+        plan.buckets.iter().map(|bucket| (&bucket.listing, bucket.inventory.changed.as_deref()));
+    for (listing, changed) in plan.removed.iter().map(|listing| (listing, None)).chain(kept) {
+        run.in_bucket(&listing.bucket, "copying", copy_bucket(copier, listing, changed)).await?;
+    }
+    Ok(())
+}
+
+async fn copy_bucket(
+    copier: &Copier<'_>,
+    listing: &Listing,
+    changed: Option<&[History]>,
+) -> Result<(), ClientError> {
+    let run = copier.run;
+    abort_uploads(run, listing).await?;
+    let follow = |history: History| async move {
+        check_imported(listing, &history)?;
+        if listing.obstacle(&history).is_some() {
+            return Ok(());
         }
+        let (path, (stale, missing)) = (listing.path(&history.key), history.changes());
+        let result = Box::pin(copier.replace(&path, &stale, missing)).await;
+        settle(run, &path, "copying", result).await
+    };
+    let histories = match changed {
+        Some(changed) => stream::iter(changed.iter().cloned().map(Ok)).boxed_local(),
+        None => listing.histories(run),
+    };
+    histories.try_for_each_concurrent(run.parallel(), follow).await?;
+    if !listing.is_in_source {
+        run.target.s3.delete_bucket(&listing.bucket).await?;
     }
     Ok(())
 }
@@ -131,6 +150,7 @@ impl<'a> Copier<'a> {
         // The target verifies these against the bytes. The ETag of an encrypted object need not be its MD5.
         if let (None, Ok(md5)) =
             (&attributes.encryption, Md5Digest::parse_hex(&object.version.etag))
+            && !object.is_folder()
         {
             put = put.header("content-md5", &md5.to_base64())?;
         }

@@ -1,5 +1,6 @@
 //! What the plan finds out about the objects of a bucket.
 
+use super::hidden::Search;
 use super::listing::{History, Listing};
 use crate::ClientError;
 use crate::migrate::Migration;
@@ -8,6 +9,9 @@ use futures::TryStreamExt;
 use lakeport_s3_format::import;
 use serde::Serialize;
 use std::collections::BTreeSet;
+
+/// The plan remembers so many versions of changed keys. A bucket with more is listed again for the copy.
+const REMEMBERED_MAX: usize = 200_000;
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -23,6 +27,12 @@ pub(in crate::migrate) struct Inventory {
     /// The key and version ID of some current object.
     #[serde(skip)]
     pub(in crate::migrate) sample: Option<(String, String)>,
+    /// The keys with versions to copy or remove; `None` if they are too many.
+    #[serde(skip)]
+    pub(super) changed: Option<Vec<History>>,
+    /// Whether the listings show that both stores have the same.
+    #[serde(skip)]
+    pub(super) is_settled: bool,
 }
 
 impl Inventory {
@@ -30,13 +40,22 @@ impl Inventory {
         run: &Migration,
         listing: &Listing,
     ) -> Result<Self, ClientError> {
-        let mut inventory = Self::default();
+        let mut inventory = Self {
+            changed: Some(Vec::new()),
+            is_settled: run.trusts_listings(),
+            ..Self::default()
+        };
+        let mut hidden = Search::new(run, &listing.bucket);
         let doing = format!("listing {}", listing.bucket);
         let mut histories = listing.join(run, listing.is_in_target);
         while let Some(history) = histories.try_next().await? {
-            inventory.add(run, listing, history)?;
+            hidden.add(&history.key, &history.source).await;
+            if let Some(history) = listing.unless_skipped(run, history) {
+                inventory.add(run, listing, history)?;
+            }
             run.report.progress(&doing, inventory.versions, None);
         }
+        hidden.end_batch(None).await;
         Ok(inventory)
     }
 
@@ -60,6 +79,21 @@ impl Inventory {
         let (stale, missing) = history.changes();
         self.versions += history.source.len() as u64;
         self.bytes += size(&history.source);
+        if let Some(why) = listing.obstacle(&history) {
+            // In other runs the comparison names it.
+            if run.args.dry_run {
+                run.leave(&format!("object:{}", listing.path(&history.key)), why);
+            }
+            self.is_settled = false;
+            return Ok(());
+        }
+        let is_changed = !stale.is_empty() || !missing.is_empty();
+        self.is_settled = self.is_settled
+            && !is_changed
+            && (0..history.source.len()).all(|at| history.is_settled(run, at));
+        if is_changed {
+            self.remember(run, &history);
+        }
         self.versions_to_copy += missing.len() as u64;
         self.bytes_to_copy += size(missing);
         self.versions_to_remove += stale.len() as u64;
@@ -69,6 +103,22 @@ impl Inventory {
             self.sample = current.map(|version| (history.key, version.id));
         }
         Ok(())
+    }
+
+    fn remember(&mut self, run: &Migration, history: &History) {
+        let n_versions = run.n_remembered.get() + history.source.len() + history.target.len();
+        match &mut self.changed {
+            Some(changed) if n_versions <= REMEMBERED_MAX => {
+                let mut history = history.clone();
+                for version in history.source.iter_mut().chain(&mut history.target) {
+                    version.headers.clear();
+                    version.tags.clear();
+                }
+                changed.push(history);
+                run.n_remembered.set(n_versions);
+            }
+            _ => self.changed = None,
+        }
     }
 }
 

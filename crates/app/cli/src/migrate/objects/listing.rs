@@ -1,11 +1,15 @@
 //! Joins the listings of a bucket in both stores by key.
 
+use super::attributes::{Attributes, is_reserved};
 use crate::ClientError;
 use crate::migrate::Migration;
 use crate::s3::{Version, Versions};
 use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt};
 use std::collections::HashMap;
+
+/// With the other headers, more entries of user metadata exceed the 100 headers of one request.
+const METADATA_ENTRIES_MAX: usize = 85;
 
 pub(in crate::migrate) struct Listing {
     pub(in crate::migrate) bucket: String,
@@ -15,7 +19,7 @@ pub(in crate::migrate) struct Listing {
 }
 
 /// The versions of one key in both stores, oldest first.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct History {
     pub(super) key: String,
     pub(super) source: Vec<Version>,
@@ -33,22 +37,52 @@ impl Listing {
         format!("{}/{key}", self.bucket)
     }
 
-    /// Every key, without the versions that are skipped.
-    pub(super) fn histories<'a>(&self, run: &'a Migration) -> Histories<'a> {
+    /// Every key, without what is skipped.
+    pub(super) fn histories<'a>(&'a self, run: &'a Migration) -> Histories<'a> {
         let skips_sse_c = run.report.skips(&format!("sse-c:{}", self.bucket));
-        let all = self.join(run, true).map_ok(move |mut history| {
+        let all = self.join(run, true).try_filter_map(move |mut history| {
             if skips_sse_c {
                 history.skip_sse_c();
             }
-            history
+            std::future::ready(Ok(self.unless_skipped(run, history)))
         });
         all.boxed_local()
+    }
+
+    /// Applies `--skip` of the object and of reserved tags.
+    pub(super) fn unless_skipped(&self, run: &Migration, mut history: History) -> Option<History> {
+        for version in &mut history.source {
+            let may_have_any =
+                !version.is_described || version.tags.keys().any(|key| is_reserved(key));
+            if may_have_any && run.report.skips(&format!("reserved-tags:{}", self.bucket)) {
+                version.tags.retain(|key, _| !is_reserved(key));
+                version.drops_reserved_tags = true;
+            }
+        }
+        (!run.report.skips(&format!("object:{}", self.path(&history.key)))).then_some(history)
+    }
+
+    /// Why Lakeport would refuse a version of this key, as far as the listing shows it.
+    pub(super) fn obstacle(&self, history: &History) -> Option<String> {
+        history.source.iter().find_map(|Version { id, headers, tags, .. }| {
+            if let Some(tag) = tags.keys().find(|key| is_reserved(key)) {
+                return Some(format!(
+                    "version {id} has the tag '{tag}', which S3 reserves; --skip reserved-tags:{} copies it without such tags",
+                    self.bucket
+                ));
+            }
+            let n_entries = headers.keys().filter(|name| name.starts_with("x-amz-meta-")).count();
+            (n_entries > METADATA_ENTRIES_MAX).then(|| format!("version {id} has {n_entries} entries of metadata, and a request may have 100 headers in all"))
+        })
     }
 
     pub(super) fn join<'a>(&self, run: &'a Migration, lists_target: bool) -> Histories<'a> {
         let source =
             self.is_in_source.then(|| Versions::new(&run.source.s3, &self.bucket).with_metadata());
-        let target = lists_target.then(|| Versions::new(&run.target.s3, &self.bucket));
+        let mut target = lists_target.then(|| Versions::new(&run.target.s3, &self.bucket));
+        if self.is_in_source && run.trusts_listings() {
+            target = target.map(Versions::with_all_metadata);
+        }
         let joined = stream::try_unfold([source, target], |mut sides| async move {
             Ok(next(&mut sides).await?.map(|history| (history, sides)))
         });
@@ -94,6 +128,17 @@ impl History {
             }
         }
         (stale, &self.source[n_kept..])
+    }
+
+    /// For two equal listings: whether they also show the same attributes for this version, so that it needs no request.
+    pub(super) fn is_settled(&self, run: &Migration, at: usize) -> bool {
+        let [wanted, found] = [&self.source[at], &self.target[at]]
+            .map(|version| Attributes::listed(&run.source.s3, version));
+        self.source[at].is_marker
+            || (run.trusts_listings()
+                && self.source[at].is_described
+                && wanted.fixed_difference(&found).is_none()
+                && wanted.updates(&found).is_empty())
     }
 
     /// The first difference between the two listings.

@@ -1,8 +1,10 @@
-//! Object versions. The plan, the copy and the comparison each walk the listings of both stores side by side.
+//! Object versions. The plan walks the listings of both stores side by side, and remembers what is to be copied. The
+//! comparison walks them again for the buckets that differed.
 
 mod attributes;
 mod compare;
 mod copy;
+mod hidden;
 mod inventory;
 mod listing;
 
@@ -28,24 +30,29 @@ impl Object<'_> {
         Request::new(method, self.path).query("versionId", &self.version.id)
     }
 
+    /// In an encrypted bucket, MinIO lists another ETag for it than it serves.
+    fn is_folder(self) -> bool {
+        self.path.ends_with('/') && self.version.size == 0
+    }
+
     /// Fails if the version was overwritten since it was listed.
     fn read(self, method: Method) -> Result<Request, ClientError> {
+        if self.is_folder() {
+            return Ok(self.request(method));
+        }
         self.request(method).header("if-match", &format!("\"{}\"", self.version.etag))
     }
 }
 
 /// Reports an error that concerns one key as a difference. A store that is unreachable or full ends the run.
-fn settle(
+async fn settle(
     run: &Migration,
     path: &str,
     doing: &str,
     result: Result<(), ClientError>,
 ) -> Result<(), ClientError> {
-    let why = match result {
+    let why = match run.isolate(result).await? {
         Ok(()) => return Ok(()),
-        Err(error) if error.exit_code() == 3 || status_of(&error) == Some(507) => {
-            return Err(error);
-        }
         Err(error) if is_outdated(&error) => "it has changed since it was listed".to_owned(),
         // A response to HEAD has no error document.
         Err(ClientError::Foreign { url, status, .. }) => format!("status {status} from {url}"),
