@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pyarrow as pa
 import pytest
 from deltalake import write_deltalake
+from harness.cluster import Cluster
 from harness.faulty_s3 import FaultyS3
 from harness.last_release import built
 from harness.sites import CUSTOMER_KEY, add_user, catalog, contents, replication, status, wait_current
@@ -343,6 +344,49 @@ def test_a_delete_is_not_kept_without_room_for_its_record(site):
     assert service.names("bodies/") == kept
     wait_for(lambda: "gave way" in replication(primary, "status").stdout, "the status says so")
     assert "gave way" in site.restore("data", at, check=False).stderr
+
+
+def test_a_share_and_the_window_keep_one_upload(site):
+    primary, _, service = site.begin()
+    [chunk] = site.added(lambda: write_deltalake("s3://data/t", ROWS, storage_options=primary.storage_options()))
+    primary.cli("share", "create", "it/sales", "s", "t:delta:data:t")
+    primary.cli("share", "update", "it/sales", "--publish", "manual")
+    expected, at = objects(primary), now()
+    site.delete(*expected)
+    assert len(service.names("records/")) == len(expected) and service.asked("PUT", "bodies/") == [chunk]
+    service.flip(chunk)
+    replication(primary, "resync", "s3", "--data")
+    replication(primary, "verify", "s3", "--data")
+    primary.cli("share", "remove", "it/sales")
+    wait_for(lambda: not service.names("records/"), "the share has released its versions")
+    site.restore("data", at)
+    assert objects(primary) == expected and service.names("retained/") == []
+
+
+def test_a_cluster_converts_its_copy_under_writes(site):
+    cluster = Cluster(site.folder, n_nodes=3, n_drives=1)
+    site.stores += cluster.nodes
+    primary = site.primary = cluster.start().nodes[0]
+    primary.cli("alias", "set", "s3", primary.endpoint, primary.user, primary.password)
+    s3 = site.s3 = primary.s3()
+    s3.create_bucket(Bucket="data")
+    site.run(primary, "add")
+    wait_current(primary)
+    site.put("0")
+    at, n = now(), 0
+    replication(primary, "update", "s3", "--encrypt")
+
+    def write():
+        nonlocal n
+        s3.put_object(Bucket="data", Key=str(n % 3), Body=BODY + str(n).encode())
+        n += 1
+        return site.state().get("hasPlaintext") is False
+
+    wait_for(write, "the copy is encrypted")
+    replication(primary, "verify", "s3", "--data")
+    assert not site.has_plaintext()
+    site.restore("data", at, "--to", "earlier")
+    assert objects(primary, "earlier") == {"0": BODY}
 
 
 @pytest.mark.skipif(not PROTOCOL_1, reason="needs the binary of 566f0a91: run `make last-release RELEASE=566f0a91`")

@@ -67,7 +67,7 @@ impl Archive {
             (is_upgraded, is_upgraded && item.is_retained());
         let chunks = self.chunks(&mut item);
         let names: BTreeSet<_> = chunks.concat().into_iter().map(|chunk| chunk.name).collect();
-        if is_upgraded && !names.is_empty() {
+        if is_upgraded && !names.is_empty() && !item.is_retained() {
             if is_repair {
                 // A version that returns must not lose its new chunks when the window gives way.
                 if if_intact(self.get(&removed_name(&stem)).await)?.is_some() {
