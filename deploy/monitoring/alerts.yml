@@ -90,6 +90,14 @@ groups:
           summary: "A replica is more than five minutes behind, or unreachable"
           runbook_url: docs/operations/runbooks.md#lakeportreplicationbehind
 
+      - alert: LakeportReplicaDiverged
+        expr: max by (job, replica) (lakeport_replication_diverged) > 0 or max by (job) (lakeport_replication_standby_diverged) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A replica is stopped, because it has changes that its primary has lost"
+          runbook_url: docs/operations/runbooks.md#lakeportreplicadiverged
+
       - alert: LakeportStandbyStale
         expr: max by (job) (lakeport_replication_standby_stale) > 0
         for: 5m

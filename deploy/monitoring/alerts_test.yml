@@ -324,6 +324,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'lakeport_replication_diverged{replica="a"}', values: 0x4 1x30}
+    alert_rule_test:
+      - {alertname: LakeportReplicaDiverged, eval_time: 4m}
+      - alertname: LakeportReplicaDiverged
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {replica: a, severity: critical}
+            exp_annotations:
+              summary: A replica is stopped, because it has changes that its primary has lost
+              runbook_url: docs/operations/runbooks.md#lakeportreplicadiverged
+
+  - interval: 1m
+    input_series:
       - {series: 'lakeport_replication_standby_stale', values: 0x4 1x30}
     alert_rule_test:
       - {alertname: LakeportStandbyStale, eval_time: 4m}

@@ -1,5 +1,9 @@
 //! Replication to a standby store or to S3, and the change of a store's role.
 
+mod copy;
+
+pub use copy::{CopyStatus, RebuildLoss, RebuildReport};
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -8,12 +12,14 @@ routes! {
     GET_REPLICATION: Get "/replication", ServerInfo, () => ReplicationStatus;
     /// Start to replicate to an empty store or S3 prefix, or to a former replica or primary
     ADD_REPLICA: Put "/replication/replicas/{name}", Replication, ReplicaSpec => ();
-    /// Pause or resume a replica, change its bandwidth limit, or start a comparison of listings
+    /// Pause or resume a replica, change its address, buckets or bandwidth limit, or start a comparison of listings
     UPDATE_REPLICA: Patch "/replication/replicas/{name}", Replication, ReplicaChange => ();
     /// Stop replicating to a replica, which keeps its data
     REMOVE_REPLICA: Delete "/replication/replicas/{name}", Replication, () => ();
     /// Compare the next page of objects and metadata with a replica
     VERIFY_REPLICA: Post "/replication/replicas/{name}/verify", Replication, ReplicaCheck => ReplicaCheckPage;
+    /// List the next page of what a replica would lose by `discardChanges`
+    LIST_DISCARDED: Post "/replication/replicas/{name}/divergence", Replication, DiscardQuery => DiscardPage;
     /// Swap roles with a standby, without loss
     SWITCH_OVER: Post "/replication/replicas/{name}/switchover", Replication, SwitchoverSpec => RoleChanged;
     /// Make this standby the primary
@@ -60,13 +66,65 @@ pub struct ReplicaSpec {
     /// Bytes per second of all nodes together, such as `100MB`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<String>,
-    /// Allows a former primary to lose what it had not replicated.
+    /// Allows a former primary or replica to lose what this store lacks.
     #[serde(default)]
     pub discard_changes: bool,
+    /// For a copy in S3: encrypts all its objects with its key, also those that it has already.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypt: bool,
+}
+
+/// An access key of the S3 service that has a copy.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct CopyCredentials {
+    /// Its ID.
+    pub access_key: String,
+    /// Its secret.
+    pub secret_key: String,
+}
+
+/// Which page to list of what a replica would lose.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct DiscardQuery {
+    /// For a store or copy that is not added yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub replica: Option<ReplicaSpec>,
+    /// `next` of the page before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
+    /// First stops all changes of the other store, so that the list is complete. A primary is fenced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stop_writes: bool,
+}
+
+/// Something in which a replica would give way to its primary.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DiscardedChange {
+    /// `object`, `bucket`, `table` or `access`.
+    pub kind: String,
+    /// Such as `BUCKET/KEY`, once for each version, or `user NAME`.
+    pub name: String,
+    /// On the replica it would be `removed`, `replaced` or `added`. To add a token or a grant may undo its revocation.
+    pub effect: String,
+}
+
+/// A page of what a replica would lose.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DiscardPage {
+    /// May be empty before the end.
+    pub changes: Vec<DiscardedChange>,
+    /// Absent at the end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
 }
 
 /// What to change of a replica.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ReplicaChange {
     /// Whether objects and tables wait. Revocations go on.
@@ -78,6 +136,34 @@ pub struct ReplicaChange {
     /// Compares the listings of both sides, and repairs what differs.
     #[serde(default)]
     pub resync: bool,
+    /// With `resync`: also reads and compares every byte.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub data: bool,
+    /// With `resync`: lets a replica lose what this store lacks, and ends its drill.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub discard_changes: bool,
+    /// A new `http(s)://HOST[:PORT]` of the same replica.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<String>,
+    /// Allows that endpoint without TLS.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_http: bool,
+    /// For a copy in S3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub credentials: Option<CopyCredentials>,
+    /// For a copy in S3: its region.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// Further buckets and warehouses to replicate.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub add_buckets: Vec<String>,
+    /// Replicates all buckets from now on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_buckets: bool,
+    /// For a copy in S3: encrypts all its objects with its key, also those that it has already.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypt: bool,
 }
 
 /// Which page to compare.
@@ -122,6 +208,9 @@ pub struct PromoteSpec {
     /// Also while the primary is alive, or the standby is incomplete.
     #[serde(default)]
     pub force: bool,
+    /// For a drill: the epoch stays, so the primary is not fenced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drill: bool,
 }
 
 /// The result of a promotion or switchover.
@@ -166,6 +255,12 @@ pub struct StandbySpec {
     /// Allows a former primary to lose what it had not replicated.
     #[serde(default)]
     pub discard_changes: bool,
+    /// The store keeps its role. For ten minutes, the key lets the primary compare contents.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub inspect: bool,
+    /// With `inspect`: the store takes no more changes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stop_writes: bool,
 }
 
 /// A table with commits that a replica lacks.
@@ -195,7 +290,7 @@ pub struct ReplicaStatus {
     pub buckets: Vec<String>,
     /// Bytes per second; 0 is unlimited.
     pub bandwidth: u64,
-    /// `current`, `sending`, `comparing`, `paused` or `failing`.
+    /// `current`, `sending`, `comparing`, `paused`, `failing`, `drill`, or `diverged` if it has what this store has lost.
     pub state: String,
     /// Age of the oldest change that it lacks.
     pub lag_seconds: f64,
@@ -211,6 +306,13 @@ pub struct ReplicaStatus {
     /// For the `If-Match` header of an update.
     #[serde(default)]
     pub revision: u64,
+    /// What could not be sent, with the reasons.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub set_aside: Vec<String>,
+    /// Of a copy in S3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub copy: Option<CopyStatus>,
 }
 
 /// What a standby knows of itself.
@@ -229,16 +331,23 @@ pub struct StandbyStatus {
     pub data_as_of: Option<String>,
     /// Progress of a rebuild.
     pub rebuilt_versions: u64,
-    /// Why the last attempt of a rebuild failed.
+    /// Why the last attempt of a rebuild failed, or why replication is stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// It has changes that its primary has lost, so replication is stopped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub diverged: bool,
+    /// Set when a rebuild has ended with losses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub losses: Option<RebuildReport>,
 }
 
 /// A store's part in replication.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicationStatus {
-    /// `primary`, `standby`, `draining` (in a switchover), `fenced` (a former primary) or `rebuilding`.
+    /// `primary`, `standby`, `draining` (in a switchover), `fenced` (a former primary), `drill` or `rebuilding`.
     pub role: String,
     /// Rises with each promotion.
     pub epoch: u64,
@@ -250,4 +359,10 @@ pub struct ReplicationStatus {
     pub replicas: Vec<ReplicaStatus>,
     /// Size of the deleted versions that are kept until every replica has passed their deletion.
     pub retained_bytes: u64,
+    /// Grants that wait for their data, or that had not arrived at a promotion.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub withheld: Vec<String>,
+    /// About recovery windows and erasures.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }

@@ -19,6 +19,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&api::UPDATE_REPLICA, update)
         .on(&api::REMOVE_REPLICA, remove)
         .on(&api::VERIFY_REPLICA, verify)
+        .on(&api::LIST_DISCARDED, list_discarded)
         .on(&api::SWITCH_OVER, switch_over)
         .on(&api::PROMOTE, promote)
         .on(&api::REBUILD_FROM_COPY, rebuild)
@@ -82,6 +83,16 @@ async fn verify(
 ) -> Result<Json<api::ReplicaCheckPage>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     Ok(Json(admin.replication.verify(&name, body.parse()?).await?))
+}
+
+async fn list_discarded(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(name): Path<String>,
+    body: Body<api::DiscardQuery>,
+) -> Result<Json<api::DiscardPage>, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    Ok(Json(admin.replication.list_discarded(&name, body.parse()?).await?))
 }
 
 async fn switch_over(

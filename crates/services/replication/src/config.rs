@@ -35,8 +35,13 @@ pub(crate) struct ReplicaConfig {
     pub(crate) buckets: Vec<String>,
     pub(crate) bandwidth: u64,
     pub(crate) is_paused: bool,
+    /// A copy in S3 encrypts all its objects.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) encrypts: bool,
     /// When it was added, or last asked to start over.
     pub(crate) since_ms: u64,
+    /// When a comparison of all bytes was last requested.
+    pub(crate) resync_data_ms: u64,
 }
 
 impl ReplicaConfig {

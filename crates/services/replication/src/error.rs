@@ -8,6 +8,10 @@ use std::fmt::Display;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
+/// The code for a replica that has what its primary lacks.
+pub(crate) const DIVERGED: &str = "ReplicaDiverged";
+pub(crate) const IN_DRILL: &str = "ReplicaInDrill";
+
 /// Why something was not done. No field contains a secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}{}{remedy}", if remedy.is_empty() { "" } else { "; " })]
@@ -66,9 +70,37 @@ impl Error {
     pub(crate) fn superseded(epoch: u64) -> Self {
         let error = Self::conflict(
             format!("the target belongs to a later primary, of epoch {epoch}"),
-            "replicate from that primary to this store, or choose an empty target",
+            "choose an empty target; `lakeport admin replication status` at each site shows which primary is the later one",
         );
         Self { later_epoch: Some(epoch), ..error }
+    }
+
+    pub(crate) fn diverged(name: &str, is_copy: bool) -> Self {
+        let keep =
+            if is_copy { "rebuild a new store from the copy" } else { "promote the standby" };
+        Self::new(
+            DIVERGED,
+            "replication is stopped, because the replica has changes that the primary has lost",
+            format!(
+                "list them with `lakeport admin replication resync PRIMARY {name} --dry-run`. To keep them all, {keep}. \
+                 Or fetch what you need with `lakeport admin restore run PRIMARY BUCKET --from {name} --at latest`, \
+                 and then run `lakeport admin replication resync PRIMARY {name} --discard-changes`"
+            ),
+        )
+    }
+
+    pub(crate) fn in_drill(name: &str) -> Self {
+        Self::new(
+            IN_DRILL,
+            "the standby is promoted for a drill",
+            format!(
+                "end the drill with `lakeport admin replication resync PRIMARY {name} --discard-changes`"
+            ),
+        )
+    }
+
+    pub(crate) fn timeline_changed() -> Self {
+        Self::failed("the replica's timeline has just changed")
     }
 
     pub(crate) fn about(self, subject: impl Display) -> Self {
@@ -78,6 +110,7 @@ impl Error {
     fn of_class(error: &(impl HasClass + Display)) -> Self {
         match error.class() {
             ErrorClass::OutcomeUnknown => Self::new("OutcomeUnknown", error, ""),
+            ErrorClass::OutOfSpace => Self::new("OutOfSpace", error, ""),
             ErrorClass::Forbidden => Self::conflict(error, ""),
             _ => Self::failed(error),
         }
@@ -87,10 +120,12 @@ impl Error {
 impl HasClass for Error {
     fn class(&self) -> ErrorClass {
         match self.code.as_str() {
-            "Unavailable" => ErrorClass::Unavailable,
+            "Unavailable" | "OutOfSpace" | "Unreadable" => ErrorClass::Unavailable,
             "OutcomeUnknown" => ErrorClass::OutcomeUnknown,
-            "Conflict" => ErrorClass::AlreadyExists,
-            "NoSuchReplica" | "NoSuchWebhook" | "NoSuchBucket" => ErrorClass::NotFound,
+            "Conflict" | DIVERGED | IN_DRILL => ErrorClass::AlreadyExists,
+            "NoSuchReplica" | "NoSuchWebhook" | "NoSuchBucket" | "NoSuchRestore" => {
+                ErrorClass::NotFound
+            }
             _ => ErrorClass::InvalidInput,
         }
     }

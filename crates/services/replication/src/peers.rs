@@ -1,9 +1,10 @@
 //! Calls between the nodes of one site.
 
-use crate::error::{Error, Result};
+use crate::error::{DIVERGED, Error, IN_DRILL, Result};
 use crate::node::Replication;
 use crate::wire::Transfer;
 use async_trait::async_trait;
+use lakeport_admin_api as api;
 use lakeport_rpc::{Caller, Frame, Lane, Refusal, Service};
 use lakeport_types::NodeId;
 use prost::Message;
@@ -26,15 +27,23 @@ pub(crate) struct Progress {
     /// Set during a comparison or rebuild.
     pub(crate) n_versions: Option<u64>,
     pub(crate) as_of_ms: u64,
+    /// What could not be sent, with the reasons.
+    pub(crate) set_aside: Vec<String>,
     pub(crate) buckets_revision: u64,
     pub(crate) access_position: u64,
+    /// The state of a replica that waits for its operator: `diverged` or `drill`.
+    pub(crate) stop: Option<String>,
+    pub(crate) restore: Option<api::RestoreReport>,
+    pub(crate) copy: Option<api::CopyStatus>,
+    pub(crate) losses: Option<api::RebuildReport>,
     /// Of the configuration that this is about.
     pub(crate) revision: u64,
 }
 
 impl Progress {
     pub(crate) fn error(&self) -> Option<String> {
-        self.results.values().flatten().next().cloned()
+        let set_aside = || Some(format!("set aside, and retried: {}", self.set_aside.first()?));
+        self.results.values().flatten().next().cloned().or_else(set_aside)
     }
 }
 
@@ -104,6 +113,11 @@ impl Replication {
         let progress = all.entry(id.to_owned()).or_default();
         let was_failing = progress.error().is_some();
         progress.results.insert(lane, error.map(Error::to_string));
+        match error.map(|error| error.code.as_str()) {
+            Some(DIVERGED) => progress.stop = Some("diverged".to_owned()),
+            Some(IN_DRILL) => progress.stop = Some("drill".to_owned()),
+            _ => {}
+        }
         match (was_failing, progress.error()) {
             (false, Some(error)) => {
                 tracing::warn!(target_name = id, error, "can't send changes; retrying")

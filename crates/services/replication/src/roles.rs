@@ -6,24 +6,36 @@ use crate::manage::{as_bad_address, check_selection};
 use crate::node::{Replication, map_of};
 use crate::rows::SiteRows;
 use crate::sender::{HEARTBEAT_EVERY, Link, source_of};
-use crate::standby::checkpoint_of;
+use crate::standby::{Standby, checkpoint_of};
 use crate::target::{Remote, Target};
+use crate::timeline::{INSPECTION_KEY, LANES, Timelines, inherited_from, timeline_of};
+use crate::wire::timeline::Timeline;
 use crate::wire::{Call, Checkpoint, Rows, TakeOver};
 use futures::future::BoxFuture;
 use lakeport_admin_api as api;
 use lakeport_backup::print_time;
-use lakeport_metadata::control::ControlView;
+use lakeport_change_log::Heads;
 use lakeport_metadata::control::replicated::PROMOTION_GAP;
+use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW};
+use lakeport_metadata::index::ORDERS_PER_MS;
 use lakeport_proto::control::{
     Lane, LaneState, PutSealedSecret, SetSite, SiteRole, SiteRow, site_command,
 };
 use lakeport_proto::index::{GroupRole, command};
 use lakeport_types::{IndexGroupId, TimestampMs};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long a switchover waits for the standby: once before writes stop, and once after.
 pub(crate) const CATCH_UP_MAX: Duration = Duration::from_mins(1);
+/// The sender passes a mark on with its next round.
+const MARKS_WAIT_MAX: Duration = Duration::from_secs(20);
+const MARKS_POLL_EVERY: Duration = Duration::from_millis(50);
 const TAKE_OVER_ATTEMPTS: usize = 3;
+/// More commit orders than clients use while a change of role reaches the index groups.
+const ORDERS_IN_FLIGHT: u64 = 1 << 20;
+/// The code with which a store of another family answers an inspection.
+pub(crate) const UNRELATED: &str = "UnrelatedStore";
 
 /// The same site as a standby that has received nothing yet.
 pub(crate) fn as_standby(site: &SiteRow, epoch: u64) -> SiteRow {
@@ -34,8 +46,19 @@ pub(crate) fn as_standby(site: &SiteRow, epoch: u64) -> SiteRow {
         catalog: None,
         checkpoint: bytes::Bytes::new(),
         has_own_writes: false,
+        is_drill: false,
         ..site.clone()
     }
+}
+
+/// Whether clients have written to this store since it last was a standby.
+pub(crate) fn has_own_writes(site: &SiteRow) -> bool {
+    site.role() != SiteRole::Standby || site.has_own_writes
+}
+
+/// Whether the index groups know of a promotion that control state has lost.
+pub(crate) fn has_forgotten_promotion(site: &SiteRow, heads: &Heads) -> bool {
+    heads.0.values().filter_map(|head| head.role).any(|role| role.last_order > site.order_floor)
 }
 
 impl Replication {
@@ -45,8 +68,13 @@ impl Replication {
         is_current: bool,
         secrets: Vec<PutSealedSecret>,
     ) -> Result<()> {
-        self.change_site(site_command::Kind::Set(SetSite { row: Some(site), is_current, secrets }))
-            .await?;
+        self.change_site(site_command::Kind::Set(SetSite {
+            row: Some(site),
+            is_current,
+            secrets,
+            revision_floor: 0,
+        }))
+        .await?;
         self.enforce_role().await.map_err(|error| {
             Error::new(
                 "OutcomeUnknown",
@@ -58,15 +86,39 @@ impl Replication {
 
     /// Tells the index groups of the store's role. From then on each refuses the writes of clients, or those of the primary.
     pub(crate) async fn enforce_role(&self) -> Result<()> {
-        let view = self.view().await?;
-        let site = view.site()?;
+        let heads = self.logs.heads(&self.view().await?).await?;
+        let mut view = self.view().await?;
+        let mut site = view.site()?;
+        let roles: Vec<GroupRole> = heads.0.values().filter_map(|head| head.role).collect();
+        let is_later = |role: &GroupRole| {
+            role.revision > site.revision
+                || role.last_order > site.order_floor && !has_own_writes(&site)
+                || role.session > view.revision()
+                || role.revision == site.revision && role.is_read_only != view.is_read_only()
+        };
+        // Control state was rolled back alone, so the groups would take its commands for delayed ones.
+        if roles.iter().any(is_later) && view.has_level(RECOVERY_WINDOW)? {
+            let revision_floor = roles.iter().map(|role| role.session).max().unwrap_or(0);
+            let row = Some(if has_own_writes(&site) {
+                site
+            } else if has_forgotten_promotion(&site, &heads) {
+                let order_floor = roles.iter().map(|role| role.last_order).max().unwrap_or(0);
+                SiteRow { order_floor, ..self.demoted(&site, site.epoch).await? }
+            } else {
+                as_standby(&site, site.epoch)
+            });
+            let set = SetSite { row, revision_floor, ..SetSite::default() };
+            self.change_site(site_command::Kind::Set(set)).await?;
+            view = self.view().await?;
+            site = view.site()?;
+        }
         let role = GroupRole {
             revision: site.revision,
             is_read_only: view.is_read_only(),
             session: site.revision,
             last_order: site.order_floor,
         };
-        for (group, head) in self.logs.heads(&view).await?.0 {
+        for (group, head) in heads.0 {
             if head.role.unwrap_or_default().revision < role.revision {
                 self.logs.0.propose_index(IndexGroupId(group), command::Kind::Role(role)).await?;
             }
@@ -105,38 +157,94 @@ impl Replication {
                     "name another store",
                 ));
             }
-            let is_primary = site.role() != SiteRole::Standby;
-            if site.family != family {
-                self.check_unused(&view)?;
-            } else if site.epoch > spec.epoch || site.epoch == spec.epoch && is_primary {
-                return Err(Error::superseded(site.epoch));
-            } else if spec.partial && !site.is_partial {
-                return Err(Error::conflict(
-                    "the store has all buckets, and would lose those that are not replicated",
-                    "start a new store on empty drives",
-                ));
-            } else if (is_primary || site.has_own_writes) && !spec.discard_changes {
-                return Err(Error::conflict(
-                    "the store is a former primary, and would lose what it had not replicated",
-                    "copy from it what you need, and repeat with --discard-changes",
-                ));
-            }
             if site.family == family {
-                check_selection(
-                    &spec.buckets,
-                    crate::versions::buckets_of(&view)?.into_iter().map(|(bucket, _)| bucket.name),
-                )?;
+                self.check_rejoin(&view, &spec)?;
+            } else {
+                self.check_unused(&view)?;
+                if spec.inspect {
+                    return Err(Error::new(
+                        UNRELATED,
+                        "the store was never a replica of the caller",
+                        "",
+                    ));
+                }
+            }
+            if spec.inspect {
+                if spec.stop_writes {
+                    self.stop_writes(&view).await?;
+                }
+                return self.store(self.sealed(INSPECTION_KEY, &spec.key), None).await;
             }
             let mut secrets = self.without_replicas(&view)?;
-            secrets.extend([self.sealed(SOURCE_KEY, &spec.key), removal(REBUILD)]);
+            secrets.extend([
+                self.sealed(SOURCE_KEY, &spec.key),
+                removal(REBUILD),
+                removal(INSPECTION_KEY),
+            ]);
+            // A primary of an earlier release neither inspects nor replaces marks.
+            let is_inspected = view.sealed_secret(INSPECTION_KEY)?.is_some();
+            let standby = if site.family != family || !is_inspected {
+                self.with_timelines(as_standby(&site, spec.epoch), Timelines::default()).await?
+            } else if has_own_writes(&site) {
+                self.demoted(&site, spec.epoch).await?
+            } else {
+                as_standby(&site, spec.epoch)
+            };
             let site = SiteRow {
                 family: family.into(),
                 is_partial: spec.partial,
                 peer: spec.cluster,
-                ..as_standby(&site, spec.epoch)
+                ..standby
             };
             self.set_site(site, false, secrets).await
         })
+    }
+
+    /// Whether this store may follow another primary of its own family.
+    fn check_rejoin(&self, view: &ControlView, spec: &api::StandbySpec) -> Result<()> {
+        let site = view.site()?;
+        // A store that was promoted for a drill has no replicas.
+        if site.epoch > spec.epoch && !(has_own_writes(&site) && self.replicas(view)?.is_empty()) {
+            return Err(Error::superseded(site.epoch));
+        }
+        if spec.partial && !site.is_partial {
+            return Err(Error::conflict(
+                "the store has all buckets, and would lose those that are not replicated",
+                "start a new store on empty drives",
+            ));
+        }
+        if has_own_writes(&site) && !spec.discard_changes {
+            return Err(refusal_of_primary(&site, spec.epoch));
+        }
+        let buckets = crate::versions::buckets_of(view)?;
+        check_selection(&spec.buckets, buckets.into_iter().map(|(bucket, _)| bucket.name))
+    }
+
+    /// The row that makes a former primary a standby.
+    pub(crate) async fn demoted(&self, site: &SiteRow, epoch: u64) -> Result<SiteRow> {
+        let last_order = self.logs.heads(&self.view().await?).await?.last_order();
+        let discarded_order = Some(last_order + ORDERS_IN_FLIGHT);
+        // The sender of a drill is running, and has nothing to decide.
+        let unknown = Timeline { is_diverged: site.is_drill, ..Timeline::unknown() };
+        let timelines = [unknown.clone(), Timeline { discarded_order, ..unknown }];
+        self.with_timelines(as_standby(site, epoch), timelines).await
+    }
+
+    /// Keeps this store as it is, so that a list of what it would lose stays complete.
+    pub(crate) async fn stop_writes(&self, view: &ControlView) -> Result<()> {
+        let site = view.site()?;
+        if site.role() != SiteRole::Standby {
+            let fenced = SiteRow {
+                has_own_writes: true,
+                is_drill: site.is_drill,
+                ..as_standby(&site, site.epoch)
+            };
+            return self.set_site(fenced, false, self.without_replicas(view)?).await;
+        }
+        if !site.has_own_writes && view.sealed_secret(SOURCE_KEY)?.is_some() {
+            return self.set_site(site, false, vec![removal(SOURCE_KEY)]).await;
+        }
+        self.enforce_role().await
     }
 
     /// Makes this primary read-only, because a replica has met its successor.
@@ -164,11 +272,19 @@ impl Replication {
         Box::pin(async move {
             let view = self.view().await?;
             let site = view.site()?;
+            if spec.drill {
+                check_drill(&view, &site)?;
+            } else if site.is_drill && !view.is_read_only() {
+                return self.promote_drill(site, spec.force).await;
+            }
             let Some(standby) = view.counters().standby.filter(|standby| !standby.is_draining)
             else {
                 return Err(Error::conflict("this store is a primary already", ""));
             };
-            let is_complete = standby.is_consistent && standby.heard_ms > 0;
+            let own = Standby { node: self, site: site.clone() };
+            let is_complete = standby.is_consistent
+                && standby.heard_ms > 0
+                && !own.has_lost(&checkpoint_of(&site)).await?;
             if !spec.force {
                 if site.has_own_writes {
                     return Err(Error::conflict(
@@ -182,45 +298,95 @@ impl Replication {
                         "wait for the primary, or pass --force if it is gone",
                     ));
                 }
-                let silence = Duration::from_millis(self.now_ms().saturating_sub(standby.heard_ms));
-                tokio::time::sleep((2 * HEARTBEAT_EVERY).saturating_sub(silence)).await;
-                if self
-                    .view()
-                    .await?
-                    .counters()
-                    .standby
-                    .is_some_and(|now| now.heard_ms != standby.heard_ms)
-                {
-                    return Err(Error::conflict(
-                        "the primary is alive",
-                        "use `lakeport admin replication switchover`, which loses nothing, or pass --force",
-                    ));
+                if !spec.drill {
+                    self.check_silence(standby.heard_ms).await?;
                 }
             }
             let mut warnings = match is_complete {
-                true => losses(&view, &site, standby.heard_ms)?,
+                true => vec![losses(&site, standby.heard_ms)],
                 false if site.has_own_writes => Vec::new(),
                 false => vec!["The standby was incomplete: check its tables.".to_owned()],
             };
-            if view.counters().n_shared_tables > 0 {
+            if view.counters().n_shared_tables > 0 && !spec.drill {
                 warnings.push(
                     "Recipients may have read commits that this store lacks, so they must start their streams again with new checkpoints."
                         .to_owned(),
                 );
             }
-            Ok(api::RoleChanged { epoch: self.become_primary(site, false).await?, warnings })
+            if is_complete {
+                warnings.extend(crate::access::shares_ahead_of_data(&view)?);
+            }
+            let lacking = checkpoint_of(&site).set_aside();
+            warnings.extend(lacking.iter().map(|item| format!("This was not replicated: {item}")));
+            let timelines = match site.has_own_writes {
+                true => [timeline_of(&site, Lane::Access)?, timeline_of(&site, Lane::Catalog)?],
+                false => inherited_from(&own).await,
+            };
+            let site = SiteRow { is_drill: spec.drill, ..site };
+            let epoch = Box::pin(self.become_primary(site, false, timelines)).await?;
+            warnings.extend(crate::access::warnings(&self.view().await?)?);
+            Ok(api::RoleChanged { epoch, warnings })
         })
     }
 
-    /// Returns the new epoch. `is_current` says that the store has all that its primary had.
-    pub(crate) async fn become_primary(&self, site: SiteRow, is_current: bool) -> Result<u64> {
-        let own = self.logs.heads(&self.view().await?).await?.last_order();
-        let (epoch, order_floor) = (
-            site.epoch + 1,
-            own.max(checkpoint_of(&site).last_order) + (site.epoch + 1) * PROMOTION_GAP,
+    /// Fails if the primary is heard again after this time.
+    async fn check_silence(&self, heard_ms: u64) -> Result<()> {
+        let silence = Duration::from_millis(self.now_ms().saturating_sub(heard_ms));
+        tokio::time::sleep((2 * HEARTBEAT_EVERY).saturating_sub(silence)).await;
+        match self.view().await?.counters().standby {
+            Some(now) if now.heard_ms != heard_ms => Err(Error::conflict(
+                "the primary is alive",
+                "use `lakeport admin replication switchover`, which loses nothing; pass --drill for a drill, or --force to fence the primary",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// For the loss of the primary during a drill.
+    async fn promote_drill(&self, site: SiteRow, is_forced: bool) -> Result<api::RoleChanged> {
+        if !is_forced {
+            let error = Error::in_drill("REPLICA");
+            let remedy = format!("{}; pass --force only if the primary is gone", error.remedy);
+            return Err(Error { remedy, ..error });
+        }
+        let (epoch, began) = (site.epoch + 1, print_time(TimestampMs(site.since_ms)));
+        self.set_site(SiteRow { epoch, is_drill: false, ..site }, true, Vec::new()).await?;
+        let warning = format!(
+            "This store keeps the changes of the drill, and has received nothing since {began}."
         );
-        let site =
-            SiteRow { role: SiteRole::Primary.into(), order_floor, ..as_standby(&site, epoch) };
+        Ok(api::RoleChanged { epoch, warnings: vec![warning] })
+    }
+
+    /// Returns the new epoch. `is_current` says that the store has all that its primary had.
+    pub(crate) async fn become_primary(
+        &self,
+        site: SiteRow,
+        is_current: bool,
+        mut timelines: Timelines,
+    ) -> Result<u64> {
+        let (view, checkpoint) = (self.view().await?, checkpoint_of(&site));
+        if !site.has_own_writes {
+            self.drop_unfinished().await?;
+        }
+        // What a drill deletes or overwrites is still wanted on the other replicas.
+        if site.is_drill {
+            timelines = Timelines::default();
+        } else if !is_current && !crate::access::warnings(&view)?.is_empty() {
+            timelines[0] = Timeline::default();
+        }
+        let held = timeline_of(&site, Lane::Catalog)?;
+        let own = self.logs.heads(&view).await?.last_order();
+        let epoch = site.epoch + u64::from(!site.is_drill);
+        let site = SiteRow {
+            role: SiteRole::Primary.into(),
+            // A restore may have lifted the primary's orders to its clock, and sequencers must not fall.
+            order_floor: (own.max(checkpoint.last_order) + (site.epoch + 1) * PROMOTION_GAP)
+                .max(self.now_ms().saturating_mul(ORDERS_PER_MS)),
+            is_drill: site.is_drill,
+            is_partial: site.is_partial && !(held.has_all_buckets && checkpoint.complete.is_some()),
+            ..as_standby(&site, epoch)
+        };
+        let site = self.with_timelines(site, timelines).await?;
         self.set_site(site, is_current, vec![removal(REBUILD)]).await?;
         tracing::info!(epoch, "this store is the primary now");
         Ok(epoch)
@@ -265,10 +431,9 @@ impl Replication {
                 .call(0, Call::TakeOver(TakeOver { is_dry_run: true, ..request.clone() }))
                 .await?;
 
-            let draining = Box::pin(self.drain(&link, site)).await?;
-            let (epoch, others) = (draining.epoch + 1, self.replicas(&view)?);
-            self.set_site(as_standby(&draining, epoch), true, self.without_replicas(&view)?)
-                .await?;
+            let standby = Box::pin(self.drain(&link, site)).await?;
+            let (epoch, others) = (standby.epoch, self.replicas(&view)?);
+            self.set_site(standby, true, self.without_replicas(&view)?).await?;
             hand_over(&link, request, epoch).await?;
             let others = others.iter().filter(|other| other.name() != name);
             let warnings = others.map(|other| {
@@ -281,7 +446,7 @@ impl Replication {
         })
     }
 
-    /// Stops writes, and waits until the standby has all. After an error they go on.
+    /// Stops writes, and waits until the standby has all. After an error they go on. Returns this store's row as a standby.
     async fn drain(&self, link: &Link, site: SiteRow) -> Result<SiteRow> {
         self.set_site(SiteRow { role: SiteRole::Draining.into(), ..site }, true, Vec::new())
             .await?;
@@ -289,13 +454,39 @@ impl Replication {
         let site = view.site()?;
         let drained = match view.pending_buckets(1)?.is_empty() && site.role() == SiteRole::Draining
         {
-            true => self.catch_up(link).await,
+            true => Box::pin(self.hand_down_marks(link)).await,
             false => Err(Error::conflict("a bucket is being created or deleted", "try again")),
         };
         if drained.is_err() {
             self.end_drain(site.clone()).await?;
         }
-        drained.map(|()| site)
+        self.with_timelines(as_standby(&site, site.epoch + 1), drained?).await
+    }
+
+    /// Waits until a standby has everything, and the marks of all other replicas. Returns its timelines.
+    async fn hand_down_marks(&self, link: &Link) -> Result<Timelines> {
+        self.catch_up(link).await?;
+        let (mut timelines, until) = (Timelines::default(), Instant::now() + MARKS_WAIT_MAX);
+        if !self.view().await?.has_level(RECOVERY_WINDOW)? {
+            return Ok(timelines);
+        }
+        for (lane, timeline) in LANES.into_iter().zip(&mut timelines) {
+            let last = self.mark(lane).await?.tip();
+            loop {
+                let found = link.target.call(0, Call::State(lane.into())).await?;
+                let Some(held) = found.timeline else { break };
+                let is_complete = lane == Lane::Access || found.checkpoint.complete == held.tip();
+                if is_complete && last.is_none_or(|last| held.includes(last)) {
+                    *timeline = *held;
+                    break;
+                }
+                if Instant::now() > until {
+                    return Err(Error::conflict("the standby has not caught up", "try again"));
+                }
+                tokio::time::sleep(MARKS_POLL_EVERY).await;
+            }
+        }
+        Ok(timelines)
     }
 
     pub(crate) async fn end_drain(&self, site: SiteRow) -> Result<()> {
@@ -324,10 +515,17 @@ impl Replication {
         }
         let id = format!("{REPLICA}{}", request.name);
         self.store(self.sealed(&id, &config), None).await?;
+        let (access, catalog) =
+            (timeline_of(&site, Lane::Access)?, timeline_of(&site, Lane::Catalog)?);
+        let checkpoint = checkpoint_of(&site);
+        let timelines = [
+            access.until(access.tip()),
+            Timeline { group_marks: checkpoint.group_marks, ..catalog.until(checkpoint.complete) },
+        ];
         if let Err(error) = self.mark_current(&id, &config, &former).await {
             tracing::warn!(%error, "the former primary does not respond, so listings will be compared");
         }
-        self.become_primary(site, true).await.map(drop)
+        self.become_primary(site, true, timelines).await.map(drop)
     }
 
     /// Both sites are read-only and equal now, so the former primary needs no comparison.
@@ -379,21 +577,47 @@ async fn hand_over(link: &Link, request: TakeOver, epoch: u64) -> Result<()> {
 }
 
 /// What a promoted standby may lack.
-fn losses(view: &ControlView, site: &SiteRow, heard_ms: u64) -> Result<Vec<String>> {
-    let time = |ms| print_time(TimestampMs(ms));
-    let mut warnings = vec![format!(
-        "Writes after {} and revocations after {} may be missing.",
-        time(checkpoint_of(site).as_of_ms),
-        time(heard_ms)
-    )];
-    for share in view.shares(None, usize::MAX)? {
-        if view
-            .tables(share.id, None, usize::MAX)?
-            .iter()
-            .any(|table| view.is_ahead_of_data(table.generation))
-        {
-            warnings.push(format!("The share '{}' was changed after that: check that its tables have no rows that were deleted first.", share.name));
-        }
+fn losses(site: &SiteRow, heard_ms: u64) -> String {
+    let [writes, revocations] =
+        [checkpoint_of(site).as_of_ms, heard_ms].map(|ms| print_time(TimestampMs(ms)));
+    format!("Writes after {writes} and revocations after {revocations} may be missing.")
+}
+
+fn check_drill(view: &ControlView, site: &SiteRow) -> Result<()> {
+    if !view.has_level(RECOVERY_WINDOW)? {
+        return Err(Error::conflict(
+            format!("--drill needs feature level {RECOVERY_WINDOW}"),
+            "upgrade both sites; or run `lakeport admin replication remove` on the primary, and then promote this store",
+        ));
     }
-    Ok(warnings)
+    if crate::status::is_diverged(site) {
+        return Err(Error::diverged("REPLICA", false));
+    }
+    match has_own_writes(site) || view.sealed_secret(REBUILD)?.is_some() {
+        true => Err(Error::conflict("only a standby can be promoted for a drill", "")),
+        false => Ok(()),
+    }
+}
+
+/// Why a store that has taken writes does not follow a primary of this epoch unasked.
+fn refusal_of_primary(site: &SiteRow, epoch: u64) -> Error {
+    let steps = "list what it would lose with --dry-run, copy from it what you need, and repeat with --discard-changes";
+    if site.is_drill || site.epoch > epoch {
+        Error::conflict(
+            "the store was promoted, and would lose what was written to it since",
+            format!("only if that was a drill: {steps}"),
+        )
+    } else if site.has_own_writes {
+        Error::conflict(
+            "the store is a former primary, and would lose what it had not replicated",
+            steps,
+        )
+    } else {
+        Error::conflict(
+            "the store is a primary that still takes writes, and may be in production",
+            format!(
+                "after a drill, swap the two aliases, so that the drilled store is the replica. Only if its clients have moved for good: {steps}"
+            ),
+        )
+    }
 }

@@ -1,23 +1,27 @@
 //! How far each replica is behind. It is read from the logs, so it is right while the replica is unreachable too.
 
 use crate::config::{REBUILD, ReplicaConfig, Stored};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::node::{Replication, has_level};
 use crate::peers::Progress;
 use crate::standby::checkpoint_of;
+use crate::timeline::{LANES, timeline_of};
 use futures::future::BoxFuture;
 use lakeport_admin_api as api;
 use lakeport_backup::print_time;
 use lakeport_change_log::{Heads, Reader};
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::index::commit_of_file;
-use lakeport_proto::control::{Lane, SiteRole};
+use lakeport_proto::control::{Lane, SiteRole, SiteRow};
 use lakeport_types::TimestampMs;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Pending changes that are searched for tables, and tables that are shown.
 const SEARCHED_MAX: usize = 50_000;
 const TABLES_MAX: usize = 100;
+/// Health is reported without a quorum too.
+const HEALTH_TIME_MAX: Duration = Duration::from_millis(300);
 
 pub(crate) fn retained_bytes(heads: &Heads) -> u64 {
     heads.0.values().map(|head| head.log.unwrap_or_default().retained_bytes).sum()
@@ -28,12 +32,38 @@ pub(crate) fn control_position(view: &ControlView, id: &str) -> Result<Option<u6
     Ok(view.cursors()?.into_iter().find(|cursor| cursor.name == id).map(|cursor| cursor.position))
 }
 
+/// Whether this is a standby that is stopped, because it has what its primary lacks.
+pub(crate) fn is_diverged(site: &SiteRow) -> bool {
+    LANES.iter().any(|lane| timeline_of(site, *lane).is_ok_and(|held| held.is_diverged))
+}
+
 impl Replication {
+    /// For the store's health. Anybody may read it, so it names no replica.
+    pub async fn health_notice(&self) -> Option<String> {
+        let find = async {
+            let view = self.recent_view().await.ok()?;
+            if is_diverged(&view.site().ok()?) {
+                return Some("this standby has changes that its primary has lost");
+            }
+            if self.replicas(&view).ok()?.is_empty() {
+                return None;
+            }
+            let progress = self.leader_progress().await.ok()?;
+            let is_stopped = progress.values().any(|one| one.stop.as_deref() == Some("diverged"));
+            is_stopped.then_some("a replica has changes that this store has lost")
+        };
+        let cause = tokio::time::timeout(HEALTH_TIME_MAX, find).await.ok()??;
+        Some(format!(
+            "replication is stopped, because {cause}: see `lakeport admin replication status`"
+        ))
+    }
+
     pub fn status(&self) -> BoxFuture<'_, Result<api::ReplicationStatus>> {
         Box::pin(async move {
             let view = self.view().await?;
             let site = view.site()?;
             let role = match site.role() {
+                _ if site.is_drill => "drill",
                 SiteRole::Primary => "primary",
                 SiteRole::Draining => "draining",
                 SiteRole::Standby if site.has_own_writes => "fenced",
@@ -51,7 +81,11 @@ impl Replication {
             let (heads, mut progress) =
                 (self.logs.heads(&view).await?, self.leader_progress().await?);
             let time = |ms: u64| (ms > 0).then(|| print_time(TimestampMs(ms)));
-            let rebuild = progress.remove(REBUILD).unwrap_or_default();
+            let revision = view.sealed_secret(REBUILD)?.map(|secret| secret.revision);
+            let rebuild = progress.remove(REBUILD).filter(|known| Some(known.revision) == revision);
+            let (rebuild, diverged) = (rebuild.unwrap_or_default(), is_diverged(&site));
+            status.withheld = crate::access::warnings(&view)?;
+            status.notes = self.recovery_notes().await?;
             status.retained_bytes = retained_bytes(&heads);
             status.standby =
                 view.counters().standby.filter(|standby| !standby.is_draining).map(|standby| {
@@ -61,7 +95,11 @@ impl Replication {
                         heard_at: time(standby.heard_ms),
                         data_as_of: time(checkpoint_of(&site).as_of_ms),
                         rebuilt_versions: rebuild.n_versions.unwrap_or(0),
-                        error: rebuild.error(),
+                        error: rebuild.error().or_else(|| {
+                            diverged.then(|| Error::diverged("REPLICA", false).to_string())
+                        }),
+                        losses: rebuild.losses.clone().filter(|_| rebuild.error().is_some()),
+                        diverged,
                     }
                 });
             for replica in self.replicas(&view)? {
@@ -115,7 +153,7 @@ impl Replication {
         let has_metadata = progress.buckets_revision >= view.buckets_revision()
             && progress.access_position >= view.counters().log.unwrap_or_default().last;
         let state = match progress.error() {
-            Some(_) => "failing",
+            Some(_) => progress.stop.as_deref().unwrap_or("failing"),
             None if config.is_paused => "paused",
             None if is_comparing => "comparing",
             None if pending_changes > 0 || !has_started || !has_metadata => "sending",
@@ -134,6 +172,8 @@ impl Replication {
             compared_versions: progress.n_versions.unwrap_or(0),
             tables: Vec::new(),
             error: progress.error(),
+            set_aside: progress.set_aside.clone(),
+            copy: progress.copy.clone(),
         })
     }
 

@@ -3,9 +3,16 @@
 //! Two lanes run side by side. One sends identities, shares and tokens at once. The other sends objects and the catalog
 //! in rounds, or compares listings when the log does not reach back far enough.
 
+mod access;
+mod aside;
+mod backlog;
 mod buckets;
 mod compare;
 mod control;
+mod erase;
+mod guard;
+mod keys;
+mod reconcile;
 mod round;
 mod saturation;
 mod transfer;
@@ -47,6 +54,13 @@ pub(crate) struct Link {
     next_send: Mutex<Instant>,
     /// Nodes whose transfer has failed, and when.
     failed: Mutex<BTreeMap<NodeId, Instant>>,
+    memory: Mutex<round::Memory>,
+    access: access::Slot,
+    keys: keys::Unconfirmed,
+    /// Of each lane's session. The catalog lane sends access rows too.
+    guards: [tokio::sync::Mutex<guard::Guard>; 2],
+    /// Held by the lane that decides whether the replica must stop.
+    admission: tokio::sync::Mutex<()>,
 }
 
 /// Names the logs of a primary. Their numbers mean something else after a restore.
@@ -76,6 +90,11 @@ impl Replication {
             epoch,
             next_send: Mutex::new(Instant::now()),
             failed: Mutex::default(),
+            memory: Mutex::default(),
+            access: access::Slot::default(),
+            keys: keys::Unconfirmed::default(),
+            guards: Default::default(),
+            admission: tokio::sync::Mutex::default(),
         });
         links.insert(name.to_owned(), Arc::clone(&link));
         Ok(link)
@@ -119,6 +138,8 @@ struct Session<'a> {
     checkpoint: Checkpoint,
     /// The revision of the buckets that this session has sent.
     buckets_revision: Option<u64>,
+    flow: round::Flow,
+    access: Arc<access::Shared>,
     /// Rows that were sent in place of bucket policies, which are still to follow.
     closed: BTreeMap<Bytes, Bytes>,
 }
@@ -127,17 +148,22 @@ impl<'a> Session<'a> {
     async fn open(node: &'a Arc<Replication>, name: &str, lane: Lane) -> Result<Self> {
         let view = node.view().await?;
         let link = node.link(&view, name)?;
+        Box::pin(node.admit(&link, lane)).await?;
+        if lane == Lane::Access {
+            node.progress.lock().entry(link.config.id.clone()).or_default().stop = None;
+        }
         if view.is_restore_pending() {
-            // It fences this store if the replica was promoted.
-            link.target.call(0, Call::State(lane.into())).await?;
             return Err(Error::conflict(
-                "this store was restored from a backup, and replication would delete what the replica has beyond it",
+                "this store was restored from a backup, and replication waits until that is confirmed",
                 "promote the replica, or run `lakeport admin backup confirm`",
             ));
         }
         let source = source_of(&view, &link.config.value)?;
-        let Response { state, checkpoint, .. } =
-            link.target.call(0, Call::Open(lane.into())).await?;
+        let mut guard = link.guard(lane).await;
+        let mut opened = link.target.call(0, Call::Open(lane.into())).await?;
+        *guard = guard::Guard::of(&view, lane, &mut opened)?;
+        drop(guard);
+        let Response { state, checkpoint, .. } = opened;
         Ok(Self {
             node,
             link,
@@ -146,6 +172,8 @@ impl<'a> Session<'a> {
             state,
             checkpoint,
             buckets_revision: None,
+            flow: round::Flow::default(),
+            access: Arc::default(),
             closed: BTreeMap::new(),
         })
     }
@@ -158,7 +186,8 @@ impl<'a> Session<'a> {
         &self.link.config.id
     }
 
-    async fn call(&self, call: Call) -> Result<Response> {
+    async fn call(&self, mut call: Call) -> Result<Response> {
+        Box::pin(self.prepare(&mut call)).await?;
         self.link.target.call(self.state.session, call).await
     }
 
@@ -172,9 +201,11 @@ impl<'a> Session<'a> {
         let mut all = self.node.progress.lock();
         let progress = all.entry(self.id().to_owned()).or_default();
         if self.lane == Lane::Access {
-            progress.access_position = if self.closed.is_empty() { self.state.position } else { 0 };
+            let is_sent = self.closed.is_empty() && !self.access.is_withholding();
+            progress.access_position = if is_sent { self.state.position } else { 0 };
             return;
         }
+        progress.set_aside = self.checkpoint.set_aside();
         progress.buckets_revision = self.checkpoint.buckets_revision;
         progress.n_versions =
             self.checkpoint.comparison.as_ref().map(|comparison| comparison.n_compared);
@@ -185,8 +216,15 @@ impl<'a> Session<'a> {
         let heartbeat =
             if self.config().location.is_some() { COPY_HEARTBEAT_EVERY } else { HEARTBEAT_EVERY };
         let mut last: Option<Instant> = None;
+        Box::pin(self.cover()).await?;
+        Box::pin(self.finish_discard()).await?;
+        let mut checked = Instant::now();
         loop {
             let began = Instant::now();
+            if checked.elapsed() >= heartbeat {
+                Box::pin(self.check_replica()).await?;
+                checked = began;
+            }
             let pause = match self.lane {
                 Lane::Access => {
                     let heartbeat =
@@ -201,10 +239,13 @@ impl<'a> Session<'a> {
                 Lane::Catalog => {
                     let is_due = last.is_none_or(|at| at.elapsed() >= ROUND_EVERY);
                     last = is_due.then_some(began).or(last);
+                    let copy = self.link.target.maintain().await?;
+                    self.node.progress.lock().entry(self.id().to_owned()).or_default().copy = copy;
                     Box::pin(self.step(is_due)).await?;
                     if self.checkpoint.comparison.is_some() { Duration::ZERO } else { ROUND_EVERY }
                 }
             };
+            Box::pin(self.follow_marks()).await?;
             self.publish_progress();
             self.node.note_result(self.id(), self.lane as usize, None);
             tokio::time::sleep_until(began + pause).await;

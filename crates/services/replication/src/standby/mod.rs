@@ -3,15 +3,17 @@
 mod buckets;
 mod http;
 mod objects;
+mod resume;
 
 use crate::error::{Error, Result};
 use crate::node::Replication;
 use crate::rows::SiteRows;
 use crate::target::{Items, Target, apply_each};
-use crate::versions::{bucket_digest, buckets_of};
-use crate::wire::{Batch, Call, Checkpoint, Response, Rows};
+use crate::versions::{bucket_digest, buckets_of, find_bucket};
+use crate::wire::{Batch, CAPABILITIES, Call, Checkpoint, Response, Rows};
 use async_trait::async_trait;
 use futures::FutureExt;
+use lakeport_metadata::control::RECOVERY_WINDOW;
 use lakeport_proto::control::site_command::Kind;
 use lakeport_proto::control::{Lane, OpenSession, ReplicateRows, SaveCheckpoint, SiteRow};
 use prost::Message;
@@ -28,10 +30,18 @@ pub(crate) fn checkpoint_of(site: &SiteRow) -> Checkpoint {
 
 impl Standby<'_> {
     async fn state(&self, lane: i32) -> Result<Response> {
-        let site = self.node.view().await?.site()?;
-        let checkpoint = checkpoint_of(&site);
-        let state = if lane == Lane::Access as i32 { site.access } else { site.catalog };
-        Ok(Response { state: state.unwrap_or_default(), checkpoint, ..Response::default() })
+        let view = self.node.view().await?;
+        let (site, lane) = (view.site()?, Lane::try_from(lane).unwrap_or_default());
+        let mut response = Response { checkpoint: checkpoint_of(&site), ..Response::default() };
+        if view.has_level(RECOVERY_WINDOW)? {
+            response.timeline = Some(Box::new(Box::pin(self.timeline(&view, lane)).await?));
+            if lane == Lane::Catalog && self.has_lost(&response.checkpoint).await? {
+                let Checkpoint { last_order, ledger, .. } = response.checkpoint;
+                response.checkpoint = Checkpoint { last_order, ledger, ..Checkpoint::default() };
+            }
+        }
+        let state = if lane == Lane::Access { site.access } else { site.catalog };
+        Ok(Response { state: state.unwrap_or_default(), ..response })
     }
 
     async fn open(&self, lane: i32) -> Result<Response> {
@@ -45,14 +55,21 @@ impl Standby<'_> {
                 .change_site(Kind::Open(OpenSession { lane, site_revision: self.site.revision }))
                 .await?;
         }
-        if lane == Lane::Catalog as i32 {
-            for (_, bucket) in buckets_of(&self.node.view().await?)? {
-                let name = lakeport_types::BucketName::new(bucket.name).map_err(Error::invalid)?;
-                self.node.deps.engine.give_up_uploads(&name, bucket.id, bucket.index_group).await?;
-            }
+        // A primary that resumes transfers says when they are not needed any more.
+        if lane == Lane::Catalog as i32 && checkpoint_of(&self.site).ledger.selection.is_none() {
+            self.node.drop_unfinished().await?;
         }
         let mut response = self.state(lane).await?;
         response.state.session = session;
+        // The session's marks would hide that an index group has been rolled back.
+        if lane == Lane::Catalog as i32
+            && response.checkpoint.group_marks.is_empty()
+            && !checkpoint_of(&self.site).group_marks.is_empty()
+        {
+            let checkpoint = response.checkpoint.encode_to_vec().into();
+            let reset = SaveCheckpoint { session, checkpoint, ..SaveCheckpoint::default() };
+            self.node.change_site(Kind::Checkpoint(reset)).await?;
+        }
         Ok(response)
     }
 
@@ -79,6 +96,22 @@ impl Standby<'_> {
         Ok(())
     }
 
+    async fn save(&self, session: u64, mut checkpoint: Box<Checkpoint>) -> Result<()> {
+        let stored = checkpoint_of(&self.site);
+        checkpoint.group_marks.clone_from(&stored.group_marks);
+        // An idle primary changes only the time.
+        if *checkpoint != (Checkpoint { as_of_ms: checkpoint.as_of_ms, ..stored }) {
+            self.mark_groups(&mut checkpoint).await?;
+        }
+        let save = SaveCheckpoint {
+            session,
+            checkpoint: checkpoint.encode_to_vec().into(),
+            is_consistent: checkpoint.is_consistent,
+            data_revision: checkpoint.revision,
+        };
+        self.node.change_site(Kind::Checkpoint(save)).await.map(drop)
+    }
+
     /// For changes that no single command can check.
     fn check_session(&self, session: u64) -> Result<()> {
         match self
@@ -96,27 +129,21 @@ impl Standby<'_> {
 #[async_trait]
 impl Target for Standby<'_> {
     async fn call(&self, session: u64, call: Call) -> Result<Response> {
+        self.check_not_restarted(session)?;
         let (node, mut response) = (self.node, Response::default());
         let can_retain =
             matches!(call, Call::Scan(_) | Call::Probe(_)) && node.deps.engine.can_retain().await?;
         match call {
             Call::Ping(()) => {}
-            Call::State(lane) => return self.state(lane).await,
-            Call::Open(lane) => return self.open(lane).await,
+            Call::State(lane) => response = self.state(lane).await?,
+            Call::Open(lane) => response = self.open(lane).await?,
+            Call::SwapTimeline(swap) => self.swap_timeline(*swap).await?,
             Call::Rows(rows) => self.write_rows(*rows).await?,
             Call::RowDigests(page) => {
                 (response.rows, response.next) = SiteRows::new(node, &node.view().await?, None)?
                     .digests(page.lane(), &page.after)?
             }
-            Call::Save(checkpoint) => {
-                let save = SaveCheckpoint {
-                    session,
-                    checkpoint: checkpoint.encode_to_vec().into(),
-                    is_consistent: checkpoint.is_consistent,
-                    data_revision: checkpoint.revision,
-                };
-                node.change_site(Kind::Checkpoint(save)).await?;
-            }
+            Call::Save(checkpoint) => self.save(session, checkpoint).await?,
             Call::ListBuckets(()) => {
                 response.buckets =
                     buckets_of(&node.view().await?)?.into_iter().map(|(bucket, _)| bucket).collect()
@@ -127,17 +154,44 @@ impl Target for Standby<'_> {
             }
             Call::DropBucket(bucket) => {
                 self.check_session(session)?;
-                node.deps.engine.delete_replica_bucket(&self.handle(&bucket).await?.name).await?;
+                if find_bucket(&node.view().await?, &bucket)?.is_some() {
+                    let name =
+                        lakeport_types::BucketName::new(bucket.name).map_err(Error::invalid)?;
+                    node.deps.engine.delete_replica_bucket(&name).await?;
+                }
             }
             Call::Scan(scan) => response = node.scan(&scan).await?,
             Call::Probe(probe) => response.digests = node.probe(probe).await?.digests,
             Call::TakeOver(request) => Box::pin(node.take_over(self.site.clone(), request)).await?,
-            Call::Apply(_) => return Err(Error::malformed("the request")),
+            Call::Resume(item) => response.resume_at = self.resume_at(*item).await?,
+            Call::DropUnfinished(()) => {
+                self.check_session(session)?;
+                node.drop_unfinished().await?;
+            }
+            Call::Gap(gap) => self.note_gap(gap).await?,
+            Call::RowValues(wanted) => {
+                response.rows =
+                    SiteRows::new(node, &node.view().await?, None)?.values(wanted.keys)?
+            }
+            Call::BucketKeys(bucket) => {
+                response.rows = crate::keys::by_id(node.export_bucket(&bucket).await?)
+            }
+            Call::Erase(erase) => {
+                self.check_session(session)?;
+                node.erase_as_standby(erase.row).await?;
+            }
+            Call::Apply(_) | Call::Past(_) => return Err(Error::malformed("the request")),
         }
-        Ok(Response { can_retain, ..response })
+        let has_level = node.recent_view().await?.has_level(RECOVERY_WINDOW)?;
+        Ok(Response {
+            can_retain,
+            capabilities: if has_level { CAPABILITIES } else { 0 },
+            ..response
+        })
     }
 
     async fn apply(&self, batch: Batch, items: Items) -> Result<()> {
+        self.check_not_restarted(batch.session)?;
         self.check_session(batch.session)?;
         apply_each(&batch, items, |loaded| self.apply_one(batch.session, loaded).boxed()).await
     }

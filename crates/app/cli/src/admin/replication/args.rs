@@ -40,8 +40,17 @@ pub(super) enum Verb {
     },
     /// Compare listings with a replica, and repair what differs
     #[command(before_help = "Examples:
-  lakeport admin replication resync here/standby")]
-    Resync(Replica),
+  lakeport admin replication resync here/standby
+  lakeport admin replication resync here/standby --dry-run")]
+    Resync {
+        #[command(flatten)]
+        replica: Replica,
+        /// Also read and compare every byte
+        #[arg(long)]
+        data: bool,
+        #[command(flatten)]
+        discard: DiscardArgs,
+    },
     /// Stop sending objects and tables for now; revocations go on
     #[command(before_help = "Examples:
   lakeport admin replication pause here/standby")]
@@ -50,15 +59,15 @@ pub(super) enum Verb {
     #[command(before_help = "Examples:
   lakeport admin replication resume here/standby")]
     Resume(Replica),
-    /// Change a replica's bandwidth limit
+    /// Change a replica's address, credentials, buckets or bandwidth limit
     #[command(before_help = "Examples:
-  lakeport admin replication update here/standby --bandwidth 50MB")]
+  lakeport admin replication update here/standby --bandwidth 50MB
+  lakeport admin replication update here/standby --add-bucket sales")]
     Update {
         #[command(flatten)]
         replica: Replica,
-        /// Bytes per second of all nodes together, or 0 for no limit
-        #[arg(long, value_name = "RATE")]
-        bandwidth: String,
+        #[command(flatten)]
+        change: UpdateArgs,
     },
     /// Stop replicating to a replica, which keeps its data
     #[command(visible_alias = "rm")]
@@ -84,6 +93,9 @@ pub(super) enum Verb {
     Promote {
         /// Alias of the standby
         alias: String,
+        /// For a drill: the primary is not fenced, and `resync --discard-changes` makes this store its standby again
+        #[arg(long)]
+        drill: bool,
         /// Also if the primary is alive, or the standby is incomplete
         #[arg(long)]
         force: bool,
@@ -101,7 +113,7 @@ pub(super) enum Verb {
         copy: String,
         #[command(flatten)]
         address: AddressArgs,
-        /// Also if the copy is incomplete
+        /// Also if the copy is incomplete or damaged
         #[arg(long)]
         force: bool,
     },
@@ -132,13 +144,54 @@ pub(super) struct AddArgs {
     pub(super) bandwidth: Option<String>,
     #[command(flatten)]
     pub(super) address: AddressArgs,
-    /// For a failback: let the former primary lose what it had not replicated
+    /// For a copy in S3: encrypt all its objects with its key, also those that it has already
     #[arg(long)]
-    pub(super) discard_changes: bool,
+    pub(super) encrypt: bool,
+    #[command(flatten)]
+    pub(super) discard: DiscardArgs,
 }
 
 #[derive(Args)]
-pub(super) struct AddressArgs {
+pub(super) struct DiscardArgs {
+    /// List what the replica has and the primary lacks, and then let the replica lose it
+    #[arg(long)]
+    pub(super) discard_changes: bool,
+    /// Only list what --discard-changes would discard
+    #[arg(long)]
+    pub(super) dry_run: bool,
+}
+
+#[derive(Args)]
+#[group(required = true, multiple = true)]
+pub(super) struct UpdateArgs {
+    /// Bytes per second of all nodes together, or 0 for no limit
+    #[arg(long, value_name = "RATE")]
+    pub(super) bandwidth: Option<String>,
+    /// A new address of the same replica
+    #[arg(long, value_name = "URL")]
+    pub(super) endpoint: Option<String>,
+    /// Allow that endpoint without TLS
+    #[arg(long, requires = "endpoint")]
+    pub(super) allow_http: bool,
+    /// For a copy in S3: use the access key of this alias from now on
+    #[arg(long, value_name = "ALIAS")]
+    pub(super) credentials: Option<String>,
+    /// For a copy in S3: its region
+    #[arg(long, value_name = "NAME")]
+    pub(super) region: Option<String>,
+    /// Also replicate this bucket or warehouse; may be repeated
+    #[arg(long = "add-bucket", alias = "bucket", value_name = "NAME")]
+    pub(super) add_buckets: Vec<String>,
+    /// Replicate all buckets, also later ones
+    #[arg(long, conflicts_with = "add_buckets")]
+    pub(super) all_buckets: bool,
+    /// For a copy in S3: encrypt all its objects with its key, also those that it has already
+    #[arg(long)]
+    pub(super) encrypt: bool,
+}
+
+#[derive(Args, Default, PartialEq)]
+pub(crate) struct AddressArgs {
     /// How the store's nodes reach the other side (default: the URL of its alias)
     #[arg(long, value_name = "URL")]
     pub(super) endpoint: Option<String>,

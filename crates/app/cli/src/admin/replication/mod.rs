@@ -1,21 +1,19 @@
 //! `lakeport admin replication`: replicas, and the change of a store's role.
 
 mod args;
+mod copy;
 mod text;
 
-pub(crate) use args::ReplicationArgs;
+pub(crate) use args::{AddressArgs, ReplicationArgs};
 
-use super::{UNREACHED_MAX, read_secret};
+use super::read_secret;
 use crate::api::Api;
 use crate::confirm::confirm;
 use crate::output::printable;
 use crate::{ClientError, Context, alias_of, parse_alias};
-use args::{AddArgs, AddressArgs, Replica, Verb};
+use args::{AddArgs, DiscardArgs, Replica, UpdateArgs, Verb};
 use lakeport_admin_api as api;
 use serde_json::json;
-use std::time::Duration;
-
-const POLL_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(args: ReplicationArgs, context: &Context) -> Result<(), ClientError> {
     let mut change = api::ReplicaChange::default();
@@ -29,17 +27,24 @@ pub(super) async fn run(args: ReplicationArgs, context: &Context) -> Result<(), 
         Verb::Switchover { replica, endpoint, yes } => {
             return switch_over(&replica, endpoint, yes, context).await;
         }
-        Verb::Promote { alias, force, yes } => return promote(&alias, force, yes, context).await,
+        Verb::Promote { alias, drill, force, yes } => {
+            return promote(&alias, api::PromoteSpec { force, drill }, yes, context).await;
+        }
         Verb::Rebuild { alias, copy, address, force } => {
             let spec = api::CopyRebuildSpec { address: address.resolve(&copy)?.1, force };
-            return rebuild(&context.api(&alias)?, &spec, context).await;
+            return copy::rebuild(&alias, &spec, context).await;
         }
         Verb::Remove(replica) => {
             replica.api(context)?.call(&api::REMOVE_REPLICA, [&replica.name], &()).await?;
             return replica.done("ReplicaRemoved", "is removed, and keeps its data", context);
         }
-        Verb::Resync(replica) => {
-            change.resync = true;
+        Verb::Resync { replica, data, discard } => {
+            discard.list(&replica, None, context).await?;
+            if discard.dry_run {
+                return Ok(());
+            }
+            (change.resync, change.data, change.discard_changes) =
+                (true, data, discard.discard_changes);
             (replica, "is being compared")
         }
         Verb::Pause(replica) => {
@@ -50,8 +55,8 @@ pub(super) async fn run(args: ReplicationArgs, context: &Context) -> Result<(), 
             change.paused = Some(false);
             (replica, "is resumed")
         }
-        Verb::Update { replica, bandwidth } => {
-            change.bandwidth = Some(bandwidth);
+        Verb::Update { replica, change: args } => {
+            change = args.resolve()?;
             (replica, "is updated")
         }
     };
@@ -73,9 +78,86 @@ impl Replica {
     }
 }
 
+impl UpdateArgs {
+    fn resolve(self) -> Result<api::ReplicaChange, ClientError> {
+        let alias = self.credentials.as_deref().map(alias_of).transpose()?;
+        Ok(api::ReplicaChange {
+            bandwidth: self.bandwidth,
+            endpoint: self.endpoint,
+            allow_http: self.allow_http,
+            credentials: alias.map(|alias| api::CopyCredentials {
+                access_key: alias.access_key,
+                secret_key: alias.secret_key,
+            }),
+            region: self.region,
+            add_buckets: self.add_buckets,
+            all_buckets: self.all_buckets,
+            encrypt: self.encrypt,
+            ..api::ReplicaChange::default()
+        })
+    }
+}
+
+impl DiscardArgs {
+    /// Prints what the replica would lose, if either flag is set.
+    async fn list(
+        &self,
+        replica: &Replica,
+        new: Option<api::ReplicaSpec>,
+        context: &Context,
+    ) -> Result<(), ClientError> {
+        if !self.dry_run && !self.discard_changes {
+            return Ok(());
+        }
+        let (client, mut n_changes) = (replica.api(context)?, 0);
+        let mut query =
+            api::DiscardQuery { replica: new, cursor: None, stop_writes: !self.dry_run };
+        loop {
+            let page = match client.call(&api::LIST_DISCARDED, [&replica.name], &query).await {
+                Err(error) if !self.dry_run && is_from_earlier_release(&error) => {
+                    context.out.warning(
+                        "One of the stores runs a release that can't list what is discarded.",
+                    );
+                    return Ok(());
+                }
+                page => page?,
+            };
+            for change in &page.changes {
+                // `add --discard-changes --json` has always printed one object.
+                if context.out.json && !self.dry_run {
+                    context.out.warning(&text::discarded(change));
+                } else {
+                    context.out.result("DiscardedChange", change, || text::discarded(change))?;
+                }
+            }
+            (n_changes, query.cursor) = (n_changes + page.changes.len(), page.next);
+            if query.cursor.is_none() {
+                break;
+            }
+        }
+        let name = &replica.name;
+        context.out.note(&match (n_changes, self.dry_run) {
+            (0, _) => format!("Replica {name} has nothing to discard."),
+            (_, true) => format!(
+                "That is what --discard-changes would do to replica {name}. Nothing was changed."
+            ),
+            (_, false) => format!("Discarding these changes of replica {name}."),
+        });
+        Ok(())
+    }
+}
+
+fn is_from_earlier_release(error: &ClientError) -> bool {
+    error.code() == "CannotList"
+        || matches!(error, ClientError::Refused { status: 404, code, .. } if !["NoSuchReplica", "NoSuchBucket"].contains(&code.as_str()))
+}
+
 impl AddressArgs {
     /// The alias in `ALIAS[/BUCKET[/PREFIX]]`, and the address with its credentials.
-    fn resolve(self, target: &str) -> Result<(String, api::ReplicaAddress), ClientError> {
+    pub(super) fn resolve(
+        self,
+        target: &str,
+    ) -> Result<(String, api::ReplicaAddress), ClientError> {
         if target.contains("://") {
             return Err(ClientError::usage(
                 "the other side is named by an alias, not by a URL",
@@ -110,12 +192,15 @@ async fn add(args: AddArgs, context: &Context) -> Result<(), ClientError> {
         address,
         buckets: args.buckets,
         bandwidth: args.bandwidth,
-        discard_changes: args.discard_changes,
+        discard_changes: args.discard.discard_changes,
+        encrypt: args.encrypt,
     };
-    replica.api(context)?.call(&api::ADD_REPLICA, [&replica.name], &spec).await?;
-    if spec.address.key.is_some() {
-        context.out.note("Keep the key file outside this site: without it the copy can't be used.");
+    args.discard.list(&replica, Some(spec.clone()), context).await?;
+    if args.discard.dry_run {
+        return Ok(());
     }
+    replica.api(context)?.call(&api::ADD_REPLICA, [&replica.name], &spec).await?;
+    copy::note_key(&spec, context);
     replica.done(
         "ReplicaAdded",
         &format!("is added. Follow it with `lakeport admin replication status {}`", replica.alias),
@@ -156,8 +241,10 @@ async fn verify(replica: &Replica, data: bool, context: &Context) -> Result<(), 
         _ => {
             Err(ClientError::refused(409, "ReplicaDiffers", "the replica differs from the primary")
                 .with_remedy(&format!(
-                    "run `lakeport admin replication resync {} {}`",
-                    replica.alias, replica.name
+                    "run `lakeport admin replication resync {} {}{}`",
+                    replica.alias,
+                    replica.name,
+                    if data { " --data" } else { "" }
                 )))
         }
     }
@@ -184,22 +271,29 @@ async fn switch_over(
 
 async fn promote(
     alias: &str,
-    force: bool,
+    spec: api::PromoteSpec,
     yes: bool,
     context: &Context,
 ) -> Result<(), ClientError> {
     let client = context.api(alias)?;
     if !yes {
-        confirm(
-            &format!("Make {alias} the primary, without the changes that have not arrived?"),
-            "--yes",
-        )
-        .await?;
+        let question = match spec.drill {
+            true => format!("Stop replicating to {alias}, and let it take writes for a drill?"),
+            false => {
+                format!("Make {alias} the primary, without the changes that have not arrived?")
+            }
+        };
+        confirm(&question, "--yes").await?;
     }
-    role_changed(
-        alias,
-        &client.call(&api::PROMOTE, [], &api::PromoteSpec { force }).await?,
-        context,
+    let changed = client.call(&api::PROMOTE, [], &spec).await?;
+    if !spec.drill {
+        return role_changed(alias, &changed, context);
+    }
+    changed.warnings.iter().for_each(|warning| context.out.warning(warning));
+    context.out.done(
+        "RoleChanged",
+        &changed,
+        &format!("{alias} takes writes for a drill. {}", text::END_DRILL),
     )
 }
 
@@ -210,40 +304,4 @@ fn role_changed(
 ) -> Result<(), ClientError> {
     changed.warnings.iter().for_each(|warning| context.out.warning(warning));
     context.out.done("RoleChanged", changed, &format!("{name} is the primary now, in epoch {}. Point the clients' DNS name or load balancer at it.", changed.epoch))
-}
-
-async fn rebuild(
-    client: &Api,
-    spec: &api::CopyRebuildSpec,
-    context: &Context,
-) -> Result<(), ClientError> {
-    client.call(&api::REBUILD_FROM_COPY, [], spec).await?;
-    context.out.note("The store is rebuilding, and goes on if this command is interrupted.");
-    let (bar, mut n_failed) = (context.out.bar("{spinner} {human_pos} versions copied", 0), 0);
-    loop {
-        tokio::time::sleep(POLL_EVERY).await;
-        let status = match client.get(&api::GET_REPLICATION, []).await {
-            Ok(status) => status,
-            Err(error) if n_failed >= UNREACHED_MAX => return Err(error),
-            Err(_) => {
-                n_failed += 1;
-                continue;
-            }
-        };
-        let Some(standby) = &status.standby else {
-            bar.iter().for_each(indicatif::ProgressBar::finish_and_clear);
-            return context.out.done(
-                "ReplicationStatus",
-                &status,
-                &format!("The store is rebuilt, and the primary of epoch {}.", status.epoch),
-            );
-        };
-        if let Some(error) = &standby.error {
-            return Err(ClientError::refused(409, "RebuildFailed", error).with_remedy(
-                "the store keeps trying: remove the cause, and repeat the command to follow it",
-            ));
-        }
-        n_failed = 0;
-        bar.iter().for_each(|bar| bar.set_position(standby.rebuilt_versions));
-    }
 }

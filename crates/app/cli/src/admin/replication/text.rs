@@ -5,9 +5,21 @@ use crate::output::{printable, table};
 use indicatif::HumanBytes;
 use lakeport_admin_api as api;
 
+pub(super) const END_DRILL: &str =
+    "End it with `lakeport admin replication resync PRIMARY REPLICA --discard-changes`.";
+
+pub(super) fn discarded(change: &api::DiscardedChange) -> String {
+    let api::DiscardedChange { kind, name, effect } = change;
+    printable(&match kind.as_str() {
+        "object" | "bucket" => format!("{effect:8}  {kind} {name}"),
+        _ => format!("{effect:8}  {name}"),
+    })
+}
+
 fn role(status: &api::ReplicationStatus) -> Vec<String> {
     let mut lines = vec![format!("Role: {}, epoch {}", status.role, status.epoch)];
     match (&status.standby, status.role.as_str()) {
+        (_, "drill") => lines.push(format!("! This standby is promoted for a drill. {END_DRILL}")),
         (_, "fenced") => lines.push(
             "! Another store was promoted. This one is read-only, and refuses recipients."
                 .to_owned(),
@@ -49,6 +61,8 @@ fn role(status: &api::ReplicationStatus) -> Vec<String> {
 
 pub(super) fn status(status: &api::ReplicationStatus) -> String {
     let mut lines = role(status);
+    let withheld = status.withheld.iter().filter(|_| status.standby.is_some());
+    lines.extend(withheld.chain(&status.notes).map(|note| format!("! {}", printable(note))));
     if status.retained_bytes > 0 {
         lines.push(format!(
             "Deleted data that waits for replicas: {}",
@@ -69,6 +83,9 @@ pub(super) fn status(status: &api::ReplicationStatus) -> String {
         lines.extend(
             replica.error.iter().map(|error| format!("! {}: {}", replica.name, printable(error))),
         );
+        lines.extend(
+            replica.set_aside.iter().map(|item| format!("  set aside: {}", printable(item))),
+        );
         tables.extend(replica.tables.iter().map(|lag| {
             vec![
                 replica.name.clone(),
@@ -78,6 +95,7 @@ pub(super) fn status(status: &api::ReplicationStatus) -> String {
             ]
         }));
     }
+    lines.extend(super::copy::status(status));
     if !tables.is_empty() {
         lines.extend([
             String::new(),

@@ -8,7 +8,7 @@ use crate::control::rows::{decode, scan};
 use lakeport_proto::control::site_command::Kind;
 use lakeport_proto::control::{
     BucketRow, Counters, Lane, LaneState, OpenSession, Reason, ReplicateRows, ReplicatedRow,
-    SaveCheckpoint, SetSite, SiteCommand, SiteRole, SiteRow, Standby,
+    SaveCheckpoint, SetSite, SetTimeline, SiteCommand, SiteRole, SiteRow, Standby, StoredTimeline,
 };
 
 /// Staged rows that one command applies: a batch of the store takes 64 MiB, with their deletion.
@@ -26,6 +26,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: SiteCommand) -> Applied {
         Kind::Open(c) => open(change, &mut site, c)?,
         Kind::Rows(c) => replicate(change, &mut site, c)?,
         Kind::Checkpoint(c) => save(change, &mut site, c)?,
+        Kind::Timeline(c) => set_timeline(change, &mut site, c)?,
         Kind::Bucket(c) => {
             in_session(&mut site, Lane::Catalog, c.session)?;
             return buckets::begin_replica(change, c.bucket.unwrap_or_default());
@@ -45,6 +46,27 @@ fn state_of(site: &mut SiteRow, lane: Lane) -> &mut LaneState {
         Lane::Access => site.access.get_or_insert_default(),
         Lane::Catalog => site.catalog.get_or_insert_default(),
     }
+}
+
+fn timeline_of(site: &mut SiteRow, lane: Lane) -> &mut Option<StoredTimeline> {
+    match lane {
+        Lane::Access => &mut site.access_timeline,
+        Lane::Catalog => &mut site.catalog_timeline,
+    }
+}
+
+fn version_of(timeline: Option<&StoredTimeline>) -> u64 {
+    timeline.map_or(0, |timeline| timeline.version)
+}
+
+fn set_timeline(change: &mut Change<'_>, site: &mut SiteRow, c: SetTimeline) -> Result<u64, Stop> {
+    let is_same_role = site.revision == c.site_revision;
+    let stored = timeline_of(site, c.lane());
+    if !is_same_role || version_of(c.timeline.as_ref()) != version_of(stored.as_ref()) + 1 {
+        return Err(refuse(Reason::StaleRevision, "the store's role or timeline has just changed"));
+    }
+    *stored = c.timeline;
+    Ok(change.revise_no_area())
 }
 
 fn in_session(site: &mut SiteRow, lane: Lane, session: u64) -> Result<&mut LaneState, Stop> {
@@ -71,6 +93,7 @@ fn set(change: &mut Change<'_>, site: &mut SiteRow, c: SetSite) -> Result<u64, S
             buckets.iter().fold(floor, |id, bucket| id.max(bucket.bucket_id)) + gap;
         counters.revision += gap;
     }
+    change.counters.revision = change.counters.revision.max(c.revision_floor);
     wanted.revision = change.revise(Area::Sharing);
     wanted.since_ms = change.now_ms();
     change.counters.log.get_or_insert_default();
@@ -90,6 +113,13 @@ fn set(change: &mut Change<'_>, site: &mut SiteRow, c: SetSite) -> Result<u64, S
     }
     for secret in c.secrets {
         secrets::put_sealed_secret(change, secret)?;
+    }
+    // A timeline may have advanced since the proposer read the row.
+    for lane in [Lane::Access, Lane::Catalog] {
+        let (stored, wanted) = (timeline_of(site, lane).take(), timeline_of(&mut wanted, lane));
+        if version_of(stored.as_ref()) >= version_of(wanted.as_ref()) {
+            *wanted = stored;
+        }
     }
     *site = wanted;
     for lane in [Lane::Access, Lane::Catalog] {
