@@ -37,11 +37,13 @@ fn whole(bucket: &BucketRef) -> Item {
     Item { bucket: bucket.clone(), ..Item::default() }
 }
 
+pub(super) fn is_table_file(key: &str) -> bool {
+    TABLE_ENDINGS.iter().any(|ending| key.ends_with(ending)) || key.contains("deletion_vector_")
+}
+
 /// Whether the name tells that a table is not valid without this change.
 fn is_needed_by_table(item: &Item) -> bool {
-    let is_table_file = TABLE_ENDINGS.iter().any(|ending| item.key.ends_with(ending))
-        || item.key.contains("deletion_vector_");
-    item.is_put() && is_table_file
+    item.is_put() && is_table_file(&item.key)
         || item.action() != Action::Update && pointer_folder(&item.key).is_some()
 }
 

@@ -1,6 +1,7 @@
 //! Creates and removes a replica's buckets.
 
-use super::Session;
+use super::aside::is_table_file;
+use super::{Session, changed_keys};
 use crate::error::Result;
 use crate::node::run_all;
 use crate::versions::buckets_of;
@@ -8,6 +9,7 @@ use crate::wire::{Action, BucketRef, Call, Extent, Scan};
 use bytes::Bytes;
 use futures::FutureExt;
 use lakeport_metadata::control::ControlView;
+use lakeport_metadata::control::replicated::{Owner, owner_of};
 use lakeport_proto::index::VersionClass;
 use std::collections::BTreeMap;
 
@@ -63,11 +65,15 @@ impl Session<'_> {
             let is_there = there.as_ref() == Some(&bucket);
             if let Some(former) = there.filter(|_| !is_there) {
                 // The replica's catalog names the former bucket until a round has sent its rows.
-                self.mark_incomplete().await?;
-                self.empty_bucket(&former).await?;
+                let (is_warehouse, has_commits) = self.pending_rows(&former.name).await?;
+                if is_warehouse {
+                    self.mark_incomplete().await?;
+                }
+                self.empty_bucket(&former, has_commits).await?;
                 let dropped = self.drop_empty_bucket(&former).await;
                 if dropped.is_err() {
-                    self.bucket_done((Extent::Bucket, &bucket), true, dropped).await?;
+                    let breaks_tables = !self.checkpoint.is_consistent;
+                    self.bucket_done((Extent::Bucket, &bucket), breaks_tables, dropped).await?;
                     continue;
                 }
             }
@@ -102,7 +108,7 @@ impl Session<'_> {
     /// Sets aside those that the replica can't drop.
     pub(super) async fn drop_buckets(&mut self, gone: Vec<BucketRef>) -> Result<()> {
         for bucket in gone {
-            self.empty_bucket(&bucket).await?;
+            self.empty_bucket(&bucket, false).await?;
             let dropped = self.drop_empty_bucket(&bucket).await;
             self.bucket_done((Extent::Bucket, &bucket), false, dropped).await?;
         }
@@ -110,7 +116,7 @@ impl Session<'_> {
     }
 
     pub(super) async fn drop_bucket(&mut self, bucket: BucketRef) -> Result<()> {
-        self.empty_bucket(&bucket).await?;
+        self.empty_bucket(&bucket, false).await?;
         self.drop_empty_bucket(&bucket).await
     }
 
@@ -120,7 +126,18 @@ impl Session<'_> {
         Ok(())
     }
 
-    async fn empty_bucket(&mut self, bucket: &BucketRef) -> Result<()> {
+    /// Whether the replica's catalog may lack a change of the warehouse with this name, and any change at all.
+    async fn pending_rows(&self, name: &str) -> Result<(bool, bool)> {
+        let keys = changed_keys(&self.node.view().await?, self.lane, self.state.position)?;
+        let is_named = |key: &Bytes| matches!(owner_of(key), Some(Owner::Bucket(of)) if of == name);
+        Ok(match keys.filter(|_| self.state.source == self.source) {
+            Some(keys) => (keys.iter().any(is_named), !keys.is_empty()),
+            None => (true, true),
+        })
+    }
+
+    /// `is_early`: a table in the replica's catalog may still name its files.
+    async fn empty_bucket(&mut self, bucket: &BucketRef, is_early: bool) -> Result<()> {
         for class in CLASSES {
             let mut next = Some(Bytes::new());
             while let Some(cursor) = next {
@@ -128,6 +145,14 @@ impl Session<'_> {
                     .call(Call::Scan(Scan { bucket: bucket.clone(), class: class.into(), cursor }))
                     .await?;
                 next = Some(page.next).filter(|next| !next.is_empty());
+                if is_early
+                    && page
+                        .items
+                        .iter()
+                        .any(|item| class == VersionClass::Pointer || is_table_file(&item.key))
+                {
+                    self.mark_incomplete().await?;
+                }
                 self.send_as(Action::Remove, page.items).await?;
             }
         }

@@ -7,12 +7,14 @@ use super::Session;
 use super::round::overflow;
 use crate::config::ReplicaConfig;
 use crate::error::Result;
+use crate::node::run_all;
 use crate::verify::DATA_PAGE_BYTES;
 use crate::versions::buckets_of;
 use crate::wire::{
-    Action, BucketRef, Call, Checkpoint, Comparison, Item, Ledger, Pass, Scan, Selection,
+    Action, BucketRef, Call, Checkpoint, Comparison, Item, Ledger, Pass, Response, Scan, Selection,
 };
 use bytes::Bytes;
+use futures::FutureExt;
 use lakeport_change_log::Heads;
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::ranges::raise_order;
@@ -24,7 +26,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Pages are compared for this long between two checkpoints, and between two rounds.
-const SLICE: Duration = Duration::from_millis(500);
+const SLICE: Duration = Duration::from_secs(1);
+/// The replica lists the first pages of so many buckets at once, since most are also the last.
+const SCANS_AT_ONCE: usize = 8;
 /// When the backlog is this part of the log's limit, rounds can't wait for the comparison any longer.
 const PRESSURE_DIVISOR: u64 = 4;
 
@@ -265,9 +269,10 @@ impl Session<'_> {
 
     /// Returns whether the pass has ended.
     async fn compare_slice(&mut self, buckets: &[BucketRef], at: &mut Comparison) -> Result<bool> {
-        let until = Instant::now() + SLICE;
-        while let Some(bucket) = buckets.iter().find(|bucket| bucket.name >= at.bucket) {
-            if Instant::now() >= until {
+        let (until, mut listed) = (Instant::now() + SLICE, Vec::new());
+        while let Some(place) = buckets.iter().position(|bucket| bucket.name >= at.bucket) {
+            let bucket = &buckets[place];
+            if Instant::now() >= until && listed.is_empty() {
                 return Ok(false);
             }
             let cursor = if bucket.name == at.bucket { at.cursor.clone() } else { Bytes::new() };
@@ -276,15 +281,34 @@ impl Session<'_> {
                 Pass::CopyData | Pass::CopyRetained | Pass::CopyPointers | Pass::CopyMarkers => {
                     self.copy(&scan, at).await?
                 }
-                _ => self.prune(&scan, at.last_order).await?,
+                _ => {
+                    if listed.is_empty() {
+                        listed = self.list_from(&scan, &buckets[place..]).await?;
+                    }
+                    self.prune(listed.remove(0), at.last_order).await?
+                }
             };
             at.bucket = scan.bucket.name;
             if at.cursor.is_empty() {
                 // It sorts before every later name.
                 at.bucket.push('\0');
+            } else {
+                listed.clear();
             }
         }
         Ok(true)
+    }
+
+    /// A page of the replica's listing of the first bucket; if that is its first, also those of the next buckets.
+    async fn list_from(&self, scan: &Scan, buckets: &[BucketRef]) -> Result<Vec<Response>> {
+        let (n_scans, mut work) =
+            (if scan.cursor.is_empty() { SCANS_AT_ONCE } else { 1 }, Vec::new());
+        for bucket in buckets.iter().take(n_scans) {
+            work.push(
+                self.call(Call::Scan(Scan { bucket: bucket.clone(), ..scan.clone() })).boxed(),
+            );
+        }
+        run_all(n_scans, work).await
     }
 
     async fn end_pass(&mut self, at: Comparison) -> Result<()> {
@@ -351,8 +375,7 @@ impl Session<'_> {
     }
 
     /// Removes what this store does not have of one page of the replica. The log has the removals after `last_order`.
-    async fn prune(&mut self, scan: &Scan, last_order: u64) -> Result<Bytes> {
-        let page = self.call(Call::Scan(scan.clone())).await?;
+    async fn prune(&mut self, page: Response, last_order: u64) -> Result<Bytes> {
         let found = self.node.find(&page.items).await?;
         let extra: Vec<Item> = page
             .items

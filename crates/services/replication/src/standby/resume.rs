@@ -58,13 +58,23 @@ fn until_interrupted(bytes: BodyStream) -> BodyStream {
     Box::pin(pieces.fuse())
 }
 
+/// After a recovery, control state may list a bucket that its index group lacks. A comparison creates or drops it.
+fn unless_gone(result: Result<(), lakeport_object::Error>) -> Result<()> {
+    match result {
+        Err(lakeport_object::Error::NoSuchBucket { .. }) => Ok(()),
+        result => Ok(result?),
+    }
+}
+
 impl Replication {
     /// Aborts all uploads of a standby.
     pub(crate) async fn drop_unfinished(&self) -> Result<()> {
         let view = self.view().await?;
         for (_, bucket) in buckets_of(&view)? {
             let name = BucketName::new(bucket.name).map_err(Error::invalid)?;
-            self.deps.engine.give_up_uploads(&name, bucket.id, bucket.index_group).await?;
+            unless_gone(
+                self.deps.engine.give_up_uploads(&name, bucket.id, bucket.index_group).await,
+            )?;
         }
         Ok(())
     }
@@ -97,8 +107,12 @@ impl Standby<'_> {
         for (bucket, _) in buckets_of(&self.node.view().await?)? {
             if gap.bucket.as_ref().is_none_or(|only| *only == bucket) {
                 let note = async move {
-                    let handle = self.handle(&bucket).await?;
-                    Ok(self.node.deps.engine.note_window_gap(&handle, from, to).await?)
+                    let engine = &self.node.deps.engine;
+                    let name = BucketName::new(bucket.name).map_err(Error::invalid)?;
+                    let noted = async {
+                        engine.note_window_gap(&engine.bucket(&name).await?, from, to).await
+                    };
+                    unless_gone(noted.await)
                 };
                 work.push(note.boxed());
             }
