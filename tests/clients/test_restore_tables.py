@@ -4,15 +4,18 @@ import datetime as dt
 import secrets
 import time
 
+import delta_sharing
 import pyarrow as pa
 import pytest
 from deltalake import DeltaTable, write_deltalake
+from harness.delta_fixture import upload_feed
 from harness.rule_owner import TABLES
 from harness.rule_readers import data_files
 from harness.sites import add_standby, add_user, replication, wait_current
 from harness.store import Store, wait_for
 from harness.table_restores import CarelessOwner, assert_reads, now, rows
 from pyiceberg.types import StringType
+from pyiceberg.view.metadata import SQLViewRepresentation, ViewVersion
 from test_share_continuity import BATCH, ask, files, ids, table_id
 
 
@@ -90,6 +93,33 @@ def test_a_live_table_is_rolled_back_by_a_commit(owner):
     owner.append(rows(3))
     assert_reads(reader, 0, 1, 2, 3)
     assert [table_id(reader, table) for table in TABLES] == known
+
+
+def test_a_rollback_keeps_deletion_vectors(owner):
+    upload_feed(owner.s3, owner.name, "v")
+    reader = owner.share("--add", f"s:v:delta:{owner.name}:v").recipient()
+    at = now()
+    (owner.store.home / "rows.csv").write_text("value\n99\n")
+    owner.store.cli("table", "import", str(owner.store.home / "rows.csv"), f"{owner.path}/v", "--format", "delta", "--overwrite")
+    owner.remove("v/deletion_vector")
+    assert "rolled back to version 1" in owner.restore(at, "--table", "v")
+    assert sorted(delta_sharing.load_as_pandas(reader.url("v"), use_delta_format=True).value) == [0, 1, 3, 4, 6, 7, 8, 9]
+
+
+def test_an_iceberg_stream_continues_unless_commits_were_lost(owner):
+    reader, first = owner.share().recipient(), now()
+    owner.append(rows(2))
+    assert ids(files(ask(reader, "i", startingVersion=2))) == [2]
+    at = now()
+    owner.delete_bucket()
+    owner.restore(at)
+    owner.append(rows(3))
+    assert ids(files(ask(reader, "i", startingVersion=2))) == [2, 3]
+    owner.drop_tables()
+    owner.restore(first)
+    owner.append(rows(4))
+    assert ask(reader, "i", startingVersion=4).status_code == 400
+    assert_reads(reader, 0, 1, 4)
 
 
 def test_every_commit_is_found_although_writers_clean_up(owner):
@@ -208,6 +238,7 @@ def test_a_delay_still_holds_commits_back(owner):
 @pytest.mark.parametrize("is_discovered", [False, True])
 def test_streams_that_read_a_lost_version_are_stopped(owner, is_discovered):
     owner.store.cli("share", "create", owner.path, "s", f"*:delta:{owner.name}:/" if is_discovered else f"d:delta:{owner.name}:d")
+    owner.update("--history", "on")
     behind, ahead = owner.recipient("behind"), owner.recipient("ahead")
     assert ids(files(ask(behind, "d", startingVersion=0))) == [0, 1]
     at, known = now(), table_id(behind, "d")
@@ -226,10 +257,13 @@ def test_streams_that_read_a_lost_version_are_stopped(owner, is_discovered):
     assert ahead.ids("d") == [0, 1, 3, 4] and ask(ahead, "d", agent=BATCH, startingVersion=2).ok
 
 
-def test_a_warehouse_returns_with_its_namespaces_and_its_key(owner):
+def test_a_warehouse_returns_with_its_namespaces_views_and_key(owner):
     owner.store.cli("admin", "kms", "create", "it", owner.name)
     owner.store.cli("table", "encrypt", "set", "SSE-KMS", "--sse-kms-key-id", owner.name, owner.path)
     owner.catalog.create_namespace("n.empty", {"team": "a"})
+    sql = SQLViewRepresentation(type="sql", sql="SELECT * FROM i", dialect="spark")
+    version = ViewVersion(version_id=1, schema_id=0, timestamp_ms=1, summary={}, representations=[sql], default_namespace=["n"])
+    owner.catalog.create_view("n.v", owner.iceberg().schema(), version)
     owner.store.cli("share", "create", owner.path, "s", f"*:iceberg:{owner.name}:n")
     owner.update("--row-filter", "tenant = 'a'")
     owner.append(rows(2))
@@ -238,6 +272,7 @@ def test_a_warehouse_returns_with_its_namespaces_and_its_key(owner):
     owner.delete_bucket()
     owner.restore(at)
     assert owner.catalog.list_tables("n") == [("n", "i")] and owner.catalog.load_namespace_properties("n.empty")["team"] == "a"
+    assert owner.catalog.load_view("n.v").metadata.versions[0].representations[0].root.sql == sql.sql
     assert owner.name in owner.s3.put_object(Bucket=owner.name, Key="new")["SSEKMSKeyId"]
     wait_for(lambda: served(reader), "the table is discovered")
     assert reader.ids("i") == [0, 2]
