@@ -21,6 +21,8 @@ const CUT_ATTEMPTS: usize = 10;
 const REFRESH_EVERY: Duration = Duration::from_secs(2);
 /// Each attempt to send to a full replica wastes bandwidth.
 const FULL_PAUSE: Duration = Duration::from_secs(4);
+/// A standby keeps a piece when it notices that its connection has dropped, which may be after the primary has moved on.
+const TIDY_AGAIN_AFTER: Duration = Duration::from_secs(50);
 
 /// What the leader remembers from one session to the next.
 #[derive(Default)]
@@ -41,6 +43,7 @@ pub(super) struct Flow {
     pub(super) has_caught_up: bool,
     /// The replica has no unfinished transfers.
     pub(super) is_tidy: bool,
+    tidy_again: Option<Instant>,
     /// What this step has set aside.
     pub(super) failed: BTreeSet<Name>,
     refreshed: Option<Instant>,
@@ -105,8 +108,10 @@ impl Session<'_> {
         self.link.memory.lock().failures.clear();
         Box::pin(self.retry_set_aside()).await?;
         self.flow.has_caught_up = self.checkpoint.comparison.is_none();
-        if self.flow.has_caught_up && self.flow.is_capable && !self.flow.is_tidy {
+        let is_again = self.flow.tidy_again.is_some_and(|at| at <= Instant::now());
+        if self.flow.has_caught_up && self.flow.is_capable && (!self.flow.is_tidy || is_again) {
             self.call(Call::DropUnfinished(())).await?;
+            self.flow.tidy_again = (!self.flow.is_tidy).then(|| Instant::now() + TIDY_AGAIN_AFTER);
             self.flow.is_tidy = true;
         }
         if !self.checkpoint.lacks_removals() {
@@ -255,6 +260,7 @@ impl Session<'_> {
         if self.is_behind(view) {
             self.send_rows(view, true).await?;
         }
+        self.flow.is_tidy &= obsolete.is_empty();
         for one in obsolete {
             self.checkpoint.ledger.set_aside.retain(|other| other.item != one.item);
             self.note_gap(Some(one.item.bucket), one.since_ms, cut.began_ms).await?;
