@@ -32,7 +32,7 @@ def moment():
 
 
 def restore(store, path, at, *options, state="done", alias="it"):
-    done = store.cli("admin", "restore", "run", alias, path, "--at", at, *options, "--json", check=state == "done")
+    done = store.cli("admin", "restore", "run", f"{alias}/{path}", "--at", at, *options, "--json", check=state == "done")
     result = json.loads(done.stdout.splitlines()[0])
     assert (result["state"], done.returncode == 0) == (state, state == "done"), done
     return result["report"]
@@ -59,6 +59,14 @@ def protect(store, source="store", other=None):
         replication(store, "add", "other/copies/lake", "--key-file", str(store.home / "copy.key"))
     wait_current(store)
     return lambda: wait_current(store)
+
+
+def pause(store):
+    """Returns once the replica has everything so far, and gets no more."""
+    wait_current(store)
+    replication(store, "pause", "other")
+    words = "admin", "restore", "run", "it/lake", "--at", "1s", "--from", "other", "--dry-run"
+    wait_for(lambda: "has not received all" in store.cli(*words, check=False).stderr, "it lags")
 
 
 def keys(s3, bucket="lake"):
@@ -188,9 +196,7 @@ def test_a_bucket_comes_back_with_its_settings_but_without_grants_and_expiry(sit
 def test_the_last_copy_of_a_newer_write_stays_and_a_lagging_standby_names_its_times(site):
     protect(store := site(), "standby", standby := site())
     write(s3 := store.s3(), {"changed": b"1", "deleted": b"2"})
-    wait_current(store)
-    replication(store, "pause", "other")
-    wait_for(lambda: store.cli("admin", "restore", "run", "it/lake", "--at", "1s", "--from", "other", check=False).returncode, "it lags")
+    pause(store)
     write(s3, {"changed": b"newer", "deleted": None})
     at = re.findall(r" to (\S+Z)", refusal(store, "lake", moment(), "--from", "other"))[-1]
     for time in "latest", at:
@@ -240,7 +246,8 @@ def test_wrong_requests_and_permissions(site):
     for words, expected in [
         (["lake", "yesterday"], "not a time"), (["lake", "2999-01-01T00:00:00Z"], "future"), (["lake", "latest"], "--from"),
         (["lake/a", at], "end the path with '/'"), (["lake/c/", at, "--to", "never"], "nothing at"), (["none", at], "no bucket"),
-        (["_audit-log", at], "reserved"), (["lake", at, "--to", "~deleted-1"], "InvalidArgument"), (["lake", at, "--from", "x"], "no replica"),
+        (["_audit-log", at], "reserved"), (["lake", at, "--to", "~deleted-1"], "InvalidArgument"),
+        (["lake", at, "--from", "x"], "no replica"),
         (["bare", at], "recovery window"), (["lake", at, "--to", "bare", "--delete-newer"], "can't be combined"),
     ]:
         assert expected in refusal(store, *words), words
@@ -264,13 +271,13 @@ def test_wrong_requests_and_permissions(site):
     wait_for(lambda: f"id={last['id']}" in store.cli(*search).stdout, "the audit log has it")
 
 
-@pytest.mark.long(60)
 def test_a_restore_survives_its_leader_and_leaves_concurrent_writes(tmp_path):
     cluster = Cluster(tmp_path, n_drives=1)
     try:
-        leader, node = cluster.start().nodes[:2]
+        node = cluster.start().nodes[0]
         node.cli("admin", "config", "set", "it", "rebalance", "off")
-        cluster.give_leadership(leader)
+        number = next(row["leader"] for row in node.cli_json("admin", "cluster", "groups", "it") if row["group"] == "control")
+        leader, node, *_ = sorted(cluster.nodes, key=lambda one: one.number() != number)
         protect(node)
         write(s3 := node.s3(retries={"max_attempts": 10}), before := {f"{n:04}": b"%d" % n for n in range(2_000)})
         node.cli("admin", "range", "split", "it/lake", "--at", "1000", "--wait")
@@ -288,3 +295,13 @@ def test_a_restore_survives_its_leader_and_leaves_concurrent_writes(tmp_path):
         assert sum(len(page["Versions"]) for page in s3.get_paginator("list_object_versions").paginate(Bucket="pond")) == len(before)
     finally:
         cluster.close()
+
+
+def test_an_erasure_holds_before_the_standby_has_it(site):
+    protect(store := site(), "standby", site())
+    write(s3 := store.s3(), {"erased": b"1", "deleted": b"2"})
+    pause(store)
+    write(s3, {"erased": None, "deleted": None})
+    store.cli("admin", "erase", "it/lake/erased", "--yes")
+    assert "erasure" in restore(store, "lake", "latest", "--from", "other", state="incomplete")["failures"][0]["error"]
+    assert keys(s3) == ["deleted"]

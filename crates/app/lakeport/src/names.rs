@@ -66,7 +66,11 @@ pub(crate) fn in_declared_form(root: &Command, line: &[OsString]) -> Option<Vec<
     // A name may begin with a hyphen.
     rewritten.push("--".into());
     let n_required = command.get_positionals().filter(|arg| arg.is_required_set()).count();
-    let first = values.first()?.to_str()?.trim_end_matches('/');
+    let mut first = values.first()?.to_str()?;
+    // A final slash tells a prefix from a key.
+    if command.get_positionals().all(|arg| arg.get_id() != "key_or_prefix") {
+        first = first.trim_end_matches('/');
+    }
     match first.split_once('/') {
         Some((alias, name)) if has_two_words(command) && !alias.ends_with(':') => {
             rewritten.extend([alias, name].map(OsString::from));

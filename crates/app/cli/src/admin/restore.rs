@@ -16,7 +16,7 @@ const POLL_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 #[command(before_help = "Examples:
-  lakeport admin restore run here lake/reports/ --at 10m --dry-run
+  lakeport admin restore run here/lake/reports/ --at 10m --dry-run
   lakeport admin restore list here")]
 pub(crate) struct RestoreArgs {
     #[command(subcommand)]
@@ -26,10 +26,10 @@ pub(crate) struct RestoreArgs {
 #[derive(Subcommand)]
 enum Verb {
     #[command(before_help = "Examples:
-  lakeport admin restore run here lake/reports/q3.pdf --at 10m
-  lakeport admin restore run here lake/reports/ --at 2026-01-31T09:00:00Z --to lake/restored/
-  lakeport admin restore run here analytics --table sales/orders --at 10m
-  lakeport admin restore run here lake --at 1h --from standby --dry-run")]
+  lakeport admin restore run here/lake/reports/q3.pdf --at 10m
+  lakeport admin restore run here/lake/reports/ --at 2026-01-31T09:00:00Z --to lake/restored/
+  lakeport admin restore run here/analytics --table sales/orders --at 10m
+  lakeport admin restore run here/lake --at 1h --from standby --dry-run")]
     /// Restore a key, prefix, table or bucket, and wait for the result
     Run(Box<RunArgs>),
     #[command(before_help = "Examples:\n  lakeport admin restore list here")]
@@ -56,7 +56,8 @@ struct RunArgs {
     /// Alias of the store to restore into
     alias: String,
     /// BUCKET, BUCKET/PREFIX/ or BUCKET/KEY
-    path: Option<String>,
+    #[arg(value_name = "PATH")]
+    key_or_prefix: String,
     /// A table in that warehouse or bucket: NAMESPACE/TABLE for Iceberg, or its folder for Delta
     #[arg(long, value_name = "NAME")]
     table: Option<String>,
@@ -116,10 +117,6 @@ pub(super) async fn run(args: RestoreArgs, context: &Context) -> Result<(), Clie
 }
 
 async fn start(args: RunArgs, context: &Context) -> Result<(), ClientError> {
-    let (alias, path) = match (args.alias.split_once('/'), args.path) {
-        (Some((alias, path)), None) => (alias, path.to_owned()),
-        (_, path) => (args.alias.as_str(), path.unwrap_or_default()),
-    };
     let (from, copy) = match args.from {
         Some(from) if from.contains('/') => (None, Some(args.address.resolve(&from)?.1)),
         _ if args.address != AddressArgs::default() => {
@@ -131,7 +128,7 @@ async fn start(args: RunArgs, context: &Context) -> Result<(), ClientError> {
         from => (from, None),
     };
     let spec = api::RestoreSpec {
-        path,
+        path: args.key_or_prefix,
         table: args.table,
         at: args.at,
         from,
@@ -142,17 +139,24 @@ async fn start(args: RunArgs, context: &Context) -> Result<(), ClientError> {
         delete_newer: args.delete_newer,
         with_lifecycle: args.with_lifecycle,
     };
-    let client = context.api(alias)?;
+    let client = context.api(&args.alias)?;
     let id = client.call(&api::START_RESTORE, [], &spec).await?.id;
     context
         .out
         .note(&format!("Restore {id} is running, and goes on if this command is interrupted."));
     let restore = follow(&client, &id, context).await?;
-    show(&restore, restore.dry_run, context)?;
+    show(&restore, restore.dry_run && restore.error.is_none(), context)?;
     let again = format!("remove the cause, and repeat the command with --at {}", restore.at);
     let (code, message, remedy) = match (&restore.state, restore.error) {
         (RestoreState::Done, _) => return Ok(()),
-        (_, Some(error)) => ("RestoreFailed", error, again),
+        (_, Some(error)) => {
+            ("RestoreFailed", error, "what was restored stays; a new restore skips it".to_owned())
+        }
+        (RestoreState::Cancelled, _) => (
+            "RestoreCancelled",
+            "the restore was cancelled".to_owned(),
+            format!("to continue, repeat the command with --at {}", restore.at),
+        ),
         (state, None) => ("RestoreIncomplete", format!("the restore is {state}"), again),
     };
     Err(ClientError::refused(409, code, &message).with_remedy(&remedy))
