@@ -22,6 +22,8 @@ from .world import PLANS, REPLICATION, NotApplicable, World
 REPLICATED_EVERY = 4
 # The multiples of this get shares with a rule for each recipient, and the seeds after those get the actions of `tenants`.
 RULES_EVERY = 3
+# The multiples of this get recovery windows and restores.
+RECOVERY_EVERY = 2
 
 
 @dataclass
@@ -114,6 +116,7 @@ def run_actions(world: World, counts: Counter[str], n_steps: int) -> None:
     actions = [action for action in actions if is_replicated or not action.name.startswith("replication.")]
     actions = [action for action in actions if world.seed % RULES_EVERY == 0 or not action.name.startswith("rules.")]
     actions = [action for action in actions if world.seed % RULES_EVERY == 1 or not action.name.startswith("tenants.")]
+    actions = [action for action in actions if world.seed % RECOVERY_EVERY == 0 or not action.name.startswith("recovery.")]
     weights = draw_weights(world, actions)
     named = {action.name: action for action in ACTIONS}
     opening = ["writer.create_table", *["writer.create_table"] * world.chance(0.7), "owner.create_share",
@@ -128,11 +131,13 @@ def run_actions(world: World, counts: Counter[str], n_steps: int) -> None:
     if world.seed % RULES_EVERY == 0:
         perform(world, named["rules.share_by_rule"], counts)
     for action in actions:
-        if action.name.startswith("tenants.") and not counts[action.name]:
+        if action.name.startswith(("tenants.", "recovery.restore")) and not counts[action.name]:
             perform(world, action, counts)
     if is_replicated:
         for name in "add_standby", "verify", world.pick(["switchover", "promote"]):
             perform(world, named[f"replication.{name}"], counts)
+            if name == "add_standby":
+                perform(world, named["recovery.restore_object"], counts)
     with world.step("read everything again"):
         world.epoch += 1
         logs = b"".join(server.log_file.read_bytes() for server in world.sites)

@@ -26,6 +26,8 @@ SHARING_RULES = 13
 SHARE_HISTORY = 14
 # The one that brought plans, rules of whole shares, and corrections of tables.
 PLANS = 15
+# The one that brought recovery windows, and restores as of a time.
+RECOVERY_WINDOW = 16
 
 
 @dataclass(frozen=True)
