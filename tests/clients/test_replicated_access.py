@@ -7,10 +7,11 @@ import pyarrow as pa
 import pytest
 import requests
 from botocore.exceptions import ClientError
+from harness.last_release import OLD, needs_old
 from harness.rule_owner import TABLES, Owner
 from harness.rule_readers import Reader
 from harness.sites import add_standby, add_user, catalog, replication, status, wait_current
-from harness.store import wait_for
+from harness.store import BINARY, Store, wait_for
 
 ROWS = pa.table({"id": [1, 2], "tenant": ["a", "b"]})
 
@@ -199,6 +200,47 @@ def test_a_rebuild_applies_no_grant_that_is_newer_than_the_copy(site):
     new.cli("alias", "set", "other", service.endpoint, service.user, service.password)
     assert "'files'" in replication(new, "rebuild", *words).stderr
     assert public(new) in {"", "y"}
+
+
+def test_a_setting_waits_and_a_switchover_leaves_nothing_withheld(site):
+    primary, standby = with_files(site()), site()
+    primary.cli("admin", "config", "set", "it", "s3.block_public_access", "on")
+    add_standby(primary, standby)
+    pause(primary)
+    primary.cli("admin", "config", "reset", "it", "s3.block_public_access")
+    barrier(primary, standby)
+    assert (public(primary), public(standby)) == ("xy", "")
+    replication(primary, "resume", "other")
+    make_public(primary, "xyz")
+    replication(primary, "switchover", "other", "--yes")
+    assert public(standby) == "xyz" and not status(standby).get("withheld")
+
+
+@needs_old
+def test_grants_wait_once_both_sites_are_upgraded(tmp_path_factory, request):
+    primary, standby = (Store(tmp_path_factory.mktemp("old"), n_drives=1) for _ in range(2))
+    for store in primary, standby:
+        request.addfinalizer(store.close)
+        store.binary = OLD
+        store.start()
+    primary.cli("admin", "config", "set", "it", "feature_level.hold", "13")
+    primary.binary = BINARY
+    primary.restart()
+    with_files(with_sealed(primary))
+    add_standby(primary, standby)
+    Owner(primary, ROWS).share().append(ROWS)
+    replication(primary, "verify", "other")
+    assert public(standby) == "xy" and can_read(standby)
+    assert "feature level 16" in kms(primary, "recover", "--from", "other", check=False).stderr
+    standby.binary = BINARY
+    standby.restart()
+    primary.cli("admin", "config", "reset", "it", "feature_level.hold")
+    wait_for(lambda: kms(primary, "recover", "--from", "other", check=False).returncode == 0, "both have the level")
+    replication(primary, "verify", "other")
+    pause(primary)
+    make_public(primary, "yz")
+    barrier(primary, standby)
+    assert public(standby) == "y"
 
 
 def kms(store, verb, *words, check=True):

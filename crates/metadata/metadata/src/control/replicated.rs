@@ -31,7 +31,6 @@ pub mod tag {
     }
     export!(SETTING USER GROUP ACCESS_KEY POLICY HOLDER IDENTITY_PROVIDER BUCKET_ACCESS);
     export!(SHARE SCHEMA TABLE TABLE_ID VOLUME VOLUME_ID PUBLICATION RECIPIENT GRANT GRANTEE TOKEN);
-    export!(PAST_CATALOG);
     /// A replica's list of the grants that wait for data. Only replication writes it.
     pub const WITHHELD: u8 = 0x6f;
 }

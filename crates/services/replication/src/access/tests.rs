@@ -3,7 +3,7 @@
 use super::{Narrowed, Overlay, State, key_of, narrow};
 use crate::error::Result;
 use bytes::Bytes;
-use lakeport_env::{Random, SeededRandom};
+use lakeport_env::{Randomness, SeededRandom};
 use lakeport_iam::{BucketPolicy, EvalContext, Network, Policy, built_in_policy, evaluate};
 use lakeport_metadata::control::IdentityProvider;
 use lakeport_metadata::control::replicated::{WITHHELD_GENERATION, holder_keys, tag};

@@ -33,8 +33,6 @@ pub(super) struct Slot {
     is_compared: AtomicBool,
     /// Whether both sites have feature level 16.
     pub(super) is_upgraded: AtomicBool,
-    /// Whether the replica has the past catalog rows, which it did not get before its upgrade.
-    pub(super) has_history: AtomicBool,
 }
 
 #[derive(Default)]
@@ -179,6 +177,9 @@ impl Session<'_> {
         mode: &mut Mode,
         step: Step,
     ) -> Result<(bool, LaneState)> {
+        if step == Step::Release && shared.is_withholding() {
+            self.confirm_checkpoint().await?;
+        }
         // Taken under the lock, so views are sent in their order.
         let view = self.node.view().await?;
         let Mode::Narrowing(mut tracker) = std::mem::replace(mode, Mode::Failed) else {
@@ -206,10 +207,7 @@ impl Session<'_> {
         };
         let theirs = with(&at.held);
         if !changed.is_empty() {
-            // Nothing is ahead of the data of a replica that has none, and it gets none while the lock is held.
-            let is_empty = at.seen.is_none()
-                && self.checkpoint.revision == 0
-                && self.call(Call::ListBuckets(())).await?.buckets.is_empty();
+            let is_empty = self.is_replica_new().await?;
             at.held = if is_empty { Narrowed::default() } else { narrow(&theirs, &own)? };
             if let Some((_, since)) = &mut at.round {
                 *since = narrow(&with(since), &own)?;
@@ -242,6 +240,28 @@ impl Session<'_> {
             wanted.into_iter().map(|(key, value)| Ok(ReplicatedRow { key, value })).collect();
         self.commit_rows(view, (Lane::Access, &at.state), &mut rows.into_iter(), counters).await?;
         Ok(true)
+    }
+
+    /// An idle session would not notice that the replica was reset to a snapshot, and has lost deletes.
+    async fn confirm_checkpoint(&self) -> Result<()> {
+        let theirs = self.link.target.call(0, Call::State(Lane::Catalog.into())).await?.checkpoint;
+        let own = &self.checkpoint;
+        let is_same = (&theirs.source, &theirs.deletes, theirs.buckets_revision, theirs.revision)
+            == (&own.source, &own.deletes, own.buckets_revision, own.revision);
+        match is_same && theirs.comparison.is_none() {
+            true => Ok(()),
+            false => Err(Error::failed("the replica has lost changes that it had")),
+        }
+    }
+
+    /// Whether all data that the replica will have is newer than this moment: it has no buckets and no position in the
+    /// logs, and the catalog lane still waits for its first turn.
+    async fn is_replica_new(&self) -> Result<bool> {
+        if self.link.access.is_compared.load(Relaxed) {
+            return Ok(false);
+        }
+        let at = self.link.target.call(0, Call::State(Lane::Catalog.into())).await?.checkpoint;
+        Ok(at.data.is_empty() && self.call(Call::ListBuckets(())).await?.buckets.is_empty())
     }
 
     /// The earlier values of the rows that changed since the last step.

@@ -8,13 +8,11 @@ use crate::target::Target;
 use crate::versions::find_bucket;
 use crate::wire::{Call, RowPage, Rows};
 use bytes::Bytes;
-use lakeport_metadata::control::past_catalog::is_history;
-use lakeport_metadata::control::replicated::{Owner, lane_of, owner_of, tag};
-use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW};
+use lakeport_metadata::control::ControlView;
+use lakeport_metadata::control::replicated::{Owner, lane_of, owner_of};
 use lakeport_proto::control::{BucketAccessRow, Counters, Lane, LaneState, ReplicatedRow};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering::Relaxed;
 
 const LOG_PAGE: usize = 256;
 
@@ -49,26 +47,17 @@ pub(crate) async fn differing_keys(
     target: &dyn Target,
     lane: Lane,
 ) -> Result<BTreeSet<Bytes>> {
-    differing_after(own, target, lane, Bytes::new()).await
-}
-
-async fn differing_after(
-    own: &SiteRows<'_>,
-    target: &dyn Target,
-    lane: Lane,
-    first: Bytes,
-) -> Result<BTreeSet<Bytes>> {
-    let (mut theirs, mut after) = (BTreeMap::new(), first.clone());
-    let takes_history = loop {
+    let (mut theirs, mut after) = (BTreeMap::new(), Bytes::new());
+    loop {
         let page = target.call(0, Call::RowDigests(RowPage { lane: lane.into(), after })).await?;
         theirs.extend(page.rows.into_iter().map(|row| (row.key, row.value)));
         after = page.next;
         if after.is_empty() {
-            break page.capabilities >= 1;
+            break;
         }
-    };
+    }
     theirs.remove(WITHHELD_KEY);
-    let (mut keys, mut after) = (BTreeSet::new(), first);
+    let mut keys = BTreeSet::new();
     loop {
         let (rows, next) = own.digests(lane, &after)?;
         keys.extend(
@@ -78,7 +67,6 @@ async fn differing_after(
         );
         if next.is_empty() {
             keys.extend(theirs.into_keys());
-            keys.retain(|key| takes_history || !is_history(key));
             return Ok(keys);
         }
         after = next;
@@ -89,7 +77,6 @@ async fn differing_after(
 impl Session<'_> {
     pub(super) fn is_behind(&self, view: &ControlView) -> bool {
         self.state.source != self.source
-            || self.lacks_history()
             || self.state.position < view.counters().log.unwrap_or_default().last
     }
 
@@ -138,14 +125,6 @@ impl Session<'_> {
         }
     }
 
-    fn lacks_history(&self) -> bool {
-        let slot = &self.link.access;
-        self.lane == Lane::Catalog
-            && self.config().location.is_none()
-            && slot.is_upgraded.load(Relaxed)
-            && !slot.has_history.load(Relaxed)
-    }
-
     /// Sends the rows as they are: those of the catalog, and those of access below feature level 16.
     pub(super) async fn mirror_rows(
         &mut self,
@@ -174,13 +153,6 @@ impl Session<'_> {
             Some(keys) => keys,
             None => differing_keys(&own, &*self.link.target, self.lane).await?,
         };
-        let lacks_history = self.lacks_history();
-        if lacks_history {
-            let first = Bytes::from_static(&[tag::PAST_CATALOG]);
-            keys.extend(differing_after(&own, &*self.link.target, self.lane, first).await?);
-        } else if self.config().location.is_none() && !self.link.access.is_upgraded.load(Relaxed) {
-            keys.retain(|key| !is_history(key));
-        }
         keys.extend(std::mem::take(&mut self.closed).into_keys());
         self.closed = self.policies_of_former_buckets(view, &keys).await?;
         // Without its source, the next session compares all rows.
@@ -191,7 +163,6 @@ impl Session<'_> {
             value => Ok(ReplicatedRow { key, value }),
         });
         self.commit_rows(view, (self.lane, &sent), &mut rows, own.export_counters()).await?;
-        self.link.access.has_history.fetch_or(lacks_history, Relaxed);
         self.state = state;
         Ok(true)
     }
@@ -204,11 +175,7 @@ impl Session<'_> {
         mut rows: &mut (dyn Iterator<Item = Result<ReplicatedRow>> + Send),
         counters: Counters,
     ) -> Result<()> {
-        let feature_level = match crate::node::map_of(view)?.cluster.feature_level {
-            // This level adds no restriction that a standby of the one before could ignore.
-            RECOVERY_WINDOW if !self.link.access.is_upgraded.load(Relaxed) => RECOVERY_WINDOW - 1,
-            level => level,
-        };
+        let feature_level = crate::node::map_of(view)?.cluster.feature_level;
         loop {
             let (rows, is_last) = take_page(&mut rows)?;
             let commit = is_last.then_some(counters);
