@@ -179,7 +179,9 @@ def test_a_record_names_its_request(store, receiver):
 @pytest.mark.needs("minio")
 def test_the_minio_format_and_wildcards_are_those_of_minio(store, receiver, tmp_path):
     def flat(value, path=""):
-        return {k: v for name in value for k, v in flat(value[name], f"{path}/{name}").items()} if isinstance(value, dict) else {path: value}
+        if not isinstance(value, dict):
+            return {path: value}
+        return {inner: leaf for name in value for inner, leaf in flat(value[name], f"{path}/{name}").items()}
 
     def events(s3, hook):
         key = {"Bucket": "bucket", "Key": "day=1/a b+é~*.csv"}

@@ -53,6 +53,7 @@ def test_after_a_restore_from_a_backup(make_store, receiver, tmp_path):
 def test_after_a_recovery_from_a_node_that_was_behind(make_cluster, receiver, tmp_path):
     first, second, left = make_cluster(n_nodes=3, n_drives=1).start().nodes
     subscribe(first, receiver)
+    left.cli("ls", "it/bucket")
     left.terminate()
     lost = max(change(first, receiver, number) for number in range(8))
     first.kill()

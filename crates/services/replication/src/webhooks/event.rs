@@ -150,3 +150,22 @@ impl Event {
         json!({ "EventName": name, "Key": self.subject, "Records": [record] })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_rows_keep_their_meaning() {
+        let golden = include_str!("../../tests/data/v1/webhook-queues.txt");
+        let rows: Vec<_> = golden.lines().map(|line| hex::decode(line).unwrap()).collect();
+        let (failure, skip) =
+            (Failure::decode(&rows[0][..]).unwrap(), Skip::decode(&rows[1][..]).unwrap());
+        assert_eq!(rows, [failure.encode_to_vec(), skip.encode_to_vec()]);
+        assert_eq!(skip, Skip { event_id: failure.event.id(), at_ms: 9, is_all: true });
+        let record = &failure.event.body(EventFormat::S3, "")["Records"][0];
+        assert_eq!(record["requestParameters"]["sourceIPAddress"], "10.0.0.1");
+        assert_eq!(record["s3"]["bucket"]["ownerIdentity"]["principalId"], "alice");
+        assert_eq!(record["s3"]["object"]["userMetadata"]["X-Amz-Meta-A"], "1");
+    }
+}
