@@ -3,7 +3,7 @@
 from datetime import timedelta
 from typing import Any
 
-from ..data import DATA, WAREHOUSE, Bucket
+from ..data import DATA, DELTA, WAREHOUSE, Bucket
 from ..invariants.storage import listing
 from ..server import DAY_S, checked, eventually
 from ..violations import Violated
@@ -82,8 +82,9 @@ def restore_object(world: World) -> None:
 
 @action(1.5, is_basic=True, level=RECOVERY_WINDOW, is_recent=True)
 def restore_data_files(world: World) -> None:
-    table = world.pick(table for table in world.live() if takes_writes(table.bucket) and not table.bucket.has_object_lock)
-    name, folder = table.bucket.name, f"{table.folder or table.path}/"
+    """The catalog refuses such deletes in Iceberg tables."""
+    table = world.pick(table for table in world.live(DELTA) if takes_writes(table.bucket) and not table.bucket.has_object_lock)
+    name, folder = table.bucket.name, f"{table.path}/"
     with world.step(f"delete the data files of {table}, and restore its folder"):
         spec = prepare(world, table.bucket)
         for key in listing(world.server, name, folder):
