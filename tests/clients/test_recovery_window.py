@@ -5,11 +5,12 @@ import json
 import random
 import secrets
 
+import pyarrow as pa
 import pytest
 from botocore.exceptions import ClientError
 from harness.gauges import metric
 from harness.selection import FAST_TIMERS
-from harness.sites import add_standby, add_user, replication, status, wait_current
+from harness.sites import add_standby, add_user, catalog, replication, status, wait_current
 from harness.store import Store, wait_for, wipe
 from harness.volumes import MIB, volumes
 
@@ -140,6 +141,41 @@ def test_bad_input_and_missing_rights_change_nothing(site):
     assert held(store) == 1
 
 
+def test_a_warehouse_shows_its_window_and_erasing_a_shared_table_reaches_it(site):
+    store, rows = site(), pa.table({"id": [1]})
+    store.cli("table", "warehouse", "create", "it", "lake")
+    set_window(store, "1h")
+    catalog(store).create_namespace("n")
+    table = catalog(store).create_table("n.t", rows.schema)
+    table.append(rows)
+    store.cli("share", "create", "it/sales", "s", "i:iceberg:lake:n:t")
+    folder = table.location().removeprefix("s3://lake/")
+    for _ in range(2):
+        store.s3().put_object(Bucket="lake", Key=f"{folder}/data/old", Body=BODY)
+    assert "Recovery window: 1h, holding" in store.cli("table", "warehouse", "info", "it/lake").stdout
+    [erasure] = store.cli_json("share", "erase-copies", "it/sales", "--table", "s/i")[0]["erasures"]
+    assert erasure["erasedBytes"] >= len(BODY)
+    store.cli("table", "warehouse", "remove", "it/lake", "--purge", "--force")
+    assert "deletedAt" in windows(store)[0] and held(store) >= 4
+
+
+def test_a_former_primary_takes_back_a_split_bucket_that_it_had_deleted(site):
+    first, second = site(), site()
+    fill(first, "az", "1h")
+    first.cli("admin", "range", "split", "it/lake", "--at", "m", "--wait")
+    add_standby(first, second)
+    wait_current(first)
+    second.kill()
+    delete(first, "az")
+    first.s3().delete_bucket(Bucket="lake")
+    first.kill()
+    replication(second.start(), "promote", "--yes")
+    add_standby(second, first.start(), "--discard-changes")
+    wait_current(second)
+    assert ["deletedAt" in window for window in windows(first)] == [False]
+    assert [first.s3().get_object(Bucket="lake", Key=key)["Body"].read() for key in "az"] == [BODY, BODY]
+
+
 def test_a_deleted_bucket_is_healed(own_store):
     store = own_store(env=FAST_TIMERS)
     at = fill(store, "a", "1h")
@@ -254,7 +290,7 @@ def test_the_oldest_gives_way_and_what_would_not_help_stays(tmp_path, request):
         assert held(store) == 1 and restored(store, at) == ["a"]
 
 
-@pytest.mark.long(600)
+@pytest.mark.timeout(600)
 def test_a_standby_with_room_for_the_live_data_catches_up(site, tmp_path, request):
     primary, home = site(), tmp_path / "small"
     home.mkdir()

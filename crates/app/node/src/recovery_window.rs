@@ -33,6 +33,8 @@ const NEGLIGIBLE_METADATA_BYTES: u64 = 8 << 20;
 /// How long released bytes may take to become free space: the grace of garbage while space is short, and a compaction.
 const FREED_WITHIN: Duration = Duration::from_mins(7);
 const FREED_WHEN_FULL_WITHIN: Duration = Duration::from_secs(150);
+/// How long a drive may take for that once all garbage is collected.
+const RECLAIMED_WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub(crate) struct Windows {
@@ -52,27 +54,25 @@ struct Progress {
 }
 
 /// What was released and is not free space yet. Without it, one shortage would empty all windows.
+/// Free space itself does not tell, since it rises and falls with refused writes and compactions.
 #[derive(Default)]
 struct Pending {
-    bytes: u64,
-    /// The shortage in the round before.
-    lacked: u64,
-    since: Option<Instant>,
+    releases: Vec<(Instant, u64)>,
+    /// When garbage was last known to wait for its collection.
+    garbage_at: Option<Instant>,
 }
 
 impl Pending {
     /// How much more to release for a shortage of `lacking` bytes.
     fn uncovered(&mut self, lacking: u64, patience: Duration, now: Instant) -> u64 {
-        let freed = self.lacked.saturating_sub(lacking);
-        (self.bytes, self.lacked) = (self.bytes.saturating_sub(freed), lacking);
-        if lacking == 0 || self.since.is_none_or(|since| now - since >= patience) {
-            self.bytes = 0;
-        }
-        lacking.saturating_sub(self.bytes)
+        let may_come = self.garbage_at.is_some_and(|at| now - at < RECLAIMED_WITHIN);
+        self.releases.retain(|(at, _)| may_come && now - *at < patience);
+        lacking.saturating_sub(self.releases.iter().map(|(_, bytes)| bytes).sum())
     }
 
     fn add(&mut self, bytes: u64, now: Instant) {
-        (self.bytes, self.since) = (self.bytes.saturating_add(bytes), Some(now));
+        self.releases.push((now, bytes));
+        self.garbage_at = Some(now);
     }
 }
 
@@ -171,7 +171,16 @@ impl Windows {
             (&self.store.engine, self.store.metadata.control(Freshness::Confirmed).await?);
         // Until a restore is confirmed, nothing that is released becomes free space.
         let map = view.map()?.filter(|_| !view.is_restore_pending());
-        let Some(free) = map.and_then(|map| engine.least_free_percent(&map)) else { return Ok(()) };
+        let Some(free) = map.as_ref().and_then(|map| engine.least_free_percent(map)) else {
+            return Ok(());
+        };
+        if let Some(map) = map.filter(|_| !pending.releases.is_empty()) {
+            for group in map.index_groups.keys() {
+                if engine.garbage_queue(*group).await?.writes > 0 {
+                    pending.garbage_at = Some(Instant::now());
+                }
+            }
+        }
         let least = RECOVERY_MIN_FREE_PERCENT.get(&view);
         // Nobody knows how much a refused writer still has to write.
         let (wanted, patience) = if free < FULL_PERCENT {
@@ -259,19 +268,13 @@ mod tests {
     #[test]
     fn a_shortage_is_covered_once_unless_the_space_does_not_come() {
         let (mut pending, start) = (Pending::default(), Instant::now());
-        let rounds = [
-            (0, 0, 0),
-            (1, 50, 50),
-            (2, 50, 0),
-            (3, 70, 20),
-            (4, 30, 0),
-            (5, 40, 10),
-            (500, 40, 40),
-            (501, 0, 0),
-            (502, 10, 10),
-        ];
-        for (seconds, lacking, released) in rounds {
+        let flapping = [(0, 50, 50), (2, 10, 0), (4, 50, 0), (6, 70, 20), (400, 70, 0)];
+        let (overdue, collected) = ((421, 70, 50), (460, 30, 30));
+        for (seconds, lacking, released) in flapping.into_iter().chain([overdue, collected]) {
             let now = start + Duration::from_secs(seconds);
+            if seconds < collected.0 {
+                pending.garbage_at = Some(now);
+            }
             assert_eq!(pending.uncovered(lacking, FREED_WITHIN, now), released, "at {seconds}");
             if released > 0 {
                 pending.add(released, now);
