@@ -47,6 +47,9 @@ impl Contents {
     async fn query(rows: &MemoryMetadata) -> Result<Self> {
         let (view, mut facts) = (rows.control(Freshness::Linearizable).await?, Vec::new());
         for bucket in view.buckets("", None, usize::MAX)? {
+            if bucket.deleted.is_some() {
+                continue;
+            }
             let list =
                 ListVersions { bucket_id: bucket.id.0, max_keys: 1_000, ..Default::default() };
             let listed = rows.query_index(bucket.index_group, query::Kind::ListVersions(list));

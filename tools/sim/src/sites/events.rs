@@ -1,7 +1,7 @@
 //! The faults and commands of a run, in the order that its seed chooses.
 
 use super::clients::{self, Client};
-use super::contents::Contents;
+use super::contents::{Contents, Fact};
 use super::ledger::SiteRecord;
 use super::link::LinkState;
 use super::operator;
@@ -118,6 +118,13 @@ async fn roll_back(world: &Arc<World>, snapshot: &Snapshot) -> Result<()> {
     ledger.has_damage |= matches!(kind, Rollback::Group(_));
     let record = if is_kept(Plane::Control) { &ledger.sites[site] } else { &snapshot.record };
     let record = SiteRecord { contents: Contents::read(&rows)?, ..record.clone() };
+    if kind == Rollback::Group(Plane::Control) {
+        // The fault took the objects of buckets that control state has forgotten. Their rows show again with the bucket.
+        let lost = ledger.sites[site].contents.facts.difference(&record.contents.facts);
+        let lost: Vec<_> =
+            lost.filter(|fact| matches!(fact, Fact::Object { .. })).cloned().collect();
+        ledger.discarded.extend(lost.into_iter().map(|fact| (site, fact)));
+    }
     ledger.sites.insert(site, record);
     drop(ledger);
     site::restart(world, site, rows);

@@ -70,7 +70,9 @@ pub(super) fn begin_replica(change: &mut Change<'_>, wanted: BucketRow) -> Appli
     if let Some(hidden) = lookup(change, &hidden_name(wanted.bucket_id))? {
         change.delete(&key::name(key::BUCKET, &hidden.name));
         count_in_group(change, hidden.index_group, 1)?;
-        let row = renamed(change, BucketRow { deleted: None, ..hidden }, name)?;
+        // A primary that was rolled back may have given the id to another bucket.
+        let BucketRow { created_ms, owner, .. } = wanted;
+        let row = renamed(change, BucketRow { deleted: None, created_ms, owner, ..hidden }, name)?;
         return Ok(put(change, row, BucketState::BucketCreating));
     }
     let row = BucketRow {
