@@ -248,7 +248,7 @@ impl Session<'_> {
         let own = &self.checkpoint;
         let is_same = (&theirs.source, &theirs.deletes, theirs.buckets_revision, theirs.revision)
             == (&own.source, &own.deletes, own.buckets_revision, own.revision);
-        match is_same && theirs.comparison.is_none() {
+        match is_same && !theirs.lacks_removals() {
             true => Ok(()),
             false => Err(Error::failed("the replica has lost changes that it had")),
         }
