@@ -1,6 +1,7 @@
 """Restored tables are valid, and their shares don't widen. `faults/test_table_recovery.py` has two clusters."""
 
 import datetime as dt
+import json
 import secrets
 import time
 
@@ -33,6 +34,21 @@ def owner(store):
 
 def served(reader):
     return [table for table in TABLES if reader.ask(table).ok]
+
+
+def restore_path(owner, path, at):
+    return owner.store.cli("admin", "restore", "run", f"{owner.path}/{path}", "--at", at, check=False)
+
+
+def add_operator(store):
+    statement = {"Effect": "Allow", "Action": "admin:Restore", "Resource": "*"}
+    (store.home / "policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    store.cli("admin", "policy", "create", "it", "restore", str(store.home / "policy.json"))
+    add_user(store, "operator", "--policy", "restore")
+
+
+def vacuum(owner):
+    owner.delta().vacuum(retention_hours=0, enforce_retention_duration=False, dry_run=False)
 
 
 @pytest.mark.parametrize("source", ["store", pytest.param("standby", marks=pytest.mark.ci), "copy"])
@@ -75,7 +91,7 @@ def test_a_live_table_is_rolled_back_by_a_commit(owner):
     at, before = now(), owner.iceberg()
     known, old_files = [table_id(reader, table) for table in TABLES], data_files(before)
     write_deltalake(owner.delta(), pa.table({"other": ["x"]}), mode="overwrite", schema_mode="overwrite")
-    owner.delta().vacuum(retention_hours=0, enforce_retention_duration=False, dry_run=False)
+    vacuum(owner)
     owner.iceberg().overwrite(rows(9))
     owner.iceberg().update_schema().delete_column("tenant").add_column("other", StringType()).commit()
     owner.iceberg().maintenance.expire_snapshots().by_ids([one.snapshot_id for one in before.snapshots()]).commit()
@@ -206,6 +222,116 @@ def test_rows_that_a_share_withheld_do_not_reach_it(owner, words, is_deleted):
     assert_reads(reader, 0)
 
 
+@pytest.mark.parametrize("is_deleted", [False, True])
+@pytest.mark.parametrize("what", ["recipient", "its present rules", "the present properties"])
+def test_rows_that_were_deleted_before_access_widened_do_not_return(owner, what, is_deleted):
+    reader = owner.share("--row-filter", "tenant = current_recipient('tenant')").recipient("r", "tenant=a")
+    at = now()
+    owner.delete("id = 1")
+    later = now()
+    owner.append(rows(3))
+    if what == "recipient":
+        reader = owner.recipient("new", "tenant=b")
+    elif what == "its present rules":
+        owner.update("--row-filter", "tenant = 'b'")
+    else:
+        owner.store.cli("recipient", "update", f"{owner.path}-r", "--property", "tenant=b")
+    owner.delete("id = 0")
+    if is_deleted:
+        owner.delete_bucket()
+    for _ in range(2):
+        assert all(f"has had {what}" in error for error in owner.restore_tables(at, fails=True))
+        assert all(row["id"] != 1 for table in served(reader) for row in reader.pandas(table))
+        # An append is no obstacle.
+        owner.restore_tables(later)
+        owner.assert_has(0)
+
+
+def test_only_who_may_change_shares_can_widen_them(owner):
+    owner.share()
+    at = now()
+    owner.delete("id = 1")
+    reader = owner.recipient()
+    owner.delete_bucket()
+    assert "--widen-shares" in owner.restore(at, fails=True)
+    add_operator(owner.store)
+    owner.store.cli("alias", "set", "operator", owner.store.endpoint, "operator", "operator-secret")
+    refused = owner.store.cli("admin", "restore", "run", "operator", owner.name, "--at", at, "--widen-shares", check=False)
+    assert "DeltaSharingUpdateShare" in refused.stderr and not served(reader)
+    assert "only since" in owner.restore(at, "--widen-shares")
+    assert_reads(reader, 0, 1)
+
+
+@pytest.mark.parametrize("way", ["volume", "directory"])
+def test_deleted_files_do_not_return_to_a_folder_that_was_opened_later(owner, way):
+    [secret], first = owner.keys("d/part"), now()
+    owner.delete("id = 1")
+    second = now()
+    vacuum(owner)
+    if way == "volume":
+        owner.store.cli("share", "create", owner.path, "s", f"v:volume:{owner.name}:d")
+    else:
+        owner.share("--history", "on", "--directory-access", "on")
+    third = now()
+    assert "only since" in owner.restore(first, "--table", "d", fails=True)
+    assert "only since" in restore_path(owner, secret, first).stdout
+    owner.remove("d/")
+    assert "only since" in owner.restore(second, fails=way == "volume")
+    assert secret not in owner.keys()
+    owner.restore(third)
+    owner.assert_has(0)
+
+
+def test_parts_of_a_log_or_of_metadata_leave_a_valid_table(owner):
+    reader = owner.share().recipient()
+    owner.delete("id = 1")
+    at, commit = now(), f"d/_delta_log/{0:020}.json"
+    metadata = owner.iceberg().location() + "/metadata/"
+    owner.remove(commit)
+    assert not restore_path(owner, commit, at).returncode
+    assert_reads(reader, 0)
+    owner.remove("d/")
+    owner.remove(metadata)
+    assert "--table FOLDER" in restore_path(owner, commit, at).stderr and not owner.keys("d/")
+    for prefix in "d/_delta_log/", metadata.split("/", 3)[3]:
+        assert not restore_path(owner, prefix, at).returncode
+    owner.assert_has(0)
+    assert_reads(reader, 0)
+
+
+@pytest.mark.parametrize("is_bound_later", [False, True])
+def test_a_column_that_is_replaced_under_reused_version_numbers_closes_the_table(owner, is_bound_later):
+    reader = owner.share().recipient()
+    if not is_bound_later:
+        owner.update("--columns", "id,tenant")
+    at = now()
+    owner.append(rows(2))
+    owner.append(rows(3))
+    if is_bound_later:
+        owner.update("--columns", "id,tenant")
+    assert reader.ask("d").ok
+    owner.remove("d/")
+    owner.restore(at, "--table", "d")
+    for data in rows(0).select(["id"]), rows(0):
+        write_deltalake(owner.delta(), data, mode="overwrite", schema_mode="overwrite")
+    assert reader.ask("d").status_code == 400
+    owner.update("--columns", "id,tenant")
+    assert reader.ids("d") == [0]
+
+
+def test_a_delayed_share_does_not_publish_undone_commits(owner):
+    reader = owner.share("--publish", "delay:1h").recipient()
+    at = now()
+    owner.append(rows(2))
+    owner.remove("d/")
+    assert "is delayed" in owner.restore(at, "--table", "d", fails=True)
+    owner.update("--publish", "manual")
+    owner.restore(at, "--table", "d")
+    owner.store.cli("share", "publish", owner.path)
+    owner.update("--publish", "delay:1h")
+    assert reader.ids("d") == [0, 1]
+
+
 def test_a_pin_publishes_nothing_new(owner):
     reader = owner.share("--publish", "manual").recipient()
     first = now()
@@ -238,7 +364,7 @@ def test_a_delay_still_holds_commits_back(owner):
 @pytest.mark.parametrize("is_discovered", [False, True])
 def test_streams_that_read_a_lost_version_are_stopped(owner, is_discovered):
     owner.store.cli("share", "create", owner.path, "s", f"*:delta:{owner.name}:/" if is_discovered else f"d:delta:{owner.name}:d")
-    owner.update("--history", "on")
+    owner.update("--history", "on", "--row-filter", "id < 9")
     behind, ahead = owner.recipient("behind"), owner.recipient("ahead")
     assert ids(files(ask(behind, "d", startingVersion=0))) == [0, 1]
     at, known = now(), table_id(behind, "d")
@@ -328,3 +454,17 @@ def test_the_console_restores_a_live_and_a_deleted_table(console_store, tab):
     other.follow("Tables")
     other.see("Refresh")
     assert not other.page.get_by_text("Restore a table").count()
+
+    add_operator(store)
+    operator = tab(store.console)
+    operator.sign_in("operator", "operator-secret")
+    operator.follow("Tables")
+    operator.click("Restore a table")
+    operator.fill(Warehouse_or_bucket=owner.name, Table="d", As_of=at)
+    operator.click("Show changes")
+    operator.check("restore-table-would-widen", f"has had recipient '{owner.name}-r' only since")
+    store.cli("recipient", "remove", f"{owner.path}-r")
+    operator.click("Show changes")
+    operator.click("Restore table")
+    operator.see("Restored d")
+    owner.assert_has(0, 1)

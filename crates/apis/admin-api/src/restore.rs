@@ -48,6 +48,10 @@ pub struct RestoreSpec {
     /// A bucket that is created again also gets its lifecycle rules.
     #[serde(default)]
     pub with_lifecycle: bool,
+    /// Restores rows and files that were deleted before a share gave access to them. It needs
+    /// `admin:DeltaSharingUpdateShare` on all shares.
+    #[serde(default)]
+    pub widen_shares: bool,
 }
 
 open_enum! {

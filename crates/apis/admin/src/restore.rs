@@ -10,6 +10,7 @@ use http::StatusCode;
 use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource, audit};
 use lakeport_iam::Action;
+use lakeport_metadata::Freshness;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
@@ -38,6 +39,14 @@ async fn start(
         spec.to.as_deref().unwrap_or_default(),
     );
     audit::detail(&asked);
+    if spec.widen_shares {
+        audit::detail(&"widen_shares=true");
+        let shares = admin.control(Freshness::Linearizable).await?.shares(None, usize::MAX)?;
+        for share in shares {
+            let share = Resource::NamedShare(share.name);
+            caller.authorize_also(Action::DeltaSharingUpdateShare, &share).await?;
+        }
+    }
     if spec.copy.is_some() {
         caller.authorize_also(Action::Replication, &Resource::Server).await?;
     }

@@ -95,6 +95,21 @@ fn widenings(share: &str, old: Option<&Access>, item: &Item) -> Vec<String> {
     lines.into_iter().map(about).collect()
 }
 
+/// Whether a change would have given recipients more of a table's earlier rows. History and publications don't count,
+/// because they name the versions that they give.
+pub(super) fn relaxes_rules(change: &AccessChange) -> bool {
+    match (&change.object, &change.before, &change.after) {
+        (Object::Recipient, Some(old), Some(new)) => old.properties != new.properties,
+        (Object::Table | Object::Source, Some(old), Some(new)) if has_same_source(old, new) => {
+            let Access { history, start_version, published_version, by_name, .. } = *new;
+            let old = Access { history, start_version, published_version, by_name, ..old.clone() };
+            !wider_terms(&old, new).is_empty()
+        }
+        (Object::Table | Object::Source | Object::Share, ..) => !change.widens.is_empty(),
+        _ => false,
+    }
+}
+
 /// The changes of single fields that it would widen access to undo.
 pub(super) fn narrowings(object: &Object, old: &Access, new: &Access) -> Vec<String> {
     let (was, now) = (json!(old), json!(new));

@@ -2,17 +2,20 @@
 //!
 //! The words are stored, so they have no filter, property value or policy.
 
-use super::Scope;
+use super::compare::relaxes_rules;
+use super::{Difference, Scope};
 use crate::error::AdminError;
 use crate::json::print_time;
 use crate::recipients::access::granted_shares;
 use crate::request::Origin;
 use crate::shares::view::share_view;
+use lakeport_admin_api::AccessObject;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::Action;
 use lakeport_metadata::control::edits::{EDIT_BYTES_MAX, Edits, Object};
 use lakeport_metadata::control::{ControlView, Share};
 use lakeport_proto::control::{EditRow, command::Kind};
+use lakeport_replication::Replication;
 use lakeport_types::TimestampMs;
 use prost::Message;
 use serde_json::{Value, json};
@@ -150,6 +153,9 @@ pub(crate) fn record(
     {
         lines.push("it was saved again".to_owned());
     }
+    if !lines.is_empty() {
+        row.changes = relaxed(view, &after, command)?;
+    }
     for (n_told, line) in lines.iter().enumerate() {
         if row.encoded_len() + line.len() + RESERVED_BYTES > EDIT_BYTES_MAX {
             row.changes.push(format!("{} more changes", lines.len() - n_told));
@@ -160,12 +166,35 @@ pub(crate) fn record(
     Ok(row)
 }
 
+/// The lines from which a restore learns since when a share has had its rules.
+fn relaxed(
+    before: &ControlView,
+    after: &ControlView,
+    command: &Kind,
+) -> Result<Vec<String>, AdminError> {
+    let Some(scope @ (Scope::Share(_) | Scope::Recipient(_))) = Scope::of(command) else {
+        return Ok(Vec::new());
+    };
+    let mut lines = Vec::new();
+    for change in
+        Difference::between(before, after, &scope)?.changes.into_iter().filter(relaxes_rules)
+    {
+        lines.push(format!("{}{}", Replication::WIDENED, change.name));
+        let is_part = matches!(change.object, AccessObject::Table | AccessObject::Source);
+        if !is_part || lines.concat().len() > EDIT_BYTES_MAX / 4 {
+            return Ok(vec![Replication::WIDENED.to_owned()]);
+        }
+    }
+    Ok(lines)
+}
+
 /// The latest changes, oldest first.
 pub(crate) fn explain(object: &Object, edits: &Edits) -> Vec<String> {
     let lines = edits.recorded.iter().flat_map(|edit| {
         let editor = if edit.edited_by.is_empty() { "somebody" } else { &edit.edited_by };
         let time = print_time(TimestampMs(edit.edited_ms));
-        edit.changes.iter().rev().map(move |change| format!("{editor} at {time}: {change}"))
+        let changes = edit.changes.iter().filter(|line| !line.starts_with(Replication::WIDENED));
+        changes.rev().map(move |change| format!("{editor} at {time}: {change}"))
     });
     let mut lines: Vec<String> = lines.take(LINES_MAX).collect();
     if !edits.is_complete {

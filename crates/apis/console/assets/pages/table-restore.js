@@ -9,8 +9,10 @@ import { may } from "../permissions.js";
 
 const POLL_MS = 400;
 const REPLACE = "Replace what has taken its place";
+const WIDEN = "Let shares widen";
 
 const worded = (text = "") => text.replaceAll("pass --overwrite", `select “${REPLACE}”`).replaceAll(" with --from", " under “Source”")
+  .replaceAll("pass --widen-shares", may("admin:DeltaSharingUpdateShare") ? `select “${WIDEN}”` : "ask an administrator of shares")
   .replaceAll(" with --to", " on the command line").replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, (utc) => localTime(new Date(utc)).replace("T", " "));
 
 /** The value of a `datetime-local` field. */
@@ -64,8 +66,9 @@ async function restoreTable(table) {
       input("As of", "at", { type: "datetime-local", step: 1, required: true, value: localTime(new Date(Date.now() - 300_000)), hint: "In your time zone." }),
       select("Source", "from", [["", "This store"], ...replicas.map(({ name }) => [name, `Replica ${name}`])], { hint: "This store needs a recovery window on the bucket." })),
     checkbox(REPLACE, "overwrite", { hint: "Another table of that name is set aside, and files that were written again are overwritten." }),
+    may("admin:DeltaSharingUpdateShare") && checkbox(WIDEN, "widen", { hint: "Recipients also get rows that were deleted before they had access to them." }),
   ], "Show changes", async (data) => {
-    const spec = { path: data.get("path").trim(), table: data.get("table"), at: new Date(data.get("at")).toISOString(), from: data.get("from") || undefined, overwrite: data.has("overwrite") };
+    const spec = { path: data.get("path").trim(), table: data.get("table"), at: new Date(data.get("at")).toISOString(), from: data.get("from") || undefined, overwrite: data.has("overwrite"), widenShares: data.has("widen") };
     const name = spec.table || spec.path;
     const plan = await run({ ...spec, dryRun: true }, progress);
     if (plan.state !== "done") throw new ApiError(problem(plan), {});

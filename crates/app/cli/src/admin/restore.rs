@@ -82,6 +82,9 @@ struct RunArgs {
     /// Give a bucket that is created again its lifecycle rules, even if they expire objects
     #[arg(long)]
     with_lifecycle: bool,
+    /// Restore rows and files even if they were deleted before a share gave access to them
+    #[arg(long)]
+    widen_shares: bool,
     #[command(flatten)]
     address: AddressArgs,
 }
@@ -138,6 +141,7 @@ async fn start(args: RunArgs, context: &Context) -> Result<(), ClientError> {
         overwrite: args.overwrite,
         delete_newer: args.delete_newer,
         with_lifecycle: args.with_lifecycle,
+        widen_shares: args.widen_shares,
     };
     let client = context.api(&args.alias)?;
     let id = client.call(&api::START_RESTORE, [], &spec).await?.id;

@@ -3,10 +3,14 @@
 //! **Invariants:** a log or a pointer is written only after every file of its version was found in the store. A folder never
 //! has commits of two logs. No share gets a table, a rule or a recipient that it does not have now.
 
+mod access;
 mod delta;
 mod files;
+mod folders;
 mod iceberg;
 mod shares;
+
+pub(super) use folders::SharedFolders;
 
 use super::source::time;
 use super::{Area, Place, Run};
@@ -17,6 +21,7 @@ use lakeport_table_write::restore::{Catalog, Failure, Step};
 use shares::Shares;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use tokio::sync::OnceCell;
 
 /// Records of purges, sweeps and maintenance name commit orders, which restored objects don't keep. The others are
 /// generated again.
@@ -82,7 +87,7 @@ pub(super) async fn locate(run: &Run) -> Result<(Place, Place)> {
 
 /// Restores the logs and the catalog entries of an area whose other objects are there. A table that fails costs only itself.
 pub(super) async fn finish(run: &Run, area: &Area, delta_roots: BTreeSet<String>) -> Result<()> {
-    let tables = Tables { run, area, shares: Shares::of(run, area).await? };
+    let tables = Tables::new(run, area).await?;
     for root in delta_roots {
         let name = format!("{}/{}", area.to.bucket, area.key_of(&root).trim_end_matches('/'));
         tables.report(&name, Box::pin(tables.restore_delta(&name, &root)).await);
@@ -95,9 +100,15 @@ struct Tables<'a> {
     run: &'a Run,
     area: &'a Area,
     shares: Shares,
+    /// The whole bucket, for the files of tables that lie outside `area`.
+    bucket: OnceCell<Area>,
 }
 
-impl Tables<'_> {
+impl<'a> Tables<'a> {
+    async fn new(run: &'a Run, area: &'a Area) -> Result<Self> {
+        Ok(Self { run, area, shares: Shares::of(run, area).await?, bucket: OnceCell::new() })
+    }
+
     fn is_in_place(&self) -> bool {
         let (from, to) = (&self.area.from, &self.area.to);
         (&from.bucket, &from.prefix) == (&to.bucket, &to.prefix)

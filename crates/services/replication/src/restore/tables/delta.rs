@@ -105,6 +105,9 @@ impl Tables<'_> {
         }
         let restored = Restored::Delta { root, location: &table.prefix, version };
         self.check_shares(restored, step).await?;
+        if rollback.is_none() && step != Step::Nothing {
+            self.check_undelayed(restored, &table, version).await?;
+        }
         match &state {
             Some(state) if state.require_files(self).await? == 0 => {}
             _ if run.has_failed_under(self.area, root) => {
@@ -123,6 +126,9 @@ impl Tables<'_> {
                 self.set_aside(&table, &std::mem::take(&mut live)).await?;
             }
             self.renumber_shares(restored).await?;
+            if let Some(state) = state.as_ref().filter(|_| !run.spec.dry_run) {
+                self.rewind_bindings(restored, (&state.snapshot.metadata.id, version)).await?;
+            }
             if run.spec.dry_run {
                 let n_missing = past.keys().filter(|name| !live.contains_key(*name)).count();
                 run.report(|report| report.restored += n_missing as u64);
@@ -133,6 +139,22 @@ impl Tables<'_> {
         }
         self.resume_shares(restored, step).await?;
         Ok(Some((step, format!("version {version}"))))
+    }
+
+    /// One file of a log is restored only below a commit that the store still has. Otherwise it could make an earlier
+    /// version the latest, name missing files, or join the log of another table.
+    pub(super) async fn check_fills_gap(&self, root: &str) -> Result<()> {
+        let table = TableRef::new(&self.area.to.bucket, root.trim_end_matches('/'));
+        let (past, live) = (self.past_log(root).await?, self.live_log(&table).await?);
+        match past.keys().filter_map(|name| version_of(name)).max().map(commit) {
+            Some(last) if past.get(&last).is_none_or(|etag| live.get(&last) != Some(etag)) => {
+                Err(Error::conflict(
+                    "it is a file of a Delta log whose last commit of that time is gone or replaced",
+                    "restore the table with BUCKET --table FOLDER, or the file to another place with --to",
+                ))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn store(&self) -> EngineTableStore {
@@ -330,7 +352,11 @@ impl Tables<'_> {
     }
 
     async fn copy_log_file(&self, key: String) -> Result<()> {
-        match self.run.copy(self.area, self.item(&key, self.run.at_ms).await?).await {
+        match self
+            .run
+            .copy_unless_withheld(self.area, self.item(&key, self.run.at_ms).await?, true)
+            .await
+        {
             true => Ok(()),
             false => Err(Error::conflict(
                 format!("its log is incomplete, because '{key}' was not restored"),

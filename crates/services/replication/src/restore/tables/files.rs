@@ -53,11 +53,15 @@ impl Tables<'_> {
         let is_there = match live {
             Some(live) if live.etag == etag(&item) => true,
             _ if inside.is_some() && run.has_failed_under(area, folder) => false,
-            _ if inside.is_some() => run.spec.dry_run || run.copy(area, item).await,
+            _ if inside.is_some() => {
+                run.spec.dry_run || run.copy_unless_withheld(area, item, true).await
+            }
             // It is in a further location of the table, or in the table that it is a shallow clone of.
             _ if self.is_in_place() => {
                 let whole = || Place { bucket: area.to.bucket.clone(), prefix: String::new() };
-                run.copy(&run.open(whole(), whole()).await?, item).await
+                let bucket =
+                    self.bucket.get_or_try_init(|| run.open(whole(), whole()).boxed()).await?;
+                run.copy_unless_withheld(bucket, item, true).await
             }
             _ => false,
         };

@@ -115,12 +115,12 @@ impl Tables<'_> {
     ) -> Result<Option<(Step, String)>, Failure> {
         let catalog = self.run.node.catalog.get().ok_or("this node has no catalog")?;
         let later = PastTable { row: entry.row, until_ms: entry.until_ms };
-        let past = catalog.rewind(self, later).await?;
+        let past = catalog.rewind(self, later.clone()).await?;
         let step = catalog.plan(self, &past.row).await?;
         if !self.may(name, step)? {
             return Ok(None);
         }
-        let restored = Restored::Iceberg(&past);
+        let restored = Restored::Iceberg { past: &past, later: &later };
         self.check_shares(restored, step).await?;
         catalog.require_files(self, &past.row).await?;
         if step != Step::Nothing && !self.run.spec.dry_run {

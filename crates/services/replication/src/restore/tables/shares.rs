@@ -1,14 +1,19 @@
 //! The shares of restored tables: which may serve them, and what their recipients must be told.
 
-use super::delta::commit_key;
-use super::{Area, Run, Tables, folder, time};
+use super::access::{Widening, Widenings};
+use super::{Area, Run, Tables, folder};
 use crate::error::Result;
+use lakeport_metadata::control::edits::Object;
 use lakeport_metadata::control::{
-    Publishing, SchemaSource, Share, SharedTable, TableSource, Volume,
+    ControlMachine, Publishing, SchemaSource, Share, SharedTable, TableSource, Volume,
+    basis_revision,
 };
+use lakeport_object::ReadView;
 use lakeport_proto::control::{
-    BoundBucket, EntryKind, HistoryCommand, ResumeSharing, command, history_command,
+    AlterTable, BoundBucket, Edit, EditRow, EntryKind, HistoryCommand, ResumeSharing,
+    SetSchemaSource, UpdateShare, command, history_command,
 };
+use lakeport_table_read::TableRef;
 use lakeport_table_write::restore::{Failure, PastTable, Step};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -16,34 +21,38 @@ use uuid::Uuid;
 #[derive(Clone, Copy)]
 pub(super) enum Restored<'a> {
     /// `root` is its folder in the source, and `location` that in the store.
-    Delta {
-        root: &'a str,
-        location: &'a str,
-        version: u64,
-    },
-    Iceberg(&'a PastTable),
+    Delta { root: &'a str, location: &'a str, version: u64 },
+    /// `later` is its next recorded state, or the same.
+    Iceberg { past: &'a PastTable, later: &'a PastTable },
 }
 
-struct Shared<T> {
-    share: Arc<Share>,
-    item: T,
+pub(super) struct Shared<T> {
+    pub(super) share: Arc<Share>,
+    pub(super) item: T,
+    /// When recipients last got more of it.
+    pub(super) since: Widening,
     /// Whether it was shared from the deleted bucket that is being restored.
-    is_detached: bool,
+    pub(super) is_detached: bool,
 }
 
 /// What is shared from the destination's bucket, or from the source's. That of any other bucket of the name stays closed.
 #[derive(Default)]
 pub(super) struct Shares {
     former_bucket_id: u64,
-    tables: Vec<Shared<SharedTable>>,
+    pub(super) tables: Vec<Shared<SharedTable>>,
     /// With the name of the schema.
-    sources: Vec<Shared<(String, SchemaSource)>>,
-    volumes: Vec<Shared<Volume>>,
+    pub(super) sources: Vec<Shared<(String, SchemaSource)>>,
+    pub(super) volumes: Vec<Shared<Volume>>,
 }
 
 impl<T> Shared<T> {
     fn new(share: &Arc<Share>, item: T, is_detached: Option<bool>) -> Option<Self> {
-        Some(Self { share: Arc::clone(share), item, is_detached: is_detached? })
+        Some(Self {
+            share: Arc::clone(share),
+            item,
+            since: Widening::default(),
+            is_detached: is_detached?,
+        })
     }
 }
 
@@ -61,35 +70,64 @@ impl Shares {
         };
         let mut all = Self { former_bucket_id, ..Self::default() };
         for share in view.shares(None, usize::MAX)? {
-            let share = Arc::new(share);
+            let (share, mut own) = (Arc::new(share), Self::default());
             for table in view.tables(share.id, None, usize::MAX)? {
                 let bound = table.buckets.iter().find(|bound| bound.name == *bucket);
                 let state = is_detached(bound.map_or(0, |bound| bound.bucket_id), table.added.0);
                 let state = state.filter(|_| table.source.bucket() == bucket);
-                all.tables.extend(Shared::new(&share, table, state));
+                own.tables.extend(Shared::new(&share, table, state));
             }
             for schema in view.schemas(share.id, None, usize::MAX)? {
                 if let Some(source) = schema.source.filter(|source| source.bucket == *bucket) {
                     let state = is_detached(source.bucket_id, share.updated.0);
-                    all.sources.extend(Shared::new(&share, (schema.name, source), state));
+                    own.sources.extend(Shared::new(&share, (schema.name, source), state));
                 }
             }
             for volume in view.volumes(share.id, None, usize::MAX)? {
                 let state = is_detached(volume.bucket_id, volume.added.0);
                 let state = state.filter(|_| volume.bucket == *bucket);
-                all.volumes.extend(Shared::new(&share, volume, state));
+                own.volumes.extend(Shared::new(&share, volume, state));
+            }
+            if own.tables.len() + own.sources.len() + own.volumes.len() > 0 {
+                all.append(own, &Widenings::of(&view, &share)?);
             }
             tokio::task::yield_now().await;
         }
         Ok(all)
     }
 
-    fn tables_of(&self, restored: Restored<'_>) -> Vec<&Shared<SharedTable>> {
+    fn append(&mut self, of_share: Self, widenings: &Widenings) {
+        for one in of_share.tables {
+            let table = &one.item;
+            // These rows are made again for each table that takes the name.
+            let is_renewed =
+                table.discovered || table.options.lineage.iter().any(|l| l.is_successor);
+            let added = if is_renewed { one.share.created } else { table.added };
+            let name = format!("{}.{}", table.schema, table.name);
+            let since = widenings.last(&name, added.0, Some(&table.options));
+            self.tables.push(Shared { since, ..one });
+        }
+        for one in of_share.sources {
+            let (name, options) = (format!("{}.*", one.item.0), one.item.1.options.as_ref());
+            let since = widenings.last(&name, one.share.created.0, options);
+            self.sources.push(Shared { since, ..one });
+        }
+        for one in of_share.volumes {
+            let name = format!("{}.{}", one.item.schema, one.item.name);
+            self.volumes
+                .push(Shared { since: widenings.last(&name, one.item.added.0, None), ..one });
+        }
+    }
+
+    pub(super) fn tables_of(&self, restored: Restored<'_>) -> Vec<&Shared<SharedTable>> {
         let is_it = |table: &SharedTable| match (&table.source, restored) {
             (TableSource::Delta { location: own, .. }, Restored::Delta { location, .. }) => {
                 own == location
             }
-            (TableSource::Uniform(source), Restored::Iceberg(PastTable { row, .. })) => {
+            (
+                TableSource::Uniform(source),
+                Restored::Iceberg { past: PastTable { row, .. }, .. },
+            ) => {
                 let has_name = (&source.namespace, &source.table) == (&row.levels, &row.name);
                 let has_uuid = source.uuid.is_some_and(|uuid| row.uuid == uuid.as_bytes()[..]);
                 (has_uuid && row.created_revision <= source.shared_revision)
@@ -101,13 +139,16 @@ impl Shares {
     }
 
     /// Those that may discover it.
-    fn sources_of(&self, restored: Restored<'_>) -> Vec<&Shared<(String, SchemaSource)>> {
+    pub(super) fn sources_of(
+        &self,
+        restored: Restored<'_>,
+    ) -> Vec<&Shared<(String, SchemaSource)>> {
         let finds = |source: &SchemaSource| match restored {
             Restored::Delta { location, .. } => {
                 let parent = location.rsplit_once('/').unwrap_or_default().0;
                 source.namespace.is_empty() && source.prefix == parent
             }
-            Restored::Iceberg(PastTable { row, .. }) => {
+            Restored::Iceberg { past: PastTable { row, .. }, .. } => {
                 row.kind() == EntryKind::EntryTable && source.namespace == row.levels
             }
         };
@@ -123,7 +164,7 @@ impl Tables<'_> {
         step: Step,
     ) -> Result<(), Failure> {
         let mut shown = Vec::new();
-        for Shared { share, item: table, is_detached } in self.shares.tables_of(restored) {
+        for Shared { share, item: table, is_detached, since } in self.shares.tables_of(restored) {
             if step == Step::Nothing && !is_detached {
                 continue;
             }
@@ -134,15 +175,10 @@ impl Tables<'_> {
                     share.name, table.start_version
                 ).into());
             }
-            // These rows are made again for each table that takes the name.
-            let is_renewed =
-                table.discovered || table.options.lineage.iter().any(|l| l.is_successor);
-            shown.push((share, name, if is_renewed { share.created } else { table.added }));
+            shown.push((share, name, since));
         }
-        for Shared { share, item: (schema, _), .. } in self.shares.sources_of(restored) {
-            shown.extend(
-                (step != Step::Nothing).then(|| (share, format!("{schema}.*"), share.created)),
-            );
+        for Shared { share, item: (schema, _), since, .. } in self.shares.sources_of(restored) {
+            shown.extend((step != Step::Nothing).then(|| (share, format!("{schema}.*"), since)));
         }
         for (share, name, since) in shown {
             let is_pinned = matches!(share.publishing, Publishing::Manual);
@@ -151,14 +187,19 @@ impl Tables<'_> {
                 return Err(format!("share '{share}' would serve the copy as '{name}'; restore it to a folder that is not shared").into());
             }
             if !is_pinned
-                && since.0 > self.run.at_ms
-                && !self.was_current(restored, since.0).await?
+                && since.at_ms > self.run.at_ms
+                && !self.had_rows(restored, since.at_ms).await?
             {
-                return Err(format!(
-                    "share '{share}' has had '{name}' only since {}, and would show rows from before; choose a later \
-                     time, or remove it from the share first",
-                    time(since.0)
-                ).into());
+                let why = format!(
+                    "'{share}' has had {since}, and could show rows of '{name}' that were deleted before"
+                );
+                if !self.run.spec.widen_shares {
+                    return Err(format!(
+                        "share {why}; choose a later time, or pass --widen-shares"
+                    )
+                    .into());
+                }
+                self.run.note(format!("Share {why}."));
             }
         }
         Ok(())
@@ -167,10 +208,10 @@ impl Tables<'_> {
     async fn precedes_start(&self, restored: Restored<'_>, table: &SharedTable) -> Result<bool> {
         let row = match restored {
             Restored::Delta { version, .. } => return Ok(version < table.start_version),
-            Restored::Iceberg(past) if past.row.delta_version >= table.start_version => {
+            Restored::Iceberg { past, .. } if past.row.delta_version >= table.start_version => {
                 return Ok(false);
             }
-            Restored::Iceberg(past) => &past.row,
+            Restored::Iceberg { past, .. } => &past.row,
         };
         // That number is only a lower bound, so the time of the start version decides.
         let (view, name) = (self.run.node.view().await?, &self.area.to.bucket);
@@ -184,18 +225,76 @@ impl Tables<'_> {
         Ok(start.is_none_or(|start| start.committed_ms.max(start.timestamp_ms) > self.run.at_ms))
     }
 
-    /// Whether the restored version was still the latest at a later time.
-    async fn was_current(&self, restored: Restored<'_>, at_ms: u64) -> Result<bool> {
-        match restored {
-            Restored::Iceberg(past) => Ok(past.until_ms.is_none_or(|until_ms| until_ms > at_ms)),
-            Restored::Delta { root, version, .. } => {
-                let (own, next) =
-                    (commit_key(root, version), commit_key(root, version.saturating_add(1)));
-                let then = self.find(&own, self.run.at_ms).await?.map(|item| item.commit_order);
-                let later = self.find(&own, at_ms).await?.map(|item| item.commit_order);
-                Ok(then.is_some() && then == later && self.find(&next, at_ms).await?.is_none())
-            }
+    /// A delayed share keeps publishing a deleted log, and so the commits whose numbers the restored log will use again.
+    pub(super) async fn check_undelayed(
+        &self,
+        restored: Restored<'_>,
+        table: &TableRef,
+        version: u64,
+    ) -> Result<(), Failure> {
+        let mut tables = self.shares.tables_of(restored).into_iter();
+        let delayed = tables
+            .find(|one| matches!(one.item.publishing, Publishing::Delayed(_)) && !one.is_detached);
+        let Some((one, catalog)) = delayed.zip(self.run.node.catalog.get()) else {
+            return Ok(());
+        };
+        let retained = table.with_views(ReadView::WITH_RETAINED, ReadView::Live);
+        match catalog.table_reader().find_commit(&retained, version.saturating_add(1)).await? {
+            None => Ok(()),
+            Some(_) => Err(format!(
+                "share '{}' is delayed, and would still publish the commits after version {version}; pin it with \
+                 `--publish manual`, restore the table, publish the share, and set its delay again",
+                one.share.name
+            ).into()),
         }
+    }
+
+    /// Has the rules of shares checked against each commit that uses a version number again.
+    pub(super) async fn rewind_bindings(
+        &self,
+        restored: Restored<'_>,
+        to: (&str, u64),
+    ) -> Result<()> {
+        let rewind =
+            |binding: &mut String| rewind_binding(binding, to, self.run.started_ms).is_some();
+        let tables = self.shares.tables_of(restored);
+        let sources = self.shares.sources_of(restored);
+        let tables =
+            tables.iter().map(|one| (one.share.id, &one.item.schema, Some(&one.item.name)));
+        let all: Vec<_> =
+            tables.chain(sources.iter().map(|one| (one.share.id, &one.item.0, None))).collect();
+        for (id, schema, name) in all {
+            let view = self.run.node.view().await?;
+            let mut update = UpdateShare {
+                share_id: id.as_bytes().to_vec().into(),
+                based_on: basis_revision(view.revision_of(&Object::Share(id))?),
+                ..UpdateShare::default()
+            };
+            if let Some(name) = name
+                && let Some(mut table) = view.table(id, schema, name)?
+                && rewind(&mut table.options.schema_binding)
+            {
+                update.alter_tables.push(AlterTable {
+                    schema: table.schema,
+                    table: table.name,
+                    history: table.history,
+                    start_version: table.start_version,
+                    description: table.description,
+                    options: Some(table.options),
+                });
+            } else if name.is_none()
+                && let Some(mut source) = view.schema(id, schema)?.and_then(|schema| schema.source)
+                && source.former.iter_mut().rev().any(rewind)
+            {
+                update
+                    .set_sources
+                    .push(SetSchemaSource { schema: schema.clone(), source: Some(source) });
+            } else {
+                continue;
+            }
+            self.edit(id, command::Kind::UpdateShare(update)).await?;
+        }
+        Ok(())
     }
 
     pub(super) fn check_unprotected(&self, restored: Restored<'_>) -> Result<(), Failure> {
@@ -249,11 +348,11 @@ impl Tables<'_> {
 
     pub(super) async fn resume_shares(&self, restored: Restored<'_>, step: Step) -> Result<()> {
         let tables = self.shares.tables_of(restored);
-        for Shared { share, item: table, is_detached } in &tables {
+        for Shared { share, item: table, is_detached, .. } in &tables {
             if *is_detached {
                 let last = match restored {
                     Restored::Delta { version, .. } => Some(version),
-                    Restored::Iceberg(_) => None,
+                    Restored::Iceberg { .. } => None,
                 };
                 self.resume(share, (&table.schema, &table.name), true, last).await?;
             }
@@ -284,7 +383,7 @@ impl Tables<'_> {
     /// A namespace, a prefix or a volume opens whatever it holds, so it follows only a bucket that the restore has created.
     pub(super) async fn resume_folders(&self) -> Result<()> {
         let (run, area) = (self.run, self.area);
-        for Shared { share, item: (schema, _), is_detached } in &self.shares.sources {
+        for Shared { share, item: (schema, _), is_detached, .. } in &self.shares.sources {
             if *is_detached && area.is_new {
                 self.resume(share, (schema, ""), true, None).await?;
                 run.note(format!(
@@ -298,13 +397,13 @@ impl Tables<'_> {
                 ));
             }
         }
-        for Shared { share, item: volume, is_detached } in &self.shares.volumes {
+        for Shared { share, item: volume, is_detached, since } in &self.shares.volumes {
             let (own, name) =
                 (folder(&volume.location), format!("{}.{}", volume.schema, volume.name));
             if !own.starts_with(&area.to.prefix) && !area.to.prefix.starts_with(&own) {
                 continue;
             }
-            if *is_detached && (!area.is_new || volume.added.0 > run.at_ms) {
+            if *is_detached && (!area.is_new || since.at_ms > run.at_ms && !run.spec.widen_shares) {
                 run.note(format!(
                     "Volume '{name}' of share '{}' stays closed until you reattach it.",
                     share.name
@@ -342,6 +441,31 @@ impl Tables<'_> {
             last_version,
         };
         let kind = Some(history_command::Kind::Resume(resume));
-        self.run.node.propose(command::Kind::History(HistoryCommand { kind })).await.map(drop)
+        self.edit(share.id, command::Kind::History(HistoryCommand { kind })).await
     }
+
+    /// Without a record of this change, the next restore would not find the share's earlier ones.
+    async fn edit(&self, share: Uuid, command: command::Kind) -> Result<()> {
+        let record = EditRow {
+            key: Object::Share(share).key().into(),
+            edited_by: self.run.owner.clone(),
+            changes: vec!["a table or folder was restored".to_owned()],
+            ..EditRow::default()
+        };
+        let command = ControlMachine::encode(command).into();
+        let edit = Edit { command, record: Some(record), ..Edit::default() };
+        self.run.node.propose(command::Kind::Edit(edit)).await.map(drop)
+    }
+}
+
+/// Nodes check the commits after a binding's version, and remember the result by its text
+/// (`docs/internals/formats/rewrite-cache.md`). `None` if it is not a binding of this table.
+fn rewind_binding(binding: &mut String, (table, version): (&str, u64), now_ms: u64) -> Option<()> {
+    let mut fields = serde_json::from_str::<serde_json::Value>(binding)
+        .ok()
+        .filter(|all| all["table"] == table)?;
+    fields["version"] = fields["version"].as_u64()?.min(version).into();
+    fields["restored"] = now_ms.into();
+    *binding = fields.to_string();
+    Some(())
 }
