@@ -12,7 +12,7 @@ pub enum Mutant {
     AckBeforeCommit,
     /// Copies answer by an old word of the leader about how far they must be.
     OldReadIndex,
-    /// The sites run at a feature level at which a replica follows a primary that has lost data.
+    /// The sites run at a feature level at which a replica follows a primary that has lost data, and grants overtake data.
     TrustingReplicas,
     /// The list that precedes a discard is empty.
     UnlistedDiscard,

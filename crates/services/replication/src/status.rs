@@ -153,6 +153,10 @@ impl Replication {
         let has_metadata = progress.buckets_revision >= view.buckets_revision()
             && progress.access_position >= view.counters().log.unwrap_or_default().last;
         let state = match progress.error() {
+            // What is set aside is not retried during a pause.
+            Some(_) if config.is_paused && progress.results.values().all(Option::is_none) => {
+                "paused"
+            }
             Some(_) => progress.stop.as_deref().unwrap_or("failing"),
             None if config.is_paused => "paused",
             None if is_comparing => "comparing",

@@ -55,9 +55,17 @@ fn sites_keep_the_last_copy_and_converge() {
 }
 
 #[test]
-fn a_lost_last_copy_is_found() {
-    for mutant in ["trusting-replicas", "unlisted-discard"] {
-        let (is_found, stdout) = simulate(&["--sites", "--seeds", "1..101", "--mutant", mutant]);
-        assert!(is_found && stdout.contains("last copy"), "{mutant}: {stdout}");
+fn mistakes_of_sites_are_found() {
+    for (mutant, invariant) in [
+        ("trusting-replicas", "last copy"),
+        ("trusting-replicas", "grants wait"),
+        ("unlisted-discard", "last copy"),
+    ] {
+        let finds = |seed: u32| {
+            simulate(&["--sites", "--seed", &seed.to_string(), "--mutant", mutant])
+                .1
+                .contains(invariant)
+        };
+        assert!((1..200).any(finds), "no seed of {mutant} breaks '{invariant}'");
     }
 }

@@ -5,7 +5,7 @@ use crate::config::SOURCE_KEY;
 use crate::error::{Error, Result};
 use crate::node::Replication;
 use crate::roles::{has_forgotten_promotion, has_own_writes};
-use crate::standby::Standby;
+use crate::standby::{Standby, checkpoint_of};
 use crate::target::{Archive, Target, token_of};
 use crate::wire::timeline::{Swap, Timeline};
 use crate::wire::{Call, Checkpoint, Response};
@@ -85,7 +85,10 @@ impl Standby<'_> {
         let found = marks_of(&node.logs.heads(&node.recent_view().await?).await?);
         next.own_mark = next.next_group_mark(&found);
         node.store_timeline(&self.site, lane, &next).await?;
-        node.mark_groups(found.into_keys().collect(), next.own_mark).await
+        // A new mark would hide from the next session that a group has been rolled back.
+        let expected = checkpoint_of(&self.site).group_marks;
+        let intact = found.into_iter().filter(|(group, mark)| expected.get(group) <= Some(mark));
+        node.mark_groups(intact.map(|(group, _)| group).collect(), next.own_mark).await
     }
 
     /// A lane's timeline, with what the index groups have beyond it if control state was rolled back alone.
