@@ -1,5 +1,6 @@
 """A replica that has what its primary lacks stops, and each remedy that it names works."""
 
+import datetime
 import json
 import re
 import secrets
@@ -289,6 +290,33 @@ def test_a_drilled_standby_rejoins_without_a_full_copy(pair, how):
         with pytest.raises(ClientError, match="read-only"):
             put(standby, "late")
     assert metric(primary, "sent_bytes_total") - sent < 1000
+
+
+@pytest.mark.parametrize("how", ["drill", "removal"])
+def test_a_standby_that_rejoins_keeps_its_recovery_window(pair, how):
+    primary, standby = pair
+    put(primary, "mistake")
+    before = datetime.datetime.now(datetime.UTC).isoformat()
+    primary.s3().delete_object(Bucket="data", Key="mistake")
+    put(primary, "later")
+    replication(primary, "verify", "other")
+    wait_current(primary)
+    if how == "drill":
+        replication(standby, "promote", "--yes", "--drill")
+        put(standby, "old", b"drill")
+        put(standby, "drill")
+    else:
+        replication(primary, "remove", "other")
+    during = datetime.datetime.now(datetime.UTC).isoformat()
+    if how == "drill":
+        replication(primary, "resync", "other", "--discard-changes")
+    else:
+        add_standby(primary, standby)
+    assert_equal(primary, standby)
+    restore = ("admin", "restore", "run", "it", "data", "--from", "other", "--at")
+    refused(primary.cli(*restore, during, check=False), "every change")
+    primary.cli(*restore, before)
+    assert (read(primary, "mistake"), read(primary, "old")) == (b"1", bytes(1_000_000)) and "drill" not in keys(primary)
 
 
 def test_a_copy_in_s3_stops_too(site):

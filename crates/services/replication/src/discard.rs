@@ -104,10 +104,14 @@ impl Replication {
 }
 
 impl Sides<'_> {
+    async fn buckets(&self) -> Result<Vec<BucketRef>> {
+        Ok(self.target.call(0, Call::ListBuckets(())).await?.buckets)
+    }
+
     /// Of a replica that is being added, which gets no benefit of the doubt.
     pub(crate) async fn statuses_of_new(&self) -> Result<[LaneStatus; 2]> {
         let (mut both, view) = (self.statuses().await?, self.node.view().await?);
-        let buckets = self.target.call(0, Call::ListBuckets(())).await?.buckets;
+        let buckets = self.buckets().await?;
         for lane in &mut both {
             let has_mark = lane.held.as_ref().and_then(Timeline::tip).is_some();
             lane.is_foreign |= !has_mark && !buckets.is_empty();
@@ -126,13 +130,17 @@ impl Sides<'_> {
         both: &[LaneStatus; 2],
     ) -> Result<Option<api::DiscardedChange>> {
         let (mut at, mut changes) = (Place::default(), Changes::new());
-        while changes.is_empty() && Box::pin(self.step(both, &mut at, &mut changes)).await? {}
+        let buckets = self.buckets().await?;
+        while changes.is_empty()
+            && Box::pin(self.step(both, &buckets, &mut at, &mut changes)).await?
+        {}
         Ok(changes.into_iter().next())
     }
 
     async fn page(&self, both: &[LaneStatus; 2], mut at: Place) -> Result<api::DiscardPage> {
+        let buckets = self.buckets().await?;
         let (began, mut changes) = (Instant::now(), Changes::new());
-        while Box::pin(self.step(both, &mut at, &mut changes)).await? {
+        while Box::pin(self.step(both, &buckets, &mut at, &mut changes)).await? {
             if changes.len() >= PAGE_CHANGES || began.elapsed() >= PAGE_TIME {
                 return Ok(api::DiscardPage {
                     changes,
@@ -147,6 +155,7 @@ impl Sides<'_> {
     async fn step(
         &self,
         both: &[LaneStatus; 2],
+        buckets: &[BucketRef],
         at: &mut Place,
         out: &mut Changes,
     ) -> Result<bool> {
@@ -159,9 +168,8 @@ impl Sides<'_> {
             at.step += u32::from(at.cursor.is_empty());
             return Ok(at.step < FIRST_CLASS || both[1].is_foreign);
         }
-        let buckets = self.target.call(0, Call::ListBuckets(())).await?.buckets;
-        let left = buckets.into_iter().filter(|bucket| bucket.name >= at.bucket);
-        let Some(bucket) = left.min_by(|a, b| a.name.cmp(&b.name)) else {
+        let left = buckets.iter().filter(|bucket| bucket.name >= at.bucket);
+        let Some(bucket) = left.min_by(|a, b| a.name.cmp(&b.name)).cloned() else {
             return Ok(false);
         };
         if bucket.name != at.bucket {
@@ -273,11 +281,13 @@ impl Sides<'_> {
             let opened = self.target.call(0, Call::Open(lane.into())).await?;
             let session = opened.state.session;
             if lane == Lane::Catalog {
-                let Checkpoint { is_consistent, as_of_ms, last_order, .. } = opened.checkpoint;
+                let Checkpoint { is_consistent, last_order, .. } = opened.checkpoint;
                 let is_consistent = is_consistent && has_lost_nothing;
-                let mut reset =
-                    Checkpoint { is_consistent, as_of_ms, last_order, ..Checkpoint::default() };
-                reset.ledger.gaps = opened.checkpoint.ledger.gaps;
+                let reset = Checkpoint {
+                    is_consistent,
+                    last_order,
+                    ..opened.checkpoint.without_progress()
+                };
                 self.target.call(session, Call::Save(Box::new(reset))).await?;
             }
             let rows = Rows {

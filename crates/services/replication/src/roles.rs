@@ -23,6 +23,7 @@ use lakeport_proto::control::{
 };
 use lakeport_proto::index::{GroupRole, command};
 use lakeport_types::{IndexGroupId, TimestampMs};
+use prost::Message;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -44,7 +45,7 @@ pub(crate) fn as_standby(site: &SiteRow, epoch: u64) -> SiteRow {
         epoch,
         access: None,
         catalog: None,
-        checkpoint: bytes::Bytes::new(),
+        checkpoint: checkpoint_of(site).without_progress().encode_to_vec().into(),
         has_own_writes: false,
         is_drill: false,
         ..site.clone()
@@ -418,6 +419,7 @@ impl Replication {
                 endpoint: config::endpoint(&spec.endpoint, config.allow_http)?,
                 key: hex::encode(self.random::<32>()),
                 since_ms: self.now_ms(),
+                resync_data_ms: 0,
                 ..config.clone()
             };
             let request = TakeOver {

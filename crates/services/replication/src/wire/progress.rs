@@ -152,6 +152,20 @@ impl Checkpoint {
         past.map(|gap| (gap.from_ms, gap.to_ms)).chain(open.map(|ms| (ms, u64::MAX))).collect()
     }
 
+    /// Without any position in the primary's logs. It still tells until when the recovery windows are complete, so that
+    /// the next comparison leaves a gap only from then on.
+    pub(crate) fn without_progress(self) -> Self {
+        let Ledger { gaps, set_aside, resynced_data_ms, .. } = self.ledger;
+        let compared = self.comparison.map(|at| at.since_ms);
+        let open = set_aside.iter().map(|one| one.since_ms).chain(compared);
+        Self {
+            as_of_ms: open.fold(self.as_of_ms, u64::min),
+            group_marks: self.group_marks,
+            ledger: Ledger { gaps, resynced_data_ms, ..Ledger::default() },
+            ..Self::default()
+        }
+    }
+
     /// A line for each item that is set aside.
     pub(crate) fn set_aside(&self) -> Vec<String> {
         self.ledger.set_aside.iter().map(SetAside::describe).collect()
@@ -168,6 +182,17 @@ impl Checkpoint {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reset_checkpoint_claims_no_time_that_was_incomplete() {
+        let mut at = Checkpoint { as_of_ms: 9, source: "a".into(), ..Checkpoint::default() };
+        let reset = at.clone().without_progress();
+        assert!(reset.as_of_ms == 9 && reset.source.is_empty());
+        at.ledger.set_aside.push(SetAside { since_ms: 7, ..SetAside::default() });
+        assert_eq!(at.clone().without_progress().as_of_ms, 7);
+        at.comparison = Some(Comparison { since_ms: 5, ..Comparison::default() });
+        assert_eq!(at.without_progress().as_of_ms, 5);
+    }
 
     #[test]
     fn gaps_are_bounded_and_none_is_forgotten() {
