@@ -258,9 +258,13 @@ impl Session<'_> {
     /// Passes on the marks that other replicas got, so that this one knows them if it is promoted.
     pub(super) async fn follow_marks(&self) -> Result<()> {
         let mut guard = self.guard().await;
-        let own = timeline_of(&self.node.recent_view().await?.site()?, self.lane)?;
+        let view = self.node.recent_view().await?;
+        let own = timeline_of(&view.site()?, self.lane)?;
         let Some(held) = &guard.held else {
-            return Ok(());
+            // The next heartbeat of a copy, which would notice the new level too, may be minutes away.
+            let is_upgraded =
+                self.config().location.is_some() && view.has_level(RECOVERY_WINDOW)?;
+            return if is_upgraded { Err(Error::timeline_changed()) } else { Ok(()) };
         };
         let is_known = own.tip().is_none_or(|tip| held.includes(tip));
         if self.lane == Lane::Access {
