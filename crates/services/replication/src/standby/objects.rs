@@ -25,8 +25,8 @@ pub(super) struct Write<'a> {
     pub(super) node: &'a Replication,
     pub(super) bucket: BucketHandle,
     pub(super) key: String,
-    origin: Option<Origin>,
-    resume_at: Option<u64>,
+    pub(super) origin: Option<Origin>,
+    pub(super) resume_at: Option<u64>,
 }
 
 /// The body of an object, or of one of its parts.
@@ -144,7 +144,7 @@ impl Write<'_> {
         self.node.deps.engine.commit_replica(&self.bucket, command).await.map_err(refusal)
     }
 
-    async fn change(&self, change: Change) -> Result<()> {
+    pub(super) async fn change(&self, change: Change) -> Result<()> {
         let command = ReplicateChange {
             bucket_id: self.bucket.id.0,
             range_epoch: INITIAL_RANGE_EPOCH,
