@@ -15,6 +15,7 @@ from harness.faulty_s3 import FaultyS3
 from harness.last_release import built
 from harness.sites import CUSTOMER_KEY, add_user, catalog, contents, replication, status, wait_current
 from harness.store import BINARY, Store, wait_for
+from test_diverged_replicas import snapshot
 
 MIB = 1 << 20
 SECRET = b"confidential"
@@ -344,6 +345,81 @@ def test_a_delete_is_not_kept_without_room_for_its_record(site):
     assert service.names("bodies/") == kept
     wait_for(lambda: "gave way" in replication(primary, "status").stdout, "the status says so")
     assert "gave way" in site.restore("data", at, check=False).stderr
+
+
+@pytest.mark.parametrize("is_rolled_back", [False, True])
+def test_deletes_reach_a_service_that_refuses_every_write(site, is_rolled_back):
+    primary, s3, service = site.begin()
+    kept, _ = site.put("kept"), site.put("deleted")
+    roll_back = snapshot(primary)
+    wait_current(primary)
+    service.refuse = lambda method, _: "XMinioStorageFull" if method == "PUT" else None
+    s3.put_object(Bucket="data", Key="waiting", Body=BODY)
+    s3.delete_object(Bucket="data", Key="deleted")
+    wait_for(lambda: service.names("bodies/") == kept, "the delete has arrived", 90)
+    new = site.store()
+    assert "incomplete" in site.run(new, "rebuild", check=False).stderr
+    if is_rolled_back:
+        roll_back()
+    service.requests.clear()
+    service.refuse = lambda *_: None
+    wait_current(primary)
+    assert bool(service.asked("LIST", "records/")) == is_rolled_back
+    primary.kill()
+    site.run(new, "rebuild")
+    assert set(objects(new)) == {"kept", "deleted" if is_rolled_back else "waiting"}
+
+
+def test_a_version_that_gives_way_during_its_removal_leaves_no_chunks(site):
+    service = site.begin()[2]
+    site.put("key")
+
+    def give_way(method, key):
+        if method == "DELETE" and key.startswith("records/"):
+            for name in service.names("removed/") + service.names("expiry/"):
+                del service.objects[name]
+
+    service.refuse = give_way
+    site.delete("key")
+    assert service.names("bodies/") == []
+
+
+def test_throttling_is_not_taken_for_damage(site):
+    primary, _, service = site.begin()
+    kept, _, refused = site.put("kept"), site.put("person/1"), []
+    site.delete("kept", "person/1")
+
+    def throttle(method, key):
+        if method == "GET" and key.startswith("removed/") and refused.count(key) < 6:
+            refused.append(key)
+            return "SlowDown"
+        return None
+
+    service.refuse = throttle
+    primary.cli("admin", "erase", "it/data/person/", "--yes", "--wait", "1m")
+    assert service.names("bodies/") == kept
+
+
+def test_a_restore_names_a_discarded_version_whose_name_was_used_again(site):
+    primary, s3, service = site.begin()
+    roll_back = snapshot(primary)
+    wait_current(primary)
+    s3.put_object(Bucket="data", Key="small", Body=b"lost")
+    chunks, at = site.put("large"), now()
+    site.put("later", b"1")
+    roll_back()
+    for key, body in ("small", b"new"), ("large", BODY[::-1]):
+        s3.put_object(Bucket="data", Key=key, Body=body)
+    replication(primary, "resync", "s3", "--discard-changes")
+    wait_current(primary)
+    replication(primary, "verify", "s3", "--data")
+    assert service.names("bodies/") == chunks
+    done = site.restore("data", at, "--to", "earlier", check=False)
+    assert done.returncode != 0 and "large" in done.stdout + done.stderr, done
+    assert objects(primary, "earlier") == {"small": b"lost"}
+    primary.cli("admin", "config", "set", "it", "replication.recovery_window", "1s")
+    wait_for(lambda: not service.names("expiry/"), "the window has passed")
+    replication(primary, "verify", "s3", "--data")
 
 
 def test_a_share_and_the_window_keep_one_upload(site):

@@ -10,6 +10,7 @@ mod buckets;
 mod compare;
 mod control;
 mod erase;
+mod full_copy;
 mod guard;
 mod keys;
 mod reconcile;
@@ -216,7 +217,7 @@ impl<'a> Session<'a> {
         let heartbeat =
             if self.config().location.is_some() { COPY_HEARTBEAT_EVERY } else { HEARTBEAT_EVERY };
         let mut last: Option<Instant> = None;
-        Box::pin(self.cover()).await?;
+        Box::pin(self.cover_first()).await?;
         Box::pin(self.finish_discard()).await?;
         let mut checked = Instant::now();
         loop {

@@ -376,6 +376,11 @@ impl Target for Archive {
         apply_each(&batch, items, |loaded| self.apply_one(loaded).boxed()).await
     }
 
+    async fn drop_checkpoint(&self) -> Result<()> {
+        self.begin_change().await?;
+        self.delete(CHECKPOINT).await
+    }
+
     async fn maintain(&self) -> Result<Option<CopyStatus>> {
         self.maintain_copy().await.map(Some)
     }

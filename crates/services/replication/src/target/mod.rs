@@ -36,6 +36,11 @@ pub(crate) trait Target: Send + Sync {
     /// When `Ok`, all items are durable there.
     async fn apply(&self, batch: Batch, items: Items) -> Result<()>;
 
+    /// Marks a copy as incomplete without a write.
+    async fn drop_checkpoint(&self) -> Result<()> {
+        Err(Error::invalid("only a copy in S3 drops its checkpoint"))
+    }
+
     /// A bounded step of the replica's own background work, between rounds.
     async fn maintain(&self) -> Result<Option<lakeport_admin_api::CopyStatus>> {
         Ok(None)

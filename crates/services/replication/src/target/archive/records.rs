@@ -67,10 +67,12 @@ impl Archive {
             (is_upgraded, is_upgraded && item.is_retained());
         let chunks = self.chunks(&mut item);
         let names: BTreeSet<_> = chunks.concat().into_iter().map(|chunk| chunk.name).collect();
+        let mut removed = None;
         if is_upgraded && !names.is_empty() && !item.is_retained() {
             if is_repair {
                 // A version that returns must not lose its new chunks when the window gives way.
-                if if_intact(self.get(&removed_name(&stem)).await)?.is_some() {
+                if self.is_in_window(&stem).await? {
+                    removed = if_intact(self.read_one::<Item>(&removed_name(&stem)).await)?;
                     self.delete_one(&removed_name(&stem)).await?;
                 }
             } else if let Some(retained) =
@@ -86,13 +88,22 @@ impl Archive {
             true => if_intact(self.read::<Item>(&name).await)?,
             false => None,
         };
-        let former = self.chunks(&mut former.unwrap_or_default()).concat();
+        let mut former = Box::new(former.or(removed).unwrap_or_default());
         let marker = (is_upgraded && names.len() > 1).then(|| format!("unfinished/{stem}"));
         if let Some(marker) = &marker {
             self.put(marker, Bytes::new()).await?;
         }
         self.upload(chunks, bodies, skipped.unwrap_or(0)).await?;
         self.write(&name, &item).await?;
+        // A discarded version had this name. Its record makes a restore report the key, which it would otherwise omit.
+        if former.object.is_some()
+            && !item.is_retained()
+            && content_of(&former) != content_of(&item)
+        {
+            let is_exact = former.action() != Action::Remove;
+            self.keep(&former, if is_exact { former.removed_ms } else { 0 }).await?;
+        }
+        let former = self.chunks(&mut former).concat();
         let mut unused: Vec<String> = former.into_iter().map(|chunk| chunk.name).collect();
         unused.retain(|name| !names.contains(name));
         unused.extend(marker);
@@ -133,11 +144,14 @@ impl Archive {
             self.delete(&name).await?;
             return self.delete_unused_chunks(&stem).await;
         };
-        let is_kept = !item.is_retained() && self.keep(&there, item.removed_ms).await?;
+        if !item.is_retained() {
+            self.keep(&there, item.removed_ms).await?;
+        }
         self.delete(&name).await?;
         let chunks = self.chunks(&mut there).concat();
         let is_shared = self.mode().is_upgraded && (there.shares_chunks || !there.is_retained());
-        if is_kept || chunks.is_empty() || is_shared && self.is_held(&stem).await? {
+        // The window may have given way already, and left the chunks to the record that was just deleted.
+        if chunks.is_empty() || is_shared && self.is_held(&stem).await? {
             return Ok(());
         }
         let names = chunks.into_iter().map(|chunk| chunk.name).collect();
@@ -166,7 +180,18 @@ impl Archive {
     }
 
     async fn is_held(&self, stem: &str) -> Result<bool> {
-        Ok(self.is_in_use(stem).await? || if_intact(self.get(&removed_name(stem)).await)?.is_some())
+        // Again at the end, since a record may move there meanwhile.
+        Ok(self.is_in_window(stem).await?
+            || self.is_in_use(stem).await?
+            || self.is_in_window(stem).await?)
+    }
+
+    /// A damaged record counts.
+    async fn is_in_window(&self, stem: &str) -> Result<bool> {
+        match self.get(&removed_name(stem)).await {
+            Err(error) if error.code == DAMAGED => Ok(true),
+            found => Ok(found?.is_some()),
+        }
     }
 
     pub(super) async fn delete_all(&self, names: Vec<String>) -> Result<()> {

@@ -16,11 +16,18 @@ use std::time::Duration;
 pub(super) const SPARE: &str = "spare/";
 /// An object that fails so often, while the service answers for another, counts as damaged.
 const READ_RETRIES: Backoff = Backoff::constant(Duration::from_millis(500)).attempts(4);
+/// The remedy of an error that is never taken for damage.
+const THROTTLED: &str = "wait, or raise the service's request limit";
 
 /// Whether a response says that a disk or a quota is full. S3 has no code for that, so each service has its own.
 fn is_full(text: &str, code: &str) -> bool {
     text.contains("507 Insufficient Storage")
         || ["QuotaExceeded", "StorageFull"].iter().any(|ending| code.ends_with(ending))
+}
+
+/// A service throttles each prefix by itself, so this says nothing about the object. MinIO's `SlowDownRead` does.
+fn is_throttled(text: &str, code: &str) -> bool {
+    text.contains("429 Too Many Requests") || code == "SlowDown"
 }
 
 /// Takes a damaged message for a missing one.
@@ -48,6 +55,9 @@ impl Archive {
         let message = format!("{} at {endpoint}: {cause}", self.location);
         match is_full(&text, element("Code").unwrap_or_default()) {
             true => Error::new(OUT_OF_SPACE, message, "add space or raise the quota there"),
+            false if is_throttled(&text, element("Code").unwrap_or_default()) => {
+                Error { remedy: THROTTLED.to_owned(), ..Error::failed(message) }
+            }
             false => Error::failed(message),
         }
     }
@@ -64,7 +74,7 @@ impl Archive {
         let mut retries = READ_RETRIES.start();
         loop {
             let error = match self.get_once(name).await {
-                Err(error) if name != HEAD => error,
+                Err(error) if name != HEAD && error.remedy != THROTTLED => error,
                 found => return found,
             };
             self.get_once(HEAD).await?;

@@ -46,7 +46,9 @@ impl Entry {
 
 /// A removal at an unknown time, which has the action `Remove`, may have come before the erasure.
 fn is_erased(item: &Item, row: &ErasureRow) -> bool {
-    row.covers(&item.key)
+    // After a discard, another bucket may have had the same id.
+    item.bucket.name == row.bucket
+        && row.covers(&item.key)
         && item.object.as_ref().is_none_or(|object| object.modified_ms <= row.at_ms)
         && (item.removed_ms <= row.at_ms || item.action() == wire::Action::Remove)
 }
@@ -183,16 +185,19 @@ impl Archive {
         };
         let chunks = self.chunks(&mut record).concat();
         let names: Vec<String> = chunks.into_iter().map(|chunk| chunk.name).collect();
-        if !names.is_empty() && !self.is_in_use(stem).await? {
-            self.delete_all(names).await?;
+        if !names.is_empty() && self.is_in_use(stem).await? {
+            self.delete_one(&removed_name(stem)).await?;
+            // The other record may have gone meanwhile, and left the chunks to this one.
+            return self.delete_unused_chunks(stem).await;
         }
+        self.delete_all(names).await?;
         self.delete_one(&removed_name(stem)).await
     }
 
-    /// Returns whether the record is kept. A removal works also when the service is full.
-    async fn enter(&self, entry: Entry, name: &str, record: &impl Message) -> Result<bool> {
+    /// Without room the record is not kept, so a removal works also when the service is full.
+    async fn enter(&self, entry: Entry, name: &str, record: &impl Message) -> Result<()> {
         if self.mode().window_ms == 0 {
-            return Ok(false);
+            return Ok(());
         }
         let written = async {
             // The entry is last, or making room for the record could release it.
@@ -207,14 +212,14 @@ impl Archive {
                 let _alone = self.releasing.lock().await;
                 self.delete(name).await?;
                 self.flush_window().await?;
-                self.shorten_window(entry.removed_ms, self.now_ms()).await.map(|()| false)
+                self.shorten_window(entry.removed_ms, self.now_ms()).await
             }
-            written => written.map(|()| true),
+            written => written,
         }
     }
 
     /// Puts a version into the window, if there is one. `removed_ms` is 0 if the time is unknown.
-    pub(super) async fn keep(&self, record: &Item, removed_ms: u64) -> Result<bool> {
+    pub(super) async fn keep(&self, record: &Item, removed_ms: u64) -> Result<()> {
         let mut record = Box::new(Item { removed_ms, ..record.clone() });
         if removed_ms == 0 {
             record.removed_ms = self.now_ms();
@@ -323,6 +328,7 @@ mod tests {
                 ..Item::default()
             };
             assert_eq!(is_erased(&item, &row), expected, "{item:?}");
+            assert!(!is_erased(&item, &ErasureRow { bucket: "other".into(), ..row.clone() }));
         }
     }
 }
