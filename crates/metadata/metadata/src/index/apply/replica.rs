@@ -110,6 +110,8 @@ pub(super) fn change(tx: &mut Tx<'_, '_>, c: ReplicateChange) -> Step<Outcome> {
             {
                 object_lock::check_compliance(tx, &row.summary()?)?;
                 versions::remove(tx, &bucket, &c.key, slot, &row)?;
+            } else {
+                window::correct_removal(tx, &bucket, &c.key, order)?;
             }
         }
         _ => return Err(Stop::invalid("not a change of a replica")),
@@ -161,6 +163,7 @@ pub(super) fn put(
         if there.commit_order > order && !is_forced
             || object_lock::check_compliance(tx, &there).is_err()
         {
+            window::keep_overtaken(tx, bucket, key, &object, &there)?;
             versions::release_body(tx, object.body)?;
             return Ok(committed);
         }

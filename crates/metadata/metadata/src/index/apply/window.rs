@@ -44,6 +44,59 @@ pub(super) fn estimate_removal(tx: &mut Tx<'_, '_>, old: &ObjectVersion, new: &O
     tx.replaced_ms = Some(if is_later { new.modified_ms } else { tx.stamp_ms });
 }
 
+/// Retains a null version that reaches a standby after a later one. The versions of a key travel side by side.
+pub(super) fn keep_overtaken(
+    tx: &mut Tx<'_, '_>,
+    bucket: &Bucket,
+    key: &str,
+    version: &ObjectVersion,
+    later: &ObjectVersion,
+) -> Step<()> {
+    let row_key = keys::recoverable(bucket.id, key, version.commit_order);
+    let is_wanted = bucket.has_window && version.commit_order < later.commit_order;
+    if !is_wanted || tx.value(&row_key)?.is_some() {
+        return Ok(());
+    }
+    let removed_ms = later.modified_ms.max(version.modified_ms).max(1);
+    let version = ObjectVersion { removed_ms, is_removal_estimated: true, ..version.clone() };
+    retained::hold(tx, &version)?;
+    retained::replace(tx, &row_key, Some(version)).map(drop)
+}
+
+/// A standby gets a delete after the key's next object, which has replaced the version by then. That version and the
+/// earlier ones whose end was estimated lasted no longer than until the delete.
+pub(super) fn correct_removal(
+    tx: &mut Tx<'_, '_>,
+    bucket: &Bucket,
+    key: &str,
+    order: u64,
+) -> Step<()> {
+    let told_ms = tx.origin.as_ref().map_or(0, |origin| origin.removed_ms);
+    let own = keys::recoverable(bucket.id, key, order);
+    if told_ms == 0 || tx.value(&own)?.is_none() {
+        return Ok(());
+    }
+    let mut due = Vec::new();
+    for row in scan_from(tx.rows(), &own, &own[..own.len() - size_of::<u64>()]).take(STEP_ROWS) {
+        let (row_key, value) = row?;
+        let row = VersionRow::parse(value, &row_key)?;
+        let version = row.summary()?;
+        if !version.is_null_version || !version.is_removal_estimated {
+            break;
+        }
+        if version.removed_ms > told_ms || version.commit_order == order {
+            due.push((row_key, row.full()?));
+        }
+    }
+    for (row_key, mut version) in due {
+        version.removed_ms = version.removed_ms.min(told_ms);
+        version.is_removal_estimated = version.commit_order != order;
+        retained::hold(tx, &version)?;
+        retained::replace(tx, &row_key, Some(version))?;
+    }
+    Ok(())
+}
+
 /// Follows a change of the period in force from `before_ms`. A longer one does not bring back what has expired.
 pub(super) fn follow(tx: &Tx<'_, '_>, head: &mut BucketRow, before_ms: u64, own: &BucketSettings) {
     let standby_ms = head.window.as_ref().map_or(0, |window| window.standby_ms);

@@ -190,3 +190,37 @@ fn a_deleted_bucket_takes_no_writes_but_its_bytes_can_move() {
         }
     }
 }
+
+#[test]
+fn a_standby_has_each_state_in_whichever_order_the_puts_arrive() {
+    for arrivals in [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]] {
+        let mut group = Group::with_window();
+        let start = group.now_ms;
+        group.become_standby();
+        group.now_ms += 100;
+        let origin = |ms| Some(Origin { session: 1, removed_ms: start + ms, ..Origin::default() });
+        // An interrupted round is repeated.
+        for _ in 0..2 {
+            for n in arrivals {
+                let write = group.write();
+                let mut put = group.put_command("k", &n.to_string(), &write);
+                let object = put.object.as_mut().unwrap();
+                (object.commit_order, object.modified_ms) = (n, start + 10 * n);
+                (object.is_null_version, put.origin) = (true, origin(10 * n));
+                group.ok(Command::CommitVersion(put));
+            }
+            group.ok(Command::ReplicateChange(ReplicateChange {
+                bucket_id: BUCKET,
+                range_epoch: INITIAL_RANGE_EPOCH,
+                key: "k".to_owned(),
+                origin: origin(25),
+                kind: Some(replicate_change::Kind::Remove(2)),
+            }));
+            let at = |ms| group.etag_in("k", recovery(start + ms)).unwrap_or_default();
+            assert_eq!([9, 10, 20, 25, 30].map(at), ["", "1", "2", "", "3"], "{arrivals:?}");
+            assert_eq!(group.n_referenced(), 3);
+        }
+        group.window(Kind::TrimMs(start + 30));
+        assert_eq!(group.n_referenced(), 1);
+    }
+}
