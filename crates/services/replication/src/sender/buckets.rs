@@ -121,7 +121,10 @@ impl Session<'_> {
     }
 
     async fn drop_empty_bucket(&mut self, bucket: &BucketRef) -> Result<()> {
+        // A standby's window takes a gap only before the drop, and the checkpoint also after it.
+        self.extend_last_gap(bucket).await?;
         self.call(Call::DropBucket(bucket.clone())).await?;
+        self.extend_last_gap(bucket).await?;
         self.checkpoint.ledger.set_aside.retain(|one| one.item.bucket != *bucket);
         Ok(())
     }
