@@ -287,6 +287,7 @@ def test_the_oldest_gives_way_and_what_would_not_help_stays(tmp_path, request):
         made.fill(store.drives[0], leave=40 * MIB)
         wait_for(lambda: "gave way" in str(store.health()), "the large object has given way")
         made.empty(store.drives[0])
+        wait_for(lambda: store.log().count("drive is full") == store.log().count("drive has free space again"), "it takes writes")
         assert held(store) == 1 and restored(store, at) == ["a"]
 
 
@@ -308,3 +309,19 @@ def test_a_standby_with_room_for_the_live_data_catches_up(site, tmp_path, reques
         replication(primary, "verify", "other", "--data")
         [window] = windows(standby)
         assert "gaveWayAt" in window and 0 < window["heldVersions"] < 50
+
+
+def test_no_report_names_a_deleted_bucket_by_its_internal_name(own_store):
+    store = own_store(env=FAST_TIMERS, args=["--index-groups", "3"])
+    store.cli("admin", "kms", "create", "it", "finance")
+    fill(store, "az", "1h", ServerSideEncryption="aws:kms", SSEKMSKeyId="finance")
+    store.cli("admin", "quota", "set", "it/lake", "1GB")
+    store.cli("admin", "range", "split", "it/lake", "--at", "m", "--wait")
+    delete(store, "az")
+    store.s3().delete_bucket(Bucket="lake")
+    store.restart()
+    store.heal()
+    for report in "info", "usage", "quota list", "kms list", "cluster info", "cluster groups", "job list", "recovery-window info":
+        assert "~deleted" not in store.cli("admin", *report.split(), "it", "--json").stdout, report
+    assert "~deleted" not in store.cli("ls", "it").stdout + str(store.health()) + store.log()
+    assert held(store) == 2

@@ -9,6 +9,7 @@ use lakeport_metadata::Freshness;
 use lakeport_metadata::control::RECOVERY_WINDOW;
 use lakeport_object::Retained;
 use lakeport_proto::control::SiteRole;
+use lakeport_proto::index::{MeasureWindows, answer, query};
 use lakeport_replication::Replication;
 use lakeport_settings::{RECOVERY_MIN_FREE_PERCENT, REPLICA_RECOVERY_WINDOW};
 use std::sync::Arc;
@@ -222,10 +223,17 @@ impl Windows {
         Ok(())
     }
 
+    /// It runs in every round while space is short, so it asks each group and not about each bucket.
     async fn held(&self) -> Result<Retained, Failure> {
-        let mut held = Retained::default();
-        for (_, window) in self.store.engine.recovery_windows().await? {
-            held += window.held;
+        let (metadata, mut held) = (&self.store.metadata, Retained::default());
+        let view = metadata.control(Freshness::Confirmed).await?;
+        let has_level = view.has_level(RECOVERY_WINDOW)?;
+        let Some(map) = view.map()?.filter(|_| has_level) else { return Ok(held) };
+        for group in map.index_groups.keys() {
+            let ask = query::Kind::MeasureWindows(MeasureWindows::default());
+            if let answer::Kind::Windows(usage) = metadata.query_index(*group, ask).await? {
+                usage.buckets.iter().for_each(|bucket| held += bucket.held.unwrap_or_default());
+            }
         }
         Ok(held)
     }

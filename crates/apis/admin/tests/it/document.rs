@@ -182,6 +182,11 @@ fn governance() -> Vec<(&'static str, &'static str, String, Value)> {
         ("PUT", "/buckets/{name}/quota", json!({"bytes": 1_000})),
         ("GET", "/buckets/{name}/quota", Value::Null),
         ("GET", "/buckets/{name}/usage", Value::Null),
+        ("PUT", "/buckets/{name}/recovery-window", json!({"seconds": 3_600})),
+        ("GET", "/buckets/{name}/recovery-window", Value::Null),
+        ("GET", "/recovery-windows", Value::Null),
+        ("POST", "/buckets/{name}/erasures", json!({"prefix": "a/"})),
+        ("GET", "/erasures", Value::Null),
         ("POST", "/bucket-usage", json!({"cursor": "a"})),
         ("GET", "/buckets/{name}/lifecycle", Value::Null),
         ("POST", "/buckets/{name}/lifecycle/dry-run", json!({"after": "30d"})),
@@ -329,7 +334,7 @@ async fn bodies_are_as_the_document_says() {
     }
     // None is described and never sent, apart from those that need a second store or the leader's jobs: client tests send these.
     let mut local = document.clone();
-    let elsewhere = ["/replication/", "/restores", "/recovery-window", "/erasures"];
+    let elsewhere = ["/replication/", "/restores"];
     let paths = local["paths"].as_object_mut().unwrap();
     paths.retain(|path, _| !elsewhere.iter().any(|part| path.contains(part)));
     let described = local.to_string().matches("application/json").count();
