@@ -66,7 +66,7 @@ def pause(store):
     wait_current(store)
     replication(store, "pause", "other")
     words = "admin", "restore", "run", "it/lake", "--at", "1s", "--from", "other", "--dry-run"
-    wait_for(lambda: "has not received all" in store.cli(*words, check=False).stderr, "it lags")
+    wait_for(lambda: re.search("has not received all|got its last change", store.cli(*words, check=False).stderr), "it lags")
 
 
 def keys(s3, bucket="lake"):
@@ -80,6 +80,12 @@ def write(s3, objects):
 
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(one, objects, objects.values()))
+
+
+def remove_by_force(s3):
+    for page in s3.get_paginator("list_objects_v2").paginate(Bucket="lake"):
+        s3.delete_objects(Bucket="lake", Delete={"Objects": [{"Key": one["Key"]} for one in page["Contents"]]})
+    s3.delete_bucket(Bucket="lake")
 
 
 def bodies(s3, bucket="lake"):
@@ -305,3 +311,83 @@ def test_an_erasure_holds_before_the_standby_has_it(site):
     store.cli("admin", "erase", "it/lake/erased", "--yes")
     assert "erasure" in restore(store, "lake", "latest", "--from", "other", state="incomplete")["failures"][0]["error"]
     assert keys(s3) == ["deleted"]
+
+
+def test_a_key_whose_past_was_erased_is_not_deleted_as_newer(site):
+    protect(store := site())
+    write(s3 := store.s3(), {"people": b"with a name"})
+    at = moment()
+    write(s3, {"people": b"without", "later": b"1"})
+    store.cli("admin", "erase", "it/lake/people", "--yes")
+    restore(store, "lake", at, "--delete-newer")
+    assert bodies(s3) == {"people": b"without"}
+
+
+@pytest.mark.parametrize("source", ["standby", "copy"])
+def test_a_bucket_that_is_removed_by_force_comes_back(site, source):
+    settle = protect(store := site(), source, site())
+    write(s3 := store.s3(), before := {f"{n:04}": b"%d" % n for n in range(2_500)})
+    at = moment()
+    settle()
+    remove_by_force(s3)
+    assert restore(store, "lake", at, "--from", "other")["restored"] == len(before)
+    assert bodies(s3) == before
+    settle()
+    replication(store, "verify", "other")
+
+
+@pytest.mark.parametrize("source", ["standby", "copy"])
+def test_the_unsent_end_of_a_deleted_bucket_is_refused_in_every_range(site, source):
+    settle = protect(store := site(), source, site())
+    store.cli("admin", "range", "split", "it/lake", "--at", "m", "--wait")
+    # This puts the commit orders of the first range ahead.
+    write(s3 := store.s3(), before := {f"a{n}": b"1" for n in range(100)})
+    pause(store)
+    write(s3, {"b": b"unsent"})
+    at = moment()
+    write(s3, {"z": b"unsent"})
+    remove_by_force(s3)
+    replication(store, "resume", "other")
+    settle()
+    last = re.findall(r" to (\S+Z)", refusal(store, "lake", at, "--from", "other"))[-1]
+    restore(store, "lake", last, "--from", "other")
+    assert bodies(s3) == before
+
+
+@pytest.mark.parametrize("source", ["standby", "copy"])
+def test_a_skipped_time_is_refused_and_its_neighbours_are_exact(site, source):
+    settle = protect(store := site(), source, site())
+    write(s3 := store.s3(), {"k": b"first"})
+    pause(store)
+    write(s3, {"k": bytes(2 << 20)})
+    at = moment()
+    write(s3, {"k": b"last"})
+    replication(store, "resume", "other")
+    settle()
+    earlier, later = re.search(r"to (\S+Z) or from (\S+Z)", refusal(store, "lake", at, "--from", "other")).groups()
+    for time, name in (earlier, "first"), (later, "last"):
+        restore(store, "lake", time, "--from", "other", "--to", name)
+        assert bodies(s3, name) == {"k": name.encode()}
+
+
+def test_the_latest_state_is_copied_once_into_its_own_bucket(site):
+    settle = protect(store := site(), "standby", site())
+    write(store.s3(), {f"{n:04}": b"1" for n in range(3_000)})
+    settle()
+    assert restore(store, "lake", "latest", "--from", "other", "--to", "lake/old/")["restored"] == 3_000
+
+
+@pytest.mark.parametrize("source", ["standby", "copy"])
+def test_a_replica_has_each_state_of_a_key_that_changes_often_in_one_round(site, source):
+    settle = protect(store := site(), source, site())
+    s3, states = store.s3(), {}
+    pause(store)
+    # A small object overtakes a large one.
+    for body in b"1" * 200_000, b"2", b"3" * 200_000, None, b"4", None, b"5" * 200_000, b"6":
+        write(s3, {"k": body})
+        states[moment()] = body
+    replication(store, "resume", "other")
+    settle()
+    for n, (at, body) in enumerate(states.items()):
+        restore(store, "lake", at, "--from", "other", "--to", f"pond{n}")
+        assert bodies(s3, f"pond{n}").get("k") == body, n

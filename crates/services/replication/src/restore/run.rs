@@ -76,6 +76,7 @@ pub(super) struct Area {
     erasures: Vec<ErasureRow>,
     /// The source's folders in which an object has failed; `None` if that may be any.
     failed: Mutex<Option<BTreeSet<String>>>,
+    pub(super) shared: tables::SharedFolders,
 }
 
 impl Area {
@@ -166,8 +167,7 @@ impl Run {
         let first = retrying(|| self.first_object(&from).boxed()).await?;
         let area = retrying(|| self.open(from.clone(), to.clone()).boxed()).await?;
         if let Some(item) = first.filter(|_| from.is_key()) {
-            self.copy(&area, item).await;
-            return Ok(());
+            return self.restore_key(&area, item).await;
         }
         let delta_roots = self.copy_all(&area).await?;
         self.check_time(&area).await?;
@@ -210,7 +210,14 @@ impl Run {
     /// What the source released meanwhile was missing from its listing.
     async fn check_time(&self, area: &Area) -> Result<()> {
         let bucket = retrying(|| self.source.bucket(&area.from.bucket, self.at_ms)).await;
-        bucket.map(drop).map_err(|error| error.about("objects may be missing from this restore"))
+        let same = bucket.and_then(|bucket| match BucketRef::from(&bucket) == area.source {
+            true => Ok(()),
+            false => Err(Error::conflict(
+                "the source has deleted the bucket meanwhile",
+                "repeat the restore with a time before the deletion",
+            )),
+        });
+        same.map_err(|error| error.about("objects may be missing from this restore"))
     }
 
     /// Creates the destination's bucket if there is none.
@@ -224,7 +231,8 @@ impl Run {
         let (source, created_ms) = (BucketRef::from(&bucket), bucket.listed_ms);
         let ids = bucket.row.settings.unwrap_or_default().keys.into_iter().map(|key| key.id);
         let (keys, failed) = (ids.zip(bucket.keys).collect(), Mutex::new(Some(BTreeSet::new())));
-        Ok(Area { from, to, source, target, is_new, created_ms, keys, erasures, failed })
+        let shared = tables::SharedFolders::default();
+        Ok(Area { from, to, source, target, is_new, created_ms, keys, erasures, failed, shared })
     }
 
     async fn pending_erasures(&self, from: &Place) -> Result<Vec<ErasureRow>> {
@@ -267,7 +275,7 @@ impl Run {
                 }
                 let mut work = Vec::new();
                 for item in page.items {
-                    if tables::is_skipped(&item.key) {
+                    if tables::is_skipped(&item.key) || self.is_own_write(area, &item) {
                         continue;
                     }
                     if let Some(log) = log_folder(&item.key) {
@@ -291,6 +299,14 @@ impl Run {
         Ok(roots)
     }
 
+    /// A replica's latest state soon has what the restore writes. If that is under the path, it would be copied again and again.
+    fn is_own_write(&self, area: &Area, item: &Item) -> bool {
+        area.from.bucket == area.to.bucket
+            && area.to.prefix.len() > area.from.prefix.len()
+            && item.key.starts_with(&area.to.prefix)
+            && item.object.as_ref().is_some_and(|record| record.modified_ms >= self.started_ms)
+    }
+
     /// Withholds Iceberg metadata whose files may be missing.
     async fn copy_in_turn(&self, area: &Area, item: Item) {
         let table = pointer_folder(&item.key).and_then(|folder| folder.strip_suffix("metadata/"));
@@ -298,7 +314,7 @@ impl Run {
             let error = Error::conflict("other files of its table were not restored", "");
             return self.fail(item.path(), &error);
         }
-        self.copy(area, item).await;
+        self.copy_unless_withheld(area, item, false).await;
     }
 
     /// Finds the keys that were created between the time and the start of the restore.
@@ -314,6 +330,16 @@ impl Run {
             self.note("No newer key is deleted, because some objects were not restored.");
             return Ok(());
         }
+        // A key whose former object was erased only seems new.
+        let mut erasures = self.node.view().await?.erasures(0)?;
+        erasures.retain(|row| {
+            row.bucket == area.from.bucket
+                && row.at_ms >= self.at_ms
+                && !(row.only_deleted && row.live_bucket_id == area.source.id)
+        });
+        if self.spec.delete_newer && !erasures.is_empty() {
+            self.note("Keys that a later erasure covers are not deleted, because they may have existed then.");
+        }
         let mut list = ListObjects::new(bucket, area.to.prefix.clone(), u32::MAX);
         loop {
             let engine = &self.node.deps.engine;
@@ -323,6 +349,7 @@ impl Run {
             for live in page.objects {
                 if (self.at_ms + 1..=self.started_ms).contains(&live.modified.0)
                     && !tables::is_skipped(&live.key)
+                    && !erasures.iter().any(|row| row.covers(&live.key))
                 {
                     let settle = async move {
                         let settled = retrying(|| self.settle_newer(area, bucket, &live).boxed());
