@@ -28,7 +28,14 @@ impl Standby<'_> {
 
     pub(super) async fn put_bucket(&self, session: u64, bucket: Bucket) -> Result<()> {
         let (node, wanted, mut row) = (self.node, BucketRef::from(&bucket), bucket.row);
-        BucketName::new(&row.name).map_err(Error::invalid)?;
+        let name = BucketName::new(&row.name).map_err(Error::invalid)?;
+        // A sealed bucket is empty and accepts nothing, so its interrupted deletion has to end first.
+        if let Some(own) = find_bucket(&node.view().await?, &wanted)?
+            && node.bucket_row(&own).await?.is_some_and(|row| row.sealed && !row.is_deleted())
+        {
+            self.check_session(session)?;
+            node.deps.engine.delete_replica_bucket(&name).await?;
+        }
         row.bucket_id = row.bucket_id.wrapping_add(self.site.bucket_offset);
         let listed = control::BucketRow {
             name: row.name.clone(),
