@@ -44,7 +44,7 @@ def add_operator(store):
     statement = {"Effect": "Allow", "Action": "admin:Restore", "Resource": "*"}
     (store.home / "policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
     store.cli("admin", "policy", "create", "it", "restore", str(store.home / "policy.json"))
-    add_user(store, "operator", "--policy", "restore")
+    add_user(store, "operator", "--policy", "restore", "--policy", "tablesReadOnly")
 
 
 def vacuum(owner):
@@ -111,6 +111,15 @@ def test_a_live_table_is_rolled_back_by_a_commit(owner):
     assert [table_id(reader, table) for table in TABLES] == known
 
 
+def test_a_table_below_the_named_one_is_not_rolled_back(owner):
+    inner, options = f"{owner.location}/_inner", owner.store.storage_options()
+    write_deltalake(inner, rows(0), storage_options=options)
+    at = now()
+    write_deltalake(inner, rows(1), mode="append", storage_options=options)
+    owner.restore(at, "--table", "d")
+    assert DeltaTable(inner, storage_options=options).version() == 1
+
+
 def test_a_rollback_keeps_deletion_vectors(owner):
     upload_feed(owner.s3, owner.name, "v")
     reader = owner.share("--add", f"s:v:delta:{owner.name}:v").recipient()
@@ -126,7 +135,8 @@ def test_an_iceberg_stream_continues_unless_commits_were_lost(owner):
     reader, first = owner.share().recipient(), now()
     owner.append(rows(2))
     assert ids(files(ask(reader, "i", startingVersion=2))) == [2]
-    at = now()
+    at, committed_ms = now(), owner.iceberg().current_snapshot().timestamp_ms
+    wait_for(lambda: time.time() * 1000 > committed_ms + 2000, "a restored manifest can be told from the original")
     owner.delete_bucket()
     owner.restore(at)
     owner.append(rows(3))
@@ -271,7 +281,7 @@ def test_deleted_files_do_not_return_to_a_folder_that_was_opened_later(owner, wa
     if way == "volume":
         owner.store.cli("share", "create", owner.path, "s", f"v:volume:{owner.name}:d")
     else:
-        owner.share("--history", "on", "--directory-access", "on")
+        owner.share("--table", "s/d", "--history", "on", "--directory-access", "on")
     third = now()
     assert "only since" in owner.restore(first, "--table", "d", fails=True)
     assert "only since" in restore_path(owner, secret, first).stdout

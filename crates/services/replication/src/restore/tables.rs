@@ -89,6 +89,9 @@ pub(super) async fn locate(run: &Run) -> Result<(Place, Place)> {
 pub(super) async fn finish(run: &Run, area: &Area, delta_roots: BTreeSet<String>) -> Result<()> {
     let tables = Tables::new(run, area).await?;
     for root in delta_roots {
+        if !tables.is_meant(&root) {
+            continue;
+        }
         let name = format!("{}/{}", area.to.bucket, area.key_of(&root).trim_end_matches('/'));
         tables.report(&name, Box::pin(tables.restore_delta(&name, &root)).await);
     }
@@ -107,6 +110,11 @@ struct Tables<'a> {
 impl<'a> Tables<'a> {
     async fn new(run: &'a Run, area: &'a Area) -> Result<Self> {
         Ok(Self { run, area, shares: Shares::of(run, area).await?, bucket: OnceCell::new() })
+    }
+
+    /// A restore that names a table leaves the tables below its folder as they are.
+    fn is_meant(&self, folder: &str) -> bool {
+        self.run.spec.table.is_none() || folder == self.area.from.prefix
     }
 
     fn is_in_place(&self) -> bool {

@@ -53,6 +53,7 @@ impl Tables<'_> {
             return Ok(());
         };
         past.entries.retain(|entry| folder_of(&entry.row).starts_with(&from.prefix));
+        past.entries.retain(|entry| self.is_meant(&folder_of(&entry.row)));
         if !from.prefix.is_empty() {
             let entries = &past.entries;
             past.namespaces
