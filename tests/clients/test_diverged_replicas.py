@@ -153,6 +153,10 @@ def test_a_primary_that_wrote_past_its_loss_is_noticed_and_a_discard_converges(p
     assert {"data/0", "data/3", "first", "first/k", "warehouse lake", "access key leaver"} <= set(changes)
     assert "data/old" not in changes and any(name.endswith("/n/t") for name in changes)
     assert contents(standby) == before and standby.cli_json("admin", "key", "list", "it", "leaver") == []
+    standby.kill()
+    wait_for(lambda: standby.endpoint in wait_state(primary, "diverged"), "the status names the outage")
+    assert "--discard-changes" in wait_state(primary, "diverged")
+    standby.start()
 
     follow(primary, hint, "--discard-changes")
     assert_equal(primary, standby)

@@ -32,6 +32,8 @@ pub(crate) const CATCH_UP_MAX: Duration = Duration::from_mins(1);
 /// The sender passes a mark on with its next round.
 const MARKS_WAIT_MAX: Duration = Duration::from_secs(20);
 const MARKS_POLL_EVERY: Duration = Duration::from_millis(50);
+/// A heartbeat may still arrive this long after `replication remove` has returned.
+const LAST_HEARTBEAT_MS: u64 = 1_000;
 const TAKE_OVER_ATTEMPTS: usize = 3;
 /// More commit orders than clients use while a change of role reaches the index groups.
 const ORDERS_IN_FLIGHT: u64 = 1 << 20;
@@ -330,16 +332,22 @@ impl Replication {
         })
     }
 
-    /// Fails if the primary is heard again after this time.
-    async fn check_silence(&self, heard_ms: u64) -> Result<()> {
-        let silence = Duration::from_millis(self.now_ms().saturating_sub(heard_ms));
-        tokio::time::sleep((2 * HEARTBEAT_EVERY).saturating_sub(silence)).await;
-        match self.view().await?.counters().standby {
-            Some(now) if now.heard_ms != heard_ms => Err(Error::conflict(
-                "the primary is alive",
-                "use `lakeport admin replication switchover`, which loses nothing; pass --drill for a drill, or --force to fence the primary",
-            )),
-            _ => Ok(()),
+    /// Fails if the primary, which was last heard at this time, keeps sending.
+    async fn check_silence(&self, mut heard_ms: u64) -> Result<()> {
+        let last_ms = self.now_ms() + LAST_HEARTBEAT_MS;
+        loop {
+            let silence = Duration::from_millis(self.now_ms().saturating_sub(heard_ms));
+            tokio::time::sleep((2 * HEARTBEAT_EVERY).saturating_sub(silence)).await;
+            match self.view().await?.counters().standby {
+                Some(now) if now.heard_ms != heard_ms => heard_ms = now.heard_ms,
+                _ => return Ok(()),
+            }
+            if !(1..=last_ms).contains(&heard_ms) {
+                return Err(Error::conflict(
+                    "the primary is alive",
+                    "use `lakeport admin replication switchover`, which loses nothing; pass --drill for a drill, or --force to fence the primary",
+                ));
+            }
         }
     }
 

@@ -37,6 +37,20 @@ pub(crate) fn is_diverged(site: &SiteRow) -> bool {
     LANES.iter().any(|lane| timeline_of(site, *lane).is_ok_and(|held| held.is_diverged))
 }
 
+/// A replica that waits for its operator always shows the remedy, whichever error a lane had last.
+fn error_of(progress: &Progress, replica: &Stored<ReplicaConfig>) -> Option<String> {
+    let last = progress.error()?;
+    let stop = match progress.stop.as_deref() {
+        Some("drill") => Error::in_drill(replica.name()),
+        Some(_) => Error::diverged(replica.name(), replica.value.location.is_some()),
+        None => return Some(last),
+    };
+    Some(match last.contains(stop.message.as_str()) {
+        true => stop.to_string(),
+        false => format!("{stop}. The last attempt failed: {last}"),
+    })
+}
+
 impl Replication {
     /// For the store's health. Anybody may read it, so it names no replica.
     pub async fn health_notice(&self) -> Option<String> {
@@ -175,7 +189,7 @@ impl Replication {
             pending_changes,
             compared_versions: progress.n_versions.unwrap_or(0),
             tables: Vec::new(),
-            error: progress.error(),
+            error: error_of(&progress, replica),
             set_aside: progress.set_aside.clone(),
             copy: progress.copy.clone(),
         })
