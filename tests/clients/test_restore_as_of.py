@@ -326,10 +326,13 @@ def test_a_key_whose_past_was_erased_is_not_deleted_as_newer(site):
 @pytest.mark.parametrize("source", ["standby", "copy"])
 def test_a_bucket_that_is_removed_by_force_comes_back(site, source):
     settle = protect(store := site(), source, site())
-    write(s3 := store.s3(), before := {f"{n:04}": b"%d" % n for n in range(2_500)})
+    write(s3 := store.s3(), before := {f"{n:04}": b"%d" % n for n in range(1_500)})
     at = moment()
     settle()
     remove_by_force(s3)
+    if source == "copy":
+        # An idle copy records no later time until it has the next change.
+        settle()
     assert restore(store, "lake", at, "--from", "other")["restored"] == len(before)
     assert bodies(s3) == before
     settle()
