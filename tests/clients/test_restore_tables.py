@@ -85,6 +85,27 @@ def test_shared_tables_return_with_their_bucket(own_store, tmp_path, source):
     assert_reads(reader, 0, 2, 6)
 
 
+def test_a_standby_that_never_got_the_last_commits_restores_the_table(own_store):
+    primary, standby = (own_store(n_drives=1, args=["--index-groups", "2"]) for _ in range(2))
+    add_standby(primary, standby)
+    owner = CarelessOwner(primary, has_window=False).share()
+    reader = owner.recipient()
+    wait_current(primary)
+    at = now()
+    owner.s3.put_object(Bucket=owner.name, Key="later")
+    wait_current(primary)
+    standby.terminate()
+    owner.append(rows(2))
+    owner.append(rows(3))
+    owner.drop_tables()
+    owner.delete_bucket()
+    standby.start()
+    wait_current(primary)
+    assert "lacks a table's later commits" in owner.restore(at, "--from", "other")
+    owner.append(rows(4))
+    assert_reads(reader, 0, 1, 4)
+
+
 def test_a_live_table_is_rolled_back_by_a_commit(owner):
     reader = owner.share().recipient()
     owner.append(rows(2))

@@ -96,7 +96,23 @@ impl Catalog for CatalogApi {
         let mut last_ms = later.until_ms.map_or(u64::MAX, |ms| ms - 1);
         for _ in 0..COMMITS_PER_ROW {
             let times = [last_ms, until_ms, until_ms + SKEW_MS];
-            let table = self.past_metadata(files, (&row, &file), &times).await?;
+            let table = match self.past_metadata(files, (&row, &file), &times).await {
+                Ok(table) => table,
+                // A replica never gets a file that was deleted before its turn.
+                Err(error) => {
+                    let key = key_of(&row, &file)?;
+                    let (earlier, n_commits) = files.metadata_before(key).await?.ok_or(error)?;
+                    let file = format!("{}{earlier}", file.strip_suffix(key).unwrap_or_default());
+                    let table = self.past_metadata(files, (&row, &file), &[at_ms]).await?;
+                    if table.uuid() != Some(id_of("entry", &row.uuid)?) {
+                        break;
+                    }
+                    row.delta_version = row.delta_version.saturating_sub(n_commits);
+                    row.facts = Some(facts(&table, &location_of(&row)?, &file));
+                    let until_ms = Some(if n_commits == 1 { until_ms } else { at_ms + 1 });
+                    return Ok(PastTable { row, until_ms });
+                }
+            };
             for earlier in table.metadata_log().iter().rev() {
                 file = earlier.file.to_string();
                 row.delta_version = row.delta_version.saturating_sub(1);

@@ -23,6 +23,10 @@ pub trait PastFiles: Send + Sync {
 
     async fn read(&self, key: &str, at_ms: u64) -> Result<Bytes, Failure>;
 
+    /// The Iceberg metadata file of the time that has the highest number below that of `key` in its folder, and how far below
+    /// that is. `None` unless there is exactly one.
+    async fn metadata_before(&self, key: &str) -> Result<Option<(String, u64)>, Failure>;
+
     /// Fails unless the store has these files as they were, or would have after a run that is not dry.
     async fn require(&self, keys: Vec<String>) -> Result<(), Failure>;
 }

@@ -7,6 +7,7 @@ use crate::wire::Item;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
+use lakeport_metadata::control::past_catalog::COMMITS_PER_ROW;
 use lakeport_object::ListObjects;
 use lakeport_table_write::restore::{Failure, PastFiles};
 
@@ -84,6 +85,33 @@ impl PastFiles for Tables<'_> {
 
     async fn read(&self, key: &str, at_ms: u64) -> Result<Bytes, Failure> {
         Ok(self.run.read(self.area, self.item(key, at_ms).await?, FILE_BYTES_MAX).await?)
+    }
+
+    async fn metadata_before(&self, key: &str) -> Result<Option<(String, u64)>, Failure> {
+        let (run, folder) = (self.run, key.trim_end_matches(|c| c != '/'));
+        let number = |key: &str| {
+            let name = key.strip_prefix(folder)?.strip_suffix(".metadata.json")?;
+            name.split(['-', '.']).next()?.parse::<u64>().ok()
+        };
+        let (mut found, mut nearest, mut next) = (None, COMMITS_PER_ROW, Some(Bytes::new()));
+        while let Some(cursor) = next {
+            let page = run.source.list(&self.area.source, run.at_ms, folder, cursor).await?;
+            if let Some((name, error)) = page.damaged.into_iter().next() {
+                return Err(error.about(name).into());
+            }
+            for item in page.items {
+                match number(key).zip(number(&item.key)).map(|(a, b)| a.saturating_sub(b)) {
+                    Some(n) if n == nearest => found = None,
+                    Some(n) if (1..nearest).contains(&n) => (found, nearest) = (Some(item.key), n),
+                    _ => {}
+                }
+            }
+            next = Some(page.next).filter(|next| !next.is_empty());
+        }
+        if let Some(found) = &found {
+            run.note(format!("The source lacks a table's later commits, so its last metadata file of that time counts: '{found}'."));
+        }
+        Ok(found.map(|found| (found, nearest)))
     }
 
     async fn require(&self, mut keys: Vec<String>) -> Result<(), Failure> {
