@@ -323,6 +323,18 @@ def test_a_standby_that_rejoins_keeps_its_recovery_window(pair, how):
     assert (read(primary, "mistake"), read(primary, "old")) == (b"1", bytes(1_000_000)) and "drill" not in keys(primary)
 
 
+def test_the_window_of_a_standby_expires(pair):
+    primary, standby = pair
+
+    def held():
+        return standby.cli_json("admin", "recovery-window", "info", "it")[0]["retainedBytes"]
+
+    primary.s3().delete_object(Bucket="data", Key="old")
+    wait_for(lambda: held() >= 1_000_000, "the standby keeps the object")
+    standby.cli("admin", "config", "set", "it", "replication.recovery_window", "1s")
+    wait_for(lambda: held() == 0, "the object expires")
+
+
 def test_a_copy_in_s3_stops_too(site):
     primary, holder, new = site(), site(), site()
     primary.s3().create_bucket(Bucket="data")
