@@ -327,7 +327,7 @@ def test_the_window_of_a_standby_expires(pair):
     primary, standby = pair
 
     def held():
-        return standby.cli_json("admin", "recovery-window", "info", "it")[0]["retainedBytes"]
+        return standby.cli_json("admin", "recovery-window", "info", "it")[0]["heldBytes"]
 
     primary.s3().delete_object(Bucket="data", Key="old")
     wait_for(lambda: held() >= 1_000_000, "the standby keeps the object")
