@@ -145,7 +145,7 @@ impl Windows {
                 }
             }
         }
-        if !view.is_maintenance_suspended() {
+        if !view.is_restore_pending() {
             publish(engine.expire_windows().await?);
         }
         Ok(result?)
