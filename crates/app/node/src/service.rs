@@ -497,7 +497,7 @@ fn replication(
         engine: engine.clone(),
         node: node.node(),
         peers: links.map(|links| Arc::clone(&links.peers)),
-        leader: Box::new(move || node.leader(lakeport_metadata::Plane::Control)),
+        leader: Box::new(move || node.job_runner(lakeport_metadata::Plane::Control)),
         ca_file: setup.args.ca_file.clone(),
         region: setup.args.region.clone().unwrap_or_else(|| "us-east-1".to_owned()),
     });

@@ -71,6 +71,10 @@ async fn transfer_leadership(
     let api::LeaderOrder { node } = body.parse()?;
     let state = GroupState::find(&admin, &group).await?;
     let node = state.eligible_node(node)?;
+    if state.map.is_witness(node) {
+        let message = format!("node {node} is a witness, which only votes");
+        return Err(refused("NotAble", message).with_remedy("choose a voter with data drives"));
+    }
     let group = state.group;
     let voters = match state.row() {
         Some(row) => row.voters.clone(),

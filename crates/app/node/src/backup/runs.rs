@@ -49,7 +49,7 @@ impl Backups {
         *last_good = success.or(view.cluster()?.map(|cluster| cluster.bootstrapped.0));
         let coverage = self.coverage(&view, config.as_ref(), &status)?;
         *self.notices.write() = coverage.map(notices).unwrap_or_default();
-        let is_scheduler = !is_paused && self.node.leads(Plane::Control);
+        let is_scheduler = !is_paused && self.node.runs_jobs_of(Plane::Control);
         let has_lapsed =
             is_scheduler && view.cluster_time().is_ok() && self.with_lapse(&view)?.is_some();
         drop(view);

@@ -14,7 +14,7 @@ pub(crate) struct ClusterDuties {
 
 impl Duties for ClusterDuties {
     fn tends(&self, home: IndexGroupId) -> bool {
-        self.node.leads(Plane::Index(home))
+        self.node.runs_jobs_of(Plane::Index(home))
     }
 
     fn tends_drive(&self, drive: DriveId) -> bool {
@@ -22,6 +22,6 @@ impl Duties for ClusterDuties {
     }
 
     fn tends_cluster(&self) -> bool {
-        self.node.leads(Plane::Control)
+        self.node.runs_jobs_of(Plane::Control)
     }
 }

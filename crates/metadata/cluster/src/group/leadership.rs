@@ -1,5 +1,5 @@
-use super::RaftHandle;
 use super::clocks::{self, CLOCK_TIMEOUT};
+use super::{RaftHandle, Witnesses};
 use crate::fatal::FatalHook;
 use crate::group::ReadIndex;
 use crate::network::PeerTransport;
@@ -23,6 +23,9 @@ const RETRY: Duration = Duration::from_millis(20);
 /// Pause before a node asks again for votes in the place of a leader that is gone: the others may learn of that
 /// a moment later.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
+
+/// After a leader has exited, a witness leaves this many rounds of the election to the other voters.
+const WITNESS_SKIPS: u32 = 3;
 
 #[derive(Clone, Default)]
 pub(crate) enum Leadership {
@@ -58,6 +61,7 @@ pub(crate) struct Steward {
     pub(crate) fatal: Arc<FatalHook>,
     pub(crate) stopping: Arc<AtomicBool>,
     pub(crate) leadership: watch::Sender<Leadership>,
+    pub(crate) witnesses: Witnesses,
 }
 
 impl Steward {
@@ -140,7 +144,9 @@ impl Steward {
             // lease here. Both calls fail only when the group has ended, which the metrics tell too.
             let end_of_lease = TransferLeaderRequest::new(vote, leader.0, None);
             let _ = self.raft.handle_transfer_leader(end_of_lease).await;
-            let _ = self.raft.trigger().elect(true).await;
+            if attempt >= WITNESS_SKIPS || !self.witnesses.contains(NodeId(*self.raft.node_id())) {
+                let _ = self.raft.trigger().elect(true).await;
+            }
             tokio::time::sleep(ASK_AGAIN).await;
         }
     }
@@ -159,7 +165,11 @@ impl Steward {
     /// Hands leadership to another voter, and leaves it time to take over.
     async fn resign(&self) {
         let me = *self.raft.node_id();
-        let other = self.raft.voter_ids().find(|id| *id != me);
+        let other = self
+            .raft
+            .voter_ids()
+            .filter(|id| *id != me)
+            .min_by_key(|id| self.witnesses.contains(NodeId(*id)));
         if let Some(other) = other {
             // When it fails this node tries to lead again, and finds the same.
             let _ = self.raft.trigger().transfer_leader(other).await;

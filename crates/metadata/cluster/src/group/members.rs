@@ -65,6 +65,12 @@ impl RaftGroup {
         acks.collect()
     }
 
+    /// Whether a member has answered this leader recently enough to be given leadership.
+    pub(crate) fn is_responsive(&self, node: NodeId) -> bool {
+        let ack = self.acks().into_iter().find(|ack| ack.node == node);
+        ack.and_then(|ack| ack.silent_for).is_some_and(|time| time < HAND_OVER_TIMEOUT)
+    }
+
     /// Gives a node a copy of the group. Returns when that is committed; the copy fills behind it.
     pub(crate) async fn add_learner(&self, node: NodeId, peer: PeerNode) -> Result<(), String> {
         let added = self.raft().add_learner(node.0, peer, false).await;
@@ -173,7 +179,7 @@ impl RaftGroup {
         let me = *self.raft().node_id();
         let most = QUICK.min(own / FASTER);
         for voter in self.voters().into_iter().filter(|node| node.0 != me) {
-            if self.flushes_within(voter, most).await {
+            if !self.witnesses.contains(voter) && self.flushes_within(voter, most).await {
                 return Some(voter);
             }
         }
@@ -181,14 +187,18 @@ impl RaftGroup {
     }
 
     /// Hands leadership to the voter that is nearest to the end of the log, and waits shortly for it to
-    /// take over.
+    /// take over. A witness is chosen only if no other voter responds and has caught up.
     pub(crate) async fn hand_over(&self) {
         let me = *self.raft().node_id();
         let voters: BTreeSet<u64> = self.raft().voter_ids().collect();
         let metrics = self.metrics();
         let others = metrics.replication.iter().flatten();
         let others = others.filter(|(id, _)| **id != me && voters.contains(*id));
-        if let Some((next, _)) = others.max_by_key(|(_, at)| **at) {
+        let rank = |node| {
+            let is_able = self.is_responsive(node) && self.is_caught_up(node);
+            (is_able, is_able && !self.witnesses.contains(node))
+        };
+        if let Some((next, _)) = others.max_by_key(|(id, at)| (rank(NodeId(**id)), **at)) {
             self.hand_over_to(NodeId(*next)).await;
         }
     }

@@ -8,6 +8,7 @@ mod raft_group;
 mod read_index;
 mod retention;
 mod timers;
+mod witnesses;
 
 pub use capacity::Capacity;
 pub(crate) use capacity::OtherVoters;
@@ -15,6 +16,7 @@ pub(crate) use leadership::Leadership;
 pub(crate) use members::MemberAck;
 pub(crate) use raft_group::{GroupDeps, RaftGroup};
 pub(crate) use read_index::{ReadIndex, ReadIndexError};
+pub(crate) use witnesses::Witnesses;
 
 use crate::state::RaftMachine;
 use crate::types::TypeConfig;

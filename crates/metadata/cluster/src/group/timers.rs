@@ -4,8 +4,9 @@
 //! election timeout. That was half of an idle cluster's CPU time. So its ticks run only while an election could be due.
 //! Timers affect liveness only, never safety.
 
-use super::RaftHandle;
+use super::{GroupDeps, RaftHandle, Witnesses};
 use crate::settings::Timing;
+use lakeport_types::NodeId;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -16,25 +17,39 @@ use tokio::time::{Instant, sleep_until};
 pub(super) type LastHeard = Arc<Mutex<Option<Instant>>>;
 
 pub(super) struct Timers {
-    pub(super) raft: RaftHandle,
-    pub(super) timing: Timing,
-    pub(super) last_heard: LastHeard,
+    raft: RaftHandle,
+    timing: Timing,
+    last_heard: LastHeard,
     /// The same for all groups of a node, so that their heartbeats share wake-ups and network writes.
-    pub(super) origin: Instant,
+    origin: Instant,
+    witnesses: Witnesses,
 }
 
 impl Timers {
+    pub(super) fn new(raft: RaftHandle, last_heard: LastHeard, deps: &GroupDeps) -> Self {
+        let (timing, witnesses) = (deps.settings.timing, deps.witnesses.clone());
+        Self { raft, timing, last_heard, origin: deps.started, witnesses }
+    }
+
+    /// How long after the leader's last request this replica starts no election. A witness waits
+    /// until the lease and the election timeout of every other voter have expired.
+    fn election_delay(&self) -> Duration {
+        Duration::from_millis(match self.witnesses.contains(NodeId(*self.raft.node_id())) {
+            true => 2 * self.timing.election_max_ms + self.timing.heartbeat_ms,
+            false => self.timing.election_min_ms,
+        })
+    }
+
     /// Runs until the group's core ends.
     pub(super) async fn run(self) {
         let mut metrics = self.raft.server_metrics();
         let heartbeat = Duration::from_millis(self.timing.heartbeat_ms);
-        let shortest_timeout = Duration::from_millis(self.timing.election_min_ms);
         loop {
             let leads = metrics.borrow_and_update().state.is_leader();
             let now = Instant::now();
             let quiet_until = match leads {
                 true => Some(next_beat(self.origin, heartbeat, now)),
-                false => self.last_heard.lock().map(|at| at + shortest_timeout),
+                false => self.last_heard.lock().map(|at| at + self.election_delay()),
             };
             let quiet_until = quiet_until.filter(|until| *until > now);
             self.raft.runtime_config().tick(quiet_until.is_none());

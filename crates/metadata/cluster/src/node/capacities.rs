@@ -1,19 +1,22 @@
-//! Tracks which nodes can write metadata, and transfers leadership when this node can't.
+//! Tracks which nodes can write metadata, and transfers leadership when this node can't or is a
+//! witness.
 
 use super::groups::Groups;
+use super::leading::preferred_leader;
 use crate::group::{Capacity, OtherVoters, RaftGroup};
 use crate::network::{Peer, Question, Reply};
 use futures::future::join_all;
+use lakeport_env::Backoff;
 use lakeport_jobs::{Failure, Job};
 use lakeport_metadata::control::ClusterMap;
 use lakeport_metadata::{Freshness, MetadataClient, Plane};
 use lakeport_proto::control::NodeState;
 use lakeport_types::NodeId;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 const EVERY: Duration = Duration::from_secs(1);
 const ASK_LIMIT: Duration = Duration::from_millis(500);
@@ -22,6 +25,12 @@ const ASK_LIMIT: Duration = Duration::from_millis(500);
 const OTHERS_PER_ROUND: usize = 8;
 /// A report is discarded after this many consecutive failed requests.
 const MISSES_MAX: u8 = 3;
+/// The pause between a witness's transfers of one group. A voter may fail to take over or give the
+/// group back, for example because its clock is wrong, and every attempt blocks the group's writes.
+const TRANSFER_BACKOFF: Backoff =
+    Backoff::doubling(Duration::from_secs(2), Duration::from_secs(60));
+/// A transfer has succeeded if another node leads the group this much later.
+const TRANSFER_SETTLED: Duration = Duration::from_secs(10);
 
 /// The capacity that each node last reported. Nodes of earlier releases report nothing.
 #[derive(Default)]
@@ -32,6 +41,8 @@ struct Known {
     /// Each report is paired with the number of requests that have failed since.
     reports: BTreeMap<NodeId, (Capacity, u8)>,
     map: Option<Arc<ClusterMap>>,
+    /// On a witness, the time of the last transfer of each group and the number of attempts before it.
+    transfers: HashMap<Plane, (Instant, u32)>,
 }
 
 impl Known {
@@ -65,6 +76,29 @@ impl Known {
             can_grow: at_least(Capacity::Ready) >= majority,
             can_delete: at_least(Capacity::Full) >= majority,
         }
+    }
+
+    /// Chooses the voter to which a witness transfers a group now, and records the attempt. Repeated
+    /// attempts rotate over the candidates with the most capacity. A full node qualifies, because
+    /// garbage collection needs a leader that runs jobs.
+    fn successor(&mut self, plane: Plane, mut voters: Vec<NodeId>, now: Instant) -> Option<NodeId> {
+        let attempt = match self.transfers.get(&plane) {
+            Some((at, n)) if now < *at + TRANSFER_BACKOFF.pause(*n) => return None,
+            Some((_, n)) => n.saturating_add(1),
+            None => 0,
+        };
+        let best = voters.iter().filter_map(|node| self.of(*node)).max();
+        let best = best.filter(|best| *best >= Capacity::Full)?;
+        voters.retain(|node| self.of(*node) == Some(best));
+        let preferred = match (plane, &self.map) {
+            (Plane::Index(id), Some(map)) => {
+                map.index_groups.get(&id).and_then(|row| preferred_leader(row, map))
+            }
+            _ => None,
+        };
+        voters.sort_by_key(|node| (!self.is_up(*node), Some(*node) != preferred));
+        self.transfers.insert(plane, (now, attempt));
+        Some(voters[attempt as usize % voters.len()])
     }
 
     /// Whether a lack of capacity keeps a group with these voters from accepting new objects.
@@ -122,6 +156,31 @@ impl Groups {
         }
     }
 
+    /// Transfers a group that this witness leads to a voter with data drives that has caught up.
+    async fn step_down(&self, group: &RaftGroup) {
+        let plane = group.plane();
+        if !group.leads() {
+            let is_settled = |at: &Instant| group.has_leader() && at.elapsed() >= TRANSFER_SETTLED;
+            self.capacities
+                .0
+                .lock()
+                .transfers
+                .retain(|of, (at, _)| *of != plane || !is_settled(at));
+            return;
+        }
+        let mut voters = group.voters();
+        voters.retain(|node| {
+            !group.witnesses.contains(*node)
+                && group.is_responsive(*node)
+                && group.is_caught_up(*node)
+        });
+        let next = self.capacities.0.lock().successor(plane, voters, Instant::now());
+        if let Some(to) = next {
+            tracing::info!(%plane, %to, "this node is a witness; transferring leadership");
+            group.hand_over_to(to).await;
+        }
+    }
+
     /// Tells a group the capacity of its other voters, and transfers its leadership if they can
     /// commit writes that this node can't.
     async fn steer(&self, group: &RaftGroup) {
@@ -142,7 +201,9 @@ impl Groups {
                 Some((capacity, 0)) if *capacity > own => Some((*capacity, *node)),
                 _ => None,
             });
-            fresh.filter(|(_, node)| *node != self.node && group.is_caught_up(*node)).max()
+            fresh
+                .filter(|(_, node)| *node != self.node && group.is_caught_up(*node))
+                .max_by_key(|(capacity, node)| (!group.witnesses.contains(*node), *capacity, *node))
         };
         if let Some((_, to)) = next {
             let plane = group.plane();
@@ -166,6 +227,7 @@ async fn exchange(groups: &Arc<Groups>, round: usize) -> Result<(), Failure> {
     if let Ok(Ok(view)) = timeout(ASK_LIMIT, groups.control(Freshness::Confirmed)).await
         && let Ok(Some(map)) = view.map()
     {
+        groups.deps.witnesses.update(&map);
         groups.capacities.0.lock().map = Some(map);
     }
     let mut local = groups.all();
@@ -187,6 +249,9 @@ async fn exchange(groups: &Arc<Groups>, round: usize) -> Result<(), Failure> {
         groups.capacities.0.lock().learn(node, report);
     }
     join_all(local.iter().map(|group| groups.steer(group))).await;
+    if groups.deps.witnesses.contains(groups.node) {
+        join_all(local.iter().map(|group| groups.step_down(group))).await;
+    }
     Ok(())
 }
 
@@ -203,6 +268,24 @@ mod tests {
             known.learn(node, report);
         }
         known
+    }
+
+    #[test]
+    fn a_witness_tries_the_voters_with_most_capacity_in_turn_and_backs_off() {
+        let start = Instant::now();
+        let attempts = |reports| {
+            let mut known = known(reports);
+            [0, 0, 100, 200].map(|seconds| {
+                let now = start + Duration::from_secs(seconds);
+                known.successor(Plane::Control, VOTERS.to_vec(), now).map(|node| node.0)
+            })
+        };
+        assert_eq!(
+            attempts([Some(Full), Some(Ready), Some(Ready)]),
+            [Some(2), None, Some(3), Some(2)]
+        );
+        assert_eq!(attempts([Some(Stalled), Some(Full), None]), [Some(2), None, Some(2), Some(2)]);
+        assert_eq!(attempts([Some(Stalled), None, None]), [None; 4]);
     }
 
     #[test]

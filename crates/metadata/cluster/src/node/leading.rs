@@ -1,5 +1,5 @@
 //! The duties of an index group's leader. It makes the group's voters match the map, and transfers
-//! leadership to the first voter that the map names.
+//! leadership to the preferred voter.
 
 use super::groups::Groups;
 use crate::group::RaftGroup;
@@ -68,8 +68,8 @@ impl Leading {
         }
     }
 
-    /// Transfers leadership to the group's first voter. Elections pick arbitrary leaders, whereas
-    /// the first voters are spread evenly over the nodes.
+    /// Transfers leadership to the preferred voter. Elections pick arbitrary leaders, whereas
+    /// the preferred ones are spread evenly over the nodes.
     async fn prefer(
         &mut self,
         groups: &Groups,
@@ -79,7 +79,7 @@ impl Leading {
     ) {
         let now = Instant::now();
         let since = *self.since.entry(row.id).or_insert(now);
-        let Some(preferred) = row.voters.first().copied().filter(|n| *n != groups.node) else {
+        let Some(preferred) = preferred_leader(row, map).filter(|n| *n != groups.node) else {
             return;
         };
         let is_up = map
@@ -100,6 +100,20 @@ impl Leading {
         self.handed_over.insert(row.id, now);
         group.hand_over_to(preferred).await;
     }
+}
+
+/// Returns the group's first voter. The groups in which that is a witness go to their other voters
+/// in turn.
+pub(super) fn preferred_leader(row: &IndexGroup, map: &ClusterMap) -> Option<NodeId> {
+    let first = *row.voters.first()?;
+    if !map.is_witness(first) {
+        return Some(first);
+    }
+    let others: BTreeSet<NodeId> =
+        row.voters.iter().copied().filter(|node| !map.is_witness(*node)).collect();
+    let earlier = map.index_groups.range(..row.id);
+    let turn = earlier.filter(|(_, group)| group.voters.first() == Some(&first)).count();
+    others.iter().nth(turn.checked_rem(others.len())?).copied()
 }
 
 /// Whether the map still names lost nodes that are not voters. Either an operator recovered the
@@ -156,7 +170,7 @@ async fn change_voters(
         }
     }
     if !target.contains(&groups.node) {
-        let staying = voters.intersection(target);
+        let staying = voters.intersection(target).filter(|node| !group.witnesses.contains(**node));
         let mut staying = staying.filter(|node| group.is_caught_up(**node));
         if let Some(next) = staying.next() {
             group.hand_over_to(*next).await;

@@ -163,7 +163,9 @@ async fn change_voters(control: &RaftGroup, before: &BTreeSet<NodeId>, after: &B
     }
     let me = NodeId(*control.raft().node_id());
     if !after.contains(&me)
-        && let Some(next) = after.iter().find(|node| control.is_caught_up(**node))
+        && let Some(next) = after
+            .iter()
+            .find(|node| control.is_caught_up(**node) && !control.witnesses.contains(**node))
         && before.contains(next)
     {
         control.hand_over_to(*next).await;

@@ -178,6 +178,7 @@ async fn member_with(id: u64, net: &Arc<Net>, kv: Arc<dyn Kv>, timing: Timing) -
     let clock = Arc::new(ManualClock::at(TimestampMs(1_700_000_000_000)));
     net.clocks.lock().insert(node, clock.clone());
     let deps = GroupDeps {
+        witnesses: crate::group::Witnesses::default(),
         started: tokio::time::Instant::now(),
         node,
         writer: LogWriter::start(kv.clone(), guard, record, fatal.clone()),

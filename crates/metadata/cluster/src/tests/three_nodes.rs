@@ -350,3 +350,32 @@ async fn a_lost_majority_is_given_up() {
     cluster.settle(12).await;
     cluster.check_alive();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_witness_with_the_newest_log_is_elected_and_runs_no_jobs() {
+    let cluster = long_timeout_cluster().await;
+    cluster.write("first".to_owned()).await;
+    cluster.settle(1).await;
+    for member in &cluster.members {
+        member.group.witnesses.set(BTreeSet::from([NodeId(3)]));
+    }
+    cluster.cut(1);
+    cluster.write("second".to_owned()).await;
+    let acknowledged = cluster.rows(0);
+    cluster.members[0].group.shutdown().await;
+    cluster.heal();
+    cluster.cut(0);
+    cluster.take_for_gone(&[1, 2], 0);
+    assert_eq!(cluster.leader().await, 2);
+    let (survivor, witness) = (&cluster.members[1].group, &cluster.members[2].group);
+    assert_eq!(witness.job_runner(), None);
+
+    witness.hand_over().await;
+    let taken_over = async {
+        while survivor.job_runner() != Some(NodeId(2)) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), taken_over).await.unwrap();
+    assert_eq!(cluster.rows(1), acknowledged);
+}

@@ -37,6 +37,17 @@ impl ClusterMap {
         own.peek().is_some() && own.all(|drive| drive.pool == WITNESS_POOL)
     }
 
+    /// Whether a node may be given work that reads or writes data: it is up, and it is not a witness.
+    pub fn is_worker(&self, node: NodeId) -> bool {
+        let row = self.nodes.get(&node);
+        row.is_some_and(|row| row.state == NodeState::NodeUp && !row.lost) && !self.is_witness(node)
+    }
+
+    /// The [workers](Self::is_worker), ordered by id. Whatever distributes work chooses among these.
+    pub fn workers(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.values().filter(|node| self.is_worker(node.id))
+    }
+
     /// W: the shards that a write needs. Positions that are known to be down lower it, and so do those in `full`, a bit
     /// for each. If the other positions can survive the loss of any zone, then so can any W of them.
     pub fn write_quorum(&self, group: &PlacementGroup, full: u32) -> u8 {

@@ -44,6 +44,11 @@ fn a_labelled_store_admits_only_labelled_nodes() {
     assert_eq!([zone_of(&world, 1), zone_of(&world, 2)], ["a", "w"]);
     let map = world.view().map().unwrap().unwrap();
     assert!(map.is_witness(NodeId(2)) && !map.is_witness(NodeId(1)));
+    let mut map = (*map).clone();
+    for node in map.nodes.values_mut() {
+        node.state = lakeport_proto::control::NodeState::NodeUp;
+    }
+    assert_eq!(map.workers().map(|node| node.id).collect::<Vec<_>>(), [NodeId(1)]);
     world.done(set(1, ""));
     assert_eq!(zone_of(&world, 1), "");
 }
