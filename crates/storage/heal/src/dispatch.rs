@@ -5,6 +5,9 @@
 //! fast nodes do more. When a node fails, hangs, or runs a release that does not know the call, the
 //! coordinator runs that batch itself and excludes the node for a while. A pass therefore ends with
 //! every group done, or with the coordinator's own error.
+//!
+//! A witness gets no batches. If an operator starts a pass on one, it runs batches only while every
+//! other node is down or excluded.
 
 use crate::batch::{Batch, BatchReport};
 use crate::census;
@@ -47,28 +50,35 @@ struct Worker {
 
 impl Worker {
     fn has_room(&self, now: Instant) -> bool {
-        self.batches < groups_at_once(self.limit) && self.excluded_until.is_none_or(|t| t <= now)
+        self.batches < groups_at_once(self.limit) && self.is_available(now)
+    }
+
+    fn is_available(&self, now: Instant) -> bool {
+        self.limit > 0 && self.excluded_until.is_none_or(|t| t <= now)
     }
 }
 
 #[derive(Default)]
 struct Schedule {
     workers: BTreeMap<WorkerId, Worker>,
-    /// Batches that another node has failed: only the coordinator takes them.
+    /// Batches that another node has failed: only the coordinator takes them, unless it delegates.
     failed: VecDeque<Batch>,
     /// The remainders of placement groups in progress. They take precedence over new groups.
     resumed: VecDeque<Batch>,
+    is_on_witness: bool,
 }
 
 impl Schedule {
     /// Takes the limits from the map. `me` is `None` on a single node.
     fn refresh(&mut self, map: &ClusterMap, me: Option<NodeId>) {
-        // The coordinator always takes part.
+        self.is_on_witness = me.is_some_and(|me| map.is_witness(me));
+        // The coordinator is always available.
         let mut drives: BTreeMap<WorkerId, usize> = BTreeMap::from([(None, 0)]);
         for drive in map.drives.values().filter(|d| !map.is_known_down(d.id)) {
             let is_remote = me.is_some_and(|me| me != drive.node);
             *drives.entry(is_remote.then_some(drive.node)).or_default() += 1;
         }
+        drives.retain(|id, _| id.is_none_or(|node| map.is_worker(node)));
         for worker in self.workers.values_mut() {
             worker.limit = 0;
         }
@@ -82,13 +92,18 @@ impl Schedule {
     fn assign(&mut self, fresh: &mut impl Iterator<Item = Batch>) -> Option<(WorkerId, Batch)> {
         let now = Instant::now();
         let is_retry = !self.failed.is_empty();
-        let free = self.workers.iter_mut().filter(|(_, w)| w.has_room(now));
+        let delegates = self.is_on_witness
+            && self.workers.iter().any(|(id, w)| id.is_some() && w.is_available(now));
+        let free = self
+            .workers
+            .iter_mut()
+            .filter(|(id, w)| w.has_room(now) && (id.is_some() || !delegates));
         // Pick the least loaded node. The coordinator wins ties.
         let (worker_id, worker) = free.min_by_key(|(worker_id, worker)| {
             let load = worker.batches * 1_000 / groups_at_once(worker.limit);
             (is_retry && worker_id.is_some(), load)
         })?;
-        let mut batch = match is_retry && worker_id.is_none() {
+        let mut batch = match is_retry && (worker_id.is_none() || delegates) {
             true => self.failed.pop_front()?,
             false => self.resumed.pop_front().or_else(|| fresh.next())?,
         };
@@ -125,7 +140,7 @@ impl Pass<'_> {
             while let Some((worker_id, batch)) = schedule.assign(&mut fresh) {
                 running.push(self.run_on(worker_id, batch, job));
             }
-            // With nothing running the coordinator has room, so nothing was left to assign.
+            // With nothing running some node has room, so nothing was left to assign.
             let Some((worker_id, outcome)) = running.next().await.transpose()? else {
                 return Ok(());
             };
@@ -206,4 +221,25 @@ async fn accept(report: BatchReport, job: &Job) -> Option<Batch> {
         tokio::time::sleep(report.pause).await;
     }
     report.rest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_witness_runs_a_batch_only_when_no_other_node_can() {
+        let other = Some(NodeId(2));
+        let workers = [None, other].map(|id| (id, Worker { limit: 8, ..Worker::default() }));
+        let mut schedule =
+            Schedule { workers: workers.into(), is_on_witness: true, ..Schedule::default() };
+        let mut fresh = (0..9).map(|n| Batch::new(Scope::Verify, PlacementGroupId(n), &[]));
+        schedule.failed.extend(fresh.next());
+        let assigned = std::iter::from_fn(|| schedule.assign(&mut fresh)).map(|(id, _)| id);
+        assert_eq!(assigned.collect::<Vec<_>>(), [other; 2]);
+        assert!(schedule.failed.is_empty());
+        schedule.workers.get_mut(&other).unwrap().excluded_until =
+            Some(Instant::now() + EXCLUSION_MIN);
+        assert_eq!(schedule.assign(&mut fresh).map(|(id, _)| id), Some(None));
+    }
 }

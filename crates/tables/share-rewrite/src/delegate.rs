@@ -9,7 +9,6 @@ use crate::rewriter::Rewriter;
 use async_trait::async_trait;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::ControlView;
-use lakeport_proto::control::NodeState;
 use lakeport_rpc::{Caller, Frame, Lane, Peers, Refusal, Service, Services};
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::REWRITE_DEADLINE;
@@ -45,10 +44,9 @@ pub(crate) struct Request {
     pub(crate) entry: Entry,
 }
 
-pub(crate) fn nodes_up(view: &ControlView) -> Result<Vec<NodeId>, Error> {
+pub(crate) fn workers(view: &ControlView) -> Result<Vec<NodeId>, Error> {
     let map = view.map()?.ok_or_else(|| internal("there is no cluster map"))?;
-    let up = map.nodes.values().filter(|node| node.state == NodeState::NodeUp);
-    Ok(up.map(|node| node.id).collect())
+    Ok(map.workers().map(|node| node.id).collect())
 }
 
 /// The node with the highest hash, so that few files change hands when one comes or goes.
@@ -77,7 +75,7 @@ impl Rewriter {
         request: Request,
     ) -> Result<Option<Entry>, Error> {
         let view = self.cache.gateway.metadata().control(Freshness::Confirmed).await;
-        let nodes = nodes_up(&view.map_err(unavailable)?)?;
+        let nodes = workers(&view.map_err(unavailable)?)?;
         let owner =
             owner(&nodes, &request.entry.source.path).filter(|owner| *owner != cluster.node);
         let Some((owner, _permit)) = owner.zip(cluster.calls.try_acquire().ok()) else {

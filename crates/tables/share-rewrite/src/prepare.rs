@@ -6,7 +6,7 @@
 use crate::cache::unavailable;
 use crate::copies::Job;
 use crate::decoded::Decoded;
-use crate::delegate::{nodes_up, owner};
+use crate::delegate::{owner, workers};
 use crate::filter::Arguments;
 use crate::internal;
 use crate::plan::Plan;
@@ -64,7 +64,7 @@ struct Work {
     snapshot: Arc<TableSnapshot>,
     /// By their JSON.
     arguments: BTreeMap<String, Arguments>,
-    /// Those that are up.
+    /// The nodes that share the work.
     nodes: Vec<NodeId>,
 }
 
@@ -177,7 +177,7 @@ impl Preparer {
         if arguments.is_empty() || view.lost_bucket(&table)?.is_some() {
             return Ok(None);
         }
-        let nodes = nodes_up(&view)?;
+        let nodes = workers(&view)?;
         let rules = rewriter.rules(&view, (share, &table), Arguments::default()).await?;
         let table = ResolvedTable { table, rules, epoch: 0, stream: None };
         let snapshot = rewriter.published_snapshot(&table, At::Latest).await?;

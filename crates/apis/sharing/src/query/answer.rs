@@ -117,11 +117,16 @@ impl SharingApi {
             0 | 1 => None,
             _ => HolderFinder::new(&self.engine, bucket),
         };
+        // URLs of files without a known holder name this node, unless it is a witness.
+        let node = match map.is_witness(self.settings.node) {
+            true => map.workers().next().map_or(self.settings.node, |node| node.id),
+            false => self.settings.node,
+        };
         let signing = Signing {
             signer: self.gateway.url_signer(view)?,
             endpoints: self.gateway.file_endpoints(view, &map, endpoint).for_recipient(recipient),
             expires_s: self.gateway.sharing_url_ttl(view).as_secs(),
-            node: self.settings.node,
+            node,
             bucket: bucket.to_owned(),
             grant,
         };

@@ -75,9 +75,7 @@ pub(crate) fn has_left(node: &Node) -> bool {
 
 /// The node that maintains the copies of those that are gone.
 fn first_up(map: &ClusterMap) -> Option<NodeId> {
-    let mut nodes = map.nodes.values();
-    let first = nodes.find(|node| node.state == NodeState::NodeUp && !node.lost);
-    first.map(|node| node.id)
+    map.workers().next().map(|node| node.id)
 }
 
 /// Whether the archive's bucket exists, or may.

@@ -14,7 +14,6 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use lakeport_metadata::index::limits::MAX_FOUND_VERSIONS;
 use lakeport_metadata::index::pointer_folder;
 use lakeport_object::{BodyError, BodyStream};
-use lakeport_proto::control::NodeState;
 use lakeport_settings::REPLICATION_UPLOAD_PRIORITY;
 use lakeport_types::{ErrorClass, HasClass, NodeId};
 use prost::Message;
@@ -173,10 +172,7 @@ impl Session<'_> {
         let map = map_of(&self.node.recent_view().await?)?;
         let mut failed = self.link.failed.lock();
         failed.retain(|_, at| at.elapsed() < AVOID_FOR);
-        let up = map
-            .nodes
-            .values()
-            .filter(|node| node.state == NodeState::NodeUp && !failed.contains_key(&node.id));
+        let up = map.workers().filter(|node| !failed.contains_key(&node.id));
         let mut nodes: Vec<NodeId> = up.map(|node| node.id).collect();
         if nodes.is_empty() {
             nodes.push(self.node.deps.node);

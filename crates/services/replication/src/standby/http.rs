@@ -14,7 +14,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream};
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, CONNECTION};
 use http::{HeaderMap, StatusCode};
 use lakeport_gateway::Sealer;
 use lakeport_object::{BodyStream, body_of};
@@ -87,7 +87,10 @@ impl Replication {
         {
             return Ok(response);
         }
-        let site = self.view().await?.site()?;
+        let (site, is_witness) = {
+            let view = self.view().await?;
+            (view.site()?, view.map()?.is_some_and(|map| map.is_witness(self.deps.node)))
+        };
         match call {
             Call::Ping(()) => Ok(wire::Response::default()),
             Call::Past(request) => Box::pin(self.serve_past(*request)).await,
@@ -101,6 +104,10 @@ impl Replication {
                     "remove the replica, and add it again",
                 ))
             }
+            _ if is_witness => Err(Error::conflict(
+                "the endpoint leads to a witness of the standby, which receives no data",
+                "take the witness out of the load balancer, or name a node with data drives in `--endpoint`",
+            )),
             Call::Apply(batch) => {
                 self.apply_batch(site, batch, frames).await?;
                 Ok(wire::Response::default())
@@ -124,6 +131,8 @@ async fn serve(State(node): State<Arc<Replication>>, headers: HeaderMap, body: B
             tracing::info!(%error, "refused a request of the primary");
             (
                 StatusCode::CONFLICT,
+                // A load balancer may send the next connection to a node that accepts the request.
+                [(CONNECTION, "close")],
                 sealer.seal("error", &serde_json::to_vec(&error).unwrap_or_default()),
             )
                 .into_response()
