@@ -3,10 +3,10 @@
 use crate::batch::{Batch, BatchReport};
 use crate::duties::Duties;
 use crate::job::{JobId, JobView, Jobs, NotStopped};
-use crate::moves::{DriveLocks, REFILLED_AT_ONCE};
+use crate::moves::DriveLocks;
 use crate::pace::Pace;
 use crate::settings::Settings;
-use crate::workers::{BatchPeers, Workers};
+use crate::workers::{BatchPeers, Slots, Workers};
 use futures::future::BoxFuture;
 use lakeport_env::Clock;
 use lakeport_jobs::JobSet;
@@ -16,11 +16,7 @@ use lakeport_types::NodeId;
 use lakeport_types::{DriveId, PlacementGroupId, ShardId};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use tokio::sync::{Notify, Semaphore};
-
-/// The number of placement groups that are copied concurrently. The others wait for the fence or
-/// for a permit.
-const FILLED_AT_ONCE: usize = 4;
+use tokio::sync::Notify;
 
 pub(crate) struct Shared {
     pub(crate) engine: Engine,
@@ -40,10 +36,10 @@ pub(crate) struct Shared {
     pub(crate) census: Mutex<Option<JobId>>,
     /// Orders the removal of leftovers from a drive with the filling of that drive.
     pub(crate) drive_locks: DriveLocks,
-    pub(crate) filling: Semaphore,
+    pub(crate) filling: Slots,
     /// Signals that a lost drive was replaced.
     pub(crate) replaced: Notify,
-    pub(crate) refilling: Semaphore,
+    pub(crate) refilling: Slots,
     /// The rate limit that heal, moves and scrub share.
     pub(crate) pace: Pace,
     /// The additional limit that spreads a scrub over its interval.
@@ -89,9 +85,9 @@ impl Healer {
                 backlog_due: Notify::new(),
                 census: Mutex::default(),
                 drive_locks: DriveLocks::default(),
-                filling: Semaphore::new(FILLED_AT_ONCE),
+                filling: Slots::default(),
                 replaced: Notify::new(),
-                refilling: Semaphore::new(REFILLED_AT_ONCE),
+                refilling: Slots::default(),
                 pace: Pace::default(),
                 scrub_pace: Pace::default(),
             }),

@@ -47,22 +47,59 @@ pub(crate) struct Cluster {
     runtime: Handle,
 }
 
+/// A semaphore whose limit each caller supplies, so that it can follow the node's drives.
+pub(crate) struct Slots(Semaphore);
+
+impl Default for Slots {
+    fn default() -> Self {
+        Self(Semaphore::new(PERMITS as usize))
+    }
+}
+
+impl Slots {
+    /// Waits until fewer than `limit` slots are taken.
+    pub(crate) async fn take(&self, limit: u32) -> Option<SemaphorePermit<'_>> {
+        self.0.acquire_many(PERMITS / limit.max(1)).await.ok()
+    }
+}
+
+/// How much a node rebuilds or moves at a time. The engine bounds the memory of large writes.
+#[derive(Clone, Copy)]
+pub(crate) struct RebuildLimits {
+    /// Placement groups that move to this node, each with [`WRITES_AT_ONCE`] writes in flight.
+    pub(crate) moved_groups: u32,
+    /// Placement groups that it rebuilds for replacement drives. Each transfers nothing before its
+    /// first listing and while it waits for its release, and the others fill those gaps.
+    pub(crate) refilled_groups: usize,
+    /// Writes in flight over all of those groups. Small ones mostly wait, above all for a flush.
+    pub(crate) refilled_writes: u32,
+}
+
+impl RebuildLimits {
+    /// Fewer drives still need the concurrency of four to hide the network's latency. The upper
+    /// bound limits the node's open calls.
+    const DRIVES_MIN: u32 = 4;
+    const DRIVES_MAX: u32 = 32;
+
+    fn for_drives(drives: usize) -> Self {
+        let drives =
+            u32::try_from(drives).unwrap_or(u32::MAX).clamp(Self::DRIVES_MIN, Self::DRIVES_MAX);
+        Self {
+            moved_groups: drives,
+            refilled_groups: 2 * drives as usize,
+            refilled_writes: 16 * drives,
+        }
+    }
+}
+
 /// This node's side of all passes.
+#[derive(Default)]
 pub(crate) struct Workers {
     /// Unset on a single node.
     cluster: OnceLock<Cluster>,
     /// One for each scope, so that a verify that waits for a drive does not hold up the heal
     /// backlog.
-    permits: [Semaphore; 4],
-}
-
-impl Default for Workers {
-    fn default() -> Self {
-        Self {
-            cluster: OnceLock::new(),
-            permits: std::array::from_fn(|_| Semaphore::new(PERMITS as usize)),
-        }
-    }
+    permits: [Slots; 4],
 }
 
 impl Workers {
@@ -84,11 +121,17 @@ impl Workers {
             Scope::Verify => &self.permits[2],
             Scope::Scrub(_) => &self.permits[3],
         };
-        permits.acquire_many(PERMITS / limit.max(1)).await.ok()
+        permits.take(limit).await
     }
 }
 
 impl Shared {
+    /// Returns the limits for the drives of this node that work.
+    pub(crate) fn rebuild_limits(&self, map: &ClusterMap) -> RebuildLimits {
+        let own = map.drives.keys().filter(|drive| self.duties.tends_drive(**drive));
+        RebuildLimits::for_drives(own.filter(|drive| !map.is_known_down(**drive)).count())
+    }
+
     /// Runs a batch of another node's pass. It does not retry: the coordinator does.
     pub(crate) async fn serve_batch(self: Arc<Self>, batch: Batch) -> Result<BatchReport, String> {
         let cluster = self.workers.cluster().ok_or("the node is starting")?;
@@ -134,10 +177,17 @@ mod tests {
         assert_eq!(groups_at_once(24), 6);
     }
 
+    #[test]
+    fn rebuilds_grow_with_drives_within_bounds() {
+        let limits = [0, 4, 24, 1_000].map(RebuildLimits::for_drives);
+        assert_eq!(limits.map(|l| l.moved_groups as usize * WRITES_AT_ONCE), [32, 32, 192, 256]);
+        assert_eq!(limits.map(|l| l.refilled_writes), [64, 64, 384, 512]);
+    }
+
     #[tokio::test]
     async fn a_node_admits_exactly_its_limit_for_each_scope() {
         let workers = Workers::default();
-        for limit in [8, 24, 100] {
+        for limit in [8, 24, 100, 384] {
             let admit = |scope| tokio::task::coop::unconstrained(workers.admit(scope, limit));
             let next = || admit(Scope::Verify).now_or_never();
             let held: Vec<_> = std::iter::from_fn(next).take(1_000).collect();

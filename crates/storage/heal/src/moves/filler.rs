@@ -179,7 +179,8 @@ impl Filling<'_> {
     /// Copies every referenced write to the new drives. A write that fails is skipped, and fails
     /// the attempt at the end.
     async fn bring_all(&self, begun: &BegunWrites, depth: Depth) -> Result<(), MoveError> {
-        let _guard = self.shared.filling.acquire().await;
+        let limits = self.shared.rebuild_limits(&*self.shared.map().await?);
+        let _guard = self.shared.filling.take(limits.moved_groups).await;
         let mut left = Left::default();
         for home in begun.homes() {
             self.bring_home_of(home, depth, &mut left).await?;

@@ -68,4 +68,4 @@ mod refill;
 mod steps;
 
 pub(crate) use drive_locks::DriveLocks;
-pub(crate) use refill::{REFILLED_AT_ONCE, unfilled};
+pub(crate) use refill::unfilled;

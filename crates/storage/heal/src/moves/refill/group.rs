@@ -12,9 +12,9 @@ use lakeport_types::IndexGroupId;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// The number of writes that a node refills concurrently, over all groups. It is high because small
+/// The number of writes of one group that are refilled concurrently. It is high because small
 /// writes mostly wait, above all for a flush. The engine bounds the memory of large ones.
-pub(crate) const REFILLED_AT_ONCE: usize = 64;
+const REFILLED_AT_ONCE: usize = 64;
 
 pub(super) enum Reached {
     Release,
@@ -40,6 +40,8 @@ pub(super) struct Refill {
     pub(super) seen: Instant,
     /// The numbers of rebuilding and of receiving nodes, which scale the rate limit.
     pub(super) share: (u64, u64),
+    /// The number of writes that this node refills concurrently, over all groups.
+    pub(super) node_limit: u32,
     pub(super) job: Arc<Job>,
 }
 
@@ -94,7 +96,7 @@ impl Refill {
 
     async fn refill(&self, write: WriteRef, missing: u32) -> Missed {
         let shared = &self.shared;
-        let _guard = shared.refilling.acquire().await;
+        let _guard = shared.refilling.take(self.node_limit).await;
         // Throttle before the work, because many writes start at the same time.
         let (workers, receivers) = self.share;
         let bytes = write.bytes_of(missing).saturating_mul(workers);

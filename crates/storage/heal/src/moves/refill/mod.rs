@@ -22,7 +22,6 @@
 mod group;
 mod plan;
 
-pub(crate) use group::REFILLED_AT_ONCE;
 pub(crate) use plan::{replaced, unfilled};
 
 use super::steps::{MoveError, attempt};
@@ -43,9 +42,6 @@ use tokio::time::Instant;
 
 /// How often the map is polled. The interval is short because redundancy is reduced meanwhile.
 const POLL_EVERY: Duration = Duration::from_millis(500);
-/// The number of groups that a node refills concurrently. Each transfers nothing before its first
-/// listing and while it waits for its release, and the others fill those gaps.
-const GROUPS_AT_ONCE: usize = 8;
 /// The time from seeing a new drive until no writer uses a map without it, as in [`super::filler`].
 const SETTLE: Duration = Duration::from_secs(2);
 /// The backoff between attempts at a group. It starts short, because a failure right after a
@@ -126,8 +122,9 @@ impl Shared {
             view.groups_total = view.groups_done + refills.groups.len() as u64;
             view.shards_left = refills.groups.values().map(|attempt| attempt.left).sum();
         });
+        let limits = self.rebuild_limits(map);
         for gap in plan.gaps {
-            if refills.running.len() >= GROUPS_AT_ONCE {
+            if refills.running.len() >= limits.refilled_groups {
                 return;
             }
             let id = gap.group;
@@ -140,6 +137,7 @@ impl Shared {
                 positions: gap.positions,
                 seen,
                 share: (plan.workers, plan.receivers),
+                node_limit: limits.refilled_writes,
                 job: Arc::clone(&job),
             };
             refills.running.spawn(async move { (id, attempt(Box::pin(refill.run())).await) });
