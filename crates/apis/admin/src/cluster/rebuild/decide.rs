@@ -135,15 +135,14 @@ pub fn decide(rules: &Rules, facts: &Facts<'_>) -> Decision {
         return decision;
     };
     let (outages, rebuilding) = (outages(facts), rebuilding(map));
-    let partition = check_partition(rules, facts, &outages, &rebuilding);
-    for (target, (node, down_for)) in outages {
+    for (&target, &(node, down_for)) in &outages {
         let name = target.name(map);
         let check = || {
             if let Some(until) = rules.holds.until(node) {
                 let why = format!("it has a maintenance hold until {}", print_time(until));
                 return Err((Wait::Hold, why));
             }
-            partition.clone()?;
+            check_partition(rules, facts, target, &outages, &rebuilding)?;
             if down_for < delay {
                 let left = print_duration(delay - down_for);
                 return Err((Wait::Delay, format!("it has {left} left to return")));
@@ -235,27 +234,34 @@ fn rebuilding(map: &ClusterMap) -> BTreeSet<Target> {
     targets.map(|(target, _)| target).collect()
 }
 
-/// Nothing is given up while the network may be partitioned.
+/// Nothing is given up while the network may be partitioned. A node with a maintenance hold is
+/// expected to be down or restarting, so it is no sign of that.
 fn check_partition(
     rules: &Rules,
     facts: &Facts<'_>,
+    target: Target,
     outages: &BTreeMap<Target, (NodeId, Duration)>,
     rebuilding: &BTreeSet<Target>,
 ) -> Result<(), Refusal> {
     let refuse = |why: String| Err((Wait::Partition, why));
-    if let Some((node, peer)) = facts.probes.reached.first_key_value() {
+    let is_held = |node: &NodeId| rules.holds.until(*node).is_some();
+    if let Some((node, peer)) = facts.probes.reached.iter().find(|(node, _)| !is_held(node)) {
         return refuse(format!(
             "node {node} is marked down, but node {peer} reaches it; check the network and that node's log"
         ));
     }
-    if let Some(node) = facts.probes.unanswered.first() {
+    if let Some(node) = facts.probes.unanswered.iter().find(|node| !is_held(node)) {
         return refuse(format!(
             "node {node} has not reported whether it reaches the nodes that are down"
         ));
     }
     let is_down = |node: &NodeId| !facts.map.nodes[node].is_up();
-    let is_out = |node: &NodeId| outages.contains_key(&Target::Node(*node));
+    let is_out = |node: &NodeId| outages.contains_key(&Target::Node(*node)) && !is_held(node);
     for (zone, nodes) in facts.map.zones() {
+        // The rest of a zone in maintenance may be cut off, but a running node has seen its drive fail.
+        if matches!(target, Target::Drive(_)) && nodes.iter().any(is_held) {
+            continue;
+        }
         if !zone.is_none() && nodes.iter().all(is_down) && nodes.iter().any(is_out) {
             return refuse(format!(
                 "all of zone {zone} is down, which may be a partition; bring it back, or run `lakeport admin node lost ALIAS \
@@ -264,11 +270,12 @@ fn check_partition(
         }
     }
     let targets = outages.keys().chain(rebuilding);
-    let nodes: BTreeSet<&Target> = targets.filter(|t| matches!(t, Target::Node(_))).collect();
+    let nodes: BTreeSet<&Target> =
+        targets.filter(|t| matches!(t, Target::Node(node) if !is_held(node))).collect();
     if nodes.len() as u64 > rules.max_nodes.max(1) {
         return refuse(format!(
-            "{} nodes are down, more than rebuild.max_nodes, which may be a partition; bring them back, or run `lakeport admin \
-             node lost ALIAS NODE` for those that are gone",
+            "{} nodes are down, more than rebuild.max_nodes, which may be a partition; bring them back, put a hold on \
+             those in maintenance, or run `lakeport admin node lost ALIAS NODE` for those that are gone",
             nodes.len()
         ));
     }

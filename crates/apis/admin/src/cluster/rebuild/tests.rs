@@ -405,3 +405,38 @@ fn a_drain_continues_when_its_drive_returns() {
     store.takes(1, Step::Readmit(drive(10)));
     assert_eq!(store.map.drives[&drive(10)].state, DriveState::DriveDraining);
 }
+
+#[test]
+fn a_node_in_maintenance_is_no_sign_of_a_partition() {
+    let mut store = Store::of(8);
+    store.set_node(1, NodeState::NodeDown);
+    store.set_node(2, NodeState::NodeDown);
+    store.waits(60, &[Wait::Partition; 2]);
+    store.rules.holds = Holds::parse(r#"{"1":11}"#, TimestampMs(10));
+    // It responds while it starts.
+    store.probes.reached.insert(NodeId(1), NodeId(3));
+    store.takes(0, give_up_node(2));
+}
+
+#[test]
+fn a_drive_is_rebuilt_beside_a_zone_in_maintenance_if_enough_shards_remain() {
+    let mut store = Store::in_zones(&["a", "a", "b", "b", "c", "c", "d", "d"]);
+    store.set_node(1, NodeState::NodeDown);
+    store.set_node(2, NodeState::NodeDown);
+    store.set_drive(30, DriveState::DriveDown);
+    store.waits(60, &[Wait::Partition; 3]);
+    for held in [r#"{"1":11,"2":11}"#, r#"{"1":11}"#] {
+        store.rules.holds = Holds::parse(held, TimestampMs(10));
+        assert_eq!(store.after(0).steps, [give_up_drive(30)], "{held}");
+    }
+    // The zone's other node may only be cut off.
+    assert!(store.after(0).waits.contains(&Wait::Partition));
+    store.set_node(5, NodeState::NodeDown);
+    store.set_node(6, NodeState::NodeDown);
+    store.rules.holds = Holds::parse(r#"{"1":11,"2":11,"5":11,"6":11}"#, TimestampMs(10));
+    let decision = store.after(60);
+    assert!(
+        decision.steps.is_empty() && decision.waits.contains(&Wait::Unreadable),
+        "{decision:?}"
+    );
+}
