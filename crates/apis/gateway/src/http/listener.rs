@@ -5,6 +5,7 @@
 //! no new connection, open requests finish within a drain time, then the rest is cut.
 
 use crate::http::drain::Traffic;
+use crate::http::header_timer::{HeaderTimer, within};
 use crate::http::lingering::Lingering;
 use crate::http::proxy_header;
 use crate::http::request::RequestInfo;
@@ -255,15 +256,15 @@ impl Connection {
         };
         let secure = Origin { secure: true, ..peer };
         let handshake = TlsAcceptor::from(tls.config()).accept(stream);
-        match tokio::time::timeout(self.settings.timeouts.header, handshake).await {
-            Ok(Ok(stream)) => {
+        match within(self.settings.timeouts.header, handshake).await {
+            Some(Ok(stream)) => {
                 let io = Lingering::new(stream, self.traffic.clone(), stall);
                 self.http(io, secure).await;
             }
-            Ok(Err(error)) => {
+            Some(Err(error)) => {
                 tracing::debug!(%error, remote = %self.remote, "tls handshake failed")
             }
-            Err(_) => tracing::debug!(remote = %self.remote, "tls handshake timed out"),
+            None => tracing::debug!(remote = %self.remote, "tls handshake timed out"),
         }
     }
 
@@ -275,21 +276,21 @@ impl Connection {
             return Some(other_end);
         }
         let header = proxy_header::read(stream);
-        let header = tokio::time::timeout(self.settings.timeouts.header, header);
+        let header = within(self.settings.timeouts.header, header);
         let header = tokio::select! {
             header = header => header,
             () = self.stop(std::future::pending::<()>()) => return None,
         };
         match header {
-            Ok(Ok(Some(client))) => {
+            Some(Ok(Some(client))) => {
                 Some(Origin { address: told_by(other_end.address, client.address), ..client })
             }
-            Ok(Ok(None)) => Some(other_end),
-            Ok(Err(error)) => {
+            Some(Ok(None)) => Some(other_end),
+            Some(Err(error)) => {
                 tracing::debug!(%error, remote = %self.remote, "invalid PROXY protocol header");
                 None
             }
-            Err(_) => {
+            None => {
                 tracing::debug!(remote = %self.remote, "connection closed: timed out waiting for the first bytes");
                 None
             }
@@ -312,7 +313,7 @@ impl Connection {
             auto::Builder::new(StreamExecutor { timeout: self.settings.timeouts.response });
         builder
             .http1()
-            .timer(TokioTimer::new())
+            .timer(HeaderTimer)
             .header_read_timeout(self.settings.timeouts.header)
             .max_buf_size(self.settings.header_bytes_max.max(self.buffer_bytes as usize));
         builder
@@ -362,6 +363,7 @@ impl Connection {
             serving.await
         };
         tokio::select! {
+            biased;
             ended = connection => if let Err(error) = ended {
                 tracing::debug!(%error, remote = %self.remote, "connection ended");
             },
@@ -375,8 +377,7 @@ impl Connection {
 /// Resolves when nothing was asked within `timeout`. The timeout of headers begins only when the
 /// version of HTTP is known, which a client that sends nothing never lets us know.
 async fn silence(requested: &SetOnce<()>, timeout: Duration) {
-    tokio::time::sleep(timeout).await;
-    if requested.initialized() {
+    if within(timeout, requested.wait()).await.is_some() {
         std::future::pending::<()>().await;
     }
 }
@@ -507,6 +508,22 @@ mod tests {
             let timeout = ListenerSettings::default().timeouts.header;
             assert!(started.elapsed() < 2 * timeout, "{sent}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_is_noticed_just_after_a_stall_is_served() {
+        let mut client = serve(Duration::ZERO);
+        for connection in ["new", "reused"] {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            tokio::time::advance(2 * Timeouts::default().header).await;
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            client.write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
+            let mut response = Vec::new();
+            while !response.ends_with(b"done") {
+                assert!(client.read_buf(&mut response).await.unwrap() > 0, "{connection}");
+            }
+        }
+        assert_eq!(client.read(&mut [0; 8]).await.unwrap(), 0);
     }
 
     #[tokio::test(start_paused = true)]

@@ -5,6 +5,7 @@ pub(crate) mod compression;
 pub(crate) mod dispatch;
 pub(crate) mod drain;
 pub(crate) mod endpoints;
+pub(crate) mod header_timer;
 pub(crate) mod health;
 pub(crate) mod http_metrics;
 pub(crate) mod lingering;
