@@ -44,6 +44,7 @@ pub(super) mod table {
     pub(crate) const CHANGE: u8 = 0x50;
     pub(crate) const CURSORS: u8 = 0x51;
     pub(crate) const UNREPLICATED: u8 = 0x52;
+    pub(crate) const RUN_MARKS: u8 = 0x53;
     pub(crate) const QUEUED: u8 = 0x58;
     pub(crate) const QUEUE_LENGTHS: u8 = 0x59;
 }

@@ -6,7 +6,7 @@ use super::version_row::VersionRow;
 use crate::ApplyError;
 use lakeport_kv::{Direction, Rows};
 use lakeport_proto::index::{
-    BucketRow, BucketSettings, BucketUsage, Incarnation, LogCursor, LogCursors,
+    BucketRow, BucketSettings, BucketUsage, Incarnation, LogCursor, LogCursors, RunMark, RunMarks,
 };
 use prost::Message;
 use std::ops::Bound;
@@ -168,6 +168,11 @@ fn order_among_older(
 pub(super) fn cursors(rows: &dyn Rows) -> Result<Vec<LogCursor>, ApplyError> {
     let row: Option<LogCursors> = read_message(rows, &[keys::table::CURSORS], "log cursors")?;
     Ok(row.unwrap_or_default().cursors)
+}
+
+pub(super) fn run_marks(rows: &dyn Rows) -> Result<Vec<RunMark>, ApplyError> {
+    let row: Option<RunMarks> = read_message(rows, &[keys::table::RUN_MARKS], "run marks")?;
+    Ok(row.unwrap_or_default().runs)
 }
 
 /// A removed version that replication may still need.

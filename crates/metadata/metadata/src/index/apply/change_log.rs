@@ -15,12 +15,15 @@ use lakeport_proto::index::command::Kind as Command;
 use lakeport_proto::index::outcome::Kind as Outcome;
 use lakeport_proto::index::{
     BucketRow, Change, ChangeKind, ChangeLog, ChangeLogCommand, Done, LegalHold, LogCursor,
-    LogCursors, LogScope, MatchedRule, ObjectVersion, QueueLength, QueueLengths, QueueRow,
+    LogCursors, LogScope, MatchedRule, ObjectVersion, QueueLength, QueueLengths, QueueRow, RunMark,
+    RunMarks,
 };
 use lakeport_types::BucketName;
 
 /// More than the three rows that a command adds, so that a log shrinks to a lowered limit.
 const OVERFLOW_PER_COMMAND: u64 = 8;
+/// A group looks rolled back if this many processes in a row mark it and fail to record that in control state.
+const RUNS_MAX: usize = 32;
 const WHAT: &str = "change log row";
 
 /// What a command does to the versions of a key.
@@ -238,10 +241,23 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: ChangeLogCommand) -> Step<Outcome> {
         Kind::Limit(limit) => log_mut(tx).limit = limit,
         Kind::WatchMs(ms) => log_mut(tx).watched_until_ms = tx.stamp_ms.saturating_add(ms),
         Kind::Mark(mark) => log_mut(tx).mark = now.mark.max(mark),
+        Kind::RunMark(new) => record_run(tx, new)?,
         Kind::EditQueues(edit) => edit_queues(tx, &cursors, edit.rows)?,
     }
     store(tx, cursors);
     Ok(Outcome::Done(Done {}))
+}
+
+fn record_run(tx: &mut Tx<'_, '_>, mut new: RunMark) -> Step<()> {
+    let mut runs = rows::run_marks(tx.rows())?;
+    if let Some(at) = runs.iter().position(|known| known.run == new.run) {
+        new.mark = new.mark.max(runs.remove(at).mark);
+    }
+    log_mut(tx).mark = log(tx).mark.max(new.mark);
+    runs.push(new);
+    runs.drain(..runs.len().saturating_sub(RUNS_MAX));
+    tx.put([table::RUN_MARKS], &RunMarks { runs });
+    Ok(())
 }
 
 /// A reader that was removed gets no new rows.

@@ -47,6 +47,7 @@ pub(super) fn read(rows: &dyn Rows, q: ReadChanges) -> Result<AnswerKind, ApplyE
         role: group.role,
         queues: queues::lengths(rows)?,
         queued,
+        runs: rows::run_marks(rows)?,
     }))
 }
 

@@ -297,3 +297,20 @@ fn a_standby_retains_its_own_bytes_or_those_that_it_is_sent() {
         assert_eq!((standby.retained(), standby.n_referenced()), (Vec::new(), 0));
     }
 }
+
+#[test]
+fn a_group_keeps_the_highest_mark_of_its_latest_runs() {
+    let mut group = Group::new();
+    for (run, mark) in (1..=40).flat_map(|run| [(run, run), (0, 100 - run)]) {
+        group.change_log(Log::RunMark(RunMark { run, mark }));
+    }
+    let page = group.changes();
+    let expected = (10..=40).map(|run| (run, run)).chain([(0, 99)]);
+    assert!(page.runs.iter().map(|last| (last.run, last.mark)).eq(expected));
+    assert_eq!(page.log.unwrap().mark, 99);
+    let stored = RunMarks { runs: page.runs[..1].to_vec() };
+    assert_eq!(
+        prost::Message::encode_to_vec(&stored),
+        [10, 11, 9, 10, 0, 0, 0, 0, 0, 0, 0, 16, 10]
+    );
+}
