@@ -3,13 +3,13 @@ use super::clocks;
 use super::leadership::{Leadership, Steward};
 use super::retention::Retention;
 use super::timers::{LastHeard, Timers};
-use super::{RaftHandle, ReadIndex, ReadIndexError, metrics_of};
+use super::{RaftHandle, ReadIndex, ReadIndexError, Witnesses, metrics_of};
 use crate::blocking::blocking;
 use crate::error::Error;
 use crate::fatal::FatalHook;
 use crate::log::{GroupLog, GroupLogStorage, LogHolds, LogPace, LogWriter};
 use crate::network::{GroupNetwork, PeerTransport};
-use crate::propose::{Batcher, Proposals};
+use crate::propose::{Batcher, Proposals, WriteBarrier};
 use crate::settings::Settings;
 use crate::state::{GroupState, RaftMachine};
 use crate::types::{PeerNode, TypeConfig};
@@ -47,6 +47,7 @@ pub(crate) struct GroupDeps {
     pub(crate) settings: Settings,
     /// From when heartbeat intervals count.
     pub(crate) started: Instant,
+    pub(crate) witnesses: Witnesses,
 }
 
 pub(crate) struct RaftGroup {
@@ -59,6 +60,7 @@ pub(crate) struct RaftGroup {
     /// Confirms that this copy holds everything, whoever leads.
     copy_reads: Arc<ReadIndex>,
     proposals: Proposals,
+    pub(crate) barrier: Arc<WriteBarrier>,
     leadership: watch::Receiver<Leadership>,
     fatal: Arc<FatalHook>,
     stopping: Arc<AtomicBool>,
@@ -68,6 +70,7 @@ pub(crate) struct RaftGroup {
     propose_seconds: metrics::Histogram,
     pub(super) pace: Arc<LogPace>,
     pub(super) admission: Admission,
+    pub(crate) witnesses: Witnesses,
 }
 
 impl RaftGroup {
@@ -106,9 +109,11 @@ impl RaftGroup {
                 fatal: deps.fatal.clone(),
                 stopping: stopping.clone(),
                 leadership: published,
+                witnesses: deps.witnesses.clone(),
             };
             let (proposals, queue) = Proposals::new(plane, deps.settings.propose_timeout);
             let batcher = Batcher::new(plane, raft.clone(), queue, leadership.clone());
+            let barrier = batcher.barrier();
             let retention = Retention {
                 plane,
                 raft: raft.clone(),
@@ -118,12 +123,7 @@ impl RaftGroup {
                 holds,
             };
             let last_heard = LastHeard::default();
-            let timers = Timers {
-                raft: raft.clone(),
-                timing: deps.settings.timing,
-                last_heard: last_heard.clone(),
-                origin: deps.started,
-            };
+            let timers = Timers::new(raft.clone(), last_heard.clone(), deps);
             let tasks: [BoxFuture<'static, ()>; 4] = [
                 Box::pin(timers.run()),
                 Box::pin(steward.run()),
@@ -138,6 +138,7 @@ impl RaftGroup {
                 log_reads,
                 copy_reads,
                 proposals,
+                barrier,
                 leadership,
                 fatal: deps.fatal.clone(),
                 stopping,
@@ -146,6 +147,7 @@ impl RaftGroup {
                 clock: deps.clock.clone(),
                 pace: deps.writer.pace(),
                 admission: Admission::default(),
+                witnesses: deps.witnesses.clone(),
                 propose_seconds: metrics::histogram!(
                     "lakeport_raft_propose_duration_seconds",
                     "group" => plane.to_string()
@@ -201,6 +203,14 @@ impl RaftGroup {
     /// Whether this node leads the group and holds everything acknowledged before.
     pub(crate) fn leads(&self) -> bool {
         matches!(&*self.leadership.borrow(), Leadership::Leading { .. })
+    }
+
+    /// The node that runs the group's background jobs, which is its leader. While a witness leads,
+    /// the jobs wait, unless the group has no other kind of voter.
+    pub(crate) fn job_runner(&self) -> Option<NodeId> {
+        let is_witness = |node| self.witnesses.contains(node);
+        self.leader()
+            .filter(|leader| !is_witness(*leader) || self.voters().into_iter().all(is_witness))
     }
 
     pub(crate) fn leader(&self) -> Option<NodeId> {
@@ -412,7 +422,7 @@ impl RaftGroup {
         MetadataError::Unavailable { plane, reason }
     }
 
-    fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Acquire)
     }
 

@@ -15,7 +15,7 @@ use super::{adding, copies, incarnations, reconciler, slow_log};
 use crate::blocking::blocking;
 use crate::error::Error;
 use crate::fatal::FatalHook;
-use crate::group::{GroupDeps, RaftGroup};
+use crate::group::{GroupDeps, RaftGroup, Witnesses};
 use crate::network::{NoPeers, PeerService, PeerTransport};
 use crate::settings::Settings;
 use crate::state::GroupState;
@@ -165,6 +165,7 @@ impl ClusterNode {
                 fatal: fatal.clone(),
                 settings: settings.clone(),
                 started: tokio::time::Instant::now(),
+                witnesses: Witnesses::default(),
             };
             let beginning = decode_beginning(&row)?;
             let is_bootstrapper = matches!(row.beginning, Beginning::Bootstrap(_));
@@ -172,7 +173,7 @@ impl ClusterNode {
             // The control plane comes first, so the map is available for the index groups.
             for (log, state) in opened.groups {
                 if log.plane() == Plane::Control {
-                    map = local_map(&state);
+                    map = local_map(&state).inspect(|map| group_deps.witnesses.update(map));
                 }
                 let bootstrap = beginning.as_ref().filter(|_| is_bootstrapper);
                 let members =
@@ -255,6 +256,16 @@ impl ClusterNode {
         self.groups.local(plane).is_some_and(|group| group.leads())
     }
 
+    /// Whether this node runs the background jobs of the group's leader. A witness does not.
+    pub fn runs_jobs_of(&self, plane: Plane) -> bool {
+        self.job_runner(plane) == Some(self.node())
+    }
+
+    /// Returns the node that runs those jobs, for a group that has a replica on this node.
+    pub fn job_runner(&self, plane: Plane) -> Option<NodeId> {
+        self.groups.local(plane).and_then(|group| group.job_runner())
+    }
+
     /// Returns the last known leader of a group that has a replica on this node.
     pub fn leader(&self, plane: Plane) -> Option<NodeId> {
         self.groups.local(plane).and_then(|group| group.leader())
@@ -303,6 +314,17 @@ impl ClusterNode {
         plane: Plane,
     ) -> BoxFuture<'_, Result<Option<GroupExport>, MetadataError>> {
         Box::pin(self.groups.export(plane))
+    }
+
+    /// Keeps new commands of the groups that this node leads in their queues, until
+    /// [`Self::resume_writes`] or for at most `limit`. Returns when those in flight are applied. It is
+    /// best effort, since leaders change: [`GroupExport::applied_index`] tells whether a group was at rest.
+    pub fn pause_writes(&self, limit: std::time::Duration) -> BoxFuture<'_, ()> {
+        Box::pin(self.groups.pause_writes(limit))
+    }
+
+    pub fn resume_writes(&self) {
+        self.groups.resume_writes();
     }
 
     pub fn index_groups(&self) -> Vec<IndexGroupId> {
