@@ -86,6 +86,7 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("sim/sites", ("sim", "SEEDS=1..2001", "SIM=--sites")),
         Suite("fuzz", ("fuzz",)),
         *(Suite(f"chaos/{name}", ("chaos", f"SCENARIO={name}", "SECONDS=120"), ("root",)) for name in scenarios),
+        Suite("chaos/witness-restore", ("chaos", "SCENARIO=backups", "TOPOLOGY=4x2z2w", "ENCRYPT=1", "SECONDS=120"), ("root",)),
         Suite("mutants", ("mutants",), ("root",)),
         Suite("soak", ("soak",)),
         Suite("spark/iceberg", ("spark-iceberg",), ("java",)),

@@ -47,7 +47,7 @@ class Node(Store):
         self.clock = MovableClock(self) if cluster.jumps else None
         self.cluster, self.name, self.space, self.cluster_port = cluster, name, space, free_port()
         self.turn, self.wanted, self.is_over = threading.Lock(), True, False
-        self.looked_through, self.zone = 0, None
+        self.looked_through, self.zone, self.is_witness = 0, None, False
         # `metadata` is the drive for them alone, if they have one.
         self.disks, self.metadata = [], []
         # Without a network of its own the run has no mounts either: drives are folders.
@@ -71,7 +71,7 @@ class Node(Store):
     def command(self):
         return ["server", *self.cluster.words(), "--address", f"{self.address}:{self.port}", "--allow-folders",
                 "--cluster-address", f"{self.address}:{self.cluster_port}",
-                *(["--zone", self.zone] if self.zone else []),
+                *(["--zone", self.zone] if self.zone else []), *(["--witness"] if self.is_witness else []),
                 *(f"--meta-dir={disk.path}/store" for disk in self.metadata)]
 
     def log(self):
@@ -176,7 +176,7 @@ class Cluster:
                  log_entries=50_000):
         self.log_entries = log_entries
         self.secret, self.jumps, self.metadata_apart, self.volatile = secrets.token_hex(32), jumps, metadata_apart, volatile
-        self.topology, n_nodes, n_drives = topology, topology.nodes, topology.drives
+        self.topology, n_nodes, n_drives = topology, topology.nodes + topology.witness, topology.drives
         # Held by who takes a drive out of the store, or puts another one in its place.
         self.renewal = threading.Lock()
         # Held by who gives power back.
@@ -185,7 +185,7 @@ class Cluster:
         self.nodes = [Node(self, f"n{n}", home / f"n{n}", n_drives, address, space, disk_bytes)
                       for n, (space, address) in enumerate(places, 1)]
         for index, node in enumerate(self.nodes):
-            node.zone = topology.zone_of(index)
+            node.zone, node.is_witness = topology.zone_of(index), index == topology.nodes
 
     def words(self):
         """How every node is told of all drives."""

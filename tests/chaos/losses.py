@@ -55,6 +55,7 @@ def try_all(cluster, chance, objects, names, settle):
             time.sleep(1)
 
     for lost, left, loss in losses(cluster, chance):
+        left = [node for node in left if not node.is_witness]
         start = objects.history.now()
         with loss:
             together(read, names, READERS)

@@ -14,12 +14,15 @@ import losses
 import schedule
 import topology
 from bars.stalls import Stalls
+from checks import witness
 from cluster import Cluster, trim, wait_for
 from faults import throttles
 from history import History
 from load.archive import SHELVES, Archive
+from load.backups import Backups, drill
 from load.catalog import Catalog
 from load.clients import Clients, Load
+from load.copies import Copies
 from load.expiry import Expiry
 from load.objects import BUCKETS
 from load.operator import Operator
@@ -40,8 +43,11 @@ STILL_WITHIN_S = 300
 # What libraries of clients print, in bytes.
 CLIENTS_LOG = 16 << 20
 # What clients do in every scenario, and rounds in which each has its turn.
-WORK = ("get", "put", "delete", "list", "append", "log", "query", "fetch", "use", "revoke", "commit", "load", "make", "rename", "drop", "find")
+WORK = ("get", "put", "delete", "list", "append", "log", "query", "fetch", "use", "revoke", "commit", "load", "make", "rename", "drop", "find",
+        "delete_source")
 ALL_WORK_IN = 5
+# It covers the backoff after a few transfers that faults have interrupted.
+WITNESS_FOLLOWS_WITHIN_S = 20
 MAY_LOSE = 'lakeport_cluster_failures_tolerated{kind="drive",mode="read"}'
 
 
@@ -62,6 +68,8 @@ class Run:
         self.clients, self.load = Clients(self.cluster, random.Random(args.seed)), Load()
         self.registers, self.archive, self.tables = (kind(self.clients, self.history, args.seed) for kind in (Registers, Archive, Tables))
         self.tokens, self.catalog = (kind(self.clients, self.history, args.seed, self.tables) for kind in (Tokens, Catalog))
+        self.copies = Copies(self.archive, args.seed)
+        self.backups = Backups(self.clients, self.history, home) if scenario.backups else None
         # Drives can be taken out only where they are disks.
         self.operator = None if args.loopback else Operator(self.cluster, self.clients, self.history, args.seed, scenario.drains_s)
         self.expiry = Expiry(self.cluster, self.clients, args.seed) if getattr(args, "encrypt", False) else None
@@ -96,9 +104,10 @@ class Run:
             self.expiry.prepare()
         for bucket in BUCKETS:
             self.clients.s3["n1"].create_bucket(Bucket=bucket)
+        self.copies.prepare()
         self.tables.prepare()
         self.begin()
-        for part in (self.registers, self.archive):
+        for part in (self.registers, self.archive, self.copies):
             part.start(self.load, self.pause + self.schedule.scenario.objects_rest_s)
         for part in (self.catalog, self.tables, self.tokens):
             part.start(self.load, self.pause)
@@ -106,6 +115,8 @@ class Run:
             self.operator.start(self.load)
         if self.expiry:
             self.load.start("expiry", self.expiry.step, pause=0.5)
+        if self.backups:
+            self.backups.start(self.load)
         self.load.start("init", self.supervise, pause=1)
 
     def begin(self):
@@ -157,10 +168,13 @@ class Run:
             losses.try_all(self.cluster, self.clients.chance, self.archive.objects, names, self.settle)
             self.judge()
             self.findings += self.idle()
+        if self.schedule.scenario.restore and not self.findings:
+            drill(self)
+            self.judge()
 
     def idle(self):
         """What no client has ever done says nothing of the store."""
-        for work in WORK if self.n_rounds >= ALL_WORK_IN else ():
+        for work in WORK + (("backup",) if self.backups else ()) if self.n_rounds >= ALL_WORK_IN else ():
             if not self.history.done[work]:
                 yield {"check": "idle", "text": f"in all the run no {work} was done", "shown": []}
 
@@ -208,11 +222,20 @@ class Run:
     def prove(self, shelves):
         """A census, and then everything is read from every node; what was archived, which is much, from one."""
         self.count()
-        registers = [(node, name) for name in self.registers.names for node in self.cluster.nodes]
-        archived = [(self.clients.chance.choice(self.cluster.nodes), name) for name in self.archive.names(shelves)]
+        self.inspect_witness()
+        registers = [(node, name) for name in self.registers.names for node in self.clients.nodes]
+        archived = [(self.clients.chance.choice(self.clients.nodes), name) for name in self.archive.names(shelves)]
         together(lambda it: self.archive.objects.get(*it, proof=True), registers + archived, PROVERS)
         self.tables.read_everywhere()
         self.catalog.read_everywhere()
+
+    def inspect_witness(self):
+        for node in (node for node in self.cluster.nodes if node.is_witness):
+            until = time.monotonic() + WITNESS_FOLLOWS_WITHIN_S
+            while node.sum_of(witness.LEADS) and time.monotonic() < until:
+                time.sleep(0.2)
+            assert node.metrics(), "the witness has no metrics"
+            self.note("witness", node=node.name, metrics={name: node.sum_of(name) for name in witness.MUST_BE_ZERO})
 
     def count(self):
         node = self.clients.chance.choice(self.cluster.nodes)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import outages
-from faults import clocks, drive_sets, drives, network, nodes, process, racks, ranges, rebuilds, segments, starts, throttles
+from faults import clocks, drive_sets, drives, network, nodes, process, racks, ranges, rebuilds, saturation, segments, starts, throttles
 from together import together
 from topology import TOPOLOGIES
 
@@ -23,6 +23,7 @@ FAULTS = {fault.__name__: fault for fault in (
     ranges.range_moves,
     starts.start_failed, starts.start_stuck, starts.snapshot,
     rebuilds.abandoned,
+    saturation.flood, saturation.throttled_links,
     clocks.clock, throttles.slow_drive, throttles.slow_node,
 )}
 # They destroy what a drive held, and the store bears that of one drive at a time, or of one node.
@@ -34,8 +35,8 @@ ALONE = {"start_failed", "start_stuck", "snapshot"}
 # Only drives with a cache of their own can do so.
 OF_CACHES = {"start_stuck", "worn", "stuck", "set_stuck"}
 NEED_PEERS = {"snapshot"} | {name for name, fault in FAULTS.items() if fault.__module__ in (network.__name__, nodes.__name__, racks.__name__)}
-# Of the other modules, those that only signal processes.
-ON_LOOPBACK = {"rack_killed"}
+# Of the other modules, those that need no namespaces.
+ON_LOOPBACK = {"rack_killed", "flood"}
 # A round: some quiet, then faults that begin within a few seconds of each other and overlap.
 QUIET_S = 4
 BEGINS_WITHIN_S = 8
@@ -62,6 +63,9 @@ class Scenario:
     # The share of rounds with a single long fault that the store says it tolerates, and its length.
     outages: float = 0
     outage_s: tuple = (25, 180)
+    # Whether backups are made throughout the run, and whether it ends with a restore.
+    backups: bool = False
+    restore: bool = False
     # Runtime settings of the store.
     settings: dict = field(default_factory=dict)
 
@@ -132,5 +136,9 @@ def inflict_one(planned, cluster, history):
     if planned.is_outage:
         promise = outages.promise(cluster, planned.fault, hit, metadata)
         history.add(op="outage", fault=planned.fault, node=hit, result="ok", start=began, end=history.now(), **promise)
-    next(fault, None)
-    history.add(op="fault", fault=planned.fault, node=hit, result="ok", start=start, end=history.now())
+    seen = {}
+    try:
+        next(fault)
+    except StopIteration as ended:
+        seen = ended.value or {}
+    history.add(op="fault", fault=planned.fault, node=hit, result="ok", start=start, end=history.now(), **seen)

@@ -13,6 +13,8 @@ class Topology:
     can_lose_drives: int
     # Racks of equal size, any one of which can be lost. 0: the nodes have no labels.
     zones: int = 0
+    # One more node, in a zone of its own, which no client uses.
+    witness: bool = False
 
     @property
     def writable_without(self) -> int:
@@ -21,10 +23,12 @@ class Topology:
 
     @property
     def name(self) -> str:
-        return f"{self.nodes}x{self.drives}" + (f"z{self.zones}" if self.zones else "")
+        return f"{self.nodes}x{self.drives}" + (f"z{self.zones}" if self.zones else "") + ("w" if self.witness else "")
 
     def zone_of(self, index: int) -> str | None:
         """Neighbours share a rack, so that voters chosen in list order would not survive one."""
+        if index == self.nodes:
+            return "office"
         return f"rack{1 + index * self.zones // self.nodes}" if self.zones else None
 
 
@@ -35,6 +39,7 @@ TOPOLOGIES = {topology.name: topology for topology in (
     Topology(1, 12, ("6+4", "8+4"), can_lose_nodes=0, can_lose_drives=4),
     Topology(4, 2, ("3+3", "2+2"), can_lose_nodes=1, can_lose_drives=2),
     Topology(6, 2, ("2+3", "3+3"), can_lose_nodes=1, can_lose_drives=3, zones=3),
+    Topology(4, 2, ("1+3", "3+5"), can_lose_nodes=1, can_lose_drives=3, zones=2, witness=True),
 )}
 
 

@@ -15,6 +15,7 @@ ALLOWED = {
     "conditional put": {404, 409, 412},
     # An earlier attempt without an answer was carried out.
     "share": {409},
+    "backup": {409},
     "revoke": {404},
     # Its time was over before it was made.
     "create_short_token": {400},

@@ -88,4 +88,4 @@ class Archive:
     def names(self, shelves):
         """What was acknowledged of the newest shelves; with all of them, of what was kept too."""
         shelves = list(self.shelves)[-shelves:] + [self.kept] * (shelves == SHELVES)
-        return [name for shelf in shelves for name, put in shelf.items() if put["result"] == "ok"]
+        return [name for shelf in shelves for name, put in list(shelf.items()) if put["result"] == "ok"]

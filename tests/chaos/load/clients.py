@@ -15,10 +15,10 @@ ASKED_AGAIN_S = 0.1
 
 
 class Clients:
-    """S3 clients of all nodes, for any number of threads."""
+    """S3 clients of all nodes but a witness, for any number of threads."""
 
     def __init__(self, cluster, chance):
-        self.nodes, self.chance = cluster.nodes, chance
+        self.nodes, self.chance = [node for node in cluster.nodes if not node.is_witness], chance
         self.s3 = {node.name: node.s3(connect_timeout=1, read_timeout=READ_TIMEOUT_S, max_pool_connections=40) for node in self.nodes}
         self.silent_until = dict.fromkeys(self.s3, 0)
 

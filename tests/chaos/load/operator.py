@@ -45,7 +45,7 @@ class Operator:
         node = self.clients.pick()
 
         def drain():
-            drives = [drive for drive in node.admin("GET", "info")["drives"] if drive["state"] == "ok"]
+            drives = [drive for drive in node.admin("GET", "info")["drives"] if drive["state"] == "ok" and not drive.get("witness")]
             self.leaving = self.chance.choice(drives)
             node.admin("POST", f"drives/{self.leaving['id']}/drain", {})
             return {"drive": self.leaving["id"]}
