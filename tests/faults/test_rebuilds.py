@@ -6,6 +6,7 @@ import pytest
 from harness.cluster import Node
 from harness.content import Content
 from harness.gauges import metric
+from harness.selection import FAST_TIMERS
 from harness.store import mount, unmount, wait_for
 
 # A slow machine may change its leader, which starts a delay again.
@@ -101,3 +102,20 @@ def test_nothing_is_given_up_while_a_zone_is_unreachable(make_cluster):
         node.process.send_signal(signal.SIGCONT)
     wait_for(lambda: {row["state"] for row in asked.drive_rows().values()} == {"ok"}, "all drives are back", WITHIN_S)
     assert actions(asked) == []
+
+
+@pytest.mark.long(60)
+def test_a_drive_is_rebuilt_while_its_neighbouring_rack_is_in_maintenance(make_cluster):
+    cluster = make_cluster(n_nodes=4, n_drives=2)
+    for node, zone in zip(cluster.nodes, "abcd", strict=True):
+        node.args += ["--zone", zone, "--index-groups", "2"]
+        node.env |= FAST_TIMERS
+    asked, serviced = cluster.start().nodes[:2]
+    content = Content(asked, n_small=10).fill()
+    asked.cli("admin", "rebuild", "hold", "it", "--node", str(serviced.number()), "--for", "1h")
+    asked.cli("admin", "config", "set", "it", "rebuild.after", "5s")
+    serviced.terminate(60)
+    unmount(asked.drives[1])
+    wait_for(lambda: metric(asked, "lakeport_moved_bytes_total"), "its shards are being rebuilt", WITHIN_S)
+    assert actions(asked) == ["give_up_drive"]
+    content.check()
