@@ -1,4 +1,5 @@
 use super::groups::Groups;
+use super::remote_scan::probe_query;
 use crate::blocking::blocking;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -92,7 +93,8 @@ impl MetadataClient for Groups {
 
 impl Groups {
     /// Queries the local replica. If there is none, other nodes are asked. If it is slow, the query
-    /// is hedged and the first answer wins.
+    /// is hedged and the first answer wins. A scan is too costly to run twice, so it is hedged with a
+    /// probe, and runs on the replica that is confirmed first.
     async fn query(
         &self,
         plane: Plane,
@@ -105,15 +107,27 @@ impl Groups {
         if let Ok(answer) = timeout(hedge_after, &mut here).await {
             return match answer? {
                 Some(answer) => Ok(answer),
+                None if scans => self.scan_elsewhere(plane, query).await,
                 None => self.query_elsewhere(plane, query.clone()).await,
             };
         }
         metrics::counter!("lakeport_raft_hedged_queries_total").increment(1);
-        let elsewhere = pin!(self.query_elsewhere(plane, query.clone()));
+        let hedge = if scans { probe_query() } else { query.clone() };
+        let elsewhere = pin!(self.query_elsewhere(plane, hedge));
         match select(here, elsewhere).await {
             Either::Left((Ok(Some(answer)), _)) => Ok(answer),
+            Either::Left((Ok(None), probe)) if scans => {
+                probe.await?;
+                self.scan_elsewhere(plane, query).await
+            }
             Either::Left((Ok(None), elsewhere)) => elsewhere.await,
             Either::Left((Err(error), _)) => Err(error),
+            Either::Right((Ok(_), here)) if scans => {
+                match self.scan_elsewhere(plane, query).await {
+                    Ok(answer) => Ok(answer),
+                    Err(error) => here.await?.ok_or(error),
+                }
+            }
             Either::Right((Ok(answer), _)) => Ok(answer),
             Either::Right((Err(error), here)) => here.await?.ok_or(error),
         }

@@ -20,6 +20,7 @@ mod leading;
 mod members;
 mod readiness;
 mod reconciler;
+mod remote_scan;
 mod rollback;
 mod routing;
 #[cfg(test)]

@@ -14,9 +14,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The pause between rounds over the candidates. An election takes about a second.
-const PAUSE: Duration = Duration::from_millis(50);
+pub(super) const PAUSE: Duration = Duration::from_millis(50);
 
-/// How long the local replica may take to confirm, or a peer to answer a query, before another node
+/// How long the local replica may take to confirm, or a peer to answer a lookup, before another node
 /// is tried. The replica or peer may be catching up, paused, or silently gone.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -115,7 +115,7 @@ impl Groups {
         }
     }
 
-    /// Sends an encoded query to a node with a replica of the group. Queries change nothing, so
+    /// Sends an encoded lookup to a node with a replica of the group. Queries change nothing, so
     /// they can always be retried.
     pub(super) async fn query_elsewhere(
         &self,
@@ -148,14 +148,14 @@ impl Groups {
     }
 
     /// Returns the nodes to try for a group: its last known leader, and then its other voters.
-    async fn candidates(
+    pub(super) async fn candidates(
         &self,
         plane: Plane,
         here: Option<&RaftGroup>,
     ) -> Result<Vec<NodeId>, MetadataError> {
         let leader = here.and_then(|group| group.leader());
         let leader = leader.or_else(|| self.hints.get(plane));
-        let members = match (here, plane) {
+        let mut members: Vec<NodeId> = match (here, plane) {
             (Some(group), _) => group.voters(),
             (None, Plane::Control) => Vec::new(),
             (None, Plane::Index(id)) => {
@@ -165,6 +165,8 @@ impl Groups {
                 row.voters.iter().chain(&row.former_voters).copied().collect()
             }
         };
+        // Listings and inline objects should not cross the link to a witness.
+        members.sort_by_key(|node| self.deps.witnesses.contains(*node));
         let mut nodes: Vec<NodeId> = leader.into_iter().collect();
         nodes.extend(members.into_iter().filter(|node| Some(*node) != leader));
         // A node that just joined knows no member of the group until the leader contacts it.
@@ -177,7 +179,7 @@ impl Groups {
 
     /// Sends one request to one node. `Ok(None)` means that the node certainly didn't act on it,
     /// and `Err` that the outcome is unknown.
-    async fn ask(
+    pub(super) async fn ask(
         &self,
         plane: Plane,
         node: NodeId,
@@ -185,6 +187,8 @@ impl Groups {
         allowed: Duration,
     ) -> Result<Option<Reply>, ()> {
         let peer = Peer { plane, node, address: String::new() };
+        let is_preferred =
+            matches!(question, Question::Propose(_)) || !self.deps.witnesses.contains(node);
         let mut asking = std::pin::pin!(self.transport.ask(&peer, question, allowed));
         let answer = match tokio::time::timeout(ATTEMPT_TIMEOUT, &mut asking).await {
             Ok(answer) => answer,
@@ -199,8 +203,10 @@ impl Groups {
                 self.hints.set(plane, leader.filter(|l| *l != node));
                 Ok(Some(Reply::Elsewhere(leader)))
             }
+            // It does not show that the replica serves the group.
+            Ok(reply @ Reply::Capacity(_)) => Ok(Some(reply)),
             Ok(reply) => {
-                self.hints.set(plane, Some(node));
+                self.hints.set(plane, is_preferred.then_some(node));
                 Ok(Some(reply))
             }
             Err(error) => {
