@@ -63,6 +63,7 @@ pub(crate) struct Service {
     lifecycle: Arc<Lifecycle>,
     replication: Arc<Replication>,
     kms: (Arc<Kms>, Engine),
+    cpus: usize,
     rewriter: Arc<Rewriter>,
     audit: (Audit, TableAccess),
     console: Arc<Console>,
@@ -139,6 +140,7 @@ impl Service {
         let duties = duties(setup, &store);
         let healer = healer(setup, &store, &engine, Arc::clone(&duties));
         let led = Arc::clone(&duties);
+        healer.report_layouts_to(Arc::clone(&health.layout_notices));
         let replacer = replacer(setup, &store, &healer);
         let budgets = setup.args.budgets();
         let tables =
@@ -192,7 +194,7 @@ impl Service {
             catalog: catalog.clone(),
             engine: engine.clone(),
         };
-        let backups = Backups::new(setup, &store, &engine, &health, &healer);
+        let backups = Backups::new(setup, &store, &engine, &health, &healer, catalog_api.clone());
         let key_rotation = KeyRotation::new(setup, &store);
         let replication = replication(setup, &store, &gateway, &engine);
         replication.restore_tables_with(catalog_api);
@@ -256,6 +258,7 @@ impl Service {
             lifecycle,
             replication,
             kms,
+            cpus: setup.args.budgets().cpus,
             rewriter,
             audit: (audit, audit_table),
             apis,
@@ -315,6 +318,7 @@ impl Service {
         self.rewriter.start_releasing(&mut jobs, is_leader.clone());
         self.rewriter.start(&mut jobs, is_leader);
         self.rewriter.start_preparing(&mut jobs, self.store.node.node());
+        self.gateway.start_admission(&mut jobs, self.kms.1.clone(), self.cpus);
         lakeport_gateway::fold_metrics(&mut jobs);
         let console_url =
             console_port.as_ref().map(|port| address::endpoint(port.address, tls.is_some()));
@@ -335,6 +339,14 @@ impl Service {
         }
         let audit = self.audit.0.start(self.audit.1, &self.runner).await;
         self.auto_rebuild.start(&mut jobs);
+        if let Some(links) = &self.links {
+            crate::lifecycle::join_cluster(
+                &self.lifecycle,
+                self.store.node.node(),
+                links,
+                &self.health,
+            );
+        }
         let hosts = self.apis.hosts.clone();
         let mut apis = self.apis.into_dispatch();
         if let Some(port) = console_port {

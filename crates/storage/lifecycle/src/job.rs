@@ -1,23 +1,26 @@
-//! The background job. The leader of a bucket's index group runs it, and saves its progress with the bucket, so that a
-//! restarted node or another leader continues there.
+//! The background job. The leader of a bucket's index group divides each run into partitions, and has all nodes work on
+//! them. It saves the progress with the bucket, so that a restarted node or another leader continues there.
+//!
+//! Progress is saved only while no slice runs: saving raises the bucket's revision, which voids deletions in flight.
 
-use crate::scan::{Action, Cursor, Finding, Scan};
+use crate::partition::{Partition, divide, take_node};
+use crate::scan::{Cursor, Finding};
+use crate::slice::{End, Slice};
 use crate::{DOCUMENT, Error, Lifecycle};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use lakeport_jobs::{Failure, Job, JobSet};
 use lakeport_metadata::{Freshness, is_future};
-use lakeport_object::{
-    BucketHandle, BucketSettings, DeleteItem, Expiration, Precondition, SettingsChange,
-    UploadEntry, UploadExpiry,
-};
+use lakeport_object::{BucketHandle, BucketSettings, SettingsChange, UploadEntry, UploadExpiry};
 use lakeport_s3_format::lifecycle::Rule;
-use lakeport_settings::{LIFECYCLE_INTERVAL, LIFECYCLE_RATE};
-use lakeport_types::{BucketName, IndexGroupId, ObjectKey, TimestampMs};
+use lakeport_settings::LIFECYCLE_INTERVAL;
+use lakeport_types::{BucketName, IndexGroupId, TimestampMs};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 /// The name of the [`Status`] among a bucket's documents.
 const STATUS: &str = "lifecycle-status";
@@ -32,16 +35,10 @@ const PAUSE_PER_ROUND: u32 = 50;
 const COST_FLOOR: Duration = Duration::from_millis(20);
 
 /// After this long a bucket's progress is saved, and the next bucket has its turn.
-const TIME_SLICE: Duration = Duration::from_secs(10);
-
-/// Most deletions at once.
-const BATCH: usize = 100;
+pub(crate) const TIME_SLICE: Duration = Duration::from_secs(10);
 
 /// Reasons for sparing that a report lists.
 const REASONS_MAX: usize = 32;
-
-/// The owner of the delete markers that rules create.
-const OWNER: &str = "lifecycle";
 
 type IsMine = Arc<dyn Fn(IndexGroupId) -> bool + Send + Sync>;
 
@@ -70,11 +67,23 @@ impl Report {
                 self.expired += 1;
                 self.expired_bytes += finding.version.size;
             }
-            Some(reason) => {
-                let is_listed = self.spared.len() < REASONS_MAX || self.spared.contains_key(reason);
-                let reason = if is_listed { reason } else { "other tables" };
-                *self.spared.entry(reason.to_owned()).or_default() += 1;
-            }
+            Some(reason) => self.add_spared(reason, 1),
+        }
+    }
+
+    fn add_spared(&mut self, reason: &str, n_versions: u64) {
+        let is_listed = self.spared.len() < REASONS_MAX || self.spared.contains_key(reason);
+        let reason = if is_listed { reason } else { "other tables" };
+        *self.spared.entry(reason.to_owned()).or_default() += n_versions;
+    }
+
+    /// Adds the counts of a slice.
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.scanned += other.scanned;
+        self.expired += other.expired;
+        self.expired_bytes += other.expired_bytes;
+        for (reason, n_versions) in other.spared {
+            self.add_spared(&reason, n_versions);
         }
     }
 }
@@ -88,7 +97,10 @@ pub struct Status {
     pub running: Option<Report>,
     /// Why that can't continue.
     pub error: Option<String>,
+    /// Everything before it is done. A release without partitions drops them, and continues from here.
     cursor: Cursor,
+    /// What is left of the run, in the order of their next turns.
+    partitions: Vec<Partition>,
     /// A hash of the configuration. If it differs, a new run starts.
     configuration: u64,
 }
@@ -99,9 +111,16 @@ impl Status {
         let saved = settings.documents.get(STATUS);
         saved.and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default()
     }
+
+    fn set_partitions(&mut self, partitions: Vec<Partition>) {
+        // A partition may stand within its last key, which is the key that the next one starts after.
+        let first = partitions.iter().min_by_key(|one| (one.last_key.is_none(), &one.last_key));
+        self.cursor = first.map(|first| first.cursor.clone()).unwrap_or_default();
+        self.partitions = partitions;
+    }
 }
 
-fn configuration_hash(settings: &BucketSettings) -> u64 {
+pub(crate) fn configuration_hash(settings: &BucketSettings) -> u64 {
     let mut hasher = DefaultHasher::new();
     settings.documents.get(DOCUMENT).hash(&mut hasher);
     hasher.finish()
@@ -136,7 +155,7 @@ impl Lifecycle {
         }
     }
 
-    fn enabled_rules(&self, settings: &BucketSettings) -> Vec<Rule> {
+    pub(crate) fn enabled_rules(&self, settings: &BucketSettings) -> Vec<Rule> {
         (self.rules_of)(settings).into_iter().filter(|rule| rule.is_enabled).collect()
     }
 
@@ -151,13 +170,13 @@ impl Lifecycle {
     }
 
     /// `None` while nothing may expire.
-    async fn interval(&self) -> Result<Option<Duration>, Error> {
+    pub(crate) async fn interval(&self) -> Result<Option<Duration>, Error> {
         let view = self.metadata.control(Freshness::Confirmed).await?;
         Ok(LIFECYCLE_INTERVAL.try_get(&view)?.filter(|_| !view.is_maintenance_suspended()))
     }
 
     /// The cluster's time; `None` while it can't be trusted, and nothing may expire.
-    async fn now(&self) -> Result<Option<TimestampMs>, Error> {
+    pub(crate) async fn now(&self) -> Result<Option<TimestampMs>, Error> {
         let view = self.metadata.control(Freshness::Confirmed).await?;
         Ok(view.cluster_time().ok())
     }
@@ -188,7 +207,7 @@ impl Lifecycle {
                 continue;
             };
             let started = Instant::now();
-            match Box::pin(self.run_slice(&handle)).await {
+            match Box::pin(self.run_turn(&handle)).await {
                 Ok(has_more) => *has_work |= has_more,
                 Err(error) => result = Err(format!("bucket {name}: {error}").into()),
             }
@@ -198,7 +217,7 @@ impl Lifecycle {
     }
 
     /// Returns whether there is more to do.
-    async fn run_slice(&self, bucket: &BucketHandle) -> Result<bool, Error> {
+    async fn run_turn(&self, bucket: &BucketHandle) -> Result<bool, Error> {
         let until = Instant::now() + TIME_SLICE;
         let mut is_counted = bucket.settings.usage.as_ref().is_none_or(|usage| usage.is_complete);
         while !is_counted && Instant::now() < until {
@@ -225,12 +244,13 @@ impl Lifecycle {
             Some(report) if status.configuration == configuration => report,
             None if status.configuration == configuration && !is_due => return Ok(!is_counted),
             _ => {
-                (status.cursor, status.configuration) = (Cursor::default(), configuration);
+                status.set_partitions(Vec::new());
+                status.configuration = configuration;
                 Report { started_ms: now.0, ..Report::default() }
             }
         };
-        let mut scan = self.scan(bucket, rules);
-        let result = self.advance(&mut scan, bucket, &mut status, &mut report, until).await;
+        let prefix = self.scan(bucket, rules).common_prefix();
+        let result = self.run_partitions(bucket, &prefix, &mut status, &mut report, until).await;
         status.error = result.as_ref().err().map(ToString::to_string);
         if let Ok(true) = result {
             report.finished_ms = self.now().await?.unwrap_or(now).0;
@@ -246,130 +266,87 @@ impl Lifecycle {
         Ok(!result? || !is_counted)
     }
 
-    /// Continues a run until the turn is over. Returns whether it has reached the end.
-    async fn advance(
+    /// Continues a run until the turn is over, with one partition at a time on each node. Returns whether it has reached
+    /// the end. A partition that fails does not stop the others.
+    async fn run_partitions(
         &self,
-        scan: &mut Scan<'_>,
         bucket: &BucketHandle,
+        prefix: &str,
         status: &mut Status,
         report: &mut Report,
         until: Instant,
     ) -> Result<bool, Error> {
+        let ranges = self.engine.range_map(bucket).await?;
+        let Some(map) = self.metadata.control(Freshness::Confirmed).await?.map()? else {
+            return Ok(false);
+        };
+        if status.partitions.is_empty() {
+            let bounds = ranges.ranges().map(|range| range.start).collect();
+            status.partitions = divide(status.cursor.clone(), prefix, bounds);
+        }
+        // This node is first, so a bucket of one range needs no other.
+        let mut idle = vec![self.worker.node().unwrap_or_default()];
+        if let Some(own) = self.worker.node() {
+            idle.extend(map.workers().map(|node| node.id).filter(|node| *node != own));
+        }
+        let mut waiting = VecDeque::from(std::mem::take(&mut status.partitions));
+        let (mut running, mut unfinished, mut failure) =
+            (FuturesUnordered::new(), Vec::new(), None);
+        let mut has_time = true;
         loop {
-            let started = Instant::now();
-            let Some(now) = self.now().await? else {
-                return Ok(false);
-            };
-            let mut page = scan.due_in_page(status.cursor.clone(), now).await?;
-            let scanning = started.elapsed();
-            let mut rest = &mut page.findings[..];
-            while !rest.is_empty() {
-                // A slow page may take minutes, so the rules, the settings and the tables are checked for each batch.
-                let settings = self.engine.bucket_settings(bucket).await?;
-                if configuration_hash(&settings) != status.configuration
-                    || self.interval().await?.is_none()
-                    || self.now().await?.is_none()
-                {
-                    return Ok(false);
-                }
-                let rate =
-                    LIFECYCLE_RATE.try_get(&self.metadata.control(Freshness::Confirmed).await?)?;
-                let rate = u32::try_from(rate).ok().filter(|rate| *rate > 0);
-                let n = rest.len().min(rate.map_or(BATCH, |rate| BATCH.min(rate as usize)));
-                let (batch, later) = std::mem::take(&mut rest).split_at_mut(n);
-                let began = Instant::now();
-                scan.spare(batch, now).await?;
-                // Nodes below the level would ignore the facts, and delete what the others keep.
-                let is_checked = self.engine.has_protection_level().await?;
-                let revision = is_checked.then_some(settings.revision);
-                let n_deleted = self.delete(bucket, revision, batch, report).await?;
-                sleep_until(
-                    began
-                        + rate.map_or(Duration::ZERO, |rate| Duration::from_secs(n_deleted) / rate),
-                )
-                .await;
-                rest = later;
+            while has_time && let Some(partition) = waiting.pop_front() {
+                let group = ranges.group_of(prefix.max(partition.cursor.key.as_str()));
+                let voters = map.index_groups.get(&group).map(|group| group.voters.as_slice());
+                let Some(node) = take_node(&mut idle, voters.unwrap_or_default()) else {
+                    waiting.push_front(partition);
+                    break;
+                };
+                let slice = Slice {
+                    bucket: bucket.name.to_string(),
+                    bucket_id: bucket.id,
+                    configuration: status.configuration,
+                    partition,
+                    duration: until.saturating_duration_since(Instant::now()),
+                };
+                running.push(async move { (node, self.run_slice_on(node, slice).await) });
             }
-            report.scanned += page.n_scanned;
-            let Some(next) = page.next else {
-                return Ok(true);
+            let Some((node, result)) = running.next().await else {
+                break;
             };
-            status.cursor = next;
-            // Listing takes at most half of the time.
-            sleep(scanning).await;
-            if Instant::now() >= until {
-                return Ok(false);
+            idle.push(node);
+            has_time = Instant::now() < until;
+            report.merge(result.report);
+            match result.end {
+                End::Finished => continue,
+                End::OutOfTime | End::Interrupted => {}
+                End::Failed(error) => failure = Some(Error::Partition(error)),
             }
+            unfinished.push(result.rest);
         }
+        waiting.extend(unfinished);
+        status.set_partitions(waiting.into());
+        failure.map_or(Ok(status.partitions.is_empty()), Err)
     }
-
-    /// Returns how many deletions were tried. With the `revision` of the bucket's settings, the index checks for each that
-    /// it is still due.
-    async fn delete(
-        &self,
-        bucket: &BucketHandle,
-        revision: Option<u64>,
-        findings: &[Finding],
-        report: &mut Report,
-    ) -> Result<u64, Error> {
-        use lakeport_object::Error::{Locked, OutcomeUnknown, PreconditionFailed};
-        let (spared, due): (Vec<_>, Vec<_>) =
-            findings.iter().partition(|finding| finding.spared_for.is_some());
-        metrics::counter!("lakeport_lifecycle_spared_total").increment(spared.len() as u64);
-        spared.into_iter().for_each(|finding| report.add(finding));
-        let (items, due): (Vec<_>, Vec<&Finding>) =
-            due.into_iter().filter_map(|finding| Some((item(finding, revision)?, finding))).unzip();
-        let (n_tried, mut failure) = (items.len() as u64, None);
-        for (outcome, finding) in
-            self.engine.delete_many(bucket, items, OWNER).await?.into_iter().zip(due)
-        {
-            let audit = |outcome: &str| {
-                let (version, action) = (&finding.version, finding.action.as_str());
-                let detail = format!(
-                    "rule={:?} action={action} versionId={} size={}{outcome}",
-                    finding.rule, version.version_id, version.size
-                );
-                (self.audit)(bucket.name.as_str(), &version.key, detail);
-            };
-            match outcome {
-                Ok(_) => {
-                    audit("");
-                    report.add(finding);
-                    metrics::counter!("lakeport_lifecycle_expired_total", "action" => finding.action.as_str()).increment(1);
-                }
-                // It has changed since it was listed.
-                Err(PreconditionFailed | Locked { .. }) => {}
-                Err(error) => {
-                    if matches!(error, OutcomeUnknown { .. }) {
-                        audit(" outcome=unknown");
-                    }
-                    failure = Some(error);
-                }
-            }
-        }
-        failure.map_or(Ok(n_tried), |error| Err(error.into()))
-    }
-}
-
-fn item(finding: &Finding, revision: Option<u64>) -> Option<DeleteItem> {
-    let version = &finding.version;
-    Some(DeleteItem {
-        key: ObjectKey::new(&version.key).ok()?,
-        version_id: (finding.action != Action::Expire).then(|| version.version_id.clone()),
-        precondition: Precondition {
-            if_commit_order: version.commit_order,
-            if_noncurrent: finding.action == Action::DeleteNoncurrent,
-            if_expired: revision
-                .map(|bucket_revision| Expiration { bucket_revision, ..finding.facts.clone() }),
-            ..Precondition::default()
-        },
-        bypass_governance: false,
-    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_cursor_of_earlier_releases_never_passes_an_unfinished_partition() {
+        let saved = r#"{"cursor":{"key":"m","version":"null","successorMs":5,"nNoncurrent":2}}"#;
+        let mut status: Status = serde_json::from_str(saved).unwrap();
+        let within_m = status.cursor.clone();
+        let mut partitions = divide(Cursor::default(), "", vec!["m".into(), "t".into()]);
+        partitions[0].cursor = within_m.clone();
+        partitions.reverse();
+        for expected in [within_m, Cursor::after("m"), Cursor::after("t"), Cursor::default()] {
+            status.set_partitions(partitions.clone());
+            assert_eq!(status.cursor, expected);
+            partitions.pop();
+        }
+    }
 
     #[test]
     fn only_repeatedly_slow_rounds_lengthen_the_pause() {

@@ -7,12 +7,15 @@
 //! exact version that was evaluated, while the facts that made it due still hold.
 
 mod job;
+mod partition;
 mod scan;
+mod slice;
 mod tables;
 
 pub use job::{Report, Status};
 pub use lakeport_s3_format::lifecycle::{DAY, Expiry, Filter, Rule};
 pub use scan::{Action, Cursor, Finding, Page, Scan};
+pub use slice::{Slice, SlicePeers, SliceResult, Worker};
 pub use tables::{ImportedFiles, Imports, catalog_table_at, folders_of, has_delta_log};
 
 use lakeport_metadata::MetadataClient;
@@ -35,6 +38,9 @@ pub enum Error {
     /// It is not known which files the catalog's tables need, so none expires.
     #[error("can't determine which files the catalog's tables need: {0}")]
     Tables(String),
+    /// A part of the bucket could not be processed.
+    #[error("{0}")]
+    Partition(String),
 }
 
 impl From<lakeport_metadata::MetadataError> for Error {
@@ -53,7 +59,7 @@ impl HasClass for Error {
     fn class(&self) -> ErrorClass {
         match self {
             Self::Engine(error) => error.class(),
-            Self::Tables(_) => ErrorClass::Unavailable,
+            Self::Tables(_) | Self::Partition(_) => ErrorClass::Unavailable,
         }
     }
 }
@@ -69,4 +75,5 @@ pub struct Lifecycle {
     pub imported: Arc<dyn ImportedFiles>,
     /// The length of a day in rules: [`DAY`], except in tests.
     pub day: Duration,
+    pub worker: Worker,
 }

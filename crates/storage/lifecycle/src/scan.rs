@@ -46,13 +46,15 @@ pub struct Finding {
     /// What makes it due, for the index to check again. It lacks the bucket's revision.
     pub(crate) facts: Expiration,
     expires_delta_tables: bool,
+    /// The position after this version, and how many versions of its page were evaluated up to there.
+    pub(crate) resume: (Cursor, u64),
 }
 
 /// A position in a bucket's versions, with what is known of the newer versions of its key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Cursor {
-    key: String,
+    pub(crate) key: String,
     version: String,
     /// When the last version was written, which made the next one noncurrent.
     successor_ms: u64,
@@ -60,6 +62,13 @@ pub struct Cursor {
     /// The commit order of the key's current version. 0 in the cursor of an earlier release: its key waits for the next run.
     #[serde(default)]
     newest: u64,
+}
+
+impl Cursor {
+    /// The position after all versions of a key.
+    pub(crate) fn after(key: &str) -> Self {
+        Self { key: key.to_owned(), ..Self::default() }
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -97,15 +106,16 @@ impl Lifecycle {
 impl Scan<'_> {
     /// Evaluates the next page as of `now`.
     pub async fn page(&mut self, cursor: Cursor, now: TimestampMs) -> Result<Page, Error> {
-        let mut page = self.due_in_page(cursor, now).await?;
+        let mut page = self.due_in_page(cursor, None, now).await?;
         self.spare(&mut page.findings, now).await?;
         Ok(page)
     }
 
-    /// The same, without marking what must stay.
+    /// The same, without marking what must stay. The pass ends with the versions of `last_key`.
     pub(crate) async fn due_in_page(
         &self,
         mut cursor: Cursor,
+        last_key: Option<&str>,
         now: TimestampMs,
     ) -> Result<Page, Error> {
         let mut page = Page::default();
@@ -114,6 +124,9 @@ impl Scan<'_> {
         }
         let listed = self.list(self.common_prefix(), &cursor.key, &cursor.version, PAGE).await?;
         for (at, version) in listed.versions.iter().enumerate() {
+            if last_key.is_some_and(|last| version.key.as_str() > last) {
+                return Ok(page);
+            }
             page.n_scanned += 1;
             let action = match (version.is_latest, version.delete_marker) {
                 (true, false) => Some(Action::Expire),
@@ -127,14 +140,20 @@ impl Scan<'_> {
             if version.is_latest {
                 cursor.newest = version.commit_order;
             }
-            if let Some(action) = action {
-                page.findings.extend(self.due(version, action, &cursor, now).await?);
-            }
+            let finding = match action {
+                Some(action) => self.due(version, action, &cursor, now).await?,
+                None => None,
+            };
             cursor.successor_ms = version.modified.0;
             cursor.n_noncurrent = match version.is_latest {
                 true => 0,
                 false => cursor.n_noncurrent.saturating_add(u32::from(!version.delete_marker)),
             };
+            if let Some(finding) = finding {
+                let (key, version) = (version.key.clone(), version.version_id.clone());
+                let resume = (Cursor { key, version, ..cursor }, page.n_scanned);
+                page.findings.push(Finding { resume, ..finding });
+            }
         }
         page.next = listed.next.map(|(key, version)| Cursor { key, version, ..cursor });
         Ok(page)
@@ -219,6 +238,7 @@ impl Scan<'_> {
                     only_version: action == Action::RemoveMarker,
                 },
                 expires_delta_tables: rule.expires_delta_tables(),
+                resume: Default::default(),
             }));
         }
         Ok(None)
@@ -264,7 +284,7 @@ impl Scan<'_> {
         Ok(self.lifecycle.engine.list_versions(&request).await?)
     }
 
-    fn common_prefix(&self) -> String {
+    pub(crate) fn common_prefix(&self) -> String {
         let prefixes = self.rules.iter().map(|rule| rule.filter.prefix.clone());
         let common = |a: String, b: String| {
             a.chars().zip(b.chars()).take_while(|(a, b)| a == b).map(|(a, _)| a).collect()

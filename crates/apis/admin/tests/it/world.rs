@@ -202,6 +202,7 @@ impl World {
                 rules_of: |_| Vec::new(),
                 imported: Arc::new(NoCatalog),
                 day: lakeport_lifecycle::DAY,
+                worker: lakeport_lifecycle::Worker::default(),
             }),
             audit: audit.clone(),
             rewriter: Arc::clone(&rewriter),
