@@ -51,8 +51,8 @@ async fn count(
     }
     let buckets =
         store.metadata.control(Freshness::Confirmed).await?.buckets("", None, usize::MAX)?;
-    let before = std::mem::take(counted);
-    for bucket in buckets {
+    let (before, mut result) = (std::mem::take(counted), Ok(()));
+    'buckets: for bucket in buckets {
         let (mark, Ok(name)) = ((bucket.id, bucket.range_epoch), BucketName::new(bucket.name))
         else {
             continue;
@@ -65,10 +65,14 @@ async fn count(
                 Ok(_) if is_leader() => tokio::time::sleep(STEP_PAUSE).await,
                 Ok(_) => return Ok(()),
                 Err(Error::NoSuchBucket { .. }) => break,
-                Err(error) => return Err(error.into()),
+                // The index keeps the position of the count for the next round.
+                Err(error) => {
+                    result = Err(format!("bucket {name}: {error}").into());
+                    continue 'buckets;
+                }
             }
         }
         counted.insert(mark);
     }
-    Ok(())
+    result
 }

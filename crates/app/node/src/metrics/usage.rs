@@ -1,13 +1,16 @@
-//! Objects and bytes of each bucket, counted by listing it.
+//! Objects and bytes of each bucket, from the counters that the index keeps with every write. A store below feature
+//! level 12 has no counters, and its buckets are listed.
 //!
-//! A node counts the buckets of the index groups that it leads, and only when it is scraped. The series are rendered
+//! A node reports the buckets of the index groups that it leads, and only when it is scraped. The series are rendered
 //! here and not by the recorder, because they must disappear with their bucket.
 
+use futures::future::join_all;
 use lakeport_heal::Duties;
 use lakeport_object::{BucketHandle, Engine, Error, ListVersions};
-use lakeport_types::{BucketName, IndexGroupId};
+use lakeport_types::{BucketId, BucketName, IndexGroupId};
 use parking_lot::Mutex;
 use std::cmp::Reverse;
+use std::collections::HashMap;
 use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +23,8 @@ const FRESH_FOR: Duration = Duration::from_secs(10);
 const WAIT: Duration = Duration::from_millis(500);
 /// After that it pauses this many times as long as it works, which is a twentieth of a core.
 const REST_FACTOR: u32 = 20;
+/// Buckets whose counters are read at once, so that the reads share round trips.
+const CONCURRENCY: usize = 32;
 /// The largest buckets have a label of their own.
 const LABELS_MAX: usize = 1_000;
 /// A bucket's name can't have a space.
@@ -32,9 +37,20 @@ struct Counts {
     bytes: u64,
 }
 
+#[derive(Clone)]
 struct Counted {
     name: String,
+    id: BucketId,
     group: IndexGroupId,
+    /// The latest complete counts.
+    counts: Option<Counts>,
+    listing: Listing,
+}
+
+/// How far a bucket without counters has been listed. After an error the count continues there.
+#[derive(Clone, Default)]
+struct Listing {
+    markers: (String, String),
     counts: Counts,
 }
 
@@ -68,13 +84,10 @@ impl Usage {
             let _ = timeout(WAIT, count).await;
         }
         let last = self.last.lock();
-        let mut own = last.0.iter().filter(|bucket| self.duties.tends(bucket.group));
-        let mut rows: Vec<_> = own
-            .by_ref()
-            .take(LABELS_MAX)
-            .map(|bucket| (bucket.name.as_str(), bucket.counts))
-            .collect();
-        let others = own.map(|bucket| bucket.counts).reduce(|a, b| Counts {
+        let own = last.0.iter().filter(|bucket| self.duties.tends(bucket.group));
+        let mut own = own.filter_map(|bucket| Some((bucket.name.as_str(), bucket.counts?)));
+        let mut rows: Vec<_> = own.by_ref().take(LABELS_MAX).collect();
+        let others = own.map(|(_, counts)| counts).reduce(|a, b| Counts {
             objects: a.objects + b.objects,
             versions: a.versions + b.versions,
             bytes: a.bytes + b.bytes,
@@ -105,26 +118,84 @@ impl Usage {
     }
 
     async fn count_all(&self, began: Instant) -> Result<Vec<Counted>, Error> {
+        let has_counters = self.engine.has_change_log().await?;
+        let buckets = self.engine.list_buckets("", None, usize::MAX, |_| true).await?.buckets;
+        let mut previous: HashMap<String, Counted> =
+            self.last.lock().0.iter().map(|bucket| (bucket.name.clone(), bucket.clone())).collect();
         let mut counted = Vec::new();
-        for entry in self.engine.list_buckets("", None, usize::MAX, |_| true).await?.buckets {
-            // The store's own buckets have names that users can't give.
-            let Ok(name) = BucketName::new(&entry.name) else {
-                continue;
-            };
-            let bucket = self.engine.bucket(&name).await?;
-            if self.duties.tends(bucket.group) {
-                let counts = self.count(&bucket, began).await?;
-                counted.push(Counted { name: entry.name, group: bucket.group, counts });
+        for chunk in buckets.chunks(if has_counters { CONCURRENCY } else { 1 }) {
+            let (requested, mut reads) = (Instant::now(), Vec::new());
+            for entry in chunk {
+                reads.push(self.count(
+                    &entry.name,
+                    previous.remove(&entry.name),
+                    has_counters,
+                    began,
+                ));
+            }
+            counted.extend(join_all(reads).await.into_iter().flatten());
+            if has_counters {
+                rest(began, requested).await;
             }
         }
-        counted.sort_by_key(|bucket| Reverse(bucket.counts.bytes));
+        counted.sort_by_key(|bucket| Reverse(bucket.counts.map(|counts| counts.bytes)));
         Ok(counted)
     }
 
-    async fn count(&self, bucket: &BucketHandle, began: Instant) -> Result<Counts, Error> {
-        let (mut counts, mut next) = (Counts::default(), Some(Default::default()));
-        while let Some((key_marker, version_marker)) = next {
+    /// `None` if this node does not report the bucket. One that can't be counted now keeps its `previous` counts.
+    async fn count(
+        &self,
+        name: &str,
+        previous: Option<Counted>,
+        has_counters: bool,
+        began: Instant,
+    ) -> Option<Counted> {
+        // The store's own buckets have names that users can't give.
+        let name = BucketName::new(name).ok()?;
+        let Ok(bucket) = self.engine.bucket(&name).await else {
+            return previous;
+        };
+        if !self.duties.tends(bucket.group) {
+            return None;
+        }
+        let mut counted = previous.filter(|old| old.id == bucket.id).unwrap_or_else(|| Counted {
+            name: name.to_string(),
+            id: bucket.id,
+            group: bucket.group,
+            counts: None,
+            listing: Listing::default(),
+        });
+        let counts = match has_counters {
+            true => self.read_counters(&bucket).await,
+            false => self.list(&bucket, &mut counted.listing, began).await,
+        };
+        match counts {
+            Ok(counts) => counted.counts = counts.or(counted.counts),
+            Err(error) => {
+                tracing::debug!(bucket = %name, %error, "failed to read a bucket's usage")
+            }
+        }
+        Some(counted)
+    }
+
+    /// `None` until the job `bucket-usage` has counted a bucket of an earlier release.
+    async fn read_counters(&self, bucket: &BucketHandle) -> Result<Option<Counts>, Error> {
+        let usage = self.engine.bucket_usage(bucket).await?;
+        let counts =
+            Counts { objects: usage.objects, versions: usage.versions, bytes: usage.bytes };
+        Ok(usage.is_complete.then_some(counts))
+    }
+
+    async fn list(
+        &self,
+        bucket: &BucketHandle,
+        listing: &mut Listing,
+        began: Instant,
+    ) -> Result<Option<Counts>, Error> {
+        // A large bucket takes hours, and the upgrade may finish meanwhile.
+        while !self.engine.has_change_log().await? {
             let requested = Instant::now();
+            let (key_marker, version_marker) = listing.markers.clone();
             let request = ListVersions {
                 bucket,
                 prefix: String::new(),
@@ -135,15 +206,23 @@ impl Usage {
             };
             let page = self.engine.list_versions(&request).await?;
             for version in page.versions.iter().filter(|version| !version.delete_marker) {
-                counts.objects += u64::from(version.is_latest);
-                counts.versions += 1;
-                counts.bytes += version.size;
+                listing.counts.objects += u64::from(version.is_latest);
+                listing.counts.versions += 1;
+                listing.counts.bytes += version.size;
             }
-            next = page.next;
-            if began.elapsed() > WAIT {
-                sleep((requested.elapsed() * REST_FACTOR).min(FRESH_FOR)).await;
+            rest(began, requested).await;
+            match page.next {
+                Some(markers) => listing.markers = markers,
+                None => return Ok(Some(std::mem::take(listing).counts)),
             }
         }
-        Ok(counts)
+        self.read_counters(bucket).await
+    }
+}
+
+/// Slows down a count that `began` long ago, in proportion to the work since `requested`.
+async fn rest(began: Instant, requested: Instant) {
+    if began.elapsed() > WAIT {
+        sleep((requested.elapsed() * REST_FACTOR).min(FRESH_FOR)).await;
     }
 }
