@@ -160,6 +160,7 @@ def test_iceberg_recipients_users_and_cluster(console_store, tab, tmp_path):
     with pytest.raises(requests.HTTPError):
         read(profile, "hr.default.people")
     ui.follow("Cluster")
+    ui.see("lakeport admin backup configure")
     ui.click("Verify all data")
     ui.check("cluster", "Can lose any 2 drives, but no disk")
     expect(ui.page.get_by_role("cell", name="Verify", exact=True)).to_be_visible()

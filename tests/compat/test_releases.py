@@ -1,5 +1,6 @@
 """The binary opens the store that each release wrote, and still has each release's interface."""
 
+import re
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -47,9 +48,25 @@ def raise_feature_level(store):
     wait_for(lambda: cluster()["featureLevel"] == cluster()["nodes"][0]["featureLevel"], "the store is at this binary's feature level")
 
 
+def check_bucket_metrics(store):
+    """They agree with a listing, in a store with usage counters and in one from before them."""
+    s3 = store.s3()
+
+    def agree():
+        listed = set()
+        for name in (bucket["Name"] for bucket in s3.list_buckets()["Buckets"]):
+            versions = [one for page in s3.get_paginator("list_object_versions").paginate(Bucket=name) for one in page.get("Versions", [])]
+            counts = {"objects": sum(one["IsLatest"] for one in versions), "versions": len(versions), "size_bytes": sum(one["Size"] for one in versions)}
+            listed |= {(kind, name, str(count)) for kind, count in counts.items()}
+        return listed == set(re.findall(r'lakeport_bucket_(\w+){bucket="(.*)"} (\d+)', store.get("/_lakeport/metrics")[1]))
+
+    wait_for(agree, "the bucket metrics agree with the listings")
+
+
 def test_everything_stored_reads_the_same(sites, recorded):
     """While the store is held at the release's feature level, and after it has risen to this binary's."""
     store, standby = sites
+    check_bucket_metrics(store)
     assert list(release.contents(store, standby)) == expected(recorded)
     if standby:
         assert counted(store, "lakeport_replication_comparisons_total") == 0, "the standby's backlog comes from the change logs"
@@ -57,6 +74,7 @@ def test_everything_stored_reads_the_same(sites, recorded):
         standby.restart()
     raise_feature_level(store)
     store.restart()
+    check_bucket_metrics(store)
     if standby:
         distributed.connect(store, standby)
     assert list(release.contents(store, standby)) == [line for line in expected(recorded) if "delete of a pinned file" not in line]

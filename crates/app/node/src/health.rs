@@ -56,6 +56,8 @@ pub(crate) struct NodeHealth {
     pub(crate) jobs: JobHealth,
     pub(crate) rebuilds: crate::auto_rebuild::Notices,
     pub(crate) backup_notices: Arc<RwLock<Vec<String>>>,
+    pub(crate) layout_notices: Arc<RwLock<Vec<String>>>,
+    suggestions: RwLock<Vec<String>>,
     pub(crate) window_notices: RwLock<Vec<String>>,
     pub(crate) replication_notices: RwLock<Vec<String>>,
     kms: Arc<Kms>,
@@ -74,6 +76,8 @@ impl NodeHealth {
             jobs: JobHealth::new(node.node(), runner),
             rebuilds: Default::default(),
             backup_notices: Arc::default(),
+            layout_notices: Arc::default(),
+            suggestions: RwLock::default(),
             window_notices: RwLock::default(),
             replication_notices: RwLock::default(),
             kms,
@@ -106,6 +110,12 @@ impl NodeHealth {
                 tokio::time::sleep(health.until_next_look()).await;
             }
         });
+        jobs.spawn("suggestions", self, |health, job| async move {
+            loop {
+                job.round(health.update_suggestions()).await;
+                tokio::time::sleep(health.until_next_look()).await;
+            }
+        });
         jobs.spawn("voter-watch", self, Self::watch_votes);
         if let Some(peers) = &self.peers {
             let state = (Arc::clone(self), Arc::clone(peers));
@@ -117,6 +127,13 @@ impl NodeHealth {
                 }
             });
         }
+    }
+
+    async fn update_suggestions(&self) -> Result<(), Failure> {
+        let view = self.node.client().control(Freshness::Confirmed).await?;
+        let suggestions = crate::suggestions::suggestions(&view)?;
+        *self.suggestions.write() = suggestions;
+        Ok(())
     }
 
     /// Asks each index group which writes lack shards, so that health promises no more than these can lose.
@@ -453,9 +470,11 @@ impl Health for NodeHealth {
             reasons,
             notices: [
                 self.rebuilds.all(),
+                self.layout_notices.read().clone(),
                 self.backup_notices.read().clone(),
                 self.window_notices.read().clone(),
                 self.replication_notices.read().clone(),
+                self.suggestions.read().clone(),
             ]
             .concat(),
             clock_paused: readiness.clock_paused.is_some(),

@@ -46,6 +46,7 @@ mod service;
 mod setup;
 mod start;
 mod store;
+mod suggestions;
 mod survey;
 mod usage;
 mod watchdog;

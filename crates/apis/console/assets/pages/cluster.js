@@ -1,6 +1,6 @@
 import { admin, path } from "../api.js";
 import { button } from "../dialog.js";
-import { badge, card, empty, errorNotice, fill, go, h, heading, meter, muted, notice, row, stats, toast } from "../dom.js";
+import { badge, bullets, card, empty, errorNotice, fill, go, h, heading, meter, muted, notice, row, stats, toast } from "../dom.js";
 import { bytes, duration, localTime, plural, sum, time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
 import { may } from "../permissions.js";
@@ -31,6 +31,12 @@ export function healthNotice({ cluster_ok: isOk, reasons, can_lose_drives: drive
   }
   if (!drives) margin = drives == null ? "How much can be lost is unknown." : "The next drive failure loses data.";
   return notice(tone, h("strong", null, word), isOk && ` ${margin}`, [...reasons, ...zoneLines(zones)].map((reason) => h("p", null, reason)));
+}
+
+/** Text in backticks is a command. */
+function noticesCard(notices) {
+  const line = (text) => (text[0].toUpperCase() + text.slice(1)).split("`").map((part, n) => (n % 2 ? h("code", null, part) : part));
+  return notices.length > 0 && card("Suggestions and notices", bullets(notices.map(line)));
 }
 
 function zoneLines(zones) {
@@ -91,10 +97,15 @@ export async function clusterPage() {
       && button("Stop", act(path`/jobs/${job.id}/stop`, "Job stopped."), { subject: `job ${job.id}` })),
   ], [], { pageSize: 10, ifEmpty: empty("No jobs", "Heal, rebalance and scrub start by themselves when they are needed.") });
   const jobsCard = card("Jobs", jobs, button("Verify all data", act("/census", "Verification started.")), button("Heal now", act("/heal", "Heal started.")));
-  const live = h("div.stack");
+  const [live, notices] = [h("div.stack"), h("div")];
+  let shownNotices;
   const load = async () => {
     const [info, list] = await Promise.all([admin("GET", "/info"), may("admin:Heal") ? admin("GET", "/jobs") : null]);
     fill(live, status(info), list?.silentNodes?.length > 0 && notice("warn", `The jobs of nodes ${list.silentNodes.join(", ")} are unknown.`));
+    const texts = info.health.notices ?? [];
+    // Redrawing would clear the selection of a command that is being copied.
+    if (shownNotices !== texts.join()) fill(notices, noticesCard(texts));
+    [shownNotices, notices.hidden] = [texts.join(), !texts.length];
     jobsCard.hidden = !list;
     if (!jobs.querySelector("tbody").contains(document.activeElement)) jobs.setRows((list?.jobs ?? []).toSorted((a, b) => b.startedMs - a.startedMs));
   };
@@ -102,5 +113,5 @@ export async function clusterPage() {
   const poll = () => setTimeout(() => live.isConnected && load().catch((error) => fill(live, errorNotice(error))).then(poll), REFRESH_MS);
   await load();
   poll();
-  return [heading("Cluster", { subtitle: "Updates every five seconds." }), live, jobsCard];
+  return [heading("Cluster", { subtitle: "Updates every five seconds." }), live, notices, jobsCard];
 }

@@ -27,6 +27,7 @@ export async function overviewPage() {
   return [
     heading("Overview"),
     healthNotice(info.health),
+    info.health.notices && h("p", null, link(`Suggestions and notices (${info.health.notices.length})`, ["cluster"])),
     stats([
       ["Shares", link(count(counts.shares), ["shares"])],
       ["Shared tables", count(counts.sharedTables)],

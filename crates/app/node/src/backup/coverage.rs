@@ -100,7 +100,18 @@ impl Retention {
     }
 }
 
-pub(super) fn notices(coverage: BackupCoverage) -> Vec<String> {
+pub(super) fn notices(config: Option<&Config>, coverage: Option<BackupCoverage>) -> Vec<String> {
+    let configure =
+        "`lakeport admin backup configure ALIAS LOCATION --key-file backup.key --every 1h`";
+    let Some((config, mut coverage)) = config.zip(coverage) else {
+        return vec![format!(
+            "the metadata is not backed up: create a key with `openssl rand -hex 32 > backup.key` unless you have one, and \
+             run {configure}"
+        )];
+    };
+    if config.every.is_none() {
+        coverage.warnings.push(format!("backups have no schedule: run {configure}"));
+    }
     let mut covers = format!("backups cover {}", coverage.contents);
     if let Some(until) = coverage.shards_until {
         covers = format!("{covers}; the newest has all its shards until {until}");

@@ -48,7 +48,7 @@ impl Backups {
         let success = success.filter(|ms| !is_future(*ms, now));
         *last_good = success.or(view.cluster()?.map(|cluster| cluster.bootstrapped.0));
         let coverage = self.coverage(&view, config.as_ref(), &status)?;
-        *self.notices.write() = coverage.map(notices).unwrap_or_default();
+        *self.notices.write() = notices(config.as_ref(), coverage);
         let is_scheduler = !is_paused && self.node.runs_jobs_of(Plane::Control);
         let has_lapsed =
             is_scheduler && view.cluster_time().is_ok() && self.with_lapse(&view)?.is_some();

@@ -1,0 +1,111 @@
+//! Health notices for protections that are off, each with the command that turns it on. The jobs of automatic rebuilds and
+//! of backups add their own.
+//!
+//! Health needs no authentication, so nothing here mentions auditing, encryption or access control.
+
+use crate::layout::Layout;
+use lakeport_metadata::control::{ClusterMap, ControlView, Node, ReadError};
+use lakeport_proto::control::NodeState;
+use lakeport_settings::{
+    ICEBERG_UNDROP_PERIOD, RANGES_AUTO, REBALANCE, REBUILD_AFTER, REBUILD_MAX_DRIVES,
+    REBUILD_MAX_NODES, REPLICA_RECOVERY_WINDOW, SCRUB_EVERY,
+};
+
+pub(crate) fn suggestions(view: &ControlView) -> Result<Vec<String>, ReadError> {
+    let Some(map) = view.map()? else {
+        return Ok(Vec::new());
+    };
+    let has_data = |node: &&Node| node.state != NodeState::NodeRemoved && !map.is_witness(node.id);
+    let nodes: Vec<&Node> = map.nodes.values().filter(has_data).collect();
+    let mut notices = never_enabled(view, nodes.len() > 1)?;
+    notices.extend(disabled(view, nodes.len() > 1)?);
+    notices.extend(metadata_on_data_drives(&map, &nodes));
+    Ok(notices)
+}
+
+/// Settings that are off by default, and that nobody has decided on.
+fn never_enabled(view: &ControlView, is_cluster: bool) -> Result<Vec<String>, ReadError> {
+    // A standby gets the catalog's settings from its primary.
+    let has_catalog = !view.is_read_only() && !view.warehouses(None, 1)?.is_empty();
+    let mut notices = Vec::new();
+    for (applies, name, value, effect) in [
+        (
+            is_cluster,
+            RANGES_AUTO.name(),
+            "on-demand",
+            "large or busy buckets are not split over index groups",
+        ),
+        (
+            has_catalog,
+            ICEBERG_UNDROP_PERIOD.name(),
+            "7d",
+            "dropped Iceberg tables can't be undropped",
+        ),
+    ] {
+        if applies && view.setting_value(name)?.is_none() {
+            notices.push(format!(
+                "{effect}: run `lakeport admin config set ALIAS {name} {value}`; the value `off` hides this notice"
+            ));
+        }
+    }
+    Ok(notices)
+}
+
+/// Settings that are on by default, and that were turned off.
+fn disabled(view: &ControlView, is_cluster: bool) -> Result<Vec<String>, ReadError> {
+    let rebuilds = REBUILD_AFTER.try_get(view)?.is_some();
+    let settings = [
+        (
+            SCRUB_EVERY.try_get(view)?.is_none(),
+            SCRUB_EVERY.name(),
+            "the scrub is off, so damage in data that nobody reads goes unnoticed",
+        ),
+        (
+            !REBALANCE.try_get(view)?,
+            REBALANCE.name(),
+            "rebalancing is off, so shards, voters and leaders are not spread evenly",
+        ),
+        (
+            rebuilds && REBUILD_MAX_DRIVES.try_get(view)? == 0,
+            REBUILD_MAX_DRIVES.name(),
+            "failed drives are not rebuilt automatically",
+        ),
+        (
+            rebuilds && is_cluster && REBUILD_MAX_NODES.try_get(view)? == 0,
+            REBUILD_MAX_NODES.name(),
+            "failed nodes are not rebuilt automatically",
+        ),
+        (
+            REPLICA_RECOVERY_WINDOW.try_get(view)?.is_none(),
+            REPLICA_RECOVERY_WINDOW.name(),
+            "replicas do not keep what their primary deletes or overwrites",
+        ),
+    ];
+    let off = settings.into_iter().filter(|(is_off, ..)| *is_off);
+    let notices = off.map(|(_, name, effect)| {
+        format!("{effect}: run `lakeport admin config reset ALIAS {name}`")
+    });
+    Ok(notices.collect())
+}
+
+/// The flags are those for one node, because nodes restart one at a time. They name a live copy, from which the empty
+/// directories are filled: without it the node would find no metadata.
+fn metadata_on_data_drives(map: &ClusterMap, nodes: &[&Node]) -> Option<String> {
+    let mut affected = nodes.iter().filter(|node| node.may_take()).filter_map(|node| {
+        let copies = node.metadata_copies.as_ref().filter(|copies| !copies.is_fixed)?;
+        Some((map.drives.get(copies.drives.first()?)?, copies.drives.len()))
+    });
+    let (drive, n_copies) = affected.next()?;
+    // As many copies as now, so that the node survives as many failures.
+    let flash: Vec<String> = (1..=n_copies).map(|n| format!("--meta-dir FLASH{n}")).collect();
+    let (flash, n_live) = (flash.join(" "), n_copies + 1);
+    let (node, n_others) = (drive.node, affected.count());
+    let others = if n_others > 0 { format!(" and {n_others} more") } else { String::new() };
+    let copy = Layout::new(&drive.label).meta().display().to_string();
+    Some(format!(
+        "the metadata of node {node}{others} is on the data drives, which slows down a large store on hard disks: restart \
+         node {node} with `--meta-dir '{}' {flash}`, and again without the first when \
+         lakeport_kv_mirror_live_copies is {n_live} (see docs/operations/cluster.md)",
+        copy.replace('\'', r"'\''")
+    ))
+}
