@@ -19,7 +19,7 @@ from cluster import Cluster, trim, wait_for
 from faults import throttles
 from history import History
 from load.archive import SHELVES, Archive
-from load.backups import Backups, drill
+from load.backup_client import Backups, drill
 from load.catalog import Catalog
 from load.clients import Clients, Load
 from load.copies import Copies

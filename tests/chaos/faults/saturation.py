@@ -41,8 +41,8 @@ def overload(cluster: Cluster, chance: random.Random, n_clients: int, size: int,
     offsets = {node: node.log_file.stat().st_size for node in cluster.nodes}
 
     def client(n: int) -> Counter[str]:
-        put, get, delete = (signers[n % len(signers)].generate_presigned_url(f"{verb}_object", {"Bucket": BUCKETS[n % len(BUCKETS)], "Key": f"{folder}/{n}"})
-                            for verb in ("put", "get", "delete"))
+        s3, place = signers[n % len(signers)], {"Bucket": BUCKETS[n % len(BUCKETS)], "Key": f"{folder}/{n}"}
+        put, get, delete = (s3.generate_presigned_url(f"{verb}_object", place) for verb in ("put", "get", "delete"))
         outcomes: Counter[str] = Counter()
         while not is_over.is_set():
             is_read = outcomes["ok"] and chance.random() >= write_share
