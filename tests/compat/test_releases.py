@@ -56,7 +56,8 @@ def check_bucket_metrics(store):
         listed = set()
         for name in (bucket["Name"] for bucket in s3.list_buckets()["Buckets"]):
             versions = [one for page in s3.get_paginator("list_object_versions").paginate(Bucket=name) for one in page.get("Versions", [])]
-            counts = {"objects": sum(one["IsLatest"] for one in versions), "versions": len(versions), "size_bytes": sum(one["Size"] for one in versions)}
+            counts = {"objects": sum(one["IsLatest"] for one in versions), "versions": len(versions),
+                      "size_bytes": sum(one["Size"] for one in versions)}
             listed |= {(kind, name, str(count)) for kind, count in counts.items()}
         return listed == set(re.findall(r'lakeport_bucket_(\w+){bucket="(.*)"} (\d+)', store.get("/_lakeport/metrics")[1]))
 

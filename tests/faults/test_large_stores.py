@@ -13,7 +13,8 @@ BUCKET = "logs"
 
 
 def metric(store, name):
-    return sum(float(value) for value in re.findall(rf"^lakeport_{name}(?:{{.*}})? (\S+)$", store.get("/_lakeport/metrics")[1], re.MULTILINE))
+    text = store.get("/_lakeport/metrics")[1]
+    return sum(float(value) for value in re.findall(rf"^lakeport_{name}(?:{{.*}})? (\S+)$", text, re.MULTILINE))
 
 
 def keys(store):
@@ -119,7 +120,8 @@ def test_each_suggested_command_turns_its_protection_on(make_cluster, tmp_path):
     store = four_nodes(make_cluster)[0]
     store.cli("table", "warehouse", "create", "it", "lake")
     store.cli("admin", "config", "reset", "it", "ranges.auto")
-    off = {"scrub.every": "off", "rebalance": "off", "rebuild.max_drives": "0", "rebuild.max_nodes": "0", "replication.recovery_window": "off"}
+    off = {"scrub.every": "off", "rebalance": "off", "rebuild.max_drives": "0", "rebuild.max_nodes": "0",
+           "replication.recovery_window": "off"}
     for name, value in off.items():
         store.cli("admin", "config", "set", "it", name, value)
     wait_for(lambda: all(notice(store, name) for name in off) and not store.health()["reasons"], "suggestions are not problems")
@@ -154,7 +156,7 @@ def test_the_suggested_flags_move_the_metadata_off_the_drives(make_store, make_c
         assert store.terminate() == 0
         store.args = args + added
         store.start()
-        wait_for(lambda n=len(added) // 2: metric(store, "kv_mirror_live_copies") == n, "every directory has a live copy")
+        wait_for(lambda added=added: metric(store, "kv_mirror_live_copies") == len(added) // 2, "every directory has a live copy")
     for drive in store.drives:
         shutil.rmtree(drive / "lakeport" / "meta", ignore_errors=True)
     store.restart()

@@ -5,6 +5,7 @@ use crate::health::NodeHealth;
 use async_trait::async_trait;
 use lakeport_audit::Audit;
 use lakeport_catalog::extension::{Borrowed, CatalogApi};
+use lakeport_env::Priority;
 use lakeport_gateway::Health;
 use lakeport_lifecycle::{
     DAY, ImportedFiles, Imports, Lifecycle, Slice, SlicePeers, SliceResult, Worker,
@@ -89,7 +90,8 @@ impl Service for SliceService {
             .map_err(|e| Refusal::NotUnderstood(e.to_string()))?;
         let lifecycle = Arc::clone(&self.lifecycle);
         // The slice outlives a caller that goes away, so that its deletions reach the audit log.
-        let result = self.runtime.spawn(async move { lifecycle.run_slice(slice).await }).await;
+        let work = Priority::Background.scope(async move { lifecycle.run_slice(slice).await });
+        let result = self.runtime.spawn(work).await;
         let result = result.map_err(|e| Refusal::NotNow(e.to_string()))?;
         Ok(Frame::of(serde_json::to_vec(&result).unwrap_or_default()))
     }
