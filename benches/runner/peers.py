@@ -32,13 +32,20 @@ class Store:
     # The CA's certificate, with TLS.
     ca: Path | None
     processes: list["subprocess.Popen[bytes]"] = field(default_factory=list)
+    # For nodes in namespaces of their own: the address of each, and the words in front of its command.
+    hosts: list[str] = field(default_factory=list)
+    wrappers: list[list[str]] = field(default_factory=list)
+    env: dict[str, str] = field(default_factory=dict)
+
+    def host(self, node: int) -> str:
+        return self.hosts[node] if self.hosts else HOST
 
     @property
     def address(self) -> str:
-        return f"{HOST}:{self.ports[0]}"
+        return f"{self.host(0)}:{self.ports[0]}"
 
     def url(self, node: int = 0) -> str:
-        return f"{'https' if self.ca else 'http'}://{HOST}:{self.ports[node]}"
+        return f"{'https' if self.ca else 'http'}://{self.host(node)}:{self.ports[node]}"
 
     def start(self, binary: Path, certs: Path) -> None:
         folders = [self.home / f"n{n}" / f"d{d}" for n in range(len(self.ports)) for d in range(DRIVES)]
@@ -51,10 +58,11 @@ class Store:
         else:
             env |= {"LAKEPORT_ALLOW_FOLDERS": "true", "LAKEPORT_CONSOLE_ADDRESS": "off", "LAKEPORT_JOIN_SECRET": secrets.token_hex(32)}
         for n, port in enumerate(self.ports):
-            own = {"LAKEPORT_CLUSTER_ADDRESS": f"{HOST}:{free_port()}", "LAKEPORT_STATE_DIR": str(self.home / f"state{n}")}
-            command = [str(binary), "server", "--address", f"{HOST}:{port}", *(["--certs-dir", str(certs)] if self.ca else []), *drives]
+            host, wrapper = self.host(n), self.wrappers[n] if self.wrappers else []
+            own = {"LAKEPORT_CLUSTER_ADDRESS": f"{host}:{free_port()}", "LAKEPORT_STATE_DIR": str(self.home / f"state{n}")}
+            command = [str(binary), "server", "--address", f"{host}:{port}", *(["--certs-dir", str(certs)] if self.ca else []), *drives]
             with open(self.home / "server.log", "ab") as log:
-                self.processes.append(subprocess.Popen(command, env=env | own, stdout=log, stderr=log))
+                self.processes.append(subprocess.Popen(wrapper + command, env=env | own | self.env, stdout=log, stderr=log))
 
     def wait_ready(self) -> None:
         deadline = time.monotonic() + START_LIMIT_S
@@ -79,6 +87,13 @@ class Store:
             raise Fault(f"{' '.join(args)}: {done.stderr}")
         return done.stdout
 
+    def match_minio(self, context: Context) -> None:
+        """Gives Lakeport the alias `it`, and MinIO's geometry."""
+        self.cli(context, "alias", "set", "it", self.url(), ROOT, ROOT, *(["--ca-file", str(self.ca)] if self.ca else []))
+        if len(self.ports) > 1:
+            self.cli(context, "admin", "config", "set", "it", "storage.standard", "12+4")
+            self.cli(context, "admin", "cluster", "expand", "it", "--apply", "--force")
+
     def cpu_seconds(self) -> float:
         stats = [Path(f"/proc/{process.pid}/stat").read_text().rsplit(")", 1)[1].split() for process in self.processes]
         return sum(int(stat[11]) + int(stat[12]) for stat in stats) / os.sysconf("SC_CLK_TCK")
@@ -91,9 +106,9 @@ class Store:
                     os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
-def unavailable() -> str | None:
+def unavailable(needs_minio: bool = True) -> str | None:
     """Why the comparison can't run here."""
-    if not shutil.which("minio"):
+    if needs_minio and not shutil.which("minio"):
         return "minio is not on the PATH (`make bench` installs it if micromamba or conda is there)"
     return "it needs root for a network namespace" if os.geteuid() else None
 
@@ -140,10 +155,7 @@ def both_stores(context: Context, n_nodes: int, tls: bool) -> Iterator[tuple[Sto
         theirs.start(Path("minio"), home / "certs")
         for store in ours, theirs:
             store.wait_ready()
-        ours.cli(context, "alias", "set", "it", ours.url(), ROOT, ROOT, *(["--ca-file", str(ca)] if ca else []))
-        if n_nodes > 1:
-            ours.cli(context, "admin", "config", "set", "it", "storage.standard", "12+4")
-            ours.cli(context, "admin", "cluster", "expand", "it", "--apply", "--force")
+        ours.match_minio(context)
         for store in ours, theirs:
             store.load(context, "bucket")
         yield ours, theirs

@@ -12,6 +12,8 @@ pub(crate) enum Operation {
     Bucket,
     Put,
     Get,
+    /// GETs of the keys and PUTs of new ones, over several addresses. Failures are counted.
+    Offer,
     /// GET of `range_bytes` at a random multiple of them.
     Range,
     /// Reads every key once and compares every byte.
@@ -51,6 +53,11 @@ pub(crate) struct Args {
     /// Where every range begins, instead of anywhere.
     pub(crate) range_from: Option<usize>,
     pub(crate) page: usize,
+    /// Requests per second of `offer`.
+    pub(crate) rate: Option<f64>,
+    /// One of so many of its requests is a GET. The others are PUTs of `upload_size` bytes.
+    pub(crate) download_every: u64,
+    pub(crate) upload_size: usize,
     /// Whether the payload of a PUT is hashed into the signature.
     pub(crate) signed_payload: bool,
     /// Whether requests carry a signature at all; a static server wants none.
@@ -71,6 +78,7 @@ pub(crate) const USAGE: &str =
   [--clients 16] [--seconds 5] [--warmup-seconds 0] [--count N] [--range-bytes 65536]
   [--range-step 65536] [--range-from N] [--page 1000] [--signed-payload yes|no] [--anonymous yes|no] [--pids 1,2]
   [--directory DIR] [--target /PATH?QUERY] [--ca-file PEM]
+bench-load offer --address HOST:PORT,… [--rate PER_SECOND] [--download-every 1] [--upload-size 4096] …
 bench-load catalog …: has a usage of its own";
 
 impl Args {
@@ -79,6 +87,7 @@ impl Args {
             Some("bucket") => Operation::Bucket,
             Some("put") => Operation::Put,
             Some("get") => Operation::Get,
+            Some("offer") => Operation::Offer,
             Some("range") => Operation::Range,
             Some("verify") => Operation::Verify,
             Some("list") => Operation::List,
@@ -104,6 +113,9 @@ impl Args {
             range_step: 64 << 10,
             range_from: None,
             page: 1000,
+            rate: None,
+            download_every: 1,
+            upload_size: 4096,
             signed_payload: false,
             anonymous: false,
             target: None,
@@ -148,6 +160,12 @@ impl Args {
             "--range-bytes" => self.range_bytes = small()?,
             "--range-step" => self.range_step = small()?.max(1),
             "--range-from" => self.range_from = Some(small()?),
+            "--rate" => {
+                let rate = value.parse().ok().filter(|rate: &f64| rate.is_normal() && *rate > 0.0);
+                self.rate = Some(rate.ok_or_else(|| fault(&"expected a positive number"))?);
+            }
+            "--download-every" => self.download_every = number()?.max(1),
+            "--upload-size" => self.upload_size = small()?,
             "--page" => self.page = small()?,
             "--signed-payload" => self.signed_payload = yes()?,
             "--anonymous" => self.anonymous = yes()?,

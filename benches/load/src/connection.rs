@@ -2,6 +2,7 @@
 
 use crate::transport::{Stream, connect};
 use rustls::ClientConfig;
+use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ pub(crate) struct Connection {
     filled: std::ops::Range<usize>,
     /// Entity tag of the last answer.
     tag: String,
+    status: Option<u16>,
 }
 
 pub(crate) struct Answer {
@@ -39,6 +41,7 @@ impl Connection {
             buffer: vec![0; READ_BYTES],
             filled: 0..0,
             tag: String::new(),
+            status: None,
         }
     }
 
@@ -49,6 +52,16 @@ impl Connection {
     /// The entity tag of the last answer; empty if it had none.
     pub(crate) fn tag(&self) -> &str {
         &self.tag
+    }
+
+    /// The status of the last request's response, even if its body then broke off.
+    pub(crate) fn status(&self) -> Option<u16> {
+        self.status
+    }
+
+    /// The next request connects again.
+    pub(crate) fn close(&mut self) {
+        self.stream = None;
     }
 
     /// Sends a request and reads its whole answer, of which `sink` sees the body.
@@ -74,12 +87,19 @@ impl Connection {
         body: &[u8],
         sink: &mut dyn FnMut(&[u8]),
     ) -> io::Result<Answer> {
+        self.status = None;
         if self.stream.is_none() {
             self.stream = Some(connect(&self.address, self.tls.as_ref())?);
             self.filled = 0..0;
         }
-        self.send(head, body)?;
+        // A server may respond and close before it has read the body.
+        let is_closed = match self.send(head, body) {
+            Ok(()) => false,
+            Err(error) if matches!(error.kind(), BrokenPipe | ConnectionReset) => true,
+            Err(error) => return Err(error),
+        };
         let (status, framing, close) = self.read_head()?;
+        self.status = Some(status);
         let body_bytes = match framing {
             Framing::Length(n) => {
                 self.read_exactly(n, sink)?;
@@ -87,7 +107,7 @@ impl Connection {
             }
             Framing::Chunked => self.read_chunks(sink)?,
         };
-        if close {
+        if close || is_closed {
             self.stream = None;
         }
         Ok(Answer { status, body_bytes })

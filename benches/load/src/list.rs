@@ -59,7 +59,7 @@ pub(crate) fn run(args: &Args) -> Result<Listed, String> {
     }
 }
 
-fn text_of<'a>(page: &'a str, name: &str) -> Option<&'a str> {
+pub(crate) fn text_of<'a>(page: &'a str, name: &str) -> Option<&'a str> {
     let behind = page.split_once(&format!("<{name}>"))?.1;
     Some(behind.split_once(&format!("</{name}>"))?.0)
 }

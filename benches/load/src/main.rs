@@ -14,6 +14,7 @@ mod connection;
 mod disk;
 mod list;
 mod measured;
+mod offer;
 mod process;
 mod sign;
 mod transport;
@@ -50,6 +51,7 @@ fn run(words: impl Iterator<Item = String>) -> Result<Value, String> {
     let args = Args::parse(words)?;
     match args.operation {
         Operation::Bucket => make_bucket(&args),
+        Operation::Offer => Ok(offer::run(&args)),
         Operation::List => list(&args),
         Operation::DiskRead | Operation::DiskWrite => disk(&args).map_err(|e| e.to_string()),
         Operation::Files => files(&args).map_err(|e| e.to_string()),
