@@ -26,6 +26,8 @@ use lakeport_metadata::control::ControlView;
 use lakeport_object::BucketHandle;
 use lakeport_proto::control::{ChangeEntries, EntryChange, EntryRow};
 use propose::Proposed;
+use std::time::Duration;
+use uuid::Uuid;
 
 /// How often a change is validated before it fails as a conflict. With commit locks the second
 /// attempt is usually the last. Without them commits race: with four writers on one table, one
@@ -34,6 +36,9 @@ const ATTEMPTS_MAX: usize = 64;
 
 /// How many metadata files of one transaction are written concurrently.
 const FILES_AT_ONCE: usize = 8;
+
+/// How often a queued commit checks that control state is available. Few wait that long.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 #[async_trait]
 pub(crate) trait Request: Send + Sync {
@@ -70,6 +75,27 @@ pub(crate) enum Changed<T> {
 }
 
 impl CatalogApi {
+    /// Queues for the commit lock of tables or views, and fails if control state becomes unavailable
+    /// meanwhile. Otherwise each queued commit would wait for the time-outs of all those before it.
+    pub(crate) async fn lock_for_commit(
+        &self,
+        warehouse: Uuid,
+        names: &[(&[String], &str)],
+    ) -> Result<CommitLock, Error> {
+        let outage = async {
+            loop {
+                tokio::time::sleep(CHECK_EVERY).await;
+                if let Err(error) = self.view().await {
+                    return error;
+                }
+            }
+        };
+        tokio::select! {
+            lock = self.commit_locks.take(warehouse, names) => Ok(lock),
+            error = outage => Err(error),
+        }
+    }
+
     /// Validates and commits a request, and retries it after a lost race.
     ///
     /// # Durability

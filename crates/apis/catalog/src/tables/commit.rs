@@ -118,7 +118,7 @@ async fn execute(
     let api = &req.api;
     let names = commits.iter().map(|c| (&c.levels[..], &c.name[..]));
     let names: Vec<_> = names.collect();
-    let commit_lock = api.commit_locks.take(warehouse.id, &names).await;
+    let commit_lock = api.lock_for_commit(warehouse.id, &names).await?;
     let request = Commits { req, warehouse, commits: &commits, commit_lock: &commit_lock };
     let once = req.once.as_ref();
     let principal = req.principal();
