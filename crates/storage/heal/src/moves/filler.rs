@@ -179,7 +179,7 @@ impl Filling<'_> {
     /// Copies every referenced write to the new drives. A write that fails is skipped, and fails
     /// the attempt at the end.
     async fn bring_all(&self, begun: &BegunWrites, depth: Depth) -> Result<(), MoveError> {
-        let limits = self.shared.rebuild_limits(&*self.shared.map().await?);
+        let limits = self.shared.rebuild_limits(&*self.shared.check_placed(&self.placed).await?);
         let _guard = self.shared.filling.take(limits.moved_groups).await;
         let mut left = Left::default();
         for home in begun.homes() {
