@@ -160,6 +160,20 @@ def test_a_copy_is_converted_with_its_window_and_stays_encrypted(site):
     assert not site.has_plaintext()
 
 
+def test_an_unreadable_chunk_does_not_keep_the_others_in_plaintext(site):
+    primary, _, service = site.begin()
+    bad = min(chunk for key in "abc" for chunk in site.put(key, 5 * BODY))
+    service.refuse = lambda *request: "AccessDenied" if request == ("GET", bad) else None
+    # With this limit, each chunk is a page of its own.
+    replication(primary, "update", "s3", "--encrypt", "--bandwidth", "100KB")
+    wait_for(lambda: "AccessDenied" in site.state().get("error", ""), "the conversion reports the chunk")
+    assert sum(SECRET in stored for stored in list(service.objects.values())) == 1
+    assert site.state()["hasPlaintext"]
+    service.refuse = lambda *_: None
+    wait_for(lambda: site.state().get("hasPlaintext") is False, "the copy is encrypted")
+    assert not site.has_plaintext()
+
+
 def test_a_rebuild_names_its_losses_and_their_tables(site):
     primary, s3, service = site.begin()
     primary.cli("table", "warehouse", "create", "it", "lake")

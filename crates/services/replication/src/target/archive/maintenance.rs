@@ -21,6 +21,8 @@ const CONVERSION: &str = "encryption";
 const CHECK_EVERY: Duration = Duration::from_secs(3);
 /// A step may take as long as the round before it, so that it keeps up with the deletes, but no longer than this.
 const STEP_MAX: Duration = Duration::from_secs(30);
+/// The conversion passes this many chunks that fail, and retries them with each page. More are a fault of the service.
+const FAILED_MAX: usize = ITEMS_AT_ONCE;
 
 #[derive(Default)]
 pub(super) struct Maintenance {
@@ -29,6 +31,8 @@ pub(super) struct Maintenance {
     window: Option<CopyWindow>,
     oldest_ms: Option<u64>,
     conversion: Conversion,
+    /// Chunks that the conversion has passed and must retry. Its stored position stays before them.
+    failed: Vec<String>,
     /// Set while chunks are left to convert.
     convert_at: Option<Instant>,
     checked: Option<Instant>,
@@ -124,11 +128,12 @@ impl Archive {
         while state.convert_at.is_some_and(|at| at <= Instant::now()) {
             let (start, chunks) =
                 (Instant::now(), self.chunks_after(&state.conversion.after).await?);
-            let work = chunks.iter().map(|(name, _)| self.encrypt(name).boxed()).collect();
-            run_all(ITEMS_AT_ONCE, work).await?;
+            self.encrypt_page(&chunks, &mut state.failed).await?;
             let after = chunks.last().map(|(name, _)| name.clone());
             let next = Conversion { is_done: after.is_none(), after: after.unwrap_or_default() };
-            self.write(CONVERSION, &next).await?;
+            if state.failed.is_empty() {
+                self.write(CONVERSION, &next).await?;
+            }
             let bytes: u64 = chunks.iter().map(|(_, size)| size).sum();
             let pause =
                 Duration::from_millis((bytes * 1_000).checked_div(self.bandwidth).unwrap_or(0));
@@ -137,6 +142,24 @@ impl Archive {
                 break;
             }
         }
+        Ok(())
+    }
+
+    /// Encrypts a page and the chunks that failed before. The last page is empty, and fails while any of those do.
+    async fn encrypt_page(&self, page: &[(String, u64)], failed: &mut Vec<String>) -> Result<()> {
+        let mut names = failed.clone();
+        names.extend(page.iter().map(|(name, _)| name.clone()));
+        let work = names.iter().map(|name| self.encrypt(name).map(Ok).boxed()).collect();
+        let results = run_all(ITEMS_AT_ONCE, work).await?;
+        let mut left = Vec::new();
+        for (name, result) in names.into_iter().zip(results) {
+            match result {
+                Ok(()) => {}
+                Err(error) if page.is_empty() || left.len() == FAILED_MAX => return Err(error),
+                Err(_) => left.push(name),
+            }
+        }
+        *failed = left;
         Ok(())
     }
 
