@@ -232,7 +232,8 @@ impl Sides<'_> {
         }
         let theirs = self.target.call(0, Call::BucketDigest(bucket.clone())).await?.digests.pop();
         let own = self.node.export_bucket(bucket).await?.map(bucket_digest);
-        Ok((own != theirs).then_some(REPLACED))
+        // A bucket that the replica lists, but whose index group has lost it, has no settings to lose.
+        Ok((theirs.is_some() && own != theirs).then_some(REPLACED))
     }
 
     async fn versions(&self, listed: Vec<Item>, out: &mut Changes) -> Result<()> {

@@ -179,14 +179,17 @@ impl Replication {
                 return self.store(self.sealed(INSPECTION_KEY, &spec.key), None).await;
             }
             let mut secrets = self.without_replicas(&view)?;
-            secrets.extend([
-                self.sealed(SOURCE_KEY, &spec.key),
-                removal(REBUILD),
-                removal(INSPECTION_KEY),
-            ]);
+            secrets.extend([self.sealed(SOURCE_KEY, &spec.key), removal(REBUILD)]);
+            let inspection = self.inspection_key(&view)?;
+            // A request that was delayed must not undo the one that replaced it.
+            if inspection.as_ref().is_some_and(|key| *key != spec.key) {
+                return Err(Error::conflict(
+                    "another `replication add` has reached this store meanwhile",
+                    "try again; a primary of an earlier release must wait ten minutes first",
+                ));
+            }
             // A primary of an earlier release neither inspects nor replaces marks.
-            let is_inspected = view.sealed_secret(INSPECTION_KEY)?.is_some();
-            let standby = if site.family != family || !is_inspected {
+            let standby = if site.family != family || inspection.is_none() {
                 self.with_timelines(as_standby(&site, spec.epoch), Timelines::default()).await?
             } else if has_own_writes(&site) {
                 self.demoted(&site, spec.epoch).await?
@@ -527,11 +530,7 @@ impl Replication {
         self.store(self.sealed(&id, &config), None).await?;
         let (access, catalog) =
             (timeline_of(&site, Lane::Access)?, timeline_of(&site, Lane::Catalog)?);
-        let checkpoint = checkpoint_of(&site);
-        let timelines = [
-            access.until(access.tip()),
-            Timeline { group_marks: checkpoint.group_marks, ..catalog.until(checkpoint.complete) },
-        ];
+        let timelines = [access.until(access.tip()), catalog.inherited(checkpoint_of(&site))];
         if let Err(error) = self.mark_current(&id, &config, &former).await {
             tracing::warn!(%error, "the former primary does not respond, so listings will be compared");
         }

@@ -238,6 +238,9 @@ pub(crate) struct Checkpoint {
     /// The marks that a standby gave its own index groups before it stored this checkpoint.
     #[prost(btree_map = "uint32, uint64", tag = "21")]
     pub(crate) group_marks: Positions,
+    /// The runs of those marks, from feature level 17.
+    #[prost(btree_map = "uint32, fixed64", tag = "22")]
+    pub(crate) group_runs: Positions,
     #[prost(message, required, tag = "25")]
     pub(crate) ledger: Ledger,
     /// The last erasure that the replica has done.

@@ -75,6 +75,8 @@ impl Standby<'_> {
     }
 
     async fn write_rows(&self, mut rows: Rows) -> Result<()> {
+        // A new session of the catalog lane may carry rows for an old one of the access lane.
+        self.check_not_restarted(rows.state.session)?;
         let view = self.node.recent_view().await?;
         if rows.feature_level > crate::node::map_of(&view)?.cluster.feature_level {
             return Err(Error::conflict(
@@ -100,6 +102,7 @@ impl Standby<'_> {
     async fn save(&self, session: u64, mut checkpoint: Box<Checkpoint>) -> Result<()> {
         let stored = checkpoint_of(&self.site);
         checkpoint.group_marks.clone_from(&stored.group_marks);
+        checkpoint.group_runs.clone_from(&stored.group_runs);
         // An idle primary changes only the time.
         if *checkpoint != (Checkpoint { as_of_ms: checkpoint.as_of_ms, ..stored }) {
             self.mark_groups(&mut checkpoint).await?;

@@ -13,12 +13,14 @@ pub(crate) use replica::{INSPECTION_KEY, inherited_from, swap};
 
 use crate::error::{Error, Result};
 use crate::node::Replication;
+use crate::wire::Checkpoint;
 use crate::wire::timeline::{Extent, Mark, Timeline};
 use futures::future::try_join_all;
 use lakeport_change_log::{Heads, Positions};
-use lakeport_metadata::control::RECOVERY_WINDOW;
+use lakeport_metadata::control::{RECOVERY_WINDOW, RETIRED_LAYOUTS};
 use lakeport_proto::control::{Lane, SetTimeline, SiteRole, SiteRow, StoredTimeline, site_command};
 use lakeport_proto::index::change_log_command::Kind;
+use lakeport_proto::index::{ChangePage, RunMark};
 use prost::Message;
 use std::sync::OnceLock;
 use tokio::sync::Mutex;
@@ -44,6 +46,7 @@ pub(crate) type Timelines = [Timeline; 2];
 pub(crate) struct OwnRuns {
     /// The last mark that it stored in each lane.
     marks: [Mutex<Option<Mark>>; 2],
+    process_id: OnceLock<u64>,
     started: Instant,
     /// On a standby: sessions up to this one began before the process.
     last_old_session: OnceLock<u64>,
@@ -53,6 +56,7 @@ impl Default for OwnRuns {
     fn default() -> Self {
         Self {
             marks: Default::default(),
+            process_id: OnceLock::new(),
             started: Instant::now(),
             last_old_session: OnceLock::new(),
         }
@@ -112,20 +116,40 @@ impl Timeline {
         Self { runs, ..Self::default() }
     }
 
+    /// The same for the catalog lane, whose marks hold only while the index groups keep what the checkpoint covers.
+    pub(crate) fn inherited(&self, checkpoint: Checkpoint) -> Self {
+        let Checkpoint { complete, group_marks, group_runs, .. } = checkpoint;
+        Self { group_marks, group_runs, ..self.until(complete) }
+    }
+
+    /// The last tick that an index group has in common with this timeline.
+    fn common_tick(&self, head: &ChangePage) -> u64 {
+        if head.runs.is_empty() {
+            return head.log.unwrap_or_default().mark;
+        }
+        let common = head.runs.iter().filter_map(|last| {
+            Some(self.runs.iter().find(|own| own.run == last.run)?.tick.min(last.mark))
+        });
+        common.max().unwrap_or(0)
+    }
+
     /// What is left of it, if an index group has been rolled back.
-    fn after_rollback(&self, found: &Positions) -> Option<Self> {
-        let tick = lowest_lost(&self.group_marks, found)?;
+    fn after_rollback(&self, heads: &Heads) -> Option<Self> {
+        let lost = rolled_back(heads, &self.group_marks, &self.group_runs);
+        let tick = lost.into_iter().map(|head| self.common_tick(head)).min()?;
         // Earlier marks of a group are from its time in a standby, and are no ticks.
         let first_tick = self.first_tick.filter(|first| *first <= tick);
         let runs = first_tick.map(|_| self.runs_until(tick)).unwrap_or_default();
-        Some(Self { runs, first_tick, group_marks: found.clone(), ..Self::default() })
+        Some(Self { runs, first_tick, group_marks: marks_of(heads), ..Self::default() })
     }
 
     /// Adds a mark, and returns the index groups that must store it.
     fn advance(&mut self, mark: Mark, extent: Extent) -> Vec<u32> {
         let before = self.extent.take().unwrap_or_default();
+        // Creating or deleting a bucket changes its group, but neither the log nor the commit order.
         let has_changed = |group: &u32| {
-            before.heads.get(group) != extent.heads.get(group)
+            before.buckets_revision != extent.buckets_revision
+                || before.heads.get(group) != extent.heads.get(group)
                 || before.orders.get(group) != extent.orders.get(group)
         };
         let changed: Vec<u32> = extent.heads.keys().copied().filter(has_changed).collect();
@@ -143,10 +167,17 @@ fn marks_of(heads: &Heads) -> Positions {
     heads.0.iter().map(|(group, head)| (*group, head.log.unwrap_or_default().mark)).collect()
 }
 
-/// The lowest mark among the groups that have lost a later one.
-fn lowest_lost(expected: &Positions, found: &Positions) -> Option<u64> {
-    let lost = found.iter().filter(|(group, mark)| expected.get(*group) > Some(*mark));
-    lost.map(|(_, mark)| *mark).min()
+/// The groups that lack the mark that control state expects. A high number alone proves nothing, because it may be from
+/// the history that an earlier rollback abandoned.
+fn rolled_back<'a>(heads: &'a Heads, marks: &Positions, runs: &Positions) -> Vec<&'a ChangePage> {
+    let is_intact = |group: u32, head: &ChangePage| {
+        let mark = marks.get(&group).copied().unwrap_or(0);
+        match runs.get(&group) {
+            Some(run) => head.runs.iter().any(|last| last.run == *run && last.mark >= mark),
+            None => head.log.unwrap_or_default().mark >= mark,
+        }
+    };
+    heads.0.iter().filter(|(group, head)| !is_intact(**group, head)).map(|(_, head)| head).collect()
 }
 
 fn stored_in(site: &SiteRow, lane: Lane) -> StoredTimeline {
@@ -189,9 +220,21 @@ impl Replication {
         self.change_site(site_command::Kind::Timeline(set)).await.map(drop)
     }
 
-    async fn mark_groups(&self, groups: Vec<u32>, mark: u64) -> Result<()> {
+    fn process_id(&self) -> u64 {
+        *self.own_runs.process_id.get_or_init(|| u64::from_le_bytes(self.random()))
+    }
+
+    /// Retries get the same ID until one is stored, so they don't displace the runs that the index groups remember.
+    fn new_run(&self, site: &SiteRow, lane: Lane) -> u64 {
+        let seed = [self.process_id(), lane as u64, stored_in(site, lane).version];
+        let hash = blake3::hash(seed.map(u64::to_le_bytes).as_flattened());
+        u64::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at]))
+    }
+
+    async fn mark_groups(&self, groups: Vec<u32>, mark: u64, run: Option<u64>) -> Result<()> {
+        let kind = run.map_or(Kind::Mark(mark), |run| Kind::RunMark(RunMark { run, mark }));
         let calls: Vec<_> =
-            groups.into_iter().map(|group| self.logs.change(group, Kind::Mark(mark))).collect();
+            groups.into_iter().map(|group| self.logs.change(group, kind.clone())).collect();
         try_join_all(calls).await?;
         Ok(())
     }
@@ -203,8 +246,8 @@ impl Replication {
         if own.group_marks.is_empty() {
             return Ok(own);
         }
-        let found = marks_of(&self.logs.heads(&view).await?);
-        Ok(own.after_rollback(&found).unwrap_or(own))
+        let heads = self.logs.heads(&view).await?;
+        Ok(own.after_rollback(&heads).unwrap_or(own))
     }
 
     /// This primary's timeline, whose last mark follows all that was committed before the call.
@@ -231,10 +274,9 @@ impl Replication {
             return Err(Error::failed("this store is no primary any more"));
         }
         let position = view.counters().log.unwrap_or_default().last;
-        let (mut extent, mut found) = (Extent { position, ..Extent::default() }, Positions::new());
+        let (mut extent, mut heads) = (Extent { position, ..Extent::default() }, Heads::default());
         if lane == Lane::Catalog {
-            let heads = self.logs.heads(&view).await?;
-            found = marks_of(&heads);
+            heads = self.logs.heads(&view).await?;
             extent.buckets_revision = view.buckets_revision();
             extent.heads = heads.positions();
             extent.orders = heads.0.iter().map(|(group, head)| (*group, head.last_order)).collect();
@@ -242,7 +284,7 @@ impl Replication {
                 self.replicas(&view)?.iter().map(|one| one.value.buckets.len() as u64).sum();
         }
         let mut own = timeline_of(&site, lane)?;
-        if let Some(left) = own.after_rollback(&found) {
+        if let Some(left) = own.after_rollback(&heads) {
             *last = None;
             return self.store_timeline(&site, lane, &left).await.map(|()| None);
         }
@@ -250,11 +292,15 @@ impl Replication {
             return Ok(Some(own));
         }
         let continued = last.filter(|last| own.extent.is_some() && own.tip() == Some(*last));
+        let found = marks_of(&heads);
         let mark = Mark {
-            run: continued.map_or_else(|| u64::from_le_bytes(self.random()), |last| last.run),
+            run: continued.map_or_else(|| self.new_run(&site, lane), |last| last.run),
             tick: found.into_values().chain(own.tip().map(|tip| tip.tick)).max().unwrap_or(0) + 1,
         };
-        self.mark_groups(own.advance(mark, extent), mark.tick).await?;
+        let changed = own.advance(mark, extent);
+        let run = view.has_level(RETIRED_LAYOUTS)?.then_some(mark.run);
+        own.group_runs.extend(changed.iter().filter_map(|group| Some((*group, run?))));
+        self.mark_groups(changed, mark.tick, run).await?;
         self.store_timeline(&site, lane, &own).await?;
         *last = Some(mark);
         Ok(Some(own))

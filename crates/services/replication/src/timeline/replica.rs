@@ -1,6 +1,6 @@
 //! A replica's side of the timelines, and how a standby notices a rollback of its own.
 
-use super::{FINGERPRINT, Timelines, lowest_lost, marks_of, timeline_of};
+use super::{FINGERPRINT, Timelines, marks_of, rolled_back, timeline_of};
 use crate::config::SOURCE_KEY;
 use crate::error::{Error, Result};
 use crate::node::Replication;
@@ -10,7 +10,7 @@ use crate::target::{Archive, Target, token_of};
 use crate::wire::timeline::{Swap, Timeline};
 use crate::wire::{Call, Checkpoint, Response};
 use lakeport_gateway::Sealer;
-use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW};
+use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW, RETIRED_LAYOUTS};
 use lakeport_proto::control::Lane;
 use std::time::Duration;
 
@@ -36,10 +36,9 @@ pub(crate) async fn inherited_from(replica: &dyn Target) -> Timelines {
     let (held, state) = (access.timeline.unwrap_or_default(), access.state);
     let has_rows = !state.source.is_empty()
         && held.extent.as_ref().is_some_and(|extent| extent.position <= state.position);
-    let Checkpoint { complete, group_marks, .. } = catalog.checkpoint;
     [
         held.until(held.tip().filter(|_| has_rows)),
-        Timeline { group_marks, ..catalog.timeline.unwrap_or_default().until(complete) },
+        catalog.timeline.unwrap_or_default().inherited(catalog.checkpoint),
     ]
 }
 
@@ -88,7 +87,7 @@ impl Standby<'_> {
         // A new mark would hide from the next session that a group has been rolled back.
         let expected = checkpoint_of(&self.site).group_marks;
         let intact = found.into_iter().filter(|(group, mark)| expected.get(group) <= Some(mark));
-        node.mark_groups(intact.map(|(group, _)| group).collect(), next.own_mark).await
+        node.mark_groups(intact.map(|(group, _)| group).collect(), next.own_mark, None).await
     }
 
     /// A lane's timeline, with what the index groups have beyond it if control state was rolled back alone.
@@ -121,13 +120,15 @@ impl Standby<'_> {
         let found = marks_of(&self.node.logs.heads(&view).await?);
         let mark = timeline_of(&self.site, Lane::Catalog)?.next_group_mark(&found);
         checkpoint.group_marks = found.keys().map(|group| (*group, mark)).collect();
-        self.node.mark_groups(found.into_keys().collect(), mark).await
+        let run = view.has_level(RETIRED_LAYOUTS)?.then(|| self.node.process_id());
+        checkpoint.group_runs = found.keys().filter_map(|group| Some((*group, run?))).collect();
+        self.node.mark_groups(found.into_keys().collect(), mark, run).await
     }
 
     /// Whether an index group has lost what the checkpoint says that it has.
     pub(crate) async fn has_lost(&self, checkpoint: &Checkpoint) -> Result<bool> {
         let heads = self.node.logs.heads(&self.node.recent_view().await?).await?;
-        Ok(lowest_lost(&checkpoint.group_marks, &marks_of(&heads)).is_some())
+        Ok(!rolled_back(&heads, &checkpoint.group_marks, &checkpoint.group_runs).is_empty())
     }
 
     /// A session does not outlive a restart, since the store may have lost what it had acknowledged in it.
@@ -141,16 +142,21 @@ impl Standby<'_> {
 }
 
 impl Replication {
-    /// The keys that open the route between sites.
-    pub(crate) fn link_keys(&self, view: &ControlView) -> Result<Vec<String>> {
-        let is_inspected = view.sealed_secret(INSPECTION_KEY)?.is_some_and(|row| {
+    /// The key of the last inspection, until it expires.
+    pub(crate) fn inspection_key(&self, view: &ControlView) -> Result<Option<String>> {
+        let is_recent = view.sealed_secret(INSPECTION_KEY)?.is_some_and(|row| {
             Duration::from_millis(self.now_ms().abs_diff(row.changed.0)) < INSPECTION_MAX
         });
-        let mut keys = Vec::new();
-        for id in [SOURCE_KEY].into_iter().chain(is_inspected.then_some(INSPECTION_KEY)) {
-            keys.extend(self.stored::<String>(view, id)?.map(|key| key.value));
+        if !is_recent {
+            return Ok(None);
         }
-        Ok(keys)
+        Ok(self.stored::<String>(view, INSPECTION_KEY)?.map(|key| key.value))
+    }
+
+    /// The keys that open the route between sites.
+    pub(crate) fn link_keys(&self, view: &ControlView) -> Result<Vec<String>> {
+        let source = self.stored::<String>(view, SOURCE_KEY)?.map(|key| key.value);
+        Ok(source.into_iter().chain(self.inspection_key(view)?).collect())
     }
 
     /// Answers an inspection, and the primary of a drill. `None` for the ordinary requests of a primary.

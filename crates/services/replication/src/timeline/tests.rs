@@ -1,4 +1,5 @@
 use super::*;
+use lakeport_proto::index::ChangeLog;
 
 fn mark(run: u64, tick: u64) -> Mark {
     Mark { run, tick }
@@ -10,6 +11,15 @@ fn extent(first: u64, second: u64) -> Extent {
         heads: [(0, 0), (1, 0)].into(),
         ..Extent::default()
     }
+}
+
+/// Index groups with these marks, and no runs.
+fn heads(marks: &[u64]) -> Heads {
+    let head = |mark: &u64| ChangePage {
+        log: Some(ChangeLog { mark: *mark, ..ChangeLog::default() }),
+        ..ChangePage::default()
+    };
+    Heads((0..).zip(marks.iter().map(head)).collect())
 }
 
 /// Group 0 has the marks 5 and 6, and group 1 has 5 and 7.
@@ -31,13 +41,13 @@ fn writing_past_a_lost_mark_does_not_bring_it_back() {
 
 #[test]
 fn one_group_that_is_rolled_back_takes_the_later_marks_with_it() {
-    assert_eq!(timeline().after_rollback(&[(0, 6), (1, 8), (2, 0)].into()), None);
-    let found = [(0, 5), (1, 7)].into();
+    assert_eq!(timeline().after_rollback(&heads(&[6, 8, 0])), None);
+    let found = heads(&[5, 7]);
     let left = timeline().after_rollback(&found).unwrap();
     assert!(left.includes(mark(9, 4)) && left.includes(mark(1, 5)));
     assert!(!left.includes(mark(1, 6)) && !left.includes(mark(2, 7)));
     assert_eq!(left.after_rollback(&found), None);
-    let before_promotion = timeline().after_rollback(&[(0, 4), (1, 7)].into()).unwrap();
+    let before_promotion = timeline().after_rollback(&heads(&[4, 7])).unwrap();
     assert!(!before_promotion.includes(mark(9, 1)));
 }
 
@@ -71,6 +81,10 @@ fn the_stored_form_is_stable() {
         ..timeline()
     };
     assert_eq!(Timeline::decode(&golden[..]).unwrap(), expected);
+    let (entry, runs) = ([11, 8, 1, 17, 2, 0, 0, 0, 0, 0, 0, 0], Positions::from([(1, 2)]));
+    let field = |tag: &[u8]| bytes::Bytes::from([tag, &entry[..]].concat());
+    assert_eq!(Timeline::decode(field(&[0x5a])).unwrap().group_runs, runs);
+    assert_eq!(Checkpoint::decode(field(&[0xb2, 1])).unwrap().group_runs, runs);
 }
 
 #[test]
@@ -83,4 +97,25 @@ fn the_groups_of_a_standby_tell_which_mark_they_have() {
     after.advance(mark(2, 71), extent(4, 4));
     assert!(after.includes_fingerprint(first & FINGERPRINT));
     assert!(!before.includes_fingerprint(first & FINGERPRINT));
+}
+
+#[test]
+fn a_higher_mark_of_an_abandoned_history_does_not_hide_a_rollback() {
+    let own = Timeline { group_runs: [(1, 2)].into(), ..timeline() };
+    let left = |runs: &[(u64, u64)]| {
+        let mut found = heads(&[6, 50]);
+        found.0.get_mut(&1).unwrap().runs =
+            runs.iter().map(|&(run, mark)| RunMark { run, mark }).collect();
+        own.after_rollback(&found).map(|left| left.tip().map_or(0, |tip| tip.tick))
+    };
+    assert_eq!(left(&[(1, 5), (2, 7), (3, 50)]), None, "the group is only ahead");
+    assert_eq!(left(&[(1, 50)]), Some(6));
+    assert_eq!(left(&[(1, 5), (3, 50)]), Some(5));
+    assert_eq!(left(&[(3, 50)]), Some(0));
+}
+
+#[test]
+fn a_new_bucket_is_marked_in_its_group() {
+    let with_bucket = Extent { buckets_revision: 1, ..extent(2, 2) };
+    assert_eq!(timeline().advance(mark(2, 8), with_bucket), [0, 1]);
 }

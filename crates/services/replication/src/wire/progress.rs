@@ -161,6 +161,7 @@ impl Checkpoint {
         Self {
             as_of_ms: open.fold(self.as_of_ms, u64::min),
             group_marks: self.group_marks,
+            group_runs: self.group_runs,
             ledger: Ledger { gaps, resynced_data_ms, ..Ledger::default() },
             ..Self::default()
         }

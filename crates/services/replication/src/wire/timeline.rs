@@ -65,6 +65,9 @@ pub(crate) struct Timeline {
     /// Only in a response: fingerprints of marks that a standby's index groups have, and its control state has lost.
     #[prost(uint64, repeated, tag = "10")]
     pub(crate) later: Vec<u64>,
+    /// The runs of `group_marks`, from feature level 17.
+    #[prost(btree_map = "uint32, fixed64", tag = "11")]
+    pub(crate) group_runs: Positions,
 }
 
 /// Replaces a replica's timeline, if that is still the previous one.
