@@ -85,6 +85,15 @@ fn interrupted() -> Error {
 }
 
 impl Session<'_> {
+    /// Precedes a session's first data. A standby that was rolled back may lack revocations, and the access lane would
+    /// notice that only at its next heartbeat.
+    pub(super) async fn confirm_access(&self) -> Result<()> {
+        if self.lane == Lane::Access || self.config().location.is_some() {
+            return Ok(());
+        }
+        Box::pin(self.join_access(Step::Heartbeat)).await
+    }
+
     /// Begins a round: the grants made so far follow its data.
     pub(super) async fn mark_access(&self) -> Result<()> {
         Box::pin(self.join_access(Step::Mark)).await

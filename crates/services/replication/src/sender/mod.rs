@@ -219,6 +219,7 @@ impl<'a> Session<'a> {
         let mut last: Option<Instant> = None;
         Box::pin(self.cover_first()).await?;
         Box::pin(self.finish_discard()).await?;
+        self.confirm_access().await?;
         let mut checked = Instant::now();
         loop {
             let began = Instant::now();
