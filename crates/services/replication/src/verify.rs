@@ -6,12 +6,12 @@ use crate::node::Replication;
 use crate::roles::CATCH_UP_MAX;
 use crate::rows::SiteRows;
 use crate::sender::{CLASSES, Link, changed_keys, differing_keys, source_of};
-use crate::versions::{UNREADABLE_DIGEST, bucket_digest, buckets_of};
+use crate::versions::{UNREADABLE_DIGEST, bucket_digest, buckets_of, find_bucket};
 use crate::wire::{BucketRef, Call, Comparison, Item, Probe, Scan};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_admin_api as api;
-use lakeport_proto::control::Lane;
+use lakeport_proto::control::{BucketState, Lane};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -204,6 +204,12 @@ impl Replication {
         Ok(suspects)
     }
 
+    /// An interrupted deletion may have removed the bucket from its index group. Replicas keep it until the deletion ends.
+    async fn is_being_deleted(&self, bucket: &BucketRef) -> Result<bool> {
+        let found = find_bucket(&self.view().await?, bucket)?;
+        Ok(found.is_some_and(|own| own.state == BucketState::BucketDeleting))
+    }
+
     async fn suspect_buckets(&self, link: &Link) -> Result<Suspects> {
         let mut buckets = link.target.call(0, Call::ListBuckets(())).await?.buckets;
         let own = buckets_of(&self.view().await?)?.into_iter().map(|(bucket, _)| bucket);
@@ -214,7 +220,7 @@ impl Replication {
             let theirs =
                 link.target.call(0, Call::BucketDigest(bucket.clone())).await?.digests.pop();
             let own = self.export_bucket(&bucket).await?.map(bucket_digest);
-            if own != theirs {
+            if own != theirs && !self.is_being_deleted(&bucket).await? {
                 suspects.insert(
                     format!("bucket {}", bucket.name),
                     (own.unwrap_or_default(), theirs.unwrap_or_default()),
