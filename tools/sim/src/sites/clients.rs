@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering::Relaxed;
 const PLAIN: &str = "plain";
 const VERSIONED: &str = "versioned";
 /// It is deleted and created again.
-const SCRATCH: &str = "scratch";
+pub(super) const SCRATCH: &str = "scratch";
 /// Objects above this size are stored in shards.
 const STRIPED_BYTES: u64 = 20_000;
 /// More than `change_log.limit`.
@@ -190,7 +190,7 @@ impl Client {
     }
 
     /// Overwrites the table, and vacuums it at once.
-    async fn commit(&self) -> Result<()> {
+    pub(super) async fn commit(&self) -> Result<()> {
         let before = self.contents();
         let number = match before.objects(WAREHOUSE, DELTA_LOG).last() {
             Some((key, _)) => key[DELTA_LOG.len()..].trim_end_matches(".json").parse::<u64>()? + 1,

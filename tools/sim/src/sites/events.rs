@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// A site at an earlier moment.
-struct Snapshot {
+pub(super) struct Snapshot {
     site: SiteId,
     step: u32,
     rows: MemoryMetadata,
@@ -22,7 +22,7 @@ struct Snapshot {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Rollback {
+pub(super) enum Rollback {
     /// The machines are reset to a snapshot, and nothing tells the store.
     Reset,
     /// As after `lakeport recover`, when the surviving node lagged in only one group.
@@ -31,11 +31,17 @@ enum Rollback {
     Backup,
 }
 
-pub(super) async fn play(world: &Arc<World>) -> Result<()> {
+/// Gives the first site its buckets, and the others as standbys.
+pub(super) async fn set_up(world: &Arc<World>) -> Result<()> {
     Client::new(world, ALL[0]).set_up().await?;
     for standby in &ALL[1..] {
         operator::add(world, ALL[0], standby).await?;
     }
+    Ok(())
+}
+
+pub(super) async fn play(world: &Arc<World>) -> Result<()> {
+    set_up(world).await?;
     world.is_faulty.store(true, Relaxed);
     let mut tasks = Vec::from(ALL.map(|site| tokio::spawn(clients::work(world.clone(), site))));
     // A quarter of the runs lose nothing, and must never ask for a discard.
@@ -43,8 +49,7 @@ pub(super) async fn play(world: &Arc<World>) -> Result<()> {
     let (mut snapshots, mut command) = (Vec::new(), tokio::spawn(async {}));
     for step in 0..world.options.steps {
         for site in ALL {
-            let record = world.ledger.lock().sites[site].clone();
-            snapshots.push(Snapshot { site, step, rows: copy_of(world, site)?, record });
+            snapshots.push(snapshot_of(world, site, step)?);
         }
         world.sleep_up_to(if world.one_in(3) { 300 } else { 5_000 }).await;
         let site = world.pick(ALL).unwrap_or_default();
@@ -77,7 +82,7 @@ pub(super) async fn play(world: &Arc<World>) -> Result<()> {
                 });
                 if let Some(snapshot) = world.pick(allowed.rev().take(5)) {
                     world.ledger.lock().has_forked |= may_fork;
-                    roll_back(world, snapshot).await?;
+                    roll_back(world, snapshot, any_rollback(world)).await?;
                 }
             }
             _ if command.is_finished() => {
@@ -99,11 +104,23 @@ fn copy_of(world: &World, site: SiteId) -> Result<MemoryMetadata> {
     Ok(MemoryMetadata::copy_from(|_| &process.metadata.rows)?)
 }
 
-async fn roll_back(world: &Arc<World>, snapshot: &Snapshot) -> Result<()> {
-    let (site, process) = (snapshot.site, world.process(snapshot.site));
+pub(super) fn snapshot_of(world: &World, site: SiteId, step: u32) -> Result<Snapshot> {
+    let record = world.ledger.lock().sites[site].clone();
+    Ok(Snapshot { site, step, rows: copy_of(world, site)?, record })
+}
+
+fn any_rollback(world: &World) -> Rollback {
     let group = Plane::of_number(world.pick((0..INDEX_GROUPS).map(Some).chain([None])).flatten());
     let kinds = [Rollback::Reset, Rollback::Reset, Rollback::Group(group), Rollback::Backup];
-    let kind = world.pick(kinds).unwrap_or(Rollback::Reset);
+    world.pick(kinds).unwrap_or(Rollback::Reset)
+}
+
+pub(super) async fn roll_back(
+    world: &Arc<World>,
+    snapshot: &Snapshot,
+    kind: Rollback,
+) -> Result<()> {
+    let (site, process) = (snapshot.site, world.process(snapshot.site));
     world.note(format_args!("{site} is rolled back to step {}: {kind:?}", snapshot.step));
     world.count("rollbacks");
     let is_kept = |plane| matches!(kind, Rollback::Group(lost) if lost != plane);

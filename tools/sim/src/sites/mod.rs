@@ -11,9 +11,12 @@ mod link;
 mod metadata;
 mod operator;
 mod site;
+#[cfg(test)]
+mod tests;
 mod world;
 
 use crate::run::{Options, Report};
+use std::sync::Arc;
 use std::time::Duration;
 use world::World;
 
@@ -22,6 +25,14 @@ const RUN_MAX: Duration = Duration::from_secs(3_600);
 
 /// Runs one seed. Like [`crate::run`], it is reproducible only as the first run of its process.
 pub fn run_sites(options: Options) -> anyhow::Result<Report> {
+    run_events(options, async |world| events::play(world).await)
+}
+
+/// Starts the sites, plays the events, and checks that the sites converge afterwards.
+fn run_events(
+    options: Options,
+    play: impl AsyncFnOnce(&Arc<World>) -> anyhow::Result<()>,
+) -> anyhow::Result<Report> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
     runtime.block_on(async {
@@ -30,7 +41,7 @@ pub fn run_sites(options: Options) -> anyhow::Result<Report> {
             for site in site::ALL {
                 site::bootstrap(&world, site).await?;
             }
-            events::play(&world).await?;
+            play(&world).await?;
             operator::settle(&world).await
         });
         let result = tokio::select! {
