@@ -1546,7 +1546,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 450, 400, 300, 470, 471"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 530, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 450, 400, 300, 470, 471"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -1589,6 +1589,9 @@ pub mod command {
         AddPlacementGroups(super::AddPlacementGroups),
         #[prost(message, tag = "26")]
         OpenLayout(super::OpenLayout),
+        /// feature level 17
+        #[prost(message, tag = "530")]
+        RetirePlacementGroups(super::RetirePlacementGroups),
         /// feature level 7
         #[prost(message, tag = "27")]
         AddIndexGroups(super::AddIndexGroups),
@@ -1955,6 +1958,13 @@ pub struct ReleaseFormerVoters {
 pub struct AddPlacementGroups {
     #[prost(message, repeated, tag = "1")]
     pub groups: ::prost::alloc::vec::Vec<PlacementGroupRow>,
+}
+/// Takes superseded groups off the map. The proposer has fenced them in every index group, and then found no referenced write
+/// in them. The same ones again change nothing.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetirePlacementGroups {
+    #[prost(uint32, repeated, tag = "1")]
+    pub placement_groups: ::prost::alloc::vec::Vec<u32>,
 }
 /// Opens all groups of a layout for writes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -356,7 +356,7 @@ pub struct Command {
     pub source: ::core::option::Option<RequestSource>,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 230, 50, 51, 52, 53, 54, 55, 151, 280, 300, 301, 302, 303, 340, 460"
+        tags = "10, 11, 12, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 230, 50, 51, 52, 53, 54, 55, 151, 280, 300, 301, 302, 303, 340, 530, 460"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -446,6 +446,9 @@ pub mod command {
         /// feature level 14
         #[prost(message, tag = "340")]
         ReleaseRetained(super::ReleaseRetained),
+        /// no new write in them, ever; feature level 17
+        #[prost(message, tag = "530")]
+        FenceGroups(super::PlacementGroups),
         /// feature level 16
         #[prost(message, tag = "460")]
         Window(super::WindowCommand),
@@ -904,6 +907,20 @@ pub struct FencePlacement {
     #[prost(uint64, tag = "2")]
     pub group_epoch: u64,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlacementGroups {
+    #[prost(uint32, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<u32>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Occupied {
+    /// those of the placement groups in which this index group has a referenced write
+    #[prost(uint32, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<u32>,
+    /// its rows also name writes or part sets of other index groups
+    #[prost(bool, tag = "2")]
+    pub has_foreign_bodies: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MarkHealed {
     #[prost(message, repeated, tag = "1")]
@@ -955,6 +972,12 @@ pub struct MoveBody {
     /// new, or one that holds the bytes of another copy already
     #[prost(message, optional, tag = "8")]
     pub write: ::core::option::Option<Striped>,
+    /// the part belongs to this upload in progress; feature level 17
+    #[prost(bytes = "bytes", tag = "530")]
+    pub upload_id: ::prost::bytes::Bytes,
+    /// the version was removed, and is kept for a replica; feature level 17
+    #[prost(bool, tag = "531")]
+    pub is_unreplicated: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Outcome {
@@ -1042,7 +1065,7 @@ pub struct Refused {
 pub struct Query {
     #[prost(
         oneof = "query::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 230, 10, 11, 12, 13, 15, 280, 300, 301, 302, 303, 340, 341, 460, 342"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 230, 10, 11, 12, 13, 15, 280, 300, 301, 302, 303, 340, 341, 530, 460, 342"
     )]
     pub kind: ::core::option::Option<query::Kind>,
 }
@@ -1101,6 +1124,9 @@ pub mod query {
         LookupInView(super::LookupInView),
         #[prost(message, tag = "341")]
         ListRetained(super::ListRetained),
+        /// Occupied; feature level 17
+        #[prost(message, tag = "530")]
+        FindOccupied(super::PlacementGroups),
         /// feature level 16
         #[prost(message, tag = "460")]
         MeasureWindows(super::MeasureWindows),
@@ -1295,12 +1321,15 @@ pub struct ListBodies {
     /// also list the versions that these keys encrypt
     #[prost(bytes = "bytes", repeated, tag = "160")]
     pub bucket_key_ids: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// also the parts of uploads in progress, and unreplicated versions; feature level 17
+    #[prost(bool, tag = "530")]
+    pub with_pending: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {
     #[prost(
         oneof = "answer::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 280, 281, 282, 283, 284, 300, 301, 302, 340, 341, 460, 20"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 280, 281, 282, 283, 284, 300, 301, 302, 340, 341, 460, 530, 20"
     )]
     pub kind: ::core::option::Option<answer::Kind>,
 }
@@ -1356,6 +1385,8 @@ pub mod answer {
         Retained(super::Retained),
         #[prost(message, tag = "460")]
         Windows(super::WindowUsage),
+        #[prost(message, tag = "530")]
+        Occupied(super::Occupied),
         /// read at its source: it is not there
         #[prost(message, tag = "20")]
         Missing(super::Missing),
@@ -1536,6 +1567,11 @@ pub struct StoredBody {
     /// a recovery window retains it
     #[prost(bool, tag = "40")]
     pub is_recoverable: bool,
+    /// if it is a part of an upload in progress
+    #[prost(bytes = "bytes", tag = "530")]
+    pub upload_id: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "531")]
+    pub is_unreplicated: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BodyPage {
@@ -1969,7 +2005,7 @@ pub struct SetUsageElsewhere {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RangeQuery {
-    #[prost(oneof = "range_query::Kind", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "range_query::Kind", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub kind: ::core::option::Option<range_query::Kind>,
 }
 /// Nested message and enum types in `RangeQuery`.
@@ -1994,6 +2030,9 @@ pub mod range_query {
         /// a write id; ReferencePage with its row, if there is one
         #[prost(bytes, tag = "6")]
         Write(::prost::bytes::Bytes),
+        /// feature level 17: a BodyPage within one owned span; `after` and `next` are valid in every group
+        #[prost(message, tag = "7")]
+        Bodies(super::ListBodies),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2259,7 +2298,7 @@ pub struct LogCursors {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeLogCommand {
-    #[prost(oneof = "change_log_command::Kind", tags = "1, 2, 3, 4, 5, 6, 55, 20")]
+    #[prost(oneof = "change_log_command::Kind", tags = "1, 2, 3, 4, 5, 6, 55, 20, 21")]
     pub kind: ::core::option::Option<change_log_command::Kind>,
 }
 /// Nested message and enum types in `ChangeLogCommand`.
@@ -2287,7 +2326,23 @@ pub mod change_log_command {
         /// raises the mark; feature level 16
         #[prost(uint64, tag = "20")]
         Mark(u64),
+        /// the same, and records which run did it; feature level 17
+        #[prost(message, tag = "21")]
+        RunMark(super::RunMark),
     }
+}
+/// The highest mark that a run has given a group. Marks repeat after a rollback, but runs don't.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RunMark {
+    #[prost(fixed64, tag = "1")]
+    pub run: u64,
+    #[prost(uint64, tag = "2")]
+    pub mark: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RunMarks {
+    #[prost(message, repeated, tag = "1")]
+    pub runs: ::prost::alloc::vec::Vec<RunMark>,
 }
 /// With `queue` (feature level 16), it reads the rows of that queue from that key on, instead of changes.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2358,6 +2413,8 @@ pub struct ChangePage {
     pub queues: ::prost::alloc::vec::Vec<QueueLength>,
     #[prost(message, repeated, tag = "56")]
     pub queued: ::prost::alloc::vec::Vec<QueueRow>,
+    #[prost(message, repeated, tag = "21")]
+    pub runs: ::prost::alloc::vec::Vec<RunMark>,
 }
 /// What the store's role in replication means for a group. As a command it is ignored unless its revision is higher.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

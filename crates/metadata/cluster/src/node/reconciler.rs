@@ -234,6 +234,7 @@ mod tests {
             placement_groups: BTreeMap::from([(group.id, group)]),
             index_groups: BTreeMap::new(),
             unbegun_groups: BTreeMap::new(),
+            retired_groups: BTreeMap::new(),
         }
     }
 

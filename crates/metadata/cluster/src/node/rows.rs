@@ -39,5 +39,6 @@ pub(super) fn map<const N: usize>(nodes: [Node; N]) -> ClusterMap {
         placement_groups: BTreeMap::new(),
         index_groups: BTreeMap::new(),
         unbegun_groups: BTreeMap::new(),
+        retired_groups: BTreeMap::new(),
     }
 }

@@ -14,6 +14,7 @@ pub(crate) const DRIVE: u8 = 0x11;
 pub(crate) const POOL: u8 = 0x12;
 pub(crate) const PLACEMENT_GROUP: u8 = 0x13;
 pub(crate) const INDEX_GROUP: u8 = 0x14;
+pub(crate) const RETIRED_GROUP: u8 = 0x15;
 pub(crate) const SETTING: u8 = 0x20;
 pub(crate) const SIGNING_KEY: u8 = 0x21;
 pub(crate) const SEALED_SECRET: u8 = 0x22;

@@ -148,6 +148,7 @@ fn level_without_options(command: &Kind) -> u32 {
         Kind::History(_) => SHARE_HISTORY,
         Kind::HideBucket(_) | Kind::PutErasure(_) => RECOVERY_WINDOW,
         Kind::Edit(_) => SHARE_RULE,
+        Kind::RetirePlacementGroups(_) => RETIRED_LAYOUTS,
         Kind::Site(site) if matches!(site.kind, Some(site_command::Kind::Timeline(_))) => {
             RECOVERY_WINDOW
         }

@@ -9,7 +9,7 @@ use lakeport_proto::control::{
     SettingRow,
 };
 use prost::Message;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 /// Set by a restore, and unset when the operator confirms it. It can't be changed with `admin config`.
@@ -22,6 +22,8 @@ pub struct ClusterRows {
     pub nodes: BTreeMap<u64, NodeRow>,
     pub drives: BTreeMap<Uuid, DriveRow>,
     pub placement_groups: BTreeMap<u32, PlacementGroupRow>,
+    /// The ids of retired placement groups, whose rows a restore leaves as they are.
+    pub retired_groups: BTreeSet<u32>,
     pub index_groups: BTreeMap<u32, IndexGroupRow>,
     pub settings: BTreeMap<String, SettingRow>,
     pub sealed_secrets: BTreeMap<String, SealedSecretRow>,
@@ -45,6 +47,10 @@ impl ClusterRows {
             Some(key::PLACEMENT_GROUP) => {
                 let row: PlacementGroupRow = decode("placement group", key, value)?;
                 self.placement_groups.insert(row.placement_group, row);
+            }
+            Some(key::RETIRED_GROUP) => {
+                let row: PlacementGroupRow = decode("retired group", key, value)?;
+                self.retired_groups.insert(row.placement_group);
             }
             Some(key::INDEX_GROUP) => {
                 let row: IndexGroupRow = decode("index group", key, value)?;

@@ -28,6 +28,7 @@ mod past_catalog;
 mod publishing;
 mod recipients;
 mod removed_tokens;
+mod retirement;
 mod sealing;
 mod secrets;
 mod share_buckets;

@@ -347,3 +347,11 @@ fn assert_history(file: &str, commands: Vec<command::Kind>) -> BTreeSet<u8> {
     assert_eq!(lines, golden(file, &lines));
     rows.iter().map(|(key, _)| key[0]).collect()
 }
+
+#[test]
+fn fenced_placement_groups_give_the_recorded_rows() {
+    let groups = lakeport_proto::index::PlacementGroups { ids: vec![1, 70_000] };
+    let tables =
+        assert_history("index-fenced-groups.txt", vec![command::Kind::FenceGroups(groups)]);
+    assert!(tables.contains(&0x03));
+}

@@ -116,7 +116,8 @@ pub(super) fn put_placement_group(
     revision: u64,
 ) -> Result<(), Stop> {
     let key = key::number32(key::PLACEMENT_GROUP, row.placement_group);
-    if change.exists(&key)? {
+    let retired = key::number32(key::RETIRED_GROUP, row.placement_group);
+    if change.exists(&key)? || change.exists(&retired)? {
         return Err(check::invalid("placement group ids must be distinct"));
     }
     check::present("the storage class", &row.storage_class)?;

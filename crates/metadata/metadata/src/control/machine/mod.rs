@@ -209,6 +209,7 @@ fn dispatch(change: &mut Change<'_>, kind: Kind) -> Applied {
         Kind::ReleaseFormerVoters(c) => votes::release_former(change, &c),
         Kind::AddPlacementGroups(c) => layout::add_placement_groups(change, c),
         Kind::OpenLayout(c) => layout::open_layout(change, &c),
+        Kind::RetirePlacementGroups(c) => layout::retire_placement_groups(change, &c),
         Kind::SetSetting(c) => settings::set_setting(change, c),
         Kind::AddSigningKey(c) => secrets::add_signing_key(change, c),
         Kind::SetSigningKeyState(c) => secrets::set_signing_key_state(change, &c),

@@ -1,6 +1,7 @@
 use super::change::{Applied, Area, Change, Stop, check_basis, done, refuse};
 use super::check;
 use super::drives::get_drive;
+use super::layout::OpenLayouts;
 use crate::control::keys as key;
 use crate::control::level::{CLOSED_GROUPS_COLOCATED, NODES_REJOIN};
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use lakeport_proto::control::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-fn get_group(change: &Change<'_>, id: u32) -> Result<PlacementGroupRow, Stop> {
+pub(super) fn get_group(change: &Change<'_>, id: u32) -> Result<PlacementGroupRow, Stop> {
     let key = key::number32(key::PLACEMENT_GROUP, id);
     change.get("placement group", &key, Reason::NoSuchPlacementGroup, id)
 }
@@ -146,6 +147,8 @@ pub(super) fn set_placement_group_state(
         PlacementGroupState::Unspecified => Err(check::invalid("the new state is missing")),
         same if same == group.state() => Ok(done(group.revision)),
         state => {
+            let all = change.all::<PlacementGroupRow>("placement group", key::PLACEMENT_GROUP)?;
+            OpenLayouts::of(&all).check_not_superseded(change, &group)?;
             group.set_state(state);
             group.revision = change.revise(Area::Map);
             change.put(&key::number32(key::PLACEMENT_GROUP, group.placement_group), &group);

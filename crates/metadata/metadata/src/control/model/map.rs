@@ -168,12 +168,25 @@ pub struct ClusterMap {
     pub drives: BTreeMap<DriveId, Drive>,
     pub pools: BTreeMap<PoolId, Pool>,
     pub placement_groups: BTreeMap<PlacementGroupId, PlacementGroup>,
+    /// Former placement groups, as they were when their last write left. They are never healed or
+    /// moved, and count for nothing. Their drives may still hold garbage and orphans.
+    pub retired_groups: BTreeMap<PlacementGroupId, PlacementGroup>,
     pub index_groups: BTreeMap<IndexGroupId, IndexGroup>,
     /// Index groups that were added and have not begun. They hold nothing, and nobody asks them anything.
     pub unbegun_groups: BTreeMap<IndexGroupId, IndexGroup>,
 }
 
 impl ClusterMap {
+    /// Looks up a placement group that may be retired, in order to read or delete its shards.
+    pub fn group_or_retired(&self, id: PlacementGroupId) -> Option<&PlacementGroup> {
+        self.placement_groups.get(&id).or_else(|| self.retired_groups.get(&id))
+    }
+
+    /// All placement groups that may have shards on drives, retired ones included.
+    pub fn groups_and_retired(&self) -> impl Iterator<Item = (&PlacementGroupId, &PlacementGroup)> {
+        self.placement_groups.iter().chain(&self.retired_groups)
+    }
+
     /// Whether committed state says that this drive doesn't answer now: it is down, failed or
     /// replaced, or its node is not up. An unknown drive is down.
     pub fn is_known_down(&self, drive: DriveId) -> bool {
@@ -212,6 +225,14 @@ impl ClusterMap {
         if self.cluster.feature_level < CLOSED_GROUPS_COLOCATED {
             return BTreeMap::new();
         }
+        self.superseded_groups()
+            .into_iter()
+            .map(|group| (group.id, group.geometry.parity))
+            .collect()
+    }
+
+    /// The closed groups that a newer layout has replaced, by id.
+    pub fn superseded_groups(&self) -> Vec<&PlacementGroup> {
         let mut newest: BTreeMap<(PoolId, &str), u32> = BTreeMap::new();
         for group in self.placement_groups.values().filter(|group| group.open) {
             let served = (group.pool, group.storage_class.as_str());
@@ -223,8 +244,7 @@ impl ClusterMap {
             let newest = newest.get(&(group.pool, group.storage_class.as_str()));
             !group.open && newest.is_some_and(|newest| group.layout_generation < *newest)
         };
-        let over = self.placement_groups.values().filter(is_over);
-        over.map(|group| (group.id, group.geometry.parity)).collect()
+        self.placement_groups.values().filter(is_over).collect()
     }
 
     /// d: positions of a group known down in committed state.

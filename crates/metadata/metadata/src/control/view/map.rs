@@ -21,6 +21,8 @@ impl ControlView {
         let pools = self.all::<PoolRow, Pool>("pool", key::POOL)?;
         let placement =
             self.all::<PlacementGroupRow, PlacementGroup>("placement group", key::PLACEMENT_GROUP)?;
+        let retired =
+            self.all::<PlacementGroupRow, PlacementGroup>("retired group", key::RETIRED_GROUP)?;
         let index = self.all::<IndexGroupRow, IndexGroup>("index group", key::INDEX_GROUP)?;
         let (index, unbegun): (Vec<_>, Vec<_>) =
             index.into_iter().partition(|group| group.has_begun);
@@ -31,6 +33,7 @@ impl ControlView {
             drives: drives.into_iter().map(|d| (d.id, d)).collect(),
             pools: pools.into_iter().map(|p| (p.id, p)).collect(),
             placement_groups: placement.into_iter().map(|g| (g.id, g)).collect(),
+            retired_groups: retired.into_iter().map(|g| (g.id, g)).collect(),
             index_groups: index.into_iter().map(|g| (g.id, g)).collect(),
             unbegun_groups: unbegun.into_iter().map(|g| (g.id, g)).collect(),
         });

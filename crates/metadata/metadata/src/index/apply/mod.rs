@@ -83,6 +83,7 @@ pub(super) fn run(tx: &mut Tx<'_, '_>, command: Command) -> Step<Outcome> {
         Command::Range(c) => ranges::apply(tx, c),
         Command::MoveBody(c) => move_body::apply(tx, c),
         Command::FencePlacement(c) => placement_fence::raise(tx, &c),
+        Command::FenceGroups(c) => Ok(placement_fence::close(tx, &c)),
         Command::ChangeLog(c) => change_log::apply(tx, c),
         Command::Role(c) => Ok(replica::set_role(tx, c)),
         Command::ReplicateBucket(c) => replica::bucket(tx, c),

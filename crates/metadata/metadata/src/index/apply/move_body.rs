@@ -3,10 +3,10 @@
 //! Readers notice nothing: a version keeps its id, time, ETag and place, and what the former write has stays for the grace of
 //! garbage, for reads under way.
 
-use super::{Step, Stop, Tx, buckets, part_sets, references, validate, versions};
+use super::{Step, Stop, Tx, buckets, part_sets, references, uploads, validate, versions};
 use crate::index::keys;
-use crate::index::rows;
 use crate::index::version_row::VersionRow;
+use crate::index::{moved_rows, rows};
 use lakeport_proto::index::outcome::Kind as Outcome;
 use lakeport_proto::index::{
     Body, Done, MoveBody, MoveSharedPart, ObjectVersion, Part, Reason, Reference, Striped, body,
@@ -16,8 +16,8 @@ use lakeport_types::WriteId;
 
 /// Has a version, or one of its parts, hold another write with the same bytes. Repeated, it changes nothing.
 pub(super) fn apply(tx: &mut Tx<'_, '_>, c: MoveBody) -> Step<Outcome> {
-    // The ranges of a deleted bucket no longer move.
-    if !buckets::existing(tx, c.bucket_id)?.is_deleted() {
+    // The ranges of a deleted bucket no longer move, and unreplicated versions never do.
+    if !c.is_unreplicated && !buckets::existing(tx, c.bucket_id)?.is_deleted() {
         buckets::open(tx, c.bucket_id, c.range_epoch, &c.key)?;
     }
     validate::key(&c.key)?;
@@ -25,14 +25,21 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: MoveBody) -> Step<Outcome> {
         return Err(Stop::invalid("bytes are moved to a write"));
     };
     let id = validate::striped(tx, write)?;
-    // A retained version may be a noncurrent one as well.
+    if !c.upload_id.is_empty() {
+        return move_uploaded_part(tx, &c, write.clone());
+    }
+    let row_keys = match c.is_unreplicated {
+        true => vec![keys::unreplicated(c.bucket_id, &c.key, c.commit_order)],
+        // A retained version may be a noncurrent one as well.
+        false => vec![
+            keys::current(c.bucket_id, &c.key),
+            keys::older(c.bucket_id, &c.key, c.commit_order),
+            keys::retained(c.bucket_id, &c.key, c.commit_order),
+            keys::recoverable(c.bucket_id, &c.key, c.commit_order),
+        ],
+    };
     let mut outcome = Err(gone());
-    for row_key in [
-        keys::current(c.bucket_id, &c.key),
-        keys::older(c.bucket_id, &c.key, c.commit_order),
-        keys::retained(c.bucket_id, &c.key, c.commit_order),
-        keys::recoverable(c.bucket_id, &c.key, c.commit_order),
-    ] {
+    for row_key in row_keys {
         let Some(row) = rows::version_at(tx.rows(), &row_key)? else { continue };
         if row.is_delete_marker() || row.summary()?.commit_order != c.commit_order {
             continue;
@@ -95,9 +102,22 @@ fn move_part(
     former: &[u8],
     write: Striped,
 ) -> Step<()> {
+    exchange_part(tx, keys::adopted(set, end, validate::part_number(number)?), former, write)
+}
+
+/// Moves a part of an upload in progress.
+fn move_uploaded_part(tx: &mut Tx<'_, '_>, c: &MoveBody, write: Striped) -> Step<Outcome> {
+    let upload = validate::upload_id(&c.upload_id)?;
+    let number = validate::part_number(c.part_number)?;
+    uploads::find(tx, c.bucket_id, &c.key, &upload)?;
+    exchange_part(tx, keys::part(&upload, number), &c.former_write_id, write)?;
+    tx.touch(|| moved_rows::part_key(&keys::upload(c.bucket_id, &c.key, &upload), number));
+    Ok(Outcome::Done(Done {}))
+}
+
+fn exchange_part(tx: &mut Tx<'_, '_>, row: Vec<u8>, former: &[u8], write: Striped) -> Step<()> {
     let id = validate::striped(tx, &write)?;
-    let row = keys::adopted(set, end, validate::part_number(number)?);
-    let part: Option<Part> = tx.get(&row, "adopted part")?;
+    let part: Option<Part> = tx.get(&row, "part row")?;
     let part = part.ok_or_else(gone)?;
     let Some(part::Body::Striped(held)) = &part.body else {
         return Err(gone());

@@ -1,22 +1,26 @@
 //! Which versions of a bucket have bytes in some placement groups: for who writes them again elsewhere.
 
-use super::parts;
+use super::{missing, parts};
 use crate::ApplyError;
 use crate::index::hosted;
 use crate::index::keys::{self, BUCKET_HEAD_LEN, table};
 use crate::index::limits::{MAX_INTERNAL_PAGE, SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS};
-use crate::index::rows::{read_message, scan_from};
+use crate::index::rows::{read_message, scan_from, scan_prefix};
 use crate::index::version_id::VersionId;
 use crate::index::version_row::VersionRow;
 use bytes::Bytes;
 use lakeport_kv::Rows;
 use lakeport_proto::index::answer::Kind as AnswerKind;
 use lakeport_proto::index::{
-    BodyPage, ForeignHold, HostedRanges, ListBodies, ObjectVersion, Reference, StoredBody, Striped,
-    body, part,
+    BodyPage, ForeignHold, HostedRanges, KeySpan, ListBodies, ObjectVersion, Part, Reason,
+    Reference, StoredBody, Striped, Upload, body, part,
 };
 use lakeport_types::{IndexGroupId, WriteId};
+use prost::Message;
 use std::collections::BTreeSet;
+
+/// The tables of versions, in key order.
+const TABLES: [u8; 4] = [table::CURRENT, table::OLDER, table::RETAINED, table::RECOVERABLE];
 
 pub(super) fn run(
     rows: &dyn Rows,
@@ -24,17 +28,9 @@ pub(super) fn run(
     q: &ListBodies,
 ) -> Result<AnswerKind, ApplyError> {
     let max = usize::try_from(q.max).unwrap_or(usize::MAX);
-    let mut search = Search {
-        rows,
-        home,
-        hosted: hosted::read(rows, q.bucket_id)?,
-        groups: q.placement_groups.iter().copied().collect(),
-        keys: &q.bucket_key_ids,
-        page: BodyPage { has_searched_keys: !q.bucket_key_ids.is_empty(), ..BodyPage::default() },
-        n_rows: 0,
-        n_bytes: 0,
-    };
-    for table in [table::CURRENT, table::OLDER, table::RETAINED, table::RECOVERABLE] {
+    let mut search = Search::new(rows, home, q)?;
+    let pending = [table::UPLOAD, table::UNREPLICATED].into_iter().filter(|_| q.with_pending);
+    for table in TABLES.into_iter().chain(pending) {
         let head = keys::of_bucket(table, q.bucket_id);
         let from = match q.after.first() {
             Some(last) if *last > table => continue,
@@ -43,11 +39,66 @@ pub(super) fn run(
         };
         for row in scan_from(rows, &from, &head) {
             let (key, value) = row?;
-            search.look_at(&key, &VersionRow::parse(value, &key)?)?;
+            match table {
+                table::UPLOAD => search.look_at_upload(&key, value)?,
+                _ => search.look_at(&key, &VersionRow::parse(value, &key)?)?,
+            }
             if search.is_full(max.clamp(1, MAX_INTERNAL_PAGE)) {
                 search.page.next = key;
                 return Ok(AnswerKind::Bodies(search.page));
             }
+        }
+    }
+    Ok(AnswerKind::Bodies(search.page))
+}
+
+/// The object key at a position of [`in_span`], whose owner has the next page.
+pub(crate) fn key_at_position(position: &[u8]) -> &[u8] {
+    let rest = position.get(1..).unwrap_or_default();
+    rest.split(|byte| *byte == 0).next().unwrap_or_default()
+}
+
+/// As [`run`], but the page ends with the span that this group owns. A position is the least row key of the next page
+/// without its bucket ID. It means the same in every group, so moves between pages neither hide nor repeat a row.
+pub(super) fn in_span(
+    rows: &dyn Rows,
+    home: IndexGroupId,
+    q: &ListBodies,
+) -> Result<AnswerKind, ApplyError> {
+    let max = usize::try_from(q.max).unwrap_or(usize::MAX).clamp(1, MAX_INTERNAL_PAGE);
+    let mut search = Search::new(rows, home, q)?;
+    let span = match &search.hosted {
+        Some(hosted) => hosted::span_of(hosted, key_at_position(&q.after)).cloned(),
+        None => Some(KeySpan::default()),
+    };
+    let Some(span) = span else {
+        return Ok(missing(Reason::StaleRange));
+    };
+    let first = q.after.first().copied().unwrap_or(table::CURRENT);
+    let end = span.end.as_bytes();
+    'tables: for table in TABLES.into_iter().filter(|table| *table >= first) {
+        if table != first && !span.start.is_empty() {
+            search.page.next = vec![table].into();
+            break;
+        }
+        let head = keys::of_bucket(table, q.bucket_id);
+        let start = q.after.get(1..).filter(|_| table == first).unwrap_or_default();
+        let from = [&head[..], start].concat();
+        for row in scan_from(rows, &from, &head) {
+            let (key, value) = row?;
+            let rest = &key[BUCKET_HEAD_LEN..];
+            if !end.is_empty() && rest >= end {
+                break;
+            }
+            search.look_at(&key, &VersionRow::parse(value, &key)?)?;
+            if search.is_full(max) {
+                search.page.next = [&[table][..], rest, &[0]].concat().into();
+                break 'tables;
+            }
+        }
+        if !end.is_empty() {
+            search.page.next = [&[table][..], end].concat().into();
+            break;
         }
     }
     Ok(AnswerKind::Bodies(search.page))
@@ -64,11 +115,62 @@ struct Search<'r> {
     n_bytes: usize,
 }
 
-impl Search<'_> {
+impl<'r> Search<'r> {
+    fn new(rows: &'r dyn Rows, home: IndexGroupId, q: &'r ListBodies) -> Result<Self, ApplyError> {
+        Ok(Self {
+            rows,
+            home,
+            hosted: hosted::read(rows, q.bucket_id)?,
+            groups: q.placement_groups.iter().copied().collect(),
+            keys: &q.bucket_key_ids,
+            page: BodyPage {
+                has_searched_keys: !q.bucket_key_ids.is_empty(),
+                ..BodyPage::default()
+            },
+            n_rows: 0,
+            n_bytes: 0,
+        })
+    }
+
     fn is_full(&self, max: usize) -> bool {
         self.page.bodies.len() + self.page.encrypted.len() + self.page.foreign_sets.len() >= max
             || self.n_rows >= SCAN_BUDGET_ROWS
             || self.n_bytes >= SCAN_BUDGET_BYTES
+    }
+
+    /// An unreplicated version stays in its group when its range moves.
+    fn owns(&self, row_key: &[u8]) -> Result<bool, ApplyError> {
+        match &self.hosted {
+            Some(hosted) if row_key.first() != Some(&table::UNREPLICATED) => {
+                Ok(hosted::span_of(hosted, object_key(row_key)?.as_bytes()).is_some())
+            }
+            _ => Ok(true),
+        }
+    }
+
+    fn look_at_upload(&mut self, row_key: &[u8], value: Bytes) -> Result<(), ApplyError> {
+        self.n_rows += 1;
+        self.n_bytes += value.len();
+        if !self.owns(row_key)? {
+            return Ok(());
+        }
+        let corrupt = || ApplyError::corrupt_row("upload row", row_key);
+        let (_, id) =
+            row_key.get(BUCKET_HEAD_LEN..).and_then(keys::parse_upload).ok_or_else(corrupt)?;
+        let upload = Upload::decode(value).map_err(|_| corrupt())?;
+        let found = StoredBody {
+            key: object_key(row_key)?,
+            storage_class: upload.object.unwrap_or_default().storage_class,
+            upload_id: Bytes::copy_from_slice(&id),
+            ..StoredBody::default()
+        };
+        for row in scan_prefix(self.rows, &keys::parts_of(&id)) {
+            let (key, value) = row?;
+            let part =
+                Part::decode(value).map_err(|_| ApplyError::corrupt_row("part row", &key))?;
+            self.look_at_part(&found, part)?;
+        }
+        Ok(())
     }
 
     fn look_at(&mut self, row_key: &[u8], row: &VersionRow) -> Result<(), ApplyError> {
@@ -77,9 +179,7 @@ impl Search<'_> {
         if row.is_delete_marker() {
             return Ok(());
         }
-        if let Some(hosted) = &self.hosted
-            && hosted::span_of(hosted, object_key(row_key)?.as_bytes()).is_none()
-        {
+        if !self.owns(row_key)? {
             return Ok(());
         }
         self.page.n_objects +=
@@ -112,12 +212,15 @@ impl Search<'_> {
 
     fn look_at_parts(&mut self, found: &StoredBody, set: &[u8]) -> Result<(), ApplyError> {
         for part in parts::adopted(self.rows, set) {
-            let part = part?;
-            self.n_rows += 1;
-            let Some(part::Body::Striped(write)) = part.body else {
-                continue;
-            };
-            if self.is_wanted(&write) {
+            self.look_at_part(found, part?)?;
+        }
+        Ok(())
+    }
+
+    fn look_at_part(&mut self, found: &StoredBody, part: Part) -> Result<(), ApplyError> {
+        self.n_rows += 1;
+        match part.body {
+            Some(part::Body::Striped(write)) if self.is_wanted(&write) => {
                 let of_part = StoredBody {
                     start: part.start,
                     part_number: part.number,
@@ -126,10 +229,10 @@ impl Search<'_> {
                     plaintext_size: if part.salt.is_empty() { 0 } else { part.size },
                     ..found.clone()
                 };
-                self.take(of_part, write)?;
+                self.take(of_part, write)
             }
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     fn is_wanted(&self, write: &Striped) -> bool {
@@ -160,6 +263,7 @@ fn of_version(row: &[u8], object: &ObjectVersion) -> Result<StoredBody, ApplyErr
         commit_order: object.commit_order,
         is_retained: object.removed_ms != 0,
         is_recoverable: row.first() == Some(&table::RECOVERABLE),
+        is_unreplicated: row.first() == Some(&table::UNREPLICATED),
         storage_class: object.storage_class.clone(),
         crc64nvme: object.crc64nvme,
         has_crc64nvme: object.has_crc64nvme,
@@ -175,6 +279,9 @@ fn object_key(row: &[u8]) -> Result<String, ApplyError> {
         Some(&(table::OLDER | table::RETAINED | table::RECOVERABLE)) => {
             keys::parse_older(rest).ok_or_else(corrupt)?.0
         }
+        Some(&table::UPLOAD) => keys::parse_upload(rest).ok_or_else(corrupt)?.0,
+        // The commit order comes first.
+        Some(&table::UNREPLICATED) => rest.get(size_of::<u64>()..).ok_or_else(corrupt)?,
         _ => rest,
     };
     String::from_utf8(key.to_vec()).map_err(|_| corrupt())

@@ -5,12 +5,12 @@ use crate::ApplyError;
 use crate::index::apply::load_group;
 use crate::index::keys::{self, table};
 use crate::index::limits::{MAX_CHECKED_WRITES, MAX_INTERNAL_PAGE, SCAN_BUDGET_ROWS};
-use crate::index::rows::{incarnation_rows, read_message, scan_from};
+use crate::index::rows::{incarnation_rows, read_message, scan_from, scan_prefix};
 use lakeport_kv::Rows;
 use lakeport_proto::index::answer::Kind as AnswerKind;
 use lakeport_proto::index::{
-    CheckWrites, Garbage, GarbagePage, ListDegraded, ListGarbage, Reason, Reference, ReferencePage,
-    ScanReferences, Status, WriteState, WriteStates,
+    CheckWrites, Garbage, GarbagePage, ListDegraded, ListGarbage, Occupied, PlacementGroups,
+    Reason, Reference, ReferencePage, ScanReferences, Status, WriteState, WriteStates,
 };
 use lakeport_types::{IndexGroupId, WriteId};
 
@@ -78,6 +78,22 @@ pub(super) fn scan_references(
         [&head, q.after_write_id.as_ref(), &[0]].concat()
     };
     page_of(rows, &from, &head, clamp(q.max))
+}
+
+/// Those of the placement groups that have a referenced write, whatever holds it.
+pub(super) fn find_occupied(
+    rows: &dyn Rows,
+    q: &PlacementGroups,
+) -> Result<AnswerKind, ApplyError> {
+    let has_row =
+        |prefix: &[u8]| scan_prefix(rows, prefix).next().transpose().map(|row| row.is_some());
+    let mut found = Occupied { ids: Vec::new(), has_foreign_bodies: has_row(&[table::FOREIGN])? };
+    for id in &q.ids {
+        if has_row(&keys::of_placement_group(table::REFERENCED, *id))? {
+            found.ids.push(*id);
+        }
+    }
+    Ok(AnswerKind::Occupied(found))
 }
 
 /// Referenced writes that lack shards, wherever they lie.

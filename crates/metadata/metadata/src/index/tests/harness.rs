@@ -234,6 +234,15 @@ impl Group {
 
     /// All bodies of a bucket that lie on drives, in pages of `page` or more.
     pub(super) fn bodies(&self, bucket_id: u64, page: u32) -> Vec<StoredBody> {
+        self.list_bodies(bucket_id, page, false)
+    }
+
+    pub(super) fn list_bodies(
+        &self,
+        bucket_id: u64,
+        page: u32,
+        with_pending: bool,
+    ) -> Vec<StoredBody> {
         let (mut all, mut after) = (Vec::new(), Bytes::new());
         loop {
             match self.query(Query::ListBodies(ListBodies {
@@ -241,6 +250,7 @@ impl Group {
                 placement_groups: (0..N_PLACEMENT_GROUPS).collect(),
                 after,
                 max: page,
+                with_pending,
                 ..ListBodies::default()
             })) {
                 Answer::Bodies(found) => {
@@ -436,6 +446,8 @@ pub(super) fn move_command(bucket_id: u64, body: &StoredBody, write: Striped) ->
         part_end: body.start + held.size,
         former_write_id: held.write_id,
         write: Some(write),
+        upload_id: body.upload_id.clone(),
+        is_unreplicated: body.is_unreplicated,
     })
 }
 

@@ -115,3 +115,53 @@ fn parts_move_one_by_one() {
         g.refused(command, Reason::SourceGone);
     }
 }
+
+#[test]
+fn a_part_of_an_upload_moves_unless_it_was_replaced_or_completed() {
+    let mut g = Group::new();
+    g.ok(Command::CreateUpload(create(1)));
+    let former = [g.write(), g.write(), g.write()];
+    for (number, write) in (1..).zip(&former) {
+        g.ok(commit(1, striped_part(number, "e", write)));
+    }
+    assert!(g.bodies(BUCKET, 1).is_empty());
+    let found = g.list_bodies(BUCKET, 1, true);
+    let [moved, replacement, late] = [g.write(), g.write(), g.write()];
+    g.ok(move_command(BUCKET, &found[0], moved.clone()));
+    assert_eq!(g.state(&former[0]), WriteState::Garbage);
+    g.ok(commit(1, striped_part(2, "e", &replacement)));
+    g.refused(move_command(BUCKET, &found[1], late.clone()), Reason::SourceGone);
+    g.ok(Command::CompleteUpload(complete(1, &[(1, "e"), (2, "e"), (3, "e")])));
+    g.refused(move_command(BUCKET, &found[2], late), Reason::NoSuchUpload);
+    let held: Vec<_> = g.bodies(BUCKET, 1).into_iter().map(|body| body.write.unwrap()).collect();
+    assert_eq!(held, [moved, replacement, former[2].clone()]);
+}
+
+#[test]
+fn a_fenced_placement_group_stays_empty_once_its_last_holder_is_gone() {
+    let mut g = Group::new();
+    let all = PlacementGroups { ids: (0..N_PLACEMENT_GROUPS).collect() };
+    let occupied = |g: &Group| match g.query(query::Kind::FindOccupied(all.clone())) {
+        Answer::Occupied(found) => found.ids,
+        answer => panic!("{answer:?}"),
+    };
+    let (source, write) = g.put("a", "e");
+    g.ok(Command::CreateUpload(create(1)));
+    g.ok(Command::FenceGroups(all.clone()));
+
+    // Neither the fence of a rebuild nor a newer epoch opens it again.
+    let late = Striped { group_epoch: 9, ..g.write() };
+    let placement_group = late.placement_group;
+    g.ok(Command::FencePlacement(FencePlacement { placement_group, group_epoch: 2 }));
+    let put = Command::CommitVersion(g.put_command("late", "e", &late));
+    let moved = move_command(BUCKET, &g.bodies(BUCKET, 9)[0], late.clone());
+    for command in [put, moved, commit(1, striped_part(1, "e", &late))] {
+        g.refused(command, Reason::BelowFence);
+    }
+
+    copy(&mut g, &source, "b");
+    g.delete("a", "");
+    assert_eq!(occupied(&g), [write.placement_group]);
+    g.delete("b", "");
+    assert!(occupied(&g).is_empty());
+}

@@ -314,3 +314,24 @@ fn a_group_keeps_the_highest_mark_of_its_latest_runs() {
         [10, 11, 9, 10, 0, 0, 0, 0, 0, 0, 0, 16, 10]
     );
 }
+
+#[test]
+fn the_body_of_an_unreplicated_version_moves() {
+    let mut g = Group::primary();
+    let (version, former) = g.put("a", "e");
+    g.delete("a", "");
+    let find = |g: &Group| {
+        let versions =
+            vec![VersionName { key: "a".to_owned(), commit_order: version.commit_order }];
+        let ask = GetVersions { bucket_id: BUCKET, versions, ..GetVersions::default() };
+        let Answer::FoundVersions(mut found) = g.query(Query::GetVersions(ask)) else { panic!() };
+        found.versions.remove(0)
+    };
+    let mut expected = find(&g);
+    assert!(expected.removed_order > 0 && g.bodies(BUCKET, 9).is_empty());
+    let (found, write) = (g.list_bodies(BUCKET, 1, true), g.write());
+    g.ok(move_command(BUCKET, &found[0], write.clone()));
+    assert_eq!(g.state(&former), WriteState::Garbage);
+    expected.object.as_mut().unwrap().body = Some(Body { kind: Some(body::Kind::Striped(write)) });
+    assert_eq!(find(&g), expected);
+}
