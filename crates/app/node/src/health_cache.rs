@@ -88,6 +88,7 @@ mod tests {
             placement_groups: BTreeMap::new(),
             index_groups: BTreeMap::new(),
             unbegun_groups: BTreeMap::new(),
+            retired_groups: BTreeMap::new(),
         }
     }
 

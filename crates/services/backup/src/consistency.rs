@@ -1,4 +1,5 @@
-//! Whether snapshots of the control group and of the index groups fit together.
+//! Whether snapshots of the control group and of the index groups fit together, although they show different instants.
+//! Only a backup beside nodes of a release that can't pause writes needs this.
 //!
 //! Groups share no log, so a backup freezes the control group, then all index groups, and then looks at the control group
 //! again. Whatever is the same in both looks was so when each index group was frozen. For the few rows that changed in
@@ -41,7 +42,13 @@ impl Changes {
     pub fn between(frozen: &ControlView, later: &ControlView) -> Result<Self, ReadError> {
         let groups = |view: &ControlView| {
             let map = view.map()?;
-            Ok::<_, ReadError>(map.map(|map| (map.placement_groups.len(), map.index_groups.len())))
+            Ok::<_, ReadError>(map.map(|map| {
+                // A group that was closed meanwhile may be fenced in the index. One that was
+                // retired meanwhile is retired again after a restore.
+                let open = map.placement_groups.values().filter(|group| group.open);
+                let open: Vec<_> = open.map(|group| group.id).collect();
+                (map.groups_and_retired().count(), open, map.index_groups.len())
+            }))
         };
         if groups(frozen)? != groups(later)? {
             return Ok(Self::Layout);

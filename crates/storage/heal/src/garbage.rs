@@ -158,22 +158,27 @@ impl Shared {
 
     async fn orphan_round(&self, map: &ClusterMap) -> Result<(), Error> {
         let job = self.jobs.begin(JobKind::Orphans, self.clock.wall());
-        job.update(|view| view.groups_total = map.placement_groups.len() as u64);
+        job.update(|view| view.groups_total = map.groups_and_retired().count() as u64);
         let mut result = Ok(());
-        for (group, row) in &map.placement_groups {
-            for position in &row.positions {
-                let is_up = map.drives.get(&position.drive).is_some_and(|d| {
+        for (group, row) in map.groups_and_retired() {
+            let mut drives: Vec<DriveId> = row.positions.iter().map(|p| p.drive).collect();
+            if map.retired_groups.contains_key(group) {
+                // Its moves never end, so nothing else cleans their previous drives.
+                drives.extend(row.positions.iter().filter_map(|p| p.previous));
+            }
+            for drive in drives {
+                let is_up = map.drives.get(&drive).is_some_and(|d| {
                     matches!(d.state, DriveState::DriveOk | DriveState::DriveDraining)
                 });
-                if !is_up || !self.duties.tends_drive(position.drive) {
+                if !is_up || !self.duties.tends_drive(drive) {
                     continue;
                 }
                 // Leftovers go first, because the home group of an orphan has it deleted only from
                 // the drive that it is assigned to.
-                if let Err(error) = self.leftovers_of(position.drive, *group).await {
-                    tracing::info!(drive = %position.drive, %group, %error, "could not delete obsolete shards; will retry");
+                if let Err(error) = self.leftovers_of(drive, *group).await {
+                    tracing::info!(%drive, %group, %error, "could not delete obsolete shards; will retry");
                 }
-                if let Err(error) = self.orphans_of(position.drive, *group).await {
+                if let Err(error) = self.orphans_of(drive, *group).await {
                     job.update(|view| view.message = error.to_string());
                     result = Err(error);
                 }

@@ -14,7 +14,7 @@ use lakeport_metadata::MetadataClient;
 use lakeport_object::{Engine, Error, HealNotes};
 use lakeport_types::NodeId;
 use lakeport_types::{DriveId, PlacementGroupId, ShardId};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
@@ -26,6 +26,7 @@ pub(crate) struct Shared {
     pub(crate) duties: Arc<dyn Duties>,
     pub(crate) jobs: Jobs,
     pub(crate) garbage_hold: std::sync::OnceLock<crate::GarbageHold>,
+    pub(crate) layout_notices: std::sync::OnceLock<Arc<RwLock<Vec<String>>>>,
     pub(crate) workers: Workers,
     pub(crate) slot: Mutex<HealRun>,
     /// Damage that reads found. It is already in the heal backlog, and is healed without waiting
@@ -79,6 +80,7 @@ impl Healer {
                 duties,
                 jobs: Jobs::default(),
                 garbage_hold: std::sync::OnceLock::new(),
+                layout_notices: std::sync::OnceLock::new(),
                 workers: Workers::default(),
                 slot: Mutex::default(),
                 recorded_notes: HealNotes::default(),
@@ -118,6 +120,11 @@ impl Healer {
         self.shared.garbage_hold.get_or_init(|| hold);
     }
 
+    /// Keeps `notices` up to date with what is left of closed layouts. Only the first call counts.
+    pub fn report_layouts_to(&self, notices: Arc<RwLock<Vec<String>>>) {
+        self.shared.layout_notices.get_or_init(|| notices);
+    }
+
     /// Starts the background jobs. They can be interrupted at any point.
     pub fn start(&self, jobs: &mut JobSet) {
         let shared = &self.shared;
@@ -135,6 +142,7 @@ impl Healer {
         jobs.spawn("obsolete-shards", shared, Shared::remove_leftovers);
         jobs.spawn("scrub", shared, Shared::scrub);
         jobs.spawn("restripe", shared, Shared::restripe);
+        jobs.spawn("layout-retirement", shared, Shared::retire_layouts);
     }
 
     /// Starts a heal that reads every shard and rebuilds those that are missing or corrupt. If one

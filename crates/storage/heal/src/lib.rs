@@ -13,7 +13,8 @@
 //!   so the work resumes after an interruption or a crash.
 //! - Positions move online when drives are added or removed. `moves/mod.rs` explains why this loses
 //!   no data.
-//! - When new objects get a different geometry, the old ones are rewritten (`restripe.rs`).
+//! - When new objects get a different geometry, the old ones are rewritten (`restripe.rs`), and
+//!   their placement groups are retired (`retire.rs`).
 //! - A *scrub* does the work of a heal one placement group at a time, spread over weeks. A manual
 //!   *census* reads and counts everything, and leaves repairs to the heal backlog.
 //! - Garbage is deleted after a grace period, which shrinks while space is low. Shards of writes
@@ -42,6 +43,7 @@ mod notes;
 mod pace;
 mod pass;
 mod restripe;
+mod retire;
 mod retry;
 mod scrub;
 mod settings;

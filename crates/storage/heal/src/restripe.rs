@@ -2,7 +2,9 @@
 //!
 //! A store that has grown stripes new objects over more shards, which takes less space or tolerates
 //! more failures. Objects in placement groups of the former layout are rewritten one by one until
-//! those groups are empty. Each node handles the index groups that it tends. The index reflects the
+//! those groups are empty, and can be [retired](crate::retire).
+//!
+//! Each node handles the index groups that it tends. The index reflects the
 //! progress, so a successor resumes from there.
 //!
 //! A rewritten object takes space twice until its old shards are collected, so the job pauses while
@@ -13,7 +15,7 @@ use crate::healer::Shared;
 use crate::job::{Job, JobKind, JobState};
 use futures::StreamExt;
 use lakeport_jobs::{Failure, Job as Task};
-use lakeport_metadata::control::{ClusterMap, OBJECTS_RESTRIPED};
+use lakeport_metadata::control::{ClusterMap, OBJECTS_RESTRIPED, RETIRED_LAYOUTS};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_object::maintenance::MovedCopies;
 use lakeport_object::{BucketHandle, Error};
@@ -25,15 +27,23 @@ use tokio::time::Instant;
 
 /// How often the job checks for outdated placement groups.
 const POLL_EVERY: Duration = Duration::from_secs(60);
-/// An empty group is checked again after this time, because a long upload may have completed in it.
+/// Below feature level 17, an empty group is checked again after this time, because a long upload
+/// may have completed in it.
 const RECHECK_AFTER: Duration = Duration::from_secs(6 * 3_600);
 const PAGE: u32 = 200;
 /// The number of concurrent rewrites on a node. It is low because clients share the drives.
 const AT_ONCE: usize = 4;
 const BUCKETS: usize = 1_000;
 
-/// When each placement group was last found to hold no writes of a home group.
-type Emptied = HashMap<(IndexGroupId, PlacementGroupId), Instant>;
+/// What earlier rounds have found to be empty.
+#[derive(Default)]
+struct Emptied {
+    /// Below feature level 17: when a placement group was last found to hold no writes of a home.
+    at: HashMap<(IndexGroupId, PlacementGroupId), Instant>,
+    /// The index groups that have nothing in retired placement groups. Only `lakeport recover` can
+    /// bring such rows back, and it restarts every node.
+    of_retired: HashSet<IndexGroupId>,
+}
 
 /// The state of moving one home group's objects out of the outdated `groups`.
 struct Removal<'a> {
@@ -51,16 +61,16 @@ struct Removal<'a> {
 impl Shared {
     pub(crate) async fn restripe(self: Arc<Self>, task: Task) {
         task.allow_long_rounds();
-        let mut emptied = Emptied::new();
+        let mut emptied = Emptied::default();
         loop {
             task.round_after(POLL_EVERY, async {
                 let Some(map) = self.map_to_restripe().await? else {
                     return Ok(());
                 };
-                let (outdated, mut result) = (outdated(&map), Ok(()));
+                let mut result = Ok(());
                 for home in map.index_groups.keys().copied() {
                     if self.duties.tends(home)
-                        && let Err(error) = self.vacate(home, &outdated, &mut emptied).await
+                        && let Err(error) = self.vacate(home, &map, &mut emptied).await
                     {
                         result = Err(format!("paused in index group {home}: {error}").into());
                     }
@@ -80,24 +90,61 @@ impl Shared {
         Ok((view.is_rebalanced() && is_understood && space == Space::Ample).then_some(map))
     }
 
+    /// Returns the former placement groups in which rows of `host` may name writes.
+    async fn groups_to_vacate(
+        &self,
+        host: IndexGroupId,
+        map: &ClusterMap,
+        emptied: &mut Emptied,
+    ) -> Result<Vec<PlacementGroupId>, Error> {
+        let mut former: Vec<_> = map.superseded_groups().iter().map(|group| group.id).collect();
+        if !emptied.of_retired.contains(&host) {
+            former.extend(map.retired_groups.keys());
+        }
+        let mut found = self.engine.occupied(host, &former).await?;
+        for home in map.index_groups.keys() {
+            if found.has_foreign_bodies && *home != host {
+                former.retain(|group| !found.groups.contains(group));
+                found.groups.extend(self.engine.occupied(*home, &former).await?.groups);
+            }
+        }
+        if !found.groups.iter().any(|group| map.retired_groups.contains_key(group)) {
+            emptied.of_retired.insert(host);
+        }
+        Ok(found.groups.into_iter().collect())
+    }
+
+    /// The same below feature level 17, where it takes a query for each placement group.
+    async fn outdated_groups_to_vacate(
+        &self,
+        host: IndexGroupId,
+        map: &ClusterMap,
+        emptied: &mut Emptied,
+    ) -> Result<Vec<PlacementGroupId>, Error> {
+        let mut groups = Vec::new();
+        for group in outdated(map) {
+            if emptied.at.get(&(host, group)).is_some_and(|at| at.elapsed() < RECHECK_AFTER) {
+                continue;
+            }
+            if self.may_have_writes(host, group).await? {
+                groups.push(group);
+            } else {
+                emptied.at.insert((host, group), Instant::now());
+            }
+        }
+        Ok(groups)
+    }
+
     async fn vacate(
         &self,
         home: IndexGroupId,
-        outdated: &[PlacementGroupId],
+        map: &ClusterMap,
         emptied: &mut Emptied,
     ) -> Result<(), Error> {
-        let mut groups = Vec::new();
-        for group in outdated {
-            let emptied_at = emptied.get(&(home, *group));
-            if emptied_at.is_some_and(|at| at.elapsed() < RECHECK_AFTER) {
-                continue;
-            }
-            if !self.may_have_writes(home, *group).await? {
-                emptied.insert((home, *group), Instant::now());
-            } else {
-                groups.push(*group);
-            }
-        }
+        let groups = match map.cluster.feature_level >= RETIRED_LAYOUTS {
+            true => self.groups_to_vacate(home, map, emptied).await?,
+            false => self.outdated_groups_to_vacate(home, map, emptied).await?,
+        };
         if groups.is_empty() {
             return Ok(());
         }
@@ -196,7 +243,8 @@ impl Shared {
                     // It was deleted meanwhile.
                     Err(error) if is_gone(&error) => {}
                     Err(error) => {
-                        job.update(|view| view.message = error.to_string());
+                        let message = format!("{}/{}: {error}", bucket.name.as_str(), write.key());
+                        job.update(|view| view.message = message);
                         return 1;
                     }
                 }

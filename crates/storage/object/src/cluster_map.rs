@@ -101,7 +101,9 @@ impl Engine {
         })
     }
 
-    /// One placement group of it. A record that names a group we don't know was written under a
+    /// One placement group of it, which may be retired.
+    ///
+    /// A record that names a group we don't know was written under a
     /// newer map, so a no is asked again.
     pub(crate) async fn placement(
         &self,
@@ -110,7 +112,7 @@ impl Engine {
     ) -> Result<Arc<Group>, Error> {
         for freshness in [freshness, Freshness::Linearizable] {
             let map = self.map(freshness).await?;
-            if let Some(group) = map.placement_groups.get(&id) {
+            if let Some(group) = map.group_or_retired(id) {
                 return Ok(Arc::new(Group::of(&map, group)));
             }
         }

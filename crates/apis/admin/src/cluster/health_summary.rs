@@ -43,7 +43,8 @@ impl HealthSummary {
         if unreadable > 0 {
             let all = store.map.placement_groups.len();
             problems.push(format!(
-                "{unreadable} of {all} placement groups have too few drives that answer: what lies there can't be read now"
+                "{unreadable} of {all} placement groups have too few drives that answer: what lies there can't be read now{}",
+                store.closed_layouts_note()
             ));
         }
         if !without_quorum.is_empty() {

@@ -86,16 +86,27 @@ impl<'a> Redundancy<'a> {
 
     /// Counts the placement groups that have fewer than k reachable shards.
     pub(super) fn unreadable_groups(&self) -> usize {
-        let is_reachable = |position: &&Position| {
+        self.unreadable().count()
+    }
+
+    fn unreadable(&self) -> impl Iterator<Item = &PlacementGroup> {
+        let is_reachable = move |position: &&Position| {
             let source = self.map.source(position);
             source.is_some_and(|drive| self.usable.contains(&drive.id))
         };
         let groups = self.map.placement_groups.values();
-        let unreadable = groups.filter(|group| {
+        groups.filter(move |group| {
             let reachable = group.positions.iter().filter(is_reachable);
             reachable.count() < group.geometry.k()
-        });
-        unreadable.count()
+        })
+    }
+
+    /// Explains unreadable groups if all of them are closed. The text continues a sentence.
+    pub(super) fn closed_layouts_note(&self) -> String {
+        match self.unreadable().any(|group| group.open) {
+            true => String::new(),
+            false => format!("; {}", closed_layouts(self.map)),
+        }
     }
 
     /// Counts the placement groups in which a position has no complete source, because its drive
@@ -229,3 +240,12 @@ pub(super) fn is_up(node: NodeId, map: &ClusterMap) -> bool {
 
 #[cfg(test)]
 mod tests;
+
+/// Says what is left of closed layouts, as the remedy for a risk that only they have.
+pub(super) fn closed_layouts(map: &ClusterMap) -> String {
+    let n = map.placement_groups.values().filter(|group| !group.open).count();
+    format!(
+        "closed placement groups ({n} left) count until their objects are rewritten and they are retired; \
+         `lakeport admin cluster health` says what they wait for"
+    )
+}

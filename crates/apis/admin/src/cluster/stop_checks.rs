@@ -91,7 +91,8 @@ async fn stop_blockers(
     if unreadable > 0 {
         reasons.push(format!(
             "without {name} too few drives would answer in {unreadable} placement groups to read \
-             from them"
+             from them{}",
+            left.closed_layouts_note()
         ));
     }
     if !left.takes_writes() {
@@ -184,7 +185,7 @@ async fn is_backlog_readable(
 /// Whether at least k of the write's flushed shards are on the remaining drives.
 fn is_readable(write: &Striped, left: &Redundancy<'_>) -> bool {
     let group = PlacementGroupId(write.placement_group);
-    let Some(group) = left.map.placement_groups.get(&group) else {
+    let Some(group) = left.map.group_or_retired(group) else {
         return false;
     };
     if write.flushed.count_ones() < write.data {

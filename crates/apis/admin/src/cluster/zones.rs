@@ -2,7 +2,7 @@
 
 use super::backlog::HealBacklog;
 use super::pool::{is_leaving, location_of};
-use super::redundancy::{Redundancy, majority, metadata_groups};
+use super::redundancy::{Redundancy, closed_layouts, majority, metadata_groups};
 use lakeport_gateway::ZoneReport;
 use lakeport_metadata::control::{ClusterMap, PlacementGroup};
 use lakeport_placement::{
@@ -172,7 +172,7 @@ fn help(map: &ClusterMap, group: &PlacementGroup, spare: u8) -> String {
     let remedy = if most_per_zone(&nodes, now).is_some_and(|most| most <= spare) {
         format!("shards are spread {BY_REBALANCING}")
     } else if !group.open {
-        "its objects are being rewritten to the new layout".to_owned()
+        closed_layouts(map)
     } else if let Some(better) = default.filter(|chosen| most_per_zone(&nodes, *chosen).is_some()) {
         format!(
             "`lakeport admin cluster expand` changes to {}, unless a setting fixes the geometry",

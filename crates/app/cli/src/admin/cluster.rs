@@ -277,7 +277,7 @@ fn expansion_text(plan: &api::Expansion, is_applied: bool) -> String {
         failures => format!("{failures} may be lost"),
     };
     lines.push(format!("New objects: {}, {tolerance}", plan.geometry));
-    let existing = match plan.groups_now != 0 && plan.geometry_now != plan.geometry {
+    let existing = match plan.closes_older {
         true => "are re-encoded in the background (see `lakeport admin job list`)",
         false => "stay in their placement groups, which are rebalanced over all drives",
     };

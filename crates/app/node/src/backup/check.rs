@@ -1,26 +1,35 @@
 //! Finds the objects whose shards or master key are gone, a page at a time. It asks the drives' maps and reads no data.
 
 use super::Backups;
+use super::check_tables::TABLES_CURSOR;
 use super::state::internal;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use lakeport_admin::AdminError;
 use lakeport_admin_api::{ObjectCheckPage, UnreadableObject};
+use lakeport_env::Backoff;
 use lakeport_kms::Presence;
-use lakeport_metadata::control::{Bucket, ControlView};
+use lakeport_metadata::control::{Bucket, ControlView, RETIRED_LAYOUTS};
+use lakeport_metadata::ranges;
 use lakeport_object::maintenance::{Depth, ShardFinding};
-use lakeport_proto::index::{BodyPage, ListBodies, StoredBody, answer};
+use lakeport_proto::index::{BodyPage, ListBodies, Reason, StoredBody, Striped, answer};
 use lakeport_types::{BucketName, ErrorClass, PlacementGroupId, WriteId};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// A page ends after this many object versions or index queries.
 const OBJECTS_PER_PAGE: u64 = 2_000;
 const QUERIES_PER_PAGE: usize = 100;
 const BODIES_PER_QUERY: u32 = 500;
-const CHECKS_AT_ONCE: usize = 16;
+pub(super) const CHECKS_AT_ONCE: usize = 16;
+/// With the bucket's ID, begins a position of [`ranges::scan_bodies`] in a cursor. No row key begins with it.
+const SCAN_CURSOR: u8 = 0xfe;
+/// How a check waits for a range that one group has ceded and the other does not serve yet.
+const HANDOVER: Backoff =
+    Backoff::constant(Duration::from_millis(100)).within(Duration::from_secs(30));
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Condition {
+pub(super) enum Condition {
     Whole,
     /// Readable, with shards missing or unreachable.
     Degraded,
@@ -38,8 +47,8 @@ impl Backups {
         let view = self.view().await?;
         let (mut bucket, mut after) = resume(&view, cursor)?;
         let map = view.map()?;
-        let groups = map.iter().flat_map(|map| map.placement_groups.keys());
-        let placement_groups: Vec<u32> = groups.map(|group| group.0).collect();
+        let groups = map.iter().flat_map(|map| map.groups_and_retired());
+        let placement_groups: Vec<u32> = groups.map(|(id, _)| id.0).collect();
         let (mut page, mut n_retained) = (ObjectCheckPage::default(), 0);
         for _ in 0..QUERIES_PER_PAGE {
             let Some(current) =
@@ -60,9 +69,9 @@ impl Backups {
                 after: after.into(),
                 max: BODIES_PER_QUERY,
                 bucket_key_ids,
+                with_pending: false,
             };
-            let ranges = view.range_map(current)?;
-            after = match self.engine.list_bodies(&ranges, ask).await? {
+            after = match self.list_bodies(&view, current, ask).await? {
                 answer::Kind::Bodies(bodies) if asks_for_keys && !bodies.has_searched_keys => {
                     return Err(AdminError::new(
                         ErrorClass::Unavailable,
@@ -97,8 +106,52 @@ impl Backups {
                 bucket = view.buckets("", Some(&current.name), 1)?.pop();
             }
         }
-        page.cursor = bucket.map(|bucket| format!("{}/{}", bucket.name, hex::encode(after)));
+        let cursor = bucket.map(|bucket| format!("{}/{}", bucket.name, hex::encode(after)));
+        page.cursor = cursor.or_else(|| Some(TABLES_CURSOR.to_owned()));
         Ok(page)
+    }
+
+    /// A bucket whose check began below feature level 17 is read one group after the other, and a move can hide objects.
+    async fn list_bodies(
+        &self,
+        view: &ControlView,
+        bucket: &Bucket,
+        mut ask: ListBodies,
+    ) -> Result<answer::Kind, AdminError> {
+        let mut map = view.range_map(bucket)?;
+        let tag = [&[SCAN_CURSOR][..], &bucket.id.0.to_be_bytes()].concat();
+        let can_scan =
+            view.cluster()?.is_some_and(|cluster| cluster.feature_level >= RETIRED_LAYOUTS);
+        if can_scan && ask.after.starts_with(&tag) {
+            ask.after = ask.after.slice(tag.len()..);
+        } else if !can_scan || !ask.after.is_empty() {
+            return Ok(self.engine.list_bodies(&map, ask).await?);
+        }
+        let (client, mut retries) = (self.node.client(), HANDOVER.start());
+        loop {
+            match ranges::scan_bodies(&*client, &map, ask.clone()).await? {
+                answer::Kind::Missing(missing) if missing.reason() == Reason::StaleRange => {}
+                answer::Kind::Bodies(mut page) if !page.next.is_empty() => {
+                    page.next = [&tag[..], &page.next[..]].concat().into();
+                    return Ok(answer::Kind::Bodies(page));
+                }
+                last => return Ok(last),
+            }
+            if !retries.wait().await {
+                let message = format!("a key range of bucket {} is stuck in a move", bucket.name);
+                let remedy = format!(
+                    "check again when it has ended: `lakeport admin range list ALIAS/{}`",
+                    bucket.name
+                );
+                return Err(AdminError::new(ErrorClass::Unavailable, "Unavailable", message)
+                    .with_remedy(remedy));
+            }
+            let view = self.view().await?;
+            match view.bucket(&bucket.name)?.filter(|now| now.id == bucket.id) {
+                Some(now) => map = view.range_map(&now)?,
+                None => return Ok(answer::Kind::Bodies(BodyPage::default())),
+            }
+        }
     }
 
     /// The IDs of the bucket's keys whose master key is missing. A KMS that can't be asked fails the check.
@@ -123,7 +176,11 @@ impl Backups {
         page: &mut ObjectCheckPage,
     ) -> Result<(), AdminError> {
         page.checked += found.n_objects;
-        let checks: Vec<_> = found.bodies.iter().map(|body| self.condition(body)).collect();
+        let checks: Vec<_> = found
+            .bodies
+            .iter()
+            .map(|body| self.condition(&body.key, body.write.clone().unwrap_or_default()))
+            .collect();
         let checks = futures::stream::iter(checks).buffered(CHECKS_AT_ONCE);
         let conditions: Vec<Condition> = checks.try_collect().await?;
         let mut conditions = conditions.into_iter();
@@ -134,18 +191,18 @@ impl Backups {
             lost,
             without_key,
         };
-        let mut without_key: BTreeMap<u64, &StoredBody> =
-            found.encrypted.iter().map(|version| (version.commit_order, version)).collect();
+        // Versions that came from different groups can have the same commit order.
+        let mut without_key: BTreeMap<(u64, &str), &StoredBody> =
+            found.encrypted.iter().map(|version| (identity(version), version)).collect();
         // The parts of a version follow one another.
-        for parts in found.bodies.chunk_by(|a, b| a.commit_order == b.commit_order) {
+        for parts in found.bodies.chunk_by(|a, b| identity(a) == identity(b)) {
             match conditions.by_ref().take(parts.len()).max() {
                 None | Some(Condition::Whole) => {}
                 Some(Condition::Degraded) => page.degraded += 1,
                 // It is counted once, by what is harder to repair.
-                Some(Condition::Unavailable)
-                    if without_key.contains_key(&parts[0].commit_order) => {}
+                Some(Condition::Unavailable) if without_key.contains_key(&identity(&parts[0])) => {}
                 Some(worst) => {
-                    without_key.remove(&parts[0].commit_order);
+                    without_key.remove(&identity(&parts[0]));
                     page.unreadable.push(describe(&parts[0], worst == Condition::Lost, false));
                 }
             }
@@ -155,13 +212,16 @@ impl Backups {
         Ok(())
     }
 
-    async fn condition(&self, body: &StoredBody) -> Result<Condition, AdminError> {
+    pub(super) async fn condition(
+        &self,
+        key: &str,
+        write: Striped,
+    ) -> Result<Condition, AdminError> {
         let failed = |error: lakeport_object::Error| {
             AdminError::new(ErrorClass::Unavailable, "Unavailable", error.to_string())
         };
-        let write = body.write.clone().unwrap_or_default();
         let id = WriteId::from_bytes(&write.write_id);
-        let id = id.ok_or_else(|| internal(format!("{} has an invalid write ID", body.key)))?;
+        let id = id.ok_or_else(|| internal(format!("{key} has an invalid write ID")))?;
         let write = self.engine.reference(id, PlacementGroupId(write.placement_group));
         // Deleted since it was listed.
         let Some(write) = write.await.map_err(failed)? else {
@@ -180,6 +240,10 @@ impl Backups {
             _ => Condition::Lost,
         })
     }
+}
+
+fn identity(version: &StoredBody) -> (u64, &str) {
+    (version.commit_order, &version.key)
 }
 
 /// The bucket to go on with, and the last row of it that was checked.

@@ -226,6 +226,7 @@ impl Plan {
             group.revision = self.rows.counters.revision;
         }
         let unknown = drives.groups().filter(|id| !self.rows.placement_groups.contains_key(id));
+        let unknown = unknown.filter(|id| !self.rows.retired_groups.contains(id));
         self.findings.unknown_placement_groups = unknown.collect();
     }
 

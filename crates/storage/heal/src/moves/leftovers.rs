@@ -67,7 +67,7 @@ impl Shared {
         map: &ClusterMap,
         clean: &mut Clean,
     ) -> Result<(), Error> {
-        for (id, group) in &map.placement_groups {
+        for (id, group) in map.groups_and_retired() {
             // The orphan search covers the groups in which the drive has a position.
             if names(group, drive) || clean.get(&(drive, *id)) == Some(&group.epoch) {
                 continue;

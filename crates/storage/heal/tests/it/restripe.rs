@@ -1,18 +1,23 @@
 //! Objects of a former layout are written again as new ones are, and nobody notices.
 
-use crate::world::World;
+use crate::world::{World, drive, put_request};
 use bytes::Bytes;
+use futures::StreamExt;
 use lakeport_heal::{JobKind, JobState, Settings};
+use lakeport_metadata::MetadataClient;
 use lakeport_object::{
     BodyChecks, CompleteUpload, CopyRequest, CopySource, CreateUpload, GetRequest, NamedPart,
     ObjectInfo, ObjectMeta, Precondition, PutPart, ReadConditions, body_of,
 };
-use lakeport_types::{Geometry, ObjectKey, PlacementGroupId};
+use lakeport_proto::{control, index};
+use lakeport_types::{ErrorClass, Geometry, HasClass, ObjectKey, PlacementGroupId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const MIB: usize = 1 << 20;
+const CHUNK: usize = 100_000;
 /// Groups of the first layout, and of the second one.
 const FORMER: std::ops::Range<u32> = 1..4;
 const NEW: std::ops::Range<u32> = 4..10;
@@ -68,6 +73,12 @@ async fn copy(world: &World, from: &str, to: &str) {
 }
 
 async fn of_parts(world: &World, name: &str) -> Bytes {
+    let (complete, whole) = upload_parts(world, name).await;
+    world.engine.complete_upload(complete).await.unwrap();
+    whole
+}
+
+async fn upload_parts<'a>(world: &'a World, name: &str) -> (CompleteUpload<'a>, Bytes) {
     let create = CreateUpload {
         bucket: &world.bucket,
         key: key(name),
@@ -104,8 +115,7 @@ async fn of_parts(world: &World, name: &str) -> Bytes {
         expected_checksum: None,
         expected_size: None,
     };
-    world.engine.complete_upload(complete).await.unwrap();
-    whole.into()
+    (complete, whole.into())
 }
 
 async fn info(world: &World, name: &str) -> ObjectInfo {
@@ -144,6 +154,7 @@ async fn objects_leave_a_former_layout() {
     world.run(5 * MINUTE).await;
 
     assert_eq!(stored(&world, FORMER).await, BTreeMap::new());
+    assert_eq!(n_former(&world).await, 0, "garbage does not delay the retirement");
     // The copy shares its bytes as before.
     let (new, bytes) = (Geometry::new(3, 1).unwrap(), before.into_values().sum());
     assert_eq!(stored(&world, NEW).await, BTreeMap::from([(new, bytes)]));
@@ -222,4 +233,100 @@ async fn a_job_that_leaves_objects_behind_has_failed() {
         assert!(job.message.contains("damaged"), "{}", job.message);
     }
     assert_eq!(jobs.iter().map(|job| job.writes).sum::<u64>(), 1);
+    assert_eq!(n_former(&world).await, 1, "only the damaged object's group stays");
+}
+
+/// The groups of the first layout that are not retired yet.
+async fn n_former(world: &World) -> usize {
+    world.map().await.placement_groups.keys().filter(|id| FORMER.contains(&id.0)).count()
+}
+
+/// A PUT whose client sends a chunk every ten seconds.
+async fn slow_put(world: &World, name: &str, minutes: u32) -> Result<(), ErrorClass> {
+    let body = futures::stream::iter(0..minutes * 6).then(|n| async move {
+        tokio::time::sleep(Duration::from_secs(10) * n.min(1)).await;
+        Ok(pattern(7, CHUNK))
+    });
+    let put = world.engine.put(put_request(&world.bucket, name), Box::pin(body)).await;
+    put.map(drop).map_err(|error| error.class())
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_from_before_the_expansion_is_kept_or_told_to_retry() {
+    let world = World::new(Settings::default()).await;
+    let operator = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        world.expand(NEW).await;
+        world.run(14 * MINUTE).await;
+        assert_eq!(n_former(&world).await, 0);
+    };
+    let (slow, endless, ()) =
+        tokio::join!(slow_put(&world, "slow", 5), slow_put(&world, "endless", 15), operator);
+    assert_eq!((slow, endless), (Ok(()), Err(ErrorClass::Unavailable)));
+    assert!(world.get("slow").await.unwrap() == pattern(7, CHUNK).repeat(5 * 6));
+    assert!(world.get("endless").await.is_err());
+    assert_eq!(stored(&world, FORMER).await, BTreeMap::new());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_upload_and_an_open_download_outlive_their_layout() {
+    let world = World::new(Settings::default()).await;
+    let (complete, whole) = upload_parts(&world, "open").await;
+    world.put("read", &whole).await;
+    let request = GetRequest::new(&world.bucket, key("read"));
+    let download = world.engine.get(&request).await.unwrap();
+    // The geometry stays, as when a single node of four drives becomes four nodes.
+    world.expand_to(NEW, 2).await;
+    world.run(3 * MINUTE).await;
+    assert_eq!(n_former(&world).await, 0);
+    assert!(download.body.collect(u64::MAX).await.unwrap() == whole);
+
+    world.grow_old(2 * 60 * MINUTE).await;
+    world.run(2 * MINUTE).await;
+    world.engine.complete_upload(complete).await.unwrap();
+    assert!(world.get("open").await.unwrap() == whole);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_notice_says_what_a_closed_layout_waits_for() {
+    let world = World::new(Settings::default()).await;
+    let notices = Arc::default();
+    world.healer.report_layouts_to(Arc::clone(&notices));
+    world.put("a", &pattern(1, 60_000)).await;
+    world.set(lakeport_settings::REBALANCE.name(), "off").await;
+    world.expand(NEW).await;
+    world.run(3 * MINUTE).await;
+    let text = notices.read().concat();
+    assert!(text.contains("with 1 of its") && text.contains("rebalance on"), "{text}");
+    world.set(lakeport_settings::REBALANCE.name(), "on").await;
+    world.run(3 * MINUTE).await;
+    assert!(notices.read().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn orphans_are_freed_in_a_group_that_was_retired_during_a_move() {
+    let world =
+        World::with_groups(Settings::default(), Arc::new(lakeport_heal::Everything), 1).await;
+    world.put("a", &pattern(1, 500_000)).await;
+    world.delete("a").await;
+    world.grow_old(2 * 60 * MINUTE).await;
+    // The index forgets the write, so its shards are orphans.
+    let write = world.shards.all_shards()[0].1.write;
+    let forget = index::DropGarbage { write_ids: vec![write.to_bytes().to_vec().into()] };
+    world
+        .metadata
+        .propose_index(write.group, index::command::Kind::DropGarbage(forget))
+        .await
+        .unwrap();
+    world.add(drive(9)).await;
+    world.move_position(1, 0, drive(9)).await;
+    world.expand(NEW).await;
+    let retire = control::RetirePlacementGroups { placement_groups: vec![1] };
+    world.propose(control::command::Kind::RetirePlacementGroups(retire)).await;
+
+    world.set(lakeport_settings::ORPHANS_EVERY.name(), "1h").await;
+    world.run(62 * MINUTE).await;
+    world.grow_old(2 * 60 * MINUTE).await;
+    world.run(2 * MINUTE).await;
+    assert!(world.shards.all_shards().is_empty());
 }

@@ -293,7 +293,11 @@ impl World {
 
     /// Has new objects lie in groups of another layout, which have three data shards.
     pub(crate) async fn expand(&self, groups: std::ops::Range<u32>) {
-        let groups = groups.map(|id| group_row(&self.drives, id, 2, 3)).collect();
+        self.expand_to(groups, 3).await;
+    }
+
+    pub(crate) async fn expand_to(&self, groups: std::ops::Range<u32>, data: u32) {
+        let groups = groups.map(|id| group_row(&self.drives, id, 2, data)).collect();
         let add = command::Kind::AddPlacementGroups(AddPlacementGroups { groups });
         self.propose(add).await;
         let open =

@@ -133,20 +133,6 @@ impl Engine {
         }))
     }
 
-    /// Reads the stored bytes of a whole body, which is the object or one of its parts. Encrypted ones stay encrypted.
-    pub(crate) async fn get_stored(
-        &self,
-        request: &GetRequest<'_>,
-    ) -> Result<(ObjectInfo, ObjectBody), Error> {
-        let (record, head) = self.find(request).await?;
-        let plan = self.plan(request.bucket, &record, head.range).await?;
-        let pieces = plan.ok_or(Error::NoSuchVersion)?.pieces;
-        let len = pieces.iter().map(|piece| piece.range.len()).sum();
-        let mut body = ObjectBody::new(self.clone(), pieces, len, None, None);
-        body.fetch_first().await?;
-        Ok((head.info, body))
-    }
-
     async fn find(
         &self,
         request: &GetRequest<'_>,

@@ -4,7 +4,25 @@ use crate::error::Error;
 use futures::future::BoxFuture;
 use lakeport_metadata::Freshness;
 use lakeport_proto::index::{self, answer, command, outcome, query};
-use lakeport_types::IndexGroupId;
+use lakeport_types::{IndexGroupId, PlacementGroupId};
+use std::collections::BTreeSet;
+
+/// The placement groups in one command or query. Each costs a row or a seek, and commits of clients
+/// wait behind a command.
+const GROUPS_AT_ONCE: usize = 128;
+
+/// What an index group has in some placement groups.
+#[derive(Clone, Debug, Default)]
+pub struct Occupied {
+    /// Those with a referenced write whose home it is.
+    pub groups: BTreeSet<PlacementGroupId>,
+    /// Whether its rows also name writes of other homes, which may be in any placement group.
+    pub has_foreign_bodies: bool,
+}
+
+fn ids_of(groups: &[PlacementGroupId]) -> index::PlacementGroups {
+    index::PlacementGroups { ids: groups.iter().map(|group| group.0).collect() }
+}
 
 /// The writes that had an id at one moment: each of them may be committed until its home group has
 /// fenced it.
@@ -70,6 +88,47 @@ impl Engine {
                 outcome::Kind::Done(_) => Ok(()),
                 other => Err(Error::unexpected("Done", &other)),
             }
+        })
+    }
+
+    /// Makes an index group refuse all new writes in these placement groups, for good. Needs
+    /// feature level 17. It is safe to repeat.
+    pub fn fence_groups<'a>(
+        &'a self,
+        home: IndexGroupId,
+        groups: &'a [PlacementGroupId],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            for groups in groups.chunks(GROUPS_AT_ONCE) {
+                let fence = command::Kind::FenceGroups(ids_of(groups));
+                match self.metadata().propose_index(home, fence).await? {
+                    outcome::Kind::Done(_) => {}
+                    other => return Err(Error::unexpected("Done", &other)),
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Finds out which of `groups` hold writes of an index group. It is linearizable, and needs
+    /// feature level 17.
+    pub fn occupied<'a>(
+        &'a self,
+        home: IndexGroupId,
+        groups: &'a [PlacementGroupId],
+    ) -> BoxFuture<'a, Result<Occupied, Error>> {
+        Box::pin(async move {
+            let mut all = Occupied::default();
+            for groups in groups.chunks(GROUPS_AT_ONCE) {
+                let ask = query::Kind::FindOccupied(ids_of(groups));
+                let found = match self.metadata().query_index(home, ask).await? {
+                    answer::Kind::Occupied(found) => found,
+                    other => return Err(Error::unexpected("Occupied", &other)),
+                };
+                all.groups.extend(found.ids.into_iter().map(PlacementGroupId));
+                all.has_foreign_bodies |= found.has_foreign_bodies;
+            }
+            Ok(all)
         })
     }
 

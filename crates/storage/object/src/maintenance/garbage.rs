@@ -245,7 +245,7 @@ fn shards_of(
     write: &index::Striped,
 ) -> Option<(WriteId, Vec<(DriveId, ShardId)>)> {
     let id = WriteId::from_bytes(&write.write_id)?;
-    let group = map.placement_groups.get(&PlacementGroupId(write.placement_group))?;
+    let group = map.group_or_retired(PlacementGroupId(write.placement_group))?;
     let mut shards = Vec::new();
     for (position, index) in group.positions.iter().zip(0u8..) {
         let shard = ShardId { write: id, index };

@@ -51,7 +51,7 @@ impl Engine {
                 return Ok(Leftovers::default());
             }
             let map = self.map(Freshness::Linearizable).await?;
-            let Some(row) = map.placement_groups.get(&group) else {
+            let Some(row) = map.group_or_retired(group) else {
                 return Ok(Leftovers::default());
             };
             let mut found = Leftovers {

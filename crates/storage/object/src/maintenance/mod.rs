@@ -25,7 +25,7 @@ mod trailer;
 
 pub use census::{Depth, ShardCheck, ShardFinding};
 pub use damage::AtRisk;
-pub use fence::BegunWrites;
+pub use fence::{BegunWrites, Occupied};
 pub use garbage::{GarbageQueue, GarbageStep, GarbageWalk};
 pub use leftovers::Leftovers;
 pub use orphans::OrphanStep;

@@ -68,7 +68,7 @@ impl Engine {
         let mut found = Vec::with_capacity(orphans.len());
         for (write, stat) in orphans {
             // Without a place on the map nobody would know which drives to clean.
-            if let Some(group) = map.placement_groups.get(&stat.place.placement_group) {
+            if let Some(group) = map.group_or_retired(stat.place.placement_group) {
                 found.push(striped_of(*write, stat, group));
             }
         }

@@ -2,19 +2,18 @@
 
 use crate::bucket::BucketHandle;
 use crate::checks::BodyChecks;
-use crate::conditions::ReadConditions;
 use crate::copy::source_stream;
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::get::{GetRequest, RangeSpec};
 use crate::put::{BodySpec, Hold, StoredBytes};
 use crate::ranges::Via;
-use crate::retained::ReadView;
+use crate::stripes::Stripes;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use lakeport_metadata::ranges;
+use lakeport_metadata::control::RETIRED_LAYOUTS;
+use lakeport_metadata::{Freshness, ranges};
 use lakeport_proto::index::{self, answer, command, outcome};
-use lakeport_types::{IndexGroupId, ObjectKey, PlacementGroupId};
+use lakeport_types::{IndexGroupId, PlacementGroupId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 
@@ -33,6 +32,11 @@ impl HeldWrite {
     /// Bytes of the object or part.
     pub fn size(&self) -> u64 {
         self.striped().map_or(0, |write| write.size)
+    }
+
+    /// The key of one of its holders.
+    pub fn key(&self) -> &str {
+        self.holders.first().map_or("", |holder| holder.key.as_str())
     }
 
     fn striped(&self) -> Option<&index::Striped> {
@@ -90,7 +94,9 @@ impl Engine {
         max: u32,
     ) -> BoxFuture<'a, Result<HeldWrites, Error>> {
         Box::pin(async move {
+            let level = self.map(Freshness::Confirmed).await?.cluster.feature_level;
             let ask = index::ListBodies {
+                with_pending: level >= RETIRED_LAYOUTS,
                 bucket_id: bucket.id.0,
                 placement_groups: groups.iter().map(|group| group.0).collect(),
                 after: after.unwrap_or_default(),
@@ -138,8 +144,7 @@ impl Engine {
             let (new, mut hold, written) = match copies.find(former) {
                 Some(known) => (known, None, 0),
                 None => {
-                    let (new, hold) =
-                        self.write_again(bucket, write.group, first, striped.size).await?;
+                    let (new, hold) = self.write_again(write.group, first, striped).await?;
                     (new, Some(hold), striped.size)
                 }
             };
@@ -164,31 +169,15 @@ impl Engine {
     /// Reads what a version or part has, and writes it where new objects go.
     async fn write_again(
         &self,
-        bucket: &BucketHandle,
         home: IndexGroupId,
         body: &index::StoredBody,
-        size: u64,
+        committed: &index::Striped,
     ) -> Result<(index::Striped, Hold), Error> {
-        let key = ObjectKey::new(&body.key)
-            .map_err(|_| Error::Corrupt { what: "the index contains an invalid key".to_owned() })?;
-        // Retained null versions of a key have the same ID.
-        let by_order = bucket.with_view(match body.is_recoverable {
-            true => ReadView::Recoverable(body.commit_order),
-            false => ReadView::CommitOrder(body.commit_order),
-        });
-        let get = GetRequest {
-            bucket: &by_order,
-            key,
-            version_id: (!body.is_retained).then(|| body.version_id.clone()),
-            range: Some(RangeSpec::FromTo(body.start, end_of(body).max(body.start + 1) - 1)),
-            part_number: None,
-            conditions: ReadConditions::default(),
-        };
-        let (info, stored) = self.get_stored(&get).await?;
-        if info.commit_order != body.commit_order || stored.remaining() != size {
-            // The null version was replaced.
-            return Err(Error::NoSuchVersion);
-        }
+        // Only the write's home knows which shards it has today.
+        let stripes = Stripes::parse(committed)?;
+        let today = self.reference(stripes.write, stripes.group).await?.ok_or(Error::SourceGone)?;
+        let (record, size) = (today.stripes.to_record(), committed.size);
+        let stored = self.read_stored(&record).await?;
         let spec = BodySpec {
             home,
             size: Some(size),
@@ -240,6 +229,8 @@ fn move_body(
         part_end: end_of(holder),
         former_write_id: held.write_id,
         write: Some(new.clone()),
+        upload_id: holder.upload_id.clone(),
+        is_unreplicated: holder.is_unreplicated,
     };
     match &holder.part_set {
         Some(set) => ranges::move_part(set, command),

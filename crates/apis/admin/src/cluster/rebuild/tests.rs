@@ -54,6 +54,7 @@ impl Store {
             placement_groups: BTreeMap::new(),
             index_groups: BTreeMap::new(),
             unbegun_groups: BTreeMap::new(),
+            retired_groups: BTreeMap::new(),
         };
         let (id, name) = (PoolId(1), String::new());
         map.pools.insert(id, Pool { id, name });

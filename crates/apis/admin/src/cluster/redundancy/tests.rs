@@ -46,6 +46,7 @@ fn store(n_nodes: usize, n_drives: u16) -> (ClusterMap, Vec<NodeId>) {
         placement_groups: BTreeMap::new(),
         index_groups: BTreeMap::new(),
         unbegun_groups: BTreeMap::new(),
+        retired_groups: BTreeMap::new(),
     };
     let chosen = default_geometry(&vec![n_drives; n_nodes]).unwrap();
     let (geometry, n_voters) = (chosen.geometry, n_voters(n_nodes));

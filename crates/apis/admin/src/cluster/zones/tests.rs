@@ -23,6 +23,7 @@ fn store(nodes: &[(&str, u16)], geometry: Option<Geometry>) -> (ClusterMap, Vec<
         placement_groups: BTreeMap::new(),
         index_groups: BTreeMap::new(),
         unbegun_groups: BTreeMap::new(),
+        retired_groups: BTreeMap::new(),
     };
     for (node_id, (zone, n_drives)) in (1..).zip(nodes) {
         let row = NodeRow {

@@ -156,6 +156,7 @@ mod tests {
             placement_groups: groups.map(|group| (group.id, group)).collect(),
             index_groups: BTreeMap::new(),
             unbegun_groups: BTreeMap::new(),
+            retired_groups: BTreeMap::new(),
         }
     }
 
