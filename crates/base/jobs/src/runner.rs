@@ -4,7 +4,7 @@ use crate::job::{Entry, Failure, Job, Round, catch_panic};
 use crate::status::{History, Status};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use lakeport_env::Backoff;
+use lakeport_env::{Backoff, Priority};
 use parking_lot::Mutex;
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -135,7 +135,8 @@ impl JobSet {
 
     fn supervise(&mut self, name: &str, may_finish: bool, start: Start) {
         let entry = self.runner.register(name);
-        self.tasks.push(tokio::spawn(restart_on_end(entry, may_finish, start)));
+        let running = Priority::Background.scope(restart_on_end(entry, may_finish, start));
+        self.tasks.push(tokio::spawn(running));
     }
 
     /// Cancels the jobs at their next `.await`, without waiting for that.

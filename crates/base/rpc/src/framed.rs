@@ -13,6 +13,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Framed connections that a node opens, and that it accepts, by default. An open one has about 150 KiB of buffers.
 pub const FRAMED_CONNECTIONS_MAX: usize = 512;
+/// Progress is reported in steps of this size, which take half a second at 1 Mbit/s.
+const PROGRESS_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Request {
@@ -69,12 +71,23 @@ pub(crate) async fn write(stream: &mut (impl AsyncWrite + Unpin), frame: Frame) 
 }
 
 pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<AlignedFrame> {
+    read_reporting(stream, || ()).await
+}
+
+/// As [`read`], and calls `progress` as parts of the frame arrive.
+pub(crate) async fn read_reporting(
+    stream: &mut (impl AsyncRead + Unpin),
+    progress: impl Fn(),
+) -> io::Result<AlignedFrame> {
     let head_len = stream.read_u32().await? as usize;
     let body_len = stream.read_u32().await? as usize;
     check_size(head_len.saturating_add(body_len))?;
     let (mut head, mut body) = (vec![0; head_len], AlignedBuf::unfilled(body_len));
     stream.read_exact(&mut head).await?;
-    stream.read_exact(&mut body).await?;
+    for part in body.chunks_mut(PROGRESS_BYTES) {
+        progress();
+        stream.read_exact(part).await?;
+    }
     Ok(AlignedFrame { head: head.into(), body })
 }
 

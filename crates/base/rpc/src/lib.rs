@@ -5,7 +5,7 @@
 //! and node; who knows only the join secret gets as far as the service that takes in new nodes. What
 //! travels are [`Frame`]s in gRPC messages (tonic) over HTTP/2; what they mean is for the crates above,
 //! which register a [`Service`] each. The time a caller allows travels with the call. Shard reads
-//! bypass HTTP/2 where they can ([`Route::SHARD_READ`]).
+//! bypass HTTP/2 where they can ([`Route::SHARD_READ`]). Shard data is flow-controlled ([`Peers::fetch`], [`Outflow`]).
 //!
 //! **Invariants:** an error says whether the peer can have acted on the call. No call without a
 //! deadline. A caller is a node only by a certificate of this cluster, checked against its membership
@@ -13,6 +13,7 @@
 
 mod client;
 mod error;
+mod flow;
 mod frame;
 mod framed;
 mod server;
@@ -20,8 +21,9 @@ mod service;
 mod tls;
 mod zero_copy_body;
 
-pub use client::{Lane, Peers, Route};
+pub use client::{Lane, Outflow, Peers, Route};
 pub use error::{Error, Refusal};
+pub use flow::{QueueDelay, Stopwatch};
 pub use frame::{AlignedFrame, FRAME_BYTES_MAX, Frame};
 pub use framed::FRAMED_CONNECTIONS_MAX;
 pub use server::{Admit, Server, ServerSettings};

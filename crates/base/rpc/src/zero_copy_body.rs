@@ -5,6 +5,7 @@
 //! carry shards tonic sees only heads: what leaves has its body put behind it here, as it is, and of what arrives the
 //! body goes straight into the buffer that a drive takes. On the wire a message is the same, whoever made it.
 
+use crate::flow::Stopwatch;
 use crate::service::message_bytes_max;
 use bytes::{Bytes, BytesMut};
 use hyper::body::{Body as HttpBody, Frame as Chunk};
@@ -134,6 +135,7 @@ pub(crate) struct Arriving<B> {
     chunks: B,
     /// None when tonic takes the bodies too.
     parting: Option<Parting>,
+    progress: Option<Stopwatch>,
 }
 
 impl<B> Arriving<B> {
@@ -141,7 +143,12 @@ impl<B> Arriving<B> {
         Self {
             chunks,
             parting: zero_copy_body.map(|zero_copy_body| Parting::new(zero_copy_body.clone())),
+            progress: None,
         }
+    }
+
+    pub(crate) fn reporting_to(self, progress: Option<Stopwatch>) -> Self {
+        Self { progress, ..self }
     }
 }
 
@@ -153,7 +160,7 @@ impl<B: HttpBody<Data = Bytes> + Unpin> HttpBody for Arriving<B> {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Chunk<Bytes>, B::Error>>> {
-        let Self { chunks, parting } = self.get_mut();
+        let Self { chunks, parting, progress } = self.get_mut();
         let Some(parting) = parting else {
             return Pin::new(chunks).poll_frame(cx);
         };
@@ -170,6 +177,7 @@ impl<B: HttpBody<Data = Bytes> + Unpin> HttpBody for Arriving<B> {
                     return Poll::Ready(part.map(|part| Ok(Chunk::data(part))));
                 }
             };
+            progress.iter().for_each(Stopwatch::progress);
             match chunk.into_data() {
                 Ok(data) => parting.chunk = data,
                 Err(trailers) => return Poll::Ready(Some(Ok(trailers))),

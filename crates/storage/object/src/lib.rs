@@ -16,6 +16,7 @@ mod bucket;
 mod checks;
 mod cluster_map;
 mod conditions;
+mod congestion;
 mod copy;
 mod delete;
 mod derived;
@@ -72,6 +73,7 @@ pub use lakeport_proto::index::{
     BucketUsage, Encryption, EncryptionMode, Exemption, Expiration, LegalHold, LockConfiguration,
     ObjectLock, Precondition, Retained, RetentionMode, Tag,
 };
+pub use lakeport_shard::QueueDelay;
 pub use list::{ListObjects, ListVersions, ObjectsPage, VersionsPage};
 pub use multipart::{
     CompleteUpload, CopyPart, CreateUpload, ListParts, ListUploads, NamedPart, PartDone, PartEntry,

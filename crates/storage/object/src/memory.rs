@@ -59,11 +59,12 @@ impl Budget {
     }
 
     /// As [`Self::take`], but keeps waiting while the queue ahead moves at least once in
-    /// `max_wait`.
+    /// `max_wait`, or while `is_progressing`.
     pub(crate) async fn take_in_turn(
         &self,
         bytes: usize,
         max_wait: Duration,
+        is_progressing: impl Fn() -> bool,
     ) -> Result<Share, Error> {
         let want = pages_of(bytes).min(self.total_pages);
         let mut permit = pin!(Arc::clone(&self.pages).acquire_many_owned(want));
@@ -74,7 +75,7 @@ impl Budget {
                     self.served.fetch_add(1, Ordering::Relaxed);
                     return Ok(Share { permit });
                 }
-                Err(_) if self.served.load(Ordering::Relaxed) != served => {}
+                Err(_) if self.served.load(Ordering::Relaxed) != served || is_progressing() => {}
                 Ok(Err(_)) | Err(_) => return Err(Error::Busy { limit: self.name }),
             }
         }
@@ -134,13 +135,15 @@ mod tests {
     async fn a_queue_that_moves_is_waited_for_to_its_end() {
         let (budget, second) = (Budget::new("test", PAGE), Duration::from_secs(1));
         let turns = (0..20).map(|_| async {
-            let _share = budget.take_in_turn(PAGE, 2 * second).await?;
+            let _share = budget.take_in_turn(PAGE, 2 * second, || false).await?;
             tokio::time::sleep(second).await;
             Ok::<(), Error>(())
         });
         futures::future::try_join_all(turns).await.unwrap();
         let _all = budget.try_take(PAGE).unwrap();
-        assert!(budget.take_in_turn(PAGE, second).await.is_err());
+        assert!(budget.take_in_turn(PAGE, second, || false).await.is_err());
+        let behind_a_link = budget.take_in_turn(PAGE, second, || true);
+        assert!(tokio::time::timeout(60 * second, behind_a_link).await.is_err());
     }
 
     #[test]

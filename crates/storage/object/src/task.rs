@@ -1,14 +1,15 @@
 use crate::error::Error;
+use lakeport_env::Priority;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::task::{JoinError, JoinHandle};
 
-/// Work that goes on while nobody polls it, and ends with its handle.
+/// Work that goes on while nobody polls it, and ends with its handle. It inherits the priority.
 pub(crate) struct Task<T>(JoinHandle<T>);
 
 impl<T: Send + 'static> Task<T> {
     pub(crate) fn spawn(work: impl Future<Output = T> + Send + 'static) -> Self {
-        Self(tokio::spawn(work))
+        Self(tokio::spawn(Priority::current().scope(work)))
     }
 }
 

@@ -21,6 +21,7 @@ pub use lakeport_drive::{
     Answer, Blocks, Damage, DriveState, Purpose, ShardPlacement, ShardStat, Trailer,
     small_shard_footprint,
 };
+pub use lakeport_rpc::{QueueDelay, Stopwatch};
 pub use local::{Limits, LocalShards};
 pub use remote::{ClusterShards, ShardService};
 pub use status::DriveStatus;

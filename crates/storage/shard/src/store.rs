@@ -4,7 +4,9 @@ use async_trait::async_trait;
 use lakeport_checksum::Hash;
 use lakeport_drive::{Answer, Blocks, Purpose, ShardPlacement, ShardStat, Trailer};
 use lakeport_env::AlignedBuf;
+use lakeport_rpc::QueueDelay;
 use lakeport_types::{DriveId, PlacementGroupId, ShardId, WriteId};
+use std::time::Duration;
 
 /// Shards on drives, wherever those drives are.
 ///
@@ -83,6 +85,16 @@ pub trait ShardStore: Send + Sync + 'static {
     /// Whether a drive is in this node: what lies there comes without the network.
     fn is_here(&self, _drive: DriveId) -> bool {
         true
+    }
+
+    /// How long new transfers wait for the links to other nodes.
+    fn queue_delay(&self) -> QueueDelay {
+        QueueDelay::default()
+    }
+
+    /// The usual delay of a read on those links while they are congested, and otherwise zero.
+    fn read_congestion(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// From now on the drives of this node may store small shards packed. To be called only at a feature level that

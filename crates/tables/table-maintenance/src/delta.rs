@@ -195,6 +195,7 @@ async fn run_on_thread(
         observe::running(JOB, -1.0);
         outcome
     };
+    let work = || lakeport_env::Priority::Background.sync_scope(work);
     let outcome = tokio::task::spawn_blocking(work).await.ok().flatten();
     outcome.unwrap_or_else(|| {
         let what = "the maintenance thread ended unexpectedly".to_owned();

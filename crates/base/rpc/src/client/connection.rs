@@ -2,6 +2,7 @@ use super::limits::{
     CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, Pings, READ_BUFFER_BYTES, STREAM_WINDOW_BYTES,
 };
 use super::pulse::{Heard, Pulse};
+use crate::flow::Stopwatch;
 use crate::zero_copy_body::{Arriving, Leaving, ZeroCopyBody};
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
@@ -52,6 +53,7 @@ pub(super) struct Connection {
     open: watch::Receiver<()>,
     /// Where the bodies of one call are, when tonic gets none.
     zero_copy_body: Option<ZeroCopyBody>,
+    progress: Option<Stopwatch>,
 }
 
 impl Connection {
@@ -86,7 +88,7 @@ impl Connection {
                     }
                     drop(is_open);
                 });
-                Ok(Self { requests, open, zero_copy_body: None })
+                Ok(Self { requests, open, zero_copy_body: None, progress: None })
             };
             match tokio::time::timeout(CONNECT_TIMEOUT, opening).await {
                 Ok(opened) => opened,
@@ -98,6 +100,11 @@ impl Connection {
     /// The same for one call whose frames may have large bodies.
     pub(super) fn for_shards(self) -> Self {
         Self { zero_copy_body: Some(ZeroCopyBody::default()), ..self }
+    }
+
+    /// The same for one call, which reports the progress of its response.
+    pub(super) fn reporting_to(self, progress: Option<Stopwatch>) -> Self {
+        Self { progress, ..self }
     }
 
     pub(super) fn zero_copy_body(&self) -> Option<ZeroCopyBody> {
@@ -128,9 +135,12 @@ impl tower::Service<http::Request<Body>> for Connection {
         let zero_copy_body = self.zero_copy_body();
         let request = request.map(|body| Leaving::over(body, zero_copy_body.as_ref()));
         let answer = self.requests.send_request(request);
+        let progress = self.progress.clone();
         Box::pin(async move {
             let answer = answer.await?;
-            Ok(answer.map(|body| Arriving::over(body, zero_copy_body.as_ref())))
+            progress.iter().for_each(Stopwatch::progress);
+            Ok(answer
+                .map(|body| Arriving::over(body, zero_copy_body.as_ref()).reporting_to(progress)))
         })
     }
 }

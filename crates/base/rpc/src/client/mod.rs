@@ -4,10 +4,12 @@ mod address_book;
 mod connection;
 pub(crate) mod limits;
 mod link;
+mod outflow;
 mod peers;
 mod pool;
 mod pulse;
 mod route;
 
+pub use outflow::Outflow;
 pub use peers::Peers;
 pub use route::{Lane, Route};

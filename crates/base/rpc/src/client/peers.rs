@@ -6,6 +6,7 @@ use super::pool::Pool;
 use super::pulse::Pulse;
 use super::route::{Lane, Route};
 use crate::error::Error;
+use crate::flow::{Direction, QueueDelay, Stopwatch, Window};
 use crate::frame::{AlignedFrame, Arrived, Frame, FrameCodec};
 use crate::framed::{self, FRAMED_CONNECTIONS_MAX};
 use crate::service::{ALLOWED, CALL, TAKE, message_bytes_max};
@@ -16,6 +17,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use http::Uri;
 use http::uri::PathAndQuery;
+use lakeport_env::Priority;
 use lakeport_types::NodeId;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
@@ -36,6 +38,8 @@ pub struct Peers {
     pulses: Mutex<HashMap<NodeId, Arc<Pulse>>>,
     pools: Mutex<HashMap<NodeId, Arc<Pool>>>,
     framed_slots: Arc<Semaphore>,
+    reads: Arc<Window>,
+    pub(super) writes: Arc<Window>,
     /// Where connections for shards are worked on, and all others.
     bulk: Handle,
     quick: Handle,
@@ -43,12 +47,20 @@ pub struct Peers {
 
 const LATE: &str = "timed out connecting";
 pub(super) const SILENT: &str = "it has stopped responding";
+/// The longest that a response may take while it makes progress: the largest frame at 0.3 Mbit/s.
+const TRANSFER_MAX: Duration = Duration::from_secs(300);
+/// The longest that a congested link may hold up a ping, or the next bytes of a response.
+const LINK_STALL_MAX: Duration = Duration::from_secs(60);
+/// Below that, a response may stall for this many times the latency of its link.
+const STALL_LATENCIES: u32 = 8;
 
 struct Call<'a> {
     kind: &'static str,
     service: &'a str,
     method: &'a str,
     deadline: Instant,
+    /// Is told when bytes of the response arrive.
+    progress: Option<Stopwatch>,
 }
 
 impl Peers {
@@ -68,6 +80,8 @@ impl Peers {
             pulses: Mutex::default(),
             pools: Mutex::default(),
             framed_slots: Arc::new(Semaphore::new(framed_max)),
+            reads: Window::new(Direction::Read),
+            writes: Window::new(Direction::Write),
             bulk: Handle::current(),
             quick,
         })
@@ -203,35 +217,148 @@ impl Peers {
             };
             let call = Call::new(kind, service, method, allowed);
             let started = Instant::now();
-            let pulse = self.pulse(to);
-            let answer = match self.connect(to, route, call.deadline, &pulse).await {
-                Ok(connection) => {
-                    let answer = async {
-                        match sent {
-                            Sent::Frame(frame) => {
-                                if route.prefers_framed
-                                    && let Some(outcome) = self.call_framed(to, &call, &frame).await
-                                {
-                                    return outcome;
-                                }
-                                call.unary(connection, name_of(to), frame).await
-                            }
-                            Sent::Stream(frames) => {
-                                call.streaming(connection, name_of(to), frames).await
-                            }
-                        }
-                    };
-                    unless_silent(&pulse, to, answer).await
-                }
+            let answer = match self.connect(to, route, call.deadline, &self.pulse(to)).await {
+                Ok(connection) => self.exchange(to, route, connection, &call, sent).await,
                 Err(failure) => Err(unreachable(name_of(to), failure)),
             };
-            // Framed connections have no pings, and may have died unnoticed.
-            if answer.is_err() && pulse.is_silent() {
-                self.pool(to).close_idle();
-            }
-            record(&call, route.lane, started, &answer);
+            self.conclude(to, route, &call, started, &answer);
             answer
         })
+    }
+
+    async fn exchange(
+        &self,
+        to: NodeId,
+        route: Route,
+        connection: Connection,
+        call: &Call<'_>,
+        sent: Sent,
+    ) -> Result<Arrived, Error> {
+        let answer = async {
+            match sent {
+                Sent::Frame(frame) => {
+                    if route.prefers_framed
+                        && let Some(outcome) = self.call_framed(to, call, &frame).await
+                    {
+                        return outcome;
+                    }
+                    call.unary(connection, name_of(to), frame).await
+                }
+                Sent::Stream(frames) => call.streaming(connection, name_of(to), frames).await,
+            }
+        };
+        unless_silent(&self.pulse(to), to, answer).await
+    }
+
+    fn conclude(
+        &self,
+        to: NodeId,
+        route: Route,
+        call: &Call<'_>,
+        started: Instant,
+        answer: &Result<Arrived, Error>,
+    ) {
+        // Framed connections have no pings, and may have died unnoticed.
+        if answer.is_err() && self.is_silent(to) {
+            self.pool(to).close_idle();
+        }
+        if let Err(Error::Unreachable { .. }) = answer {
+            self.reads.forget_latency(to);
+            self.writes.forget_latency(to);
+        }
+        record(call, route.lane, started, answer);
+    }
+
+    /// As [`Self::call_aligned`], but `allowed` counts from the last progress of the response. With `bytes`, its expected
+    /// size, the call first waits for the peer's window. It uses the current [`Priority`] and [`Stopwatch`].
+    pub fn fetch<'a>(
+        &'a self,
+        to: NodeId,
+        route: Route,
+        (service, method): (&'a str, &'a str),
+        request: Frame,
+        (bytes, allowed): (Option<u64>, Duration),
+    ) -> BoxFuture<'a, Result<AlignedFrame, Error>> {
+        Box::pin(async move {
+            let (watch, pulse, mut started) =
+                (Stopwatch::current(), self.pulse(to), Instant::now());
+            // Connecting comes first, so that a call to a dead peer fails without queueing.
+            let mut connected = self.connect(to, route, started + allowed, &pulse).await;
+            let permit = match bytes.filter(|_| connected.is_ok()) {
+                Some(bytes) => {
+                    Some(self.reads.acquire(to, bytes, Priority::current(), &watch).await)
+                }
+                None => {
+                    watch.attach(&self.reads, to);
+                    None
+                }
+            };
+            if permit.as_ref().is_some_and(|permit| permit.has_waited) {
+                started = Instant::now();
+                connected = self.connect(to, route, started + allowed, &pulse).await;
+            }
+            let call = Call {
+                progress: Some(watch.clone()),
+                ..Call::new(CALL, service, method, TRANSFER_MAX)
+            };
+            let answer = match connected {
+                Ok(connection) => tokio::select! {
+                    biased;
+                    answer = self.exchange(to, route, connection, &call, Sent::Frame(request)) => answer,
+                    error = self.until_stalled(to, &watch, allowed) => Err(error),
+                },
+                Err(failure) => Err(unreachable(name_of(to), failure)),
+            };
+            self.conclude(to, route, &call, started, &answer);
+            let answer = answer.map(AlignedFrame::from);
+            if let (Some(permit), Ok(frame)) = (permit, &answer) {
+                permit.complete(frame.body.len() as u64);
+            }
+            watch.resume();
+            answer
+        })
+    }
+
+    async fn until_stalled(&self, to: NodeId, watch: &Stopwatch, allowed: Duration) -> Error {
+        let started = Instant::now();
+        let mut deadline = started + allowed;
+        while Instant::now() < deadline {
+            tokio::time::sleep_until(deadline).await;
+            let latency = self.reads.latency(to).max(self.reads.congestion());
+            let limit = allowed.max(LINK_STALL_MAX.min(STALL_LATENCIES * latency));
+            deadline = watch.progressed().max(started) + limit;
+        }
+        Error::Lost { peer: name_of(to), reason: "timed out waiting for the response".to_owned() }
+    }
+
+    /// Makes a round trip on a connection, and returns whether that worked. The service refuses the unknown method, but
+    /// only once it has the request's body, which takes its turn with those of other streams.
+    pub(super) fn ping<'a>(
+        &'a self,
+        to: NodeId,
+        route: Route,
+        service: &'a str,
+    ) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            metrics::counter!("lakeport_internode_pings_total").increment(1);
+            let call = Call::new(CALL, service, "ping", LINK_STALL_MAX);
+            let Ok(connection) = self.connect(to, route, call.deadline, &self.pulse(to)).await
+            else {
+                return false;
+            };
+            let answer = self.exchange(to, route, connection, &call, Sent::Frame(Frame::default()));
+            matches!(answer.await, Ok(_) | Err(Error::Refused { .. }))
+        })
+    }
+
+    /// Takes no lock while nothing is queued.
+    pub fn queue_delay(&self) -> QueueDelay {
+        QueueDelay { reads: self.reads.queue_delay(), writes: self.writes.queue_delay() }
+    }
+
+    /// The usual delay of a read on the link while that is congested, and otherwise zero.
+    pub fn read_congestion(&self) -> Duration {
+        self.reads.congestion()
     }
 
     /// `None` if the call has to use gRPC.
@@ -248,7 +375,7 @@ impl Peers {
             frame: frame.clone(),
         };
         let pool = self.pool(to);
-        let Some(response) = pool.send(request.encode()) else {
+        let Some(response) = pool.send(request.encode(), call.progress.clone()) else {
             count_framed("no_connection");
             let (name, tls) = self.tls.client(to, Protocol::Framed)?;
             let (address, pulse) = (self.address(to)?, self.pulse(to));
@@ -362,7 +489,7 @@ impl Peers {
 
 impl<'a> Call<'a> {
     fn new(kind: &'static str, service: &'a str, method: &'a str, allowed: Duration) -> Self {
-        Self { kind, service, method, deadline: Instant::now() + allowed }
+        Self { kind, service, method, deadline: Instant::now() + allowed, progress: None }
     }
 
     async fn unary(
@@ -372,7 +499,7 @@ impl<'a> Call<'a> {
         frame: Frame,
     ) -> Result<Arrived, Error> {
         let codec = FrameCodec::new(connection.zero_copy_body());
-        let mut grpc = grpc(connection);
+        let mut grpc = grpc(connection.reporting_to(self.progress.clone()));
         let answer = grpc.unary(self.request(frame), self.path(), codec);
         self.outcome(peer, timeout_at(self.deadline, answer).await)
     }

@@ -1,6 +1,7 @@
 //! The framed connections to one peer. No call waits for one: without an idle connection, it uses gRPC.
 
 use super::connection::{CONNECT_TIMEOUT, Stream};
+use crate::flow::Stopwatch;
 use crate::frame::{AlignedFrame, Frame};
 use crate::framed::{self, IDLE_TIMEOUT};
 use futures::future::BoxFuture;
@@ -20,8 +21,8 @@ const OPEN_EVERY: Duration = Duration::from_millis(10);
 /// The pause after a failed attempt: the peer runs an earlier release, or is at its limit.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// A request, and where its response goes.
-type Exchange = (Frame, oneshot::Sender<AlignedFrame>);
+/// A request, where its response goes, and who is told of its progress.
+type Exchange = (Frame, oneshot::Sender<AlignedFrame>, Option<Stopwatch>);
 
 pub(super) struct Pool {
     /// The most recently used is last and is taken first, so that spare ones expire.
@@ -40,9 +41,13 @@ impl Pool {
     }
 
     /// Sends a request if a connection is idle. Dropping the receiver cancels the call.
-    pub(super) fn send(&self, request: Frame) -> Option<oneshot::Receiver<AlignedFrame>> {
+    pub(super) fn send(
+        &self,
+        request: Frame,
+        progress: Option<Stopwatch>,
+    ) -> Option<oneshot::Receiver<AlignedFrame>> {
         let (respond, response) = oneshot::channel();
-        let mut exchange = (request, respond);
+        let mut exchange = (request, respond, progress);
         loop {
             let connection = self.idle.lock().pop()?;
             match connection.send(exchange) {
@@ -108,14 +113,15 @@ impl Pool {
 async fn run(mut stream: Stream, pool: &Weak<Pool>) -> Option<()> {
     let mut next = pool.upgrade()?.add_idle();
     loop {
-        let (request, mut respond) = tokio::select! {
+        let (request, mut respond, progress) = tokio::select! {
             biased;
             next = timeout(IDLE_TIMEOUT, next) => next.ok()?.ok()?,
             _closed = stream.read_u8() => return None,
         };
         let exchange = async {
             framed::write(&mut stream, request).await?;
-            framed::read(&mut stream).await
+            framed::read_reporting(&mut stream, || progress.iter().for_each(Stopwatch::progress))
+                .await
         };
         let response = tokio::select! {
             biased;

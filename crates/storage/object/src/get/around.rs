@@ -7,9 +7,10 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::task::Task;
 use lakeport_env::AlignedBuf;
+use lakeport_shard::Stopwatch;
 use lakeport_types::DriveId;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 impl Engine {
     /// The drive of a shard, when it is so slow that the shard is better rebuilt, and enough others are
@@ -71,7 +72,8 @@ impl Engine {
             // Any answer will do: here it only matters when it comes.
             let _ = engine.read_direct(&target, range).await;
         };
-        Trial { began: Instant::now(), read: Task::spawn(read), permit }
+        let watch = Stopwatch::start();
+        Trial { began: Instant::now(), read: Task::spawn(watch.scope(read)), watch, permit }
     }
 
     /// The drive of a shard answered before others had its bytes, though those were given less time.
@@ -97,6 +99,7 @@ impl Engine {
 struct Trial {
     began: Instant,
     read: Task<()>,
+    watch: Stopwatch,
     permit: OwnedSemaphorePermit,
 }
 
@@ -105,7 +108,12 @@ impl Trial {
     /// them.
     fn await_verdict(self, engine: Engine, drive: DriveId) {
         tokio::spawn(async move {
-            let late = timeout(engine.hedge().bound(), self.read).await.is_err();
+            let mut watched = vec![(drive, self.watch)];
+            let late = tokio::select! {
+                biased;
+                _ = self.read => false,
+                () = engine.next_late(&mut watched, engine.hedge().bound()) => true,
+            };
             engine.record_timing(Some(drive), self.began, late);
             drop(self.permit);
         });

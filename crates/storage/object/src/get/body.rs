@@ -11,12 +11,14 @@ use futures::stream::FuturesOrdered;
 use futures::{FutureExt, Stream, StreamExt};
 use lakeport_checksum::BLOCK;
 use lakeport_checksum::s3::{Algorithm, Hasher};
+use lakeport_env::Priority;
 use lakeport_erasure::CellSlice;
 use lakeport_types::ByteRange;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 /// The bytes of an object, verified piece by piece.
 ///
@@ -44,6 +46,10 @@ pub struct ObjectBody {
     crc: Option<(Hasher, u64)>,
     decryptor: Option<Box<Decryptor>>,
     is_over: bool,
+    /// That of the task that opened the object. Another one may read the body.
+    priority: Priority,
+    /// Whether any bytes have arrived.
+    has_started: bool,
 }
 
 type Fetch = BoxFuture<'static, Result<Fetched, Error>>;
@@ -71,6 +77,11 @@ const NARROW_BYTES: usize = 2 * BLOCK;
 /// Memory that is kept for such reads if the budget allows it: enough for more than a thousand.
 const NARROW_RESERVE_BYTES: usize = 1_100 * 2 * NARROW_BYTES;
 
+/// With this queue delay the links are full without prefetching, which would only lengthen the queue.
+const PREFETCH_DELAY_MAX: Duration = Duration::from_millis(250);
+/// A fetch is deferred by this for each one ahead of it, so that downloads that start together take turns.
+const PREFETCH_DEFERRED: Duration = Duration::from_millis(50);
+
 impl ObjectBody {
     pub(crate) fn new(
         engine: Engine,
@@ -92,6 +103,8 @@ impl ObjectBody {
             crc: crc.map(|expected| (Hasher::new(Algorithm::Crc64Nvme), expected)),
             decryptor,
             is_over: false,
+            priority: Priority::current(),
+            has_started: false,
         }
     }
 
@@ -154,7 +167,13 @@ impl ObjectBody {
         {
             (self.own, self.is_narrow) = (Some(share), false);
         }
-        let window = self.engine.settings().prefetch_cells.max(1);
+        if self.pieces.is_empty() {
+            return;
+        }
+        let window = match self.engine.queue_delay().reads < PREFETCH_DELAY_MAX {
+            true => self.engine.settings().prefetch_cells.max(1),
+            false => 1,
+        };
         let window = window.max(self.pieces.front().map_or(0, Piece::n_small_cells));
         while self.fetching.get_mut().len() < window && self.n_stripes < STRIPES_AHEAD {
             let is_first = self.fetching.get_mut().is_empty();
@@ -172,8 +191,11 @@ impl ObjectBody {
             let held =
                 if is_first && self.decryptor.is_some() { Held::Briefly } else { Held::UntilSent };
             let is_alone = is_first && rest.is_empty() && self.pieces.len() == 1;
-            let needs_task = next.len > NARROW_BYTES as u64 && !is_alone;
-            let mut fetch = fetch(self.engine.clone(), part, next, held).boxed();
+            // Without a task, the fetch of a client that pauses would keep its room in a peer's window.
+            let needs_task =
+                (next.len > NARROW_BYTES as u64 || !is_first && self.is_remote(&part)) && !is_alone;
+            let priority = self.next_priority();
+            let mut fetch = priority.scope(fetch(self.engine.clone(), part, next, held)).boxed();
             if needs_task {
                 fetch = start(fetch);
             }
@@ -184,6 +206,21 @@ impl ObjectBody {
                 piece.range = rest;
             }
         }
+    }
+
+    /// Whether the first slice of a piece is on another node.
+    fn is_remote(&self, piece: &Piece) -> bool {
+        let PieceBytes::Striped(target) = &piece.bytes else {
+            return false;
+        };
+        let slice = target.stripes.layout.slices(piece.range).next();
+        slice.is_some_and(|slice| self.engine.is_far(target, slice.shard))
+    }
+
+    fn next_priority(&mut self) -> Priority {
+        let n_ahead = u32::try_from(self.fetching.get_mut().len()).unwrap_or(u32::MAX);
+        let priority = self.priority.deferred(PREFETCH_DEFERRED * n_ahead);
+        if self.has_started { priority } else { priority.deferred(Priority::NEW_TRANSFER) }
     }
 
     /// What of a piece is fetched next, with memory for it; `None` while there is none. The first has a place of its own.
@@ -239,6 +276,7 @@ impl ObjectBody {
                 }));
             };
             self.n_stripes -= usize::from(fetched.is_stripe);
+            self.has_started = true;
             self.ready = Some(fetched);
         }
     }

@@ -4,6 +4,7 @@ use super::block_cache::Held;
 use super::rebuild::CellRange;
 use super::row::Miss;
 use super::target::Target;
+use crate::congestion::RECHECK_MIN;
 use crate::engine::Engine;
 use crate::error::Error;
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use futures::future::{Either, select};
 use lakeport_env::AlignedBuf;
 use lakeport_erasure::CellSlice;
 use lakeport_metadata::Freshness;
+use lakeport_shard::Stopwatch;
 use std::pin::pin;
 use tokio::time::{Instant, timeout};
 
@@ -105,11 +107,11 @@ impl Engine {
     /// From its drive, and when that is slower than usual from whoever has the bytes first.
     async fn read_hedged(&self, target: &Target, range: CellRange) -> Result<AlignedBuf, Error> {
         let began = Instant::now();
-        let mut direct = pin!(self.read_direct(target, range));
+        let watch = Stopwatch::start();
+        let mut direct = pin!(watch.scope(self.read_direct(target, range)));
+        let mut wait = self.hedge().bound();
         loop {
-            let bound = self.hedge().bound();
-            let left = bound.saturating_sub(began.elapsed());
-            match timeout(if left.is_zero() { bound } else { left }, &mut direct).await {
+            match timeout(wait, &mut direct).await {
                 Ok(Ok(data)) => {
                     self.was_in_time(target, range.shard, began);
                     return Ok(data);
@@ -120,12 +122,16 @@ impl Engine {
                     return rebuilt.map_err(|error| softened(error, miss));
                 }
                 Err(_) if self.slow_drive(target, range.shard).is_some() => break,
-                // All drives have become slower meanwhile.
-                Err(_) if began.elapsed() < self.hedge().bound() => {}
-                Err(_) if self.hedge().may_hedge() => break,
-                // Who may not hedge looks again: hedges are saved up, or the drive is found to be slow.
                 Err(_) => {}
             }
+            let bound = self.hedge().bound();
+            wait = match self.until_hedge(&watch, bound) {
+                // The read waits for the link, or all drives have become slower meanwhile.
+                left if !left.is_zero() => left.max(RECHECK_MIN),
+                _ if self.hedge().may_hedge() => break,
+                // Later a hedge may be allowed, or the drive may be known to be slow.
+                _ => bound,
+            };
         }
         self.race(direct, began, target, range).await
     }

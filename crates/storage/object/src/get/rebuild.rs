@@ -12,8 +12,9 @@ use futures::stream::FuturesUnordered;
 use lakeport_checksum::{BLOCK, verify_blocks};
 use lakeport_env::AlignedBuf;
 use lakeport_erasure::CellRead;
+use lakeport_shard::Stopwatch;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 /// Whole blocks of one cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,7 +99,7 @@ impl Engine {
     async fn rebuild_here(&self, target: &Target, range: CellRange) -> Result<AlignedBuf, Error> {
         let memory = bytes_to_rebuild(target, range, 1);
         let max_wait = self.settings().read_memory_wait;
-        let _memory = self.rebuild_memory().take(memory, max_wait).await?;
+        let _memory = self.memory_to_continue(self.rebuild_memory(), memory, max_wait).await?;
         let bound = self.hedge().bound();
         let (rows, trailer) = futures::join!(
             self.collect_rows(target, range, 1 << range.shard, Reading::unchecked(bound)),
@@ -198,35 +199,32 @@ impl Engine {
             (is_degraded, is_slow, self.is_far(target, r.shard), r.shard)
         });
         let mut to_read = to_read.into_iter();
-        let start = |read: CellRead| async move {
-            let span = layout.blocks(read.shard, read.shard_offset, read.len);
-            let blocks = (span.first_block, span.n_blocks);
-            let row = self.read_row(target, read.shard, blocks, how.is_checked);
-            (read.shard, row.await)
-        };
-        let mut reading: FuturesUnordered<_> = to_read.by_ref().take(needed).map(start).collect();
+        let mut reading = FuturesUnordered::new();
+        // The reads under way that have not been hedged.
+        let mut watched: Vec<(u8, Stopwatch)> = Vec::new();
         let mut unknown = 0;
         while needed > 0 {
-            let Ok(next) = timeout(how.bound, reading.next()).await else {
-                reading.extend(to_read.next().map(start));
-                if to_read.len() == 0 {
-                    // No more to start: wait for those under way, which have deadlines.
-                    let Some((shard, row)) = reading.next().await else {
-                        break;
-                    };
-                    take_row(&mut rows, shard, row, &mut needed, &mut unknown);
-                }
-                continue;
-            };
-            match next {
-                None => break,
-                Some((shard, row)) => {
-                    if row.is_err() {
-                        reading.extend(to_read.next().map(start));
-                    }
-                    take_row(&mut rows, shard, row, &mut needed, &mut unknown);
-                }
+            while watched.len() < needed
+                && let Some(read) = to_read.next()
+            {
+                let watch = Stopwatch::start();
+                reading.push(watch.scope(async move {
+                    let span = layout.blocks(read.shard, read.shard_offset, read.len);
+                    let blocks = (span.first_block, span.n_blocks);
+                    (read.shard, self.read_row(target, read.shard, blocks, how.is_checked).await)
+                }));
+                watched.push((read.shard, watch));
             }
+            let next = tokio::select! {
+                biased;
+                next = reading.next() => next,
+                () = self.next_late(&mut watched, how.bound) => continue,
+            };
+            let Some((shard, row)) = next else {
+                break;
+            };
+            watched.retain(|(other, _)| *other != shard);
+            take_row(&mut rows, shard, row, &mut needed, &mut unknown);
         }
         if needed > unknown {
             return Err(lost(target, range, Miss::Damaged, "enough readable shards"));

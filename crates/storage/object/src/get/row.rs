@@ -5,7 +5,7 @@ use crate::engine::Engine;
 use crate::heal_notes::{Finding, HealNote};
 use lakeport_checksum::verify_blocks;
 use lakeport_env::{AlignedBuf, Mutant};
-use lakeport_shard::Answer;
+use lakeport_shard::{Answer, Stopwatch};
 use lakeport_types::{DriveId, ShardId};
 use tokio::time::Instant;
 
@@ -94,7 +94,7 @@ impl Engine {
         }
         // What a drive takes that nobody waits for says nothing of the others.
         if !self.slow_drives().is_shunned(drive) {
-            self.hedge().record(started.elapsed());
+            self.hedge().record(started.elapsed().saturating_sub(Stopwatch::current().queued()));
         }
         Ok(blocks.data)
     }

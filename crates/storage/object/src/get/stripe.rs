@@ -86,7 +86,7 @@ impl Engine {
         };
         let memory = bytes_to_rebuild(target, range, lost.len());
         let max_wait = self.settings().read_memory_wait;
-        let _memory = self.rebuild_memory().take(memory, max_wait).await?;
+        let _memory = self.memory_to_continue(self.rebuild_memory(), memory, max_wait).await?;
         let how = Reading {
             bound: self.hedge().bound(),
             // They are given out as they are.

@@ -5,13 +5,11 @@ use crate::stripes::Stripes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use lakeport_checksum::{BLOCK, Hash, n_blocks, roots_hash, shard_root};
-use lakeport_shard::Trailer;
+use lakeport_shard::{Stopwatch, Trailer};
 use lakeport_types::{DriveId, WriteId};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::timeout;
 
 /// Roots and block hashes of all shards of a write, proven to be those that its record vouches for.
 pub(crate) struct CheckedTrailer {
@@ -90,21 +88,25 @@ impl Engine {
             return Ok(known);
         }
         let store = self.shards();
-        let ask = |(shard, drive)| {
-            let requested = store.trailer(drive, stripes.shard(shard));
-            async move { (shard, requested.await) }
-        };
         let mut locations = self.trailer_locations(target).into_iter();
-        let mut requested: FuturesUnordered<_> = locations.by_ref().take(1).map(ask).collect();
+        let mut requested = FuturesUnordered::new();
         let mut worst = Miss::Absent;
         loop {
-            let max_wait = match locations.len() {
-                0 => Duration::MAX,
-                _ => self.hedge().bound(),
+            let mut latest = Vec::new();
+            if let Some((shard, drive)) = locations.next() {
+                let watch = Stopwatch::start();
+                let trailer = watch.scope(store.trailer(drive, stripes.shard(shard)));
+                requested.push(async move { (shard, trailer.await) });
+                latest.push((shard, watch));
+            }
+            let next = tokio::select! {
+                biased;
+                next = requested.next() => next,
+                () = self.next_late(&mut latest, self.hedge().bound()) => continue,
             };
-            let miss = match timeout(max_wait, requested.next()).await {
-                Ok(None) => return Err(worst),
-                Ok(Some((shard, Ok(trailer)))) => match CheckedTrailer::check(stripes, trailer) {
+            let miss = match next {
+                None => return Err(worst),
+                Some((shard, Ok(trailer))) => match CheckedTrailer::check(stripes, trailer) {
                     Some(checked) => {
                         let checked = Arc::new(checked);
                         let cache = &self.trailers().cache;
@@ -116,12 +118,9 @@ impl Engine {
                         Miss::Damaged
                     }
                 },
-                Ok(Some((_, Err(answer)))) => miss_of(&answer),
-                // Slow so far, which is no answer.
-                Err(_) => Miss::Absent,
+                Some((_, Err(answer))) => miss_of(&answer),
             };
             worst = worst.max(miss);
-            requested.extend(locations.next().map(ask));
         }
     }
 

@@ -3,13 +3,14 @@ use crate::memory::Share;
 use crate::task::Task;
 use lakeport_checksum::Hash;
 use lakeport_env::AlignedBuf;
-use lakeport_shard::{Error as ShardError, Purpose, ShardPlacement, ShardStore, Trailer};
+use lakeport_shard::{
+    Error as ShardError, Purpose, ShardPlacement, ShardStore, Stopwatch, Trailer,
+};
 use lakeport_types::{DriveId, ShardId};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 
 /// A cell that may be written.
 pub(super) struct Cell {
@@ -42,8 +43,9 @@ impl Feed {
         place: ShardPlacement,
     ) -> Self {
         let (queue, work) = mpsc::channel(FEED_DEPTH);
-        let busy = Arc::new(Busy::new());
-        let task = Task::spawn(run(store, drive, shard, place, work, Arc::clone(&busy)));
+        let busy = Arc::new(Busy { watch: Stopwatch::start(), is_waiting: AtomicBool::new(false) });
+        let task =
+            Task::spawn(busy.watch.scope(run(store, drive, shard, place, work, Arc::clone(&busy))));
         Self { drive, queue, task, busy }
     }
 
@@ -55,6 +57,11 @@ impl Feed {
     /// How long the drive has been at the present piece of work; zero when it has none.
     pub(super) fn busy_for(&self) -> Duration {
         self.busy.elapsed()
+    }
+
+    /// Times the present piece of work, without its wait for a saturated link.
+    pub(super) fn stopwatch(&self) -> Stopwatch {
+        self.busy.watch.clone()
     }
 
     /// Takes no more work and gives the outcome of the shard.
@@ -81,7 +88,10 @@ async fn run(
                 busy.during(writer.append(cell.data, blocks)).await?;
                 drop(cell.memory);
             }
-            Work::Finish(trailer) => return writer.finish(trailer).await,
+            Work::Finish(trailer) => {
+                busy.watch.restart();
+                return writer.finish(trailer).await;
+            }
         }
     }
     writer.abort().await;
@@ -92,33 +102,25 @@ fn gone(drive: DriveId) -> ShardError {
     ShardError::Failed { drive, reason: "the upload was aborted".to_owned() }
 }
 
-/// Since when a feed has been waiting for its drive.
+/// How long a feed has been waiting for its drive.
 struct Busy {
-    origin: Instant,
-    /// Milliseconds after `origin`, plus one; 0 while it waits for nothing.
-    since: AtomicU64,
+    watch: Stopwatch,
+    is_waiting: AtomicBool,
 }
 
 impl Busy {
-    fn new() -> Self {
-        Self { origin: Instant::now(), since: AtomicU64::new(0) }
-    }
-
-    fn now(&self) -> u64 {
-        u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX - 1)
-    }
-
     async fn during<T>(&self, work: impl Future<Output = T>) -> T {
-        self.since.store(self.now() + 1, Ordering::Relaxed);
+        self.watch.restart();
+        self.is_waiting.store(true, Ordering::Release);
         let done = work.await;
-        self.since.store(0, Ordering::Relaxed);
+        self.is_waiting.store(false, Ordering::Release);
         done
     }
 
     fn elapsed(&self) -> Duration {
-        match self.since.load(Ordering::Relaxed) {
-            0 => Duration::ZERO,
-            since => Duration::from_millis((self.now() + 1).saturating_sub(since)),
+        match self.is_waiting.load(Ordering::Acquire) {
+            true => self.watch.elapsed(),
+            false => Duration::ZERO,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Waiting for shards to be flushed: for a quorum as long as it takes, for the rest only shortly.
 
 use super::feed::Feed;
+use crate::congestion::RECHECK_MIN;
 use crate::error::Error;
 use crate::memory::Share;
 use futures::StreamExt;
@@ -40,10 +41,12 @@ pub(super) async fn collect(
     let (mut bits, mut timely, mut late) = (0u32, 0u32, 0u32);
     let mut last_failure = None;
     let mut waiting = FuturesUnordered::new();
+    let mut watches = Vec::with_capacity(feeds.len());
     for (index, feed) in feeds.into_iter().enumerate() {
         match feed {
             Some(feed) => {
                 late |= 1 << index;
+                watches.push((1u32 << index, feed.stopwatch()));
                 waiting.push(async move { (index, feed.outcome().await) });
             }
             None if left_out & (1 << index) == 0 => bits |= 1 << index,
@@ -67,12 +70,23 @@ pub(super) async fn collect(
             None => waiting.next().await,
             Some(end) => match timeout_at(end, waiting.next()).await {
                 Ok(next) => next,
-                Err(_) => break,
+                Err(_) => {
+                    // A shard that waits for a saturated link is no straggler.
+                    let awaited = watches.iter().filter(|(bit, _)| late & !slow & bit != 0);
+                    let least = awaited.map(|(_, watch)| watch.elapsed()).min();
+                    let left = straggler_wait.saturating_sub(least.unwrap_or(straggler_wait));
+                    if left.is_zero() {
+                        break;
+                    }
+                    straggler_deadline = Some(Instant::now() + left.max(RECHECK_MIN));
+                    continue;
+                }
             },
         };
         let Some((index, outcome)) = next else {
             break;
         };
+        crate::progress::advance();
         late &= !(1 << index);
         match outcome {
             Ok(()) => {
@@ -84,6 +98,9 @@ pub(super) async fn collect(
                 last_failure = Some(error);
             }
         }
+    }
+    if left_out | late != 0 || last_failure.is_some() {
+        metrics::counter!("lakeport_degraded_writes_total").increment(1);
     }
     if !waiting.is_empty()
         && let Some(share) = room(waiting.len())

@@ -226,9 +226,9 @@ impl StripeWriter {
 
     /// Waits for memory that other cells free when their drives take them. A slow drive may have some of this upload's.
     async fn take_memory(&mut self, bytes: usize) -> Result<Share, Error> {
-        let budget = self.engine.upload_memory().clone();
+        let engine = self.engine.clone();
         let max_wait = self.engine.settings().upload_memory_wait;
-        let mut share = pin!(budget.take_in_turn(bytes, max_wait));
+        let mut share = pin!(engine.memory_to_continue(engine.upload_memory(), bytes, max_wait));
         loop {
             match timeout(self.stall, &mut share).await {
                 Ok(share) => return share,
@@ -243,7 +243,7 @@ impl StripeWriter {
         while self.hash_memory.len() < steps {
             let max_wait = self.engine.settings().upload_memory_wait;
             let budget = self.engine.receive_memory();
-            let share = budget.take_in_turn(HASH_STEP_BYTES, max_wait).await?;
+            let share = self.engine.memory_to_continue(budget, HASH_STEP_BYTES, max_wait).await?;
             self.hash_memory.push(share);
         }
         Ok(())
@@ -293,6 +293,7 @@ impl StripeWriter {
             match timeout(max_wait, queue.reserve()).await {
                 Ok(Ok(permit)) => {
                     permit.send(work);
+                    crate::progress::advance();
                     return Ok(());
                 }
                 Ok(Err(_)) => return self.leave_out_failed(index).await,

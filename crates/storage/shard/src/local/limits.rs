@@ -12,7 +12,7 @@ pub struct Limits {
     /// Shards being written to a drive. Writers are refused above it, never queued: a writer holds
     /// k+m of these, and waiting for one while holding others could lock up.
     pub open_writers: usize,
-    /// Longest wait for a read, the queue included.
+    /// Longest wait for a read, the drive's queue included. Between nodes it counts from the last progress.
     pub read_deadline: Duration,
     /// Longest wait for a drive to accept a begin or an append.
     pub append_deadline: Duration,

@@ -1,4 +1,4 @@
-use super::node::RemoteNode;
+use super::node::{RemoteNode, STATUS_DEADLINE};
 use crate::error::Error;
 use crate::local::{Limits, LocalShards};
 use crate::status::DriveStatus;
@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use lakeport_drive::{Answer, Blocks, Purpose, ShardPlacement, ShardStat, Trailer};
-use lakeport_rpc::Peers;
+use lakeport_rpc::{Peers, QueueDelay};
 use lakeport_types::{DriveId, NodeId, PlacementGroupId, ShardId, WriteId};
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -21,6 +21,20 @@ const ASK_EVERY: Duration = Duration::from_millis(500);
 const REQUESTED: usize = 250;
 /// A node's report is trusted for this many polling intervals. Then its drives count as unhealthy.
 const FRESH: u32 = 6;
+/// The same for a node that is alive, but whose responses are late because it or its link is saturated.
+const FRESH_WHILE_BUSY: u32 = 30;
+
+struct Report {
+    at: Instant,
+    drives: Vec<DriveStatus>,
+    is_busy: bool,
+}
+
+impl Report {
+    fn is_fresh(&self, n_nodes: usize) -> bool {
+        self.at.elapsed() < ask_every(n_nodes) * if self.is_busy { FRESH_WHILE_BUSY } else { FRESH }
+    }
+}
 
 /// The drives of all nodes: those of this one by a call, the others over the network.
 pub struct ClusterShards {
@@ -31,7 +45,7 @@ pub struct ClusterShards {
     /// Which node has a drive, by the newest map.
     places: ArcSwap<HashMap<DriveId, NodeId>>,
     /// The latest report of each other node.
-    reports: RwLock<BTreeMap<NodeId, (Instant, Vec<DriveStatus>)>>,
+    reports: RwLock<BTreeMap<NodeId, Report>>,
 }
 
 enum Side<'a> {
@@ -81,15 +95,19 @@ impl ClusterShards {
                 nodes.filter(|node| *node != self.node).collect()
             };
             self.reports.write().retain(|node, _| others.contains(node));
-            let requested = others
-                .into_iter()
-                .map(|node| async move { (node, self.remote(node).drives().await) });
-            for (node, drives) in futures::future::join_all(requested).await {
-                if let Some(drives) = drives {
-                    self.reports.write().insert(node, (Instant::now(), drives));
-                }
-            }
+            futures::future::join_all(others.into_iter().map(|node| self.poll_drives(node))).await;
         })
+    }
+
+    async fn poll_drives(&self, node: NodeId) {
+        let started = Instant::now();
+        if let Some(drives) = self.remote(node).drives().await {
+            self.reports
+                .write()
+                .insert(node, Report { at: Instant::now(), drives, is_busy: false });
+        } else if let Some(report) = self.reports.write().get_mut(&node) {
+            report.is_busy = started.elapsed() >= STATUS_DEADLINE && !self.peers.is_silent(node);
+        }
     }
 
     fn remote(&self, node: NodeId) -> RemoteNode<'_> {
@@ -195,6 +213,14 @@ impl ShardStore for ClusterShards {
         matches!(self.side(drive), Side::Here(_))
     }
 
+    fn queue_delay(&self) -> QueueDelay {
+        self.peers.queue_delay()
+    }
+
+    fn read_congestion(&self) -> Duration {
+        self.peers.read_congestion()
+    }
+
     fn allow_packing(&self) {
         self.here.allow_packing();
     }
@@ -207,9 +233,8 @@ impl ShardStore for ClusterShards {
     fn drives(&self) -> Vec<DriveStatus> {
         let mut drives = self.here.drives();
         let reports = self.reports.read();
-        let fresh = ask_every(reports.len()) * FRESH;
-        let fresh = reports.values().filter(|(at, _)| at.elapsed() < fresh);
-        drives.extend(fresh.flat_map(|(_, drives)| drives.iter().cloned()));
+        let fresh = reports.values().filter(|report| report.is_fresh(reports.len()));
+        drives.extend(fresh.flat_map(|report| report.drives.iter().cloned()));
         drives
     }
 
@@ -219,10 +244,8 @@ impl ShardStore for ClusterShards {
             Side::There(remote) => remote.node,
         };
         let reports = self.reports.read();
-        let (at, drives) = reports.get(&node)?;
-        let is_fresh = at.elapsed() < ask_every(reports.len()) * FRESH;
-        let mut drives = drives.iter().filter(|_| is_fresh);
-        drives.find(|status| status.drive == drive).cloned()
+        let report = reports.get(&node).filter(|report| report.is_fresh(reports.len()))?;
+        report.drives.iter().find(|status| status.drive == drive).cloned()
     }
 }
 

@@ -11,6 +11,7 @@ use crate::error::Error;
 use crate::local::Limits;
 use crate::status::DriveStatus;
 use bytes::Bytes;
+use lakeport_checksum::BLOCK;
 use lakeport_drive::{Answer, Blocks, Purpose, ShardPlacement, ShardStat, Trailer};
 use lakeport_env::AlignedBuf;
 use lakeport_proto::shard::{self as wire, ask, reply};
@@ -21,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a node may take to say how its drives are: it asks nobody.
-const STATUS_DEADLINE: Duration = Duration::from_secs(1);
+pub(super) const STATUS_DEADLINE: Duration = Duration::from_secs(1);
 
 pub(super) struct RemoteNode<'a> {
     pub(super) peers: &'a Arc<Peers>,
@@ -36,11 +37,22 @@ impl RemoteNode<'_> {
         kind: ask::Kind,
         (route, allowed): (impl Into<Route>, Duration),
     ) -> Result<(reply::Kind, AlignedBuf), String> {
+        let route: Route = route.into();
+        let is_bulk = matches!(kind, ask::Kind::Read(_) | ask::Kind::Trailer(_));
+        // A trailer has a thousandth of its object's size, and does not wait for the window.
+        let bytes = match &kind {
+            ask::Kind::Read(read) => Some(u64::from(read.n_blocks) * BLOCK as u64),
+            _ => None,
+        };
         let ask =
             wire::Ask { drive_id: drive.map(drive_bytes).unwrap_or_default(), kind: Some(kind) };
         let request = frame_of(&ask, Bytes::new());
-        let answer = self.peers.call_aligned(self.node, route, (SERVICE, ASK), request, allowed);
-        let answer = answer.await.map_err(|e| e.to_string())?;
+        let (peers, call) = (self.peers, (SERVICE, ASK));
+        let answer = match is_bulk {
+            true => peers.fetch(self.node, route, call, request, (bytes, allowed)).await,
+            false => peers.call_aligned(self.node, route, call, request, allowed).await,
+        };
+        let answer = answer.map_err(|e| e.to_string())?;
         let reply = wire::Reply::decode(answer.head).map_err(|e| e.to_string())?;
         let kind = reply.kind.ok_or("empty response")?;
         Ok((kind, answer.body))
@@ -85,7 +97,7 @@ impl RemoteNode<'_> {
             purpose: put_purpose(purpose).into(),
         };
         let (peers, limits) = (Arc::clone(self.peers), self.limits.clone());
-        RemoteWrite::begin(peers, (self.node, drive), shard.write, begin, limits)
+        RemoteWrite::begin(peers, (self.node, drive), shard, begin, limits)
     }
 
     pub(super) async fn read(

@@ -11,14 +11,13 @@ use lakeport_checksum::Hash;
 use lakeport_drive::Trailer;
 use lakeport_env::AlignedBuf;
 use lakeport_proto::shard::{self as wire, piece, reply};
-use lakeport_rpc::{Frame, Lane, Peers};
-use lakeport_types::{DriveId, NodeId, WriteId};
+use lakeport_rpc::{Frame, Outflow, Peers};
+use lakeport_types::{DriveId, NodeId, ShardId};
 use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
 
 /// Pieces that wait for the connection.
 const PIECES_AHEAD: usize = 1;
@@ -37,7 +36,8 @@ pub(super) struct RemoteWrite {
     peers: Arc<Peers>,
     node: NodeId,
     drive: DriveId,
-    write: WriteId,
+    shard: ShardId,
+    outflow: Outflow,
     /// Pieces from before the call began.
     held: Vec<Frame>,
     held_cell: Option<SemaphorePermit<'static>>,
@@ -57,15 +57,16 @@ impl RemoteWrite {
     pub(super) fn begin(
         peers: Arc<Peers>,
         (node, drive): (NodeId, DriveId),
-        write: WriteId,
+        shard: ShardId,
         begin: wire::Begin,
         limits: Limits,
     ) -> Self {
         Self {
+            outflow: Outflow::new(Arc::clone(&peers), node, SERVICE, shard.write.counter),
             peers,
             node,
             drive,
-            write,
+            shard,
             held: vec![piece(piece::Kind::Begin(begin), Bytes::new())],
             held_cell: None,
             pieces: None,
@@ -74,19 +75,32 @@ impl RemoteWrite {
         }
     }
 
+    /// The held pieces, once the node's window has room for them.
+    async fn admit_held(&mut self) -> Vec<Frame> {
+        let mut held = std::mem::take(&mut self.held);
+        for piece in &mut held {
+            *piece = self.outflow.admit(std::mem::take(piece)).await;
+        }
+        held
+    }
+
     /// Begins the call for a shard that is streamed.
-    fn open(&mut self) {
+    async fn open(&mut self) {
+        // Unlike small shards, those of one large write are spread over the connections.
+        let key = self.shard.write.counter.wrapping_add(self.shard.index.into());
+        self.outflow = Outflow::new(Arc::clone(&self.peers), self.node, SERVICE, key);
+        let (held, route) = (self.admit_held().await, self.outflow.route());
         let (pieces, waiting) = mpsc::channel(PIECES_AHEAD);
         let later =
             stream::unfold(
                 waiting,
                 |mut waiting| async move { Some((waiting.recv().await?, waiting)) },
             );
-        let frames = stream::iter(std::mem::take(&mut self.held)).chain(later);
+        let frames = stream::iter(held).chain(later);
         let (peers, node) = (Arc::clone(&self.peers), self.node);
         self.pieces = Some(pieces);
         self.answer = Some(tokio::spawn(async move {
-            let sent = peers.send(node, Lane::Bulk, (SERVICE, WRITE), frames, ALLOWED);
+            let sent = peers.send(node, route, (SERVICE, WRITE), frames, ALLOWED);
             sent.await
         }));
     }
@@ -101,40 +115,43 @@ impl RemoteWrite {
         let Some(pieces) = &self.pieces else {
             return Err(Error::Misuse { rule: "a finished shard cannot be appended to" });
         };
+        let piece = self.outflow.admit(piece).await;
         let sending = async {
             pieces.send(piece).await.map_err(drop)?;
             if is_cell { pieces.reserve().await.map(drop).map_err(drop) } else { Ok(()) }
         };
-        match timeout(after, sending).await {
-            Ok(Ok(())) => Ok(()),
+        let sent = self.outflow.within(after, sending).await;
+        match sent {
+            Some(Ok(())) => Ok(()),
             // Nobody takes more: the answer is there, and says why.
-            Ok(Err(())) => match self.outcome(after).await {
+            Some(Err(())) => match self.outcome(after).await {
                 Ok(()) => Err(self.failed("the remote node closed the shard write")),
                 Err(error) => Err(error),
             },
-            Err(_) => Err(Error::Deadline { drive: self.drive, operation: "append", after }),
+            None => Err(Error::Deadline { drive: self.drive, operation: "append", after }),
         }
     }
 
     /// Waits for the response. If the call has not begun, it consists of the held pieces.
     async fn outcome(&mut self, after: Duration) -> Result<(), Error> {
         let drive = self.drive;
+        let (held, route) = (self.admit_held().await, self.outflow.route());
         let responding = async {
             match &mut self.answer {
                 Some(answer) => answer.await,
                 None => {
-                    let frames = stream::iter(std::mem::take(&mut self.held));
+                    let frames = stream::iter(held);
                     let (peers, call) = (&self.peers, (SERVICE, WRITE));
-                    let route = Lane::Bulk.keyed(self.write.counter);
                     Ok(peers.send(self.node, route, call, frames, ALLOWED).await)
                 }
             }
         };
-        let frame = match timeout(after, responding).await {
-            Ok(Ok(Ok(frame))) => frame,
-            Ok(Ok(Err(error))) => return Err(self.failed(error)),
-            Ok(Err(error)) => return Err(self.failed(error)),
-            Err(_) => {
+        let response = self.outflow.within(after, responding).await;
+        let frame = match response {
+            Some(Ok(Ok(frame))) => frame,
+            Some(Ok(Err(error))) => return Err(self.failed(error)),
+            Some(Err(error)) => return Err(self.failed(error)),
+            None => {
                 return Err(Error::Deadline { drive, operation: "finish", after });
             }
         };
@@ -161,7 +178,7 @@ impl ShardWrite for RemoteWrite {
                 self.held_cell = Some(permit);
                 return Ok(());
             }
-            self.open();
+            self.open().await;
         }
         self.send(piece, true, self.limits.append_deadline).await
     }

@@ -107,7 +107,8 @@ fn write(
     let reader = Reader::new(inputs, sender);
     let Read { old, left } = thread::scope(|scope| -> Result<Read, Fault> {
         let builder = thread::Builder::new().name("tables-rewrite".to_owned());
-        let reading = builder.spawn_scoped(scope, move || reader.run(readable));
+        let read = move || lakeport_env::Priority::Background.sync_scope(|| reader.run(readable));
+        let reading = builder.spawn_scoped(scope, read);
         let reading = reading.map_err(|_| Error::Busy)?;
         let written = new_files.take(rows);
         let read = reading.join().unwrap_or_else(|panic| resume_unwind(panic));

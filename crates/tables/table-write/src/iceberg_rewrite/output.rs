@@ -81,6 +81,7 @@ impl Upload {
             let (pieces, receiver) = mpsc::channel(PIECES_IN_FLIGHT);
             let (store, uri) = (Arc::clone(&self.store), self.uri.clone());
             let write = async move { store.write(&uri, Payload::stream(body(receiver))).await };
+            let write = lakeport_env::Priority::Background.scope(write);
             Running { pieces, done: self.files.handle.spawn(write) }
         });
         let cancel = &self.files.cancel;
