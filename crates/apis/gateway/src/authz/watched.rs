@@ -40,6 +40,10 @@ pub struct Watched<S> {
     give_up: Option<Instant>,
     /// The next check, or the end of the one under way.
     timer: Pin<Box<Sleep>>,
+    /// When a piece was passed on during a check. The check stands still until the next poll.
+    paused: Option<Instant>,
+    /// No piece is passed on until a check succeeds.
+    is_held: bool,
 }
 
 impl<S> Watched<S> {
@@ -56,11 +60,18 @@ impl<S> Watched<S> {
             asking: None,
             give_up: None,
             timer: Box::pin(tokio::time::sleep(RECHECK)),
+            paused: None,
+            is_held: false,
         }
     }
 
     /// Ready when the body must end, with the reason.
     fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+        // A slow client has used up the time of the check. It starts again, and the client waits for it.
+        if self.paused.take().is_some_and(|since| since.elapsed() > RECHECK) {
+            (self.asking, self.give_up, self.is_held) = (None, None, true);
+            self.timer.as_mut().reset(Instant::now());
+        }
         loop {
             let Some(asking) = &mut self.asking else {
                 ready!(self.timer.as_mut().poll(cx));
@@ -72,7 +83,7 @@ impl<S> Watched<S> {
                 continue;
             };
             match asking.as_mut().poll(cx) {
-                Poll::Ready(Ok(())) => self.give_up = None,
+                Poll::Ready(Ok(())) => (self.give_up, self.is_held) = (None, false),
                 Poll::Ready(Err(AuthError::Unavailable(_)))
                     if self.give_up.is_some_and(|at| Instant::now() < at) => {}
                 Poll::Ready(Err(error)) => return Poll::Ready(end(&error)),
@@ -115,10 +126,14 @@ where
             this.body = None;
             return Poll::Ready(Some(Err(reason)));
         }
+        if this.is_held {
+            return Poll::Pending;
+        }
         let Some(body) = &mut this.body else {
             return Poll::Ready(None);
         };
         let piece = ready!(body.as_mut().poll_next(cx));
+        this.paused = this.give_up.map(|_| Instant::now());
         if !matches!(piece, Some(Ok(_))) {
             this.body = None;
         }
@@ -184,13 +199,18 @@ impl Gateway {
         Err(AuthError::Withdrawn)
     }
 
-    /// Somebody with the rights that they have by now, if they are still let in.
-    async fn as_now(&self, principal: &Principal) -> Result<Principal, AuthError> {
-        let Principal::Session(session) = principal else {
-            return self.holder_now(principal).await;
-        };
-        let holder = self.holder_now(&session.holder).await?;
-        Ok(Principal::Session(Session { holder: Arc::new(holder), ..session.clone() }))
+    /// The principal with its current policies. Fails if its access key or its user was removed or disabled.
+    pub fn as_now<'a>(
+        &'a self,
+        principal: &'a Principal,
+    ) -> BoxFuture<'a, Result<Principal, AuthError>> {
+        Box::pin(async move {
+            let Principal::Session(session) = principal else {
+                return self.holder_now(principal).await;
+            };
+            let holder = self.holder_now(&session.holder).await?;
+            Ok(Principal::Session(Session { holder: Arc::new(holder), ..session.clone() }))
+        })
     }
 
     async fn holder_now(&self, holder: &Principal) -> Result<Principal, AuthError> {
@@ -308,6 +328,25 @@ mod tests {
         }
         assert!((11..=12).contains(&started.elapsed().as_secs()));
         assert!(n_pieces > 100, "{n_pieces}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_client_gets_pieces_only_while_checks_succeed() {
+        for (is_confirmed, expected) in [(true, 6), (false, 2)] {
+            let check = move || async move {
+                for _round_trip in 0..2 {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+                if is_confirmed { Ok(()) } else { unavailable() }
+            };
+            let ready = futures::stream::iter(0..6).map(|_| Ok::<_, io::Error>(Bytes::new()));
+            let (mut body, mut n_pieces) = (Watched::new(ready, check), 0);
+            while let Some(Ok(_)) = body.next().await {
+                n_pieces += 1;
+                tokio::time::sleep(2 * UNCONFIRMED_MAX).await;
+            }
+            assert_eq!(n_pieces, expected);
+        }
     }
 
     #[tokio::test(start_paused = true)]
