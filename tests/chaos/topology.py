@@ -39,7 +39,7 @@ TOPOLOGIES = {topology.name: topology for topology in (
     Topology(1, 12, ("6+4", "8+4"), can_lose_nodes=0, can_lose_drives=4),
     Topology(4, 2, ("3+3", "2+2"), can_lose_nodes=1, can_lose_drives=2),
     Topology(6, 2, ("2+3", "3+3"), can_lose_nodes=1, can_lose_drives=3, zones=3),
-    Topology(4, 2, ("1+3", "3+5"), can_lose_nodes=1, can_lose_drives=3, zones=2, witness=True),
+    Topology(4, 2, ("2+4", "1+3"), can_lose_nodes=1, can_lose_drives=2, zones=2, witness=True),
 )}
 
 

@@ -6,9 +6,9 @@ use crate::error::Error;
 use crate::manifest::{BackupId, Summary, print_time};
 use bytes::Bytes;
 use lakeport_metadata::control::{ClusterRows, ControlView, FEATURE_LEVEL, RESTORE_SETTING};
-use lakeport_placement::n_voters;
+use lakeport_placement::{first_voters, n_voters};
 use lakeport_proto::control::{DriveRow, DriveState, NodeRow, NodeState, SettingRow, SettingValue};
-use lakeport_types::TimestampMs;
+use lakeport_types::{NodeId, TimestampMs, Zone};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -230,10 +230,14 @@ impl Plan {
         self.findings.unknown_placement_groups = unknown.collect();
     }
 
-    /// Voters that survive keep their votes, and the nodes with the fewest get the others.
+    /// Voters that survive keep their votes, and the nodes with the fewest get the others. The voters of the
+    /// control group, which a backup does not name, are spread over the zones.
     fn place_voters(&mut self, index_groups: &[u32]) {
         let wanted = n_voters(self.nodes.len());
-        self.control_voters = self.nodes.keys().copied().take(wanted).collect();
+        let zone = |id: &u64| self.rows.nodes.get(id).and_then(|row| row.zone.parse::<Zone>().ok());
+        let nodes: Vec<_> =
+            self.nodes.keys().map(|id| (NodeId(*id), zone(id).unwrap_or_default())).collect();
+        self.control_voters = first_voters(&nodes, wanted).into_iter().map(|node| node.0).collect();
         let mut votes: BTreeMap<u64, usize> = self.nodes.keys().map(|node| (*node, 0)).collect();
         let rows = self.rows.index_groups.values_mut();
         for row in rows.filter(|row| index_groups.contains(&row.index_group)) {
