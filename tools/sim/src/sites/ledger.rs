@@ -2,7 +2,8 @@
 //!
 //! 1. **Last copy.** A site gives up an acknowledged write only if a client deleted or overwrote it, a discard listed it,
 //!    or a primary still has it. The deletion of a user counts as a write.
-//! 2. **Valid tables.** The newest commit of a table on a consistent standby names a file that the standby has.
+//! 2. **Valid tables.** The newest commit of a table on a consistent standby names a file that the standby has, unless
+//!    the forced promotion of an incomplete standby left the primary without it.
 //! 3. **Grants wait.** A user who was created after an object was deleted is never enabled beside that object.
 
 use super::contents::{Contents, Fact, WAREHOUSE};
@@ -29,6 +30,8 @@ pub(super) struct Ledger {
     pub(super) discarded: BTreeSet<(SiteId, Fact)>,
     /// The data file of each commit.
     pub(super) files: BTreeMap<Fact, Fact>,
+    /// Commits whose file an incomplete standby lacked when it was promoted by force.
+    broken: BTreeSet<Fact>,
     /// For each user, the object that was deleted before it was created.
     pub(super) secrets: BTreeMap<String, Fact>,
     /// Whether a rollback or a promotion has given the sites different histories.
@@ -45,6 +48,14 @@ impl Ledger {
     pub(super) fn observe(&mut self, site: SiteId, now: Contents) -> Result<()> {
         let mut record = self.sites.remove(site).unwrap_or_default();
         let before = std::mem::replace(&mut record.contents, now);
+        if record.contents.is_primary
+            && !before.is_primary
+            && !before.is_consistent_standby
+            && let Some((_, commit)) = before.objects(WAREHOUSE, DELTA_LOG).last()
+            && !before.facts.contains(&self.files[commit])
+        {
+            self.broken.insert(commit.clone());
+        }
         let checked = self.check_losses(site, &before, &mut record);
         let checked = checked.and_then(|()| self.check_order(site, &record.contents));
         self.sites.insert(site, record);
@@ -90,7 +101,7 @@ impl Ledger {
         {
             let file = &self.files[commit];
             ensure!(
-                now.facts.contains(file),
+                now.facts.contains(file) || self.broken.contains(commit),
                 "valid tables: {site} has {commit:?} without {file:?}"
             );
         }
