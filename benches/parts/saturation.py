@@ -147,16 +147,16 @@ def cluster(context: Context, product: str, switch: Switch, cores: list[int]) ->
     pin = ["taskset", "--cpu-list", ",".join(map(str, cores))]
     # Cached blocks would not cross the link, and MinIO has no such cache.
     store = peers.Store(product, context.home / product, [PORT] * NODES, None, hosts=switch.hosts,
-                        wrappers=[enter + pin for enter in switch.enter], env={"LAKEPORT_BLOCK_CACHE": "off"})
+                        wrappers=[enter + pin for enter in switch.enter], extra_env={"LAKEPORT_BLOCK_CACHE": "off"})
     settings = dict(setting.split("=", 1) for setting in context.options.set)
-    store.env |= {name: value for name, value in settings.items() if name.isupper()}
+    store.extra_env |= {name: value for name, value in settings.items() if name.isupper()}
     try:
         store.start(context.options.binary.resolve() if product == "lakeport" else Path("minio"), store.home)
         store.wait_ready()
         if product == "lakeport":
             store.match_minio(context)
             spread_leaders(context, store)
-            for name in settings.keys() - store.env.keys():
+            for name in settings.keys() - store.extra_env.keys():
                 store.cli(context, "admin", "config", "set", "it", name, settings[name])
         store.load(context, "bucket")
         store.load(context, "put", count=OBJECTS["keys"], clients=2, seconds=600, **OBJECTS)
@@ -177,7 +177,7 @@ def measure(context: Context, product: str, name: str, cores: list[int]) -> Repo
         if name == "link":
             switch.throttle(0, context.options.link_mbit)
         context.say(f"{name}, {product}: capacity")
-        steps = [step(context, store, switch, limit, seconds, clients=limit.clients) | {"multiple": None}]
+        steps: list[Report] = [step(context, store, switch, limit, seconds, clients=limit.clients) | {"multiple": None}]
         if not (capacity := steps[0]["delivered_per_second"]):
             raise Fault(f"{product} delivered nothing to {limit.clients} clients: {steps[0]['errors']}")
         for multiple in context.options.multiples:

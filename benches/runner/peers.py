@@ -35,7 +35,7 @@ class Store:
     # For nodes in namespaces of their own: the address of each, and the words in front of its command.
     hosts: list[str] = field(default_factory=list)
     wrappers: list[list[str]] = field(default_factory=list)
-    env: dict[str, str] = field(default_factory=dict)
+    extra_env: dict[str, str] = field(default_factory=dict)
 
     def host(self, node: int) -> str:
         return self.hosts[node] if self.hosts else HOST
@@ -62,7 +62,7 @@ class Store:
             own = {"LAKEPORT_CLUSTER_ADDRESS": f"{host}:{free_port()}", "LAKEPORT_STATE_DIR": str(self.home / f"state{n}")}
             command = [str(binary), "server", "--address", f"{host}:{port}", *(["--certs-dir", str(certs)] if self.ca else []), *drives]
             with open(self.home / "server.log", "ab") as log:
-                self.processes.append(subprocess.Popen(wrapper + command, env=env | own | self.env, stdout=log, stderr=log))
+                self.processes.append(subprocess.Popen(wrapper + command, env=env | own | self.extra_env, stdout=log, stderr=log))
 
     def wait_ready(self) -> None:
         deadline = time.monotonic() + START_LIMIT_S
