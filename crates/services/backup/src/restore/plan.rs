@@ -238,6 +238,11 @@ impl Plan {
         let nodes: Vec<_> =
             self.nodes.keys().map(|id| (NodeId(*id), zone(id).unwrap_or_default())).collect();
         self.control_voters = first_voters(&nodes, wanted).into_iter().map(|node| node.0).collect();
+        // Release 566f0a91 always takes the first nodes. Nodes that disagree on the voters must have different
+        // plans, so that they can't connect.
+        if !self.control_voters.iter().eq(self.nodes.keys().take(wanted)) {
+            self.hash = *blake3::keyed_hash(&self.hash, b"voters by zone").as_bytes();
+        }
         let mut votes: BTreeMap<u64, usize> = self.nodes.keys().map(|node| (*node, 0)).collect();
         let rows = self.rows.index_groups.values_mut();
         for row in rows.filter(|row| index_groups.contains(&row.index_group)) {
