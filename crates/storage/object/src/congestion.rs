@@ -21,8 +21,10 @@ impl Engine {
     /// How much longer a read is waited for before it is hedged. On a congested link lost packets delay responses, and
     /// a hedge takes bandwidth from other reads.
     pub(crate) fn until_hedge(&self, read: &Stopwatch, bound: Duration) -> Duration {
-        let congested = FIRST_BYTE_DELAYS * self.shards().read_congestion();
-        bound.max(congested.min(self.settings().hedge_ceiling)).saturating_sub(read.elapsed())
+        let delay = self.shards().read_congestion();
+        // The ceiling gives way only if a usual transfer takes half of it.
+        let ceiling = self.settings().hedge_ceiling.max(2 * delay);
+        bound.max(ceiling.min(FIRST_BYTE_DELAYS * delay)).saturating_sub(read.elapsed())
     }
 
     /// Returns when one of the reads is late, and removes it. Waits at least for `bound`, and for ever without reads.

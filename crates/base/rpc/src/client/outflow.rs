@@ -91,21 +91,34 @@ impl Outflow {
     /// link does not count, here or on the current [`Stopwatch`].
     pub async fn within<T>(&self, allowed: Duration, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
-        if let Ok(done) = timeout(PING_AFTER, &mut work).await {
-            return Some(done);
+        let (mut left, mut is_drained) = (allowed, false);
+        while !left.is_zero() {
+            if let Ok(done) = timeout(left.min(PING_AFTER), &mut work).await {
+                return Some(done);
+            }
+            left = left.saturating_sub(PING_AFTER);
+            let on_link = async move {
+                match is_drained {
+                    false => self.drain().await,
+                    // The response may be waiting for a retransmission.
+                    true => self.peers.ping(self.to, self.route, self.service).await,
+                }
+            };
+            let stopwatch = Stopwatch::current();
+            stopwatch.progress();
+            let outcome = tokio::select! {
+                biased;
+                done = &mut work => Ok(done),
+                is_alive = on_link => Err(is_alive),
+            };
+            stopwatch.resume();
+            match outcome {
+                Ok(done) => return Some(done),
+                Err(true) => is_drained = true,
+                Err(false) => break,
+            }
         }
-        let stopwatch = Stopwatch::current();
-        stopwatch.progress();
-        let done = tokio::select! {
-            biased;
-            done = &mut work => Some(done),
-            _ = self.drain() => None,
-        };
-        stopwatch.resume();
-        if done.is_some() {
-            return done;
-        }
-        timeout(allowed.saturating_sub(PING_AFTER), work).await.ok()
+        timeout(left, work).await.ok()
     }
 
     /// Returns when the link has delivered what the peer accepts of the admitted frames; `false` if a ping fails.

@@ -324,7 +324,7 @@ impl Peers {
         let mut deadline = started + allowed;
         while Instant::now() < deadline {
             tokio::time::sleep_until(deadline).await;
-            let latency = self.reads.latency(to).max(self.reads.congestion());
+            let latency = self.reads.latency(to).max(self.read_congestion());
             let limit = allowed.max(LINK_STALL_MAX.min(STALL_LATENCIES * latency));
             deadline = watch.progressed().max(started) + limit;
         }
@@ -358,7 +358,8 @@ impl Peers {
 
     /// The usual delay of a read on the link while that is congested, and otherwise zero.
     pub fn read_congestion(&self) -> Duration {
-        self.reads.congestion()
+        // Requests and acknowledgements queue behind writes.
+        self.reads.congestion().max(self.writes.congestion())
     }
 
     /// `None` if the call has to use gRPC.

@@ -29,6 +29,7 @@ const CONGESTED: Duration = Duration::from_millis(25);
 const OUTLIER_FACTOR: u32 = 8;
 /// Its least latency if those are congested, when any connection may suffer several retransmission timeouts.
 const OUTLIER_MIN_CONGESTED: Duration = Duration::from_secs(3);
+const OUTLIER_FACTOR_CONGESTED: u32 = 32;
 /// Its least latency for writes. Bypassing it costs redundancy, so a link that is merely full must stay below this.
 const OUTLIER_MIN_WRITES: Duration = Duration::from_millis(400);
 /// The queue delay is extrapolated to at most this many times the longest wait so far.
@@ -312,7 +313,9 @@ impl State {
             let others = sorted.iter().filter(|(_, other)| other != node).nth(middle);
             peer.outlier_above = others.map_or(Duration::MAX, |(median, _)| {
                 let least = match direction {
-                    _ if *median >= CONGESTED => OUTLIER_MIN_CONGESTED,
+                    _ if *median >= CONGESTED => {
+                        OUTLIER_MIN_CONGESTED.max(OUTLIER_FACTOR_CONGESTED * *median)
+                    }
                     Direction::Write => OUTLIER_MIN_WRITES,
                     Direction::Read => CONGESTED,
                 };
