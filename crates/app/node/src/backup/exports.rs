@@ -18,11 +18,18 @@ use tokio::time::Instant;
 /// Frozen groups keep old rows alive, so those of a backup that has gone silent are released.
 pub(super) const LEASE: Duration = Duration::from_mins(2);
 
+pub(super) const UNCHANGED: &[u8] = b"unchanged";
+
 /// What a backup asks of a node. Each may be repeated.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) enum Request {
-    /// Freezes a group, in place of an earlier attempt.
+    /// Freezes a group, in place of an earlier attempt. The body is the attempt's number, if the sender counts them.
     Freeze(IndexGroupId),
+    /// Answers [`UNCHANGED`] if the group has committed nothing since it was frozen.
+    Verify(IndexGroupId),
+    /// Delays the writes of the groups that the node leads, for at most this long.
+    Pause(Duration),
+    Resume,
     /// Answers the encoded query in the body from the frozen rows.
     Query(IndexGroupId),
     /// The frame with this number, which is the next or the last one. Empty after the end.
@@ -38,7 +45,8 @@ pub(super) struct Exports {
 
 struct Lease {
     renewed: Instant,
-    groups: BTreeMap<IndexGroupId, Arc<Mutex<Frozen>>>,
+    /// With the attempt that froze each.
+    groups: BTreeMap<IndexGroupId, (u32, Arc<Mutex<Frozen>>)>,
 }
 
 struct Frozen {
@@ -70,7 +78,18 @@ impl Exports {
             lease.renewed = Instant::now();
         }
         match request {
-            Request::Freeze(group) => self.freeze(id, group).await?,
+            Request::Freeze(group) => {
+                let attempt = body.first_chunk().copied().map_or(0, u32::from_be_bytes);
+                self.freeze(id, group, attempt).await?;
+            }
+            Request::Verify(group) => {
+                let frozen_at = self.frozen(id, group)?.lock().export.applied_index();
+                if self.export(group).await?.applied_index() == frozen_at {
+                    return Ok(Bytes::from_static(UNCHANGED));
+                }
+            }
+            Request::Pause(limit) => self.node.pause_writes(limit).await,
+            Request::Resume => self.node.resume_writes(),
             Request::Query(group) => {
                 let query = move |frozen: &mut Frozen| {
                     let answer = IndexMachine::new(group).query(&*frozen.export.rows(), &body);
@@ -87,17 +106,29 @@ impl Exports {
         Ok(Bytes::new())
     }
 
-    async fn freeze(&self, id: &BackupId, group: IndexGroupId) -> Result<(), String> {
+    async fn export(&self, group: IndexGroupId) -> Result<GroupExport, String> {
         let export = self.node.export(Plane::Index(group)).await;
         let export = export.map_err(|error| error.to_string())?;
-        let export = export.ok_or("it has no up-to-date copy")?;
+        Ok(export.ok_or("it has no up-to-date copy")?)
+    }
+
+    async fn freeze(&self, id: &BackupId, group: IndexGroupId, attempt: u32) -> Result<(), String> {
+        let export = self.export(group).await?;
         let frozen = Frozen { frames: export.frames(), export, sent: 0, last: Bytes::new() };
         let mut backups = self.backups.lock();
         let lease = backups
             .entry(id.clone())
             .or_insert_with(|| Lease { renewed: Instant::now(), groups: BTreeMap::new() });
-        lease.groups.insert(group, Arc::new(Mutex::new(frozen)));
+        // The request of an abandoned attempt may arrive late, and must not replace a verified snapshot.
+        if lease.groups.get(&group).is_none_or(|(latest, _)| *latest <= attempt) {
+            lease.groups.insert(group, (attempt, Arc::new(Mutex::new(frozen))));
+        }
         Ok(())
+    }
+
+    fn frozen(&self, id: &BackupId, group: IndexGroupId) -> Result<Arc<Mutex<Frozen>>, String> {
+        let found = self.backups.lock().get(id).and_then(|lease| lease.groups.get(&group).cloned());
+        Ok(found.ok_or("its snapshot is gone")?.1)
     }
 
     async fn read(
@@ -106,9 +137,7 @@ impl Exports {
         group: IndexGroupId,
         read: impl FnOnce(&mut Frozen) -> Result<Bytes, String> + Send + 'static,
     ) -> Result<Bytes, String> {
-        let frozen =
-            self.backups.lock().get(id).and_then(|lease| lease.groups.get(&group).cloned());
-        let frozen = frozen.ok_or("its snapshot is gone")?;
+        let frozen = self.frozen(id, group)?;
         let reading = tokio::task::spawn_blocking(move || read(&mut frozen.lock()));
         reading.await.map_err(|error| error.to_string())?
     }

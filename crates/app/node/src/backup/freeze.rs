@@ -1,17 +1,21 @@
-//! One backup: freezes all groups at nearly the same moment, and streams them to the location.
+//! One backup: takes snapshots of all groups that show one instant, and streams them to the location.
+//!
+//! Every group is frozen, and then asked whether it has committed anything since. If none has, the snapshots are the
+//! state of the store between those two rounds, as a power cut would have left it. A short pause of writes lets this
+//! succeed under load, but correctness does not depend on it: a pause that ends early only costs an attempt.
 
 use super::Backups;
-use super::exports::{Exports, LEASE, Request};
+use super::exports::{Exports, LEASE, Request, UNCHANGED};
 use super::state::Run;
 use crate::sealing::SealingKeys;
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use lakeport_backup::{Changes, Probe, Recipient, Repository, Summary, Writer};
 use lakeport_cluster::{ExportReader, GroupExport};
 use lakeport_env::{Backoff, retry};
 use lakeport_metadata::Plane;
-use lakeport_metadata::control::{ClusterMap, ControlView, IndexGroup};
+use lakeport_metadata::control::{ClusterMap, ControlView, IndexGroup, RETIRED_LAYOUTS};
 use lakeport_metadata::index::IndexMachine;
 use lakeport_metadata::ranges::backup_stamp;
 use lakeport_proto::control::NodeState;
@@ -21,9 +25,16 @@ use lakeport_types::{BucketId, BucketName, IndexGroupId, NodeId, Secret};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
+use tokio::time::{Instant, timeout};
 
-/// Attempts that accept no change of a bucket or table, and all attempts.
+/// The longest pause of writes in each attempt. A pause takes a few round trips, so only a fault or overload reaches this.
+const PAUSE_LIMITS: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(3));
+/// Between attempts, elections finish and the queues drain.
+const CUT_RETRIES: Backoff =
+    Backoff::doubling(Duration::from_secs(1), Duration::from_secs(10)).attempts(12);
+/// Beside nodes that can't pause: attempts that accept no change of a bucket or table, and all attempts.
 const QUIET_ATTEMPTS: u32 = 5;
 const ATTEMPTS: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(50);
@@ -35,6 +46,7 @@ pub(super) struct Job<'a> {
     run: &'a Run,
     /// Nodes that may have frozen a group for it.
     nodes: Mutex<BTreeSet<NodeId>>,
+    n_attempts: AtomicU32,
 }
 
 /// Snapshots of all groups that fit together.
@@ -48,7 +60,7 @@ struct Frozen {
 
 impl<'a> Job<'a> {
     pub(super) fn new(backups: &'a Backups, run: &'a Run) -> Self {
-        Self { backups, run, nodes: Mutex::default() }
+        Self { backups, run, nodes: Mutex::default(), n_attempts: AtomicU32::new(0) }
     }
 
     pub(super) async fn write(
@@ -77,7 +89,7 @@ impl<'a> Job<'a> {
     }
 
     async fn stream(&self, repository: &Repository, recipient: &Recipient) -> Result<Summary> {
-        let frozen = self.freeze().await?;
+        let frozen = Box::pin(self.freeze()).await?;
         let mut objects = 0;
         for group in frozen.holders.keys() {
             let status = query::Kind::GroupStatus(GroupStatus {});
@@ -149,6 +161,113 @@ impl<'a> Job<'a> {
     }
 
     async fn freeze(&self) -> Result<Frozen> {
+        let mut retries = CUT_RETRIES.start();
+        loop {
+            let error = match self.try_cut(PAUSE_LIMITS.pause(retries.n_failed())).await {
+                Ok(Some(frozen)) => return Ok(frozen),
+                Ok(None) => return self.freeze_without_pause().await,
+                Err(error) => error,
+            };
+            tracing::info!(
+                error = format!("{error:#}"),
+                "an attempt at a backup's snapshots failed"
+            );
+            if !retries.wait().await {
+                return Err(error.context(
+                    "no consistent snapshot could be taken (`lakeport admin cluster groups ALIAS` shows whether every group has a leader)",
+                ));
+            }
+        }
+    }
+
+    /// One attempt at snapshots of one instant. `None` if a node's release is too old for that.
+    async fn try_cut(&self, limit: Duration) -> Result<Option<Frozen>> {
+        let map = self.backups.view().await?.map()?.context("the store is not initialised")?;
+        let mut nodes = Vec::new();
+        for node in map.nodes.values() {
+            match (node.feature_level >= RETIRED_LAYOUTS, node.state) {
+                // One that is recorded as down may still lead a group.
+                (true, _) => nodes.push(node.id),
+                (false, NodeState::NodeUp) => return Ok(None),
+                (false, _) => {}
+            }
+        }
+        // An idle store needs no pause. In a busy one, this finds the nodes that answer before any client waits for them.
+        let trial = self.freeze_all(&BTreeMap::new()).await?;
+        if self.is_unchanged(&trial).await? {
+            return Ok(Some(trial));
+        }
+        let nodes = self.broadcast(&nodes, Request::Renew, limit).await;
+        let started = Instant::now();
+        let paused = async {
+            self.broadcast(&nodes, Request::Pause(limit), limit).await;
+            let frozen = self.freeze_all(&trial.holders).await?;
+            ensure!(
+                self.is_unchanged(&frozen).await?,
+                "a leader changed, or did not pause its writes"
+            );
+            anyhow::Ok(frozen)
+        };
+        let frozen = timeout(limit, Box::pin(paused)).await;
+        self.broadcast(&nodes, Request::Resume, limit).await;
+        tracing::info!(
+            seconds = started.elapsed().as_secs_f64(),
+            "writes were paused for a backup"
+        );
+        frozen.map_err(|_| anyhow!("the groups did not answer within {limit:?}"))?.map(Some)
+    }
+
+    /// Returns the nodes that answered in time.
+    async fn broadcast(&self, nodes: &[NodeId], request: Request, limit: Duration) -> Vec<NodeId> {
+        let calls = nodes.iter().map(|node| timeout(limit, self.ask(*node, request, Bytes::new())));
+        let answers = join_all(calls).await;
+        let answered = nodes.iter().zip(answers).filter(|(_, answer)| matches!(answer, Ok(Ok(_))));
+        answered.map(|(node, _)| *node).collect()
+    }
+
+    /// Whether no group has committed anything since it was frozen.
+    async fn is_unchanged(&self, frozen: &Frozen) -> Result<bool> {
+        let calls = frozen
+            .holders
+            .iter()
+            .map(|(group, node)| self.ask(*node, Request::Verify(*group), Bytes::new()));
+        let (control, answers) =
+            futures::future::try_join(self.export_control(), try_join_all(calls)).await?;
+        Ok(control.applied_index() == frozen.control.applied_index()
+            && answers.iter().all(|answer| *answer == UNCHANGED))
+    }
+
+    async fn export_control(&self) -> Result<GroupExport> {
+        let control = self.backups.node.export(Plane::Control).await?;
+        control.context("this node has no up-to-date copy of control state")
+    }
+
+    /// Freezes control state, and then every index group, if possible on its `preferred` node.
+    async fn freeze_all(&self, preferred: &BTreeMap<IndexGroupId, NodeId>) -> Result<Frozen> {
+        let backups = self.backups;
+        let attempt = self.n_attempts.fetch_add(1, Ordering::Relaxed);
+        // A rotation may add a key or drop one meanwhile.
+        let keys_before = backups.keys.encode();
+        let control = self.export_control().await?;
+        let keys = SealingKeys::decode(&format!("{keys_before},{}", backups.keys.encode()))?;
+        let view = ControlView::new(control.rows(), 0)?;
+        keys.select(&view.sealing_key()?.key_id)?;
+        let map = view.map()?.context("the store is not initialised")?;
+        let holders = map.index_groups.values().map(|group| {
+            let first = preferred.get(&group.id).copied().unwrap_or(backups.node.node());
+            self.freeze_group(group, &map, first, attempt)
+        });
+        Ok(Frozen {
+            holders: try_join_all(holders).await?.into_iter().collect(),
+            control,
+            feature_level: map.cluster.feature_level,
+            audit_archive: view.bucket(BucketName::AUDIT_ARCHIVE)?.map(|bucket| bucket.id),
+            sealing_keys: Secret::new(keys.encode()),
+        })
+    }
+
+    /// During a rolling upgrade: snapshots of slightly different times, between which no step across groups fell.
+    async fn freeze_without_pause(&self) -> Result<Frozen> {
         let _paused = self.backups.engine.pause_range_moves().await;
         for attempt in 0..ATTEMPTS {
             if let Some(frozen) = self.try_freeze(attempt < QUIET_ATTEMPTS).await? {
@@ -157,7 +276,7 @@ impl<'a> Job<'a> {
             tokio::time::sleep(PAUSE * (1 + attempt / QUIET_ATTEMPTS)).await;
         }
         bail!(
-            "buckets or table files were deleted, or key ranges moved, during each of {ATTEMPTS} attempts at a consistent snapshot"
+            "objects were copied or moved between key ranges, or buckets or table files deleted, during each of {ATTEMPTS} attempts at a consistent snapshot: finish the upgrade of all nodes"
         )
     }
 
@@ -165,22 +284,8 @@ impl<'a> Job<'a> {
         let backups = self.backups;
         let client = backups.node.client();
         let stamp = backup_stamp(&*client).await?;
-        // A rotation may add a key or drop one meanwhile.
-        let keys_before = backups.keys.encode();
-        let control = backups.node.export(Plane::Control).await?;
-        let control = control.context("this node has no up-to-date copy of control state")?;
-        let keys = SealingKeys::decode(&format!("{keys_before},{}", backups.keys.encode()))?;
-        let view = ControlView::new(control.rows(), 0)?;
-        keys.select(&view.sealing_key()?.key_id)?;
-        let map = view.map()?.context("the store is not initialised")?;
-        let holders = map.index_groups.values().map(|group| self.freeze_group(group, &map));
-        let frozen = Frozen {
-            holders: try_join_all(holders).await?.into_iter().collect(),
-            control,
-            feature_level: map.cluster.feature_level,
-            audit_archive: view.bucket(BucketName::AUDIT_ARCHIVE)?.map(|bucket| bucket.id),
-            sealing_keys: Secret::new(keys.encode()),
-        };
+        let frozen = self.freeze_all(&BTreeMap::new()).await?;
+        let view = ControlView::new(frozen.control.rows(), 0)?;
         // Otherwise a key range, or a reference across groups, may be in two snapshots or in none.
         if backup_stamp(&*client).await? != stamp {
             return Ok(None);
@@ -198,20 +303,23 @@ impl<'a> Job<'a> {
         Ok(Some(frozen))
     }
 
-    /// Freezes a group on this node if it can, else on another voter.
+    /// Freezes a group on `first` if it can, else on another voter.
     async fn freeze_group(
         &self,
         group: &IndexGroup,
         map: &ClusterMap,
+        first: NodeId,
+        attempt: u32,
     ) -> Result<(IndexGroupId, NodeId)> {
         let is_down =
             |node: &NodeId| map.nodes.get(node).is_none_or(|n| n.state != NodeState::NodeUp);
         let mut nodes = [&group.voters[..], &group.former_voters[..]].concat();
-        nodes.sort_by_key(|node| (*node != self.backups.node.node(), is_down(node)));
+        nodes.sort_by_key(|node| (*node != first, is_down(node), map.is_witness(*node)));
         let mut reasons = Vec::new();
         for node in nodes {
             self.nodes.lock().insert(node);
-            match self.ask(node, Request::Freeze(group.id), Bytes::new()).await {
+            let body = Bytes::copy_from_slice(&attempt.to_be_bytes());
+            match self.ask(node, Request::Freeze(group.id), body).await {
                 Ok(_) => return Ok((group.id, node)),
                 Err(error) => reasons.push(error.to_string()),
             }

@@ -451,7 +451,8 @@ fn config(plane: Plane, settings: &Settings) -> Result<Config, openraft::ConfigE
     let timing = settings.timing;
     let config = Config {
         cluster_name: plane.to_string(),
-        heartbeat_interval: timing.heartbeat_ms,
+        // `Timers` sends the heartbeats. To openraft this value is also their time-out.
+        heartbeat_interval: timing.heartbeat_timeout_ms(),
         election_timeout_min: timing.election_min_ms,
         election_timeout_max: timing.election_max_ms,
         max_payload_entries: ENTRIES_PER_REQUEST,

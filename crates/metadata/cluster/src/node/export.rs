@@ -5,22 +5,27 @@ use crate::blocking::blocking;
 use crate::format::{Applied, FormatError, SnapshotDecoder, SnapshotEncoder, SnapshotHeader};
 use crate::state::Frames;
 use bytes::Bytes;
+use futures::future::join_all;
 use lakeport_kv::Rows;
 use lakeport_metadata::{MetadataError, Plane};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// A snapshot of a group's rows. The store retains old row versions while it exists.
 #[derive(Clone)]
 pub struct GroupExport {
     plane: Plane,
     rows: Arc<dyn Rows>,
+    applied_index: u64,
 }
 
 impl GroupExport {
-    /// `rows` must not change afterwards.
-    pub fn new(plane: Plane, rows: Arc<dyn Rows>) -> Self {
-        Self { plane, rows }
+    /// The index of the last log entry in the rows. If a later export has the same one, the group
+    /// committed nothing from the end of the first call to the start of the second, whoever led it.
+    pub fn applied_index(&self) -> u64 {
+        self.applied_index
     }
 
     /// Returns the rows as the group's state machine sees them. Reading them blocks.
@@ -61,7 +66,23 @@ impl Groups {
         let Some(group) = self.confirmed_here(plane).await? else {
             return Ok(None);
         };
-        let rows = blocking(|| group.view_now())?;
-        Ok(Some(GroupExport::new(plane, rows)))
+        let (rows, applied_index) = blocking(|| group.indexed_view())?;
+        // A replica that is being removed loses its rows, but only after it was told to stop.
+        Ok((!group.is_stopping()).then_some(GroupExport { plane, rows, applied_index }))
+    }
+
+    pub(super) async fn pause_writes(&self, limit: Duration) {
+        // A command that waits for the whole pause still has most of its time left.
+        let until = Instant::now() + limit.min(self.propose_timeout / 3);
+        let mut led = self.all();
+        led.retain(|group| group.leads());
+        let pauses: Vec<_> = led.iter().map(|group| group.barrier.pause(until)).collect();
+        join_all(pauses).await;
+    }
+
+    pub(super) fn resume_writes(&self) {
+        for group in self.all() {
+            group.barrier.resume();
+        }
     }
 }

@@ -1,3 +1,4 @@
+use super::barrier::WriteBarrier;
 use super::proposals::{Proposal, ProposalQueue};
 use crate::group::{Leadership, RaftHandle};
 use crate::types::{
@@ -8,18 +9,14 @@ use openraft::errors::ClientWriteError;
 use openraft::impls::OneshotResponder;
 use openraft::raft::ClientWriteResult;
 use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-
-/// Entries of one group that were handed to Raft and are not yet applied. With one, the drive rests
-/// while outcomes are handed out; with more, entries get smaller and flushes more.
-pub(crate) const ENTRIES_IN_FLIGHT: usize = 2;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 
 pub(crate) struct Batcher {
     plane: Plane,
     raft: RaftHandle,
     queue: ProposalQueue,
     leadership: watch::Receiver<Leadership>,
-    in_flight: Arc<Semaphore>,
+    barrier: Arc<WriteBarrier>,
     /// A command that did not fit the last entry.
     carried: Option<Proposal>,
 }
@@ -36,15 +33,19 @@ impl Batcher {
             raft,
             queue,
             leadership,
-            in_flight: Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT)),
+            barrier: Arc::new(WriteBarrier::new()),
             carried: None,
         }
+    }
+
+    pub(crate) fn barrier(&self) -> Arc<WriteBarrier> {
+        Arc::clone(&self.barrier)
     }
 
     /// Runs until the queue or the group ends.
     pub(crate) async fn run(mut self) {
         while let Some(first) = self.first().await {
-            let Ok(slot) = self.in_flight.clone().acquire_owned().await else {
+            let Some(slot) = self.barrier.slot().await else {
                 return;
             };
             match self.await_leadership().await {

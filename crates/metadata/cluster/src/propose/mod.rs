@@ -7,6 +7,7 @@
 //! has no space for is refused in front of the queue.
 
 mod admission;
+mod barrier;
 mod batcher;
 mod proposals;
 mod stamp;
@@ -14,6 +15,7 @@ mod stamp;
 #[cfg(test)]
 pub(crate) use admission::index_command_grows;
 pub(crate) use admission::{check_space, command_grows};
+pub(crate) use barrier::WriteBarrier;
 pub(crate) use batcher::Batcher;
 pub(crate) use proposals::Proposals;
 pub(crate) use stamp::Stamper;

@@ -164,3 +164,20 @@ async fn committed_time_never_goes_back_whatever_the_clock_does() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pause_delays_commands_but_not_reads_and_exports_show_its_end() {
+    let (_, node) = gated(Duration::from_secs(600)).await;
+    let (client, plane) = (node.client(), lakeport_metadata::Plane::Index(GROUP));
+    let applied = async || node.export(plane).await.unwrap().unwrap().applied_index();
+    create_bucket(&*client, 1).await.unwrap();
+    node.pause_writes(Duration::from_secs(200)).await;
+    let before = applied().await;
+    let mut delayed = Box::pin(create_bucket(&*client, 2));
+    assert!(tokio::time::timeout(Duration::from_millis(100), &mut delayed).await.is_err());
+    assert!(bucket_exists(&*client, 1).await);
+    assert_eq!(applied().await, before);
+    node.resume_writes();
+    delayed.await.unwrap();
+    assert!(applied().await > before);
+}
