@@ -18,7 +18,7 @@ routes! {
     GET_BACKUP_MANIFEST: Get "/backups/{id}/manifest", Backup, () => BackupFile;
     /// Read an encrypted part of a backup
     GET_BACKUP_PART: Get "/backups/{id}/parts/{number}", Backup, () => BackupFile;
-    /// Find objects whose shards or master key are gone, one page at a time
+    /// Find objects whose shards or master key are gone, and invalid tables, one page at a time
     CHECK_OBJECTS: Post "/restore/check", Backup, ObjectCheck => ObjectCheckPage;
     /// Confirm a restore, so that space is reclaimed again
     CONFIRM_RESTORE: Post "/restore/confirm", Backup, () => ();
@@ -207,9 +207,30 @@ pub struct ObjectCheckPage {
     /// Deleted or overwritten versions that are retained for a share or a recovery window, and can't be read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreadable_retained: Vec<UnreadableObject>,
+    /// Delta tables, Iceberg tables and views found. They follow all objects.
+    #[serde(default)]
+    pub tables: u64,
+    /// Those whose latest version has damaged metadata, or a file that is missing or lost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub invalid_tables: Vec<TableProblem>,
+    /// Those that the server could not check, and that may be valid.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unchecked_tables: Vec<TableProblem>,
     /// Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
+}
+
+/// A table that is invalid, or could not be checked.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TableProblem {
+    /// `BUCKET/FOLDER` or `WAREHOUSE/NAMESPACE/NAME`.
+    pub table: String,
+    /// `delta` or `iceberg`.
+    pub format: String,
+    /// The first problem that was found.
+    pub problem: String,
 }
 
 /// An object version with too few shards, or without its master key.

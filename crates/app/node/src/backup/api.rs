@@ -1,6 +1,7 @@
 //! What the admin API asks about backups.
 
 use super::Backups;
+use super::check_tables::TABLES_CURSOR;
 use super::runs::due;
 use super::state::{Config, Run, internal};
 use async_trait::async_trait;
@@ -91,7 +92,10 @@ impl BackupService for Backups {
     }
 
     async fn check(&self, cursor: Option<&str>) -> Result<api::ObjectCheckPage, AdminError> {
-        self.check_objects(cursor).await
+        match cursor.and_then(|cursor| cursor.strip_prefix(TABLES_CURSOR)) {
+            Some(cursor) => self.check_tables(cursor).await,
+            None => self.check_objects(cursor).await,
+        }
     }
 
     async fn confirm_restore(&self, principal: String) -> Result<(), AdminError> {

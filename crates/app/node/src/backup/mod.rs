@@ -2,6 +2,7 @@
 
 mod api;
 mod check;
+mod check_tables;
 mod coverage;
 mod exports;
 mod freeze;
@@ -22,6 +23,7 @@ use lakeport_metadata::Freshness;
 use lakeport_metadata::control::ControlView;
 use lakeport_object::Engine;
 use lakeport_rpc::Peers;
+use lakeport_table_write::restore::Catalog;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -32,6 +34,7 @@ pub(crate) struct Backups {
     peers: Option<Arc<Peers>>,
     exports: Arc<Exports>,
     engine: Engine,
+    catalog: Arc<dyn Catalog>,
     keys: SealingKeys,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Randomness>,
@@ -51,6 +54,7 @@ impl Backups {
         engine: &Engine,
         health: &NodeHealth,
         healer: &Healer,
+        catalog: Arc<dyn Catalog>,
     ) -> Self {
         let exports = Arc::new(Exports::new(Arc::clone(&store.node)));
         if let Some((_, links)) = setup.cluster {
@@ -61,6 +65,7 @@ impl Backups {
             peers: setup.cluster.map(|(_, links)| Arc::clone(&links.peers)),
             exports,
             engine: engine.clone(),
+            catalog,
             keys: store.sealing_key.clone(),
             clock: Arc::clone(setup.clock),
             random: Arc::clone(setup.random),

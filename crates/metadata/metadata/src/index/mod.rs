@@ -32,6 +32,7 @@ pub(crate) use keys::prefix_end;
 pub use machine::IndexMachine;
 pub(crate) use moved_rows::{held_by_body, held_by_part, held_by_row};
 pub use pointers::{class_of, pointer_folder};
+pub(crate) use query::key_at_position;
 pub use restore::{RestoredRow, restore_changes};
 pub use version_id::VersionId;
 

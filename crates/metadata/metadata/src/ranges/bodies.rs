@@ -1,10 +1,12 @@
 //! Bodies whose writes or parts are in another group than their version.
 
 use super::call::{self, unexpected};
+use super::map::RangeMap;
+use crate::index::key_at_position;
 use crate::{MetadataClient, MetadataError};
 use lakeport_proto::index::{
-    ListBodies, MoveBody, MoveSharedPart, Multipart, PartsOfRange, StoredBody, Striped, answer,
-    command, part, query, range_command, range_query,
+    ListBodies, MoveBody, MoveSharedPart, Multipart, PartsOfRange, RangeQuery, StoredBody, Striped,
+    answer, command, part, query, range_command, range_query,
 };
 use lakeport_types::{IndexGroupId, WriteId};
 
@@ -47,14 +49,35 @@ pub async fn refresh_flushed(
 pub async fn list_bodies(
     client: &dyn MetadataClient,
     group: IndexGroupId,
+    list: ListBodies,
+) -> Result<answer::Kind, MetadataError> {
+    page_of_bodies(client, group, list, query::Kind::ListBodies).await
+}
+
+/// As [`list_bodies`], over all ranges of a bucket, even if they move between pages. After `STALE_RANGE`, repeat it
+/// with a newer map. Needs feature level 17.
+pub async fn scan_bodies(
+    client: &dyn MetadataClient,
+    map: &RangeMap,
+    list: ListBodies,
+) -> Result<answer::Kind, MetadataError> {
+    let group = map.group_of(key_at_position(&list.after));
+    let in_span =
+        |list| query::Kind::Range(RangeQuery { kind: Some(range_query::Kind::Bodies(list)) });
+    page_of_bodies(client, group, list, in_span).await
+}
+
+async fn page_of_bodies(
+    client: &dyn MetadataClient,
+    group: IndexGroupId,
     mut list: ListBodies,
+    to_query: fn(ListBodies) -> query::Kind,
 ) -> Result<answer::Kind, MetadataError> {
     loop {
-        let mut page =
-            match client.query_index(group, query::Kind::ListBodies(list.clone())).await? {
-                answer::Kind::Bodies(page) => page,
-                other => return Ok(other),
-            };
+        let mut page = match client.query_index(group, to_query(list.clone())).await? {
+            answer::Kind::Bodies(page) => page,
+            other => return Ok(other),
+        };
         // Each set may have 10,000 parts.
         if page.foreign_sets.len() > SETS_MAX as usize && list.max > SETS_MAX {
             list.max = SETS_MAX;

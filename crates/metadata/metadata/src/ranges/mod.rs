@@ -16,7 +16,7 @@ mod measure;
 #[cfg(test)]
 mod tests;
 
-pub use bodies::{list_bodies, move_part, refresh_flushed, set_home};
+pub use bodies::{list_bodies, move_part, refresh_flushed, scan_bodies, set_home};
 pub use bucket::{
     BackupStamp, backup_stamp, close_bucket, prepare_quota, raise_order, reopen_bucket,
     sync_settings, usage,

@@ -55,7 +55,7 @@ enum Verb {
     Survey(restore::NodeArgs),
     /// Show the plan for restoring a stopped node; with --yes, apply it
     Restore(restore::RestoreArgs),
-    /// List the objects whose shards or master key are gone
+    /// List the objects whose shards or master key are gone, and the tables that lack a file
     #[command(before_help = "Examples:\n  lakeport admin backup check here")]
     Check(AliasArg),
     /// Accept a restore, so that the data written after its backup is deleted

@@ -152,7 +152,7 @@ pub(super) async fn create(api: &Api, context: &Context) -> Result<(), ClientErr
 
 pub(super) async fn check(api: &Api, context: &Context) -> Result<(), ClientError> {
     let (mut checked, mut degraded, mut lost, mut unavailable) = (0, 0, 0u64, 0u64);
-    let mut without_key = 0u64;
+    let (mut without_key, mut tables, mut invalid, mut unchecked) = (0u64, 0, 0, 0);
     let mut request = api::ObjectCheck::default();
     loop {
         let page = api.call(&api::CHECK_OBJECTS, [], &request).await?;
@@ -174,17 +174,36 @@ pub(super) async fn check(api: &Api, context: &Context) -> Result<(), ClientErro
             let (bucket, key) = (&object.bucket, object.key.escape_debug());
             context.out.warning(&format!("a retained version of {bucket}/{key} can't be read"));
         }
+        tables += page.tables;
+        invalid += page.invalid_tables.len();
+        unchecked += page.unchecked_tables.len();
+        for table in &page.invalid_tables {
+            context.out.result("InvalidTable", table, || {
+                format!("invalid table: {}", table_problem(table))
+            })?;
+        }
+        for table in &page.unchecked_tables {
+            context.out.warning(&format!("table not checked: {}", table_problem(table)));
+        }
         request.cursor = page.cursor;
         if request.cursor.is_none() {
             break;
         }
     }
-    let totals = json!({ "checked": checked, "lost": lost, "unavailable": unavailable, "degraded": degraded, "withoutKey": without_key });
+    let totals = json!({ "checked": checked, "lost": lost, "unavailable": unavailable, "degraded": degraded, "withoutKey": without_key,
+        "tables": tables, "invalidTables": invalid, "uncheckedTables": unchecked });
     context.out.result("ObjectCheck", &totals, || {
-        format!("{checked} object versions: {lost} lost, {without_key} without their master key, {unavailable} on drives that are down, {degraded} with reduced redundancy.")
+        format!("{checked} object versions: {lost} lost, {without_key} without their master key, {unavailable} on drives that are down, {degraded} with reduced redundancy.\n\
+            {tables} tables: {invalid} invalid, {unchecked} not checked.")
     })?;
     match lost + unavailable + without_key {
-        0 => Ok(()),
+        0 if invalid == 0 => Ok(()),
+        0 => Err(ClientError::JobFailed {
+            job: "the check".to_owned(),
+            message: format!(
+                "{invalid} tables are invalid: upload their files again, roll them back to a version that has all its files, or restore another backup"
+            ),
+        }),
         count => Err(ClientError::JobFailed {
             job: "the check".to_owned(),
             message: format!(
@@ -192,6 +211,11 @@ pub(super) async fn check(api: &Api, context: &Context) -> Result<(), ClientErro
             ),
         }),
     }
+}
+
+/// Keys may contain control characters, which must not reach a terminal.
+fn table_problem(table: &api::TableProblem) -> String {
+    format!("{} ({}): {}", table.table, table.format, table.problem).replace(char::is_control, "?")
 }
 
 pub(super) async fn confirm_restore(

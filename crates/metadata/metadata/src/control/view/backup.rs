@@ -27,6 +27,14 @@ impl ControlView {
         Ok(n_buckets)
     }
 
+    /// The first table or view of any warehouse whose position is at least `from`, with its position.
+    pub fn entry_from(&self, from: &[u8]) -> Result<Option<(Vec<u8>, EntryRow)>, ReadError> {
+        let (from, to) = ([&[key::ENTRY][..], from].concat(), [key::ENTRY + 1]);
+        let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
+        let first = self.rows().scan(from, to, Direction::Forward).next().transpose()?;
+        first.map(|(key, value)| Ok((key[1..].to_vec(), decode("entry", &key, value)?))).transpose()
+    }
+
     /// The tables and views of this view that are different or gone in a later one.
     pub fn entries_changed_in(&self, later: &Self) -> Result<Vec<EntryRow>, ReadError> {
         match self.catalog_revision() == later.catalog_revision() {

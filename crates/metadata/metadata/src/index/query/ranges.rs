@@ -1,6 +1,6 @@
 //! Queries of a bucket over several groups. A group answers only for the keys that it owns.
 
-use super::{encode, export, list_objects, list_uploads, list_versions, measure, missing};
+use super::{bodies, encode, export, list_objects, list_uploads, list_versions, measure, missing};
 use crate::ApplyError;
 use crate::index::apply::load_group;
 use crate::index::hosted;
@@ -59,6 +59,7 @@ pub(super) fn run(
             })
         }
         Some(Kind::List(q)) => list(rows, q)?,
+        Some(Kind::Bodies(q)) => bodies::in_span(rows, home, &q)?,
         Some(Kind::Export(q)) => export::run(rows, home, &q)?,
         Some(Kind::Releases(_)) => AnswerKind::Releases(releases(rows)?),
         Some(Kind::Measure(q)) => measure::run(rows, q)?,

@@ -146,3 +146,52 @@ fn a_range_is_split_between_tables() {
     assert_eq!((measured.n_keys, measured.bytes, measured.is_complete), (300, 300 * SIZE, true));
     assert_eq!(measured.split_key.as_deref(), Some("db/c/"));
 }
+
+#[test]
+fn a_scan_of_bodies_finds_each_version_once_while_ranges_move() {
+    let keys = ["a", "b", "c", "c/1", "d", "e", "f", "g"];
+    let mut n_stale = 0;
+    for (max, steps_per_page) in [(1, 1), (1, 3), (2, 7), (3, 2), (100, 5)] {
+        let world = World::new();
+        world.set(set_bucket_settings::Change::Versioning(Versioning::Enabled.into()));
+        for key in keys.iter().chain(&keys) {
+            world.put(HOME, key).unwrap();
+        }
+        let mut moves =
+            [("c", "f", OTHER), ("", "c", GROUPS[2]), ("d", "f", HOME), ("c", "d", HOME)]
+                .into_iter();
+        let mut list = ListBodies {
+            bucket_id: BUCKET,
+            placement_groups: vec![1],
+            max,
+            ..ListBodies::default()
+        };
+        let (mut found, mut n_objects, mut map) = (Vec::new(), 0, world.map());
+        loop {
+            for _ in 0..steps_per_page {
+                if world.advance() == ranges::Progress::Idle
+                    && let Some((start, end, target)) = moves.next()
+                {
+                    world.begin(start, end, target);
+                }
+            }
+            match now(ranges::scan_bodies(&*world.metadata, &map, list.clone())).unwrap() {
+                answer::Kind::Bodies(page) => {
+                    found.extend(page.bodies.into_iter().map(|body| body.key));
+                    n_objects += page.n_objects;
+                    list.after = page.next;
+                    if list.after.is_empty() {
+                        break;
+                    }
+                }
+                answer::Kind::Missing(missing) if missing.reason() == Reason::StaleRange => {
+                    (map, n_stale) = (world.map(), n_stale + 1);
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+        assert_eq!(found, [keys, keys].concat());
+        assert_eq!(n_objects, 16);
+    }
+    assert!(n_stale > 0);
+}
