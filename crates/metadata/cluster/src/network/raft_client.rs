@@ -68,7 +68,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         // openraft allows what a heartbeat may take, and sends the same entries again when that is over.
         // Heartbeats have a worker of their own, so that entries may take as long as they need.
         let allowed = match rpc.entries.is_empty() {
-            true => option.soft_ttl(),
+            // The transport must time out just before openraft drops the call.
+            true => option.hard_ttl() * 19 / 20,
             false => option.soft_ttl().max(ENTRIES_TIMEOUT),
         };
         let answer = self.transport.append_entries(&self.peer, rpc, allowed);
