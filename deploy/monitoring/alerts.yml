@@ -177,6 +177,14 @@ groups:
           summary: "The metadata drives of {{ $labels.instance }} are slow"
           runbook_url: docs/operations/runbooks.md#lakeportmetadataslow
 
+      - alert: LakeportOverloaded
+        expr: sum by (job, instance) (rate(lakeport_admission_refused_total[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is overloaded and refuses requests"
+          runbook_url: docs/operations/runbooks.md#lakeportoverloaded
+
       - alert: LakeportNearLimit
         expr: process_open_fds{job="lakeport"} / process_max_fds > 0.8 or lakeport_http_connections / lakeport_http_connections_limit > 0.8
         for: 5m

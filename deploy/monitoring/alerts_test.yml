@@ -242,6 +242,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'lakeport_admission_refused_total{instance="n1"}', values: 0x4 1+1x200}
+      - {series: 'lakeport_admission_refused_total{instance="one-burst"}', values: 0x26 500x178}
+    alert_rule_test:
+      - {alertname: LakeportOverloaded, eval_time: 4m}
+      - alertname: LakeportOverloaded
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {instance: n1, severity: warning}
+            exp_annotations:
+              summary: n1 is overloaded and refuses requests
+              runbook_url: docs/operations/runbooks.md#lakeportoverloaded
+
+  - interval: 1m
+    input_series:
       - {series: 'lakeport_http_connections{instance="n1"}', values: 1x4 90x200}
       - {series: 'lakeport_http_connections_limit{instance="n1"}', values: 100x205}
     alert_rule_test:

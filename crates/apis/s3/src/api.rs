@@ -1,7 +1,8 @@
 //! The API: `s3s` as a service, with our identity, authorisation and operations in it.
 
 use crate::access::Access;
-use crate::auth::{Authenticator, Signer};
+use crate::auth::{Authenticator, Signer, Target};
+use crate::error::from_auth;
 use crate::form::Success;
 use crate::listen::Listeners;
 use crate::ops::RuleCache;
@@ -10,9 +11,9 @@ use crate::sts::Sts;
 use crate::{answers, cors, wire};
 use axum::body::Body;
 use futures::future::BoxFuture;
-use http::{Request, Response};
+use http::{Method, Request, Response};
 use hyper::body::Incoming;
-use lakeport_gateway::{BucketHosts, Gateway, Principal, RequestInfo};
+use lakeport_gateway::{BucketHosts, Gateway, Principal, RequestBody, RequestClass, RequestInfo};
 use lakeport_object::Engine;
 use lakeport_table_read::TableReader;
 use s3s::auth::SimpleAuth;
@@ -110,11 +111,11 @@ impl S3Api {
             let started = std::time::Instant::now();
             let is_sts = Sts::takes(&request);
             let method = request.method().clone();
-            let is_head = method == http::Method::HEAD;
+            let is_head = method == Method::HEAD;
             let id = info.map(|info| info.id.to_string()).unwrap_or_default();
             let (parts, body) = request.into_parts();
             let target = wire::target(&parts, &self.hosts);
-            if method == http::Method::OPTIONS {
+            if method == Method::OPTIONS {
                 let response = cors::preflight(&self.engine, &self.gateway, &parts, &target);
                 let response = Box::pin(response).await;
                 let response = response.unwrap_or_else(answers::error_response);
@@ -133,29 +134,35 @@ impl S3Api {
                 return response;
             }
             let is_listening = target.is_bucket && Listeners::takes(&parts);
-            let prepared = wire::prepare(&self.auth, parts, body, &target).await;
+            let class = class_of(&parts, &target);
+            let body = RequestBody::new(&parts, Body::new(body));
+            let prepared = wire::prepare(&self.auth, parts, body.clone(), &target).await;
             let signer =
                 prepared.as_ref().ok().and_then(|request| request.extensions().get::<Signer>());
             let grant = signer.and_then(|signer| match signer.principal {
                 Principal::TableReader(grant) => Some(grant),
                 _ => None,
             });
+            let finish = |answer| answers::finish(answer, is_head, &path, &id);
             let handler = async {
-                let answer = match prepared {
+                match prepared {
                     Ok(request) if is_listening => {
                         let listening = self.listeners.call(
                             request.into_parts().0,
                             target.bucket.as_ref().map_or("", |name| name.as_str()),
                         );
                         match Box::pin(listening).await {
-                            Ok(response) => return response,
-                            Err(error) => answers::error_response(error),
+                            Ok(response) => response,
+                            Err(error) => finish(answers::error_response(error)),
                         }
                     }
-                    Ok(request) => self.run(request).await,
-                    Err(error) => answers::error_response(error),
-                };
-                answers::finish(answer, is_head, &path, &id)
+                    Ok(request) => {
+                        // `limit_file_read` admits the requests of recipients.
+                        let class = class.filter(|_| grant.is_none());
+                        self.admit_and_run(request, class, body, finish).await
+                    }
+                    Err(error) => finish(answers::error_response(error)),
+                }
             };
             let mut answer = match grant {
                 Some(grant) => {
@@ -177,6 +184,33 @@ impl S3Api {
         })
     }
 
+    /// Runs a request once admission control allows it. One without credentials is denied without any work.
+    async fn admit_and_run(
+        &self,
+        request: Request<s3s::Body>,
+        class: Option<RequestClass>,
+        raw_body: RequestBody,
+        finish: impl FnOnce(Response<s3s::Body>) -> Response<Body>,
+    ) -> Response<Body> {
+        let (mut parts, body) = request.into_parts();
+        let (Some(class), Some(signer)) = (class, parts.extensions.get_mut::<Signer>()) else {
+            return finish(self.run(Request::from_parts(parts, body)).await);
+        };
+        let ticket =
+            match self.gateway.admit_s3(&signer.principal, class, &parts.method, &raw_body).await {
+                Ok(ticket) => ticket,
+                Err(refusal) => return refusal,
+            };
+        if ticket.has_waited() {
+            let current = self.gateway.as_now(&signer.principal).await;
+            match current {
+                Ok(principal) => signer.principal = principal,
+                Err(error) => return finish(answers::error_response(from_auth(error))),
+            }
+        }
+        ticket.respond(finish(self.run(Request::from_parts(parts, body)).await))
+    }
+
     async fn run(&self, mut request: Request<s3s::Body>) -> Response<s3s::Body> {
         let form = request.extensions_mut().remove::<Success>();
         let mut response = self.service.call(request).await.unwrap_or_else(|error| {
@@ -187,6 +221,20 @@ impl S3Api {
             form.apply(&mut response);
         }
         response
+    }
+}
+
+/// The class of a request in admission control. A bucket's policy has none, because changing it may revoke access.
+fn class_of(parts: &http::request::Parts, target: &Target) -> Option<RequestClass> {
+    let is_object = target.bucket.is_some() && !target.is_bucket;
+    let query = parts.uri.query().unwrap_or_default();
+    match parts.method {
+        Method::GET if is_object => Some(RequestClass::Download),
+        Method::PUT if is_object => Some(RequestClass::Upload),
+        // An HTML form.
+        Method::POST if query.is_empty() => Some(RequestClass::Upload),
+        _ if target.is_bucket && matches!(query, "policy" | "policy=") => None,
+        _ => Some(RequestClass::Metadata),
     }
 }
 

@@ -17,9 +17,8 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use lakeport_checksum::s3::{Hasher, Md5};
-use lakeport_gateway::{BucketHosts, Timeouts};
+use lakeport_gateway::{BucketHosts, RequestBody, Timeouts};
 use lakeport_object::BodyError;
 use lakeport_object::limits::MIN_BODY_BYTES_PER_S;
 use lakeport_object::progress::receiving;
@@ -39,7 +38,7 @@ const URI_MAX: usize = 16 * 1024;
 pub(crate) async fn prepare(
     auth: &Authenticator,
     mut parts: Parts,
-    body: Incoming,
+    body: RequestBody,
     target: &Target,
 ) -> S3Result<Request<s3s::Body>> {
     check_head(&parts)?;

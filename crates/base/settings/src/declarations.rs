@@ -185,6 +185,21 @@ settings! {
         parse: parse::switch,
     }
 
+    // A queued request is refused after 20 seconds in any case.
+    ADMISSION_MAX_DELAY: Option<Duration> {
+        name: "admission.max_delay",
+        default: "1s",
+        help: "The expected queue delay above which an overloaded node refuses requests, 1s to 15s; off disables admission control",
+        parse: |text| parse::duration_or_off(text, "1s", "15s"),
+    }
+
+    ADMISSION_CONCURRENCY: u64 {
+        name: "admission.concurrency",
+        default: "0",
+        help: "Requests of each class that a node runs at once however slow they are; 0 is 16 per CPU, and at least 32",
+        parse: |text| parse::count(text).map_err(|_| "expected a whole number, or 0 for automatic".to_owned()),
+    }
+
     ICEBERG_OAUTH: bool {
         name: "iceberg.oauth",
         default: "on",

@@ -14,7 +14,8 @@ use crate::authz::resource::{Context, Resource};
 use crate::gateway::Gateway;
 use crate::http::panics::ErrorFormat;
 use crate::http::request::{RequestInfo, address};
-use crate::limits::Refusal;
+use crate::http::timeouts::Timeouts;
+use crate::limits::{Refusal, RequestBody, RequestClass};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{FromRequestParts, State};
@@ -224,7 +225,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
                 let format = ErrorFormat::of(request.method(), Some(request.uri().path()));
                 let credential = request.headers().get(http::header::AUTHORIZATION).cloned();
                 match prove(&gateway, &info, proof, body_max, request).await {
-                    Ok((principal, mut request)) => {
+                    Ok((principal, request)) => {
                         audit::principal(&principal);
                         audit::before_change().await;
                         let token = match &principal {
@@ -233,8 +234,8 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
                         };
                         let caller =
                             Caller { principal, info, host, action, gateway: Arc::clone(&gateway) };
-                        request.extensions_mut().insert(caller);
-                        let handler = Box::pin(next.run(request));
+                        let handler =
+                            Box::pin(admit_and_run(caller, proof, on_error, request, next));
                         match token {
                             Some(token) => gateway.limit_request(token, format, handler).await,
                             None => handler.await,
@@ -260,6 +261,44 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
     pub fn with_state(self, state: S) -> Router {
         self.router.with_state(state)
     }
+}
+
+/// Runs the handler once admission control allows it.
+async fn admit_and_run(
+    mut caller: Caller,
+    proof: Proof,
+    on_error: fn(&AuthError, &RequestInfo) -> Response,
+    mut request: Request<Body>,
+    next: Next,
+) -> Response {
+    // The admin API is never refused. Nor are the server's own requests, which come through no listener.
+    if proof == Proof::Signed || request.extensions().get::<Timeouts>().is_none() {
+        request.extensions_mut().insert(caller);
+        return next.run(request).await;
+    }
+    let (mut parts, body) = request.into_parts();
+    let (gateway, body) = (Arc::clone(&caller.gateway), RequestBody::new(&parts, body));
+    let format = ErrorFormat::of(&parts.method, Some(parts.uri.path()));
+    let ticket =
+        match gateway.admit_request(&caller.principal, RequestClass::Table, format, &body).await {
+            Ok(ticket) => ticket,
+            Err(refusal) => return refusal,
+        };
+    if ticket.has_waited() {
+        let current = match proof {
+            Proof::Bearer => gateway.bearer(&parts.headers, caller.info.remote).await,
+            Proof::Signed | Proof::Tables => gateway.as_now(&caller.principal).await,
+        };
+        match current {
+            Ok(principal) => caller.principal = principal,
+            Err(error) => {
+                audit::reason(&error);
+                return on_error(&error, &caller.info);
+            }
+        }
+    }
+    parts.extensions.insert(caller);
+    ticket.respond(next.run(Request::from_parts(parts, Body::new(body))).await)
 }
 
 fn prove<'a>(

@@ -4,9 +4,12 @@
 //! An API request over a limit gets 429 at once, which clients retry. A file read waits for its permit instead, and bytes are
 //! paced, because the Python client fails the whole read on a 429 for a file.
 //!
+//! Requests within these limits, and those of users, then pass [`admission`], which protects the node itself.
+//!
 //! **Invariant:** only authenticated requests are counted against a recipient, and failed attempts never affect a request
 //! with valid credentials.
 
+mod admission;
 mod body;
 mod bucket;
 mod fair_queue;
@@ -15,11 +18,13 @@ mod ledger;
 mod policy;
 mod refusal;
 
+pub use admission::{RequestBody, RequestClass, Ticket};
 pub(crate) use refusal::Refusal;
 
 use crate::files::grant::Grant;
 use crate::gateway::Gateway;
 use crate::http::panics::ErrorFormat;
+use admission::Admission;
 use axum::body::Body;
 use fair_queue::{FairQueue, Permit, in_turn};
 use futures::future::BoxFuture;
@@ -50,6 +55,7 @@ pub(crate) struct Limiter {
     ledger: Mutex<Ledger>,
     policies: Policies,
     guesses: Guesses,
+    admission: Admission,
 }
 
 impl Default for Limiter {
@@ -59,6 +65,7 @@ impl Default for Limiter {
             ledger: Mutex::new(Ledger::new((cores / 2).max(1), Instant::now())),
             policies: Policies::default(),
             guesses: Guesses::default(),
+            admission: Admission::default(),
         }
     }
 }
@@ -126,6 +133,8 @@ impl Gateway {
         handler: BoxFuture<'a, Response<Body>>,
     ) -> BoxFuture<'a, Response<Body>> {
         let format = ErrorFormat::of(method, None);
+        let is_get = method == http::Method::GET;
+        let class = if is_get { RequestClass::Download } else { RequestClass::Metadata };
         Box::pin(async move {
             let (admitted, has_waited) = match self.admit_soon(grant.token_id).await {
                 Ok(admitted) => admitted,
@@ -133,10 +142,20 @@ impl Gateway {
             };
             let permit = admitted.permit().await;
             let has_waited = has_waited || !matches!(permit, Ok(None));
-            // The grant was verified before the wait.
-            if has_waited && let Err(error) = self.check_grant(&grant).await {
-                return refusal::revoked(&error, format);
-            }
+            let admission = &self.limiter.admission;
+            let tenant = admission.tenant(admitted.policy.recipient_id);
+            let handler = async move {
+                let Some(ticket) = admission.enter(class, tenant).await else {
+                    return refusal::overloaded(format);
+                };
+                // The grant was verified before the wait.
+                if (has_waited || ticket.has_waited())
+                    && let Err(error) = self.check_grant(&grant).await
+                {
+                    return refusal::revoked(&error, format);
+                }
+                ticket.respond(handler.await)
+            };
             let response = in_turn(permit.unwrap_or(None), FILE_LEASE, handler).await;
             if response.body().is_end_stream() {
                 return response;

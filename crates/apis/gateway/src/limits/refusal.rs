@@ -1,4 +1,4 @@
-//! The response to a request over a limit: 429 with `Retry-After`, in the error format of the API that was called.
+//! The response to a request over a limit: 429 or 503 with `Retry-After`, in the error format of the API that was called.
 
 use crate::authn::error::AuthError;
 use crate::http::panics::ErrorFormat;
@@ -87,32 +87,62 @@ impl Refusal {
                 Duration::ZERO
             }
         };
-        let (status, message) = (StatusCode::TOO_MANY_REQUESTS, self.message());
-        crate::audit::reason(&message);
-        let body = match format {
-            ErrorFormat::Empty | ErrorFormat::S3 => None,
-            ErrorFormat::Iceberg { .. } => Some(json!({"error": {
-                "message": message, "type": "TooManyRequestsException", "code": status.as_u16(),
-            }})),
-            ErrorFormat::DeltaSharing | ErrorFormat::Admin => {
-                Some(json!({"errorCode": "RESOURCE_EXHAUSTED", "message": message}))
-            }
-        };
-        let mut response = match body {
-            Some(body) => {
-                let kind = [(CONTENT_TYPE, "application/json; charset=utf-8")];
-                (status, kind, body.to_string()).into_response()
-            }
-            None => s3_error(format, status, "SlowDown", &message),
-        };
-        let seconds = (wait.as_secs() + u64::from(wait.subsec_nanos() > 0)).max(1);
+        let mut response =
+            retry_later(format, StatusCode::TOO_MANY_REQUESTS, &self.message(), wait);
         let headers = response.headers_mut();
-        headers.insert(RETRY_AFTER, HeaderValue::from(seconds));
         let guessing =
             matches!(self, Self::Guessing(_)).then(|| Diagnostic::from(Code::TooManyInvalidTokens));
         lakeport_diagnostics::header::insert(headers, guessing.as_slice());
         response
     }
+}
+
+/// The response to a request that admission control refuses.
+pub(super) fn overloaded(format: ErrorFormat) -> Response<Body> {
+    let status = match format {
+        // Iceberg clients take a 503 for a commit whose outcome is unknown.
+        ErrorFormat::Iceberg { is_change: true }
+        | ErrorFormat::DeltaSharing
+        | ErrorFormat::Admin => StatusCode::TOO_MANY_REQUESTS,
+        ErrorFormat::Iceberg { is_change: false } | ErrorFormat::S3 | ErrorFormat::Empty => {
+            StatusCode::SERVICE_UNAVAILABLE
+        }
+    };
+    let message =
+        "the server is overloaded and did not run this request: retry later, with fewer at once";
+    retry_later(format, status, message, Duration::ZERO)
+}
+
+fn retry_later(
+    format: ErrorFormat,
+    status: StatusCode,
+    message: &str,
+    wait: Duration,
+) -> Response<Body> {
+    crate::audit::reason(&message);
+    let body = match format {
+        ErrorFormat::Empty | ErrorFormat::S3 => None,
+        ErrorFormat::Iceberg { .. } => {
+            let kind = match status {
+                StatusCode::TOO_MANY_REQUESTS => "TooManyRequestsException",
+                _ => "ServiceUnavailableException",
+            };
+            Some(json!({"error": {"message": message, "type": kind, "code": status.as_u16()}}))
+        }
+        ErrorFormat::DeltaSharing | ErrorFormat::Admin => {
+            Some(json!({"errorCode": "RESOURCE_EXHAUSTED", "message": message}))
+        }
+    };
+    let mut response = match body {
+        Some(body) => {
+            let kind = [(CONTENT_TYPE, "application/json; charset=utf-8")];
+            (status, kind, body.to_string()).into_response()
+        }
+        None => s3_error(format, status, "SlowDown", message),
+    };
+    let seconds = (wait.as_secs() + u64::from(wait.subsec_nanos() > 0)).max(1);
+    response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
+    response
 }
 
 /// The response to a file read whose grant ended while it waited.

@@ -21,9 +21,8 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use hyper::body::Incoming;
 use lakeport_gateway::sigv4::canonical::{encode, encode_path};
-use lakeport_gateway::{RequestInfo, Timeouts};
+use lakeport_gateway::{RequestBody, RequestInfo, Timeouts};
 use lakeport_object::BodyError;
 use lakeport_object::progress::receiving;
 use multer::{Field, Multipart};
@@ -70,7 +69,7 @@ const SIGNATURE_FIELDS: [&str; 5] = [
 pub(crate) async fn prepare(
     auth: &Authenticator,
     mut parts: Parts,
-    body: Incoming,
+    body: RequestBody,
     query: &[(String, String)],
     target: &Target,
 ) -> S3Result<Request<s3s::Body>> {
@@ -173,7 +172,7 @@ fn malformed(error: impl std::fmt::Display) -> S3Error {
 }
 
 /// Reads up to the file. Fields after it are ignored, as in S3.
-async fn read_fields(headers: &HeaderMap, body: Incoming) -> S3Result<(Fields, Field<'static>)> {
+async fn read_fields(headers: &HeaderMap, body: RequestBody) -> S3Result<(Fields, Field<'static>)> {
     let boundary = multer::parse_boundary(joined(headers, "content-type").unwrap_or_default())
         .map_err(malformed)?;
     let is_in_file = Arc::new(AtomicBool::new(false));
@@ -204,7 +203,7 @@ async fn read_fields(headers: &HeaderMap, body: Incoming) -> S3Result<(Fields, F
 
 /// `multer` buffers whatever is ready, and everything up to the next boundary of a field. This bounds both.
 fn paced(
-    body: Incoming,
+    body: RequestBody,
     is_in_file: Arc<AtomicBool>,
 ) -> impl Stream<Item = Result<Bytes, &'static str>> + Send {
     let (mut body, mut size, mut pauses) = (body.into_data_stream(), 0, false);

@@ -1,0 +1,324 @@
+//! The concurrency limit and the fair queue of one class of requests. It has no I/O and is told the time.
+//!
+//! A request holds a slot while the server works for it, and none while the server waits for its client. Work is
+//! measured in *steps*: a completed request, or [`STEP_BYTES`] of a body. By Little's law, a limit of
+//! `steps per second × STEP_LATENCY` holds the latency of a step at that target, whichever resource is the bottleneck.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+/// The size of a cell, which is the unit in which data is read and written.
+pub(super) const STEP_BYTES: usize = 1 << 20;
+/// Long enough for drives and Raft to batch, and a quarter of the shortest deadline between nodes.
+const STEP_LATENCY: Duration = Duration::from_millis(250);
+/// Fewer requests than this multiple of [`Config::concurrency`] are a light load, however slow the machine is.
+const LIGHT_LOAD: usize = 3;
+/// A queue that empties within this time is a burst, and nothing is refused. A severe one gets half of it.
+const BURST: Duration = Duration::from_secs(2);
+/// A delay of this multiple of [`Config::max_delay`] is severe.
+const SEVERE: u32 = 5;
+/// A longer gap between two steps is a stall, such as an election, and does not count towards [`BURST`].
+const GAP_MAX: Duration = Duration::from_millis(100);
+/// A request without progress loses its slot after this time, so that hung and long requests can't block the class.
+const LEASE: Duration = Duration::from_secs(5);
+/// It also loses its slot when one that began this much later has completed: the two don't wait in the same queue.
+const OVERTAKEN_BY: Duration = Duration::from_secs(1);
+/// The most requests that may wait ahead of a new one, unless the limit is higher. It bounds memory during a stall.
+const QUEUE_MAX: usize = 4_096;
+/// The links count as congested when this many consecutive ticks have found them so.
+const LINK_SAMPLES: usize = 4;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Config {
+    /// The lowest concurrency limit.
+    pub(super) concurrency: usize,
+    /// The expected queue delay above which requests are refused.
+    pub(super) max_delay: Duration,
+}
+
+/// Why a request was refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Overload {
+    Delay,
+    Network,
+    QueueFull,
+    TimedOut,
+}
+
+impl Overload {
+    pub(super) const ALL: [Self; 4] = [Self::Delay, Self::Network, Self::QueueFull, Self::TimedOut];
+
+    pub(super) fn label(self) -> &'static str {
+        match self {
+            Self::Delay => "delay",
+            Self::Network => "network",
+            Self::QueueFull => "queue_full",
+            Self::TimedOut => "timeout",
+        }
+    }
+}
+
+/// A hash of the user or recipient whose requests share one queue.
+pub(super) type TenantId = u64;
+pub(super) type TicketId = u64;
+
+#[derive(Clone, Copy, Default)]
+struct Tenant {
+    /// Requests that are queued or running.
+    pending: usize,
+    queued: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Queued,
+    /// With the time of its last progress.
+    Running(Instant),
+    WaitingForClient,
+}
+
+/// Events per second, as an exponential moving average with a time constant of one second.
+struct Rate {
+    value: f64,
+    at: Instant,
+}
+
+impl Rate {
+    fn get(&self, now: Instant) -> f64 {
+        self.value * (-(now - self.at).as_secs_f64()).exp()
+    }
+
+    fn add(&mut self, n: usize, now: Instant) {
+        *self = Self { value: self.get(now) + n as f64, at: now.max(self.at) };
+    }
+}
+
+pub(super) struct Gate {
+    /// `None` admits everything.
+    config: Option<Config>,
+    last_id: TicketId,
+    requests: HashMap<TicketId, (TenantId, State)>,
+    /// Those with pending requests.
+    tenants: HashMap<TenantId, Tenant>,
+    pending: usize,
+    /// Running requests whose lease has not ended, by their last progress.
+    slots: BTreeSet<(Instant, TicketId)>,
+    queue: BTreeMap<(TenantId, TicketId), oneshot::Sender<()>>,
+    last_served: TenantId,
+    /// How long work has progressed since the queue was last empty.
+    backlogged_for: Duration,
+    steps: Rate,
+    admissions: Rate,
+    has_dequeued_since_tick: bool,
+    link_delays: [Duration; LINK_SAMPLES],
+}
+
+impl Gate {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            config: None,
+            last_id: 0,
+            requests: HashMap::new(),
+            tenants: HashMap::new(),
+            pending: 0,
+            slots: BTreeSet::new(),
+            queue: BTreeMap::new(),
+            last_served: 0,
+            backlogged_for: Duration::ZERO,
+            steps: Rate { value: 0.0, at: now },
+            admissions: Rate { value: 0.0, at: now },
+            has_dequeued_since_tick: false,
+            link_delays: [Duration::ZERO; LINK_SAMPLES],
+        }
+    }
+
+    /// Admits, queues or refuses a request. A queued one may start when the receiver resolves.
+    pub(super) fn arrive(
+        &mut self,
+        tenant: TenantId,
+        now: Instant,
+    ) -> Result<(TicketId, Option<oneshot::Receiver<()>>), Overload> {
+        let must_wait = self.decide(tenant, now)?;
+        self.last_id += 1;
+        let id = self.last_id;
+        self.requests.insert(id, (tenant, State::WaitingForClient));
+        if !must_wait {
+            self.start(id, now);
+            return Ok((id, None));
+        }
+        let (sender, receiver) = oneshot::channel();
+        self.queue.insert((tenant, id), sender);
+        self.set(id, State::Queued);
+        Ok((id, Some(receiver)))
+    }
+
+    /// Whether a new request must wait.
+    fn decide(&self, tenant: TenantId, now: Instant) -> Result<bool, Overload> {
+        let Some(Config { concurrency, max_delay }) = self.config else {
+            return Ok(false);
+        };
+        let own = self.tenants.get(&tenant).copied().unwrap_or_default();
+        let n_tenants = self.tenants.len() + usize::from(own.pending == 0);
+        let has_share_of = |total: usize| own.pending * n_tenants >= total;
+        let light_load = LIGHT_LOAD * concurrency;
+
+        let link_delay = self.link_delay();
+        let is_congested = link_delay > max_delay && self.pending >= light_load
+            || link_delay > max_delay * SEVERE && self.pending > concurrency / 2;
+        if is_congested && has_share_of(self.pending) {
+            return Err(Overload::Network);
+        }
+
+        let (limit, running) = (self.limit(now), self.slots.len());
+        // Slots can't be taken back, so a tenant below its share borrows one.
+        let may_borrow = own.queued == 0 && !has_share_of(limit) && running < 2 * limit;
+        if running < limit && self.queue.is_empty() || may_borrow {
+            return Ok(false);
+        }
+
+        let ahead = self.queue.len().min(own.queued * n_tenants);
+        if ahead >= QUEUE_MAX.max(limit) {
+            return Err(Overload::QueueFull);
+        }
+        let exceeds =
+            |delay: Duration| ahead as f64 > self.admissions.get(now) * delay.as_secs_f64();
+        let is_overloaded = self.backlogged_for >= BURST && exceeds(max_delay)
+            || self.backlogged_for >= BURST / 2 && exceeds(max_delay * SEVERE);
+        if is_overloaded && running + self.queue.len() >= light_load && has_share_of(light_load) {
+            return Err(Overload::Delay);
+        }
+        Ok(true)
+    }
+
+    /// Records the steps that an admitted request has made, and who it waits for now. It gets its slot back without
+    /// waiting, because it may hold memory that the other requests need.
+    pub(super) fn progress(&mut self, id: TicketId, steps: usize, is_running: bool, now: Instant) {
+        self.set(id, if is_running { State::Running(now) } else { State::WaitingForClient });
+        self.count_steps(steps, now);
+        self.dispatch(now);
+    }
+
+    /// Forgets a request. `began` is the time of its admission if it got a response, and `None` if it was cancelled.
+    pub(super) fn leave(&mut self, id: TicketId, began: Option<Instant>, now: Instant) {
+        self.set(id, State::WaitingForClient);
+        self.requests.remove(&id);
+        if let Some(began) = began {
+            self.count_steps(1, now);
+            self.expire(began, OVERTAKEN_BY.max(now - began));
+        }
+        self.dispatch(now);
+    }
+
+    /// Takes the current settings and the queue delay of the links to other nodes. Must be called periodically.
+    pub(super) fn tick(&mut self, config: Option<Config>, link_delay: Duration, now: Instant) {
+        self.config = config;
+        self.link_delays.rotate_right(1);
+        self.link_delays[0] = link_delay;
+        self.expire(now, LEASE);
+        self.dispatch(now);
+        // A probe: if the running requests are merely long or hung, it overtakes them.
+        let has_room = config.is_some_and(|c| self.slots.len() < LIGHT_LOAD * c.concurrency);
+        if !self.has_dequeued_since_tick && has_room {
+            self.dequeue(now);
+        }
+        self.has_dequeued_since_tick = false;
+    }
+
+    #[allow(clippy::cast_possible_truncation, reason = "the cast saturates")]
+    pub(super) fn limit(&self, now: Instant) -> usize {
+        let measured = (self.steps.get(now) * STEP_LATENCY.as_secs_f64()) as usize;
+        self.config.map_or(usize::MAX, |config| measured.max(config.concurrency))
+    }
+
+    pub(super) fn link_delay(&self) -> Duration {
+        self.link_delays.into_iter().min().unwrap_or_default()
+    }
+
+    /// The number of requests in each state, with its label in metrics.
+    pub(super) fn counts(&self) -> [(&'static str, usize); 4] {
+        let (queued, running) = (self.queue.len(), self.slots.len());
+        [
+            ("queued", queued),
+            ("running", running),
+            ("long", self.pending - queued - running),
+            ("client", self.requests.len() - self.pending),
+        ]
+    }
+
+    fn count_steps(&mut self, n: usize, now: Instant) {
+        if n > 0 {
+            self.backlogged_for += GAP_MAX.min(now - self.steps.at);
+            self.steps.add(n, now);
+        }
+    }
+
+    /// Frees the slots of requests that had made no progress for `age` at the time `at`.
+    fn expire(&mut self, at: Instant, age: Duration) {
+        while self.slots.first().is_some_and(|(since, _)| *since + age <= at) {
+            self.slots.pop_first();
+        }
+    }
+
+    fn dispatch(&mut self, now: Instant) {
+        while !self.queue.is_empty() && self.slots.len() < self.limit(now) {
+            self.dequeue(now);
+        }
+        if self.queue.is_empty() {
+            self.backlogged_for = Duration::ZERO;
+        }
+    }
+
+    /// Starts the oldest request of the next tenant, round robin.
+    fn dequeue(&mut self, now: Instant) {
+        let later = self.queue.range((Excluded((self.last_served, TicketId::MAX)), Unbounded));
+        let next = later.chain(&self.queue).map(|(key, _)| *key).next();
+        if let Some((tenant, id)) = next {
+            (self.last_served, self.has_dequeued_since_tick) = (tenant, true);
+            self.start(id, now);
+        }
+    }
+
+    fn start(&mut self, id: TicketId, now: Instant) {
+        self.admissions.add(1, now);
+        self.set(id, State::Running(now));
+    }
+
+    /// Changes the state of a request, unless it has left, and everything that is derived from that.
+    fn set(&mut self, id: TicketId, new: State) {
+        let Some((tenant_id, state)) = self.requests.get_mut(&id) else {
+            return;
+        };
+        let (tenant_id, old) = (*tenant_id, std::mem::replace(state, new));
+        let tenant = self.tenants.entry(tenant_id).or_default();
+        match old {
+            State::Queued => {
+                tenant.queued -= 1;
+                // Dropping the sender wakes the request.
+                self.queue.remove(&(tenant_id, id));
+            }
+            State::Running(since) => {
+                self.slots.remove(&(since, id));
+            }
+            State::WaitingForClient => {
+                tenant.pending += 1;
+                self.pending += 1;
+            }
+        }
+        match new {
+            State::Queued => tenant.queued += 1,
+            State::Running(since) => {
+                self.slots.insert((since, id));
+            }
+            State::WaitingForClient => {
+                tenant.pending -= 1;
+                self.pending -= 1;
+            }
+        }
+        if tenant.pending == 0 {
+            self.tenants.remove(&tenant_id);
+        }
+    }
+}

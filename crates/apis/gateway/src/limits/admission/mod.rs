@@ -1,0 +1,232 @@
+//! Admission control: keeps the work in progress near what the cluster completes, queues a little more fairly between
+//! principals, and refuses the rest on arrival. `docs/internals/adr/0028-admission-control.md` has the reasons.
+//!
+//! **Invariant:** a refused request has changed nothing, and an admitted one is never refused or cut off here.
+
+mod bodies;
+mod gate;
+#[cfg(test)]
+mod tests;
+
+pub use bodies::RequestBody;
+
+use super::{WAIT_MAX, refusal};
+use crate::authn::principal::Principal;
+use crate::gateway::Gateway;
+use crate::http::panics::ErrorFormat;
+use axum::body::Body;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use gate::{Config, Gate, Overload, TenantId, TicketId};
+use http::{Method, Response};
+use http_body::Body as _;
+use lakeport_jobs::JobSet;
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::ControlView;
+use lakeport_object::Engine;
+use lakeport_settings::{ADMISSION_CONCURRENCY, ADMISSION_MAX_DELAY};
+use parking_lot::Mutex;
+use std::hash::{BuildHasher, Hash, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How often settings and links are read, leases end, and a blocked queue sends a probe.
+const TICK: Duration = Duration::from_millis(250);
+/// The default of `admission.concurrency`, for each of at least two CPUs. It keeps them busy while most requests wait
+/// for drives or other nodes.
+const CONCURRENCY_PER_CPU: usize = 16;
+
+/// Each class has its own limit and queue, so that cheap requests neither wait behind expensive ones nor raise their limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestClass {
+    Download,
+    Upload,
+    /// All other S3 requests.
+    Metadata,
+    /// Delta Sharing and the Iceberg catalog.
+    Table,
+}
+
+impl RequestClass {
+    const ALL: [Self; 4] = [Self::Download, Self::Upload, Self::Metadata, Self::Table];
+
+    fn label(self) -> &'static str {
+        match self {
+            Self::Download => "download",
+            Self::Upload => "upload",
+            Self::Metadata => "metadata",
+            Self::Table => "table",
+        }
+    }
+
+    fn refusals(self, why: Overload) -> metrics::Counter {
+        metrics::counter!("lakeport_admission_refused_total", "class" => self.label(), "reason" => why.label())
+    }
+}
+
+/// Admits everything until [`Gateway::start_admission`] is called.
+pub(super) struct Admission {
+    gates: [Arc<Mutex<Gate>>; 4],
+    hasher: RandomState,
+}
+
+impl Default for Admission {
+    fn default() -> Self {
+        let gates = RequestClass::ALL.map(|_| Arc::new(Mutex::new(Gate::new(Instant::now()))));
+        Self { gates, hasher: RandomState::new() }
+    }
+}
+
+impl Admission {
+    fn gate(&self, class: RequestClass) -> &Arc<Mutex<Gate>> {
+        &self.gates[class as usize]
+    }
+
+    pub(super) fn tenant(&self, name: impl Hash) -> TenantId {
+        self.hasher.hash_one(name)
+    }
+
+    /// Waits for a slot; `None` is a refusal. Cancel safe.
+    pub(super) async fn enter(&self, class: RequestClass, tenant: TenantId) -> Option<Ticket> {
+        let refuse = |why| class.refusals(why).increment(1);
+        let (gate, arrived) = (Arc::clone(self.gate(class)), Instant::now());
+        let decided = gate.lock().arrive(tenant, arrived);
+        let (id, turn) = decided.map_err(refuse).ok()?;
+        let mut ticket =
+            Ticket { gate, id, class, began: arrived, has_waited: false, has_response: false };
+        if let Some(turn) = turn {
+            if timeout(WAIT_MAX, turn).await.is_err() {
+                refuse(Overload::TimedOut);
+                return None;
+            }
+            (ticket.began, ticket.has_waited) = (Instant::now(), true);
+            metrics::histogram!("lakeport_admission_wait_seconds", "class" => class.label())
+                .record(ticket.began - arrived);
+        }
+        Some(ticket)
+    }
+
+    fn tick(&self, class: RequestClass, config: Option<Config>, link_delay: Duration) {
+        let (mut gate, now) = (self.gate(class).lock(), Instant::now());
+        gate.tick(config, link_delay, now);
+        let (limit, counts) = (config.map_or(0, |_| gate.limit(now)), gate.counts());
+        let (link_delay, class) = (gate.link_delay(), class.label());
+        drop(gate);
+        metrics::gauge!("lakeport_admission_limit", "class" => class).set(limit as f64);
+        metrics::gauge!("lakeport_admission_network_delay_seconds", "class" => class)
+            .set(link_delay.as_secs_f64());
+        for (state, n) in counts {
+            metrics::gauge!("lakeport_admission_requests", "class" => class, "state" => state)
+                .set(n as f64);
+        }
+    }
+}
+
+/// An admitted request. It counts against the limit of its class until this is dropped.
+pub struct Ticket {
+    gate: Arc<Mutex<Gate>>,
+    id: TicketId,
+    class: RequestClass,
+    began: Instant,
+    has_waited: bool,
+    has_response: bool,
+}
+
+impl Ticket {
+    /// Whether it was queued. Its credentials must then be checked again, since they may have been revoked meanwhile.
+    pub fn has_waited(&self) -> bool {
+        self.has_waited
+    }
+
+    /// Completes the request. A download goes on counting while its client waits for data.
+    pub fn respond(mut self, response: Response<Body>) -> Response<Body> {
+        self.has_response = true;
+        if self.class != RequestClass::Download || response.body().is_end_stream() {
+            return response;
+        }
+        response.map(|body| bodies::download(body, self))
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        let began = self.has_response.then_some(self.began);
+        self.gate.lock().leave(self.id, began, Instant::now());
+    }
+}
+
+impl Gateway {
+    /// Turns admission control on, as the settings say, for a node with this many CPUs.
+    pub fn start_admission(self: &Arc<Self>, jobs: &mut JobSet, engine: Engine, cpus: usize) {
+        for class in RequestClass::ALL {
+            // Prometheus sees the first increase only of a series that exists.
+            for why in Overload::ALL {
+                class.refusals(why).increment(0);
+            }
+        }
+        let state = (Arc::clone(self), engine);
+        jobs.spawn("admission", &state, move |(gateway, engine), job| async move {
+            let mut config = None;
+            loop {
+                // The last settings stay in force while control state is not confirmed.
+                if let Some(Ok(view)) =
+                    gateway.metadata.control(Freshness::Confirmed).now_or_never()
+                {
+                    config = read_config(&view, cpus);
+                }
+                let links = engine.queue_delay();
+                for class in RequestClass::ALL {
+                    let link_delay = match class {
+                        RequestClass::Download => links.reads,
+                        RequestClass::Upload => links.writes,
+                        RequestClass::Metadata | RequestClass::Table => Duration::ZERO,
+                    };
+                    gateway.limiter.admission.tick(class, config, link_delay);
+                }
+                job.round(sleep(TICK).map(Ok)).await;
+            }
+        });
+    }
+
+    /// Admits an authenticated S3 request, which may take a while. The error is the response that refuses it.
+    pub fn admit_s3<'a>(
+        &'a self,
+        principal: &'a Principal,
+        class: RequestClass,
+        method: &Method,
+        body: &'a RequestBody,
+    ) -> BoxFuture<'a, Result<Ticket, Response<Body>>> {
+        self.admit_request(principal, class, ErrorFormat::of(method, None), body)
+    }
+
+    pub(crate) fn admit_request<'a>(
+        &'a self,
+        principal: &'a Principal,
+        class: RequestClass,
+        format: ErrorFormat,
+        body: &'a RequestBody,
+    ) -> BoxFuture<'a, Result<Ticket, Response<Body>>> {
+        let admission = &self.limiter.admission;
+        // More keys, sessions or tokens don't buy a larger share.
+        let tenant = match principal {
+            Principal::Recipient(recipient) => admission.tenant(recipient.recipient_id),
+            other => admission.tenant(other.name()),
+        };
+        Box::pin(async move {
+            let Some(ticket) = admission.enter(class, tenant).await else {
+                return Err(body.discard(refusal::overloaded(format)).await);
+            };
+            body.report_to(&ticket);
+            Ok(ticket)
+        })
+    }
+}
+
+fn read_config(view: &ControlView, cpus: usize) -> Option<Config> {
+    let concurrency = match usize::try_from(ADMISSION_CONCURRENCY.get(view)) {
+        Ok(concurrency @ 1..) => concurrency,
+        _ => CONCURRENCY_PER_CPU * cpus.max(2),
+    };
+    Some(Config { concurrency, max_delay: ADMISSION_MAX_DELAY.get(view)? })
+}
