@@ -40,10 +40,14 @@ def overload(cluster: Cluster, chance: random.Random, n_clients: int, size: int,
     signers = [node.s3(signature_version="s3v4") for node in cluster.nodes if not node.is_witness]
     offsets = {node: node.log_file.stat().st_size for node in cluster.nodes}
 
+    # Threads start slowly once the machine is overloaded.
+    all_started = threading.Barrier(n_clients + 1)
+
     def client(n: int) -> Counter[str]:
         s3, place = signers[n % len(signers)], {"Bucket": BUCKETS[n % len(BUCKETS)], "Key": f"{folder}/{n}"}
         put, get, delete = (s3.generate_presigned_url(f"{verb}_object", place) for verb in ("put", "get", "delete"))
         outcomes: Counter[str] = Counter()
+        all_started.wait(SILENT_MAX_S)
         while not is_over.is_set():
             is_read = outcomes["ok"] and chance.random() >= write_share
             outcome = send("GET", get, expected=body) if is_read else send("PUT", put, body)
@@ -61,6 +65,7 @@ def overload(cluster: Cluster, chance: random.Random, n_clients: int, size: int,
     with ThreadPoolExecutor(n_clients + len(cluster.nodes)) as pool:
         clients, probes = pool.map(client, range(n_clients)), pool.map(probe, cluster.nodes)
         try:
+            all_started.wait(SILENT_MAX_S)
             yield "all"
         finally:
             is_over.set()
