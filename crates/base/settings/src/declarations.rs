@@ -196,7 +196,7 @@ settings! {
     ADMISSION_CONCURRENCY: u64 {
         name: "admission.concurrency",
         default: "0",
-        help: "Requests of each class that a node runs at once however slow they are; 0 is 16 per CPU, and at least 32",
+        help: "Requests of each class that a node runs at once however slow they are; 0 is 16 per CPU",
         parse: |text| parse::count(text).map_err(|_| "expected a whole number, or 0 for automatic".to_owned()),
     }
 

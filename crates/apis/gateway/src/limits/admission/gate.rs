@@ -14,8 +14,8 @@ use tokio::time::Instant;
 pub(super) const STEP_BYTES: usize = 1 << 20;
 /// Long enough for drives and Raft to batch, and a quarter of the shortest deadline between nodes.
 const STEP_LATENCY: Duration = Duration::from_millis(250);
-/// Fewer requests than this multiple of [`Config::concurrency`] are a light load, however slow the machine is.
-const LIGHT_LOAD: usize = 3;
+/// One client with an ordinary connection pool is not an overload, however slow the machine is.
+const LIGHT_LOAD_MIN: usize = 64;
 /// A queue that empties within this time is a burst, and nothing is refused. A severe one gets half of it.
 const BURST: Duration = Duration::from_secs(2);
 /// A delay of this multiple of [`Config::max_delay`] is severe.
@@ -37,6 +37,13 @@ pub(super) struct Config {
     pub(super) concurrency: usize,
     /// The expected queue delay above which requests are refused.
     pub(super) max_delay: Duration,
+}
+
+impl Config {
+    /// Up to this many requests, none is refused on arrival.
+    fn light_load(self) -> usize {
+        LIGHT_LOAD_MIN.max(2 * self.concurrency)
+    }
 }
 
 /// Why a request was refused.
@@ -157,17 +164,15 @@ impl Gate {
 
     /// Whether a new request must wait.
     fn decide(&self, tenant: TenantId, now: Instant) -> Result<bool, Overload> {
-        let Some(Config { concurrency, max_delay }) = self.config else {
+        let Some(config) = self.config else {
             return Ok(false);
         };
         let own = self.tenants.get(&tenant).copied().unwrap_or_default();
         let n_tenants = self.tenants.len() + usize::from(own.pending == 0);
         let has_share_of = |total: usize| own.pending * n_tenants >= total;
-        let light_load = LIGHT_LOAD * concurrency;
+        let (light_load, max_delay) = (config.light_load(), config.max_delay);
 
-        let link_delay = self.link_delay();
-        let is_congested = link_delay > max_delay && self.pending >= light_load
-            || link_delay > max_delay * SEVERE && self.pending > concurrency / 2;
+        let is_congested = self.link_delay() > max_delay && self.pending > light_load;
         if is_congested && has_share_of(self.pending) {
             return Err(Overload::Network);
         }
@@ -187,7 +192,7 @@ impl Gate {
             |delay: Duration| ahead as f64 > self.admissions.get(now) * delay.as_secs_f64();
         let is_overloaded = self.backlogged_for >= BURST && exceeds(max_delay)
             || self.backlogged_for >= BURST / 2 && exceeds(max_delay * SEVERE);
-        if is_overloaded && running + self.queue.len() >= light_load && has_share_of(light_load) {
+        if is_overloaded && running + self.queue.len() > light_load && has_share_of(light_load) {
             return Err(Overload::Delay);
         }
         Ok(true)
@@ -220,7 +225,7 @@ impl Gate {
         self.expire(now, LEASE);
         self.dispatch(now);
         // A probe: if the running requests are merely long or hung, it overtakes them.
-        let has_room = config.is_some_and(|c| self.slots.len() < LIGHT_LOAD * c.concurrency);
+        let has_room = config.is_some_and(|c| self.slots.len() < c.light_load());
         if !self.has_dequeued_since_tick && has_room {
             self.dequeue(now);
         }

@@ -33,7 +33,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How often settings and links are read, leases end, and a blocked queue sends a probe.
 const TICK: Duration = Duration::from_millis(250);
-/// The default of `admission.concurrency`, for each of at least two CPUs. It keeps them busy while most requests wait
+/// The default of `admission.concurrency`, for each CPU. It keeps them busy while most requests wait
 /// for drives or other nodes.
 const CONCURRENCY_PER_CPU: usize = 16;
 
@@ -226,7 +226,7 @@ impl Gateway {
 fn read_config(view: &ControlView, cpus: usize) -> Option<Config> {
     let concurrency = match usize::try_from(ADMISSION_CONCURRENCY.get(view)) {
         Ok(concurrency @ 1..) => concurrency,
-        _ => CONCURRENCY_PER_CPU * cpus.max(2),
+        _ => CONCURRENCY_PER_CPU * cpus.max(1),
     };
     Some(Config { concurrency, max_delay: ADMISSION_MAX_DELAY.get(view)? })
 }

@@ -160,14 +160,14 @@ async fn hung_requests_lose_their_slots() {
 #[tokio::test(start_paused = true)]
 async fn a_congested_link_refuses_only_those_who_fill_it() {
     let node = Node::start(1).await;
-    let mut transfers = node.hold(1, 20).await;
+    let mut transfers = node.hold(1, 70).await;
     node.inputs.lock().1 = ms(6_000);
     sleep(TICK).await;
     assert!(node.request(1, ms(1)).await.is_some(), "one sample may be a pause");
     sleep(4 * TICK).await;
     assert!(node.request(1, ms(1)).await.is_none());
     assert!(node.request(2, ms(1)).await.is_some());
-    transfers.truncate(16);
+    transfers.truncate(64);
     assert!(node.request(1, ms(1)).await.is_some());
 }
 
@@ -181,7 +181,7 @@ async fn the_queue_is_bounded_forgets_cancelled_requests_and_opens_when_turned_o
     queued.truncate(100);
     assert_eq!(node.counts(), [100, 32, 0, 0]);
     node.inputs.lock().0 = None;
-    sleep(TICK).await;
+    sleep(2 * TICK).await;
     assert_eq!(node.counts(), [0, 132, 0, 0]);
     assert!(join_all(queued).await.into_iter().all(|ticket| ticket.unwrap().has_waited()));
 }
