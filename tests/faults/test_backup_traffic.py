@@ -69,6 +69,13 @@ def rows(n):
     return pa.table({"id": range(n * ROWS, (n + 1) * ROWS)})
 
 
+def engine_client(store):
+    """Unlike the root user, it may delete the files of an Iceberg table."""
+    store.cli("admin", "user", "create", "it", "engine", "--policy", "tablesReadWrite", "--policy", "readwrite")
+    key = store.cli_json("admin", "key", "create", "it", "engine")[0]
+    return store.s3((key["accessKey"], key["secretKey"]))
+
+
 def copiers(nodes, n_threads):
     s3 = nodes[0].s3()
     s3.create_bucket(Bucket=BUCKET)
@@ -119,8 +126,7 @@ class Lake:
         self.options = nodes[1].storage_options()
         self.s3[0].create_bucket(Bucket=BUCKET)
         write_deltalake(DELTA, rows(0), storage_options=self.options)
-        self.iceberg = make_table(nodes[2], **{"write.metadata.delete-after-commit.enabled": "true",
-                                               "write.metadata.previous-versions-max": "1"})
+        self.iceberg, self.engine = make_table(nodes[2]), engine_client(nodes[2])
         split(nodes[0], "lake", self.iceberg.location().removeprefix("s3://lake/") + "/data/")
         for prefix in ("delta/part-", "chain/1/", "renamed/1/"):
             split(nodes[0], BUCKET, prefix)
@@ -137,10 +143,11 @@ class Lake:
         before = self.iceberg_files()
         self.nodes[2].cli("table", "maintenance", "run", "it/lake/n/t", "--rewrite-all")
         for path in before - self.iceberg_files():
-            self.s3[2].delete_object(Bucket="lake", Key=path.removeprefix("s3://lake/"))
+            self.engine.delete_object(Bucket="lake", Key=path.removeprefix("s3://lake/"))
 
     def iceberg_files(self):
-        return {task.file.file_path for task in self.iceberg.refresh().scan().plan_files()}
+        table = self.iceberg.refresh()
+        return {table.metadata_location, *(task.file.file_path for task in table.scan().plan_files())}
 
     def extend_chain(self, n):
         self.s3[n % 3].put_object(Bucket=BUCKET, Key=f"chain/{n % 2}/{n}")
@@ -218,7 +225,7 @@ def invalid_tables(store):
 @pytest.mark.ci
 def test_the_check_reports_tables_that_lack_a_file(make_store):
     store = make_store(n_drives=1).start()
-    s3, iceberg = store.s3(), make_table(store)
+    s3, iceberg = engine_client(store), make_table(store)
     s3.create_bucket(Bucket=BUCKET)
     for n in range(3):
         write_deltalake(DELTA, rows(n), mode="append", storage_options=store.storage_options())
