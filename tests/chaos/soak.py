@@ -17,6 +17,8 @@ from topology import TOPOLOGIES
 
 SAMPLE_EVERY_S = 5
 ROUND_S = 60
+# After each round. All are printed at the end.
+FINDINGS_SHOWN = 3
 # Caches fill up to their budgets, so the budgets must be small enough to fill in the first third of a run.
 MEMORY = "128MiB"
 # The same for the files that RocksDB and the drives keep open, which are parts of this limit.
@@ -62,6 +64,7 @@ def soak(args: argparse.Namespace, home: Path) -> list[str]:
         pids = {node.name: node.process.pid for node in nodes}
         until = time.monotonic() + args.seconds
         while time.monotonic() < until:
+            began = run.history.now()
             for _ in range(ROUND_S // SAMPLE_EVERY_S):
                 time.sleep(SAMPLE_EVERY_S)
                 for name, pid in pids.items():
@@ -71,9 +74,14 @@ def soak(args: argparse.Namespace, home: Path) -> list[str]:
                 if run.findings:
                     shutil.copy(run.history.path, home / f"history-{run.number}.jsonl")
                 wrong += map(judge.show, run.findings)
+                for finding in run.findings[:FINDINGS_SHOWN]:
+                    print(judge.show(finding), flush=True)
+                requests = [operation for operation in run.history.operations() if operation["start"] >= began and "client" in operation]
+                slowest = max(requests, key=lambda operation: operation["end"] - operation["start"])
                 run.begin()
             latest = "; ".join(f"{name} {seen[-1].memory_mib:.0f} MiB, {seen[-1].descriptors} files" for name, seen in samples.items())
-            print(f"{run.lasted() / 60:.0f} min, {run.history.count} operations: {latest}", flush=True)
+            print(f"{run.lasted() / 60:.0f} min, {run.history.count} operations, {len(wrong)} findings, "
+                  f"slowest {slowest['op']} {slowest['end'] - slowest['start']:.1f} s: {latest}", flush=True)
         run.load.stop()
     finally:
         run.close()
