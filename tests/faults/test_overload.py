@@ -2,6 +2,7 @@
 
 import http.client
 import itertools
+import select
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -27,9 +28,8 @@ def connect(node: Any) -> closing[http.client.HTTPConnection]:
     return closing(http.client.HTTPConnection("127.0.0.1", node.port, timeout=120))
 
 
-def put(connection: http.client.HTTPConnection, path: str, body: bytes) -> int:
-    """Sends the whole body before it reads. Any 503 must be a refusal by admission control."""
-    connection.request("PUT", path, body)
+def read_status(connection: http.client.HTTPConnection) -> int:
+    """Any 503 must be a refusal by admission control."""
     response = connection.getresponse()
     text = response.read()
     if response.status == 503:
@@ -49,7 +49,8 @@ def flood(nodes: list[Any], n_connections: int, credentials: tuple[str, str] | N
     def upload(node: Any, path: str) -> None:
         with connect(node) as connection:
             while not is_over.is_set():
-                statuses.append(status := put(connection, path, BODY))
+                connection.request("PUT", path, BODY)
+                statuses.append(status := read_status(connection))
                 if status != 200:
                     is_over.wait(1)
 
@@ -98,8 +99,13 @@ def test_a_flooding_user_is_refused_while_another_is_served(make_cluster: Callab
 
     def is_refused_after_sending() -> bool:
         # More than a closing connection discards.
+        size = 80 << 20
         with connect(node) as connection:
-            if put(connection, target(flooder, name := next(names)), bytes(80 << 20)) == 503:
+            connection.request("PUT", target(flooder, name := next(names)), headers={"Content-Length": str(size)})
+            # Without an early response it was admitted, and is abandoned.
+            if select.select([connection.sock], [], [], 3)[0]:
+                connection.send(bytes(size))
+                assert read_status(connection) == 503
                 refused.append(name)
         return name in refused
 

@@ -184,15 +184,17 @@ impl Gate {
             return Ok(false);
         }
 
-        let ahead = self.queue.len().min(own.queued * n_tenants);
+        let ahead = self.queue.len().min((own.queued + 1) * n_tenants);
         if ahead >= QUEUE_MAX.max(limit) {
             return Err(Overload::QueueFull);
         }
         let exceeds =
             |delay: Duration| ahead as f64 > self.admissions.get(now) * delay.as_secs_f64();
-        let is_overloaded = self.backlogged_for >= BURST && exceeds(max_delay)
-            || self.backlogged_for >= BURST / 2 && exceeds(max_delay * SEVERE);
-        if is_overloaded && running + self.queue.len() > light_load && has_share_of(light_load) {
+        let is_severe = self.backlogged_for >= BURST / 2 && exceeds(max_delay * SEVERE);
+        let is_overloaded = is_severe || self.backlogged_for >= BURST && exceeds(max_delay);
+        // Among very many tenants, even one request of each is too much.
+        let is_a_cause = has_share_of(light_load) || is_severe && ahead > light_load;
+        if is_overloaded && is_a_cause && running + self.queue.len() > light_load {
             return Err(Overload::Delay);
         }
         Ok(true)

@@ -126,6 +126,17 @@ async fn floods_share_equally_and_a_modest_principal_does_not_wait() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_crowd_with_one_request_each_is_refused_on_arrival() {
+    let node = &Node::start(1).await;
+    let requests = (0..3_000).map(|tenant| async move {
+        sleep(ms(5 * tenant)).await;
+        node.request(tenant, ms(20)).await
+    });
+    let outcomes = join_all(requests).await;
+    assert!(outcomes.iter().flatten().count() >= 15 * 50 && outcomes.contains(&None));
+}
+
+#[tokio::test(start_paused = true)]
 async fn sixty_four_clients_are_not_refused_however_slow_the_server_is() {
     for cost_ms in [10, 200, 3_000] {
         let node = Node::start(1).await;
