@@ -187,7 +187,11 @@ impl Replication {
             | Call::BucketDigest(_)
             | Call::Scan(_)
             | Call::Probe(_) => Standby { node: self, site }.call(0, call.clone()).await.map(Some),
-            _ if !is_linked => Err(Error::invalid("an inspection only compares")),
+            // A rollback may have undone the `add` that followed the inspection.
+            _ if !is_linked => Err(Error::conflict(
+                "this store is not a standby of the sender",
+                "remove the replica, and add it again",
+            )),
             Call::SwapTimeline(swap) if swap.previous.is_drill => {
                 if swap.next.is_drill {
                     self.stop_writes(&view).await?;
