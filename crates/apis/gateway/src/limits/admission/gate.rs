@@ -228,7 +228,7 @@ impl Gate {
         self.dispatch(now);
         // A probe: if the running requests are merely long or hung, it overtakes them.
         let has_room = config.is_some_and(|c| self.slots.len() < c.light_load());
-        if !self.has_dequeued_since_tick && has_room {
+        if !self.has_dequeued_since_tick && has_room && !self.are_links_full() {
             self.dequeue(now);
         }
         self.has_dequeued_since_tick = false;
@@ -269,8 +269,15 @@ impl Gate {
         }
     }
 
+    /// Whether the queue must wait for the links. Requests that have outlasted their lease still use those.
+    fn are_links_full(&self) -> bool {
+        let started = self.pending - self.queue.len();
+        self.config.is_some_and(|c| self.link_delay() > c.max_delay && started > c.light_load())
+    }
+
     fn dispatch(&mut self, now: Instant) {
-        while !self.queue.is_empty() && self.slots.len() < self.limit(now) {
+        while !self.queue.is_empty() && self.slots.len() < self.limit(now) && !self.are_links_full()
+        {
             self.dequeue(now);
         }
         if self.queue.is_empty() {

@@ -183,6 +183,17 @@ async fn a_congested_link_refuses_only_those_who_fill_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn expired_leases_do_not_let_a_burst_onto_congested_links() {
+    let node = Node::start(1).await;
+    let _running = node.hold(1, 32).await;
+    let mut queued: Vec<_> = (0..200).map(|_| node.admission.enter(CLASS, 1).boxed()).collect();
+    assert!(queued.iter_mut().all(|request| request.now_or_never().is_none()));
+    node.inputs.lock().1 = ms(6_000);
+    sleep(ms(15_000)).await;
+    assert_eq!(node.counts(), [232 - 65, 0, 65, 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_queue_is_bounded_forgets_cancelled_requests_and_opens_when_turned_off() {
     let node = Node::start(1).await;
     let _running = node.hold(1, 32).await;
