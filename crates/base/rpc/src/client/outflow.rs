@@ -17,8 +17,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// A wait that is shorter than this costs no ping.
-const PING_AFTER: Duration = Duration::from_millis(150);
+/// A wait that is shorter than this costs no ping. A longer one costs another each time that it doubles.
+const PING_AFTER: Duration = Duration::from_millis(200);
 /// How long a body may take to leave before the first ping, and between two pings.
 const PING_PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(1));
 /// The streams of a connection take turns, so each can send an HTTP/2 frame during a ping. This many are enough for
@@ -93,10 +93,11 @@ impl Outflow {
         let mut work = pin!(work);
         let (mut left, mut is_drained) = (allowed, false);
         while !left.is_zero() {
-            if let Ok(done) = timeout(left.min(PING_AFTER), &mut work).await {
+            let pause = PING_AFTER.max(allowed - left).min(left);
+            if let Ok(done) = timeout(pause, &mut work).await {
                 return Some(done);
             }
-            left = left.saturating_sub(PING_AFTER);
+            left -= pause;
             let on_link = async move {
                 match is_drained {
                     false => self.drain().await,

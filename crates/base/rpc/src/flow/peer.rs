@@ -2,6 +2,7 @@
 
 use super::limit::Limit;
 use super::stopwatch::Stopwatch;
+use super::window::Direction;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -67,9 +68,9 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(direction: Direction) -> Self {
         Self {
-            limit: Limit::new(INITIAL_BYTES),
+            limit: Limit::new(INITIAL_BYTES, direction),
             in_flight: BTreeMap::new(),
             clients: BTreeMap::new(),
             background: BTreeMap::new(),

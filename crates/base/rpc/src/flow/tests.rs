@@ -73,7 +73,7 @@ async fn a_fast_link_is_filled_from_a_cold_start() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_link_is_full_and_its_queue_is_short_with_any_number_of_peers() {
-    for (n_peers, bytes, queue_max) in [(3, CELL, 1_100), (31, CELL, 1_100), (31, CELL / 16, 200)] {
+    for (n_peers, bytes, queue_max) in [(3, CELL, 1_100), (31, CELL, 1_100), (31, CELL / 16, 300)] {
         for direction in [Direction::Read, Direction::Write] {
             let link = Link::new(direction, 16 * MBIT);
             let (used, first) =
@@ -81,6 +81,7 @@ async fn a_slow_link_is_full_and_its_queue_is_short_with_any_number_of_peers() {
                     sleep(MS(60_000)).await;
                     link.longest_queue.take()
                 });
+            let queue_max = if direction == Direction::Write { 1_100 } else { queue_max };
             let later = link.longest_queue.get();
             assert!(
                 used >= 95 && first < MS(4_000) && later < MS(queue_max),

@@ -59,6 +59,7 @@ pub(crate) struct Window {
 }
 
 struct State {
+    direction: Direction,
     limit: Limit,
     peers: BTreeMap<NodeId, Peer>,
     next_id: u64,
@@ -98,14 +99,15 @@ impl Drop for Permit {
         }
         state.finish(self.peer, self.turn.1, self.delivered, now);
         self.window.dispatch(&mut state, now);
-        state.report(self.window.direction, now);
+        state.report(now);
     }
 }
 
 impl Window {
     pub(crate) fn new(direction: Direction) -> Arc<Self> {
         let state = State {
-            limit: Limit::new(INITIAL_BYTES),
+            direction,
+            limit: Limit::new(INITIAL_BYTES, direction),
             peers: BTreeMap::new(),
             next_id: 0,
             latency: Duration::ZERO,
@@ -218,7 +220,7 @@ impl Window {
         if now >= state.next_review {
             state.next_review = now + REVIEW_EVERY.0;
             state.release_stalled(now);
-            state.compare_peers(self.direction, now);
+            state.compare_peers(now);
             self.dispatch(&mut state, now);
         }
         state
@@ -239,7 +241,7 @@ impl Window {
 
 impl State {
     fn peer(&mut self, peer: NodeId) -> &mut Peer {
-        self.peers.entry(peer).or_insert_with(Peer::new)
+        self.peers.entry(peer).or_insert_with(|| Peer::new(self.direction))
     }
 
     /// The first waiter for which there is room. No peer counts for more than half of the common limit, and an outlier
@@ -250,7 +252,9 @@ impl State {
         let counted: u64 = active.clone().map(|peer| peer.limit.in_flight.min(half)).sum();
         let are_few = active.count() < ACTIVE_PEERS_MIN;
         let has_room = |limit: &Limit| {
-            limit.has_room() && (counted < self.limit.bytes || are_few && limit.in_flight == 0)
+            limit.has_room()
+                && limit.in_flight < self.limit.bytes
+                && (counted < self.limit.bytes || are_few && limit.in_flight == 0)
         };
         let open = self.peers.iter().filter(|(_, peer)| has_room(&peer.limit));
         open.filter_map(|(node, peer)| Some((peer.next_turn()?, *node))).min()
@@ -258,7 +262,7 @@ impl State {
 
     /// Returns whether the transfer is tracked.
     fn start(&mut self, peer: NodeId, id: u64, transfer: Transfer, now: Instant) -> bool {
-        let peer = self.peers.entry(peer).or_insert_with(Peer::new);
+        let peer = self.peers.entry(peer).or_insert_with(|| Peer::new(self.direction));
         let tracked = match transfer.response {
             Some(_) => Some(transfer.bytes),
             None => peer.track_write(transfer.bytes, &self.limit, now),
@@ -275,7 +279,7 @@ impl State {
 
     /// Frees the room of a transfer. Nothing is learnt without `delivered`: it failed or was cancelled.
     fn finish(&mut self, peer: NodeId, id: u64, delivered: Option<u64>, now: Instant) {
-        let peer = self.peers.entry(peer).or_insert_with(Peer::new);
+        let peer = self.peers.entry(peer).or_insert_with(|| Peer::new(self.direction));
         let Some(transfer) = peer.in_flight.remove(&id) else {
             return;
         };
@@ -303,7 +307,7 @@ impl State {
         }
     }
 
-    fn compare_peers(&mut self, direction: Direction, now: Instant) {
+    fn compare_peers(&mut self, now: Instant) {
         let known = self.peers.iter().filter_map(|(node, p)| Some((p.link_latency(now)?, *node)));
         let mut sorted: Vec<(Duration, NodeId)> = known.collect();
         sorted.sort_unstable();
@@ -312,7 +316,7 @@ impl State {
         for (node, peer) in &mut self.peers {
             let others = sorted.iter().filter(|(_, other)| other != node).nth(middle);
             peer.outlier_above = others.map_or(Duration::MAX, |(median, _)| {
-                let least = match direction {
+                let least = match self.direction {
                     _ if *median >= CONGESTED => {
                         OUTLIER_MIN_CONGESTED.max(OUTLIER_FACTOR_CONGESTED * *median)
                     }
@@ -325,12 +329,12 @@ impl State {
         }
     }
 
-    fn report(&mut self, direction: Direction, now: Instant) {
+    fn report(&mut self, now: Instant) {
         if now < self.next_report {
             return;
         }
         self.next_report = now + REPORT_EVERY;
-        let op = direction.as_str();
+        let op = self.direction.as_str();
         metrics::gauge!("lakeport_internode_window_bytes", "op" => op, "peer" => "all")
             .set(self.limit.bytes as f64);
         for (node, peer) in &self.peers {
