@@ -66,7 +66,9 @@ impl Service for PeerService {
             (_, PROGRESS) => serde_json::to_vec(&Ok::<_, Error>(&*self.0.progress.lock())),
             (_, TRANSFER) => {
                 let transfer = Transfer::decode(request.head).map_err(|_| not_understood())?;
-                serde_json::to_vec(&self.0.transfer(transfer).await)
+                let transferring =
+                    lakeport_env::Priority::Background.scope(self.0.transfer(transfer));
+                serde_json::to_vec(&transferring.await)
             }
             _ => return Err(not_understood()),
         };

@@ -24,7 +24,7 @@ impl Shared {
         drop(slot);
         tokio::spawn(async move {
             tokio::select! {
-                () = self.heal(&job) => {}
+                () = lakeport_env::Priority::Background.scope(self.heal(&job)) => {}
                 () = job.stopped() => {
                     let mut slot = self.slot.lock();
                     job.end(JobState::Stopped, self.clock.wall());

@@ -60,7 +60,8 @@ impl Replication {
         tokio::spawn(async move {
             let frames = Arc::new(Mutex::new(frames));
             let items = items(Arc::clone(&frames), batch.n_items);
-            let result = Standby { node: &node, site }.apply(batch, items).await;
+            let applying = async { Standby { node: &node, site }.apply(batch, items).await };
+            let result = lakeport_env::Priority::Background.scope(applying).await;
             let has_failed = result.is_err();
             if respond.send(result).is_ok() && has_failed {
                 tokio::time::sleep(LINGER).await;

@@ -74,7 +74,8 @@ async fn encode(
     }
     let size = u32::try_from(size).map_err(Error::failed)?;
     let permit = room.acquire_many_owned(size).await.map_err(Error::failed)?;
-    let task = AbortOnDropHandle::new(tokio::spawn(bytes.collect::<Vec<_>>()));
+    let reading = lakeport_env::Priority::Background.scope(bytes.collect::<Vec<_>>());
+    let task = AbortOnDropHandle::new(tokio::spawn(reading));
     Ok(Box::pin(async move {
         let pieces = stream::iter(task.await.map_err(Error::failed)?);
         let pieces: BodyStream = Box::pin(pieces.map(move |piece| {
@@ -149,6 +150,11 @@ impl Remote {
         let token = authorization(&token_of(&self.sealer)).map_err(Error::invalid)?;
         let request =
             self.client.post(format!("{}{PATH}", self.endpoint)).header(AUTHORIZATION, token);
+        // The connection's task reads the objects, and does not inherit the priority.
+        let mut body = Box::pin(body);
+        let body = stream::poll_fn(move |cx| {
+            lakeport_env::Priority::Background.sync_scope(|| body.poll_next_unpin(cx))
+        });
         let mut sent = Box::pin(self.send(request.body(reqwest::Body::wrap_stream(body))));
         let (status, body) = loop {
             let deadline = *heard.lock() + idle_timeout;

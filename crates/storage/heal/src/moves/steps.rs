@@ -34,7 +34,10 @@ pub(super) enum MoveError {
 pub(super) async fn attempt<T>(
     work: impl Future<Output = Result<T, MoveError>>,
 ) -> Result<T, MoveError> {
-    catch_panic(work).await.map_err(MoveError::Panicked)?
+    lakeport_env::Priority::Background
+        .scope(catch_panic(work))
+        .await
+        .map_err(MoveError::Panicked)?
 }
 
 pub(super) fn positions_of(bits: u32) -> impl Iterator<Item = u8> {
