@@ -129,6 +129,18 @@ impl NodeHealth {
         }
     }
 
+    fn notices(&self) -> Vec<String> {
+        [
+            self.rebuilds.all(),
+            self.layout_notices.read().clone(),
+            self.backup_notices.read().clone(),
+            self.window_notices.read().clone(),
+            self.replication_notices.read().clone(),
+            self.suggestions.read().clone(),
+        ]
+        .concat()
+    }
+
     async fn update_suggestions(&self) -> Result<(), Failure> {
         let view = self.node.client().control(Freshness::Confirmed).await?;
         let suggestions = crate::suggestions::suggestions(&view)?;
@@ -468,15 +480,7 @@ impl Health for NodeHealth {
                 && readiness.takes_writes
                 && has_drives,
             reasons,
-            notices: [
-                self.rebuilds.all(),
-                self.layout_notices.read().clone(),
-                self.backup_notices.read().clone(),
-                self.window_notices.read().clone(),
-                self.replication_notices.read().clone(),
-                self.suggestions.read().clone(),
-            ]
-            .concat(),
+            notices: self.notices(),
             clock_paused: readiness.clock_paused.is_some(),
             can_lose_drives: left.map(|t| u32::from(t.drives)),
             can_lose_disks: disks_left.map(u32::from),

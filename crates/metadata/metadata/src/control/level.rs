@@ -140,8 +140,7 @@ fn level_without_options(command: &Kind) -> u32 {
         Kind::CreateShare(c) if c.rule.is_some() => SHARE_RULE,
         Kind::UpdateShare(u) if u.rule.is_some() || !u.frozen.is_empty() => SHARE_RULE,
         _ if has_sharing_rules(command) => SHARING_RULES,
-        Kind::PutMasterKey(_) => PROTECTION,
-        Kind::SetClock(_) => PROTECTION,
+        Kind::PutMasterKey(_) | Kind::SetClock(_) => PROTECTION,
         Kind::History(lakeport_proto::control::HistoryCommand {
             kind: Some(lakeport_proto::control::history_command::Kind::Resume(_)),
         }) => RECOVERY_WINDOW,
