@@ -43,7 +43,7 @@ class Limit:
     connections: int
 
 
-LIMITS = {"cpu": Limit(nodes=NODES, download_every=51, clients=32, connections=1000),
+LIMITS = {"cpu": Limit(nodes=NODES, download_every=51, clients=64, connections=1000),
           "link": Limit(nodes=1, download_every=1, clients=4, connections=128)}
 
 
