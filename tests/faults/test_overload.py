@@ -68,11 +68,13 @@ def test_a_burst_of_600_connections_costs_no_probe_leader_or_response(make_clust
     nodes = make_cluster(n_nodes=4, n_drives=4).start().nodes
     nodes[0].s3().create_bucket(Bucket=BUCKET)
 
-    def terms() -> dict[str, int]:
-        return {row["group"]: row["term"] for row in nodes[0].cli_json("admin", "cluster", "groups", "it")}
+    def elections() -> int:
+        """Without the planned ones, by which a new cluster spreads its leaders."""
+        logs = "".join(node.log() for node in nodes)
+        return logs.count("elected leader") - logs.count("leadership transfer finished")
 
     wait_for(lambda: all(node.get("/_lakeport/health/cluster?maintenance=true")[0] == 200 for node in nodes), "the cluster has settled")
-    before = terms()
+    before = elections()
     with flood(nodes, 600) as statuses:
 
         def has_served_enough() -> bool:
@@ -84,7 +86,7 @@ def test_a_burst_of_600_connections_costs_no_probe_leader_or_response(make_clust
         wait_for(has_served_enough, "the uploads make progress", 240)
     assert set(statuses) <= {200, 503}, Counter(statuses)
     assert sum(metric(node, "lakeport_admission_refused_total") for node in nodes) == statuses.count(503)
-    assert terms() == before
+    wait_for(lambda: elections() <= before, "no leader was lost", 10)
 
 
 def test_a_flooding_user_is_refused_while_another_is_served(make_cluster: Callable[..., Any]) -> None:
