@@ -100,6 +100,8 @@ impl Standby<'_> {
     }
 
     async fn save(&self, session: u64, mut checkpoint: Box<Checkpoint>) -> Result<()> {
+        // After a rollback of control state, new marks would hide that the index groups are ahead of it.
+        self.check_session(session)?;
         let stored = checkpoint_of(&self.site);
         checkpoint.group_marks.clone_from(&stored.group_marks);
         checkpoint.group_runs.clone_from(&stored.group_runs);

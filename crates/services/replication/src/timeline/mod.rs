@@ -72,7 +72,10 @@ impl Mark {
 impl Timeline {
     pub(crate) fn includes_fingerprint(&self, wanted: u64) -> bool {
         let age = |last: &Mark| last.fingerprint().wrapping_sub(wanted) & FINGERPRINT;
-        self.runs.iter().any(|last| age(last) < FINGERPRINTS_MAX)
+        // A run has only the ticks after those of the run before it. Wider ranges would often match by chance.
+        let starts = std::iter::once(0).chain(self.runs.iter().map(|last| last.tick));
+        let mut runs = self.runs.iter().zip(starts);
+        runs.any(|(last, start)| age(last) < last.tick.saturating_sub(start).min(FINGERPRINTS_MAX))
     }
 
     /// Without what a standby adds about its own index groups.

@@ -119,3 +119,10 @@ fn a_new_bucket_is_marked_in_its_group() {
     let with_bucket = Extent { buckets_revision: 1, ..extent(2, 2) };
     assert_eq!(timeline().advance(mark(2, 8), with_bucket), [0, 1]);
 }
+
+#[test]
+fn a_run_recognises_only_the_fingerprints_of_its_own_ticks() {
+    let own = Timeline { runs: vec![mark(100, 4), mark(200, 6)], ..Timeline::default() };
+    let known: Vec<u64> = (0..300).filter(|wanted| own.includes_fingerprint(*wanted)).collect();
+    assert_eq!(known, [101, 102, 103, 104, 205, 206]);
+}
