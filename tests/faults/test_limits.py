@@ -86,7 +86,11 @@ def test_a_thousand_slow_uploads_leave_room_for_another(make_store, sockets, siz
     s3 = with_bucket(store)
     body, before = random.Random(1).randbytes(size), heap_bytes(store)
     urls = [presigned(s3, "put_object", f"slow/{n}") for n in range(1000)]
-    slow = [sockets.enter_context(begin("PUT", url, {"Content-Length": size}, body[:sent])) for url in urls]
+    slow, waiting = [], 'lakeport_admission_requests{class="upload",state="client"}'
+    # In waves, because so many bytes at once are an overload for slow drives.
+    for wave in range(0, 1000, 50):
+        slow += [sockets.enter_context(begin("PUT", url, {"Content-Length": size}, body[:sent])) for url in urls[wave:wave + 50]]
+        wait_for(lambda n=wave + 50: metric(store, waiting) == n, "stalled uploads hold no slot")
     wait_for(lambda: metric(store, "lakeport_object_spooled_bytes_total") > 1000 * (sent - 32 * KIB) - 32 * MIB, "they are received", 240)
     other = random.Random(2).randbytes(20 * MIB)
     s3.put_object(Bucket=BUCKET, Key="other", Body=other)
