@@ -115,3 +115,30 @@ fn a_standby_that_is_reset_gets_no_bucket_before_its_access_rows() {
     });
     assert_eq!(run.unwrap().violation, None);
 }
+
+/// The standby's control state is rolled back around the end of a round, so the old session may still send its checkpoint.
+#[test]
+fn a_standby_keeps_a_commit_that_its_control_state_and_its_primary_have_lost() {
+    for seed in 1..=24 {
+        let run = super::run_events(Options { seed, ..OPTIONS }, async |world| {
+            Box::pin(set_up(world)).await?;
+            Box::pin(settle(world)).await?;
+            let primary = snapshot_of(world, PRIMARY, 0)?;
+            let standby = snapshot_of(world, STANDBY, 0)?;
+            let n_facts = |site: SiteId| world.ledger.lock().sites[site].contents.facts.len();
+            let before = n_facts(STANDBY);
+            Box::pin(Client::new(world, PRIMARY).commit()).await?;
+            while n_facts(STANDBY) == before {
+                sleep(Duration::from_millis(1)).await;
+            }
+            world.sleep_up_to(150).await;
+            world.ledger.lock().has_forked = true;
+            roll_back(world, &standby, Rollback::Group(Plane::Control)).await?;
+            world.sleep_up_to(1_500).await;
+            roll_back(world, &primary, Rollback::Reset).await?;
+            sleep(Duration::from_secs(3)).await;
+            Ok(())
+        });
+        assert_eq!(run.unwrap().violation, None, "seed {seed}");
+    }
+}
