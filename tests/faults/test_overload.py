@@ -11,9 +11,12 @@ from contextlib import closing, contextmanager
 from typing import Any
 from urllib.parse import urlsplit
 
+import pytest
 from botocore.exceptions import ClientError
 from harness.gauges import metric
 from harness.store import wait_for
+
+pytestmark = pytest.mark.release_only("floods four nodes with hundreds of connections")
 
 BUCKET = "flood"
 BODY = bytes(100_000)

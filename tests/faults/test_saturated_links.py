@@ -16,6 +16,8 @@ from harness.cluster import Cluster, Node
 from harness.gauges import metric
 from harness.store import wait_for
 
+pytestmark = pytest.mark.release_only("throttled transfers take minutes")
+
 NEW_NETWORK = 0x40000000
 MIB = 1 << 20
 DATA = os.urandom(4 * MIB)

@@ -14,6 +14,8 @@ from harness.sites import add_standby, status, wait_current
 from harness.store import wait_for
 from test_zones import WITHIN_S, succeeds, survives_without
 
+pytestmark = pytest.mark.release_only("each test starts two racks and a witness")
+
 
 @pytest.fixture
 def nodes(make_cluster):
