@@ -80,6 +80,10 @@ async fn handed_over_is_unknown_and_left_in_the_queue_is_unavailable() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_queue_is_bounded_in_bytes() {
     let (gate, node) = gated(Duration::from_millis(500)).await;
+    // A group that has no leader yet could not elect one behind the closed gate.
+    let client = node.client();
+    let elected = async { while client.propose_index(GROUP, create(100)).await.is_err() {} };
+    tokio::time::timeout(Duration::from_secs(60), elected).await.unwrap();
     gate.close_writes(true);
     let mut proposals = tokio::task::JoinSet::new();
     for id in 1..=40 {
