@@ -16,6 +16,8 @@
 //! one is used only after a linearizable listing of the end of the log, which also tells whether any of its files was
 //! replaced or deleted.
 
+pub mod arrays;
+mod calendar;
 mod changes;
 mod check;
 mod connectors;
@@ -23,6 +25,7 @@ pub mod delta_schema;
 mod error;
 mod features;
 mod file_stream;
+mod geospatial;
 mod handed_out;
 mod iceberg;
 mod index;
@@ -45,6 +48,7 @@ mod table_markers;
 mod table_ref;
 mod timestamps;
 mod totals;
+pub mod variant;
 
 pub use changes::{Change, ChangeStream, Changed, ChangesOf, Commits};
 pub use check::TableReport;
@@ -52,11 +56,13 @@ pub use connectors::Readability;
 pub use error::Error;
 pub use features::Feature;
 pub use file_stream::FileStream;
+pub use geospatial::GeoType;
 pub use iceberg::{
     CatalogTable, GatheredFor, IcebergState, IcebergUse, VectorObject, VirtualVector,
 };
 pub use kernel::{DeletionVector, FileAction, FileBatch, FileRow};
 pub use lakeport_object::{EncryptionConflict, EncryptionTarget, SourceEncryption, Sse};
+pub use limits::DELETE_FILES_MAX;
 pub use listing::{Listed, ListingCursor, ListingId, Position, Subject};
 pub use predicate::Pruning;
 pub use published::{Head, KEPT_FOR_PUBLISHING};

@@ -61,7 +61,7 @@ pub(crate) const PREDICATE_DEPTH_MAX: usize = 100;
 pub(crate) const MANIFESTS_MAX: usize = 100_000;
 /// Delete files of one snapshot, deletion vectors among them, which there may be for each data file.
 /// All of them are known at once, with half a kilobyte each.
-pub(crate) const DELETE_FILES_MAX: usize = 500_000;
+pub const DELETE_FILES_MAX: usize = 500_000;
 /// Bytes of one file of deleted positions or values. Real ones have some megabytes.
 pub(crate) const DELETE_FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Bytes of deleted values that are compared with the rows of a partition.

@@ -118,7 +118,9 @@ impl DeleteIndex {
     ) -> Result<(), Error> {
         self.n_files += 1;
         if self.n_files > DELETE_FILES_MAX {
-            let what = format!("a table with more than {DELETE_FILES_MAX} delete files");
+            let what = format!(
+                "a table with more than {DELETE_FILES_MAX} delete files (its owner can apply them with an engine's rewrite_data_files)"
+            );
             return Err(Error::Unsupported { what });
         }
         let file = &entry.file;
