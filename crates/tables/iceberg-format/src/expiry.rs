@@ -1,13 +1,21 @@
 //! Snapshot expiration: which snapshots, branches and tags a table no longer has to keep.
 //!
 //! This is the specification's snapshot retention policy: each branch keeps its newest snapshots, and of the others
-//! those within the maximum age. The settings of a branch or tag override the table's.
+//! those within the maximum age. The settings of a branch or tag override the table's. The positions of streaming sinks are
+//! kept in addition.
 
+use crate::json::Json;
 use crate::refs::{MAIN, SnapshotRef};
+use crate::schema::Schema;
 use crate::snapshot::Snapshot;
 use crate::table::TableMetadata;
 use crate::update::TableUpdate;
 use std::collections::{HashMap, HashSet};
+
+/// Schemas are removed only beyond this number or size, because readers of a table that lacks some
+/// must assume that a column's name once meant another column.
+const SCHEMAS_KEPT: usize = 1_000;
+const SCHEMA_BYTES_KEPT: usize = 8 * 1024 * 1024;
 
 /// The snapshot retention policy of a table. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,11 +36,13 @@ impl TableMetadata {
     /// The updates that remove expired snapshots and references; empty if there are none.
     pub fn expiry(&self, retention: &Retention) -> Vec<TableUpdate> {
         let ancestry = Ancestry::of(self);
-        let (refs, expired): (Vec<_>, Vec<_>) = self
-            .refs
-            .iter()
-            .partition(|(name, target)| ancestry.keeps_ref(name, target, retention));
+        let sinks = self.sink_positions(retention.now_ms);
+        let written: HashSet<&str> = sinks.positions.iter().map(|p| p.branch).collect();
+        let (refs, expired): (Vec<_>, Vec<_>) = self.refs.iter().partition(|(name, target)| {
+            written.contains(name.as_str()) || ancestry.keeps_ref(name, target, retention)
+        });
         let mut kept: HashSet<i64> = self.read_since(retention.read_since_ms).collect();
+        kept.extend(&sinks.snapshots);
         let (mut reachable, mut visited) = (HashSet::new(), HashSet::new());
         for (_, target) in refs {
             kept.insert(target.snapshot_id);
@@ -58,6 +68,32 @@ impl TableMetadata {
         updates
     }
 
+    /// The schemas to remove with these updates, if the table has very many: those that precede the schemas of all
+    /// remaining snapshots, and to which the next schema only added columns. Every name that a column had stays known.
+    pub fn expired_schemas(&self, updates: &[TableUpdate]) -> Vec<i32> {
+        fn fields(schema: &Schema) -> &[Json] {
+            schema.json().need::<&[Json]>("fields").unwrap_or_default()
+        }
+        if self.schemas.len() <= SCHEMAS_KEPT && self.schema_bytes() <= SCHEMA_BYTES_KEPT {
+            return Vec::new();
+        }
+        let mut removed = HashSet::<i64>::new();
+        for update in updates {
+            if let TableUpdate::RemoveSnapshots(ids) = update {
+                removed.extend(ids);
+            }
+        }
+        let remaining = self.snapshots.iter().filter(|s| !removed.contains(&s.id));
+        let first_used =
+            remaining.filter_map(|s| s.schema_id).fold(self.current_schema_id, i32::min);
+        let expired = self.schemas.windows(2).filter(|pair| {
+            let mut next = fields(&pair[1]).iter();
+            pair[0].id() < first_used
+                && fields(&pair[0]).iter().all(|old| next.any(|new| new == old))
+        });
+        expired.map(|pair| pair[0].id()).collect()
+    }
+
     /// Snapshots that were current at a time or later: each was current until the next entry of the snapshot log.
     fn read_since(&self, since_ms: i64) -> impl Iterator<Item = i64> {
         let log = &self.snapshot_log;
@@ -69,15 +105,15 @@ impl TableMetadata {
 }
 
 /// Snapshots by id, to follow `parent-snapshot-id`.
-struct Ancestry<'a>(HashMap<i64, &'a Snapshot>);
+pub(crate) struct Ancestry<'a>(HashMap<i64, &'a Snapshot>);
 
 impl<'a> Ancestry<'a> {
-    fn of(table: &'a TableMetadata) -> Self {
+    pub(crate) fn of(table: &'a TableMetadata) -> Self {
         Self(table.snapshots.iter().map(|s| (s.id, s)).collect())
     }
 
     /// A snapshot and its ancestors, newest first. Also ends if a damaged table has a cycle.
-    fn ancestors(&self, id: i64) -> impl Iterator<Item = &'a Snapshot> {
+    pub(crate) fn ancestors(&self, id: i64) -> impl Iterator<Item = &'a Snapshot> {
         let parent = move |s: &&'a Snapshot| self.0.get(&s.parent_id?).copied();
         std::iter::successors(self.0.get(&id).copied(), parent).take(self.0.len())
     }

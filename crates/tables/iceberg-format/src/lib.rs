@@ -20,11 +20,13 @@
 //! [`TableMetadata::parse`] reads back as equal.
 
 mod avro;
+mod branch_swap;
 mod commit;
 mod deleted_rows;
 mod error;
 mod expiry;
 mod file_error;
+mod growth;
 mod json;
 mod limits;
 mod manifest;
@@ -33,6 +35,7 @@ mod refs;
 mod request;
 mod requirement;
 mod schema;
+mod sinks;
 mod snapshot;
 mod sort;
 mod table;
@@ -40,24 +43,26 @@ mod transform;
 mod update;
 mod view;
 
-pub use commit::{Change, CommitContext, Committed, commit};
+pub use commit::{Change, CommitContext, Committed, DELETE_OLD_METADATA, commit};
 pub use deleted_rows::{DeletedRows, InlineVector};
 pub use error::Error;
 pub use expiry::Retention;
 pub use file_error::FileError;
+pub use growth::TableLimit;
 pub use json::{Json, Object};
 pub use limits::{JSON_DEPTH_MAX, METADATA_BYTES_MAX, REQUEST_BYTES_MAX};
 pub use manifest::{
     ColumnFacts, DataFile, DeletedAs, Entries, Entry, EntryStatus, FieldSummary, FileContent,
     IdentityField, ListedManifest, ManifestCopier, ManifestCounts, ManifestFile, ManifestHead,
-    ManifestList, ManifestReader, ManifestWriter, NewDataFile, PartitionKey, read_listed_manifests,
-    read_manifest_list,
+    ManifestList, ManifestReader, ManifestWriter, NewDataFile, PartitionKey, count_manifests,
+    read_listed_manifests, read_manifest_list,
 };
 pub use partition::{PartitionField, PartitionSpec};
 pub use refs::{MAIN, SnapshotRef};
 pub use request::{Identifier, TableCommit};
 pub use requirement::TableRequirement;
 pub use schema::{Column, ColumnType, Schema, SimpleType, SingleValue, check_readable, full_name};
+pub use sinks::{SINK_RETENTION_HOURS, SINK_SNAPSHOTS_MAX, Sink, SinkPosition, SinkPositions};
 pub use snapshot::{EncryptionKey, Snapshot, StatisticsFile};
 pub use sort::{SortField, SortOrder};
 pub use table::{

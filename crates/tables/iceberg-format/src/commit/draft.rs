@@ -1,6 +1,5 @@
 use super::CommitContext;
 use crate::error::Error;
-use crate::limits::VERSIONS_MAX;
 use crate::table::{FORMAT_VERSION_DEFAULT, TableMetadata, check_format_version};
 use crate::update::TableUpdate;
 use std::collections::{HashMap, HashSet};
@@ -122,14 +121,6 @@ impl<'a> Draft<'a> {
 
 fn after(ids: impl Iterator<Item = i32>) -> i32 {
     ids.max().map_or(0, |id| id.saturating_add(1))
-}
-
-/// Checks that a list of the table has room for one more entry.
-pub(super) fn check_room<T>(action: &'static str, list: &[T]) -> Result<(), Error> {
-    match list.len() {
-        0..VERSIONS_MAX => Ok(()),
-        _ => refused(action, format!("the table has reached the limit of {VERSIONS_MAX}")),
-    }
 }
 
 pub(super) fn refused<T>(action: &'static str, reason: impl Into<String>) -> Result<T, Error> {

@@ -1,16 +1,13 @@
 use super::draft::{Draft, refused};
+use super::metadata_log::update_metadata_log;
 use super::snapshots::stale;
 use super::{Change, CommitContext, Committed, check_encryption};
 use crate::error::Error;
-use crate::json::check_length;
 use crate::partition::PartitionSpec;
 use crate::refs::MAIN;
+use crate::sinks::check_retention;
 use crate::sort::SortOrder;
-use crate::table::{MetadataLogEntry, TableMetadata, without_trailing_slash};
-use std::collections::HashSet;
-
-/// The default of `write.metadata.previous-versions-max`.
-const PREVIOUS_VERSIONS_DEFAULT: usize = 100;
+use crate::table::{TableMetadata, without_trailing_slash};
 
 impl Draft<'_> {
     /// Validates the draft, and updates the snapshot log and the metadata log.
@@ -24,6 +21,7 @@ impl Draft<'_> {
             return Ok(Committed::Unchanged);
         }
         table.check()?;
+        check_retention(table, self.base)?;
         let versions = |t: &TableMetadata| {
             let ids = (t.current_schema_id, t.default_spec_id);
             (ids, t.default_sort_order_id)
@@ -39,7 +37,7 @@ impl Draft<'_> {
         }
         let base_snapshot = self.base.and_then(TableMetadata::current_snapshot_id);
         let base_schema = self.base.map(|b| b.current_schema_id);
-        let json = check_length(table.to_json())?;
+        let json = table.to_json_after(self.base)?;
         Ok(Committed::Changed(Box::new(Change {
             json,
             is_data_changed: table.current_snapshot_id() != base_snapshot,
@@ -128,24 +126,4 @@ impl Draft<'_> {
         }
         Ok(())
     }
-}
-
-/// Adds the previous metadata file to the metadata log, and trims the log to the table's limit. Returns the files to
-/// delete.
-fn update_metadata_log(table: &mut TableMetadata, written_ms: i64, file: &str) -> Vec<String> {
-    let property = |name: &str| table.properties.get(name);
-    let max = property("write.metadata.previous-versions-max").and_then(|n| n.parse().ok());
-    let max = max.unwrap_or(PREVIOUS_VERSIONS_DEFAULT).max(1);
-    let deletes = property("write.metadata.delete-after-commit.enabled");
-    let deletes = deletes.is_some_and(|value| value.eq_ignore_ascii_case("true"));
-
-    let log = &mut table.metadata_log;
-    log.push(MetadataLogEntry::new(written_ms, file));
-    let expired: Vec<_> = log.drain(..log.len().saturating_sub(max)).collect();
-    if !deletes {
-        return Vec::new();
-    }
-    let kept: HashSet<&str> = log.iter().map(|e| &*e.file).collect();
-    let deletable = expired.iter().filter(|e| !kept.contains(&*e.file));
-    deletable.map(|e| e.file.to_string()).collect()
 }

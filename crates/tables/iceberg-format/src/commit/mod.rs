@@ -2,12 +2,14 @@
 
 mod draft;
 mod finish;
+mod metadata_log;
 mod properties;
 mod rows;
 mod schemas;
 mod snapshots;
 mod statistics;
 
+pub use metadata_log::DELETE_OLD_METADATA;
 pub(crate) use properties::check_encryption;
 
 use crate::error::Error;
@@ -46,7 +48,7 @@ pub struct Change {
     /// Whether the current snapshot of `main` changed.
     pub is_data_changed: bool,
     pub is_schema_changed: bool,
-    /// Metadata files that left the metadata log, if `write.metadata.delete-after-commit.enabled` is set. Delete them
+    /// Metadata files that left the metadata log, if the table has them deleted. Delete them
     /// only once the commit is durable, and only if nothing else needs them.
     pub expired_metadata_files: Vec<String>,
 }

@@ -3,8 +3,9 @@
 //! One that equals an existing one reuses its id. An id never changes its content, because snapshots and manifests
 //! refer to it.
 
-use super::draft::{Draft, check_room, refused};
+use super::draft::{Draft, refused};
 use crate::error::Error;
+use crate::growth::TableLimit;
 use crate::json::{Json, Object};
 use crate::partition::{PARTITION_ID_FIRST, PartitionSpec};
 use crate::schema::{ColumnIndex, Schema, check_defaults, check_new};
@@ -19,7 +20,7 @@ impl Draft<'_> {
             self.record_schema_id(schema, id);
             return Ok(());
         }
-        check_room(ACTION, &table.schemas)?;
+        TableLimit::SCHEMAS.check_room(ACTION, table.schemas.len())?;
         check_new(schema, table.format_version).map_err(|e| e.within("schema"))?;
         if table.format_version >= 3 && table.current_snapshot_id().is_some() {
             let current = self.current_schema(ACTION)?;
@@ -77,7 +78,7 @@ impl Draft<'_> {
             self.last_added.spec = Some(same.id());
             return Ok(());
         }
-        check_room(ACTION, &self.table.specs)?;
+        TableLimit::SPECS.check_room(ACTION, self.table.specs.len())?;
         let fits = spec.check(&ColumnIndex::new(self.current_schema(ACTION)?));
         fits.or_else(|reason| refused(ACTION, reason))?;
         let table = &mut self.table;
@@ -140,7 +141,7 @@ impl Draft<'_> {
             self.last_added.order = Some(same.id());
             return Ok(());
         }
-        check_room(ACTION, &self.table.sort_orders)?;
+        TableLimit::SORT_ORDERS.check_room(ACTION, self.table.sort_orders.len())?;
         let fits = order.check(&ColumnIndex::new(self.current_schema(ACTION)?));
         fits.or_else(|reason| refused(ACTION, reason))?;
         let id = match order.fields() {

@@ -2,7 +2,8 @@
 
 use super::draft::{Draft, refused};
 use crate::error::Error;
-use crate::limits::{CLOCK_SKEW_MS, REFS_MAX, SNAPSHOTS_MAX};
+use crate::growth::TableLimit;
+use crate::limits::CLOCK_SKEW_MS;
 use crate::refs::{MAIN, SnapshotRef};
 use crate::snapshot::Snapshot;
 use crate::table::SnapshotLogEntry;
@@ -18,9 +19,7 @@ impl Draft<'_> {
         if self.snapshot_positions.contains_key(&snapshot.id) {
             return refused(ADD, format!("snapshot {} already exists", snapshot.id));
         }
-        if self.snapshot_positions.len() >= SNAPSHOTS_MAX {
-            return refused(ADD, format!("the table has {SNAPSHOTS_MAX} snapshots: expire some"));
-        }
+        TableLimit::SNAPSHOTS.check_room(ADD, self.snapshot_positions.len())?;
         if snapshot.timestamp_ms > self.now_ms.saturating_add(CLOCK_SKEW_MS) {
             let reason = "its time is more than a minute ahead: check the writer's clock";
             return refused(ADD, reason);
@@ -104,11 +103,8 @@ impl Draft<'_> {
         if name.is_empty() || (name == MAIN && target.is_tag) {
             return refused(ACTION, "main must be a branch, and a branch or tag must have a name");
         }
-        if self.table.refs.len() >= REFS_MAX && !self.table.refs.contains_key(name) {
-            return refused(
-                ACTION,
-                format!("the table has reached the limit of {REFS_MAX} branches and tags"),
-            );
+        if !self.table.refs.contains_key(name) {
+            TableLimit::REFS.check_room(ACTION, self.table.refs.len())?;
         }
         if name == MAIN && self.table.current_snapshot_id() != Some(target.snapshot_id) {
             self.log_current_snapshot(position)?;

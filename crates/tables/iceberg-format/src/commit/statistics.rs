@@ -1,7 +1,8 @@
 //! Updates of statistics files, partition statistics files and encryption keys.
 
-use super::draft::{Draft, check_room, refused};
+use super::draft::{Draft, refused};
 use crate::error::Error;
+use crate::growth::TableLimit;
 use crate::snapshot::{EncryptionKey, StatisticsFile};
 
 impl Draft<'_> {
@@ -46,7 +47,7 @@ impl Draft<'_> {
             Some(same) if same == key => {}
             Some(_) => return refused(ACTION, format!("key {:?} already exists", key.id)),
             None => {
-                check_room(ACTION, keys)?;
+                TableLimit::KEYS.check_room(ACTION, keys.len())?;
                 self.removed_keys.remove(&key.id);
                 keys.push(key.clone());
             }

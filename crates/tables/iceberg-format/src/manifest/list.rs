@@ -90,7 +90,18 @@ pub fn read_manifest_list(
     Ok(listed.into_iter().map(|listed| listed.manifest).collect())
 }
 
-/// The same with all fields, for writing the next manifest list.
+/// Counts the entries of a manifest list without decoding them. Stops at the block that exceeds `enough`.
+pub fn count_manifests(input: impl Read, enough: usize) -> Result<usize, FileError> {
+    let (mut file, mut n_manifests) = (Container::open(input)?, 0_usize);
+    while n_manifests <= enough
+        && let Some(block) = file.next_block()?
+    {
+        n_manifests = n_manifests.saturating_add(block.n_values);
+    }
+    Ok(n_manifests)
+}
+
+/// Like [`read_manifest_list`], with all fields, for writing the next manifest list.
 pub fn read_listed_manifests(
     input: impl Read,
     manifests_max: usize,
@@ -103,7 +114,9 @@ pub fn read_listed_manifests(
         let mut cursor = Cursor::new(&file.schema, &block.bytes);
         for _ in 0..block.n_values {
             if manifests.len() == manifests_max {
-                let what = format!("it lists more than {manifests_max} manifests");
+                let what = format!(
+                    "it lists more than {manifests_max} manifests: merge them with an engine's rewrite_manifests"
+                );
                 return Err(FileError::invalid(what));
             }
             manifests.push(read_manifest(&mut cursor, &file.schema, fields)?);

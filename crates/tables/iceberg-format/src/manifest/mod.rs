@@ -17,7 +17,7 @@ pub use copier::ManifestCopier;
 pub use entry::{DataFile, DeletedAs, Entry, EntryStatus, FileContent};
 pub use identity::IdentityField;
 pub use list::{
-    FieldSummary, ListedManifest, ManifestCounts, ManifestFile, ManifestList,
+    FieldSummary, ListedManifest, ManifestCounts, ManifestFile, ManifestList, count_manifests,
     read_listed_manifests, read_manifest_list,
 };
 pub use partition_key::PartitionKey;

@@ -96,6 +96,7 @@ impl CreateTable {
         remove_reserved(&mut table.properties);
         check_encryption(&table.properties, format_version)?;
         table.check()?;
+        crate::sinks::check_retention(&table, None)?;
         table.check_versions()?;
         check_length(table.to_json())?;
         Ok(table)

@@ -1,7 +1,9 @@
 //! Snapshot expiration, and that of branches and tags.
 
 use crate::support::{NOW_MS, add, changed, set_ref, small_table, snapshot, value};
-use lakeport_iceberg_format::{CommitContext, Committed, Retention, TableMetadata, commit};
+use lakeport_iceberg_format::{
+    CommitContext, Committed, Retention, TableMetadata, TableUpdate, commit,
+};
 use lakeport_types::TimestampMs;
 use serde_json::{Value, json};
 
@@ -114,4 +116,116 @@ fn young_snapshots_without_a_branch_stay() {
     }
     assert_eq!(value(&table)["snapshots"].as_array().unwrap().len(), 3);
     check(&table, &ten_hours(), &[1, 3], &["main"]);
+}
+
+/// A table with a snapshot for each summary. All are 100 hours old, and their ids are 1, 2, ….
+fn written_by(summaries: &[Value]) -> TableMetadata {
+    let mut table = value(&aged(&[100]));
+    let first = table["snapshots"][0].clone();
+    let snapshots = (1_i64..).zip(summaries).map(|(id, summary)| {
+        let mut snapshot = first.clone();
+        snapshot["snapshot-id"] = id.into();
+        snapshot["parent-snapshot-id"] = (id - 1).into();
+        snapshot["summary"] = summary.clone();
+        snapshot
+    });
+    table["snapshots"] = snapshots.collect();
+    table["current-snapshot-id"] = summaries.len().into();
+    table["refs"]["main"]["snapshot-id"] = summaries.len().into();
+    table["snapshot-log"][0]["snapshot-id"] = summaries.len().into();
+    TableMetadata::parse(table.to_string().as_bytes()).unwrap()
+}
+
+fn flink(job: &str, checkpoint: i64) -> Value {
+    json!({
+        "operation": "append", "flink.job-id": job, "flink.operator-id": "o",
+        "flink.max-committed-checkpoint-id": checkpoint.to_string(),
+    })
+}
+
+fn compaction() -> Value {
+    json!({"operation": "replace"})
+}
+
+fn with_sink_hours(table: &TableMetadata, hours: &str) -> TableMetadata {
+    changed(
+        table,
+        &json!([{"action": "set-properties", "updates": {"lakeport.sink-retention-hours": hours}}]),
+    )
+}
+
+#[test]
+fn sinks_keep_their_last_commit_and_all_later_ones() {
+    let keeps = |summaries: &[Value], ids: &[i64]| {
+        check(&written_by(summaries), &ten_hours(), ids, &["main"])
+    };
+    keeps(&[flink("a", 1), flink("a", 2), compaction(), compaction()], &[2, 3, 4]);
+    for key in ["kafka.connect.offsets.t.g", "spark.sql.streaming.queryId"] {
+        let sink = json!({"operation": "append", key: "x"});
+        keeps(&[sink.clone(), sink, compaction()], &[2, 3]);
+    }
+    // A job that has finished, one that was resumed, and one that was not.
+    keeps(&[flink("a", 1), flink("a", i64::MAX), compaction()], &[3]);
+    keeps(&[flink("a", 7), compaction(), flink("b", 8), flink("b", 9)], &[4]);
+    keeps(&[flink("a", 7), flink("b", 1), flink("b", 8)], &[1, 2, 3]);
+    // Two copies of a job, of which one has stopped.
+    keeps(&[flink("a", 1), flink("b", 1), flink("a", 2), flink("b", 3)], &[2, 3, 4]);
+}
+
+#[test]
+fn positions_are_limited_in_time_and_snapshots() {
+    let table = written_by(&[flink("a", 1), compaction()]);
+    check(&with_sink_hours(&table, "101"), &ten_hours(), &[1, 2], &["main"]);
+    check(&with_sink_hours(&table, "100"), &ten_hours(), &[2], &["main"]);
+    let mut summaries = vec![compaction(); 20_001];
+    summaries[0] = flink("a", 9);
+    summaries[1] = flink("b", 1);
+    assert_eq!(
+        written_by(&summaries).expiry(&ten_hours()),
+        [TableUpdate::RemoveSnapshots(vec![1])]
+    );
+}
+
+#[test]
+fn a_sink_keeps_its_branch() {
+    let table = written_by(&[compaction(), flink("a", 1), flink("a", 2), compaction()]);
+    let table =
+        changed(&table, &json!([set_ref("feed", 4), set_ref("old", 1), set_ref("main", 1)]));
+    let retention = Retention { max_ref_age_ms: 1, read_since_ms: NOW_MS + 1, ..ten_hours() };
+    check(&table, &retention, &[1, 3, 4], &["feed", "main"]);
+}
+
+#[test]
+fn clients_may_not_expire_the_position_of_the_last_writer() {
+    let may_remove = |table: &TableMetadata, id: i64| {
+        table.check_sinks(&[TableUpdate::RemoveSnapshots(vec![id])], NOW_MS).is_ok()
+    };
+    let table = written_by(&[flink("a", 1), flink("a", 2), compaction(), compaction()]);
+    assert_eq!([1, 2, 3].map(|id| may_remove(&table, id)), [true, false, false]);
+    assert!(may_remove(&with_sink_hours(&table, "0"), 2));
+    let table = written_by(&[flink("a", 5), flink("b", 1)]);
+    assert!(may_remove(&table, 1));
+    assert!(!may_remove(&with_sink_hours(&table, "720"), 1));
+}
+
+#[test]
+fn of_very_many_schemas_those_expire_that_hold_no_former_name() {
+    let with_schemas = |n_schemas: i32| {
+        let mut table = value(&aged(&[100]));
+        let first = table["schemas"][0].clone();
+        let schemas = (0..n_schemas).map(|id| {
+            let mut schema = first.clone();
+            schema["schema-id"] = id.into();
+            if id > 1 {
+                schema["fields"][1]["name"] = "renamed".into();
+            }
+            schema
+        });
+        table["schemas"] = schemas.collect();
+        table["current-schema-id"] = (n_schemas - 1).into();
+        table["snapshots"][0]["schema-id"] = 4.into();
+        TableMetadata::parse(table.to_string().as_bytes()).unwrap()
+    };
+    assert!(with_schemas(1_000).expired_schemas(&[]).is_empty());
+    assert_eq!(with_schemas(1_001).expired_schemas(&[]), [0, 2, 3]);
 }

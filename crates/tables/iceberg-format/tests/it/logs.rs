@@ -98,3 +98,22 @@ fn earlier_metadata_files() {
     let gone = shorter.expired_metadata_files;
     assert_eq!((gone.len(), &*gone[0]), (99, "f1"));
 }
+
+#[test]
+fn the_default_deletion_spares_kept_files_and_yields_to_other_properties() {
+    let set =
+        |name: &str, value: &str| json!([{"action": "set-properties", "updates": {name: value}}]);
+    let table = changed(&small_table(2), &set("write.metadata.previous-versions-max", "1"));
+    let mut first = change(&table, &set("lakeport.delete-old-metadata", "true"));
+    let n_deleted = |json: &str, name: &str, value: &str| {
+        let table = TableMetadata::parse(json.replace(FILE, "old").as_bytes()).unwrap();
+        change(&table, &set(name, value)).expired_metadata_files.len()
+    };
+    let standard = "write.metadata.delete-after-commit.enabled";
+    assert_eq!(n_deleted(&first.json, "a", "b"), 1);
+    assert_eq!(n_deleted(&first.json, "gc.enabled", "false"), 0);
+    assert_eq!(n_deleted(&first.json, standard, "false"), 0);
+    first.keep_previous_file();
+    assert_eq!(n_deleted(&first.json, "a", "b"), 0);
+    assert_eq!(n_deleted(&first.json, standard, "true"), 1);
+}
