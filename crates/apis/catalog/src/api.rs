@@ -17,7 +17,7 @@ use lakeport_settings::ICEBERG_NAMESPACE_SEPARATOR;
 use lakeport_share_rewrite::Rewriter;
 use lakeport_table_read::TableReader;
 use lakeport_types::TimestampMs;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::Semaphore;
 use uuid::{Builder, Uuid};
 
@@ -39,6 +39,10 @@ impl Default for Settings {
         Self { cache_bytes: 256 * 1024 * 1024 }
     }
 }
+
+/// Whether a metadata backup may point to a table's current metadata file, given the revision of
+/// the table's row and the time of the file.
+type BackupCheck = Box<dyn Fn(&ControlView, u64, TimestampMs) -> bool + Send + Sync>;
 
 /// The state that all catalog routes share.
 pub struct CatalogApi {
@@ -64,6 +68,7 @@ pub struct CatalogApi {
     pub(crate) served: ServedCache,
     /// Holds the manifests for recipients that could not be written to the store.
     pub(crate) generated: Generated,
+    pub(crate) is_in_backup: OnceLock<BackupCheck>,
 }
 
 #[derive(Clone, Debug)]
@@ -84,6 +89,7 @@ impl CatalogApi {
     ) -> Arc<Self> {
         let api = Arc::new(Self {
             served: new_cache(),
+            is_in_backup: OnceLock::new(),
             generated: Generated::new(),
             body_bytes: usize::try_from(settings.cache_bytes).unwrap_or(usize::MAX),
             files: MetadataFiles::new(engine.clone(), settings.cache_bytes),
@@ -105,6 +111,11 @@ impl CatalogApi {
         let policy = Arc::downgrade(&api.gateway);
         api.engine.set_write_policy(policy);
         api
+    }
+
+    /// Makes commits keep the metadata files that backups point to. Only the first call has an effect.
+    pub fn keep_for_backups(&self, is_in_backup: BackupCheck) {
+        self.is_in_backup.get_or_init(|| is_in_backup);
     }
 
     /// Returns the RPC service that grants commit locks to other nodes.

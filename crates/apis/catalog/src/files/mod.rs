@@ -43,6 +43,11 @@ pub struct Loaded<T> {
 }
 
 impl Loaded<TableMetadata> {
+    /// The length of the metadata file, uncompressed.
+    pub fn n_bytes(&self) -> usize {
+        self.json.len()
+    }
+
     /// Wraps table metadata that has not been written to a file.
     pub(crate) fn of_table(metadata: TableMetadata) -> Self {
         let json = metadata.to_json().into();

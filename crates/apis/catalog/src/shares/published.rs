@@ -189,6 +189,10 @@ impl Published {
                 ids.retain(|id| self.share_of(table, *id).is_none());
                 !ids.is_empty()
             }
+            TableUpdate::RemoveSchemas(ids) => {
+                ids.retain(|id| !self.schemas.contains_key(id));
+                !ids.is_empty()
+            }
             _ => true,
         });
     }

@@ -3,9 +3,20 @@
 use super::needed::{MANIFESTS_MAX, on_own_thread};
 use super::site::Site;
 use crate::error::{Error, Kind};
-use lakeport_iceberg_format::{Entry, ManifestFile, ManifestReader, Snapshot, read_manifest_list};
+use lakeport_iceberg_format::{
+    Entry, ManifestFile, ManifestReader, Snapshot, count_manifests, read_manifest_list,
+};
 
 impl Site<'_> {
+    /// Counts the manifests of a snapshot. It stops soon after [`MANIFESTS_MAX`].
+    pub async fn count_manifests(&self, snapshot: &Snapshot) -> Result<usize, Error> {
+        let Some(list) = snapshot.manifest_list() else {
+            return Ok(snapshot.manifests().len());
+        };
+        let bytes = self.read_manifest(list).await?;
+        on_own_thread(list, move || count_manifests(&*bytes, MANIFESTS_MAX)).await
+    }
+
     pub(crate) async fn manifests(&self, snapshot: &Snapshot) -> Result<Vec<ManifestFile>, Error> {
         let Some(list) = snapshot.manifest_list() else {
             let paths = snapshot.manifests().into_iter();

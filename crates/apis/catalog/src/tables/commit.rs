@@ -18,13 +18,14 @@ use axum::response::Response;
 use http::StatusCode;
 use lakeport_iam::Action as A;
 use lakeport_iceberg_format::{
-    Change, CommitContext, Committed, TableCommit, TableMetadata, TableRequirement, TableUpdate,
-    commit,
+    Change, CommitContext, Committed, DELETE_OLD_METADATA, TableCommit, TableMetadata,
+    TableRequirement, TableUpdate, commit,
 };
 use lakeport_metadata::control::ControlView;
 use lakeport_object::Exemption;
 use lakeport_proto::control::{EntryChange, EntryKind, EntryRow};
 use lakeport_settings::maintenance::Job;
+use lakeport_types::TimestampMs;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -214,8 +215,9 @@ impl Commits<'_> {
         let base = api.table(self.warehouse, &row).await?;
         let updates = &named.commit.updates;
         Published::check(view, (self.warehouse.name(), &row), &base.metadata, updates)?;
+        base.metadata.check_sinks(updates, api.now().0.cast_signed())?;
         let (locations, table) = (OwnedLocations::after(&row, updates)?, Arc::clone(&base));
-        let mut step = Self::validate_existing(api, &named.commit, row.clone(), base).await?;
+        let mut step = Self::validate_existing(api, view, &named.commit, row.clone(), base).await?;
         if let Step::Changed { files, validated, .. } = &mut step
             && locations.current != location_of(&row)?
         {
@@ -254,6 +256,7 @@ impl Commits<'_> {
     /// edits share this step.
     pub(crate) async fn validate_existing(
         api: &CatalogApi,
+        view: &ControlView,
         req: &Arc<TableCommit>,
         row: EntryRow,
         base: Arc<Loaded<TableMetadata>>,
@@ -263,10 +266,19 @@ impl Commits<'_> {
         let location = &locations.current;
         let file = file_of(&row).to_owned();
         let committed = Self::commit(api, req, Some(&base), Some(&file), location).await?;
-        let Committed::Changed(changed) = committed else {
+        let Committed::Changed(mut changed) = committed else {
             let validated = Validated { loaded: base, file, expired: Vec::new() };
             return Ok(Step::Unchanged { row, validated });
         };
+        let written = TimestampMs(base.metadata.last_updated_ms().unsigned_abs());
+        if api.is_in_backup.get().is_some_and(|is_in| is_in(view, row.revision, written)) {
+            let n_bytes = changed.json.len();
+            let keep = move || {
+                changed.keep_previous_file();
+                changed
+            };
+            changed = api.files.workers().run(n_bytes, keep).await?;
+        }
         let new_version = changed.is_data_changed || changed.is_schema_changed;
         // Files outside the owned locations are never deleted, whatever the metadata log lists.
         let expired = changed.expired_metadata_files.iter();
@@ -306,7 +318,14 @@ impl Commits<'_> {
         };
         location.check_updates(&named.commit.updates)?;
         let api = &self.req.api;
-        let committed = Self::commit(api, &named.commit, None, None, &location).await?;
+        // Not every client sends back the properties of the table that it staged.
+        let mut commit = TableCommit::clone(&named.commit);
+        let has_default = |update: &TableUpdate| matches!(update, TableUpdate::SetProperties(set) if set.iter().any(|(name, _)| name == DELETE_OLD_METADATA));
+        if !commit.updates.iter().any(has_default) {
+            let default = (DELETE_OLD_METADATA.to_owned(), "true".to_owned());
+            commit.updates.push(TableUpdate::SetProperties(vec![default]));
+        }
+        let committed = Self::commit(api, &Arc::new(commit), None, None, &location).await?;
         let Committed::Changed(changed) = committed else {
             return Err(Error::new(
                 Kind::Internal,

@@ -14,7 +14,9 @@ use crate::rights::{Name, On};
 use async_trait::async_trait;
 use axum::response::Response;
 use lakeport_iam::Action as A;
-use lakeport_iceberg_format::{CreateTable, NewTable, TableMetadata, TableUpdate};
+use lakeport_iceberg_format::{
+    CreateTable, DELETE_OLD_METADATA, NewTable, TableMetadata, TableUpdate,
+};
 use lakeport_metadata::control::{ControlView, PROTECTION, TableLocations};
 use lakeport_proto::control::StageTable;
 use lakeport_proto::control::command::Kind as Command;
@@ -24,7 +26,8 @@ use uuid::Uuid;
 /// `POST …/tables`
 pub(crate) async fn create_table(req: CatalogRequest) -> Result<Response, Error> {
     let (view, warehouse, levels) = req.namespace().await?;
-    let wanted = req.parsed(CreateTable::parse).await?;
+    let mut wanted = req.parsed(CreateTable::parse).await?;
+    wanted.properties.entry(DELETE_OLD_METADATA.to_owned()).or_insert_with(|| "true".to_owned());
     let name = Name::table(&levels, &wanted.name);
     req.may(A::CreateTable, On::New(warehouse.name(), &name)).await?;
 

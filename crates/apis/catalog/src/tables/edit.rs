@@ -86,7 +86,7 @@ impl<U: Updates> Request for Edit<'_, U> {
             updates: self.updates.of(&base.metadata).await?,
         });
         Published::check(view, (self.warehouse.name(), &row), &base.metadata, &commit.updates)?;
-        let step = Commits::validate_existing(self.api, &commit, row, base).await?;
+        let step = Commits::validate_existing(self.api, view, &commit, row, base).await?;
         Ok(match step {
             Step::Unchanged { .. } => {
                 Plan { files: Vec::new(), changes: Vec::new(), validated: None }

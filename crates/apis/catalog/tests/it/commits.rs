@@ -170,6 +170,7 @@ async fn files_are_packed_and_deleted_if_the_table_wants_it() {
     let settings = json!([{"action": "set-properties", "updates": {
         "write.metadata.compression-codec": "gzip",
         "write.metadata.previous-versions-max": "1",
+        "write.metadata.delete-after-commit.enabled": "false",
         "write.metadata.path": format!("{}/meta", text(&table["metadata"], "location")),
     }}]);
     let packed = world.commit("t", json!([]), settings).await.ok();
@@ -182,7 +183,7 @@ async fn files_are_packed_and_deleted_if_the_table_wants_it() {
     let set =
         |name: &str, value: &str| json!([{"action": "set-properties", "updates": {name: value}}]);
     world.commit("t", json!([]), set("a", "1")).await.ok();
-    assert_eq!(world.files().await.len(), 3, "nothing is deleted by itself");
+    assert_eq!(world.files().await.len(), 3, "the standard property overrides the default");
     let deletes = set("write.metadata.delete-after-commit.enabled", "true");
     world.commit("t", json!([]), deletes).await.ok();
     let last = world.commit("t", json!([]), set("a", "2")).await.ok();

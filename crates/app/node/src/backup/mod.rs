@@ -15,6 +15,7 @@ use crate::sealing::SealingKeys;
 use crate::setup::{Setup, Store};
 use exports::Exports;
 use lakeport_backup::{Error, Location, Repository};
+use lakeport_catalog::CatalogApi;
 use lakeport_cluster::ClusterNode;
 use lakeport_env::{Clock, Randomness};
 use lakeport_heal::Healer;
@@ -54,8 +55,12 @@ impl Backups {
         engine: &Engine,
         health: &NodeHealth,
         healer: &Healer,
-        catalog: Arc<dyn Catalog>,
+        catalog: Arc<CatalogApi>,
     ) -> Self {
+        let keys = store.sealing_key.clone();
+        catalog.keep_for_backups(Box::new(move |view: &ControlView, revision, written| {
+            state::is_in_backup(&keys, view, revision, written)
+        }));
         let exports = Arc::new(Exports::new(Arc::clone(&store.node)));
         if let Some((_, links)) = setup.cluster {
             links.services.add(Exports::SERVICE, exports.clone());

@@ -1,19 +1,23 @@
 //! The configuration of backups and the result of the last ones, as sealed secrets in control state.
 
 use super::Backups;
+use crate::sealing::SealingKeys;
 use lakeport_admin::AdminError;
 use lakeport_backup::restore::latest_restore;
 use lakeport_backup::{BackupId, Location};
 use lakeport_env::Backoff;
 use lakeport_metadata::control::{ControlView, basis_absent, basis_revision};
 use lakeport_proto::control::{NodeState, PutSealedSecret, Reason, command, outcome};
-use lakeport_types::{ErrorClass, NodeId};
+use lakeport_types::{ErrorClass, NodeId, TimestampMs};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Attempts to replace a row that others change too, or that is being resealed.
 const RETRIES: Backoff = Backoff::constant(Duration::from_millis(100)).attempts(20);
+
+/// A backup has taken its snapshots within this time of its start, unless nodes fail meanwhile.
+const FREEZE_MS: u64 = 120_000;
 
 /// A value in control state.
 pub(super) trait Stored: Default + Serialize + DeserializeOwned + Send {
@@ -94,14 +98,37 @@ impl Status {
     }
 }
 
+fn read<T: Stored>(keys: &SealingKeys, view: &ControlView) -> Result<T, AdminError> {
+    let Some(row) = view.sealed_secret(T::NAME)? else {
+        return Ok(T::default());
+    };
+    let plain = keys.sealer().open(T::NAME, &row.sealed_secret).ok();
+    let value = plain.and_then(|plain| serde_json::from_slice(plain.expose()).ok());
+    value.ok_or_else(|| internal(format!("{} can't be read from control state", T::NAME)))
+}
+
+/// Whether the running or the last backup may have a row of control state as it is now, given the revision and the time of
+/// the row's last change.
+pub(super) fn is_in_backup(
+    keys: &SealingKeys,
+    view: &ControlView,
+    revision: u64,
+    changed: TimestampMs,
+) -> bool {
+    let (Ok(row), Ok(status)) = (view.sealed_secret(Status::NAME), read::<Status>(keys, view))
+    else {
+        return true;
+    };
+    let precedes = |run: &Run, slack_ms: u64| changed.0 <= run.started_ms.saturating_add(slack_ms);
+    // The status is written when a backup ends.
+    let slack_ms = if row.is_some_and(|row| revision < row.revision) { FREEZE_MS } else { 0 };
+    status.running.is_some_and(|run| precedes(&run, FREEZE_MS))
+        || status.last_success.is_some_and(|run| precedes(&run, slack_ms))
+}
+
 impl Backups {
     pub(super) fn read<T: Stored>(&self, view: &ControlView) -> Result<T, AdminError> {
-        let Some(row) = view.sealed_secret(T::NAME)? else {
-            return Ok(T::default());
-        };
-        let plain = self.keys.sealer().open(T::NAME, &row.sealed_secret).ok();
-        let value = plain.and_then(|plain| serde_json::from_slice(plain.expose()).ok());
-        value.ok_or_else(|| internal(format!("{} can't be read from control state", T::NAME)))
+        read(&self.keys, view)
     }
 
     pub(super) fn latest_runs(&self, view: &ControlView) -> Result<Status, AdminError> {
