@@ -193,6 +193,14 @@ groups:
           summary: "{{ $labels.instance }} is running out of connections or file descriptors"
           runbook_url: docs/operations/runbooks.md#lakeportnearlimit
 
+      - alert: LakeportTableNearLimit
+        expr: max without (instance) (lakeport_catalog_tables_near_limit) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: An Iceberg table has used half of a limit at which commits or reads fail
+          runbook_url: docs/operations/runbooks.md#lakeporttablenearlimit
+
       - alert: LakeportCertificateExpiring
         expr: (lakeport_tls_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
         for: 15m

@@ -374,3 +374,17 @@ tests:
             exp_annotations:
               summary: A webhook accepts no events
               runbook_url: docs/operations/runbooks.md#lakeportwebhookfailing
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_catalog_tables_near_limit{instance="n1"}', values: 0x4 2x60}
+      - {series: 'lakeport_catalog_tables_near_limit{instance="n2"}', values: 0x64}
+    alert_rule_test:
+      - {alertname: LakeportTableNearLimit, eval_time: 10m}
+      - alertname: LakeportTableNearLimit
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: An Iceberg table has used half of a limit at which commits or reads fail
+              runbook_url: docs/operations/runbooks.md#lakeporttablenearlimit

@@ -483,7 +483,8 @@ def test_a_branch_swap_that_undoes_a_compaction_changes_only_its_own_rows(store,
         (lambda: None, []),
         (lambda: table.delete("id = 1", branch="staging"), [["delete", 1]]),
     ]:
-        maintain(owner)
+        # Ordinary compaction pauses once it has been undone.
+        maintain(owner, "--rewrite-all")
         assert table.refresh().current_snapshot().summary.operation.value == "replace"
         change()
         set_main(table, table.refs()["staging"].snapshot_id)

@@ -1,6 +1,7 @@
 //! Tracks the runs in progress. Each node holds the progress of its own runs, and serves it to the
 //! other nodes.
 
+use crate::health::NearLimit;
 use crate::observe;
 use crate::progress::{Progress, ProgressReport};
 use crate::runs::StartedRun;
@@ -29,6 +30,7 @@ pub(crate) struct Board {
     peers: Option<Arc<Peers>>,
     /// Limits this node to one manually started run at a time.
     pub(crate) manual_run: Semaphore,
+    pub(crate) near_limit: NearLimit,
 }
 
 #[derive(Default)]
@@ -60,6 +62,7 @@ impl Board {
             node: neighbours.map_or(NodeId(0), |neighbours| neighbours.node),
             peers: neighbours.map(|neighbours| Arc::clone(&neighbours.peers)),
             manual_run: Semaphore::new(1),
+            near_limit: NearLimit::default(),
         }
     }
 

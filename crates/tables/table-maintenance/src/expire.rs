@@ -43,6 +43,9 @@ pub(crate) async fn expire(
             read_since_ms: now_ms.saturating_sub(reading_ms),
         });
         published.spare(table, &mut updates);
+        let mut schemas = vec![TableUpdate::RemoveSchemas(table.expired_schemas(&updates))];
+        published.spare(table, &mut schemas);
+        updates.extend(schemas);
         let of_update = |update: &TableUpdate| match update {
             TableUpdate::RemoveSnapshots(ids) => ids.len(),
             _ => 0,

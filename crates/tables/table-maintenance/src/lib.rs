@@ -16,6 +16,7 @@ mod compact;
 mod config;
 mod delta;
 mod expire;
+mod health;
 mod job_config;
 mod observe;
 mod overview;
@@ -27,6 +28,7 @@ mod routes;
 mod runs;
 mod status;
 mod sweep;
+mod undone;
 mod wiring;
 mod work;
 

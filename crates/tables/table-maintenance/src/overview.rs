@@ -4,6 +4,7 @@
 //! table must therefore be read, and the response is paginated.
 
 use crate::board::Board;
+use crate::health::Health;
 use crate::runs::{Outcome, Runs};
 use crate::status::JobStatus;
 use axum::response::Response;
@@ -21,7 +22,8 @@ use serde_json::{Map, Value, json as object};
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// The most tables that one page covers. Each costs a read of a small object.
+/// The most tables that one page covers. Each costs reads of its run record, its metadata and its
+/// manifest list.
 const TABLES_MAX: usize = 200;
 
 /// The most namespaces that one page visits, since many may be empty.
@@ -30,8 +32,8 @@ const NAMESPACES_MAX: usize = 1_000;
 /// The most delayed purges that are listed.
 const PURGES_MAX: usize = 1_000;
 
-/// The number of tables that are read concurrently.
-const CONCURRENT_READS: usize = 16;
+/// The number of tables that are read concurrently. The metadata of each may be large.
+const CONCURRENT_READS: usize = 4;
 
 /// `GET /warehouses/{warehouse}/maintenance/status` and
 /// `GET …/namespaces/{namespace}/maintenance/status`
@@ -157,6 +159,11 @@ async fn jobs_of(
         owner: &warehouse.row.owner,
     };
     let runs: Runs = site.read(Runs::NAME).await?;
+    let health = match req.api.table(warehouse, row).await {
+        Ok(table) => board.near_limit.check(site, &table, req.api.now()).await,
+        // Its runs say more than this error would.
+        Err(_) => Health::default(),
+    };
     let mut jobs = Map::new();
     for job in Job::ALL {
         let known = JobStatus::of(&req.api, board, site, job, &runs).await?;
@@ -164,8 +171,10 @@ async fn jobs_of(
             .last
             .as_ref()
             .is_some_and(|run| run.outcome == Outcome::Failed || !run.warning.is_empty());
-        if known.running.is_some() || has_trouble {
-            jobs.insert(job.name().to_owned(), known.rendered().into());
+        if known.running.is_some() || has_trouble || !health.warnings(job).is_empty() {
+            let mut status = known.rendered();
+            status.entry("status").or_insert_with(|| "Not_Yet_Run".into());
+            jobs.insert(job.name().to_owned(), health.add_to(job, status));
         }
     }
     Ok(jobs)

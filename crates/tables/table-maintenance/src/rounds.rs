@@ -93,6 +93,7 @@ impl Maintenance {
                 |view: ControlView| view.is_maintenance_suspended() || view.cluster_time().is_err();
             if !(self.is_on_duty)() || must_wait(self.api.view().await?) {
                 self.next.clear();
+                self.board.near_limit.retain(|_| false);
                 return Ok(());
             }
             let (mut next, mut result) = (HashMap::new(), Ok(()));
@@ -111,6 +112,7 @@ impl Maintenance {
                     }
                 }
             }
+            self.board.near_limit.retain(|table| next.contains_key(table));
             self.next = next;
             observe::tables_left(0);
             self.converted.round(&self.api).await;
@@ -154,7 +156,7 @@ impl Maintenance {
                     }
                     Ok(Err(error)) => {
                         tracing::warn!(%error, table = row.name, "failed to maintain a table; maintenance will retry in the next round");
-                        continue;
+                        0
                     }
                 },
             };
@@ -180,9 +182,6 @@ impl Maintenance {
         }
         // A view pins old rows, and a job may take long.
         drop(view);
-        if wanted.is_empty() {
-            return Ok(u64::MAX);
-        }
         let (bucket, location) = (self.api.bucket(warehouse).await?, location_of(row)?);
         let site = Site {
             engine: self.api.engine(),
@@ -190,6 +189,10 @@ impl Maintenance {
             location: &location,
             owner: &warehouse.row.owner,
         };
+        self.board.near_limit.check(site, &table, self.api.now()).await;
+        if wanted.is_empty() {
+            return Ok(u64::MAX);
+        }
         let runs: Runs = site.read(Runs::NAME).await?;
         let now = cluster_time(&self.api).await?;
         let mut next_ms = u64::MAX;

@@ -31,6 +31,15 @@ pub(crate) struct Counts {
     /// The size of `new_files`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) new_bytes: Option<u64>,
+    /// Delete files that compaction removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) delete_files: Option<u64>,
+    /// Delete files that compaction added.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) new_delete_files: Option<u64>,
+    /// Small manifests that compaction merged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) manifests: Option<u64>,
     /// Unreferenced files that are marked for a later deletion.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) marked_files: Option<u64>,
@@ -47,6 +56,9 @@ impl Counts {
             (&mut self.bytes, more.bytes),
             (&mut self.new_files, more.new_files),
             (&mut self.new_bytes, more.new_bytes),
+            (&mut self.delete_files, more.delete_files),
+            (&mut self.new_delete_files, more.new_delete_files),
+            (&mut self.manifests, more.manifests),
             (&mut self.marked_files, more.marked_files),
             (&mut self.locked_files, more.locked_files),
         ] {
@@ -105,6 +117,10 @@ pub(crate) struct Runs {
     /// Keyed by job name, so that a job added by a later release does not break parsing.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     begun: BTreeMap<String, StartedRun>,
+    /// Set once a move of `main` has undone a compaction: the branch that it moved to, or an empty
+    /// name if that is gone. The snapshots that show this expire.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) undone_by: Option<String>,
 }
 
 impl Runs {
@@ -199,6 +215,9 @@ mod tests {
         let begun = StartedRun { run: NAME, node: 2, began_ms: 1_795_132_800_005 };
         runs.begin(Job::Files, begun);
         check(include_str!("../tests/data/v1/begun.json"), &runs);
+
+        let runs = Runs { undone_by: Some("staging".to_owned()), ..Runs::default() };
+        check(include_str!("../tests/data/v1/undone.json"), &runs);
     }
 
     #[test]

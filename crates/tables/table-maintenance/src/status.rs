@@ -3,6 +3,7 @@
 
 use crate::board::{Board, RunState};
 use crate::config::Config;
+use crate::health::Health;
 use crate::job_config::parse_job;
 use crate::progress::ProgressReport;
 use crate::routes::table;
@@ -48,7 +49,8 @@ pub(crate) async fn status(board: Arc<Board>, req: CatalogRequest) -> Result<Res
     };
     let runs: Runs = site.read(Runs::NAME).await?;
     let known = JobStatus::of(api, &board, site, job, &runs).await?;
-    let status = rendered(&known, &config, exemption(&table.metadata));
+    let health = board.near_limit.check(site, &table, api.now()).await;
+    let status = health.add_to(job, rendered(&known, &config, exemption(&table.metadata)));
     Ok(json(&object!({"status": {job.name(): status}})))
 }
 
@@ -92,7 +94,12 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
         let message = "this job is already running on the table: see its status for progress";
         Error::new(Kind::NotNow, message)
     })?;
-    let mut response = object!({"status": {job.name(): Value::Object(render_run(&run))}});
+    let health = match work.latest().await {
+        Ok(table) => board.near_limit.check(site, &table, api.now()).await,
+        // The run has ended, and its result must reach the client.
+        Err(_) => Health::default(),
+    };
+    let mut response = object!({"status": {job.name(): health.add_to(job, render_run(&run))}});
     if mode != RewriteMode::Compact {
         // Earlier versions ignore the parameter, so clients need to see that it was understood.
         response[REWRITE_ALL] = true.into();
@@ -205,20 +212,20 @@ fn interrupted(begun: StartedRun) -> Run {
 
 /// Renders a job's status. A run in progress takes precedence, then `Disabled` with the reason for
 /// an exemption, then the result of the last run, which may have been a manual one.
-fn rendered(known: &JobStatus, config: &Config, exemption: Option<&str>) -> Value {
+fn rendered(known: &JobStatus, config: &Config, exemption: Option<&str>) -> Map<String, Value> {
     let mut status = known.rendered();
     let (word, why) = match exemption {
-        _ if known.running.is_some() => return Value::Object(status),
+        _ if known.running.is_some() => return status,
         _ if !config.is_enabled() => ("Disabled", None),
         Some(why) => ("Disabled", Some(why)),
         None if known.last.is_none() => ("Not_Yet_Run", None),
-        None => return Value::Object(status),
+        None => return status,
     };
     status.insert("status".to_owned(), word.into());
     if let Some(why) = why {
         status.insert("failureMessage".to_owned(), why.into());
     }
-    Value::Object(status)
+    status
 }
 
 /// Renders a finished run with the fields of S3 Tables, and adds the details under `lastRun`.

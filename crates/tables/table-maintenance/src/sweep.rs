@@ -39,6 +39,10 @@ const STATES_MAX: usize = 16;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
+/// A stopped sink's checkpoint names files that it has written but not committed, and it commits
+/// them when it resumes. They were written within this time before or after its last commit.
+const PENDING_MS: u64 = 6 * 3_600_000;
+
 /// A run over the files of one table.
 pub(crate) struct Sweep<'a> {
     pub(crate) api: &'a CatalogApi,
@@ -60,6 +64,8 @@ struct TableState<'a> {
     folders: Folders,
     /// When the table was created or registered.
     created_ms: u64,
+    /// When the sinks that may still resume last committed, in ascending order.
+    sink_commits_ms: Vec<u64>,
     /// The number of unreferenced files that are kept for another table, and an example.
     spared: (u64, String),
     /// The number of files that are kept because another table can't be read, and that table's
@@ -83,6 +89,13 @@ impl TableState<'_> {
         self.folders.is_written(&object.key)
             || self.folders.is_migrated(name)
             || self.folders.is_table_like(name) && object.modified.0 >= self.created_ms
+    }
+
+    /// Whether a stopped sink may commit this file when it resumes.
+    fn may_be_pending(&self, object: &ObjectInfo) -> bool {
+        let (commits, written_ms) = (&self.sink_commits_ms, object.modified.0);
+        let first = commits.partition_point(|ms| *ms < written_ms.saturating_sub(PENDING_MS));
+        commits.get(first).is_some_and(|ms| ms.abs_diff(written_ms) <= PENDING_MS)
     }
 
     /// Whether a file must be kept because another table may use it. Such files are counted.
@@ -135,6 +148,7 @@ impl Sweep<'_> {
             locations: &locations,
             folders: Folders::new(&locations, None),
             created_ms: row.created_ms,
+            sink_commits_ms: Vec::new(),
             spared: (0, String::new()),
             doubtful: (0, String::new()),
         };
@@ -221,6 +235,10 @@ impl Sweep<'_> {
             known.needed.add(file_of(&row), table).await?;
             let versions = view.delta_versions(self.warehouse.id, self.table, 0, usize::MAX)?;
             known.needed.add_versions(&versions, table)?;
+            let sinks = table.sink_positions(self.now.0.cast_signed()).positions;
+            known.sink_commits_ms =
+                sinks.iter().map(|sink| sink.snapshot.timestamp_ms.unsigned_abs()).collect();
+            known.sink_commits_ms.sort_unstable();
             known.folders = Folders::new(known.locations, Some(table));
             file_of(&row).clone_into(&mut known.state);
         }
@@ -256,7 +274,11 @@ impl Sweep<'_> {
                 let name = known.folders.name_in(location, &object.key);
                 let is_own = own <= object.commit_order
                     && name.is_some_and(|name| known.is_of_table(name, &object));
-                if !is_own || !is_old || known.needed.has(&object.key) {
+                if !is_own
+                    || !is_old
+                    || known.needed.has(&object.key)
+                    || known.may_be_pending(&object)
+                {
                     continue;
                 }
                 let borrowed = match &mut borrowed {

@@ -6,12 +6,15 @@ use crate::expire::expire;
 use crate::observe;
 use crate::runs::{Counts, Outcome, Run, Runs, StartedRun};
 use crate::sweep::Sweep;
-use lakeport_catalog::extension::{CatalogApi, Error, Kind, Site, Warehouse, id_of};
+use crate::undone;
+use lakeport_catalog::extension::{CatalogApi, Error, Kind, Loaded, Site, Warehouse, id_of};
+use lakeport_iceberg_format::TableMetadata;
 use lakeport_metadata::is_future;
 use lakeport_proto::control::EntryRow;
 use lakeport_settings::maintenance::Job;
 use lakeport_table_write::RewriteMode;
 use lakeport_types::TimestampMs;
+use std::sync::Arc;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -100,12 +103,25 @@ impl Work<'_> {
         self.site.update(Runs::NAME, begin).await
     }
 
+    /// Loads the table as it is now. The file that `row` names may have been deleted since.
+    pub(crate) async fn latest(&self) -> Result<Arc<Loaded<TableMetadata>>, Error> {
+        let table = id_of("entry", &self.row.uuid)?;
+        let row = self.api.view().await?.entry_by_uuid(self.warehouse.id, table)?;
+        let row = row.ok_or_else(|| Error::new(Kind::NoSuchTable, "the table no longer exists"))?;
+        self.api.table(self.warehouse, &row).await
+    }
+
     /// Executes the job and returns its warning, which may be empty.
     async fn work(&self, job: Job, now: TimestampMs, guard: &RunGuard) -> Result<String, Error> {
         let Self { api, warehouse, row, site, config, mode, .. } = *self;
         let (table, progress) = (id_of("entry", &row.uuid)?, &guard.progress);
         match job {
             Job::Compaction => {
+                if mode == RewriteMode::Compact
+                    && let Some(why) = undone::pause(site, &self.latest().await?.metadata).await?
+                {
+                    return Ok(why);
+                }
                 let compaction = Compaction { api, warehouse, table, site, config, mode, progress };
                 Box::pin(compaction.run()).await
             }

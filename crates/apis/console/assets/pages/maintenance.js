@@ -28,12 +28,20 @@ const SETTINGS = {
 const settingsText = (settings) => Object.entries(settings).map(([name, value]) => `${SETTINGS[name] ?? name}: ${value}`);
 const outcome = (state, isGood, ...details) => [badge(state.toLowerCase(), isGood ? "good" : /fail/i.test(state) ? "bad" : ""), " ", details];
 
+const countsText = (run) => (run.snapshots === undefined
+  ? [plural(run.files ?? 0, "file"), bytes(run.bytes ?? 0), run.deleteFiles && plural(run.deleteFiles, "delete file"), run.manifests && plural(run.manifests, "manifest")].filter(Boolean).join(", ")
+  : `${plural(run.snapshots, "snapshot")} expired`);
+const notes = ({ warningMessage, sinks = [] }) => [
+  warningMessage && h("p", null, badge("warning", "warn"), " ", warningMessage),
+  sinks.map(({ sink, keptUntilMs }) => h("small.below", null, `Keeps the position of ${sink}. Retention ends: `, time(keptUntilMs, ""))),
+];
+
 async function icebergMaintenance(table) {
   const url = `/warehouses${catalogPath(table)}/maintenance`;
   const { configuration } = await catalog("GET", url);
   const jobs = await Promise.all(Object.entries(JOBS).map(async ([name, [title, effect]]) => {
     const { status } = await catalog("GET", `${url}/${name}/status`);
-    return { name, title, effect, isOn: configuration[name].status === "enabled", settings: configuration[name].settings[name], last: status[name].lastRun };
+    return { name, title, effect, isOn: configuration[name].status === "enabled", settings: configuration[name].settings[name], now: status[name], last: status[name].lastRun };
   }));
   const unchanged = ({ name }) => ensureUnchanged(basisOf(configuration[name], async () => (await catalog("GET", url)).configuration[name]));
   const configure = (job) => () => form(job.title, [
@@ -54,12 +62,12 @@ async function icebergMaintenance(table) {
     go();
   });
   const lastRun = ({ last }) => (last
-    ? outcome(last.status, last.status === "Successful", time(last.endedMs, ""), h("br"), muted(last.message ?? last.error ?? `${plural(last.files ?? 0, "file")}, ${bytes(last.bytes ?? 0)}`))
+    ? outcome(last.status, last.status === "Successful", time(last.endedMs, ""), h("br"), muted(last.failureMessage ?? countsText(last)))
     : muted("Never"));
   return card(null, grid("maintenance jobs", [
     { title: "Job", cell: (job) => [job.title, settingsText(job.settings).map((text) => h("small.below", null, text))] },
     { title: "Schedule", cell: (job) => (job.isOn ? badge("on", "good") : badge("off")) },
-    { title: "Last run", cell: lastRun },
+    { title: "Last run", cell: (job) => [lastRun(job), notes(job.now)] },
     actionColumn((job) => may("s3tables:PutTableMaintenanceConfiguration") && [button("Configure", configure(job), { subject: job.title }), button("Run now", run(job), { subject: job.title })]),
   ], jobs));
 }

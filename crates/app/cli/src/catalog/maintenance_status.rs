@@ -126,6 +126,8 @@ fn row(job: &str, status: &Value) -> Value {
         "lastRun": status["lastRun"],
         "failureMessage": status["failureMessage"],
         "warningMessage": status["warningMessage"],
+        "nearLimits": status["nearLimits"],
+        "sinks": status["sinks"],
     })
 }
 
@@ -143,6 +145,13 @@ fn cells(row: &Value) -> Vec<String> {
         }
     });
     details.extend(["failureMessage", "warningMessage"].map(|name| text(row, name)));
+    details.extend(items(row, "sinks").iter().map(|sink| {
+        format!(
+            "keeps the position of {} until {}",
+            text(sink, "sink"),
+            local_ms(&sink["keptUntilMs"])
+        )
+    }));
     details.retain(|text| !text.is_empty());
     vec![text(row, "type"), text(row, "jobStatus"), local_ms(&json!(ms)), details.join("; ")]
 }
@@ -172,14 +181,16 @@ pub(super) fn result(run: &Value) -> String {
     let size = |name: &str| human_bytes(number(name).unwrap_or(0));
     let files = number("files").unwrap_or(0);
     if let Some(new_files) = number("newFiles") {
-        return match files {
-            0 => "no files to compact".to_owned(),
-            _ => format!(
-                "{files} files ({}) became {new_files} ({})",
-                size("bytes"),
-                size("newBytes")
-            ),
-        };
+        let (bytes, new_bytes) = (size("bytes"), size("newBytes"));
+        let new_deletes = number("newDeleteFiles").unwrap_or(0);
+        let parts = [
+            (files > 0)
+                .then(|| format!("{files} files ({bytes}) became {new_files} ({new_bytes})")),
+            number("deleteFiles").map(|n| format!("{n} delete files became {new_deletes}")),
+            number("manifests").map(|n| format!("{n} manifests merged")),
+        ];
+        let parts: Vec<String> = parts.into_iter().flatten().collect();
+        return if parts.is_empty() { "no files to compact".to_owned() } else { parts.join(", ") };
     }
     if let Some(n_snapshots) = number("snapshots") {
         return format!("{n_snapshots} snapshots expired");
@@ -221,6 +232,9 @@ mod tests {
         check(compacted, "3 files (3.0 KiB) became 1 (2.0 KiB)");
         let nothing = json!({ "files": 0, "newFiles": 0 });
         check(nothing, "no files to compact");
+        let merged =
+            json!({ "newFiles": 0, "deleteFiles": 9, "newDeleteFiles": 1, "manifests": 5 });
+        check(merged, "9 delete files became 1, 5 manifests merged");
         check(json!({ "snapshots": 2 }), "2 snapshots expired");
         let swept = json!({ "files": 1, "bytes": 1024, "markedFiles": 7 });
         check(swept, "1 files (1.0 KiB) deleted, 7 more marked for later deletion");

@@ -301,7 +301,7 @@ async fn earlier_states_come_back_while_nothing_sweeps() {
     kept.say(&job, days).await;
     let mut states = Vec::new();
     for name in ["write.metadata.previous-versions-max", "a", "b", "c", "d"] {
-        let updates = json!([{"action": "set-properties", "updates": {name: "1"}}]);
+        let updates = json!([{"action": "set-properties", "updates": {name: "1", "lakeport.delete-old-metadata": "false"}}]);
         let committed = kept.world.commit("t", json!([]), updates).await.ok();
         states.push(text(&committed, "metadata-location").to_owned());
     }
@@ -330,7 +330,7 @@ async fn old_metadata_goes_unless_a_version_names_it() {
     let job = format!("{TABLE}/icebergUnreferencedFileRemoval");
     kept.say(&job, days).await;
     let set = async |kept: &Kept, name: &str| {
-        let updates = json!([{"action": "set-properties", "updates": {name: "1"}}]);
+        let updates = json!([{"action": "set-properties", "updates": {name: "1", "lakeport.delete-old-metadata": "false"}}]);
         kept.world.commit("t", json!([]), updates).await.ok();
     };
     set(&kept, "write.metadata.previous-versions-max").await;
@@ -615,4 +615,34 @@ async fn who_may_say_it() {
     commit("other").await.ok();
     let refused = commit("iceberg.unreferenced_file_removal").await;
     refused.is(403, "ForbiddenException");
+}
+
+#[tokio::test]
+async fn a_stopped_sink_keeps_its_position_and_its_pending_files_for_a_month() {
+    let mut kept = Kept::new().await;
+    let files = ["data/orphan.parquet", "data/pending.parquet"];
+    kept.put_all(&files[..1]).await;
+    kept.after(7).await;
+    let mut updates = kept.write(1, &["data/1.parquet"], "data/0.parquet").await;
+    updates[0]["snapshot"]["summary"]["kafka.connect.offsets.control.orders"] = "{}".into();
+    kept.commit(1, updates).await.ok();
+    kept.put_all(&files[1..]).await;
+    kept.append(2, &["data/2.parquet"], "data/1.parquet").await;
+    let job = "icebergSnapshotManagement";
+    kept.say(&format!("{TABLE}/{job}"), json!({})).await;
+
+    kept.sweep().await;
+    kept.maintenance.round().await.unwrap();
+    assert_eq!(kept.snapshots().await, [1, 2]);
+    assert_eq!(kept.remaining(&files).await, ["data/pending.parquet"]);
+    let status = kept.status(job).await;
+    assert_eq!(status["sinks"][0]["sink"], "Kafka Connect sink control.orders");
+    assert!(status["warningMessage"].is_null());
+    kept.after(24).await;
+    assert!(text(&kept.status(job).await, "warningMessage").contains("can expire in 168 hours"));
+
+    kept.sweep().await;
+    kept.maintenance.round().await.unwrap();
+    assert_eq!(kept.snapshots().await, [2]);
+    assert!(kept.remaining(&files).await.is_empty());
 }
