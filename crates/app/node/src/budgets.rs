@@ -9,6 +9,8 @@ const MIB: usize = 1 << 20;
 const BUDGET_MIN: usize = 16 * MIB;
 /// Above this a size is a typing error.
 const BUDGET_MAX: usize = 64 << 40;
+/// About one stripe. With more in flight, clients queue behind heal at the drives.
+const HEAL_BYTES_PER_DRIVE: usize = 16 * MIB;
 
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Resources")]
@@ -23,7 +25,7 @@ pub(crate) struct BudgetArgs {
     /// Buffers of all downloads, including read-ahead and reconstruction (default: 3/16 of --memory)
     #[arg(long, env = "LAKEPORT_DOWNLOAD_MEMORY", value_name = "SIZE", value_parser = parse_budget)]
     download_memory: Option<usize>,
-    /// Buffers of heal and rebalance (default: 1/128 of --memory, at most 64MiB)
+    /// Buffers of heal and rebalance (default: 16MiB per drive and at least 64MiB, but no more than 1/128 of --memory)
     #[arg(long, env = "LAKEPORT_HEAL_MEMORY", value_name = "SIZE", value_parser = parse_budget)]
     heal_memory: Option<usize>,
     /// Cache of object data that is read repeatedly, or `off` (default: 1/8 of --memory)
@@ -91,14 +93,22 @@ pub(crate) struct Budgets {
 }
 
 impl ServerArgs {
+    /// For use before the node knows which drives are its own. Only the heal budget depends on them.
     pub(crate) fn budgets(&self) -> Budgets {
-        self.resources.on(Machine::detect())
+        self.resources.on(Machine::detect(), 0)
+    }
+
+    /// The final budgets, which it also reports.
+    pub(crate) fn publish_budgets(&self, n_drives: usize) -> Budgets {
+        let budgets = self.resources.on(Machine::detect(), n_drives);
+        budgets.report();
+        budgets
     }
 }
 
 impl BudgetArgs {
     /// The defaults add up to about three quarters of the memory. The rest is for connections, queries and the Raft logs.
-    fn on(&self, machine: Machine) -> Budgets {
+    fn on(&self, machine: Machine, n_drives: usize) -> Budgets {
         let detected = usize::try_from(machine.memory_bytes).unwrap_or(BUDGET_MAX);
         let memory = self.memory.unwrap_or(detected);
         let part = |divisor: usize| (memory / divisor).max(BUDGET_MIN);
@@ -112,8 +122,9 @@ impl BudgetArgs {
             memory_bytes: memory,
             upload_bytes: self.upload_memory.unwrap_or(part(8)),
             download_bytes: self.download_memory.unwrap_or(3 * part(16)),
-            // With more in flight, clients queue behind heal at the drives.
-            heal_bytes: self.heal_memory.unwrap_or(part(128).min(64 * MIB)),
+            heal_bytes: self
+                .heal_memory
+                .unwrap_or(part(128).min(n_drives.max(4) * HEAL_BYTES_PER_DRIVE)),
             block_cache_bytes: self.block_cache.unwrap_or(part(8)),
             object_cache_bytes: self.object_cache.unwrap_or(part(64)),
             table_cache_bytes: self.table_cache.unwrap_or(part(16)),
@@ -131,7 +142,7 @@ impl BudgetArgs {
 
 impl Budgets {
     /// Publishes them in the log and as metrics.
-    pub(crate) fn report(&self) {
+    fn report(&self) {
         let sizes = [
             ("upload_memory", self.upload_bytes),
             ("download_memory", self.download_bytes),
@@ -211,10 +222,10 @@ mod tests {
 
     #[test]
     fn defaults_follow_the_machine() {
-        let small = BudgetArgs::default().on(machine(1, 1, 4_096));
-        let large = BudgetArgs::default().on(machine(512, 64, 1 << 20));
+        let small = BudgetArgs::default().on(machine(1, 1, 4_096), 24);
+        let large = BudgetArgs::default().on(machine(512, 64, 1 << 20), 24);
         assert_eq!((small.upload_bytes, large.upload_bytes), (128 * MIB, 64 << 30));
-        assert_eq!((small.heal_bytes, large.heal_bytes), (16 * MIB, 64 * MIB));
+        assert_eq!((small.heal_bytes, large.heal_bytes), (16 * MIB, 384 * MIB));
         assert_eq!((small.query_threads, large.query_threads), (8, 128));
         assert_eq!(small.rewrites(), 2);
         assert_eq!(large.rewrites(), 64);
@@ -229,9 +240,10 @@ mod tests {
             cpus: Some(12),
             ..BudgetArgs::default()
         };
-        let budgets = args.on(machine(512, 64, 1 << 20));
+        let budgets = args.on(machine(512, 64, 1 << 20), 1);
         assert_eq!(budgets.upload_bytes, 100 * MIB);
         assert_eq!(budgets.metadata_cache_bytes, 1 << 30);
+        assert_eq!(budgets.heal_bytes, 64 * MIB);
         assert_eq!(budgets.query_threads, 24);
     }
 

@@ -6,6 +6,7 @@
 use crate::args::ServerArgs;
 use crate::bootstrap::Bootstrap;
 use crate::bootstrapped::BootstrapRecord;
+use crate::budgets::Budgets;
 use crate::cluster::{Keyring, Links, Member, Others, Package, RollbackCheck};
 use crate::drive_set::DriveSet;
 use crate::layout::{Layout, on_drives};
@@ -61,6 +62,7 @@ pub(crate) struct Store {
 /// What opening and bootstrap need.
 pub(crate) struct Setup<'a> {
     pub(crate) args: &'a ServerArgs,
+    pub(crate) budgets: Budgets,
     pub(crate) choices: &'a Choices,
     pub(crate) opener: &'a Opener,
     pub(crate) clock: &'a Arc<dyn Clock>,

@@ -58,7 +58,6 @@ pub fn run(args: &ServerArgs) -> Result<()> {
         .map_err(|_| anyhow::anyhow!("a TLS provider is installed already"))?;
     crate::minio_environment::warn_about_ignored();
     raise_file_limit();
-    args.budgets().report();
     let runtime = runtime_builder(args).event_interval(POLLS_PER_LOOK).build()?;
     // Threads of their own for Raft, and for what nodes ask each other: both are little work that somebody waits
     // for, and would stand in line behind the bodies of all requests.
@@ -243,6 +242,7 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
     };
     let setup = Setup {
         args,
+        budgets: args.publish_budgets(paths.len()),
         choices: &choices,
         opener: &opener,
         clock: &clock,
