@@ -66,7 +66,7 @@ pub use files::prepared_urls::PreparedUrls;
 pub use files::retained_files::RetainedFiles;
 pub use files::virtual_files::{REWRITTEN_FILES, VIRTUAL_VECTORS, VirtualFile, VirtualFiles};
 pub use gateway::{Deps, Gateway, GatewaySettings};
-pub use limits::{RequestBody, RequestClass, Ticket};
+pub use limits::{Arrival, RequestBody, RequestClass, Ticket};
 
 #[doc(hidden)]
 pub use authn::openid::fuzz_jwt;

@@ -111,7 +111,6 @@ impl S3Api {
             let started = std::time::Instant::now();
             let is_sts = Sts::takes(&request);
             let method = request.method().clone();
-            let is_head = method == Method::HEAD;
             let id = info.map(|info| info.id.to_string()).unwrap_or_default();
             let (parts, body) = request.into_parts();
             let target = wire::target(&parts, &self.hosts);
@@ -143,7 +142,8 @@ impl S3Api {
                 Principal::TableReader(grant) => Some(grant),
                 _ => None,
             });
-            let finish = |answer| answers::finish(answer, is_head, &path, &id);
+            let arrival = body.arrival();
+            let finish = |answer| answers::finish(answer, method == Method::HEAD, &path, &id);
             let handler = async {
                 match prepared {
                     Ok(request) if is_listening => {
@@ -166,7 +166,7 @@ impl S3Api {
             };
             let mut answer = match grant {
                 Some(grant) => {
-                    self.gateway.limit_file_read(grant, &method, Box::pin(handler)).await
+                    self.gateway.limit_file_read(grant, &method, arrival, Box::pin(handler)).await
                 }
                 None => handler.await,
             };
@@ -202,7 +202,7 @@ impl S3Api {
                 Err(refusal) => return refusal,
             };
         if ticket.has_waited() {
-            let current = self.gateway.as_now(&signer.principal).await;
+            let current = self.gateway.reauthenticate(&signer.principal).await;
             match current {
                 Ok(principal) => signer.principal = principal,
                 Err(error) => return finish(answers::error_response(from_auth(error))),

@@ -4,6 +4,7 @@ use crate::address;
 use crate::auto_rebuild::AutoRebuild;
 use crate::backup::Backups;
 use crate::banner::Banner;
+use crate::budgets::Budgets;
 use crate::cluster::{ClusterDuties, ClusterJobs, Links, Member, NodeService, Rotation};
 use crate::console::ConsolePort;
 use crate::drive_watch::{Watch, places};
@@ -63,7 +64,7 @@ pub(crate) struct Service {
     lifecycle: Arc<Lifecycle>,
     replication: Arc<Replication>,
     kms: (Arc<Kms>, Engine),
-    cpus: usize,
+    budgets: Budgets,
     rewriter: Arc<Rewriter>,
     audit: (Audit, TableAccess),
     console: Arc<Console>,
@@ -142,7 +143,7 @@ impl Service {
         let led = Arc::clone(&duties);
         healer.report_layouts_to(Arc::clone(&health.layout_notices));
         let replacer = replacer(setup, &store, &healer);
-        let budgets = setup.args.budgets();
+        let budgets = setup.budgets;
         let tables =
             super::apis::table_reader(&engine, &budgets).context("starting the table engine")?;
         let rewriter = Rewriter::new(
@@ -258,7 +259,7 @@ impl Service {
             lifecycle,
             replication,
             kms,
-            cpus: setup.args.budgets().cpus,
+            budgets,
             rewriter,
             audit: (audit, audit_table),
             apis,
@@ -318,7 +319,8 @@ impl Service {
         self.rewriter.start_releasing(&mut jobs, is_leader.clone());
         self.rewriter.start(&mut jobs, is_leader);
         self.rewriter.start_preparing(&mut jobs, self.store.node.node());
-        self.gateway.start_admission(&mut jobs, self.kms.1.clone(), self.cpus);
+        let Budgets { cpus, memory_bytes, .. } = self.budgets;
+        self.gateway.start_admission(&mut jobs, self.kms.1.clone(), cpus, memory_bytes);
         lakeport_gateway::fold_metrics(&mut jobs);
         let console_url =
             console_port.as_ref().map(|port| address::endpoint(port.address, tls.is_some()));
@@ -475,7 +477,7 @@ fn engine(setup: &Setup<'_>, store: &Store, shards: Arc<dyn ShardStore>, kms: Ar
         spool: lakeport_object::Spool::new(move || drives.homes()),
         kms: Some(kms),
         body_idle: setup.args.timeouts.resolve().body,
-        ..setup.args.budgets().of_objects()
+        ..setup.budgets.of_objects()
     };
     Engine::new(settings, deps)
 }

@@ -199,18 +199,34 @@ impl Gateway {
         Err(AuthError::Withdrawn)
     }
 
-    /// The principal with its current policies. Fails if its access key or its user was removed or disabled.
-    pub fn as_now<'a>(
+    /// Checks the credentials of a request that has waited to start, and returns its principal with the current policies.
+    pub fn reauthenticate<'a>(
         &'a self,
         principal: &'a Principal,
     ) -> BoxFuture<'a, Result<Principal, AuthError>> {
         Box::pin(async move {
-            let Principal::Session(session) = principal else {
-                return self.holder_now(principal).await;
+            let expires = match principal {
+                // Also one that could have been renewed.
+                Principal::Session(session) => Some(session.expires),
+                other => other.ends(),
             };
-            let holder = self.holder_now(&session.holder).await?;
-            Ok(Principal::Session(Session { holder: Arc::new(holder), ..session.clone() }))
+            if let Some(expires) = expires {
+                let view = self.metadata.control(Freshness::Confirmed).await?;
+                if expires <= view.now(self.clock.wall()) {
+                    return Err(AuthError::Expired);
+                }
+            }
+            self.as_now(principal).await
         })
+    }
+
+    /// The principal with its current policies. Fails if its access key or its user was removed or disabled.
+    async fn as_now(&self, principal: &Principal) -> Result<Principal, AuthError> {
+        let Principal::Session(session) = principal else {
+            return self.holder_now(principal).await;
+        };
+        let holder = self.holder_now(&session.holder).await?;
+        Ok(Principal::Session(Session { holder: Arc::new(holder), ..session.clone() }))
     }
 
     async fn holder_now(&self, holder: &Principal) -> Result<Principal, AuthError> {

@@ -9,6 +9,7 @@ use crate::files::file_url::{HOLDER, is_file_url};
 use crate::files::grant::Grant;
 use crate::files::virtual_files::{self, VirtualFiles, is_virtual};
 use crate::gateway::Gateway;
+use crate::limits::Arrival;
 use axum::body::Body;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
@@ -74,7 +75,10 @@ impl DataFiles {
             let response = self.read(grant, parts).await;
             response.unwrap_or_else(Refusal::into_response)
         };
-        Ok(self.gateway.limit_file_read(grant, &parts.method, Box::pin(read)).await)
+        Ok(self
+            .gateway
+            .limit_file_read(grant, &parts.method, Arrival::FILE_URL, Box::pin(read))
+            .await)
     }
 
     async fn read(&self, grant: Grant, parts: &Parts) -> Result<Response<Body>, Refusal> {

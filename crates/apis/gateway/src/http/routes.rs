@@ -287,7 +287,7 @@ async fn admit_and_run(
     if ticket.has_waited() {
         let current = match proof {
             Proof::Bearer => gateway.bearer(&parts.headers, caller.info.remote).await,
-            Proof::Signed | Proof::Tables => gateway.as_now(&caller.principal).await,
+            Proof::Signed | Proof::Tables => gateway.reauthenticate(&caller.principal).await,
         };
         match current {
             Ok(principal) => caller.principal = principal,

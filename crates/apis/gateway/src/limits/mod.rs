@@ -18,7 +18,7 @@ mod ledger;
 mod policy;
 mod refusal;
 
-pub use admission::{RequestBody, RequestClass, Ticket};
+pub use admission::{Arrival, RequestBody, RequestClass, Ticket};
 pub(crate) use refusal::Refusal;
 
 use crate::files::grant::Grant;
@@ -130,6 +130,7 @@ impl Gateway {
         self: &'a Arc<Self>,
         grant: Grant,
         method: &http::Method,
+        arrival: Arrival,
         handler: BoxFuture<'a, Response<Body>>,
     ) -> BoxFuture<'a, Response<Body>> {
         let format = ErrorFormat::of(method, None);
@@ -145,7 +146,7 @@ impl Gateway {
             let admission = &self.limiter.admission;
             let tenant = admission.tenant(admitted.policy.recipient_id);
             let handler = async move {
-                let Some(ticket) = admission.enter(class, tenant).await else {
+                let Some(ticket) = admission.enter(class, tenant, arrival).await else {
                     return refusal::overloaded(format);
                 };
                 // The grant was verified before the wait.

@@ -91,6 +91,19 @@ async fn they_end_by_themselves() {
     assert!(matches!(prove(&world, &made).await, Err(AuthError::Expired)));
 }
 
+#[tokio::test]
+async fn a_session_that_expires_in_the_admission_queue_is_refused() {
+    let world = World::new().await;
+    world.user("anna", ALL).await;
+    let key = world.principal("anna").await;
+    let session = prove(&world, &assume(&world, "anna", None).await).await.unwrap();
+    world.clock.advance(HOUR - Duration::from_secs(1));
+    assert!(world.gateway.reauthenticate(&session).await.is_ok());
+    world.clock.advance(Duration::from_secs(2));
+    assert!(matches!(world.gateway.reauthenticate(&session).await, Err(AuthError::Expired)));
+    assert!(world.gateway.reauthenticate(&key).await.is_ok());
+}
+
 /// Confirmed state is less than a second old: what it does not know yet is asked at its source, and so
 /// is what it knows no longer rightly.
 #[tokio::test]

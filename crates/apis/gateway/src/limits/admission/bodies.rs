@@ -1,7 +1,7 @@
 //! Bodies that tell admission control whether the server or the client is being waited for.
 
-use super::Ticket;
 use super::gate::{Gate, STEP_BYTES, TicketId};
+use super::{Arrival, Ticket};
 use crate::http::routes::BODY_TIME_MAX;
 use axum::body::Body;
 use bytes::Bytes;
@@ -27,6 +27,13 @@ const DISCARD_IDLE_MAX: Duration = Duration::from_secs(10);
 
 type Polled = Poll<Option<Result<Frame<Bytes>, axum::Error>>>;
 
+fn data_len(polled: &Polled) -> usize {
+    match polled {
+        Poll::Ready(Some(Ok(frame))) => frame.data_ref().map_or(0, Bytes::len),
+        _ => 0,
+    }
+}
+
 /// Reports the progress of one body. It locks the gate only when something has changed.
 struct Meter {
     gate: Arc<Mutex<Gate>>,
@@ -42,9 +49,7 @@ impl Meter {
     }
 
     fn record(&mut self, polled: &Polled, is_running: bool) {
-        if let Poll::Ready(Some(Ok(frame))) = polled {
-            self.bytes += frame.data_ref().map_or(0, Bytes::len);
-        }
+        self.bytes += data_len(polled);
         let steps = self.bytes / STEP_BYTES;
         self.bytes %= STEP_BYTES;
         if std::mem::replace(&mut self.is_running, is_running) != is_running || steps > 0 {
@@ -63,6 +68,8 @@ struct Upload {
     is_http1: bool,
     /// The client sends nothing before `100 Continue`, which the first read triggers.
     awaits_continue: bool,
+    /// Bytes that were read before the admission: an XML document, or the start of a form.
+    buffered_bytes: usize,
     meter: Option<Meter>,
     grace: Option<Pin<Box<Sleep>>>,
     is_grace_over: bool,
@@ -75,11 +82,18 @@ impl RequestBody {
                 body,
                 is_http1: parts.version < Version::HTTP_2,
                 awaits_continue: parts.headers.contains_key(EXPECT),
+                buffered_bytes: 0,
                 meter: None,
                 grace: None,
                 is_grace_over: false,
             }))
         }))
+    }
+
+    /// Describes the request to admission control, once it is authenticated.
+    pub fn arrival(&self) -> Arrival {
+        let buffered_bytes = self.0.as_ref().map_or(0, |upload| upload.lock().buffered_bytes);
+        Arrival { buffered_bytes, is_file_url: false }
     }
 
     pub(super) fn report_to(&self, ticket: &Ticket) {
@@ -116,6 +130,7 @@ impl Upload {
         self.awaits_continue = false;
         let polled = Pin::new(&mut self.body).poll_frame(cx);
         let Some(meter) = &mut self.meter else {
+            self.buffered_bytes += data_len(&polled);
             return polled;
         };
         if polled.is_pending() && !self.is_grace_over {

@@ -4,6 +4,7 @@
 //! measured in *steps*: a completed request, or [`STEP_BYTES`] of a body. By Little's law, a limit of
 //! `steps per second × STEP_LATENCY` holds the latency of a step at that target, whichever resource is the bottleneck.
 
+use super::{Arrival, RequestClass};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
@@ -24,7 +25,12 @@ const SEVERE: u32 = 5;
 const GAP_MAX: Duration = Duration::from_millis(100);
 /// A request without progress loses its slot after this time, so that hung and long requests can't block the class.
 const LEASE: Duration = Duration::from_secs(5);
-/// It also loses its slot when one that began this much later has completed: the two don't wait in the same queue.
+/// The lease of an upload is the drives' deadline for a flush. A shorter one would admit more than slow drives complete.
+const UPLOAD_LEASE: Duration = Duration::from_secs(15);
+/// Uploads that are backlogged for this long are an overload even without progress, because no election takes so long.
+/// Slow drives complete them in rare batches, which look like a series of stalls.
+const UPLOAD_STALL_MAX: Duration = Duration::from_secs(5);
+/// A request also loses its slot when one that began this much later has completed: the two don't wait in the same queue.
 const OVERTAKEN_BY: Duration = Duration::from_secs(1);
 /// The most requests that may wait ahead of a new one, unless the limit is higher. It bounds memory during a stall.
 const QUEUE_MAX: usize = 4_096;
@@ -37,6 +43,8 @@ pub(super) struct Config {
     pub(super) concurrency: usize,
     /// The expected queue delay above which requests are refused.
     pub(super) max_delay: Duration,
+    /// The most memory that the bodies of queued requests may hold.
+    pub(super) queue_bytes: usize,
 }
 
 impl Config {
@@ -77,11 +85,13 @@ struct Tenant {
     /// Requests that are queued or running.
     pending: usize,
     queued: usize,
+    queued_bytes: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
-    Queued,
+    /// With the bytes of its body that are in memory.
+    Queued(usize),
     /// With the time of its last progress.
     Running(Instant),
     WaitingForClient,
@@ -104,6 +114,7 @@ impl Rate {
 }
 
 pub(super) struct Gate {
+    class: RequestClass,
     /// `None` admits everything.
     config: Option<Config>,
     last_id: TicketId,
@@ -114,7 +125,10 @@ pub(super) struct Gate {
     /// Running requests whose lease has not ended, by their last progress.
     slots: BTreeSet<(Instant, TicketId)>,
     queue: BTreeMap<(TenantId, TicketId), oneshot::Sender<()>>,
+    queued_bytes: usize,
     last_served: TenantId,
+    /// When a request last joined an empty queue.
+    backlogged_since: Instant,
     /// How long work has progressed since the queue was last empty.
     backlogged_for: Duration,
     steps: Rate,
@@ -124,8 +138,9 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    pub(super) fn new(now: Instant) -> Self {
+    pub(super) fn new(class: RequestClass, now: Instant) -> Self {
         Self {
+            class,
             config: None,
             last_id: 0,
             requests: HashMap::new(),
@@ -133,7 +148,9 @@ impl Gate {
             pending: 0,
             slots: BTreeSet::new(),
             queue: BTreeMap::new(),
+            queued_bytes: 0,
             last_served: 0,
+            backlogged_since: now,
             backlogged_for: Duration::ZERO,
             steps: Rate { value: 0.0, at: now },
             admissions: Rate { value: 0.0, at: now },
@@ -146,9 +163,10 @@ impl Gate {
     pub(super) fn arrive(
         &mut self,
         tenant: TenantId,
+        arrival: Arrival,
         now: Instant,
     ) -> Result<(TicketId, Option<oneshot::Receiver<()>>), Overload> {
-        let must_wait = self.decide(tenant, now)?;
+        let must_wait = self.decide(tenant, arrival, now)?;
         self.last_id += 1;
         let id = self.last_id;
         self.requests.insert(id, (tenant, State::WaitingForClient));
@@ -157,13 +175,16 @@ impl Gate {
             return Ok((id, None));
         }
         let (sender, receiver) = oneshot::channel();
+        if self.queue.is_empty() {
+            self.backlogged_since = now;
+        }
         self.queue.insert((tenant, id), sender);
-        self.set(id, State::Queued);
+        self.set(id, State::Queued(arrival.buffered_bytes));
         Ok((id, Some(receiver)))
     }
 
     /// Whether a new request must wait.
-    fn decide(&self, tenant: TenantId, now: Instant) -> Result<bool, Overload> {
+    fn decide(&self, tenant: TenantId, arrival: Arrival, now: Instant) -> Result<bool, Overload> {
         let Some(config) = self.config else {
             return Ok(false);
         };
@@ -173,31 +194,48 @@ impl Gate {
         let (light_load, max_delay) = (config.light_load(), config.max_delay);
 
         let is_congested = self.link_delay() > max_delay && self.pending > light_load;
-        if is_congested && has_share_of(self.pending) {
+        let fills_links = is_congested && has_share_of(self.pending);
+        if fills_links && !arrival.is_file_url {
             return Err(Overload::Network);
         }
 
         let (limit, running) = (self.limit(now), self.slots.len());
         // Slots can't be taken back, so a tenant below its share borrows one.
         let may_borrow = own.queued == 0 && !has_share_of(limit) && running < 2 * limit;
-        if running < limit && self.queue.is_empty() || may_borrow {
+        if !fills_links && (running < limit && self.queue.is_empty() || may_borrow) {
             return Ok(false);
         }
 
         let ahead = self.queue.len().min((own.queued + 1) * n_tenants);
-        if ahead >= QUEUE_MAX.max(limit) {
+        // No tenant may hold more memory than is still free, so one flood leaves room for the others.
+        let free_bytes = config.queue_bytes.saturating_sub(self.queued_bytes);
+        let lacks_memory = arrival.buffered_bytes > free_bytes.saturating_sub(own.queued_bytes);
+        if ahead >= QUEUE_MAX.max(limit) || lacks_memory {
             return Err(Overload::QueueFull);
         }
+        if arrival.is_file_url {
+            return Ok(true);
+        }
+        let backlog_age = self.backlog_age(now);
         let exceeds =
             |delay: Duration| ahead as f64 > self.admissions.get(now) * delay.as_secs_f64();
-        let is_severe = self.backlogged_for >= BURST / 2 && exceeds(max_delay * SEVERE);
-        let is_overloaded = is_severe || self.backlogged_for >= BURST && exceeds(max_delay);
+        let is_severe = backlog_age >= BURST / 2 && exceeds(max_delay * SEVERE);
+        let is_overloaded = is_severe || backlog_age >= BURST && exceeds(max_delay);
         // Among very many tenants, even one request of each is too much.
         let is_a_cause = has_share_of(light_load) || is_severe && ahead > light_load;
         if is_overloaded && is_a_cause && running + self.queue.len() > light_load {
             return Err(Overload::Delay);
         }
         Ok(true)
+    }
+
+    /// How long the queue has not been empty, without stalls.
+    fn backlog_age(&self, now: Instant) -> Duration {
+        let age = now - self.backlogged_since;
+        match self.class {
+            RequestClass::Upload if age >= UPLOAD_STALL_MAX && !self.queue.is_empty() => age,
+            _ => self.backlogged_for,
+        }
     }
 
     /// Records the steps that an admitted request has made, and who it waits for now. It gets its slot back without
@@ -224,7 +262,7 @@ impl Gate {
         self.config = config;
         self.link_delays.rotate_right(1);
         self.link_delays[0] = link_delay;
-        self.expire(now, LEASE);
+        self.expire(now, if self.class == RequestClass::Upload { UPLOAD_LEASE } else { LEASE });
         self.dispatch(now);
         // A probe: if the running requests are merely long or hung, it overtakes them.
         let has_room = config.is_some_and(|c| self.slots.len() < c.light_load());
@@ -308,8 +346,10 @@ impl Gate {
         let (tenant_id, old) = (*tenant_id, std::mem::replace(state, new));
         let tenant = self.tenants.entry(tenant_id).or_default();
         match old {
-            State::Queued => {
+            State::Queued(bytes) => {
                 tenant.queued -= 1;
+                tenant.queued_bytes -= bytes;
+                self.queued_bytes -= bytes;
                 // Dropping the sender wakes the request.
                 self.queue.remove(&(tenant_id, id));
             }
@@ -322,7 +362,11 @@ impl Gate {
             }
         }
         match new {
-            State::Queued => tenant.queued += 1,
+            State::Queued(bytes) => {
+                tenant.queued += 1;
+                tenant.queued_bytes += bytes;
+                self.queued_bytes += bytes;
+            }
             State::Running(since) => {
                 self.slots.insert((since, id));
             }

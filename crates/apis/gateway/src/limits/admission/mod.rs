@@ -36,6 +36,25 @@ const TICK: Duration = Duration::from_millis(250);
 /// The default of `admission.concurrency`, for each CPU. It keeps them busy while most requests wait
 /// for drives or other nodes.
 const CONCURRENCY_PER_CPU: usize = 16;
+/// The bodies in the queue of a class may hold this part of the node's memory.
+const QUEUE_MEMORY_PART: usize = 64;
+/// Room for several of the largest XML documents.
+const QUEUE_BYTES_MIN: usize = 32 << 20;
+/// Longest wait of a read of a file URL. The Python and Spark clients wait for five minutes, but most proxies for one.
+const FILE_URL_WAIT_MAX: Duration = Duration::from_secs(55);
+
+/// What decides, besides its class and its principal, whether a request may be queued.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Arrival {
+    /// What was read of its body, which stays in memory while it waits.
+    buffered_bytes: usize,
+    is_file_url: bool,
+}
+
+impl Arrival {
+    /// It is queued whatever the expected delay, because the Python client and Delta Kernel don't retry a file read.
+    pub(crate) const FILE_URL: Self = Self { buffered_bytes: 0, is_file_url: true };
+}
 
 /// Each class has its own limit and queue, so that cheap requests neither wait behind expensive ones nor raise their limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +92,8 @@ pub(super) struct Admission {
 
 impl Default for Admission {
     fn default() -> Self {
-        let gates = RequestClass::ALL.map(|_| Arc::new(Mutex::new(Gate::new(Instant::now()))));
+        let gates =
+            RequestClass::ALL.map(|class| Arc::new(Mutex::new(Gate::new(class, Instant::now()))));
         Self { gates, hasher: RandomState::new() }
     }
 }
@@ -88,15 +108,21 @@ impl Admission {
     }
 
     /// Waits for a slot; `None` is a refusal. Cancel safe.
-    pub(super) async fn enter(&self, class: RequestClass, tenant: TenantId) -> Option<Ticket> {
+    pub(super) async fn enter(
+        &self,
+        class: RequestClass,
+        tenant: TenantId,
+        arrival: Arrival,
+    ) -> Option<Ticket> {
         let refuse = |why| class.refusals(why).increment(1);
         let (gate, arrived) = (Arc::clone(self.gate(class)), Instant::now());
-        let decided = gate.lock().arrive(tenant, arrived);
+        let decided = gate.lock().arrive(tenant, arrival, arrived);
         let (id, turn) = decided.map_err(refuse).ok()?;
         let mut ticket =
             Ticket { gate, id, class, began: arrived, has_waited: false, has_response: false };
         if let Some(turn) = turn {
-            if timeout(WAIT_MAX, turn).await.is_err() {
+            let wait_max = if arrival.is_file_url { FILE_URL_WAIT_MAX } else { WAIT_MAX };
+            if timeout(wait_max, turn).await.is_err() {
                 refuse(Overload::TimedOut);
                 return None;
             }
@@ -134,7 +160,7 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// Whether it was queued. Its credentials must then be checked again, since they may have been revoked meanwhile.
+    /// Whether it was queued. Its credentials must then be checked again, since they may have expired or been revoked.
     pub fn has_waited(&self) -> bool {
         self.has_waited
     }
@@ -157,8 +183,14 @@ impl Drop for Ticket {
 }
 
 impl Gateway {
-    /// Turns admission control on, as the settings say, for a node with this many CPUs.
-    pub fn start_admission(self: &Arc<Self>, jobs: &mut JobSet, engine: Engine, cpus: usize) {
+    /// Turns admission control on, as the settings say, for a node with these CPUs and this memory.
+    pub fn start_admission(
+        self: &Arc<Self>,
+        jobs: &mut JobSet,
+        engine: Engine,
+        cpus: usize,
+        memory_bytes: usize,
+    ) {
         for class in RequestClass::ALL {
             // Prometheus sees the first increase only of a series that exists.
             for why in Overload::ALL {
@@ -173,7 +205,7 @@ impl Gateway {
                 if let Some(Ok(view)) =
                     gateway.metadata.control(Freshness::Confirmed).now_or_never()
                 {
-                    config = read_config(&view, cpus);
+                    config = read_config(&view, cpus, memory_bytes);
                 }
                 let links = engine.queue_delay();
                 for class in RequestClass::ALL {
@@ -214,7 +246,7 @@ impl Gateway {
             other => admission.tenant(other.name()),
         };
         Box::pin(async move {
-            let Some(ticket) = admission.enter(class, tenant).await else {
+            let Some(ticket) = admission.enter(class, tenant, body.arrival()).await else {
                 return Err(body.discard(refusal::overloaded(format)).await);
             };
             body.report_to(&ticket);
@@ -223,10 +255,11 @@ impl Gateway {
     }
 }
 
-fn read_config(view: &ControlView, cpus: usize) -> Option<Config> {
+fn read_config(view: &ControlView, cpus: usize, memory_bytes: usize) -> Option<Config> {
     let concurrency = match usize::try_from(ADMISSION_CONCURRENCY.get(view)) {
         Ok(concurrency @ 1..) => concurrency,
         _ => CONCURRENCY_PER_CPU * cpus.max(1),
     };
-    Some(Config { concurrency, max_delay: ADMISSION_MAX_DELAY.get(view)? })
+    let queue_bytes = QUEUE_BYTES_MIN.max(memory_bytes / QUEUE_MEMORY_PART);
+    Some(Config { concurrency, max_delay: ADMISSION_MAX_DELAY.get(view)?, queue_bytes })
 }

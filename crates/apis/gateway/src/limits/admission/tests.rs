@@ -7,8 +7,9 @@ use futures::{StreamExt, stream};
 use http_body_util::BodyExt;
 use tokio::sync::Semaphore;
 
-const CLASS: RequestClass = RequestClass::Download;
-const CONFIG: Config = Config { concurrency: 32, max_delay: Duration::from_secs(1) };
+const MIB: usize = 1 << 20;
+const CONFIG: Config =
+    Config { concurrency: 32, max_delay: Duration::from_secs(1), queue_bytes: 32 * MIB };
 
 fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
@@ -16,6 +17,7 @@ fn ms(n: u64) -> Duration {
 
 /// A server whose workers take requests in the order of their admission.
 struct Node {
+    class: RequestClass,
     admission: Admission,
     workers: Semaphore,
     /// What each tick is told.
@@ -27,7 +29,12 @@ type Outcome = Option<(Duration, Duration)>;
 
 impl Node {
     async fn start(n_workers: usize) -> Arc<Self> {
+        Self::start_class(RequestClass::Download, n_workers).await
+    }
+
+    async fn start_class(class: RequestClass, n_workers: usize) -> Arc<Self> {
         let node = Arc::new(Self {
+            class,
             admission: Admission::default(),
             workers: Semaphore::new(n_workers),
             inputs: Mutex::new((Some(CONFIG), Duration::ZERO)),
@@ -36,7 +43,7 @@ impl Node {
         tokio::spawn(async move {
             loop {
                 let (config, link_delay) = *ticking.inputs.lock();
-                ticking.admission.tick(CLASS, config, link_delay);
+                ticking.admission.tick(class, config, link_delay);
                 sleep(TICK).await;
             }
         });
@@ -44,9 +51,17 @@ impl Node {
         node
     }
 
+    async fn enter(&self, tenant: TenantId) -> Option<Ticket> {
+        self.admission.enter(self.class, tenant, Arrival::default()).await
+    }
+
     async fn request(&self, tenant: TenantId, cost: Duration) -> Outcome {
+        self.request_as(tenant, Arrival::default(), cost).await
+    }
+
+    async fn request_as(&self, tenant: TenantId, arrival: Arrival, cost: Duration) -> Outcome {
         let arrived = Instant::now();
-        let Some(ticket) = self.admission.enter(CLASS, tenant).await else {
+        let Some(ticket) = self.admission.enter(self.class, tenant, arrival).await else {
             assert_eq!(arrived.elapsed(), Duration::ZERO, "refusals are immediate");
             return None;
         };
@@ -77,13 +92,13 @@ impl Node {
 
     /// Requests that are admitted and never end.
     async fn hold(&self, tenant: TenantId, n: usize) -> Vec<Ticket> {
-        let tickets = join_all((0..n).map(|_| self.admission.enter(CLASS, tenant))).await;
+        let tickets = join_all((0..n).map(|_| self.enter(tenant))).await;
         tickets.into_iter().map(Option::unwrap).collect()
     }
 
     /// Queued, running, long, and waiting for the client.
     fn counts(&self) -> [usize; 4] {
-        self.admission.gate(CLASS).lock().counts().map(|(_, n)| n)
+        self.admission.gate(self.class).lock().counts().map(|(_, n)| n)
     }
 }
 
@@ -138,8 +153,9 @@ async fn a_crowd_with_one_request_each_is_refused_on_arrival() {
 
 #[tokio::test(start_paused = true)]
 async fn sixty_four_clients_are_not_refused_however_slow_the_server_is() {
-    for cost_ms in [10, 200, 3_000] {
-        let node = Node::start(1).await;
+    use RequestClass::{Download, Upload};
+    for (class, cost_ms) in [(Download, 10), (Download, 200), (Download, 3_000), (Upload, 3_000)] {
+        let node = Node::start_class(class, 1).await;
         let client = async || {
             for _ in 0..10 {
                 assert!(node.request(1, ms(cost_ms)).await.is_some(), "{cost_ms} ms");
@@ -151,7 +167,7 @@ async fn sixty_four_clients_are_not_refused_however_slow_the_server_is() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stall_under_a_light_load_refuses_nothing() {
-    let node = Node::start(1).await;
+    let node = Node::start_class(RequestClass::Upload, 1).await;
     let election = async {
         sleep(ms(2_000)).await;
         node.request(2, ms(3_000)).await
@@ -186,7 +202,7 @@ async fn a_congested_link_refuses_only_those_who_fill_it() {
 async fn expired_leases_do_not_let_a_burst_onto_congested_links() {
     let node = Node::start(1).await;
     let _running = node.hold(1, 32).await;
-    let mut queued: Vec<_> = (0..200).map(|_| node.admission.enter(CLASS, 1).boxed()).collect();
+    let mut queued: Vec<_> = (0..200).map(|_| node.enter(1).boxed()).collect();
     assert!(queued.iter_mut().all(|request| request.now_or_never().is_none()));
     node.inputs.lock().1 = ms(6_000);
     sleep(ms(15_000)).await;
@@ -197,7 +213,7 @@ async fn expired_leases_do_not_let_a_burst_onto_congested_links() {
 async fn the_queue_is_bounded_forgets_cancelled_requests_and_opens_when_turned_off() {
     let node = Node::start(1).await;
     let _running = node.hold(1, 32).await;
-    let mut queued: Vec<_> = (0..4_096).map(|_| node.admission.enter(CLASS, 1).boxed()).collect();
+    let mut queued: Vec<_> = (0..4_096).map(|_| node.enter(1).boxed()).collect();
     assert!(queued.iter_mut().all(|request| request.now_or_never().is_none()));
     assert!(node.request(1, ms(1)).await.is_none());
     queued.truncate(100);
@@ -206,6 +222,57 @@ async fn the_queue_is_bounded_forgets_cancelled_requests_and_opens_when_turned_o
     sleep(2 * TICK).await;
     assert_eq!(node.counts(), [0, 132, 0, 0]);
     assert!(join_all(queued).await.into_iter().all(|ticket| ticket.unwrap().has_waited()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn queued_bodies_are_bounded_and_one_principal_leaves_room_for_others() {
+    let node = Node::start(1).await;
+    let _running = node.hold(0, 32).await;
+    let _borrowed = join_all((100..132).map(|tenant| node.enter(tenant))).await;
+    let enter = |tenant, buffered_bytes| {
+        let arrival = Arrival { buffered_bytes, is_file_url: false };
+        let mut request = node.admission.enter(node.class, tenant, arrival).boxed();
+        let is_queued = (&mut request).now_or_never().is_none();
+        is_queued.then_some(request)
+    };
+    // Twice, because requests that leave give their room back.
+    for _ in 0..2 {
+        let flood = |tenant| (0..100).filter_map(|_| enter(tenant, MIB)).collect::<Vec<_>>();
+        let queued: Vec<_> = (0..7).map(flood).collect();
+        assert_eq!(queued.iter().map(Vec::len).collect::<Vec<_>>(), [16, 8, 4, 2, 1, 1, 0]);
+        assert!(enter(0, 0).is_some());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn drives_that_take_seconds_to_flush_get_no_more_uploads_than_they_complete() {
+    // Each flush takes three seconds and completes 16 uploads.
+    let node = Node::start_class(RequestClass::Upload, 16).await;
+    let burst = join_all((0..48).map(|_| node.request(1, ms(3_000))));
+    let (_, outcomes) = tokio::join!(burst, node.offer(1, 120 * 16, 16, ms(3_000)));
+    assert!(outcomes[..6 * 16].contains(&None));
+    assert!(outcomes.iter().flatten().all(|(_, ran)| *ran < ms(15_000)));
+    assert!(outcomes.iter().flatten().count() >= 36 * 16);
+}
+
+#[tokio::test(start_paused = true)]
+async fn file_urls_wait_where_other_requests_are_refused() {
+    for link_delay in [ms(0), ms(6_000)] {
+        let node = &Node::start(1).await;
+        node.inputs.lock().1 = link_delay;
+        let reads = (0..2_000).map(|n| async move {
+            sleep(ms(5 * n)).await;
+            node.request_as(1, Arrival::FILE_URL, ms(20)).await
+        });
+        let others = async {
+            sleep(ms(9_000)).await;
+            (node.request(1, ms(20)).await, node.request(2, ms(20)).await)
+        };
+        let (reads, (same, modest)) = tokio::join!(join_all(reads), others);
+        assert!(longest_wait(&reads) > WAIT_MAX);
+        assert!(reads.iter().flatten().all(|(_, ran)| *ran < ms(1_000)));
+        assert_eq!((same, longest_wait(&[modest])), (None, Duration::ZERO));
+    }
 }
 
 /// One byte, and then nothing.
@@ -235,6 +302,14 @@ async fn a_transfer_has_a_slot_only_while_the_server_is_waited_for() {
     assert_eq!(node.counts(), [0, 1, 0, 0]);
     drop(download);
     assert_eq!(node.counts(), [0; 4]);
+}
+
+#[tokio::test]
+async fn only_the_bytes_that_were_read_count_as_buffered() {
+    let body = RequestBody::new(&http::Request::new(()).into_parts().0, stalling_body());
+    assert_eq!(body.arrival().buffered_bytes, 0);
+    assert!(body.clone().frame().await.is_some());
+    assert_eq!(body.arrival().buffered_bytes, 1);
 }
 
 #[tokio::test]
