@@ -72,7 +72,7 @@ class Run:
         self.backups = Backups(self.clients, self.history, home) if scenario.backups else None
         # Drives can be taken out only where they are disks.
         self.operator = None if args.loopback else Operator(self.cluster, self.clients, self.history, args.seed, scenario.drains_s)
-        self.expiry = Expiry(self.cluster, self.clients, args.seed) if getattr(args, "encrypt", False) else None
+        self.expiry = Expiry(self.clients, args.seed) if getattr(args, "encrypt", False) else None
         # Rounds that are over, and the one that is under way.
         self.n_rounds, self.number = 0, 0
         self.slowest, self.faults, self.findings = 0, Counter(), []

@@ -22,8 +22,8 @@ def content(key: str) -> bytes:
 
 
 class Expiry:
-    def __init__(self, cluster: Any, clients: Any, seed: int) -> None:
-        self.nodes, self.s3, self.chance = cluster.nodes, clients.s3, random.Random(seed)
+    def __init__(self, clients: Any, seed: int) -> None:
+        self.nodes, self.s3, self.chance = clients.nodes, clients.s3, random.Random(seed)
         self.numbers = itertools.count(1)
         self.written: list[str] = []
         self.n_rotations = 0
