@@ -49,6 +49,9 @@ class Backups:
     def restore(self, cluster: Any, name: str) -> None:
         surveys = [node.home / "survey.json" for node in cluster.nodes]
         for node in cluster.nodes:
+            # The first command for a node saves its alias, which needs the server.
+            node.cli("alias", "list")
+        for node in cluster.nodes:
             node.kill()
         for node, survey in zip(cluster.nodes, surveys, strict=True):
             survey.write_text(node.cli("admin", "backup", "survey", *map(str, node.drives)).stdout)
