@@ -12,4 +12,5 @@ mod route;
 
 pub use outflow::Outflow;
 pub use peers::Peers;
+pub(crate) use pulse::Pulse;
 pub use route::{Lane, Route};

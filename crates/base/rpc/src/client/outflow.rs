@@ -31,7 +31,8 @@ pub struct Outflow {
     peers: Arc<Peers>,
     to: NodeId,
     route: Route,
-    service: &'static str,
+    /// The service and method of the stream.
+    call: (&'static str, &'static str),
     /// Closed when the latest body has been written to the socket.
     unsent: Option<watch::Receiver<()>>,
     /// Nothing reports when the latest head has been written.
@@ -50,9 +51,14 @@ impl AsRef<[u8]> for Unsent {
 }
 
 impl Outflow {
-    /// `key` selects the connection, as in [`Lane::keyed`].
-    pub fn new(peers: Arc<Peers>, to: NodeId, service: &'static str, key: u64) -> Self {
-        Self { peers, to, route: Lane::Bulk.keyed(key), service, unsent: None, head_bytes: 0 }
+    /// `key` selects the connection, as in [`Lane::keyed`]. The method must refuse an empty stream, which is a ping.
+    pub fn new(
+        peers: Arc<Peers>,
+        to: NodeId,
+        call: (&'static str, &'static str),
+        key: u64,
+    ) -> Self {
+        Self { peers, to, route: Lane::Bulk.keyed(key), call, unsent: None, head_bytes: 0 }
     }
 
     pub fn route(&self) -> Route {
@@ -70,13 +76,14 @@ impl Outflow {
             None => Priority::current().deferred(Priority::NEW_TRANSFER),
         };
         let (bytes, stopwatch) = (frame.len() as u64, Stopwatch::current());
-        let permit = self.peers.writes.acquire(self.to, bytes, priority, &stopwatch).await;
+        let permit = self.peers.writes.acquire(self.to, None, bytes, priority, &stopwatch).await;
         let (_until_dropped, unsent) = watch::channel(());
         self.unsent = Some(unsent);
         if permit.is_tracked {
             let outflow = self.clone();
             tokio::spawn(async move {
-                if outflow.drain().await {
+                // The delay of a body that its drive holds up says nothing about the link.
+                if outflow.drain().await && outflow.is_sent() {
                     permit.complete(u64::MAX);
                 }
             });
@@ -102,7 +109,7 @@ impl Outflow {
                 match is_drained {
                     false => self.drain().await,
                     // The response may be waiting for a retransmission.
-                    true => self.peers.ping(self.to, self.route, self.service).await,
+                    true => self.peers.ping(self.to, self.route, self.call).await,
                 }
             };
             let stopwatch = Stopwatch::current();
@@ -122,9 +129,13 @@ impl Outflow {
         timeout(left, work).await.ok()
     }
 
+    fn is_sent(&self) -> bool {
+        self.unsent.as_ref().is_none_or(|unsent| unsent.has_changed().is_err())
+    }
+
     /// Returns when the link has delivered what the peer accepts of the admitted frames; `false` if a ping fails.
     async fn drain(&self) -> bool {
-        let ping = || self.peers.ping(self.to, self.route, self.service);
+        let ping = || self.peers.ping(self.to, self.route, self.call);
         if let Some(mut unsent) = self.unsent.clone() {
             for n in 0..PINGS_MAX {
                 let pause = if n == 0 { PING_PAUSES.0 } else { PING_PAUSES.1 };

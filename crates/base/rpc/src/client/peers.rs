@@ -18,7 +18,7 @@ use futures::stream::BoxStream;
 use http::Uri;
 use http::uri::PathAndQuery;
 use lakeport_env::Priority;
-use lakeport_types::NodeId;
+use lakeport_types::{DriveId, NodeId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -269,25 +269,25 @@ impl Peers {
         record(call, route.lane, started, answer);
     }
 
-    /// As [`Self::call_aligned`], but `allowed` counts from the last progress of the response. With `bytes`, its expected
-    /// size, the call first waits for the peer's window. It uses the current [`Priority`] and [`Stopwatch`].
+    /// As [`Self::call_aligned`], but `allowed` counts from the last progress of the response. With `read`, its drive
+    /// and expected size, the call first waits for the peer's window. It uses the current [`Priority`] and [`Stopwatch`].
     pub fn fetch<'a>(
         &'a self,
         to: NodeId,
         route: Route,
         (service, method): (&'a str, &'a str),
         request: Frame,
-        (bytes, allowed): (Option<u64>, Duration),
+        (read, allowed): (Option<(DriveId, u64)>, Duration),
     ) -> BoxFuture<'a, Result<AlignedFrame, Error>> {
         Box::pin(async move {
             let (watch, pulse, mut started) =
                 (Stopwatch::current(), self.pulse(to), Instant::now());
             // Connecting comes first, so that a call to a dead peer fails without queueing.
             let mut connected = self.connect(to, route, started + allowed, &pulse).await;
-            let permit = match bytes.filter(|_| connected.is_ok()) {
-                Some(bytes) => {
-                    Some(self.reads.acquire(to, bytes, Priority::current(), &watch).await)
-                }
+            let permit = match read.filter(|_| connected.is_ok()) {
+                Some((drive, bytes)) => Some(
+                    self.reads.acquire(to, Some(drive), bytes, Priority::current(), &watch).await,
+                ),
                 None => {
                     watch.attach(&self.reads, to);
                     None
@@ -331,22 +331,24 @@ impl Peers {
         Error::Lost { peer: name_of(to), reason: "timed out waiting for the response".to_owned() }
     }
 
-    /// Makes a round trip on a connection, and returns whether that worked. The service refuses the unknown method, but
-    /// only once it has the request's body, which takes its turn with those of other streams.
+    /// Makes a round trip on a connection, and returns whether that worked. It sends an empty stream, which the method
+    /// must refuse once it has read to its end. That end takes its turn with the data of other streams, but needs no room
+    /// in the connection's HTTP/2 window, which streams to a hung drive can fill.
     pub(super) fn ping<'a>(
         &'a self,
         to: NodeId,
         route: Route,
-        service: &'a str,
+        (service, method): (&'a str, &'a str),
     ) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             metrics::counter!("lakeport_internode_pings_total").increment(1);
-            let call = Call::new(CALL, service, "ping", LINK_STALL_MAX);
+            let call = Call::new(TAKE, service, method, LINK_STALL_MAX);
             let Ok(connection) = self.connect(to, route, call.deadline, &self.pulse(to)).await
             else {
                 return false;
             };
-            let answer = self.exchange(to, route, connection, &call, Sent::Frame(Frame::default()));
+            let empty = Sent::Stream(Box::pin(futures::stream::empty()));
+            let answer = self.exchange(to, route, connection, &call, empty);
             matches!(answer.await, Ok(_) | Err(Error::Refused { .. }))
         })
     }
@@ -441,7 +443,12 @@ impl Peers {
 
     fn pulse(&self, node: NodeId) -> Arc<Pulse> {
         let mut pulses = self.pulses.lock();
-        Arc::clone(pulses.entry(node).or_insert_with(Pulse::new))
+        Arc::clone(pulses.entry(node).or_insert_with(|| {
+            let pulse = Pulse::new();
+            self.reads.set_pulse(node, &pulse);
+            self.writes.set_pulse(node, &pulse);
+            pulse
+        }))
     }
 
     async fn connect(

@@ -30,7 +30,7 @@ const SLOWEST_MS: u64 = 3_000;
 ///
 /// What the node asks us does not count: when only the way there is broken, that still arrives.
 #[derive(Debug)]
-pub(super) struct Pulse {
+pub(crate) struct Pulse {
     origin: Instant,
     /// Milliseconds after `origin` when something arrived last.
     heard_ms: AtomicU64,
@@ -41,7 +41,7 @@ pub(super) struct Pulse {
 }
 
 impl Pulse {
-    pub(super) fn new() -> Arc<Self> {
+    pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             origin: Instant::now(),
             heard_ms: AtomicU64::new(1),
@@ -55,7 +55,7 @@ impl Pulse {
     }
 
     /// Something arrived.
-    pub(super) fn beat(&self) {
+    pub(crate) fn beat(&self) {
         let (now, requested) = (self.now_ms(), self.requested_ms.load(Ordering::Relaxed));
         let heard = self.heard_ms.swap(now, Ordering::Relaxed);
         let took = now.saturating_sub(requested);
@@ -67,7 +67,7 @@ impl Pulse {
     }
 
     /// The node is asked something.
-    pub(super) fn ask(&self) {
+    pub(crate) fn ask(&self) {
         let heard = self.heard_ms.load(Ordering::Relaxed);
         if self.requested_ms.load(Ordering::Relaxed) <= heard {
             let now = self.now_ms().max(heard + 1);
@@ -76,7 +76,7 @@ impl Pulse {
     }
 
     /// For how long the node has owed a sign of life; none when it owes nothing.
-    fn owing_for(&self) -> Option<Duration> {
+    pub(crate) fn owing_for(&self) -> Option<Duration> {
         let requested = self.requested_ms.load(Ordering::Relaxed);
         let owes = requested > self.heard_ms.load(Ordering::Relaxed);
         owes.then(|| Duration::from_millis(self.now_ms().saturating_sub(requested)))

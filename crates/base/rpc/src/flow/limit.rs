@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The time on the link that a limit aims for: many round trips of a data centre, and half of Raft's heartbeat interval.
-const TARGET: Duration = Duration::from_millis(100);
+pub(super) const TARGET: Duration = Duration::from_millis(100);
 /// More than [`TARGET`] at 100 Gbit/s.
 const BYTES_MAX: u64 = 2 << 30;
 /// A limit that was not used for this long says nothing about the link any more.

@@ -1,9 +1,12 @@
 //! The transfers of one peer in one direction.
 
-use super::limit::Limit;
+use super::limit::{Limit, TARGET};
 use super::stopwatch::Stopwatch;
 use super::window::Direction;
-use std::collections::BTreeMap;
+use crate::client::Pulse;
+use lakeport_types::DriveId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -16,6 +19,12 @@ const CLIENT_WEIGHT: u64 = 7;
 const TRACK_EVERY: (Duration, u64) = (Duration::from_millis(250), 8 << 20);
 /// A read that receives nothing for this long, and for four times the usual latency, does not use the link.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
+/// A read without a first byte is overdue after four times the usual latency, within these bounds.
+const OVERDUE_AFTER: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(250));
+/// How long the reads of a hung drive take no room. Then the link has to prove again that it is not the cause.
+const HUNG_FOR: Duration = Duration::from_secs(1);
+/// If more drives than this are overdue and none responds, the link or the node is the likely cause.
+const OVERDUE_DRIVES_MAX: usize = 3;
 /// A review looks at this many of the oldest transfers, which bounds the time that it holds the lock.
 const REVIEWED_MAX: usize = 32;
 
@@ -30,9 +39,16 @@ pub(super) struct Transfer {
     pub(super) delivered: (u64, u64),
     /// The progress of a read. `None` for a write, which is on the link from its start.
     pub(super) response: Option<Stopwatch>,
+    /// The drive of a read.
+    pub(super) drive: Option<DriveId>,
 }
 
 impl Transfer {
+    /// The drive of a read that has not received its first byte.
+    fn awaited_drive(&self) -> Option<DriveId> {
+        self.drive.filter(|_| self.response.as_ref().is_some_and(Stopwatch::is_running))
+    }
+
     fn on_link(&self, now: Instant) -> Duration {
         self.response.as_ref().map_or(now - self.since, |response| response.in_transit(now))
     }
@@ -49,6 +65,12 @@ pub(super) struct Waiter {
     pub(super) start: oneshot::Sender<bool>,
 }
 
+#[derive(Clone, Copy)]
+enum DriveState {
+    RespondedAt(Instant),
+    HungUntil(Instant),
+}
+
 pub(super) struct Peer {
     pub(super) limit: Limit,
     pub(super) in_flight: BTreeMap<u64, Transfer>,
@@ -63,6 +85,10 @@ pub(super) struct Peer {
     /// Above this latency the peer is an outlier: the bottleneck is not a link that all peers share.
     pub(super) outlier_above: Duration,
     pub(super) is_outlier: bool,
+    pub(super) pulse: Option<Arc<Pulse>>,
+    drives: BTreeMap<DriveId, DriveState>,
+    /// The start of the latest transfer that was fast. The link had room for a response then.
+    clear_at: Option<Instant>,
     untracked_bytes: u64,
     next_tracked: Instant,
 }
@@ -79,6 +105,9 @@ impl Peer {
             latency: None,
             outlier_above: Duration::MAX,
             is_outlier: false,
+            pulse: None,
+            drives: BTreeMap::new(),
+            clear_at: None,
             untracked_bytes: 0,
             next_tracked: Instant::now(),
         }
@@ -129,7 +158,61 @@ impl Peer {
         delays.max().max(self.latency).unwrap_or_default()
     }
 
-    /// The reads whose drive hangs, or whose caller has stopped polling them.
+    /// A read has returned data.
+    pub(super) fn record_response(&mut self, drive: DriveId, id: u64, now: Instant) {
+        self.drives.insert(drive, DriveState::RespondedAt(now));
+        let fast = self.in_flight.get(&id).filter(|read| read.delay(now) < TARGET);
+        self.clear_at = self.clear_at.max(fast.map(|read| read.since));
+    }
+
+    pub(super) fn is_hung(&self, drive: Option<DriveId>, now: Instant) -> bool {
+        let state = drive.and_then(|drive| self.drives.get(&drive));
+        matches!(state, Some(DriveState::HungUntil(until)) if now < *until)
+    }
+
+    fn overdue_after(&self) -> Duration {
+        (4 * self.latency.unwrap_or_default()).clamp(OVERDUE_AFTER.0, OVERDUE_AFTER.1)
+    }
+
+    /// Finds a drive that has returned nothing since one of its reads started, although a much later read of another
+    /// drive was fast. Marks it as hung, and returns the reads that wait for it.
+    pub(super) fn detect_hung_drive(&mut self, now: Instant) -> Vec<u64> {
+        let after = self.overdue_after();
+        let oldest = self.in_flight.values().take(REVIEWED_MAX);
+        let mut overtaken = oldest.filter(|read| Some(read.since + after) <= self.clear_at);
+        let hung = overtaken.find_map(|read| {
+            let drive = read.awaited_drive()?;
+            match self.drives.get(&drive) {
+                Some(DriveState::RespondedAt(at)) if *at > read.since => None,
+                _ => Some(drive),
+            }
+        });
+        let Some(drive) = hung else {
+            return Vec::new();
+        };
+        self.drives.insert(drive, DriveState::HungUntil(now + HUNG_FOR));
+        let waiting = self.in_flight.iter().filter(|(_, read)| read.awaited_drive() == hung);
+        waiting.map(|(id, _)| *id).collect()
+    }
+
+    /// While all reads in flight are overdue, a read of another drive may exceed the limit. It shows whether the link works.
+    pub(super) fn probe(&self, now: Instant) -> Option<Turn> {
+        let after = self.overdue_after();
+        let reads = self.in_flight.values().rev();
+        let overdue = reads.map(|read| read.awaited_drive().filter(|_| now - read.since >= after));
+        let overdue: BTreeSet<DriveId> = overdue.collect::<Option<_>>()?;
+        if !(1..=OVERDUE_DRIVES_MAX).contains(&overdue.len()) {
+            return None;
+        }
+        let mut waiters = self.clients.iter().chain(&self.background);
+        let other = waiters.find(|(_, waiter)| {
+            let drive = waiter.transfer.drive;
+            drive.is_some_and(|drive| !overdue.contains(&drive)) && !self.is_hung(drive, now)
+        });
+        other.map(|(turn, _)| *turn)
+    }
+
+    /// The reads that make no progress for an unknown reason, or whose caller has stopped polling them.
     pub(super) fn stalled(&self, now: Instant) -> impl Iterator<Item = u64> {
         let after = STALLED_AFTER.max(4 * self.latency.unwrap_or_default());
         self.in_flight.iter().take(REVIEWED_MAX).filter_map(move |(id, transfer)| {

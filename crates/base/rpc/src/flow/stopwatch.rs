@@ -113,6 +113,10 @@ impl Stopwatch {
         self.0.lock().link = Some((Arc::clone(window), peer));
     }
 
+    pub(super) fn is_running(&self) -> bool {
+        self.0.lock().phase == Phase::Running
+    }
+
     pub(super) fn in_transit(&self, now: Instant) -> Duration {
         let times = self.0.lock();
         if times.phase == Phase::InTransit { now - times.phase_began } else { Duration::ZERO }

@@ -1,15 +1,17 @@
 //! The window over simulated links, on a paused clock.
 
 use super::{Direction, Stopwatch, Window};
+use crate::client::Pulse;
 use futures::future::join_all;
 use futures::{FutureExt, poll};
 use lakeport_env::Priority;
-use lakeport_types::NodeId;
+use lakeport_types::{DriveId, NodeId};
 use std::cell::Cell;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use uuid::Uuid;
 
 const CELL: u64 = 1 << 20;
 const MBIT: u64 = 125_000;
@@ -36,7 +38,7 @@ impl Link {
 
     async fn transfer(&self, peer: NodeId, bytes: u64, priority: Priority) {
         let watch = Stopwatch::start();
-        let permit = self.window.acquire(peer, bytes, priority, &watch).await;
+        let permit = self.window.acquire(peer, None, bytes, priority, &watch).await;
         let start = self.free_at.get().max(Instant::now());
         self.longest_queue.set(self.longest_queue.get().max(start - Instant::now()));
         let end = start + Duration::from_nanos(bytes * 1_000_000_000 / self.rate.get());
@@ -118,7 +120,7 @@ async fn background_work_yields_and_does_not_starve() {
 #[tokio::test(start_paused = true)]
 async fn started_transfers_go_first_and_cancelled_ones_leave_nothing_behind() {
     let (window, watch) = (Window::new(Direction::Write), Stopwatch::start());
-    let acquire = |priority| Box::pin(window.acquire(NodeId(1), 8 * CELL, priority, &watch));
+    let acquire = |priority| Box::pin(window.acquire(NodeId(1), None, 8 * CELL, priority, &watch));
     let first = acquire(CLIENT).await;
     let mut waiters = [CLIENT.deferred(Priority::NEW_TRANSFER), CLIENT, CLIENT].map(acquire);
     for waiter in &mut waiters {
@@ -141,8 +143,8 @@ async fn started_transfers_go_first_and_cancelled_ones_leave_nothing_behind() {
 async fn a_hung_drive_is_timed_and_loses_its_room() {
     let (window, hung, next) =
         (Window::new(Direction::Read), Stopwatch::start(), Stopwatch::start());
-    let _permit = window.acquire(NodeId(1), 8 * CELL, CLIENT, &hung).await;
-    timeout(MS(1_000), window.acquire(NodeId(1), CELL, CLIENT, &next)).await.unwrap();
+    let _permit = window.acquire(NodeId(1), None, 8 * CELL, CLIENT, &hung).await;
+    timeout(MS(1_000), window.acquire(NodeId(1), None, CELL, CLIENT, &next)).await.unwrap();
     assert!(hung.elapsed() >= MS(500));
     assert_eq!(next.elapsed(), Duration::ZERO);
 }
@@ -151,10 +153,91 @@ async fn a_hung_drive_is_timed_and_loses_its_room() {
 async fn one_slow_peer_is_timed_and_does_not_block_the_others() {
     let link = Link::new(Direction::Write, 10_000 * MBIT);
     let (window, slow, watch) = (&link.window, NodeId(9), Stopwatch::start());
-    let _permit = window.acquire(slow, 64 * CELL, CLIENT, &watch).await;
-    let mut queued = pin!(window.acquire(slow, CELL, CLIENT, &watch));
+    let _permit = window.acquire(slow, None, 64 * CELL, CLIENT, &watch).await;
+    let mut queued = pin!(window.acquire(slow, None, CELL, CLIENT, &watch));
     assert!(poll!(&mut queued).is_pending());
     assert!(link.load(1, CELL, CLIENT, MS(500)).await >= 95);
     assert!(watch.elapsed() >= MS(500));
     assert_eq!(window.queue_delay(), Duration::ZERO);
+}
+
+/// Reads a cell from a drive that takes `time`. It checks its stopwatch as a hedged read does.
+async fn read(window: &Arc<Window>, drive: u128, time: Duration, n_started: &Cell<u32>) {
+    let (drive, watch) = (DriveId(Uuid::from_u128(drive)), Stopwatch::start());
+    let mut read = pin!(async {
+        let permit = window.acquire(NodeId(1), Some(drive), CELL, CLIENT, &watch).await;
+        n_started.set(n_started.get() + 1);
+        sleep(time).await;
+        permit.complete(CELL);
+    });
+    while timeout(MS(10), &mut read).await.is_err() {
+        watch.elapsed();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hung_drives_do_not_delay_the_other_drives_of_their_node() {
+    for n_hung in 1..=3 {
+        let (window, n_started) = (&Window::new(Direction::Read), &Cell::new(0));
+        // A backlog at first, and then a new read every 50 ms.
+        let hung = join_all((0..100u64).map(|n| async move {
+            sleep(MS(50 * n.saturating_sub(40))).await;
+            read(window, u128::from(n) % n_hung, MS(60_000), n_started).await;
+        }));
+        let healthy = async {
+            for _ in 0..100 {
+                sleep(MS(30)).await;
+                timeout(MS(150), read(window, 9, MS(2), n_started)).await.unwrap();
+            }
+        };
+        tokio::select! {
+            _ = hung => panic!("a hung drive responded"),
+            () = healthy => assert!(window.latency(NodeId(1)) < MS(5)),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_link_that_delivers_nothing_gets_only_a_few_probes() {
+    let (window, n_started) = (Window::new(Direction::Read), Cell::new(0));
+    let reads = (0..24).map(|drive| read(&window, drive, MS(60_000), &n_started));
+    timeout(MS(450), join_all(reads)).await.unwrap_err();
+    assert_eq!(n_started.get(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_reads_of_a_drive_take_room_again_once_it_responds() {
+    let (window, n_started) = (Window::new(Direction::Read), Cell::new(0));
+    let slow = || join_all((0..20).map(|_| read(&window, 1, MS(200), &n_started)));
+    let both = futures::future::join(slow(), read(&window, 2, MS(2), &n_started));
+    timeout(MS(300), both).await.unwrap();
+    n_started.set(0);
+    timeout(MS(100), slow()).await.unwrap_err();
+    assert!(n_started.get() <= 3, "{n_started:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_frozen_peer_is_timed_although_the_others_are_busy() {
+    for (others_ms, is_heard, is_timed) in
+        [(40, false, true), (40, true, false), (500, false, false)]
+    {
+        let (window, watch, pulse) =
+            (Window::new(Direction::Write), Stopwatch::start(), Pulse::new());
+        let other = window.acquire(NodeId(1), None, CELL, CLIENT, &watch).await;
+        sleep(MS(others_ms)).await;
+        other.complete(CELL);
+
+        window.set_pulse(NodeId(2), &pulse);
+        let _permit = window.acquire(NodeId(2), None, CELL, CLIENT, &watch).await;
+        watch.restart();
+        watch.progress();
+        for _ in 0..2 {
+            if is_heard {
+                pulse.beat();
+            }
+            pulse.ask();
+            sleep(MS(350)).await;
+        }
+        assert_eq!(watch.elapsed() >= MS(700), is_timed, "{others_ms}, {is_heard}");
+    }
 }

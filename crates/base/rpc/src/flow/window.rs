@@ -3,8 +3,10 @@
 use super::limit::Limit;
 use super::peer::{Peer, Transfer, Turn, Waiter};
 use super::stopwatch::{Phase, Stopwatch};
+use crate::client::Pulse;
+use crate::client::limits::QUICK_PINGS;
 use lakeport_env::Priority;
-use lakeport_types::NodeId;
+use lakeport_types::{DriveId, NodeId};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,6 +34,8 @@ const OUTLIER_MIN_CONGESTED: Duration = Duration::from_secs(3);
 const OUTLIER_FACTOR_CONGESTED: u32 = 32;
 /// Its least latency for writes. Bypassing it costs redundancy, so a link that is merely full must stay below this.
 const OUTLIER_MIN_WRITES: Duration = Duration::from_millis(400);
+/// A peer is also an outlier once its reply to a keepalive is late by this many times the median latency of the others.
+const KEEPALIVE_FACTOR: u32 = 4;
 /// The queue delay is extrapolated to at most this many times the longest wait so far.
 const EXTRAPOLATION_MAX: f64 = 4.0;
 
@@ -73,6 +77,7 @@ struct State {
 pub(crate) struct Permit {
     window: Arc<Window>,
     peer: NodeId,
+    drive: Option<DriveId>,
     turn: Turn,
     delivered: Option<u64>,
     /// Whether it takes room in the window. See [`Peer::track_write`].
@@ -97,6 +102,9 @@ impl Drop for Permit {
             self.window.n_waiting.fetch_sub(1, Ordering::Relaxed);
             return;
         }
+        if let (Some(drive), Some(1..)) = (self.drive, self.delivered) {
+            state.peer(self.peer).record_response(drive, self.turn.1, now);
+        }
         state.finish(self.peer, self.turn.1, self.delivered, now);
         self.window.dispatch(&mut state, now);
         state.report(now);
@@ -117,10 +125,11 @@ impl Window {
         Arc::new(Self { direction, state: Mutex::new(state), n_waiting: AtomicUsize::new(0) })
     }
 
-    /// Waits until a transfer may start, and pauses `watch` meanwhile. Cancel safe.
+    /// Waits until a transfer may start, and pauses `watch` meanwhile. A read names its `drive`. Cancel safe.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         peer: NodeId,
+        drive: Option<DriveId>,
         bytes: u64,
         priority: Priority,
         watch: &Stopwatch,
@@ -135,6 +144,7 @@ impl Window {
         let permit = |turn, is_tracked, has_waited| Permit {
             window: Arc::clone(self),
             peer,
+            drive,
             turn,
             delivered: None,
             is_tracked,
@@ -144,8 +154,8 @@ impl Window {
             let mut state = self.state.lock();
             state.next_id += 1;
             let turn = (now + deferred, state.next_id);
-            let transfer =
-                Transfer { bytes, since: now, delivered: (state.limit.delivered, 0), response };
+            let delivered = (state.limit.delivered, 0);
+            let transfer = Transfer { bytes, since: now, delivered, response, drive };
             // Nobody is overtaken: a peer that has room in both limits has no waiters.
             if state.limit.has_room() && state.peer(peer).limit.has_room() {
                 return permit(turn, state.start(peer, turn.1, transfer, now), false);
@@ -198,6 +208,10 @@ impl Window {
         if is_congested { state.latency } else { Duration::ZERO }
     }
 
+    pub(crate) fn set_pulse(&self, peer: NodeId, pulse: &Arc<Pulse>) {
+        self.state.lock().peer(peer).pulse = Some(Arc::clone(pulse));
+    }
+
     /// Stops comparing other peers with one that is down.
     pub(crate) fn forget_latency(&self, peer: NodeId) {
         self.state.lock().peer(peer).latency = None;
@@ -222,6 +236,11 @@ impl Window {
             state.release_stalled(now);
             state.compare_peers(now);
             self.dispatch(&mut state, now);
+            let probes = state.peers.iter().filter_map(|(node, p)| Some((p.probe(now)?, *node)));
+            let probes: Vec<_> = probes.collect();
+            for (turn, peer) in probes {
+                self.start_waiter(&mut state, peer, turn, now);
+            }
         }
         state
     }
@@ -230,8 +249,13 @@ impl Window {
     fn dispatch(&self, state: &mut State, now: Instant) {
         while self.n_waiting.load(Ordering::Relaxed) > 0
             && let Some((turn, peer)) = state.next_turn()
-            && let Some(waiter) = state.peer(peer).dequeue(turn)
         {
+            self.start_waiter(state, peer, turn, now);
+        }
+    }
+
+    fn start_waiter(&self, state: &mut State, peer: NodeId, turn: Turn, now: Instant) {
+        if let Some(waiter) = state.peer(peer).dequeue(turn) {
             self.n_waiting.fetch_sub(1, Ordering::Relaxed);
             // If the waiter has just gone, its permit frees the room.
             let _ = waiter.start.send(state.start(peer, turn.1, waiter.transfer, now));
@@ -263,6 +287,10 @@ impl State {
     /// Returns whether the transfer is tracked.
     fn start(&mut self, peer: NodeId, id: u64, transfer: Transfer, now: Instant) -> bool {
         let peer = self.peers.entry(peer).or_insert_with(|| Peer::new(self.direction));
+        if peer.is_hung(transfer.drive, now) {
+            // It takes no room, but its permit reports if the drive responds.
+            return true;
+        }
         let tracked = match transfer.response {
             Some(_) => Some(transfer.bytes),
             None => peer.track_write(transfer.bytes, &self.limit, now),
@@ -295,15 +323,18 @@ impl State {
         peer.limit.release(transfer.bytes, now);
     }
 
-    /// A stalled read goes on outside the window. It counts as a slow transfer, in case the link is the cause after all.
+    /// A stalled read goes on outside the window. Unless its drive is the known cause, it counts as a slow transfer.
     fn release_stalled(&mut self, now: Instant) {
         let mut stalled = Vec::new();
-        for (node, peer) in &self.peers {
-            stalled.extend(peer.stalled(now).map(|id| (*node, id)));
+        for (node, peer) in &mut self.peers {
+            let hung = peer.detect_hung_drive(now);
+            let others = peer.stalled(now).filter(|id| !hung.contains(id));
+            stalled.extend(others.map(|id| (*node, id, Some(0))));
+            stalled.extend(hung.into_iter().map(|id| (*node, id, None)));
         }
-        for (peer, id) in stalled {
+        for (peer, id, delivered) in stalled {
             metrics::counter!("lakeport_internode_stalled_reads_total").increment(1);
-            self.finish(peer, id, Some(0), now);
+            self.finish(peer, id, delivered, now);
         }
     }
 
@@ -325,7 +356,12 @@ impl State {
                 };
                 least.max(OUTLIER_FACTOR * *median)
             });
-            peer.is_outlier = peer.worst_latency(now) > peer.outlier_above;
+            // Congestion delays single connections for seconds, but a frozen peer is silent on all of them.
+            let silence = peer.pulse.as_ref().and_then(|pulse| pulse.owing_for());
+            let is_frozen = others.zip(silence).is_some_and(|((median, _), silence)| {
+                silence > QUICK_PINGS.every + KEEPALIVE_FACTOR * CONGESTED.max(*median)
+            });
+            peer.is_outlier = is_frozen || peer.worst_latency(now) > peer.outlier_above;
         }
     }
 

@@ -49,7 +49,7 @@ impl RemoteNode<'_> {
         let request = frame_of(&ask, Bytes::new());
         let (peers, call) = (self.peers, (SERVICE, ASK));
         let answer = match is_bulk {
-            true => peers.fetch(self.node, route, call, request, (bytes, allowed)).await,
+            true => peers.fetch(self.node, route, call, request, (drive.zip(bytes), allowed)).await,
             false => peers.call_aligned(self.node, route, call, request, allowed).await,
         };
         let answer = answer.map_err(|e| e.to_string())?;

@@ -62,7 +62,7 @@ impl RemoteWrite {
         limits: Limits,
     ) -> Self {
         Self {
-            outflow: Outflow::new(Arc::clone(&peers), node, SERVICE, shard.write.counter),
+            outflow: Outflow::new(Arc::clone(&peers), node, (SERVICE, WRITE), shard.write.counter),
             peers,
             node,
             drive,
@@ -88,7 +88,7 @@ impl RemoteWrite {
     async fn open(&mut self) {
         // Unlike small shards, those of one large write are spread over the connections.
         let key = self.shard.write.counter.wrapping_add(self.shard.index.into());
-        self.outflow = Outflow::new(Arc::clone(&self.peers), self.node, SERVICE, key);
+        self.outflow = Outflow::new(Arc::clone(&self.peers), self.node, (SERVICE, WRITE), key);
         let (held, route) = (self.admit_held().await, self.outflow.route());
         let (pieces, waiting) = mpsc::channel(PIECES_AHEAD);
         let later =

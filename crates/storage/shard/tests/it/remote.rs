@@ -6,7 +6,7 @@ use lakeport_rpc::{Authority, Peers, Server, ServerSettings, Services, Tls};
 use lakeport_shard::testing::{MemShards, WriteFault};
 use lakeport_shard::{
     ClusterShards, Error, Limits, LocalShards, Purpose, ShardPlacement, ShardService, ShardStore,
-    suite,
+    ShardWrite, suite,
 };
 use lakeport_types::{
     ClusterId, DriveId, IndexGroupId, NodeId, PlacementGroupId, ShardId, WriteId,
@@ -99,4 +99,42 @@ async fn a_node_that_takes_nothing_holds_the_writer_up() {
     };
     let given_up = tokio::time::timeout(Duration::from_secs(30), given_up);
     given_up.await.expect("the other node lets go of the shard");
+}
+
+/// Appends eight cells to a shard, which stays open. `counter` selects one of the four connections.
+async fn append_cells(
+    store: &ClusterShards,
+    drive: DriveId,
+    counter: u64,
+) -> (Box<dyn ShardWrite>, Result<(), Error>) {
+    let write = WriteId { group: IndexGroupId(0), epoch: 1, incarnation: 1, counter };
+    let place = ShardPlacement { placement_group: PlacementGroupId(1), group_epoch: 1 };
+    let shard = ShardId { write, index: 0 };
+    let mut writer = store.begin(drive, shard, place, Purpose::Client).await.unwrap();
+    for n in 0..8 {
+        let cell = AlignedBuf::zeroed(CELL);
+        let hashes = block_hashes(&write, 0, n * 16, &cell);
+        if let Err(error) = writer.append(cell, hashes).await {
+            return (writer, Err(error));
+        }
+    }
+    (writer, Ok(()))
+}
+
+/// A ping that waited for the HTTP/2 window would pause the deadlines, and keep its room in the node's window.
+#[tokio::test]
+async fn streams_that_fill_a_connection_time_out_and_leave_the_others_usable() {
+    let [hung, healthy] = [1, 2].map(|n| DriveId(Uuid::from_u128(n)));
+    let limits = Limits { append_deadline: Duration::from_secs(2), ..Limits::default() };
+    let (there, store) = far(&[hung, healthy], limits).await;
+    there.write_fault(hung, Some(WriteFault::HangAppend));
+    let writes = async {
+        let blocked = (1..=6).map(|n| append_cells(&store, hung, 4 * n));
+        let still_open = futures::future::join_all(blocked).await;
+        for (_, result) in &still_open {
+            assert!(matches!(result, Err(Error::Deadline { .. })), "{result:?}");
+        }
+        append_cells(&store, healthy, 1).await.1.unwrap();
+    };
+    tokio::time::timeout(Duration::from_secs(45), writes).await.expect("pings pass");
 }
