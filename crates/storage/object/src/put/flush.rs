@@ -8,7 +8,10 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use lakeport_shard::Error as ShardError;
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// The longest pause before the stopwatches are read again. One jumps ahead when its peer is found to be frozen.
+const RECHECK_MAX: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Default)]
 pub(super) struct Flushed {
@@ -27,13 +30,14 @@ pub(super) struct Flushed {
 ///
 /// With the quorum flushed, stragglers go on by themselves: what they write may spare heal some work,
 /// but does not count. They hold memory for as long as a slow drive or node takes, so they end where `room` has
-/// none for so many, and with the write when that fails or its request is dropped.
+/// none for so many, and with the write when that fails or its request is dropped. Those in `streamed` get only
+/// another `straggler_wait`, because the cells that their drive does not take block a connection to its node.
 ///
 /// When so many drives fail that the quorum can't be reached, what the others have flushed is the outcome, as long
 /// as it is `floor` shards: the quorum falls with drives that are found to be down.
 pub(super) async fn collect(
     feeds: Vec<Option<Feed>>,
-    (left_out, slow): (u32, u32),
+    (left_out, slow, streamed): (u32, u32, u32),
     (floor, quorum): (u8, u8),
     straggler_wait: Duration,
     room: impl FnOnce(usize) -> Option<Share>,
@@ -78,7 +82,8 @@ pub(super) async fn collect(
                     if left.is_zero() {
                         break;
                     }
-                    straggler_deadline = Some(Instant::now() + left.max(RECHECK_MIN));
+                    straggler_deadline =
+                        Some(Instant::now() + left.clamp(RECHECK_MIN, RECHECK_MAX));
                     continue;
                 }
             },
@@ -105,8 +110,9 @@ pub(super) async fn collect(
     if !waiting.is_empty()
         && let Some(share) = room(waiting.len())
     {
+        let allowed = if late & streamed == 0 { Duration::MAX } else { straggler_wait };
         tokio::spawn(async move {
-            while waiting.next().await.is_some() {}
+            let _ = timeout(allowed, waiting.count()).await;
             drop(share);
         });
     }

@@ -169,12 +169,21 @@ impl StripeWriter {
         let cells = self.cell_bytes as usize * CELLS_OF_STRAGGLER;
         let budget = self.engine.upload_memory();
         let room = |n: usize| budget.try_take_spare(n * cells);
-        let skipped = (self.left_out, self.slow);
+        let shards = (self.left_out, self.slow, self.streamed());
         let wait = self.straggler_wait;
-        let mut flushed = flush::collect(feeds, skipped, wanted, wait, room).await?;
+        let mut flushed = flush::collect(feeds, shards, wanted, wait, room).await?;
         flushed.late |= self.late;
         flushed.last_failure = flushed.last_failure.or(self.last_failure);
         Ok(Written { layout, roots_hash, flushed })
+    }
+
+    /// Bit i: shard i has several cells and goes to another node.
+    fn streamed(&self) -> u32 {
+        let shards = self.shards.iter().zip(self.group.positions.iter()).enumerate();
+        let streamed = shards.filter(|(_, (shard, position))| {
+            shard.len > u64::from(self.cell_bytes) && !self.store.is_here(position.drive)
+        });
+        streamed.fold(0, |bits, (index, _)| bits | 1 << index)
     }
 
     /// The drives that hold or may hold something of this write.

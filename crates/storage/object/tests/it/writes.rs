@@ -200,6 +200,22 @@ async fn a_drive_that_is_always_late_is_not_waited_for() {
     assert!(put(1).await >= wait / 2, "it is waited for");
 }
 
+/// The cells that a hung drive does not take block a connection that the other drives of its node need.
+#[tokio::test(start_paused = true)]
+async fn a_late_shard_is_cancelled_only_if_it_is_large_and_remote() {
+    for (is_far, size, n_open) in [(true, 8 * MIB, 0), (true, 100_000, 1), (false, 8 * MIB, 1)] {
+        let world = Shape::new(4, 2).build().await;
+        if is_far {
+            world.shards.set_far(world.drives[5]);
+        }
+        world.shards.write_fault(world.drives[5], Some(WriteFault::HangFinish));
+        world.put("o", &pattern(1, size)).await.unwrap();
+        tokio::time::sleep(2 * Settings::default().straggler_wait).await;
+        assert_eq!(world.shards.open_writers(), n_open, "{is_far}, {size}");
+        assert_eq!(backlog(&world).await, 1 << 5);
+    }
+}
+
 /// Shards that nobody waits for hold memory until their drives have taken them.
 #[tokio::test(start_paused = true)]
 async fn late_shards_take_a_bounded_amount_of_memory() {
