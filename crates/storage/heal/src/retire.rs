@@ -10,6 +10,9 @@
 //! A group that is empty behind the fence stays empty, because a write without a holder never gets
 //! one again. An index group that is added later needs no fence: a node that knows of it also knows
 //! that these groups are closed. Each step can be repeated, so a new leader starts over.
+//!
+//! `lakeport recover` can roll control state back to before an expansion and leave the index groups
+//! as they are. Each index leader therefore removes the fences of groups that are open.
 
 use crate::grace::Space;
 use crate::healer::Shared;
@@ -19,7 +22,7 @@ use lakeport_metadata::control::{ClusterMap, RETIRED_LAYOUTS};
 use lakeport_object::Error;
 use lakeport_object::maintenance::BegunWrites;
 use lakeport_proto::control::{RetirePlacementGroups, command, outcome};
-use lakeport_types::PlacementGroupId;
+use lakeport_types::{IndexGroupId, PlacementGroupId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,13 +46,55 @@ struct Fencing {
     is_done: bool,
 }
 
+/// The index groups that are known to have none of the open placement groups fenced.
+#[derive(Default)]
+struct Unfenced {
+    open: Vec<PlacementGroupId>,
+    homes: BTreeSet<IndexGroupId>,
+}
+
 impl Shared {
     pub(crate) async fn retire_layouts(self: Arc<Self>, task: Task) {
         task.allow_long_rounds();
-        let mut fencing = None;
+        let (mut fencing, mut unfenced) = (None, Unfenced::default());
         loop {
-            task.round_after(POLL_EVERY, self.retire_round(&mut fencing)).await;
+            let round = async {
+                let reopened = self.reopen_round(&mut unfenced).await;
+                self.retire_round(&mut fencing).await.and(reopened)
+            };
+            task.round_after(POLL_EVERY, round).await;
         }
+    }
+
+    /// Checks once after a start, which every recovery needs, and once after an expansion, which may
+    /// reuse the ids of a layout that was rolled back.
+    async fn reopen_round(&self, unfenced: &mut Unfenced) -> Result<(), Failure> {
+        let (_, map) = self.control(Freshness::Confirmed).await?;
+        let open = map.placement_groups.values().filter(|group| group.open);
+        let open: Vec<_> = open.map(|group| group.id).collect();
+        let has_fences = map.cluster.feature_level >= RETIRED_LAYOUTS;
+        let Some(first) = open.first().copied().filter(|_| has_fences) else {
+            return Ok(());
+        };
+        if open != unfenced.open {
+            *unfenced = Unfenced { open, homes: BTreeSet::new() };
+        }
+        for home in map.index_groups.keys() {
+            if unfenced.homes.contains(home) || !self.duties.tends(*home) {
+                continue;
+            }
+            let n = self.engine.reopen_groups(*home, first).await?;
+            if n == 0 {
+                unfenced.homes.insert(*home);
+            } else {
+                tracing::warn!(
+                    group = home.0,
+                    n,
+                    "reopened placement groups after a rollback of control state"
+                );
+            }
+        }
+        Ok(())
     }
 
     async fn retire_round(&self, fencing: &mut Option<Fencing>) -> Result<(), Failure> {

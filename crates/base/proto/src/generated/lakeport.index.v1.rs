@@ -356,7 +356,7 @@ pub struct Command {
     pub source: ::core::option::Option<RequestSource>,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 230, 50, 51, 52, 53, 54, 55, 151, 280, 300, 301, 302, 303, 340, 530, 460"
+        tags = "10, 11, 12, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 230, 50, 51, 52, 53, 54, 55, 151, 280, 300, 301, 302, 303, 340, 530, 531, 460"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -446,9 +446,12 @@ pub mod command {
         /// feature level 14
         #[prost(message, tag = "340")]
         ReleaseRetained(super::ReleaseRetained),
-        /// no new write in them, ever; feature level 17
+        /// no new write in them; feature level 17
         #[prost(message, tag = "530")]
         FenceGroups(super::PlacementGroups),
+        /// lowers each fence to `group_epoch` if it is closed at `revision`; feature level 17
+        #[prost(message, tag = "531")]
+        ReopenGroups(super::PlacementFences),
         /// feature level 16
         #[prost(message, tag = "460")]
         Window(super::WindowCommand),
@@ -907,6 +910,22 @@ pub struct FencePlacement {
     #[prost(uint64, tag = "2")]
     pub group_epoch: u64,
 }
+/// The row of a fence.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlacementFence {
+    #[prost(uint32, tag = "1")]
+    pub placement_group: u32,
+    #[prost(uint64, tag = "2")]
+    pub group_epoch: u64,
+    /// counts the commands that it got while it was closed; feature level 17
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlacementFences {
+    #[prost(message, repeated, tag = "1")]
+    pub fences: ::prost::alloc::vec::Vec<PlacementFence>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlacementGroups {
     #[prost(uint32, repeated, tag = "1")]
@@ -1065,7 +1084,7 @@ pub struct Refused {
 pub struct Query {
     #[prost(
         oneof = "query::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 230, 10, 11, 12, 13, 15, 280, 300, 301, 302, 303, 340, 341, 530, 460, 342"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 230, 10, 11, 12, 13, 15, 280, 300, 301, 302, 303, 340, 341, 530, 531, 460, 342"
     )]
     pub kind: ::core::option::Option<query::Kind>,
 }
@@ -1127,6 +1146,9 @@ pub mod query {
         /// Occupied; feature level 17
         #[prost(message, tag = "530")]
         FindOccupied(super::PlacementGroups),
+        /// from this placement group on; a page of PlacementFences; feature level 17
+        #[prost(uint32, tag = "531")]
+        ListClosedFences(u32),
         /// feature level 16
         #[prost(message, tag = "460")]
         MeasureWindows(super::MeasureWindows),
@@ -1329,7 +1351,7 @@ pub struct ListBodies {
 pub struct Answer {
     #[prost(
         oneof = "answer::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 280, 281, 282, 283, 284, 300, 301, 302, 340, 341, 460, 530, 20"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 280, 281, 282, 283, 284, 300, 301, 302, 340, 341, 460, 530, 531, 20"
     )]
     pub kind: ::core::option::Option<answer::Kind>,
 }
@@ -1387,6 +1409,8 @@ pub mod answer {
         Windows(super::WindowUsage),
         #[prost(message, tag = "530")]
         Occupied(super::Occupied),
+        #[prost(message, tag = "531")]
+        ClosedFences(super::PlacementFences),
         /// read at its source: it is not there
         #[prost(message, tag = "20")]
         Missing(super::Missing),

@@ -68,6 +68,7 @@ pub(crate) fn index_command_grows(command: &index::command::Kind) -> bool {
         | Kind::MarkHealed(_)
         | Kind::FencePlacement(_)
         | Kind::FenceGroups(_)
+        | Kind::ReopenGroups(_)
         | Kind::SetObjectLock(_)
         | Kind::CountUsage(_)
         | Kind::RepairTimes(_)

@@ -330,3 +330,29 @@ async fn orphans_are_freed_in_a_group_that_was_retired_during_a_move() {
     world.run(2 * MINUTE).await;
     assert!(world.shards.all_shards().is_empty());
 }
+
+/// The index remembers two expansions that a recovery has removed from control state.
+#[tokio::test(start_paused = true)]
+async fn groups_that_are_open_after_a_rollback_take_writes_again() {
+    let world = World::new(Settings::default()).await;
+    let fenced: Vec<_> = FORMER.chain(NEW).map(PlacementGroupId).collect();
+    let homes: Vec<_> = world.map().await.index_groups.keys().copied().collect();
+    for home in &homes {
+        world.engine.fence_groups(*home, &fenced).await.unwrap();
+    }
+    let body = pattern(1, CHUNK);
+    let refused = world.engine.put(put_request(&world.bucket, "a"), body_of(body.clone())).await;
+    assert!(refused.is_err());
+    world.run(MINUTE).await;
+    world.put("a", &body).await;
+
+    world.expand(NEW).await;
+    world.run(20 * MINUTE).await;
+    world.put("b", &body).await;
+    assert_eq!(n_former(&world).await, 0);
+    assert!(world.get("a").await.unwrap() == body);
+    for home in homes {
+        let n_reopened = world.engine.reopen_groups(home, fenced[0]).await.unwrap();
+        assert_eq!(n_reopened, 0, "the fences of retired groups stay");
+    }
+}

@@ -91,7 +91,7 @@ impl Engine {
         })
     }
 
-    /// Makes an index group refuse all new writes in these placement groups, for good. Needs
+    /// Makes an index group refuse all new writes in these placement groups. Needs
     /// feature level 17. It is safe to repeat.
     pub fn fence_groups<'a>(
         &'a self,
@@ -107,6 +107,48 @@ impl Engine {
                 }
             }
             Ok(())
+        })
+    }
+
+    /// Undoes [`Self::fence_groups`] for the placement groups from `from` on that are open on the map.
+    /// Returns how many it found; repeat it until there are none. Needs feature level 17.
+    pub fn reopen_groups(
+        &self,
+        home: IndexGroupId,
+        from: PlacementGroupId,
+    ) -> BoxFuture<'_, Result<usize, Error>> {
+        Box::pin(async move {
+            let (mut from, mut n_found) = (from.0, 0);
+            loop {
+                let ask = query::Kind::ListClosedFences(from);
+                let closed = match self.metadata().query_index(home, ask).await? {
+                    answer::Kind::ClosedFences(page) => page.fences,
+                    other => return Err(Error::unexpected("ClosedFences", &other)),
+                };
+                let Some(last) = closed.last() else {
+                    return Ok(n_found);
+                };
+                from = last.placement_group + 1;
+                // The map is read after the fences. A group that is closed later still gets a new
+                // fence, whose revision the command does not match.
+                let map = self.map(Freshness::Linearizable).await?;
+                let mut open = Vec::new();
+                for fence in closed {
+                    let group = map.placement_groups.get(&PlacementGroupId(fence.placement_group));
+                    if let Some(group) = group.filter(|group| group.open) {
+                        open.push(index::PlacementFence { group_epoch: group.epoch, ..fence });
+                    }
+                }
+                n_found += open.len();
+                for fences in open.chunks(GROUPS_AT_ONCE) {
+                    let fences = index::PlacementFences { fences: fences.to_vec() };
+                    let reopen = command::Kind::ReopenGroups(fences);
+                    match self.metadata().propose_index(home, reopen).await? {
+                        outcome::Kind::Done(_) => {}
+                        other => return Err(Error::unexpected("Done", &other)),
+                    }
+                }
+            }
         })
     }
 

@@ -44,6 +44,7 @@ mod versions;
 mod window;
 
 pub(super) use housekeeping::run as housekeeping;
+pub(super) use placement_fence::CLOSED;
 pub(super) use tx::{Step, Stop, Tx, load_group};
 
 use crate::ApplyError;
@@ -83,7 +84,8 @@ pub(super) fn run(tx: &mut Tx<'_, '_>, command: Command) -> Step<Outcome> {
         Command::Range(c) => ranges::apply(tx, c),
         Command::MoveBody(c) => move_body::apply(tx, c),
         Command::FencePlacement(c) => placement_fence::raise(tx, &c),
-        Command::FenceGroups(c) => Ok(placement_fence::close(tx, &c)),
+        Command::FenceGroups(c) => placement_fence::close(tx, &c),
+        Command::ReopenGroups(c) => placement_fence::reopen(tx, &c),
         Command::ChangeLog(c) => change_log::apply(tx, c),
         Command::Role(c) => Ok(replica::set_role(tx, c)),
         Command::ReplicateBucket(c) => replica::bucket(tx, c),

@@ -8,22 +8,38 @@
 use super::{Step, Stop, Tx};
 use crate::index::keys;
 use lakeport_proto::index::outcome::Kind as Outcome;
-use lakeport_proto::index::{Done, FencePlacement, PlacementGroups, Reason, Striped};
+use lakeport_proto::index::{
+    Done, FencePlacement, PlacementFence, PlacementFences, PlacementGroups, Reason, Striped,
+};
 
 /// A fence that no epoch reaches.
-const CLOSED: u64 = u64::MAX;
+pub(crate) const CLOSED: u64 = u64::MAX;
 
-pub(super) fn close(tx: &mut Tx<'_, '_>, c: &PlacementGroups) -> Outcome {
+pub(super) fn close(tx: &mut Tx<'_, '_>, c: &PlacementGroups) -> Step<Outcome> {
     for placement_group in c.ids.iter().copied() {
-        let row = FencePlacement { placement_group, group_epoch: CLOSED };
-        tx.put(keys::placement_fence(placement_group), &row);
+        raise(tx, &FencePlacement { placement_group, group_epoch: CLOSED })?;
     }
-    Outcome::Done(Done {})
+    Ok(Outcome::Done(Done {}))
 }
 
 pub(super) fn raise(tx: &mut Tx<'_, '_>, c: &FencePlacement) -> Step<Outcome> {
-    if c.group_epoch > fence_of(tx, c.placement_group)? {
-        tx.put(keys::placement_fence(c.placement_group), c);
+    let (key, row) = (keys::placement_fence(c.placement_group), fence_of(tx, c.placement_group)?);
+    if row.group_epoch == CLOSED {
+        tx.put(key, &PlacementFence { revision: row.revision + 1, ..row });
+    } else if c.group_epoch > row.group_epoch {
+        tx.put(key, &PlacementFence { group_epoch: c.group_epoch, ..row });
+    }
+    Ok(Outcome::Done(Done {}))
+}
+
+/// Skips a fence that got any command since the proposer read it, so a delayed or repeated command undoes no later one.
+pub(super) fn reopen(tx: &mut Tx<'_, '_>, c: &PlacementFences) -> Step<Outcome> {
+    for fence in &c.fences {
+        let row = fence_of(tx, fence.placement_group)?;
+        if row.group_epoch == CLOSED && row.revision == fence.revision {
+            let reopened = PlacementFence { revision: row.revision + 1, ..*fence };
+            tx.put(keys::placement_fence(fence.placement_group), &reopened);
+        }
     }
     Ok(Outcome::Done(Done {}))
 }
@@ -31,7 +47,7 @@ pub(super) fn raise(tx: &mut Tx<'_, '_>, c: &FencePlacement) -> Step<Outcome> {
 /// Refuses a new write that was last checked against a map older than the fence.
 pub(super) fn check(tx: &Tx<'_, '_>, write: &Striped) -> Step<()> {
     let (group, epoch) = (write.placement_group, write.group_epoch);
-    let fence = fence_of(tx, group)?;
+    let fence = fence_of(tx, group)?.group_epoch;
     if fence == CLOSED {
         let detail =
             format!("a new layout replaced placement group {group} during the write; retry");
@@ -49,8 +65,8 @@ pub(super) fn check(tx: &Tx<'_, '_>, write: &Striped) -> Step<()> {
     Ok(())
 }
 
-fn fence_of(tx: &Tx<'_, '_>, placement_group: u32) -> Step<u64> {
+fn fence_of(tx: &Tx<'_, '_>, placement_group: u32) -> Step<PlacementFence> {
     let key = keys::placement_fence(placement_group);
-    let row: Option<FencePlacement> = tx.get(&key, "placement fence row")?;
-    Ok(row.map_or(0, |row| row.group_epoch))
+    let row: Option<PlacementFence> = tx.get(&key, "placement fence row")?;
+    Ok(row.unwrap_or(PlacementFence { placement_group, group_epoch: 0, revision: 0 }))
 }

@@ -2,17 +2,19 @@
 
 use super::missing;
 use crate::ApplyError;
-use crate::index::apply::load_group;
+use crate::index::apply::{CLOSED, load_group};
 use crate::index::keys::{self, table};
 use crate::index::limits::{MAX_CHECKED_WRITES, MAX_INTERNAL_PAGE, SCAN_BUDGET_ROWS};
 use crate::index::rows::{incarnation_rows, read_message, scan_from, scan_prefix};
 use lakeport_kv::Rows;
 use lakeport_proto::index::answer::Kind as AnswerKind;
 use lakeport_proto::index::{
-    CheckWrites, Garbage, GarbagePage, ListDegraded, ListGarbage, Occupied, PlacementGroups,
-    Reason, Reference, ReferencePage, ScanReferences, Status, WriteState, WriteStates,
+    CheckWrites, Garbage, GarbagePage, ListDegraded, ListGarbage, Occupied, PlacementFence,
+    PlacementFences, PlacementGroups, Reason, Reference, ReferencePage, ScanReferences, Status,
+    WriteState, WriteStates,
 };
 use lakeport_types::{IndexGroupId, WriteId};
+use prost::Message;
 
 const WHAT: &str = "write row";
 
@@ -94,6 +96,23 @@ pub(super) fn find_occupied(
         }
     }
     Ok(AnswerKind::Occupied(found))
+}
+
+/// A page of the closed fences from a placement group on. Only the last page is empty.
+pub(super) fn closed_fences(rows: &dyn Rows, from: u32) -> Result<AnswerKind, ApplyError> {
+    let mut fences = Vec::new();
+    for row in scan_from(rows, &keys::placement_fence(from), &[table::PLACEMENT_FENCE]) {
+        let (key, value) = row?;
+        let fence = PlacementFence::decode(&value[..])
+            .map_err(|_| ApplyError::corrupt_row("placement fence row", &key))?;
+        if fence.group_epoch == CLOSED {
+            fences.push(fence);
+        }
+        if fences.len() == MAX_INTERNAL_PAGE {
+            break;
+        }
+    }
+    Ok(AnswerKind::ClosedFences(PlacementFences { fences }))
 }
 
 /// Referenced writes that lack shards, wherever they lie.

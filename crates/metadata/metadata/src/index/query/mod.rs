@@ -55,6 +55,7 @@ pub(super) fn run(
         QueryKind::PartsOfRange(q) => parts::of_range(rows, &q).map(encode),
         QueryKind::ListGarbage(q) => maintenance::list_garbage(rows, &q).map(encode),
         QueryKind::ScanReferences(q) => maintenance::scan_references(rows, &q).map(encode),
+        QueryKind::ListClosedFences(from) => maintenance::closed_fences(rows, from).map(encode),
         QueryKind::FindOccupied(q) => maintenance::find_occupied(rows, &q).map(encode),
         QueryKind::ListAtRisk(q) => at_risk::run(rows, &q).map(encode),
         QueryKind::ListDegraded(q) => maintenance::list_degraded(rows, &q).map(encode),

@@ -165,3 +165,35 @@ fn a_fenced_placement_group_stays_empty_once_its_last_holder_is_gone() {
     g.delete("b", "");
     assert!(occupied(&g).is_empty());
 }
+
+#[test]
+fn reopening_a_placement_group_undoes_no_later_fence() {
+    let mut g = Group::new();
+    let write = Striped { group_epoch: 3, ..g.write() };
+    let placement_group = write.placement_group;
+    let close = Command::FenceGroups(PlacementGroups { ids: vec![placement_group] });
+    let raise = Command::FencePlacement(FencePlacement { placement_group, group_epoch: 3 });
+    let reopening = |g: &Group| match g.query(query::Kind::ListClosedFences(0)) {
+        Answer::ClosedFences(mut page) => {
+            page.fences[0].group_epoch = 3;
+            Command::ReopenGroups(page)
+        }
+        answer => panic!("{answer:?}"),
+    };
+    g.ok(close.clone());
+    for meanwhile in [vec![reopening(&g), close.clone()], vec![close], vec![raise]] {
+        let delayed = reopening(&g);
+        for command in meanwhile {
+            g.ok(command);
+        }
+        g.ok(delayed);
+        let put = Command::CommitVersion(g.put_command("a", "e", &write));
+        g.refused(put, Reason::BelowFence);
+    }
+
+    g.ok(reopening(&g));
+    let stale = g.put_command("a", "e", &Striped { group_epoch: 2, ..write.clone() });
+    g.refused(Command::CommitVersion(stale), Reason::BelowFence);
+    let put = g.put_command("a", "e", &write);
+    g.ok(Command::CommitVersion(put));
+}
