@@ -355,3 +355,12 @@ fn fenced_placement_groups_give_the_recorded_rows() {
         assert_history("index-fenced-groups.txt", vec![command::Kind::FenceGroups(groups)]);
     assert!(tables.contains(&0x03));
 }
+
+#[test]
+fn reopened_placement_groups_give_the_recorded_rows() {
+    use lakeport_proto::index::{PlacementFence, PlacementFences, PlacementGroups};
+    let close = command::Kind::FenceGroups(PlacementGroups { ids: vec![1, 2] });
+    let fences = vec![PlacementFence { placement_group: 1, group_epoch: 3, revision: 1 }];
+    let reopen = command::Kind::ReopenGroups(PlacementFences { fences });
+    assert_history("index-reopened-groups.txt", vec![close.clone(), close, reopen]);
+}
