@@ -402,7 +402,7 @@ def string_that_became_binary(lake):
 def test_refusal_names_file_column_and_a_command_that_cures_it(lake, cli, make):
     table, column, expected = make(lake)
     is_shared, said = lake.check(table)
-    assert not is_shared and f"'{column}'" in said and f"'{table.location()}/" in said, said
+    assert is_shared and "only Iceberg clients" in said and f"'{column}'" in said and f"'{table.location()}/" in said, said
     run_remedy(cli, said)
     assert_both_formats(lake.share(table), expected)
 

@@ -316,10 +316,10 @@ def test_columns_that_recipients_cannot_read(lake, shared, cli):
     table = catalog.create_table("n.strange", schema)
     table.append(rows_for(table, {"id": 1, "at": None, "key": uuid.uuid4().bytes}))
     spec = f"strange:uniform:{warehouse}:n:strange"
-    refused = cli.run("table", "share", "create", "it/strange", "s", spec)
-    assert refused.returncode != 0
-    said = refused.stdout + refused.stderr
-    assert "'at' (time)" in said and "'key' (uuid)" in said and f"use {spec}:readable" in said, said
+    created = cli.run("table", "share", "create", "it/strange", "s", spec)
+    cli("table", "share", "remove", "it/strange")
+    said = created.stdout + created.stderr
+    assert "'at' (time)" in said and "'key' (uuid)" in said and "only Iceberg clients" in said, said
     profile = shared(f"{spec}:readable")
     assert content(delta_sharing.load_as_pandas(profile.table("strange"))) == (["id"], {1: {"id": 1}})
 

@@ -145,7 +145,8 @@ impl Source {
         })
     }
 
-    /// The report on an Iceberg table that Delta can't express, if its spec accepts that Delta Sharing clients get less.
+    /// The report on an Iceberg table that Delta can't express. Unless its types or the layout of its files are
+    /// the cause, it may be damaged, and its spec must accept that.
     fn for_iceberg_clients(
         &self,
         error: &Error,
@@ -154,11 +155,14 @@ impl Source {
         let (TableSource::Uniform(source), Some(state), true) = (
             &self.table,
             &self.state,
-            matches!(error, Error::Unsupported { .. }) && !lakeport_table_read::needs_view(options),
+            matches!(error, Error::Unsupported { .. } | Error::UnreadableColumns { .. })
+                && !lakeport_table_read::needs_view(options),
         ) else {
             return Err(self.unreadable(error));
         };
-        if !source.leave_out_columns {
+        let is_valid = matches!(error, Error::UnreadableColumns { .. })
+            || error.to_string().contains(&Code::RewriteNeeded.advice());
+        if !is_valid && !source.leave_out_columns {
             return Err(self.unreadable(error).with_remedy(format!(
                 "to share it as it is, with Iceberg clients only, use {}",
                 lakeport_diagnostics::shell_word(&format!(

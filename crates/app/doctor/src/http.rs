@@ -15,8 +15,8 @@ use url::Url;
 const READ_TIME: Duration = Duration::from_secs(90);
 /// Largest response that is read whole, and longest line of a streamed one.
 pub(crate) const BODY_MAX: usize = 16 << 20;
-/// Characters of a server's message that are quoted.
-const QUOTE_MAX: usize = 600;
+/// Characters of a server's message that are quoted. A remedy can follow the paths of two files.
+const QUOTE_MAX: usize = 3_000;
 /// Retries after 429 and 503, as Spark makes them, and the longest wait before one.
 const RETRIES: usize = 3;
 const RETRY_WAIT_MAX_S: u64 = 5;

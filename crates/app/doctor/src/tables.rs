@@ -32,7 +32,7 @@ struct Client {
 const CLIENTS: [Client; 5] = [
     Client {
         name: "Spark",
-        capabilities: "responseformat=delta,parquet;readerfeatures=deletionvectors,columnmapping,timestampntz,typewidening,varianttype",
+        capabilities: "responseformat=delta,parquet;readerfeatures=deletionvectors,columnmapping,timestampntz,typewidening,varianttype,variantshredding,geospatial",
         agent: None,
     },
     Client {
@@ -165,14 +165,23 @@ async fn check_table(
     }
     let Some(listed) = listed else {
         if let Some((_, failure)) = refusals.first() {
-            let skipped = needs_recipient(check, session, failure);
-            run.add(skipped.unwrap_or_else(|| unreadable(check, table, failure)));
+            report_refused(session, (check, table), failure, run).await;
         }
         return;
     };
     let iceberg = load_as_iceberg(session, table).await;
-    if matches!(iceberg, Some(Ok(()))) {
+    // Only the Iceberg endpoint reads every footer. Delta Sharing clients get the same files.
+    if matches!(&iceberg, Some(Err(failure)) if failure.to_string().contains("Spark's legacy calendar"))
+    {
+        readers.retain(|client| *client == "Spark");
+        run.add(check.warning(
+            "its early dates are in Spark's legacy calendar, and other clients read them shifted",
+            format!("have the server convert them: {}", table.update("--rewrite on")),
+        ));
+    }
+    if let Some(Ok(loaded)) = &iceberg {
         readers.push("Iceberg clients");
+        check_types((check, table), loaded, run);
     }
     if !readers.is_empty() {
         run.add(check.ok(format!("readable by {}", readers.join(", "))));
@@ -204,6 +213,51 @@ async fn check_table(
     if let Some((url, size)) = &listed.first {
         files::check_read(session, Check("range", &name), (url, *size), hosts, run).await;
     }
+}
+
+/// Iceberg clients announce no types, so the server can't refuse those that fail on a table's metadata.
+fn check_types((check, table): (Check<'_>, &Table), loaded: &Value, run: &mut Run<'_>) {
+    let schemas = loaded["metadata"]["schemas"].to_string();
+    let is_used = |name: &&str| {
+        let mut places = ["type", "element", "key", "value"].into_iter();
+        places.any(|place| schemas.contains(&format!(r#""{place}":"{name}"#)))
+    };
+    let used = Vec::from_iter(["variant", "geometry", "geography"].into_iter().filter(is_used));
+    if !used.is_empty() {
+        run.add(check.warning(
+            format!(
+                "it uses {}, on which clients such as PyIceberg and Spark 3 fail",
+                used.join(", ")
+            ),
+            format!("to give them JSON text and WKB: {}", table.update("--rewrite on")),
+        ));
+    }
+}
+
+/// Reports on a table that no Delta Sharing client can read.
+async fn report_refused(
+    session: &Session<'_>,
+    (check, table): (Check<'_>, &Table),
+    failure: &Failure,
+    run: &mut Run<'_>,
+) {
+    // A table with missing or encrypted files loads too, so the refusal must be one that concerns only Delta.
+    let is_about_delta = failure.status() == Some(400)
+        && [Code::RewriteNeeded.advice().as_str(), "recipients can", "apart from case"]
+            .iter()
+            .any(|words| failure.to_string().contains(words));
+    if is_about_delta && matches!(load_as_iceberg(session, table).await, Some(Ok(_))) {
+        run.add(check.ok("readable by Iceberg clients"));
+        let remedy = match failure.to_string().contains(&Code::RewriteNeeded.advice()) {
+            true => format!("have the server rewrite its files: {}", table.update("--rewrite on")),
+            false => "these recipients need an Iceberg client, unless the message has a remedy"
+                .to_owned(),
+        };
+        run.add(check.warning(format!("not readable by Delta Sharing clients: {failure}"), remedy));
+        return;
+    }
+    let skipped = needs_recipient(check, session, failure);
+    run.add(skipped.unwrap_or_else(|| unreadable(check, table, failure)));
 }
 
 /// The finding about a table whose filter needs what only a recipient's own token has.
@@ -340,7 +394,7 @@ impl Listed {
 }
 
 /// Loads the table from the share's Iceberg catalog; `None` if the profile names none.
-async fn load_as_iceberg(session: &Session<'_>, table: &Table) -> Option<Result<(), Failure>> {
+async fn load_as_iceberg(session: &Session<'_>, table: &Table) -> Option<Result<Value, Failure>> {
     let same_host = |url: &&url::Url| url.origin() == session.profile.endpoint.origin();
     let base = session.profile.iceberg_endpoint.as_ref().filter(same_host)?;
     let load = async {
@@ -351,7 +405,10 @@ async fn load_as_iceberg(session: &Session<'_>, table: &Table) -> Option<Result<
         let mut path = vec!["v1"];
         path.extend(prefix.split('/'));
         path.extend(["namespaces", &table.schema, "tables", &table.name]);
-        send(session.get(below(base, &path))).await.map(drop)
+        let mut url = below(base, &path);
+        url.set_query(Some("snapshots=refs"));
+        // A table loads even if its metadata is too large to be examined here.
+        Ok(json(send(session.get(url)).await?).await.unwrap_or_default())
     };
     Some(load.await)
 }

@@ -6,8 +6,8 @@ use arrow::datatypes::{DataType, Fields, TimeUnit};
 use arrow::error::ArrowError;
 use lakeport_table_read::delta_schema::{Field, Kind};
 use lakeport_table_read::matching::{Matcher, Rule, children, field_id};
+use lakeport_table_read::variant::unshred;
 use lakeport_table_write::arrays::{child_arrays, with_children};
-use lakeport_table_write::variant::unshred;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -104,6 +104,11 @@ pub(crate) fn primitive(stored: &ArrayRef, target: &DataType) -> Option<ArrayRef
             let midnights = cast(stored, &D::Timestamp(TimeUnit::Microsecond, None))?;
             primitive(&midnights, target)
         }
+        (D::Timestamp(TimeUnit::Nanosecond, zone), D::Utf8) => {
+            let times = stored.as_primitive::<arrow::datatypes::TimestampNanosecondType>().iter();
+            let texts = times.map(|nanos| Some(text_of_nanos(nanos?, zone.is_some())));
+            Some(Arc::new(texts.collect::<StringArray>()))
+        }
         (D::FixedSizeBinary(16), D::Utf8) => {
             let text = |bytes: &[u8]| Some(Uuid::from_slice(bytes).ok()?.to_string());
             let uuids = stored.as_fixed_size_binary().iter();
@@ -123,6 +128,12 @@ pub(crate) fn primitive(stored: &ArrayRef, target: &DataType) -> Option<ArrayRef
         | (D::Utf8 | D::FixedSizeBinary(_), D::Binary) => cast(stored, target),
         _ => None,
     }
+}
+
+/// A nanosecond timestamp, which Delta lacks, in ISO 8601. It always has nine decimals, so texts sort as their values do.
+pub(crate) fn text_of_nanos(nanos: i64, is_utc: bool) -> String {
+    let time = chrono::DateTime::from_timestamp_nanos(nanos).format("%Y-%m-%dT%H:%M:%S%.9f");
+    format!("{time}{}", if is_utc { "Z" } else { "" })
 }
 
 /// A partition value of a Delta table, as one row. Times without a zone are in UTC.

@@ -2,6 +2,7 @@
 
 use crate::convert;
 use arrow::array::{ArrayRef, AsArray, Time64MicrosecondArray};
+use arrow::compute::kernels::cast_utils::string_to_timestamp_nanos;
 use arrow::datatypes::DataType;
 use lakeport_iceberg_format::{ColumnType, Schema};
 use lakeport_table_read::delta_schema::Field;
@@ -19,6 +20,9 @@ const SPARK_TYPE: &str = "__CHAR_VARCHAR_TYPE_STRING";
 pub(super) enum SourceType {
     Uuid,
     Time,
+    Nanos {
+        is_utc: bool,
+    },
     /// `CHAR(n)`, whose trailing spaces do not count.
     Char,
 }
@@ -49,6 +53,8 @@ impl SourceType {
             _ if !field.is("string") => None,
             (Some("uuid"), _) => Some(Self::Uuid),
             (Some("time"), _) => Some(Self::Time),
+            (Some("timestamp_ns"), _) => Some(Self::Nanos { is_utc: false }),
+            (Some("timestamptz_ns"), _) => Some(Self::Nanos { is_utc: true }),
             (_, Some(name)) if name.starts_with("char(") => Some(Self::Char),
             _ => None,
         }
@@ -63,6 +69,15 @@ impl SourceType {
                 let text = convert::primitive(&(Arc::new(time) as ArrayRef), &DataType::Utf8)?;
                 Some(text.as_string::<i32>().value(0).to_owned())
             }
+            Self::Nanos { is_utc } => {
+                let time = text.get(11..).unwrap_or_default();
+                let has_zone = time.contains(|c: char| !c.is_ascii_digit() && c != ':' && c != '.');
+                let fraction = time.split_once('.').map_or("", |(_, fraction)| fraction);
+                let n_decimals = fraction.bytes().take_while(u8::is_ascii_digit).count();
+                let nanos = string_to_timestamp_nanos(text).ok()?;
+                (n_decimals <= 9 && (is_utc || !has_zone))
+                    .then(|| convert::text_of_nanos(nanos, is_utc))
+            }
             Self::Char => Some(text.trim_end_matches(' ').to_owned()),
         }
     }
@@ -71,6 +86,9 @@ impl SourceType {
         match self {
             Self::Uuid => "a UUID such as '123e4567-e89b-12d3-a456-426614174000'",
             Self::Time => "a time of day such as '12:00:00', in microseconds at most",
+            Self::Nanos { .. } => {
+                "a string such as '2026-01-31 12:00:00.123456789', in the years 1678 to 2261"
+            }
             Self::Char => "a string in single quotes",
         }
     }

@@ -4,6 +4,7 @@ use super::layout::{Layout, Naming};
 use super::names::NameHistory;
 use super::stats::StatsColumn;
 use crate::error::Error;
+use crate::geospatial::GeoType;
 use crate::snapshot::{TableMetadata, TableProtocol};
 use lakeport_diagnostics::Code;
 use lakeport_iceberg_format::{
@@ -33,8 +34,10 @@ pub(super) struct Translation<'a> {
     /// Whether columns that recipients can't read are left out instead of refused.
     pub(crate) leaves_out: bool,
     pub(crate) has_deletes: bool,
-    /// Whether files are rewritten so that UUIDs and times become strings, fixed-length bytes binary, and variants structs.
+    /// Whether files are rewritten so that UUIDs and times become strings, and fixed-length bytes binary.
     pub(crate) converts: bool,
+    /// Whether variants and geospatial columns count as readable, though only some clients know them.
+    pub(crate) allows_newer_types: bool,
 }
 
 impl Translation<'_> {
@@ -81,11 +84,18 @@ impl Translation<'_> {
             configuration,
             ..TableMetadata::default()
         };
+        let has = |is_wanted: fn(&str) -> bool| {
+            let mut shared = columns.iter().filter(|c| walk.shared.contains(&c.id));
+            shared.any(|c| matches!(c.kind, ColumnType::Simple(name) if is_wanted(name)))
+        };
         Ok(Translated {
             protocol: protocol(&[
                 ("columnMapping", self.layout.naming != Naming::Plain),
                 ("deletionVectors", self.has_deletes),
                 ("timestampNtz", has_local_times),
+                ("variantType", has(|name| name.eq_ignore_ascii_case("variant"))),
+                ("variantShredding", self.layout.has_shredded_variants),
+                ("geospatial", has(|name| GeoType::parse(name).is_some())),
             ]),
             metadata,
             stats,
@@ -189,9 +199,9 @@ impl<'a> Walk<'a> {
                 "nullable": self.of.is_nullable(column.id),
                 "metadata": self.metadata(column, physical),
             }));
-            let is_converted = matches!(column.kind, ColumnType::Simple(name)
-                if converted_type(name).is_some());
-            if has_stats && !is_converted && !self.of.layout.partitions.contains(column.id) {
+            let lacks_bounds = matches!(column.kind, ColumnType::Simple(name)
+                if converted_type(name).or(newer_type(name)).is_some());
+            if has_stats && !lacks_bounds && !self.of.layout.partitions.contains(column.id) {
                 stats.extend(StatsColumn::new(physical, column, inner));
             }
         }
@@ -223,7 +233,8 @@ impl<'a> Walk<'a> {
                 let simple = SimpleType::parse(name);
                 self.has_local_times |= simple == SimpleType::Timestamp;
                 let converted = converted_type(name).filter(|_| self.of.converts);
-                match delta_type(simple).or(converted) {
+                let newer = newer_type(name).filter(|_| self.of.allows_newer_types);
+                match delta_type(simple).or(converted).or(newer) {
                     Some(kind) => kind.into(),
                     None => return Ok(self.note(at, name)),
                 }
@@ -305,11 +316,23 @@ fn delta_type(kind: SimpleType) -> Option<String> {
     Some(name.to_owned())
 }
 
+/// The name in Delta of a variant, a geometry or a geography.
+pub(super) fn newer_type(name: &str) -> Option<String> {
+    match name.eq_ignore_ascii_case("variant") {
+        true => Some("variant".to_owned()),
+        false => GeoType::parse(name).map(GeoType::delta_name),
+    }
+}
+
 /// What a rewrite makes of a type that Delta does not have.
 fn converted_type(name: &str) -> Option<String> {
     match SimpleType::parse(name) {
-        _ if name.eq_ignore_ascii_case("variant") => Some("variant".to_owned()),
-        SimpleType::Time | SimpleType::Uuid => Some("string".to_owned()),
+        // All of its values are null, and not every client knows Delta's `void`.
+        _ if name.eq_ignore_ascii_case("unknown") => Some("string".to_owned()),
+        SimpleType::Time
+        | SimpleType::Uuid
+        | SimpleType::TimestampNs
+        | SimpleType::TimestampTzNs => Some("string".to_owned()),
         SimpleType::Fixed => Some("binary".to_owned()),
         _ => None,
     }

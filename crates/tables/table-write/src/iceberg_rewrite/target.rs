@@ -1,15 +1,14 @@
 //! The columns of a table as new files have them.
 
+use crate::data_file::annotate;
 use arrow::datatypes::{
     DataType, Field, FieldRef, Fields, Schema as ArrowSchema, SchemaRef, TimeUnit,
 };
 use lakeport_iceberg_format::{Column, ColumnType, Schema, SimpleType};
-use lakeport_table_read::Error;
 use lakeport_table_read::matching::field_id;
-use parquet::arrow::{ArrowSchemaConverter, PARQUET_FIELD_ID_META_KEY};
-use parquet::basic::LogicalType;
-use parquet::errors::ParquetError;
-use parquet::schema::types::{SchemaDescriptor, Type, TypePtr};
+use lakeport_table_read::{Error, GeoType, variant};
+use parquet::arrow::PARQUET_FIELD_ID_META_KEY;
+use parquet::schema::types::SchemaDescriptor;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -39,7 +38,7 @@ impl Target {
         Self::build(schema, has_lineage, names, None)
     }
 
-    /// For shared copies of the columns with these field ids. Variants are unshredded structs in them.
+    /// For shared copies of the columns with these field ids.
     pub(super) fn of_columns(schema: &Schema, ids: &HashSet<i32>) -> Result<Self, Error> {
         Self::build(schema, false, &HashMap::new(), Some(ids))
     }
@@ -54,10 +53,12 @@ impl Target {
         let columns = schema.columns();
         let mut children = vec![Vec::new(); columns.len() + 1];
         for (at, column) in columns.iter().enumerate().filter(|(_, c)| is_wanted(c.id)) {
-            children[column.parent.unwrap_or(columns.len())].push(at);
+            // A table's own files don't store a column of the type `unknown`, which is always null.
+            if shared.is_some() || !is_unknown(column) {
+                children[column.parent.unwrap_or(columns.len())].push(at);
+            }
         }
-        let walk =
-            Walk { columns: &columns, children: &children, names, unshreds: shared.is_some() };
+        let walk = Walk { columns: &columns, children: &children, names };
         let mut fields: Vec<FieldRef> = walk.fields(columns.len())?.to_vec();
         if fields.is_empty() {
             return unsupported("a table without columns".to_owned());
@@ -71,9 +72,12 @@ impl Target {
             }
         }
         let schema = ArrowSchema::new(fields);
-        let descriptor = ArrowSchemaConverter::new().convert(&schema);
-        let uuids = columns.iter().filter(|c| is_uuid(c)).map(|c| c.id);
-        let descriptor = descriptor.and_then(|plain| with_uuids(plain, &uuids.collect()));
+        let types = columns.iter().filter_map(|column| match column.kind {
+            ColumnType::Simple(name) => Some((column.id, name)),
+            _ => None,
+        });
+        let types: HashMap<i32, &str> = types.collect();
+        let descriptor = annotate(&schema, &|_, id| types.get(&id?).copied());
         Ok(Self {
             schema: Arc::new(schema),
             descriptor: descriptor.map_err(|error| Error::Unsupported {
@@ -111,8 +115,6 @@ struct Walk<'a> {
     /// What is in a column, by its index; last, what is at the top.
     children: &'a [Vec<usize>],
     names: &'a HashMap<i32, String>,
-    /// Whether variants are accepted. A table's own files would need Parquet's annotation for them.
-    unshreds: bool,
 }
 
 impl Walk<'_> {
@@ -125,9 +127,7 @@ impl Walk<'_> {
         let column = &self.columns[at];
         let odd = || unsupported(format!("column '{}' of an unknown type", column.name));
         let kind = match column.kind {
-            ColumnType::Simple(name) if self.unshreds && name.eq_ignore_ascii_case("variant") => {
-                crate::variant::data_type()
-            }
+            _ if is_unknown(column) => DataType::Utf8,
             ColumnType::Simple(name) => match simple(name) {
                 Some(kind) => kind,
                 None => {
@@ -160,6 +160,10 @@ impl Walk<'_> {
     }
 }
 
+fn is_unknown(column: &Column<'_>) -> bool {
+    matches!(column.kind, ColumnType::Simple(name) if name.eq_ignore_ascii_case("unknown"))
+}
+
 /// How values of a type are held; `None` for types that aren't known well enough to write them.
 fn simple(name: &str) -> Option<DataType> {
     let utc = || Some("UTC".into());
@@ -185,47 +189,7 @@ fn simple(name: &str) -> Option<DataType> {
             DataType::FixedSizeBinary(len.trim().parse().ok()?)
         }
         SimpleType::Binary => DataType::Binary,
-        SimpleType::Other => return None,
+        SimpleType::Other if name.eq_ignore_ascii_case("variant") => variant::data_type(),
+        SimpleType::Other => GeoType::parse(name).map(|_| DataType::Binary)?,
     })
-}
-
-fn is_uuid(column: &Column<'_>) -> bool {
-    matches!(column.kind, ColumnType::Simple(name) if SimpleType::parse(name) == SimpleType::Uuid)
-}
-
-/// Says of some columns that they hold UUIDs, which Arrow does not know.
-fn with_uuids(
-    plain: SchemaDescriptor,
-    uuids: &HashSet<i32>,
-) -> Result<SchemaDescriptor, ParquetError> {
-    match uuids.is_empty() {
-        true => Ok(plain),
-        false => Ok(SchemaDescriptor::new(marked(&plain.root_schema_ptr(), uuids)?)),
-    }
-}
-
-fn marked(kind: &TypePtr, uuids: &HashSet<i32>) -> Result<TypePtr, ParquetError> {
-    let info = kind.get_basic_info();
-    let id = info.has_id().then(|| info.id());
-    if kind.is_primitive() {
-        if !id.is_some_and(|id| uuids.contains(&id)) {
-            return Ok(Arc::clone(kind));
-        }
-        let uuid = Type::primitive_type_builder(kind.name(), kind.get_physical_type())
-            .with_logical_type(Some(LogicalType::Uuid))
-            .with_length(UUID_BYTES)
-            .with_repetition(info.repetition())
-            .with_id(id);
-        return uuid.build().map(Arc::new);
-    }
-    let fields = kind.get_fields().iter().map(|field| marked(field, uuids));
-    let mut group = Type::group_type_builder(kind.name())
-        .with_fields(fields.collect::<Result<_, _>>()?)
-        .with_logical_type(info.logical_type_ref().cloned())
-        .with_converted_type(info.converted_type())
-        .with_id(id);
-    if info.has_repetition() {
-        group = group.with_repetition(info.repetition());
-    }
-    group.build().map(Arc::new)
 }
