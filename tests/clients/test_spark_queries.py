@@ -4,6 +4,7 @@ import pyarrow as pa
 import pytest
 import test_end_to_end
 from deltalake import write_deltalake
+from harness.delta_fixture import put_commit
 
 pytestmark = pytest.mark.release_only("needs Spark's sharing connector")
 
@@ -29,6 +30,37 @@ def test_hints_keep_matching_rows(read):
     frame = read({"x": [DOUBLE, DOUBLE], "s": ["abc", "abd"]})
     for condition in f"x = {DOUBLE}D", "CAST(s AS INT) IS NULL":
         assert len(frame.where(condition).collect()) == 2, condition
+
+
+def test_copies_of_files_in_the_legacy_calendar(spark, cli, s3, bucket, shared, storage_options, tmp_path):
+    times = ["0001-01-01 00:00:00", "1000-02-28 23:59:59.999", "1582-10-04 23:00:00", "1850-06-01 12:00:00", "1899-12-31 23:59:59",
+             "2026-01-01 00:00:00"]
+    writer, adds = spark.newSession(), []
+    for kind in "datetime", "int96":
+        writer.conf.set(f"spark.sql.parquet.{kind}RebaseModeInWrite", "LEGACY")
+    for zone in "UTC", "America/Los_Angeles", "Europe/Berlin", "Asia/Kolkata", "+08:00", "GMT-03:30":
+        for stored in "INT96", "TIMESTAMP_MICROS", "TIMESTAMP_MILLIS":
+            writer.conf.set("spark.sql.session.timeZone", zone)
+            writer.conf.set("spark.sql.parquet.outputTimestampType", stored)
+            frame = writer.sql(f"SELECT '{zone} {stored} ' || t AS id, date(t) AS day, timestamp(t) AS at, map(1, timestamp(t)) AS m "
+                               f"FROM VALUES {', '.join(map(repr, times))} AS v(t)")
+            frame.coalesce(1).write.mode("append").parquet(str(tmp_path))
+    for file in tmp_path.glob("*.parquet"):
+        s3.put_object(Bucket=bucket, Key=f"t/{file.name}", Body=file.read_bytes())
+        adds.append({"path": file.name, "partitionValues": {}, "size": file.stat().st_size, "modificationTime": 1, "dataChange": True})
+    instant = pa.timestamp("us", "UTC")
+    schema = pa.schema({"id": pa.string(), "day": pa.date32(), "at": instant, "m": pa.map_(pa.int32(), instant)})
+    write_deltalake(f"s3://{bucket}/t", schema.empty_table(), storage_options=storage_options)
+    put_commit(s3, bucket, "t", 1, [{"add": add} for add in adds])
+
+    def numbers(frame):
+        return sorted(frame.selectExpr("id", "unix_date(day)", "unix_micros(at)", "unix_micros(m[1])").collect())
+
+    profile, expected = shared(f"t:delta:{bucket}:t"), numbers(spark.read.parquet(str(tmp_path)))
+    cli("share", "update", f"it/{profile.share}", "--rewrite", "on")
+    assert numbers(spark.read.format("deltaSharing").load(profile.table("t"))) == expected
+    cli("table", "optimize", f"it/{bucket}/t")
+    assert numbers(spark.read.format("deltaSharing").load(profile.table("t"))) == expected
 
 
 def test_table_that_allows_deletion_vectors(read):

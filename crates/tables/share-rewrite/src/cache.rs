@@ -52,6 +52,9 @@ pub(crate) struct Entry {
     /// Values of the filters' parameters that give this file.
     #[serde(default, skip_serializing_if = "Arguments::is_empty")]
     pub(crate) arguments: Arguments,
+    /// Set if the rewrite reads dates or timestamps. Earlier releases ignored their calendar.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_rebased: bool,
 }
 
 /// The object that a file was rewritten from.

@@ -57,6 +57,17 @@ pub(crate) struct Job {
     pub(crate) name: String,
 }
 
+/// Whether the copies of a plan depend on the calendar of their sources.
+pub(crate) fn reads_dates(plan: &Plan) -> bool {
+    let mut has_dates = false;
+    for at in plan.read.iter().filter(|_| plan.is_plain) {
+        plan.fields[*at].walk(&mut |field| {
+            has_dates |= field.is("date") || field.is("timestamp") || field.is("timestamp_ntz");
+        });
+    }
+    has_dates
+}
+
 impl Context {
     /// A keyed hash, so that recipients can't test guesses of paths or filters against it.
     pub(crate) fn hash(&self, parts: &[&[u8]]) -> blake3::Hash {
@@ -233,7 +244,7 @@ impl Job {
             stored => return stored.map(|entry| (entry, true)),
         }
         // An old entry that could not be refreshed saves the rewrite.
-        let (size, etag, stats) = match self.context.rewriter.cache.entry(&self.name).await {
+        let (size, etag, stats) = match Box::pin(self.valid_entry()).await {
             Ok(Some((old, _))) => (old.size, old.etag, old.stats),
             _ => self.measure().await?,
         };
@@ -267,6 +278,7 @@ impl Job {
             source: self.file.clone(),
             arguments: self.context.options.arguments.clone(),
             object: Some(self.source_object().await?),
+            is_rebased: reads_dates(&self.plan),
             size,
             etag,
             stats,
@@ -339,16 +351,30 @@ impl Job {
         }
     }
 
+    /// Its entry and the age of that, unless an earlier release copied dates of the legacy calendar without converting them.
+    async fn valid_entry(&self) -> Result<Option<(Entry, Duration)>, Error> {
+        let (context, rewriter) = (&self.context, &self.context.rewriter);
+        let found = rewriter.cache.entry(&self.name).await?;
+        if found.as_ref().is_none_or(|(entry, _)| entry.is_rebased) || !reads_dates(&self.plan) {
+            return Ok(found);
+        }
+        let _permit = rewriter.footers.acquire().await.map_err(internal)?;
+        let is_legacy = context
+            .inspect(&self.bucket, &self.object, FOOTER_DEADLINE, |r| Ok(r.calendar().is_legacy()))
+            .await?;
+        Ok(found.filter(|_| !is_legacy))
+    }
+
     async fn cached(&self, needs_file: bool) -> Result<Option<Entry>, Error> {
         let cache = &self.context.rewriter.cache;
-        let Some((entry, age)) = cache.entry(&self.name).await? else {
+        let Some((entry, age)) = Box::pin(self.valid_entry()).await? else {
             return Ok(None);
         };
         if needs_file && entry.size > 0 {
             let file = cache.head(FILES, &self.name).await?;
             return Ok(file.filter(|file| file.etag == entry.etag).map(|_| entry));
         }
-        if age > ENTRY_REFRESH {
+        if age > ENTRY_REFRESH || entry.is_rebased != reads_dates(&self.plan) {
             let entry = self.entry_of((entry.size, entry.etag, entry.stats)).await?;
             let encryption = self.encryption().await?;
             cache.put_entry(&self.name, &entry, encryption).await?;

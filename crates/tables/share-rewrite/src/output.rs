@@ -23,9 +23,6 @@ use tokio::sync::mpsc;
 const PIECE_BYTES: usize = 1 << 20;
 /// A smaller file is always encoded again, which costs little and gives it a page index.
 const COPIED_BYTES_MIN: u64 = 1 << 20;
-/// What tells Spark the calendar of a file's early dates. Other notes may describe withheld columns.
-const CALENDAR_NOTES: [&str; 3] =
-    ["org.apache.spark.version", "org.apache.spark.legacyDateTime", "org.apache.spark.timeZone"];
 
 /// Which rows of a file count, by their positions.
 #[derive(Default)]
@@ -143,6 +140,7 @@ fn copy_chunks(
         .all(|at| plan.projection.is_whole(*at) && !plan.partitions.contains(at));
     if !keeps_rows
         || !keeps_values
+        || plan.written.iter().any(|at| plan.fields[*at].has_variant_or_geo())
         || source.file.is_change_data
         || source.object.size < COPIED_BYTES_MIN
     {
@@ -166,7 +164,9 @@ fn copy_chunks(
     if plan.withholds_surplus && !plan.rewrites_all && reader.has_surplus()? {
         return Ok(None);
     }
-    match reader.copy(chunks, begin(source, &schema, sink)?) {
+    let mut writer = begin(source, &schema, sink)?;
+    reader.calendar().marks_of_copy(false).into_iter().for_each(|mark| writer.add_metadata(mark));
+    match reader.copy(chunks, writer) {
         Err(_) if sink.is_closed() => Err(Error::Cancelled),
         copied => copied.map(Some),
     }
@@ -178,22 +178,28 @@ fn encode(
     (sink, limit): (&mpsc::Sender<Bytes>, u64),
 ) -> Result<Option<FileStats>, Error> {
     let schema = schema_of(source)?;
-    let mut writer = None;
+    let (mut writer, mut reader, mut is_misread) = (None, None, false);
     read(source, selection, &mut |rows| {
         if rows.num_rows() == 0 {
             return Ok(());
         }
         if writer.is_none() {
             writer = Some(begin(source, &schema, sink)?);
+            reader = Some(ParquetReader::open(&source.files, &source.object)?);
         }
+        is_misread = is_misread || reader.iter().any(|r| r.calendar().would_misread(&rows));
         writer.iter_mut().try_for_each(|writer| {
             writer.write(&rows).map_err(|error| failed(sink, error))?;
             check_size(source, writer.size(), limit)
         })
     })?;
-    let Some(mut writer) = writer else {
+    let Some((mut writer, reader)) = writer.zip(reader) else {
         return Ok(None);
     };
+    // The source's other footer entries may describe withheld columns.
+    for mark in reader.calendar().marks_of_copy(is_misread) {
+        writer.add_metadata(mark);
+    }
     let stats = writer.finish().map_err(|error| failed(sink, error))?;
     check_size(source, writer.size(), limit)?;
     Ok(Some(stats))
@@ -222,15 +228,8 @@ fn begin(
     sink: &mpsc::Sender<Bytes>,
 ) -> Result<Writer, Error> {
     let pipe = BufWriter::with_capacity(PIECE_BYTES, Pipe(sink.clone()));
-    let descriptor = source.plan.layout.as_ref().map(|layout| &layout.descriptor);
-    let mut writer =
-        FileWriter::new(&source.plan.spec, schema, descriptor, pipe).map_err(internal)?;
-    for note in ParquetReader::open(&source.files, &source.object)?.notes() {
-        if CALENDAR_NOTES.contains(&note.key.as_str()) {
-            writer.add_metadata(note);
-        }
-    }
-    Ok(writer)
+    let descriptor = source.plan.descriptor(schema, &source.plan.projection.fields)?;
+    FileWriter::new(&source.plan.spec, schema, Some(&descriptor), pipe).map_err(internal)
 }
 
 impl Output<'_> {
@@ -291,8 +290,7 @@ impl Output<'_> {
         let key = plan.mask_key.as_ref().map(|key| key.expose());
         for ((column, at), field) in written.iter_mut().zip(&plan.written).zip(self.schema.fields())
         {
-            *column =
-                plan.projection.shapes[*at].apply(column, field.data_type(), key).map_err(unfit)?;
+            *column = plan.projection.shapes[*at].apply(column, field, key).map_err(unfit)?;
         }
         RecordBatch::try_new(Arc::clone(&self.schema), written).map_err(unfit)
     }

@@ -1,7 +1,8 @@
-//! Checks once whether a source file holds values that none of its rows has, such as other tenants' categories.
+//! Checks once whether a source file holds values that none of its rows has, such as other tenants' categories. Where copies are
+//! plain, that includes the stored form of early dates in Spark's legacy calendar.
 
 use crate::cache::{Entry, SourceObject};
-use crate::copies::FOOTER_DEADLINE;
+use crate::copies::{FOOTER_DEADLINE, reads_dates};
 use crate::internal;
 use crate::plan::Plan;
 use crate::rewriter::Context;
@@ -11,10 +12,35 @@ use lakeport_table_read::low_level::{Cancel, REWRITE_DEADLINE};
 use lakeport_table_write::{ParquetReader, StoredFile};
 use std::time::Duration;
 
-/// Part of the name of a stored result. Change it when the check becomes stricter.
-const CHECK: &[u8] = b"surplus 1";
 /// Decoding a smaller file costs less than storing the result.
 const STORED_BYTES_MIN: u64 = 1 << 20;
+
+struct Check {
+    /// Part of the name of a stored result. Change it when the check becomes stricter.
+    name: &'static [u8],
+    /// `None` if it takes decoding the file.
+    by_footer: fn(&ParquetReader<'_>) -> Result<Option<bool>, Error>,
+    in_full: fn(&ParquetReader<'_>) -> Result<bool, Error>,
+}
+
+impl Check {
+    fn of(plan: &Plan) -> Self {
+        match reads_dates(plan) {
+            false => Self {
+                name: b"surplus 1",
+                by_footer: |r| Ok(r.has_surplus_by_footer()),
+                in_full: |r| r.has_surplus(),
+            },
+            true => Self {
+                name: b"surplus 1, calendar 1",
+                by_footer: |r| {
+                    Ok(r.has_surplus_by_footer().filter(|has| *has || !r.calendar().is_legacy()))
+                },
+                in_full: |r| Ok(r.has_shifted_dates()? || r.has_surplus()?),
+            },
+        }
+    }
+}
 
 impl Context {
     /// Whether the table's restrictions require a copy of a file although all of its rows are shared. Its size and
@@ -30,7 +56,7 @@ impl Context {
         }
         let (bucket, key) = file.locate(&self.table)?;
         let logged = format!("{size} {modified} {} {bucket}/{key}", plan.table_id());
-        let name = self.hash(&[CHECK, logged.as_bytes()]);
+        let name = self.hash(&[Check::of(plan).name, logged.as_bytes()]);
         let check = async { Box::pin(self.check_surplus(plan, file, bucket, key)).await };
         self.rewriter.surplus.get_or_insert_async(&name, check).await
     }
@@ -42,29 +68,30 @@ impl Context {
         bucket: String,
         key: String,
     ) -> Result<bool, Error> {
+        let check = Check::of(plan);
         let store = self.reader.table_store().for_files(self.table.files_view);
         let facts = store.head(&bucket, &key).await?;
         let object = StoredFile { key: key.clone(), size: facts.size };
         let permit = self.rewriter.footers.acquire().await.map_err(internal)?;
         if facts.size < STORED_BYTES_MIN {
-            return self.inspect(&bucket, &object, FOOTER_DEADLINE, |r| r.has_surplus()).await;
+            return self.inspect(&bucket, &object, FOOTER_DEADLINE, check.in_full).await;
         }
-        let by_footer =
-            self.inspect(&bucket, &object, FOOTER_DEADLINE, |r| Ok(r.has_surplus_by_footer()));
+        let by_footer = self.inspect(&bucket, &object, FOOTER_DEADLINE, check.by_footer);
         if let Some(known) = by_footer.await? {
             return Ok(known);
         }
         drop(permit);
         // An entry without a file tells other nodes, and this one after a restart, that there is no surplus.
         let stored = format!("{} {} {bucket}/{key}", facts.identity, facts.modified.0);
-        let (cache, id) = (&self.rewriter.cache, self.hash(&[CHECK, stored.as_bytes()]).to_hex());
+        let (cache, id) =
+            (&self.rewriter.cache, self.hash(&[check.name, stored.as_bytes()]).to_hex());
         let name = cache.name(&self.source, &id).await?;
         if matches!(cache.entry(&name).await, Ok(Some(_))) {
             return Ok(false);
         }
         let permit = self.rewriter.rewrites.acquire().await.map_err(internal)?;
         metrics::counter!("lakeport_sharing_checked_bytes_total").increment(facts.size);
-        if self.inspect(&bucket, &object, REWRITE_DEADLINE, |r| r.has_surplus()).await? {
+        if self.inspect(&bucket, &object, REWRITE_DEADLINE, check.in_full).await? {
             return Ok(true);
         }
         drop(permit);
@@ -86,7 +113,7 @@ impl Context {
         Ok(false)
     }
 
-    async fn inspect<T: Send + 'static>(
+    pub(crate) async fn inspect<T: Send + 'static>(
         &self,
         bucket: &str,
         object: &StoredFile,

@@ -1,14 +1,16 @@
+use crate::calendar::Calendar;
 use crate::connectors::Readability;
 use crate::error::Error;
 use crate::features::Feature;
 use crate::iceberg::IcebergState;
-use crate::kernel::FileRow;
+use crate::kernel::{Cancel, FileRow};
 use crate::reader::{At, TableReader};
 use crate::snapshot::TableSnapshot;
 use crate::table_ref::TableRef;
 use futures::future::BoxFuture;
 use lakeport_diagnostics::Code;
 use lakeport_object::SourceEncryption;
+use parquet::file::metadata::ParquetMetaDataReader;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -18,6 +20,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 const FILES_MAX: u64 = 100_000;
 /// Time for it, when the store is slow. Files are looked at in a fraction of it.
 const LOOKING_MAX: Duration = Duration::from_secs(15);
+/// The files whose calendar is checked, and the time for that.
+const CALENDAR_FILES: usize = 16;
+const CALENDAR_TIME: Duration = Duration::from_secs(3);
 /// Below this many bytes a file is small, when there are many of them.
 const SMALL_FILE_BYTES: u64 = 8 * 1024 * 1024;
 /// From this many small files on it is worth a word.
@@ -41,7 +46,7 @@ pub struct TableReport {
     pub power_bi: Readability,
     /// Whether Tableau can use its files, if there are no features.
     pub tableau: Readability,
-    /// The clients that can fail on the files of an Iceberg table. A warning says why.
+    /// The clients that can fail on its files, or misread them. A warning says why.
     pub failing_clients: Vec<&'static str>,
     pub warnings: Vec<String>,
 }
@@ -105,8 +110,56 @@ impl TableReader {
                 let found = timeout(LOOKING_MAX, self.for_power_bi(snapshot)).await;
                 report.power_bi = found.unwrap_or(Ok(Readability::Unknown))?;
             }
+            // A file that can't be read now is no reason to refuse the table.
+            if !is_plain
+                && let Ok(Ok(Some(column))) =
+                    timeout(CALENDAR_TIME, Box::pin(self.shifted_column(snapshot))).await
+            {
+                report.warnings.push(Calendar::warning(&column));
+                report.failing_clients.extend([
+                    "Python",
+                    "Power BI",
+                    "Tableau",
+                    "parquet-format clients",
+                ]);
+            }
             Ok(report)
         })
+    }
+
+    /// As [`Calendar::shifted_column`], for the first files of a table.
+    async fn shifted_column(
+        self: &Arc<Self>,
+        snapshot: &Arc<TableSnapshot>,
+    ) -> Result<Option<String>, Error> {
+        if !snapshot.schema.has_type("date") && !snapshot.schema.has_type("timestamp") {
+            return Ok(None);
+        }
+        let (table, mut first) = (&snapshot.table, Vec::new());
+        let mut batches = self.files(snapshot).await?;
+        while first.len() < CALENDAR_FILES
+            && let Some(batch) = batches.next().await.transpose()?
+        {
+            for row in batch.rows().take(CALENDAR_FILES - first.len()) {
+                let uri = format!("s3://{}/{}", table.bucket, table.resolve(row.path())?);
+                first.push((uri, row.size()));
+            }
+        }
+        drop(batches);
+        let files = self.files_in(table.clone());
+        let find = move |cancel: &Cancel| {
+            for (uri, size) in first {
+                let file = Arc::new(files.until(cancel).parquet(&uri, size)?);
+                let footer = ParquetMetaDataReader::new().parse_and_finish(&*file);
+                let column =
+                    footer.and_then(|f| Calendar::of(&f).shifted_column(&file, &|_| false));
+                if let Some(column) = column.map_err(|error| file.explain(&error))? {
+                    return Ok(Some(column));
+                }
+            }
+            Ok(None)
+        };
+        self.run_blocking(CALENDAR_TIME, find).await
     }
 
     async fn check_first(

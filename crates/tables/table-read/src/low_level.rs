@@ -5,6 +5,7 @@
 //!
 //! Most of them block, so they run inside [`TableReader::run_blocking`]. None exposes a type of `delta_kernel`.
 
+pub use crate::calendar::Calendar;
 pub use crate::iceberg::delete_reader::DeleteReader;
 pub use crate::iceberg::deletes::{
     Applicable, DeleteFile, DeleteIndex, DeleteTarget, Group, Scope,

@@ -60,7 +60,7 @@ pub fn precision<R: ChunkReader + 'static>(
     Ok(found)
 }
 
-fn for_each<T: parquet::data_type::DataType>(
+pub(crate) fn for_each<T: parquet::data_type::DataType>(
     mut reader: ColumnReaderImpl<T>,
     mut visit: impl FnMut(T::T),
 ) -> Result<(), ParquetError> {

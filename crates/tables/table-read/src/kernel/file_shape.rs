@@ -1,6 +1,7 @@
 //! Reads the data files of a Delta table for a rewrite: with the columns that the table has now, and without deleted rows.
 
 use super::error::explain;
+use crate::calendar::Calendar;
 use crate::error::Error;
 use crate::schema::ColumnMapping;
 use crate::snapshot::TableSnapshot;
@@ -12,20 +13,17 @@ use arrow::error::ArrowError;
 use delta_kernel::engine::arrow_conversion::TryFromKernel;
 use delta_kernel::engine::arrow_utils::{fixup_parquet_read, parquet_read_plan};
 use delta_kernel::engine::reader_options;
-use delta_kernel::schema::StructType;
+use delta_kernel::schema::{DataType as KernelType, StructField, StructType};
 use lakeport_iceberg_format::DeletedRows;
+use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
-use parquet::file::metadata::{KeyValue, ParquetMetaData};
+use parquet::file::metadata::KeyValue;
 use parquet::file::reader::ChunkReader;
 use std::fmt::Display;
 use std::sync::Arc;
 
 /// Rows that are read at a time.
 const ROWS_AT_ONCE: usize = 8_192;
-/// Where Spark notes its version. It trusts the days before 1582 only in files that have this.
-const SPARK_VERSION: &str = "org.apache.spark.version";
-/// What Spark notes of files whose early days are those of the Julian calendar.
-const JULIAN_MARKS: [&str; 2] = ["org.apache.spark.legacyDateTime", "org.apache.spark.legacyINT96"];
 
 #[derive(Clone)]
 pub struct FileShape {
@@ -35,11 +33,12 @@ pub struct FileShape {
     /// Physical names of the partition columns.
     pub partitions: Vec<String>,
     pub has_column_mapping: bool,
-    /// Whether there are days in them, which calendars count differently.
-    has_days: bool,
 }
 
 impl FileShape {
+    /// Each batch of [`Self::read`] has what is left of so many rows of the file.
+    pub const BATCH_ROWS: usize = ROWS_AT_ONCE;
+
     /// Every column but those that the partition tells, under its physical name.
     pub fn of(snapshot: &TableSnapshot) -> Result<Self, Error> {
         let configuration = snapshot.log()?.kernel.table_configuration();
@@ -59,8 +58,16 @@ impl FileShape {
             arrow: Arc::new(arrow),
             partitions,
             has_column_mapping: snapshot.schema.mapping != ColumnMapping::None,
-            has_days: snapshot.schema.has_type("date") || snapshot.schema.has_type("timestamp"),
         })
+    }
+
+    /// The same with each variant as a struct of only its `metadata`. The kernel can't read shredded variants, so the
+    /// caller must read their values.
+    pub fn without_variant_values(&self) -> Result<Self, Error> {
+        let kernel = without_variant_values(&self.kernel)?;
+        let arrow = Schema::try_from_kernel(&kernel)
+            .map_err(|error| Error::Unsupported { what: error.to_string() })?;
+        Ok(Self { kernel: Arc::new(kernel), arrow: Arc::new(arrow), ..self.clone() })
     }
 
     /// Rows as all files of the table have them: writers call the parts of lists and maps differently.
@@ -86,16 +93,16 @@ impl FileShape {
         each: &mut dyn FnMut(&RecordBatch) -> Result<(), String>,
     ) -> Result<Option<KeyValue>, String> {
         let metadata = read_end(&file)?;
-        let spark_version = spark_version(metadata.metadata(), self.has_days)?;
+        let footer = Arc::clone(metadata.metadata());
+        let calendar = Calendar::strictly_of(&footer);
         let (ordering, mask) = parquet_read_plan(&self.kernel, &metadata).map_err(text)?;
-        let mut builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata)
-            .with_batch_size(ROWS_AT_ONCE);
-        if let Some(mask) = mask {
-            builder = builder.with_projection(mask);
-        }
+        let mask = mask.unwrap_or_else(ProjectionMask::all);
+        let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata)
+            .with_batch_size(ROWS_AT_ONCE)
+            .with_projection(mask.clone());
         let mut position = 0;
         for batch in builder.build().map_err(text)? {
-            let batch = batch.map_err(text)?;
+            let batch = calendar.rebase(batch.map_err(text)?, &mask)?;
             let end = position + batch.num_rows() as u64;
             let batch = fixup_parquet_read(batch, &ordering, None, None, Some(&self.kernel));
             let mut batch = RecordBatch::from(batch.map_err(text)?);
@@ -108,8 +115,30 @@ impl FileShape {
                 each(&self.fit(&batch).map_err(text)?)?;
             }
         }
-        Ok(spark_version.map(|version| KeyValue::new(SPARK_VERSION.to_owned(), version)))
+        Ok(calendar.mark_of_rebased())
     }
+}
+
+fn without_variant_values(columns: &StructType) -> Result<StructType, Error> {
+    fn replace(kind: &mut KernelType) -> Result<(), Error> {
+        match kind {
+            KernelType::Variant(_) => {
+                let metadata = StructField::nullable("metadata", KernelType::BINARY);
+                *kind = StructType::try_new([metadata]).map_err(explain)?.into();
+            }
+            KernelType::Struct(fields) => **fields = without_variant_values(fields)?,
+            KernelType::Array(array) => replace(&mut array.element_type)?,
+            KernelType::Map(map) => {
+                replace(&mut map.key_type)?;
+                replace(&mut map.value_type)?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+    let mut fields: Vec<StructField> = columns.fields().cloned().collect();
+    fields.iter_mut().try_for_each(|field| replace(&mut field.data_type))?;
+    StructType::try_new(fields).map_err(explain)
 }
 
 fn text(error: impl Display) -> String {
@@ -125,29 +154,11 @@ fn read_end(file: &impl ChunkReader) -> Result<ArrowReaderMetadata, String> {
     read_as_micros(metadata, reader_options(), &are_int96).map_err(text)
 }
 
-/// The Spark that wrote a file, if one did whose days are those of everybody. Early ones by the Julian
-/// calendar are refused: only Spark knows which they are.
-fn spark_version(metadata: &ParquetMetaData, has_days: bool) -> Result<Option<String>, String> {
-    let notes = metadata.file_metadata().key_value_metadata();
-    let note = |key: &str| notes.into_iter().flatten().find(|note| note.key == key);
-    let version = note(SPARK_VERSION).and_then(|note| note.value.clone());
-    let major = version.as_deref().and_then(|v| v.split('.').next());
-    let is_old = major.is_some_and(|major| major.parse::<u32>().is_ok_and(|n| n < 3));
-    let is_julian = is_old || JULIAN_MARKS.iter().any(|key| note(key).is_some());
-    if is_julian && has_days {
-        let what =
-            "Spark wrote it with the legacy calendar for dates before 1582; rewrite it with Spark";
-        return Err(what.to_owned());
-    }
-    Ok(version.filter(|_| !is_julian))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use arrow::array::{AsArray, Int64Array, StringArray, StructArray};
     use arrow::datatypes::{DataType, TimestampMicrosecondType};
-    use delta_kernel::schema::{DataType as KernelType, StructField};
     use parquet::arrow::ArrowWriter;
     use parquet::data_type::{Int96, Int96Type};
     use parquet::file::writer::SerializedFileWriter;
@@ -162,7 +173,6 @@ mod tests {
             arrow: Arc::new(arrow),
             partitions: Vec::new(),
             has_column_mapping: false,
-            has_days: true,
         }
     }
 
@@ -203,7 +213,7 @@ mod tests {
             StructField::nullable("n", KernelType::LONG),
             StructField::nullable("later", KernelType::STRING),
         ]);
-        let file = written(&numbers(0, 5), &[(SPARK_VERSION, "3.5.1")]);
+        let file = written(&numbers(0, 5), &[("org.apache.spark.version", "3.5.1")]);
         let (batches, calendar) = read(&shape, file, &[0, 3]);
         let left: ArrayRef = Arc::new(Int64Array::from(vec![1, 2, 4]));
         assert_eq!(batches[0].column(0), &left);
@@ -211,17 +221,6 @@ mod tests {
         assert_eq!(calendar.unwrap().value.as_deref(), Some("3.5.1"));
         let all_deleted = read(&shape, written(&numbers(0, 3), &[]), &[0, 1, 2]);
         assert_eq!(all_deleted, (Vec::new(), None));
-    }
-
-    /// Days of before 1582 would be others in a file that does not say how they are counted.
-    #[test]
-    fn early_days_of_old_sparks_are_refused() {
-        for notes in [("org.apache.spark.legacyDateTime", ""), (SPARK_VERSION, "2.4.8")] {
-            let file = written(&numbers(0, 1), &[notes]);
-            let end = read_end(&file).unwrap();
-            assert!(spark_version(end.metadata(), true).is_err(), "{notes:?}");
-            assert_eq!(spark_version(end.metadata(), false), Ok(None));
-        }
     }
 
     /// Spark writes times of 96 bits unless told otherwise, and people take the last day of 9999 for

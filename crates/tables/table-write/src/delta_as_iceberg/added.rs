@@ -3,6 +3,7 @@
 
 use super::copies::data_file;
 use super::footer::AT_ONCE;
+use super::hidden::HiddenColumns;
 use super::manifests::{MANIFEST_BYTES, SEQUENCE_NUMBER};
 use super::write::{NewFile, describe};
 use super::{ConvertedTable, NameOfFile};
@@ -41,9 +42,12 @@ impl AddedManifests {
         rows: &[FileRow<'_>],
     ) -> Result<(), Error> {
         for rows in rows.chunks(AT_ONCE) {
-            let new = rows.iter().map(|row| NewFile::of(files, &self.table, name_of, row));
+            let new = rows.iter().map(|row| {
+                NewFile::of(files, &self.table, name_of, row).map(|file| file.with_stats(row))
+            });
             let new = new.collect::<Result<Vec<_>, _>>()?;
-            for (file, (facts, _)) in new.iter().zip(describe(files, &self.table, &new)?) {
+            let described = describe(files, &self.table, &new, &mut HiddenColumns::default())?;
+            for (file, (facts, _)) in new.iter().zip(described) {
                 self.add(&facts, &file.partition)?;
             }
         }

@@ -9,10 +9,12 @@
 //! of 16 bytes, two manifests, and the ends of some files.
 
 mod added;
+mod calendar;
 mod columns;
 mod copies;
 mod fit;
 mod footer;
+mod hidden;
 mod manifests;
 mod metadata;
 mod partitions;
@@ -34,6 +36,8 @@ use uuid::Uuid;
 
 /// Changes when tables are shown, or refused, in another way: then nothing is taken over.
 const RULES: &str = "1";
+/// The same for [`ConvertedTable::adding_all`]. Until the cluster uses that, old and new nodes must find each other's conversions.
+const LATER_RULES: &str = "2";
 
 /// A version of a Delta table, as readers of Iceberg are to see it. Its files are not in it.
 #[derive(Clone, Debug)]
@@ -70,6 +74,8 @@ pub struct ShowOptions {
     pub id: Uuid,
     /// The list of manifests of an earlier version with the same layout.
     pub earlier: Option<String>,
+    /// The name mapping of that version, which has the hidden columns of its files.
+    pub earlier_mapping: Option<String>,
     /// URIs of data files.
     pub name_of: NameOfFile,
     /// Takes the new files.
@@ -166,7 +172,8 @@ impl ConvertedTable {
     /// its id stand for their order. Streams read only added files, and remember a position in them.
     #[must_use]
     pub fn adding_all(self) -> Self {
-        Self { head: digest(&[&self.head]), adds_all: true, ..self }
+        let layout = digest(&[LATER_RULES, &self.layout]);
+        Self { layout, head: digest(&[&self.head]), adds_all: true, ..self }
     }
 
     /// Whether manifests that were generated for `earlier` are valid for `later`: all columns keep

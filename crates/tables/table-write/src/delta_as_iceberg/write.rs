@@ -1,13 +1,15 @@
 //! Goes through the files of a table, and writes its manifests.
 
+use super::calendar::ModernColumns;
 use super::fit::{check, check_note};
 use super::footer::{AT_ONCE, DataFile, read_footers};
+use super::hidden::HiddenColumns;
 use super::manifests::{Manifests, see_earlier};
 use super::metadata::metadata;
 use super::{ConvertedFiles, ConvertedTable, NameOfFile, ShowOptions};
 use crate::data_file::{ColumnSpec, FileStats};
 use lakeport_iceberg_format::NewDataFile;
-use lakeport_table_read::low_level::{Cancel, Files, explain_store};
+use lakeport_table_read::low_level::{Cancel, Files, NAME_MAPPING, explain_store};
 use lakeport_table_read::{Error, FileBatch, FileRow, TableSnapshot};
 use std::collections::HashSet;
 
@@ -36,7 +38,11 @@ pub(super) fn show(
         known: known(files, options),
         kept: HashSet::new(),
         new: Vec::new(),
+        hidden: HiddenColumns::default(),
     };
+    if let Some(mapping) = &options.earlier_mapping {
+        walk.hidden.add_mapping(mapping)?;
+    }
     snapshot.scan_files(cancel, |batch| walk.add(batch))?;
     walk.new.sort_unstable_by(|a, b| a.key.cmp(&b.key));
     walk.add_new()?;
@@ -54,10 +60,9 @@ pub(super) fn show(
         return Err(Error::invalid_metadata(what));
     }
     let (list, totals) = walk.manifests.finish()?;
-    Ok(ConvertedFiles {
-        metadata: metadata(table, &options.location, &list, totals)?,
-        has_vague_times: totals.has_vague_times,
-    })
+    let mut metadata = metadata(table, &options.location, &list, totals)?;
+    metadata["properties"][NAME_MAPPING] = walk.hidden.extend_mapping(&table.names)?.into();
+    Ok(ConvertedFiles { metadata, has_vague_times: totals.has_vague_times })
 }
 
 fn hash(uri: &str, size: u64) -> FileHash {
@@ -101,6 +106,7 @@ struct Walk<'a> {
     kept: HashSet<FileHash>,
     /// Files whose footers have yet to be read.
     new: Vec<NewFile>,
+    hidden: HiddenColumns,
 }
 
 /// A file that no earlier version had.
@@ -109,6 +115,7 @@ pub(super) struct NewFile {
     uri: String,
     size: u64,
     pub(super) partition: Vec<u8>,
+    modern: ModernColumns,
 }
 
 impl NewFile {
@@ -127,23 +134,32 @@ impl NewFile {
         let uri = name_of(&key).ok_or_else(|| Error::Unsupported {
             what: "the names of some files are too long".to_owned(),
         })?;
-        Ok(Self { partition: table.partitions.of_file(row)?, key, uri, size })
+        let modern = ModernColumns::default();
+        Ok(Self { partition: table.partitions.of_file(row)?, key, uri, size, modern })
+    }
+
+    /// Adds what the log's statistics can save when the file is checked.
+    pub(super) fn with_stats(self, row: &FileRow<'_>) -> Self {
+        Self { modern: ModernColumns::of(row.stats()), ..self }
     }
 }
 
 /// Reads the footers of up to [`AT_ONCE`] files. Returns the manifest entry of each, and whether it
-/// has vague times.
+/// has vague times. Their hidden columns are added to `hidden`.
 pub(super) fn describe(
     files: &Files,
     table: &ConvertedTable,
     new: &[NewFile],
+    hidden: &mut HiddenColumns,
 ) -> Result<Vec<(NewDataFile, bool)>, Error> {
     let wanted = new.iter().map(|file| DataFile { key: &file.key, size: file.size });
     let footers = read_footers(files, &wanted.collect::<Vec<_>>())?;
     let described = new.iter().zip(&footers).map(|(file, footer)| {
         let root = footer.file_metadata().schema_descr().root_schema();
+        file.modern.check(files, (&file.key, file.size), footer)?;
         let fit = check(&table.columns, table.mapping, root)?;
         check_note(footer.file_metadata())?;
+        hidden.add_file(&table.columns, footer.file_metadata().schema_descr())?;
         let columns: Vec<_> = fit.measured.into_iter().map(ColumnSpec::converted).collect();
         let facts = FileStats::of(footer).to_iceberg(file.uri.clone(), file.size, &columns);
         Ok((facts, fit.has_vague_times))
@@ -159,7 +175,7 @@ impl Walk<'_> {
             if self.known.contains(&hash) {
                 self.kept.insert(hash);
             } else {
-                self.new.push(file);
+                self.new.push(file.with_stats(&row));
             }
         }
         // A checkpoint changes the order of the log's files, but not a reproducible snapshot id.
@@ -173,7 +189,7 @@ impl Walk<'_> {
 
     fn add_new(&mut self) -> Result<(), Error> {
         for new in std::mem::take(&mut self.new).chunks(AT_ONCE) {
-            let described = describe(self.files, self.table, new)?;
+            let described = describe(self.files, self.table, new, &mut self.hidden)?;
             // Manifests have the bounds of these files, so they take their encryption.
             let bucket = &self.files.table.bucket;
             let uris = new.iter().map(|file| format!("s3://{bucket}/{}", file.key));

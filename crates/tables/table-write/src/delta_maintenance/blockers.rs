@@ -2,7 +2,7 @@
 
 use arrow::datatypes::{DataType, Field, Fields};
 use lakeport_table_read::LocalFile;
-use lakeport_table_read::low_level::{FileShape, may_have_nanos, precision};
+use lakeport_table_read::low_level::{Calendar, FileShape, may_have_nanos, precision};
 use lakeport_table_read::matching::{Basis, Matcher, Rule, children};
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use parquet::errors::ParquetError;
@@ -10,17 +10,21 @@ use std::sync::Arc;
 
 /// Columns that Spark leaves in the data files of tables with a change data feed. No reader returns them.
 const INTERNAL: [&str; 2] = ["_change_type", "__is_cdc"];
+/// How Spark's names for the hidden columns of row tracking begin. Files keep them when the feature is dropped.
+const ROW_TRACKING_PREFIXES: [&str; 2] = ["_row-id-col-", "_row-commit-version-col-"];
 
-/// What would be lost, and the remedy; `None` if nothing would.
+/// What would be lost, and the remedy; `None` if nothing would. `hidden` names the columns of row tracking.
 pub(super) fn find_blocker(
     file: &LocalFile,
     shape: &FileShape,
+    hidden: &[String],
 ) -> Result<Option<String>, ParquetError> {
     let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
     let metadata = ArrowReaderMetadata::load(file, options)?;
     let is_data = |field: &&Arc<Field>| {
-        let mut known = shape.partitions.iter().map(String::as_str).chain(INTERNAL);
+        let mut known = shape.partitions.iter().chain(hidden).map(String::as_str).chain(INTERNAL);
         !known.any(|name| name.to_lowercase() == field.name().to_lowercase())
+            && !ROW_TRACKING_PREFIXES.iter().any(|prefix| field.name().starts_with(prefix))
     };
     let fields = metadata.schema().fields().iter().filter(is_data);
     let fields: Fields = fields.cloned().collect();
@@ -37,7 +41,7 @@ pub(super) fn find_blocker(
             )));
         }
     }
-    Ok(None)
+    Calendar::strictly_of(metadata.metadata()).refusal(&file)
 }
 
 fn unaccounted(file: &Fields, table: &Fields, outer: &str, shape: &FileShape) -> Option<String> {
@@ -69,8 +73,16 @@ fn unaccounted(file: &Fields, table: &Fields, outer: &str, shape: &FileShape) ->
     })
 }
 
+fn is_shredded_variant(file: &Fields, table: &Fields) -> bool {
+    let variant = ["metadata", "value"].map(|name| Field::new(name, DataType::Binary, false));
+    file.find("typed_value").is_some() && table.iter().map(|field| &**field).eq(&variant)
+}
+
 fn nested(file: &DataType, table: &DataType, outer: &str, shape: &FileShape) -> Option<String> {
     match (file, table) {
+        (DataType::Struct(file), DataType::Struct(table)) if is_shredded_variant(file, table) => {
+            None
+        }
         (DataType::Struct(file), DataType::Struct(table)) => unaccounted(file, table, outer, shape),
         (DataType::List(_), DataType::List(_)) | (DataType::Map(..), DataType::Map(..)) => {
             let mut elements = children(file).iter().zip(children(table));

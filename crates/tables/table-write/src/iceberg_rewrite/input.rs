@@ -15,8 +15,8 @@ use arrow::error::ArrowError;
 use lakeport_iceberg_format::{DeletedRows, Json, PartitionKey, PartitionSpec, Schema};
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::{
-    DeleteTarget, DeletedKeys, Files, ParquetFile, Told, Windows, common_type, is_int96, precision,
-    read_as_micros,
+    Calendar, DeleteTarget, DeletedKeys, Files, ParquetFile, Told, Windows, common_type, is_int96,
+    precision, read_as_micros,
 };
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
@@ -124,6 +124,9 @@ impl<'a> Inputs<'a> {
         };
         let parquet = self.files.parquet_in(&file.uri, file.size, windows)?;
         let metadata = self.with_exact_int96(&parquet, read_footer(&parquet)?)?;
+        if matches!(self.unknown, UnknownColumns::Refused) {
+            check_calendar(&parquet, &metadata)?;
+        }
         Ok(Input { projection: self.project(file, &metadata)?, metadata, parquet, file })
     }
 
@@ -224,6 +227,20 @@ impl<'a> Inputs<'a> {
             defaults: &self.defaults,
             columns: &self.columns,
         })
+    }
+}
+
+/// Iceberg engines ignore a file's calendar. A new file would either change the rows that they read, or lose the marks that
+/// say what the values mean.
+fn check_calendar(parquet: &ParquetFile, metadata: &ArrowReaderMetadata) -> Result<(), Error> {
+    let calendar = Calendar::strictly_of(metadata.metadata());
+    let shifted = calendar.shifted_column(&Arc::new(parquet.clone()), &|_| false);
+    match shifted.map_err(|error| parquet.explain(&error))? {
+        Some(column) => unsupported(format!(
+            "column '{column}' has early dates in Spark's legacy calendar, which Iceberg engines misread; delete the \
+             file's rows, and append the file with `lakeport table import`, which converts them"
+        )),
+        None => Ok(()),
     }
 }
 

@@ -15,12 +15,11 @@ use arrow::datatypes::{DataType, Fields, Schema};
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::{
-    DeleteIndex, Files, IcebergFacts, IcebergOrigin, KeyColumns, NAME_MAPPING, NameMapping,
-    ParquetFile, is_int96, read_as_micros,
+    Calendar, DeleteIndex, Files, IcebergFacts, IcebergOrigin, KeyColumns, NAME_MAPPING,
+    NameMapping, ParquetFile, is_int96, read_as_micros,
 };
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::arrow::{ArrowSchemaConverter, parquet_to_arrow_schema};
-use parquet::file::metadata::KeyValue;
 use parquet::schema::types::SchemaDescriptor;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
@@ -60,10 +59,15 @@ impl<'a> ParquetReader<'a> {
         self.metadata.schema().fields()
     }
 
-    /// The key-value metadata of its footer.
-    pub fn notes(&self) -> Vec<KeyValue> {
-        let footer = self.metadata.metadata().file_metadata();
-        footer.key_value_metadata().cloned().unwrap_or_default()
+    pub fn calendar(&self) -> Calendar<'_> {
+        Calendar::of(self.metadata.metadata())
+    }
+
+    /// Whether a reader that ignores the calendar would get other dates or timestamps than [`Self::read`] gives.
+    pub fn has_shifted_dates(&self) -> Result<bool, Error> {
+        let parquet = Arc::new(self.for_rows()?);
+        let column = self.calendar().shifted_column(&parquet, &|_| false);
+        Ok(column.map_err(|error| parquet.explain(&error))?.is_some())
     }
 
     /// Whether it may hold values that none of its rows has: in dictionaries, bounds, bloom filters or the footer.
@@ -110,6 +114,10 @@ impl<'a> ParquetReader<'a> {
             footer.file_metadata().key_value_metadata(),
         )
         .ok()?;
+        let calendar = self.calendar();
+        if roots.iter().any(|root| calendar.may_shift(*root)) {
+            return None;
+        }
         for (root, field) in roots.iter().zip(schema.fields()) {
             // Arrow writes a categorical column with its whole dictionary, which may have the values of deleted rows.
             let is_categorical =

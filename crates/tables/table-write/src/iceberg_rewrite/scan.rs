@@ -6,7 +6,7 @@
 use super::input::{WHOLE_BYTES, batch_rows};
 use arrow::array::RecordBatch;
 use lakeport_table_read::Error;
-use lakeport_table_read::low_level::{ParquetFile, Windows};
+use lakeport_table_read::low_level::{Calendar, ParquetFile, Windows};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ParquetRecordBatchReaderBuilder, RowSelection, RowSelectionPolicy,
@@ -149,14 +149,13 @@ impl Scan {
         batches: Option<&Batches>,
         each: &mut dyn FnMut(usize, RecordBatch) -> Result<bool, Error>,
     ) -> Result<(), Error> {
+        let mask = ProjectionMask::roots(self.metadata.parquet_schema(), roots.iter().copied());
+        let calendar = Calendar::of(self.metadata.metadata());
         let mut builder = ParquetRecordBatchReaderBuilder::new_with_metadata(
             parquet.clone(),
             self.metadata.clone(),
         )
-        .with_projection(ProjectionMask::roots(
-            self.metadata.parquet_schema(),
-            roots.iter().copied(),
-        ))
+        .with_projection(mask.clone())
         .with_batch_size(batch_rows(&self.metadata));
         if let Some((groups, rows)) = batches.map(Batches::selection) {
             builder = builder
@@ -169,6 +168,7 @@ impl Scan {
             (batches.map(|batches| batches.within(0..batches.n_rows())), 0);
         for rows in builder.build().map_err(|error| parquet.explain(&error))? {
             let rows = rows.map_err(|error| parquet.explain(&error))?;
+            let rows = calendar.rebase(rows, &mask).map_err(|what| Error::Unsupported { what })?;
             let n_rows = rows.num_rows();
             if let Some(expected) = &mut expected {
                 first = expected

@@ -6,6 +6,7 @@ use super::forms::{Reencode, reencode};
 use super::problem::Problem;
 use super::time_types::TimeTypes;
 use crate::FileStats;
+use lakeport_table_read::low_level::Calendar;
 use parquet::arrow::parquet_to_arrow_schema;
 use parquet::basic::{Compression, LogicalType};
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, ParquetMetaDataReader};
@@ -54,6 +55,10 @@ pub(super) fn read(file: &impl ChunkReader, format: Format) -> Result<ParquetFil
         Some(Reencode { schema, why }) => (schema, Some(why)),
         None => (schema, None),
     };
+    let calendar = Calendar::of(&metadata);
+    if (0..schema.fields().len()).any(|root| calendar.may_shift(root)) {
+        rewrite_reason = Some("its dates are converted from Spark's legacy calendar".to_owned());
+    }
     let (n_rows, declared) = (count_rows(&metadata)?, metadata.file_metadata().num_rows());
     if n_rows != declared {
         rewrite_reason =

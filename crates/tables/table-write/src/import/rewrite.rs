@@ -9,6 +9,8 @@ use super::problem::Problem;
 use crate::import::ImportError;
 use arrow::array::{ArrayRef, Int64Array};
 use lakeport_table_read::LocalFile;
+use lakeport_table_read::low_level::Calendar;
+use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
     ParquetRecordBatchReaderBuilder,
@@ -29,8 +31,13 @@ pub(super) fn read(
     let file = input.file.clone();
     let all_rows = described.footer.n_rows;
     let mut row_numbers = 0..all_rows;
-    for rows in open(file, all_rows, limit).map_err(|error| damaged(&error))? {
+    let stored = ParquetMetaDataReader::new().parse_and_finish(&file);
+    let stored = stored.map_err(|error| damaged(&error))?;
+    let calendar = Calendar::of(&stored);
+    let inexact = |why: String| Problem::new(why, "import the rewritten file").in_file(&input.name);
+    for rows in open(file, &stored, all_rows, limit).map_err(|error| damaged(&error))? {
         let rows = rows.map_err(|error| damaged(&error))?;
+        let rows = calendar.rebase(rows, &ProjectionMask::all()).map_err(inexact)?;
         let n_rows = rows.num_rows();
         let names = rows.schema_ref().fields().iter().map(|field| field.name().clone());
         let mut columns: Vec<(String, ArrayRef)> = names.zip(rows.columns().to_vec()).collect();
@@ -48,10 +55,10 @@ pub(super) fn read(
 
 fn open(
     file: LocalFile,
+    stored: &ParquetMetaData,
     n_rows: i64,
     limit: Option<usize>,
 ) -> Result<ParquetRecordBatchReader, ParquetError> {
-    let stored = ParquetMetaDataReader::new().parse_and_finish(&file)?;
     // The reader sizes its batches by the file's total, and reads nothing if that is wrongly 0.
     let head = stored.file_metadata();
     let created_by = head.created_by().map(str::to_owned);

@@ -1,17 +1,10 @@
 //! Recognises the key-value metadata of a footer that says nothing about values.
 
+use lakeport_table_read::low_level::Calendar;
 use parquet::arrow::parquet_to_arrow_schema;
 use parquet::file::metadata::{FileMetaData, KeyValue};
 use serde_json::Value;
 
-/// What readers need for early dates and timestamps.
-const CALENDAR: [&str; 5] = [
-    "org.apache.spark.version",
-    "org.apache.spark.legacyDateTime",
-    "org.apache.spark.legacyINT96",
-    "org.apache.spark.timeZone",
-    "writer.time.zone",
-];
 /// These name the writer, or repeat the table's schema.
 const HARMLESS: [&str; 6] = [
     "writer.model.name",
@@ -38,7 +31,7 @@ const OF_COLUMNS: [&str; 11] = [
 
 pub(super) fn of_calendar(head: &FileMetaData) -> Vec<KeyValue> {
     let notes = head.key_value_metadata().into_iter().flatten();
-    notes.filter(|note| CALENDAR.contains(&note.key.as_str())).cloned().collect()
+    notes.filter(|note| Calendar::MARKS.contains(&note.key.as_str())).cloned().collect()
 }
 
 pub(super) fn describe_only_columns(head: &FileMetaData) -> bool {
@@ -56,7 +49,7 @@ fn is_harmless(head: &FileMetaData, key: &str, value: &str) -> bool {
         "org.apache.spark.sql.parquet.row.metadata" => {
             json().is_ok_and(|s| is_plain_spark_type(&s))
         }
-        _ => CALENDAR.contains(&key) || HARMLESS.contains(&key),
+        _ => Calendar::MARKS.contains(&key) || HARMLESS.contains(&key),
     }
 }
 

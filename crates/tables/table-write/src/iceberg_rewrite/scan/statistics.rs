@@ -4,7 +4,7 @@ use super::{Batches, RowFilter, Scan};
 use arrow::array::{ArrayRef, RecordBatch, Scalar, new_null_array};
 use arrow::compute::kernels::cmp;
 use arrow::datatypes::{DataType, Schema};
-use lakeport_table_read::low_level::ParquetFile;
+use lakeport_table_read::low_level::{Calendar, ParquetFile};
 use parquet::arrow::arrow_reader::statistics::StatisticsConverter;
 use parquet::basic::{ColumnOrder, Type};
 use parquet::file::metadata::page_index::PageIndexBuilder;
@@ -164,6 +164,6 @@ impl Scan {
             other => other.is_signed_integer() || *other == DataType::Date32,
         };
         let converter = StatisticsConverter::from_column_index(leaf, field, schema).ok()?;
-        is_ordered.then_some((leaf, converter))
+        (is_ordered && !Calendar::of(footer).may_shift(root)).then_some((leaf, converter))
     }
 }
