@@ -4,6 +4,7 @@
 //! depth is bounded, so callers may recurse over it.
 
 use crate::error::Error;
+use crate::geospatial::GeoType;
 use crate::matching::{ELEMENT, KEY, Key, VALUE, position};
 use crate::schema::ColumnMapping;
 use arrow::datatypes::{DataType, Field as ArrowField, Fields, TimeUnit};
@@ -191,6 +192,17 @@ impl Field {
         self.type_name() == type_name
     }
 
+    pub fn geo_type(&self) -> Option<GeoType<'_>> {
+        GeoType::parse(self.type_name())
+    }
+
+    /// Whether it or a field in it is a variant, a geometry or a geography.
+    pub fn has_variant_or_geo(&self) -> bool {
+        self.is("variant")
+            || self.geo_type().is_some()
+            || self.children().iter().any(Self::has_variant_or_geo)
+    }
+
     pub fn comment(&self) -> Option<&str> {
         self.metadata.get("comment")?.as_str()
     }
@@ -223,7 +235,8 @@ impl Field {
                     Code::UnreadableColumn.advice()
                 ),
             })?,
-            Kind::Struct(fields) | Kind::Variant(fields) => {
+            Kind::Variant(_) => crate::variant::data_type(),
+            Kind::Struct(fields) => {
                 let fields = fields.iter().map(|field| field.to_arrow(times));
                 DataType::Struct(fields.collect::<Result<Fields, _>>()?)
             }
@@ -249,6 +262,7 @@ pub fn arrow_type(name: &str, times: LocalTimes) -> Option<DataType> {
         "double" => DataType::Float64,
         "string" => DataType::Utf8,
         "binary" => DataType::Binary,
+        _ if GeoType::parse(name).is_some() => DataType::Binary,
         "date" => DataType::Date32,
         "void" => DataType::Null,
         "timestamp_ntz" if times == LocalTimes::Kept => {

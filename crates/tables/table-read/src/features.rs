@@ -19,15 +19,21 @@ pub enum Feature {
     TypeWidening,
     /// Semi-structured values.
     Variant,
+    /// Files may keep parts of variants in typed columns.
+    VariantShredding,
+    /// Geometries or geographies.
+    Geospatial,
 }
 
 impl Feature {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 7] = [
         Self::DeletionVectors,
         Self::ColumnMapping,
         Self::TimestampNtz,
         Self::TypeWidening,
         Self::Variant,
+        Self::VariantShredding,
+        Self::Geospatial,
     ];
 
     /// Its names among the reader features of a Delta Sharing client, in lower case, without
@@ -39,6 +45,8 @@ impl Feature {
             Self::TimestampNtz => &["timestampntz"],
             Self::TypeWidening => &["typewidening"],
             Self::Variant => &["varianttype", "variantshredding"],
+            Self::VariantShredding => &["variantshredding"],
+            Self::Geospatial => &["geospatial"],
         }
     }
 }
@@ -51,6 +59,8 @@ impl fmt::Display for Feature {
             Self::TimestampNtz => "timestampNtz",
             Self::TypeWidening => "typeWidening",
             Self::Variant => "variantType",
+            Self::VariantShredding => "variantShredding",
+            Self::Geospatial => "geospatial",
         })
     }
 }
@@ -63,15 +73,22 @@ impl TableSchema {
             (self.has_type("timestamp_ntz"), Feature::TimestampNtz),
             (self.is_widened, Feature::TypeWidening),
             (self.has_type("variant"), Feature::Variant),
+            (self.has_type("geometry") || self.has_type("geography"), Feature::Geospatial),
         ];
         uses.into_iter().filter_map(|(is_used, feature)| is_used.then_some(feature)).collect()
     }
 }
 
 impl TableSnapshot {
-    /// What the schema and the properties alone need.
+    /// What the schema, the properties and the protocol alone need.
     pub fn schema_features(&self) -> Vec<Feature> {
-        self.schema.features()
+        let mut features = self.schema.features();
+        let mut listed = self.protocol.reader_features.iter().flatten();
+        if features.contains(&Feature::Variant) && listed.any(|f| f.starts_with("variantShredding"))
+        {
+            features.push(Feature::VariantShredding);
+        }
+        features
     }
 
     /// What other versions of the table may need, earlier or later, whether or not this one does.

@@ -4,6 +4,7 @@ use super::files::{Files, explain_store};
 use crate::error::Error;
 use crate::matching::{children, field_id};
 use crate::store::StoreError;
+use crate::variant;
 use arrow::datatypes::{DataType, Field, Fields};
 use futures::{StreamExt, TryStreamExt, stream};
 use parquet::arrow::parquet_to_arrow_schema;
@@ -118,7 +119,7 @@ impl FileSchema {
         let schema = parquet_to_arrow_schema(&descriptor, None)?;
         let mut leaves = descriptor.columns().iter();
         let has_int96 = leaves.any(|leaf| leaf.physical_type() == PhysicalType::INT96);
-        let fields = schema.fields().clone();
+        let fields = without_shredding_schemas(schema.fields());
         let pandas_index = pandas_index(footer).unwrap_or_default();
         let (mut has_ids, mut lacks_ids) = (false, false);
         let mut left: Vec<(&Field, bool)> = fields.iter().map(|f| (&**f, true)).collect();
@@ -142,6 +143,18 @@ impl FileSchema {
     pub(super) fn memory(&self) -> usize {
         self.fields.size() + 128
     }
+}
+
+/// Writers may shred each file's variants differently. Only the fact is kept, so that such files have one schema.
+fn without_shredding_schemas(fields: &Fields) -> Fields {
+    let parts = [(variant::METADATA, DataType::Binary), (variant::TYPED_VALUE, DataType::Null)];
+    let parts = parts.into_iter().map(|(name, kind)| Field::new(name, kind, true));
+    let shredded = DataType::Struct(parts.collect());
+    let fields = fields.iter().map(|field| {
+        let kind = variant::replace_shredded(field.data_type(), &shredded);
+        field.as_ref().clone().with_data_type(kind)
+    });
+    fields.collect()
 }
 
 /// The whole footer is decoded only if it mentions an index.

@@ -169,6 +169,7 @@ pub(super) fn load_with(
         leaves_out: state.leaves_out_columns || state.has_column_list,
         has_deletes: other.has_deletes || !deletes.is_empty(),
         converts: state.used == IcebergUse::Rewritten && !state.leaves_out_columns,
+        allows_newer_types: !state.leaves_out_columns,
     };
     let all = other.with(&manifests);
     let described = (&fallbacks, &remedies);
@@ -271,6 +272,7 @@ pub(super) fn shared_names(
             leaves_out: true,
             has_deletes: false,
             converts: false,
+            allows_newer_types: true,
         };
         let (fallbacks, remedies) = (Fallbacks::new(table, schema)?, Remedies::default());
         lay_out(files, &manifests, caches, translation, &fallbacks, &remedies)

@@ -28,6 +28,8 @@ pub(super) fn failures(
 ) -> Failures {
     let readers = files.iter().map(|file| Reader { columns, file, partitions });
     let python = readers.clone().find_map(|reader| reader.python());
+    // Such a table is refused to the Python client anyway.
+    let python = python.filter(|_| !columns.has_newer_type());
     let spark = readers.clone().find_map(|reader| reader.spark());
     let int96 = readers.clone().find_map(|reader| reader.int96());
     let (clients, warnings) = [("Python", &python), ("Spark", &spark), ("Python", &int96)]

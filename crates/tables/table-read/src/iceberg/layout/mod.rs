@@ -19,7 +19,8 @@ use super::inventory::FileGroup;
 use super::names::NameHistory;
 use super::remedy::Remedies;
 use crate::error::Error;
-use lakeport_iceberg_format::Schema;
+use crate::variant::is_shredded;
+use lakeport_iceberg_format::{ColumnType, Schema};
 use resolve::{Columns, Resolved};
 use std::collections::{HashMap, HashSet};
 
@@ -51,6 +52,7 @@ pub(super) struct Layout {
     pub(super) failing_clients: Vec<&'static str>,
     /// Whether the Python client is one of them in the delta format.
     pub(super) fails_in_kernel: bool,
+    pub(super) has_shredded_variants: bool,
 }
 
 impl Layout {
@@ -70,10 +72,13 @@ impl Layout {
         warnings.extend(partitions.warning(context));
 
         let (mut nullable, mut stale_metrics) = (HashSet::new(), HashSet::new());
+        let mut has_shredded_variants = false;
         for file in &files {
             let mut stale = file.group.measured.clone();
             for (at, column) in columns.all.iter().enumerate() {
                 let found = file.found[at];
+                has_shredded_variants |= column.kind != ColumnType::Struct
+                    && found.is_some_and(|found| is_shredded(found.field.data_type()));
                 if file.lacks(&columns, at) || found.is_some_and(|f| f.field.is_nullable()) {
                     nullable.insert(column.id);
                 }
@@ -95,6 +100,7 @@ impl Layout {
             warnings,
             failing_clients: failures.clients,
             fails_in_kernel: failures.in_kernel,
+            has_shredded_variants,
         })
     }
 }

@@ -4,10 +4,13 @@
 use super::Context;
 use super::types::{Fit, fit};
 use crate::error::Error;
+use crate::geospatial::GeoType;
 use crate::iceberg::fallbacks::NAME_MAPPING;
 use crate::iceberg::footers::NameMapping;
 use crate::iceberg::inventory::FileGroup;
+use crate::iceberg::translate::newer_type;
 use crate::matching::{Ambiguous, Basis, Key, Matcher, Rule, elements, nested_mapping};
+use crate::variant::is_variant;
 use arrow::datatypes::{DataType, Field, FieldRef};
 use lakeport_iceberg_format::{Column, ColumnType, SimpleType, full_name};
 use std::collections::HashMap;
@@ -53,6 +56,13 @@ impl<'a> Columns<'a> {
             let parent = self.all[*at].parent.map(|parent| self.all[parent].kind);
             self.is_shared[*at] && parent.is_none_or(|kind| kind == ColumnType::Struct)
         })
+    }
+
+    /// Whether recipients get a variant, a geometry or a geography.
+    pub(super) fn has_newer_type(&self) -> bool {
+        let mut shared = self.all.iter().zip(&self.is_shared).filter(|(_, is_shared)| **is_shared);
+        shared
+            .any(|(c, _)| matches!(c.kind, ColumnType::Simple(name) if newer_type(name).is_some()))
     }
 
     /// The full name of a column, with dots.
@@ -190,6 +200,9 @@ impl<'a> Resolver<'a, '_> {
                     self.column(*at, found, element.mapping)?;
                 }
             }
+            (ColumnType::Simple(name), DataType::Binary) if GeoType::parse(name).is_some() => {}
+            (ColumnType::Simple(name), stored)
+                if name.eq_ignore_ascii_case("variant") && is_variant(stored) => {}
             (ColumnType::Simple(name), stored) => match fit(SimpleType::parse(name), stored) {
                 Fit::Misread => {
                     return Err(self.context.remedies.rewrite(&format!(

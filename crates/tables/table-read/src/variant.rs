@@ -3,17 +3,21 @@
 //! A shredded variant keeps parts of its value in typed Parquet columns. The result has all of it in the binary `value`,
 //! with the stored `metadata`, whose dictionary has the names of shredded fields too. Errors quote no value.
 
+mod json;
+
+use crate::arrays::{child_arrays, with_children};
+use crate::matching::{children, field_id};
 use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, ListArray, StructArray};
 use arrow::buffer::OffsetBuffer;
-use arrow::datatypes::{self as types, DataType, Field, Fields, TimeUnit};
+use arrow::datatypes::{self as types, DataType, Field, FieldRef, Fields, TimeUnit};
 use arrow::error::ArrowError;
 use lakeport_diagnostics::Code;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-const METADATA: &str = "metadata";
+pub(crate) const METADATA: &str = "metadata";
 const VALUE: &str = "value";
-const TYPED_VALUE: &str = "typed_value";
+pub(crate) const TYPED_VALUE: &str = "typed_value";
 
 /// The basic types, in the low two bits of a value's first byte. That of other primitives is 0.
 const SHORT_STRING: u8 = 1;
@@ -26,29 +30,86 @@ const NULL: u8 = 0;
 type Invalid = &'static str;
 const TRUNCATED: Invalid = "its binary encoding is truncated";
 const TOO_LARGE: Invalid = "its values are too large";
+const UNNAMED: Invalid = "its metadata lacks the name of a field";
 const MISSHAPEN: Invalid = "its Parquet columns are not those of a variant";
 
 fn fields() -> Fields {
-    let fields = [METADATA, VALUE].map(|name| Field::new(name, DataType::Binary, true));
+    let fields = [METADATA, VALUE].map(|name| Field::new(name, DataType::Binary, false));
     fields.into_iter().collect()
 }
 
 /// The type of what [`unshred`] returns. Its fields have no ids, unlike those of a struct in an Iceberg table.
-pub(crate) fn data_type() -> DataType {
+pub fn data_type() -> DataType {
     DataType::Struct(fields())
+}
+
+/// Names that begin with an underscore are reserved for columns that readers may ignore.
+fn is_known(name: &str) -> bool {
+    [METADATA, VALUE, TYPED_VALUE].contains(&name) || name.starts_with('_')
+}
+
+/// Whether a stored type has the fields of a variant. Early writers omit Parquet's annotation.
+pub(crate) fn is_variant(stored: &DataType) -> bool {
+    let fields = children(stored);
+    fields.len() > 1
+        && fields.iter().all(|field| is_known(field.name()))
+        && fields.iter().any(|f| f.name() == METADATA && *f.data_type() == DataType::Binary)
+}
+
+/// Whether it has those of a shredded variant.
+pub fn is_shredded(stored: &DataType) -> bool {
+    is_variant(stored) && children(stored).iter().any(|field| field.name() == TYPED_VALUE)
+}
+
+/// A stored type with `replacement` for each shredded variant in it. Fields with ids are a struct's.
+pub(crate) fn replace_shredded(stored: &DataType, replacement: &DataType) -> DataType {
+    let replace = |field: &FieldRef| {
+        let kind = replace_shredded(field.data_type(), replacement);
+        Arc::new(field.as_ref().clone().with_data_type(kind))
+    };
+    match stored {
+        _ if is_shredded(stored) && children(stored).iter().all(|f| field_id(f).is_none()) => {
+            replacement.clone()
+        }
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(replace).collect()),
+        DataType::List(element) => DataType::List(replace(element)),
+        DataType::Map(entries, is_sorted) => DataType::Map(replace(entries), *is_sorted),
+        _ => stored.clone(),
+    }
+}
+
+/// Converts a column to a type that differs only in the form of its variants. Where `target` has a string, they become JSON text.
+pub fn convert(name: &str, values: &ArrayRef, target: &DataType) -> Result<ArrayRef, ArrowError> {
+    match target {
+        _ if values.data_type() == target => Ok(Arc::clone(values)),
+        DataType::Utf8 => {
+            json::to_text(unshred(name, values)?.as_struct()).map_err(|why| refusal(name, why))
+        }
+        _ => {
+            let parts = child_arrays(values).0.iter().zip(children(target));
+            let parts = parts.map(|(values, field)| convert(name, values, field.data_type()));
+            with_children(values, target, parts.collect::<Result<_, _>>()?)
+        }
+    }
+}
+
+fn refusal(name: &str, why: Invalid) -> ArrowError {
+    ArrowError::CastError(format!(
+        "column '{name}' is not a valid variant: {why}; write its rows again, or {}",
+        Code::UnreadableColumn.advice()
+    ))
 }
 
 /// A variant column, shredded or not, as a struct of the binary fields `metadata` and `value`.
 pub fn unshred(name: &str, stored: &ArrayRef) -> Result<ArrayRef, ArrowError> {
-    let invalid = |why: Invalid| {
-        ArrowError::CastError(format!(
-            "column '{name}' is not a valid variant: {why}; write its rows again, or {}",
-            Code::UnreadableColumn.advice()
-        ))
-    };
+    let invalid = |why: Invalid| refusal(name, why);
     let rows = stored.as_struct_opt().ok_or(MISSHAPEN).map_err(invalid)?;
     let (metadata, values) = reconstruct(rows).map_err(invalid)?;
-    let columns: Vec<ArrayRef> = vec![Arc::new(metadata), Arc::new(values)];
+    let required = |column: BinaryArray| -> ArrayRef {
+        let (offsets, bytes, _) = column.into_parts();
+        Arc::new(BinaryArray::new(offsets, bytes, None))
+    };
+    let columns = vec![required(metadata), required(values)];
     let rows = StructArray::try_new(fields(), columns, rows.nulls().cloned())?;
     Ok(Arc::new(rows))
 }
@@ -56,7 +117,9 @@ pub fn unshred(name: &str, stored: &ArrayRef) -> Result<ArrayRef, ArrowError> {
 fn reconstruct(rows: &StructArray) -> Result<(BinaryArray, BinaryArray), Invalid> {
     let metadata = binary(rows, METADATA)?.ok_or(MISSHAPEN)?;
     let group = Group::new(rows)?;
-    if let (Some(values), None) = (group.value, &group.typed) {
+    if let (Some(values), None) = (group.value, &group.typed)
+        && (0..rows.len()).all(|row| values.is_valid(row) || rows.is_null(row))
+    {
         return Ok((metadata.clone(), values.clone()));
     }
     let (mut bytes, mut offsets) = (Vec::new(), vec![0]);
@@ -95,9 +158,6 @@ enum Shredded<'a> {
 
 impl<'a> Group<'a> {
     fn new(rows: &'a StructArray) -> Result<Self, Invalid> {
-        // Names that begin with an underscore are reserved for columns that readers may ignore.
-        let is_known =
-            |name: &str| [METADATA, VALUE, TYPED_VALUE].contains(&name) || name.starts_with('_');
         if !rows.column_names().into_iter().all(is_known) {
             return Err(MISSHAPEN);
         }
@@ -226,8 +286,11 @@ fn read_numbers(bytes: &mut &[u8], count: usize, width: usize) -> Result<Vec<usi
     Ok(numbers.chunks(width).map(number).collect())
 }
 
-/// The id and offset of each field of an encoded object. Its values are appended to `data`, which must be empty.
-fn read_object(value: &[u8], data: &mut Vec<u8>) -> Result<Vec<(usize, usize)>, Invalid> {
+/// The id and offset of each field of an object.
+type ObjectFields = Vec<(usize, usize)>;
+
+/// The fields of an encoded object, and the bytes of their values.
+fn read_object(value: &[u8]) -> Result<(ObjectFields, &[u8]), Invalid> {
     let (header, mut rest) = value.split_first().ok_or(TRUNCATED)?;
     if header & 3 != OBJECT {
         return Err("a value that is not an object has shredded fields");
@@ -237,9 +300,9 @@ fn read_object(value: &[u8], data: &mut Vec<u8>) -> Result<Vec<(usize, usize)>, 
     let n_fields = read_numbers(&mut rest, 1, count_width)?[0];
     let ids = read_numbers(&mut rest, n_fields, width(4))?;
     let offsets = read_numbers(&mut rest, n_fields + 1, width(2))?;
-    data.extend_from_slice(rest.get(..offsets[n_fields]).ok_or(TRUNCATED)?);
+    let data = rest.get(..offsets[n_fields]).ok_or(TRUNCATED)?;
     match offsets[..n_fields].iter().all(|at| *at < data.len()) {
-        true => Ok(ids.into_iter().zip(offsets).collect()),
+        true => Ok((ids.into_iter().zip(offsets).collect(), data)),
         false => Err(TRUNCATED),
     }
 }
@@ -252,13 +315,9 @@ fn write_object(
     names: &mut Dictionary<'_>,
     out: &mut Vec<u8>,
 ) -> Result<(), Invalid> {
-    const UNNAMED: Invalid = "its metadata lacks the name of a field";
     names.parse()?;
-    let mut data = Vec::new();
-    let mut fields = match rest {
-        Some(rest) => read_object(rest, &mut data)?,
-        None => Vec::new(),
-    };
+    let (mut fields, data) = rest.map(read_object).transpose()?.unwrap_or_default();
+    let mut data = data.to_vec();
     if fields.iter().any(|(id, _)| *id >= names.names.len()) {
         return Err(UNNAMED);
     }

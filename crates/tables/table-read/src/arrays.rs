@@ -1,10 +1,10 @@
 //! Takes nested Arrow arrays apart and rebuilds them, for conversions to a table's types.
 
+use crate::matching::children;
 use arrow::array::{Array, ArrayRef, AsArray, ListArray, MapArray, StructArray, UInt32Array};
 use arrow::compute::take;
 use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
-use lakeport_table_read::matching::children;
 use std::sync::Arc;
 
 /// The fields of a struct, the elements of a list, or the keys and values of a map, and the length of each.
