@@ -4,6 +4,7 @@
 //!   It also corrects a table: its column types, its descriptions, or its last import.
 //! - [`DeltaMaintenance`] compacts, checkpoints and vacuums a Delta table.
 //! - [`survey_files`] and [`rewrite_files`] compact the data files of an Iceberg table; the caller plans and commits.
+//!   [`survey_deletes`] and [`convert_deletes`] do the same for its delete files.
 //! - [`restore`] returns a Delta table to an earlier version, and declares what the catalog does for an Iceberg table.
 //! - [`WriteSpec`] says how a table's data files are written, and [`FileWriter`] writes every one of them.
 //! - [`SnapshotBuilder`] builds every Iceberg snapshot that Lakeport commits.
@@ -15,7 +16,6 @@
 //! **Invariant:** data files are complete before one commit makes them visible, and a commit whose outcome is unknown is
 //! never reported as failed.
 
-pub mod arrays;
 mod conversions;
 mod data_file;
 mod delta_as_iceberg;
@@ -29,11 +29,11 @@ mod iceberg_rewrite;
 pub mod import;
 pub mod restore;
 mod retry;
-pub mod variant;
 
 pub use conversions::{ColumnForm, Conversions};
 pub use data_file::{
     FileStats, FileWriter, Partition, PartitionedWriter, WriteError, WriteSpec, WrittenFile,
+    annotated_schema,
 };
 pub use delta_as_iceberg::{
     AddedManifests, ConvertedFiles, ConvertedTable, CopiedTable, CopyLayout, NameOfFile,
@@ -45,13 +45,18 @@ pub use delta_maintenance::{
 };
 pub use file_io::FileIo;
 pub use iceberg_commit::{
-    Folder, SnapshotBuilder, SnapshotCommit, SnapshotError, SnapshotOperation, StagedSnapshot,
-    current_manifests,
+    Folder, NewDeletes, PartitionTuple, SnapshotBuilder, SnapshotCommit, SnapshotError,
+    SnapshotOperation, StagedSnapshot, current_manifests,
+};
+pub use iceberg_rewrite::convert::{
+    CONVERTED_DELETES, Converted, DeleteChanges, DeleteId, DeleteSurvey, convert_deletes,
+    files_with_new_deletes, survey_deletes,
 };
 pub use iceberg_rewrite::{
     EachBatch, IcebergReader, ParquetReader, RewriteMode, RewriteOptions, Rewritten, RowFilter,
     Selection, SkipReason, Skipped, StoredFile, Survey, SurveyedFile, rewrite_files, survey_files,
 };
+pub use lakeport_table_read::arrays;
 pub use retry::{COMMIT_TRIES, back_off};
 
 /// Most files that an overwrite removes. Its commit is built in memory, and names each of them.

@@ -6,6 +6,7 @@
 //!
 //! **Invariant:** a write property is followed, or it is an error that names it.
 
+mod annotations;
 mod chunks;
 mod metrics;
 mod partition;
@@ -19,6 +20,8 @@ mod transform;
 mod value;
 mod writer;
 
+pub(crate) use annotations::annotate;
+pub use annotations::annotated_schema;
 pub(crate) use chunks::Chunks;
 pub(crate) use metrics::ColumnSpec;
 pub use partition::Partition;

@@ -71,7 +71,7 @@ impl IdAssigner {
                     self.nested(element, column, &path, ids)
                 })
             }
-            _ if iceberg_type(field).is_some() => Ok(()),
+            _ if iceberg_type(field).is_some() || field.has_variant_or_geo() => Ok(()),
             _ => Err(Error::Unsupported {
                 what: format!(
                     "column '{column}' has the type {}, which Iceberg lacks",
@@ -132,7 +132,9 @@ impl Seen {
                 return Err(Error::Unsupported { what });
             }
             self.last_id = self.last_id.max(column.id.unwrap_or_default());
-            self.add(column.children(), &format!("{name}."), &format!("{in_files}."))?;
+            if !column.is("variant") {
+                self.add(column.children(), &format!("{name}."), &format!("{in_files}."))?;
+            }
         }
         Ok(())
     }
@@ -152,7 +154,7 @@ pub(super) fn field_json(field: &Field) -> Value {
 /// An entry of the name mapping.
 pub(super) fn mapping_json(field: &Field) -> Value {
     let mut mapping = json!({"field-id": field.id, "names": [field.physical]});
-    if !field.children().is_empty() {
+    if !field.children().is_empty() && !field.is("variant") {
         mapping["fields"] = field.children().iter().map(mapping_json).collect();
     }
     mapping
@@ -160,7 +162,11 @@ pub(super) fn mapping_json(field: &Field) -> Value {
 
 fn type_json(field: &Field) -> Value {
     match &field.kind {
-        Kind::Primitive(_) | Kind::Variant(_) => iceberg_type(field).map(type_name).into(),
+        Kind::Primitive(_) => match field.geo_type() {
+            Some(kind) => kind.iceberg_name().into(),
+            None => iceberg_type(field).map(type_name).into(),
+        },
+        Kind::Variant(_) => "variant".into(),
         Kind::Struct(fields) => {
             json!({"type": "struct", "fields": fields.iter().map(field_json).collect::<Value>()})
         }
@@ -235,7 +241,7 @@ mod tests {
         let (mapped, last_id) = ids("name", "date").unwrap();
         let expected = "col-7=7 key=10 value=11 element=3 col-8=8 col-9=9";
         assert_eq!((&*mapped.join(" "), last_id), (expected, 11));
-        let refused = ids("none", "variant").unwrap_err().to_string();
-        assert!(refused.contains("'x' has the type variant"), "{refused}");
+        let refused = ids("none", "void").unwrap_err().to_string();
+        assert!(refused.contains("'x' has the type void"), "{refused}");
     }
 }

@@ -4,7 +4,7 @@ use super::columns::{columns_of, iceberg_type};
 use super::manifests::Totals;
 use super::metadata::metadata;
 use super::{AddedManifests, ConvertedTable};
-use crate::{FileStats, WriteSpec};
+use crate::{FileStats, WriteSpec, annotated_schema};
 use arrow::datatypes::{DataType, Field as ArrowField, FieldRef, Fields, Schema};
 use bytes::Bytes;
 use lakeport_iceberg_format::{ColumnFacts, NewDataFile};
@@ -12,7 +12,7 @@ use lakeport_table_read::delta_schema::{Field, LocalTimes};
 use lakeport_table_read::low_level::explain;
 use lakeport_table_read::matching::children;
 use lakeport_table_read::{Error, TableMetadata, TableSnapshot};
-use parquet::arrow::{ArrowSchemaConverter, PARQUET_FIELD_ID_META_KEY};
+use parquet::arrow::PARQUET_FIELD_ID_META_KEY;
 use parquet::schema::types::SchemaDescriptor;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -47,7 +47,7 @@ fn with_ids(column: &Field, field: &ArrowField) -> FieldRef {
     let inner = column.children().iter().zip(children(field.data_type()));
     let inner: Fields = inner.map(|(column, field)| with_ids(column, field)).collect();
     let kind = match field.data_type() {
-        DataType::Struct(_) => DataType::Struct(inner),
+        DataType::Struct(_) if !column.is("variant") => DataType::Struct(inner),
         DataType::List(_) => DataType::List(Arc::clone(&inner[0])),
         DataType::Map(entry, _) => {
             DataType::Map(Arc::new(ArrowField::new_struct(entry.name(), inner, false)), false)
@@ -63,7 +63,7 @@ fn with_ids(column: &Field, field: &ArrowField) -> FieldRef {
 fn descriptor_of(columns: &[Field]) -> Result<SchemaDescriptor, Error> {
     let fields = columns.iter().map(|c| Ok(with_ids(c, &c.to_arrow(LocalTimes::Kept)?)));
     let schema = Schema::new(fields.collect::<Result<Fields, Error>>()?);
-    ArrowSchemaConverter::new().convert(&schema).map_err(internal)
+    annotated_schema(&schema, columns).map_err(internal)
 }
 
 impl CopyLayout {

@@ -18,6 +18,9 @@ use std::collections::HashMap;
 
 const INCOMPATIBLE: &str = "some files store it with an incompatible Parquet type";
 
+const UNANNOTATED: &str = "some files lack Parquet's annotation for the type variant; share the table with a column \
+                           list, which makes copies that have it, or with `--rewrite on` for JSON text";
+
 const FOREIGN_IDS: &str = "some files have field ids that differ from the table's";
 
 /// Most columns with metrics, as in engines. The metrics of a wide table would be larger than its files.
@@ -127,7 +130,11 @@ impl Check {
     ) -> Result<(), Error> {
         let incompatible = || wrongly_read(column, INCOMPATIBLE);
         match &column.kind {
-            Kind::Primitive(_) | Kind::Variant(_) => {
+            Kind::Variant(_) => match field.get_basic_info().logical_type_ref() {
+                Some(LogicalType::Variant(_)) => Ok(()),
+                _ => Err(wrongly_read(column, UNANNOTATED)),
+            },
+            Kind::Primitive(_) => {
                 let (id, kind) = column.id.zip(iceberg_type(column)).ok_or_else(incompatible)?;
                 let stored = stored(kind, field).map_err(|why| wrongly_read(column, why))?;
                 self.fit.has_vague_times |= stored == Stored::VagueTime;

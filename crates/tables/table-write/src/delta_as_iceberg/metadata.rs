@@ -3,6 +3,7 @@
 use super::ConvertedTable;
 use super::manifests::{SEQUENCE_NUMBER, Totals};
 use lakeport_table_read::Error;
+use lakeport_table_read::delta_schema::Field;
 use serde_json::{Value, json};
 
 /// The metadata of a table whose manifests are in the list at `manifest_list`. All names that readers get lie in
@@ -35,7 +36,7 @@ pub(super) fn metadata(
             "total-equality-deletes": "0",
         },
     });
-    Ok(json!({
+    let mut metadata = json!({
         "format-version": 2,
         "table-uuid": table.uuid,
         "location": location,
@@ -55,5 +56,11 @@ pub(super) fn metadata(
         "snapshots": [snapshot],
         "snapshot-log": [{"snapshot-id": id, "timestamp-ms": ms}],
         "metadata-log": [],
-    }))
+    });
+    // As in a table that was just upgraded, the manifests keep version 2 and the rows have no ids.
+    if table.columns.iter().any(Field::has_variant_or_geo) {
+        metadata["format-version"] = 3.into();
+        metadata["next-row-id"] = 0.into();
+    }
+    Ok(metadata)
 }

@@ -173,6 +173,10 @@ impl Identifier<'_> {
     }
 
     fn nested(&mut self, kind: &DataType, level: Level<'_>) -> Result<DataType, Error> {
+        // The fields of a variant are its encoding.
+        if level.parent.is_some_and(|id| self.columns.is_simple(id)) {
+            return Ok(kind.clone());
+        }
         let elements = elements(kind, level.mapping).map(|element| self.element(element, level));
         let elements: Fields = elements.collect::<Result<_, _>>()?;
         Ok(match (kind, &elements[..]) {

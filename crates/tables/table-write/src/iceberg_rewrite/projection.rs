@@ -9,13 +9,12 @@ use super::table_columns::TableColumns;
 use super::target::unsupported;
 use super::values::{cast_exactly, of_json, of_partition, truncate_to_micros};
 use crate::arrays::{child_arrays, repeat, with_children};
-use crate::variant;
 use arrow::array::{Array, ArrayRef, StructArray, new_null_array};
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, TimeUnit};
 use arrow::error::ArrowError;
 use lakeport_iceberg_format::Json;
-use lakeport_table_read::Error;
 use lakeport_table_read::matching::{Matcher, Rule, children, field_id};
+use lakeport_table_read::{Error, variant};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! The columns of a table, indexed by field id and by name.
 
-use lakeport_iceberg_format::{Schema, TableMetadata};
+use lakeport_iceberg_format::{ColumnType, Schema, TableMetadata};
 use lakeport_table_read::matching::Key;
 use std::collections::{BTreeSet, HashMap};
 
@@ -20,6 +20,7 @@ struct Current {
     parent: Option<i32>,
     /// Such as `items.element.sku`.
     path: String,
+    is_simple: bool,
 }
 
 impl TableColumns {
@@ -44,7 +45,8 @@ impl TableColumns {
                 None => column.name.to_owned(),
             };
             children.entry(parent).or_default().push((column.name.to_owned(), column.id));
-            current.insert(column.id, Current { parent, path });
+            let is_simple = matches!(column.kind, ColumnType::Simple(_));
+            current.insert(column.id, Current { parent, path, is_simple });
         }
         Self { current, children, history, last_id: table.last_column_id() }
     }
@@ -57,6 +59,11 @@ impl TableColumns {
     /// Whether the current schema has the column, but not directly in `parent`.
     pub(super) fn is_elsewhere(&self, id: i32, parent: Option<i32>) -> bool {
         self.current.get(&id).is_some_and(|c| c.parent != parent)
+    }
+
+    /// Whether it is a current column that has no columns in it.
+    pub(super) fn is_simple(&self, id: i32) -> bool {
+        self.current.get(&id).is_some_and(|column| column.is_simple)
     }
 
     /// Whether the table has ever assigned this field id.
