@@ -196,12 +196,12 @@ def test_cache_is_out_of_reach_of_s3(s3, cli, bucket, share):
     assert cli.run("table", "share", "create", "it/cache", "s", "t:delta:_rewrite-cache:files").returncode
 
 
-def test_variants_are_their_binary_encoding(s3, bucket, share):
+def test_variants_are_json_text(s3, bucket, share):
     log = Log(s3, bucket, ["variantType"])
     encoded = {"value": b"\x0c\x07", "metadata": b"\x01\x00\x00"}
     log.commit(log.metadata([field("k", "long"), field("v", "variant")]), {"add": log.file(pa.table({"k": [1, 2], "v": [encoded, None]}))})
     shared = share(log.source, *REWRITE)
-    assert shared.rows() == [{"k": 1, "v": encoded}, {"k": 2, "v": None}]
+    assert shared.rows() == [{"k": 1, "v": "7"}, {"k": 2, "v": None}]
     log.commit({"add": log.file(pa.table({"k": [3], "v": [encoded | {"typed_value": 7}]}))})
     with pytest.raises(Refused, match="column 'v'"):
         read(shared.url)

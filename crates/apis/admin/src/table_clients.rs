@@ -14,7 +14,8 @@ pub(crate) fn clients(report: &TableReport, names: &[&str], is_filtered: bool) -
         false => report.power_bi,
     };
     let of_python = [DeletionVectors, ColumnMapping, TimestampNtz];
-    let of_spark = [&of_python[..], &[TypeWidening, Variant]].concat();
+    let newer = [TypeWidening, Variant, Feature::VariantShredding, Feature::Geospatial];
+    let of_spark = [&of_python[..], &newer].concat();
     let all: [(&str, &[Feature], Readability); 5] = [
         ("Spark", &of_spark, Readability::Readable),
         ("Python", &of_python, Readability::Readable),

@@ -4,6 +4,7 @@ use crate::api::{FoundTable, SharingApi};
 use crate::capabilities::Capabilities;
 use crate::error::Error;
 use http::HeaderMap;
+use lakeport_share_rewrite::KeptTypes;
 
 impl FoundTable {
     pub(crate) async fn for_client(
@@ -16,6 +17,12 @@ impl FoundTable {
         if client.is_tableau {
             self.table.prefer_self_contained();
         }
+        // The preview's name does not count: Spark 3 lists it, and has no variant type.
+        let reads = |name: &str| client.delta && client.reader_features.iter().any(|f| f == name);
+        self.table.keep_types(KeptTypes {
+            variant: reads("varianttype"),
+            geospatial: reads("geospatial"),
+        });
         if client.is_stream {
             api.tables.open_stream(&mut self.table, self.reader).await?;
         }

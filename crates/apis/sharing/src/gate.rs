@@ -77,10 +77,17 @@ pub(crate) fn protocol_for(
         let newer = [Feature::TypeWidening, Feature::Variant];
         capabilities.reader_features.contains(&name) || !newer.iter().any(is_unused)
     };
+    // Delta 4.0 knows shredding only by the name of its preview.
+    let (stable, preview) = ("variantShredding", "variantShredding-preview");
+    let is_listed = |name: &str| capabilities.reader_features.contains(&name.to_ascii_lowercase());
     let mut protocol = protocol.clone();
     let lists = [&mut protocol.reader_features, &mut protocol.writer_features];
     for features in lists.into_iter().flatten() {
         features.retain(is_kept);
+        if is_listed(preview) && !is_listed(stable) && features.iter().any(|name| name == stable) {
+            features.retain(|name| !name.starts_with(stable));
+            features.push(preview.to_owned());
+        }
     }
     protocol
 }
@@ -88,7 +95,8 @@ pub(crate) fn protocol_for(
 /// The error for a request in the parquet format.
 pub(crate) fn needs_delta_format(needed: &[Feature]) -> Error {
     let names: Vec<String> = needed.iter().map(ToString::to_string).collect();
-    let python_lacks = |f: &Feature| matches!(f, Feature::TypeWidening | Feature::Variant);
+    let python_lacks =
+        |f: &Feature| matches!(f, Feature::TypeWidening | Feature::Variant | Feature::Geospatial);
     let python =
         if needed.iter().any(python_lacks) { "" } else { "; in Python pass use_delta_format=True" };
     Error::unsupported(format!(

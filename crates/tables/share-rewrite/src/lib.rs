@@ -62,6 +62,7 @@ pub use reads::Reader;
 pub use retention::{iceberg_sources, locations_of};
 pub use rewriter::Rewriter;
 pub use rules::{ResolvedTable, has_hash_mask};
+pub use schema::KeptTypes;
 pub use slots::Label;
 pub use table::SourceTable;
 pub use view::{ChangesView, ListedFiles, TableView};

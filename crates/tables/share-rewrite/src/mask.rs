@@ -111,6 +111,9 @@ impl Mask {
         let is_bytes = matches!(kind, DataType::Utf8 | DataType::Binary);
         let (fits, needed) = match self {
             Self::Null => (true, ""),
+            _ if field.is("variant") || field.geo_type().is_some() => {
+                (false, "another type: use null")
+            }
             Self::Constant(_) if kind.is_nested() => {
                 (false, "a primitive type: mask its fields, or use null")
             }

@@ -6,6 +6,7 @@ use crate::internal;
 use crate::plan::Plan;
 use crate::rewriter::Rewriter;
 use crate::rules::Rules;
+use crate::schema::KeptTypes;
 use crate::slots::Label;
 use crate::source::CHANGE_TYPE;
 use arrow::datatypes::{Fields, Schema};
@@ -57,8 +58,8 @@ impl Placeholder {
         let schema = Schema::new(stored.iter().map(column).collect::<Result<Fields, Error>>()?);
         let (spec, mut bytes) =
             (WriteSpec::shared_copy(&TableMetadata::default(), &stored, None), Vec::new());
-        let descriptor = plan.layout.as_ref().map(|layout| &layout.descriptor);
-        let stats = FileWriter::new(&spec, &Arc::new(schema), descriptor, &mut bytes)
+        let descriptor = plan.descriptor(&schema, &stored)?;
+        let stats = FileWriter::new(&spec, &Arc::new(schema), Some(&descriptor), &mut bytes)
             .map_err(internal)?
             .finish()
             .map_err(internal)?;
@@ -101,10 +102,13 @@ impl Rewriter {
         };
         let (table, version) = (&granted.table, version.parse().map_err(|_| gone(name))?);
         let arguments = Arguments::new(&table.options, None, self.today())?;
-        let rules = self.rules(&granted.view, (granted.share, table), arguments).await?;
+        let mut rules = self.rules(&granted.view, (granted.share, table), arguments).await?;
         // The changes of an Iceberg table are listed with its latest schema.
         let mut failure = gone(name);
-        for at in [At::Version(version), At::Latest] {
+        let forms =
+            [At::Version(version), At::Latest].map(|at| KeptTypes::ALL.map(|kept| (at, kept)));
+        for &(at, kept) in forms.as_flattened() {
+            rules.arguments.kept_types = kept;
             let generate = async {
                 let (context, snapshot) = self.open_source((&table.source, &rules), at).await?;
                 let file = Placeholder::new(

@@ -8,7 +8,7 @@ use crate::schema;
 use crate::source::SourceFile;
 use crate::{binding, internal};
 use arrow::array::ArrayRef;
-use arrow::datatypes::DataType;
+use arrow::datatypes::{DataType, Schema};
 use lakeport_metadata::control::{Filters, Restrictions};
 use lakeport_table_read::delta_schema::{self, Field, LocalTimes, find};
 use lakeport_table_read::low_level::IcebergFacts;
@@ -17,10 +17,11 @@ use lakeport_table_read::{
     ColumnMapping, Error, FileRow, Pruning, TableMetadata, TableProtocol, TableSchema,
     TableSnapshot, rewrites_files,
 };
-use lakeport_table_write::{CopyLayout, IcebergReader, WriteSpec};
+use lakeport_table_write::{CopyLayout, IcebergReader, WriteSpec, annotated_schema};
 use lakeport_types::Secret;
+use parquet::schema::types::SchemaDescriptor;
 use serde_json::{Value, json};
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 /// Part of every cache key. Raise it when the same input must give other rows, types or bytes.
@@ -183,9 +184,9 @@ impl Plan {
         self.rewrites_all |= self.written.iter().any(|at| self.partitions.contains(at));
         // A column list may have another order than the files.
         self.checks_layout |= !options.columns.is_empty() || self.is_self_contained;
-        // Older Parquet readers fail on the annotation of a variant, which a file's Arrow schema does not show.
-        let has_variant = self.written.iter().any(|at| has_variant(&self.fields[*at]));
-        self.rewrites_all |= has_variant;
+        // Older Parquet readers fail on the annotations of these types, which a file's Arrow schema does not show.
+        self.rewrites_all |= self.written.iter().any(|at| self.fields[*at].has_variant_or_geo());
+        self.projection.fields.iter_mut().for_each(|field| schema::for_copies(field, options));
         let (read, mut ids) = (self.read_columns(), HashSet::new());
         for at in read.iter().filter(|_| self.is_plain) {
             self.fields[*at].to_arrow(self.times)?;
@@ -213,13 +214,41 @@ impl Plan {
         // Earlier releases compared such columns as strings, and their copies have other rows.
         let is_typed = self.conditions.iter().any(|c| c.has_source_type);
         let typed = if is_typed { "typed" } else { "" };
-        // Their copies of a variant that is shredded without a `value` column have nulls.
-        let unshredded = if has_variant { "unshredded" } else { "" };
+        let types = self.forms_of_types(options);
         let form = if self.is_plain { "" } else { "stored schema" };
         self.fingerprint =
-            blake3::hash(format!("{all}{properties}{typed}{unshredded}{form}").as_bytes());
+            blake3::hash(format!("{all}{properties}{typed}{types}{form}").as_bytes());
         self.read = read;
         self.add_rules(facts, options)
+    }
+
+    /// For the fingerprint: the forms in which copies have variants and geospatial columns, if there are any.
+    fn forms_of_types(&self, rules: &Rules) -> String {
+        let (kept, mut variant, mut geo) = (rules.arguments.kept_types, "", "");
+        for at in &self.written {
+            self.fields[*at].walk(&mut |field| {
+                if field.is("variant") && (rules.has_variant_structs || !self.is_plain) {
+                    variant = "unshredded";
+                } else if field.is("variant") {
+                    variant = if kept.variant { "variant" } else { "JSON" };
+                } else if field.geo_type().is_some() && self.is_plain {
+                    geo = if kept.geospatial { "geospatial" } else { "WKB" };
+                }
+            });
+        }
+        format!("{variant}{geo}")
+    }
+
+    /// The Parquet schema of a generated file with these columns.
+    pub(crate) fn descriptor(
+        &self,
+        schema: &Schema,
+        columns: &[Field],
+    ) -> Result<SchemaDescriptor, Error> {
+        match &self.layout {
+            Some(layout) => Ok(layout.descriptor.clone()),
+            None => Ok(annotated_schema(schema, columns)?),
+        }
     }
 
     /// What only some tables have. The others keep the fingerprint that URLs of earlier releases depend on.
@@ -401,12 +430,20 @@ impl Plan {
 
     /// The protocol for recipients.
     pub(crate) fn protocol(&self, of_source: &TableProtocol) -> TableProtocol {
-        let mut has_local_times = false;
-        for at in self.projection.shared.iter().filter(|_| self.times == LocalTimes::Kept) {
-            self.fields[*at].walk(&mut |field| has_local_times |= field.is("timestamp_ntz"));
+        let mut features = BTreeSet::new();
+        for at in &self.projection.shared {
+            self.projection.fields[*at].walk(&mut |field| {
+                features.extend(match field.type_name() {
+                    "timestamp_ntz" if self.times == LocalTimes::Kept => Some("timestampNtz"),
+                    "variant" => Some("variantType"),
+                    _ => field.geo_type().map(|_| "geospatial"),
+                });
+            });
         }
-        let names = |names: &[&str]| Some(names.iter().map(|name| (*name).to_owned()).collect());
-        match (self.is_plain, has_local_times) {
+        let names = |more: Option<&'static str>| {
+            Some(features.iter().copied().chain(more).map(str::to_owned).collect())
+        };
+        match (self.is_plain, !features.is_empty()) {
             (false, _) => of_source.clone(),
             // Clients read a change feed only from writer version 4 on.
             (true, false) => TableProtocol {
@@ -417,8 +454,8 @@ impl Plan {
             (true, true) => TableProtocol {
                 min_reader_version: 3,
                 min_writer_version: 7,
-                reader_features: names(&["timestampNtz"]),
-                writer_features: names(&["timestampNtz", "changeDataFeed"]),
+                reader_features: names(None),
+                writer_features: names(Some("changeDataFeed")),
             },
         }
     }
@@ -470,10 +507,6 @@ fn positions(fields: &[Field], names: &[String]) -> Result<Vec<usize>, Error> {
         })
     };
     names.iter().map(position).collect()
-}
-
-fn has_variant(column: &Field) -> bool {
-    column.is("variant") || column.children().iter().any(has_variant)
 }
 
 /// Partition columns stay partition values, unless files are self-contained, a file would be left without a column, or one

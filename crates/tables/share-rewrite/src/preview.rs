@@ -198,7 +198,12 @@ impl Rewriter {
             types: plan
                 .written
                 .iter()
-                .map(|at| crate::schema::type_text(&plan.projection.fields[*at], plan.times))
+                .map(|at| match &plan.fields[*at] {
+                    own if own.is("variant") || own.geo_type().is_some() => {
+                        own.type_name().to_owned()
+                    }
+                    _ => crate::schema::type_text(&plan.projection.fields[*at], plan.times),
+                })
                 .collect(),
             is_complete: !rows.is_full(),
             rows: rows.rows,

@@ -3,14 +3,14 @@
 use crate::filter::{ColumnPath, fields_on};
 use crate::mask::Mask;
 use arrow::array::ArrayRef;
-use arrow::datatypes::DataType;
+use arrow::datatypes::Field as ArrowField;
 use arrow::error::ArrowError;
 use lakeport_metadata::control::TableOptions;
 use lakeport_table_read::delta_schema::{Field, Kind, find};
 use lakeport_table_read::matching::children;
+use lakeport_table_read::variant;
 use lakeport_table_write::arrays::{child_arrays, with_children};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
@@ -262,17 +262,17 @@ impl Shape {
     pub(crate) fn apply(
         &self,
         values: &ArrayRef,
-        target: &DataType,
+        field: &ArrowField,
         key: Option<&[u8; 32]>,
     ) -> Result<ArrayRef, ArrowError> {
+        let target = field.data_type();
         match self {
-            Self::Whole => Ok(Arc::clone(values)),
+            Self::Whole => variant::convert(field.name(), values, target),
             Self::Masked(mask) => mask.apply(values, target, key),
             Self::Parts(parts) => {
                 let (stored, _) = child_arrays(values);
                 let parts = parts.iter().zip(children(target));
-                let parts = parts
-                    .map(|((at, shape), field)| shape.apply(&stored[*at], field.data_type(), key));
+                let parts = parts.map(|((at, shape), field)| shape.apply(&stored[*at], field, key));
                 with_children(values, target, parts.collect::<Result<_, _>>()?)
             }
         }

@@ -6,6 +6,7 @@ use crate::internal;
 use crate::mask::Mask;
 use crate::reads::Reader;
 use crate::rewriter::Rewriter;
+use crate::schema::KeptTypes;
 use crate::table::delta_table_ref;
 use futures::future::BoxFuture;
 use lakeport_gateway::Attributes;
@@ -38,6 +39,9 @@ pub(crate) struct Rules {
     pub(crate) promised: Promised,
     /// Whether every file is copied, with Iceberg's field ids.
     pub(crate) is_for_iceberg: bool,
+    /// Whether copies have variants as structs of their binary encoding. A table that was shared below feature level 14
+    /// keeps that form until its options change, because recipients' queries and the positions of streams depend on it.
+    pub(crate) has_variant_structs: bool,
     /// Whether the files of an Iceberg table must name their partitions even without a filter.
     pub(crate) needs_partitions: bool,
     /// Who repeats this query to renew its URLs, and where it begins.
@@ -66,6 +70,9 @@ impl Rules {
     }
 
     pub(crate) fn for_iceberg(mut self) -> Self {
+        // Iceberg clients announce no types, so the owner chooses.
+        let keeps = !self.rewrite && !self.self_contained;
+        self.arguments.kept_types = KeptTypes { variant: keeps, geospatial: keeps };
         (self.is_for_iceberg, self.options.self_contained) = (true, true);
         self
     }
@@ -98,6 +105,11 @@ impl ResolvedTable {
     /// Gives self-contained files, if the owner has agreed to rewriting. They share nothing more.
     pub fn prefer_self_contained(&mut self) {
         self.rules.options.self_contained |= rewrites_files(&self.rules);
+    }
+
+    /// Makes copies keep the types that the client reads.
+    pub fn keep_types(&mut self, types: KeptTypes) {
+        self.rules.arguments.kept_types = types;
     }
 
     /// What a token must be bound to besides the table and the recipient; empty without properties and claims.
@@ -163,6 +175,10 @@ impl Rewriter {
             options: table.options.clone(),
             table_id: Some(table.id),
             is_for_iceberg: false,
+            has_variant_structs: table.timeline.epoch == 0
+                && view
+                    .share_history()
+                    .is_none_or(|history| table.generation < history.since_revision),
             needs_partitions: false,
             renewal: None,
             arguments,

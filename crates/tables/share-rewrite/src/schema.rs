@@ -1,9 +1,45 @@
 //! What a rewrite derives from a table's schema tree: the schema that recipients get, and the columns in cache keys.
 
+use crate::rules::Rules;
 use lakeport_iceberg_format::Schema as IcebergSchema;
 use lakeport_table_read::delta_schema::{Field, Kind, LocalTimes};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::HashMap;
+
+/// The types that copies keep. Otherwise a variant becomes JSON text, and a geometry or geography binary WKB.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptTypes {
+    pub variant: bool,
+    pub geospatial: bool,
+}
+
+impl KeptTypes {
+    pub(crate) const ALL: [Self; 4] = [
+        Self { variant: false, geospatial: false },
+        Self { variant: true, geospatial: true },
+        Self { variant: true, geospatial: false },
+        Self { variant: false, geospatial: true },
+    ];
+
+    #[allow(clippy::trivially_copy_pass_by_ref, reason = "for serde")]
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// Gives a column the names and types that it has in copies.
+pub(crate) fn for_copies(field: &mut Field, rules: &Rules) {
+    let kept = rules.arguments.kept_types;
+    field.physical.clone_from(&field.name);
+    field.children_mut().iter_mut().for_each(|child| for_copies(child, rules));
+    field.kind = match &field.kind {
+        Kind::Variant(encoding) if rules.has_variant_structs => Kind::Struct(encoding.clone()),
+        Kind::Variant(_) if !kept.variant => Kind::Primitive("string".to_owned()),
+        _ if field.geo_type().is_some() && !kept.geospatial => Kind::Primitive("binary".to_owned()),
+        _ => return,
+    };
+}
 
 /// Gives the columns of a translated Iceberg schema their field ids.
 pub(crate) fn assign_ids(fields: &mut [Field], schema: &IcebergSchema) {
@@ -36,7 +72,8 @@ fn type_json(field: &Field, times: LocalTimes) -> Value {
     match &field.kind {
         _ if field.is("timestamp_ntz") && times == LocalTimes::AsUtc => json!("timestamp"),
         Kind::Primitive(name) => json!(name),
-        Kind::Struct(fields) | Kind::Variant(fields) => to_json(fields.iter(), times),
+        Kind::Variant(_) => json!("variant"),
+        Kind::Struct(fields) => to_json(fields.iter(), times),
         Kind::Array(element) => {
             json!({"type": "array", "elementType": type_json(element, times), "containsNull": true})
         }
@@ -117,6 +154,8 @@ mod tests {
             r#"{"metadata":{},"name":"value","nullable":true,"type":"binary"}],"type":"struct"}}"#,
             r#"],"type":"struct"}}],"type":"struct"}"#,
         );
-        assert_eq!(to_json(fields().iter(), LocalTimes::AsUtc).to_string(), expected);
+        let mut fields = fields();
+        for_copies(&mut fields[0], &Rules { has_variant_structs: true, ..Rules::default() });
+        assert_eq!(to_json(fields.iter(), LocalTimes::AsUtc).to_string(), expected);
     }
 }

@@ -283,7 +283,7 @@ impl TableMapping {
         changes: Option<(&Arc<Commits>, ChangesView)>,
     ) -> Result<Arc<Self>, Error> {
         let mut head = context.plan(source).await?;
-        let (mut plans, mut pairs, mut uses_vectors) = Default::default();
+        let (mut plans, mut pairs, mut uses_vectors) = (BTreeMap::new(), Pairs::default(), false);
         match changes {
             Some((commits, request)) => {
                 (plans, pairs) = survey(&context, commits, request, &mut head).await?;
@@ -291,7 +291,11 @@ impl TableMapping {
             None if head.is_plain => {}
             None => uses_vectors = context.reader.uses_deletion_vectors(source).await?,
         }
-        let (protocol, options) = (head.protocol(&source.protocol), &context.options);
+        let (mut protocol, options) = (head.protocol(&source.protocol), &context.options);
+        // A later version may add a column whose type needs a feature.
+        for plan in plans.values().filter(|plan| plan.is_plain) {
+            protocol = protocol.union(&plan.protocol(&source.protocol));
+        }
         let snapshot = source.as_view(protocol, head.metadata(options)?, uses_vectors)?;
         let mut mapping = Self {
             unchanged: Unchanged::default(),
@@ -524,7 +528,8 @@ impl TableMapping {
         schema.columns.retain(|column| {
             let whole = plan.projection.shared.iter().filter(|at| plan.projection.is_whole(**at));
             let mut shared = whole.map(|at| &plan.fields[*at].name);
-            let is_retyped = column.type_name == "timestamp_ntz" && plan.times == LocalTimes::AsUtc;
+            let is_retyped = column.type_name == "variant"
+                || (column.type_name == "timestamp_ntz" && plan.times == LocalTimes::AsUtc);
             shared.any(|name| *name == column.path[0])
                 && (uses_stats || column.is_partition)
                 && !is_retyped

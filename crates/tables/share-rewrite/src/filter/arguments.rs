@@ -2,6 +2,7 @@
 
 use super::bind::resolve;
 use super::literal::{Literal as Typed, comparable};
+use crate::schema::KeptTypes;
 use arrow::datatypes::DataType;
 use arrow::temporal_conversions::date32_to_datetime;
 use lakeport_gateway::Attributes;
@@ -22,6 +23,9 @@ pub(crate) struct Arguments {
     /// What replaces the write properties of an Iceberg table. No filter names it, but a copy depends on it too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) write_properties: Option<BTreeMap<String, String>>,
+    /// The types that the client reads, on which a copy depends likewise.
+    #[serde(default, skip_serializing_if = "KeptTypes::is_empty")]
+    pub(crate) kept_types: KeptTypes,
     /// Whether there is no recipient, and the filters are only validated. Their parameters then have no values.
     #[serde(skip)]
     pub(crate) lacks_recipient: bool,
