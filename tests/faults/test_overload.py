@@ -2,19 +2,30 @@
 
 import http.client
 import itertools
+import json
+import random
 import select
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+import delta_sharing
+import pyarrow as pa
 import pytest
+import requests
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
+from deltalake import write_deltalake
 from harness.gauges import metric
-from harness.store import wait_for
+from harness.store import ROOT, wait_for
+from harness.volumes import volumes
 
 pytestmark = pytest.mark.release_only("floods four nodes with hundreds of connections")
 
@@ -135,3 +146,84 @@ def test_a_flooding_user_is_refused_while_another_is_served(make_cluster: Callab
     wait_for(lambda: metric(node, "lakeport_admission_requests") == 0, "every slot is free")
     node.cli("admin", "config", "set", "it", "admission.max_delay", "off")
     wait_for(lambda: metric(node, "lakeport_admission_limit") == 0, "admission control is off")
+
+
+def test_a_flood_onto_stalled_drives_is_refused_before_it_misses_their_deadline(make_store: Callable[..., Any], tmp_path: Path) -> None:
+    store = make_store(args=["--cpus", "2", "--meta-dir", str(tmp_path / "metadata")])
+    with volumes(tmp_path, on_disk=True) as disks:
+        disks.give_to([store], 512)
+        s3 = store.start().s3(signature_version="s3v4")
+        s3.create_bucket(Bucket=BUCKET)
+        for drive in store.drives:
+            disks.freeze(drive)
+        with flood([store], 150) as statuses, ExitStack() as open_connections:
+
+            def is_refused() -> bool:
+                connection = open_connections.enter_context(connect(store))
+                connection.request("PUT", target(s3, "late"), BODY)
+                return bool(select.select([connection.sock], [], [], 0.25)[0]) and read_status(connection) == 503
+
+            try:
+                wait_for(is_refused, "a new upload is refused")
+                assert metric(store, 'lakeport_admission_requests{class="upload",state="long"}') == 0
+            finally:
+                disks.thaw()
+            wait_for(lambda: statuses.count(200) >= 150, "the queued uploads succeed")
+        store.close()
+
+
+def test_queued_documents_are_bounded_by_memory(make_store: Callable[..., Any], tmp_path: Path) -> None:
+    store = make_store(args=["--cpus", "2", "--memory", "2GiB", "--meta-dir", str(tmp_path / "metadata")])
+    document = b"<Tagging><TagSet></TagSet></Tagging>".ljust(6 << 20)
+    with volumes(tmp_path, on_disk=True) as disks, ThreadPoolExecutor(5) as pool:
+        disks.give_to([store], 512)
+        s3 = store.start().s3(signature_version="s3v4")
+        s3.create_bucket(Bucket=BUCKET)
+        s3.put_object(Bucket=BUCKET, Key="tagged", Body=b"")
+        request = AWSRequest("PUT", f"{store.endpoint}/{BUCKET}/tagged?tagging", data=document)
+        S3SigV4Auth(Credentials(ROOT, ROOT), "s3", "us-east-1").add_auth(request)
+        for drive in store.drives:
+            disks.freeze(drive)
+        with flood([store], 80):
+            try:
+                wait_for(lambda: metric(store, 'lakeport_admission_requests{class="upload",state="queued"}') > 30, "uploads are queued")
+                puts = [pool.submit(requests.put, request.url, document, headers=dict(request.headers), timeout=120) for _ in range(5)]
+                refused = 'lakeport_admission_refused_total{class="upload",reason="queue_full"}'
+                wait_for(lambda: metric(store, refused) == 2, "two don't fit", 10)
+            finally:
+                disks.thaw()
+        assert Counter(put.result().status_code for put in puts) == {200: 3, 503: 2}
+        store.close()
+
+
+def test_the_python_client_reads_a_table_while_its_recipient_floods_the_node(make_cluster: Callable[..., Any], tmp_path: Path) -> None:
+    node = make_cluster(n_nodes=4, n_drives=4, env={"LAKEPORT_BLOCK_CACHE": "off"}).start().nodes[0]
+    node.s3().create_bucket(Bucket=BUCKET)
+    values = [random.Random(n).randbytes(1000) for n in range(1000)]
+    write_deltalake(f"s3://{BUCKET}/t", pa.table({"value": values}), storage_options=node.storage_options())
+    node.cli("table", "share", "create", "it/share", "s", f"t:delta:{BUCKET}:t")
+    profile = node.cli_json("table", "share", "token", "create", "it/share")[0]["profile"]
+    (tmp_path / "profile").write_text(json.dumps(profile))
+    listing = requests.post(f"{profile['endpoint'].rstrip('/')}/shares/share/schemas/s/tables/t/query", json={},
+                            headers={"Authorization": f"Bearer {profile['bearerToken']}"}, timeout=60)
+    [url] = [urlsplit(line["file"]["url"]) for line in map(json.loads, listing.text.splitlines()) if "file" in line]
+    is_over = threading.Event()
+    statuses: list[int] = []
+
+    def download() -> None:
+        with closing(http.client.HTTPConnection(url.netloc, timeout=120)) as connection:
+            while not is_over.is_set():
+                connection.request("GET", f"{url.path}?{url.query}")
+                statuses.append(read_status(connection))
+
+    with ThreadPoolExecutor(400) as pool:
+        downloads = [pool.submit(download) for _ in range(400)]
+        try:
+            wait_for(lambda: len(statuses) >= 1200, "the flood has lasted for three rounds", 240)
+            for is_delta in (False, True):
+                assert list(delta_sharing.load_as_pandas(f"{tmp_path}/profile#share.s.t", use_delta_format=is_delta)["value"]) == values
+        finally:
+            is_over.set()
+    for done in downloads:
+        done.result()
+    assert set(statuses) == {200}, Counter(statuses)
