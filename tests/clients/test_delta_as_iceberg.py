@@ -191,3 +191,22 @@ def test_an_import_leaves_ids_of_another_table_out(table, bucket, cli, tmp_path)
     pq.write_table(pa.table({"id": ["1"], "a": ["x"], "b": ["y"]}, schema=pa.schema(fields)), tmp_path / "t.parquet")
     cli("table", "import", str(tmp_path / "t.parquet"), f"it/{bucket}/sales/t", "--format", "delta")
     table("sales/t").check()
+
+
+def test_files_with_columns_that_the_table_lacks(s3, bucket, storage_options, shared):
+    def row(id, **hidden):
+        return {**hidden, "id": id, "s": {**hidden, "a": id}, "l": [{**hidden, "a": id}]}
+
+    write_deltalake(f"s3://{bucket}/t", pa.Table.from_pylist([row(0)]), storage_options=storage_options)
+    table = Table(bucket, "t", storage_options, shared)
+    # Each conversion reuses the previous one, and reads only the footer of the new file.
+    for version, hidden in enumerate([{"_row-id-col-1": 7, "_change_type": "insert"}, {"dropped": [{"id": 9}]}, {}], 1):
+        sink = pa.BufferOutputStream()
+        pq.write_table(pa.Table.from_pylist([row(version, **hidden)]), sink)
+        body = sink.getvalue().to_pybytes()
+        s3.put_object(Bucket=bucket, Key=f"t/{version}.parquet", Body=body)
+        add = {"path": f"{version}.parquet", "size": len(body), "partitionValues": {}, "modificationTime": 1, "dataChange": True}
+        delta_fixture.put_commit(s3, bucket, "t", version, [{"add": add}])
+        expected = [row(id) for id in range(version + 1)]
+        assert table.load().scan().to_arrow().sort_by("id").to_pylist() == expected
+        assert table.duckdb("FROM shared.s.t ORDER BY id").to_pylist() == expected

@@ -74,6 +74,7 @@ async fn show(lake: &Lake, earlier: Option<&ConvertedFiles>) -> Result<Converted
         location: LOCATION.to_owned(),
         id: Uuid::from_u128(snapshot.version.into()),
         earlier: earlier.map(list),
+        earlier_mapping: None,
         name_of: Arc::new(|key: &str| {
             let is_short = key.len() < 100;
             is_short.then(|| format!("{LOCATION}/files/{key}"))

@@ -8,6 +8,7 @@ use crate::files::NewFile;
 use crate::location::Location;
 use lakeport_iceberg_format::METADATA_BYTES_MAX;
 use lakeport_object::{BucketHandle, GetRequest};
+use lakeport_table_read::low_level::NAME_MAPPING;
 use lakeport_table_write::ConvertedFiles;
 use lakeport_types::ObjectKey;
 use serde::{Deserialize, Serialize};
@@ -51,6 +52,10 @@ impl Record {
 
     pub(super) fn manifest_list(&self) -> Option<&str> {
         self.metadata["snapshots"][0]["manifest-list"].as_str()
+    }
+
+    pub(super) fn name_mapping(&self) -> Option<&str> {
+        self.metadata["properties"][NAME_MAPPING].as_str()
     }
 
     /// Returns a value that differs between any two conversions with different content.

@@ -239,6 +239,7 @@ impl State {
                 location: self.location.url(),
                 id: Uuid::nil(),
                 earlier: None,
+                earlier_mapping: None,
                 name_of: self.name_of(api),
                 store: Arc::new(FileIo::new(written.clone())),
             };
@@ -276,6 +277,8 @@ impl State {
         let began = Instant::now();
         let store = EngineTableStore::new(api.engine.clone()).in_bucket(bucket.clone());
         let (store, earlier) = (FileIo::new(Arc::new(store)), self.earlier(api, &bucket).await?);
+        let earlier_mapping = earlier.as_ref().and_then(Record::name_mapping).map(str::to_owned);
+        let earlier = earlier.as_ref().and_then(Record::manifest_list).map(str::to_owned);
         // The manifests inherit the encryption of their sources: the log and the earlier manifests.
         let commit = self.commit_key(self.version());
         let commit = format!("s3://{}/{commit}", self.table.bucket);
@@ -286,6 +289,7 @@ impl State {
             location: self.location.url(),
             id: api.new_uuid(),
             earlier,
+            earlier_mapping,
             name_of: self.name_of(api),
             store: Arc::new(store),
         };
@@ -306,12 +310,12 @@ impl State {
         record.keep(api, &bucket, (&self.file, &commit)).await
     }
 
-    /// Finds the manifest list of the latest earlier conversion whose entries can be reused.
+    /// Finds the record of the latest earlier conversion whose entries can be reused.
     async fn earlier(
         &self,
         api: &CatalogApi,
         bucket: &BucketHandle,
-    ) -> Result<Option<String>, Error> {
+    ) -> Result<Option<Record>, Error> {
         let folder = format!("{}/", self.location.key());
         let request = ListObjects {
             bucket,
@@ -330,9 +334,8 @@ impl State {
                 continue;
             }
             let record = Record::read(api, bucket, &self.location.join(name)?).await?;
-            let list = record.as_ref().and_then(Record::manifest_list);
-            if let Some(list) = list {
-                return Ok(Some(list.to_owned()));
+            if record.as_ref().and_then(Record::manifest_list).is_some() {
+                return Ok(record);
             }
         }
         Ok(None)
