@@ -1,4 +1,5 @@
 use super::KernelSnapshot;
+use super::clustering::{CLUSTERING, ClusteringColumn, clustering_columns};
 use super::error::explain;
 use crate::error::Error;
 use crate::store::LocalFile;
@@ -11,9 +12,20 @@ use parquet::arrow::ArrowWriter;
 use std::io;
 use std::sync::Arc;
 
-/// Writer features that restrict or compute the values of new rows, and have no effect on checkpoints.
-const ROW_RULES: [&str; 4] =
-    ["checkConstraints", "generatedColumns", "identityColumns", "invariants"];
+/// Writer features that the kernel can't write, but that have no effect on a checkpoint of the latest version. Checkpoint
+/// protection forbids only checkpoints of versions whose protocol was not checked. The others concern new rows and data files.
+const IRRELEVANT_FEATURES: [&str; 10] = [
+    "checkConstraints",
+    "checkpointProtection",
+    "collations",
+    "collations-preview",
+    "generatedColumns",
+    "icebergCompatV1",
+    "icebergWriterCompatV1",
+    "icebergWriterCompatV3",
+    "identityColumns",
+    "invariants",
+];
 
 /// A checkpoint in a file of this machine.
 pub struct CheckpointFile {
@@ -55,7 +67,12 @@ pub(crate) fn write_checkpoint(
     kernel: &KernelSnapshot,
     file: &LocalFile,
 ) -> Result<CheckpointFile, CheckpointError> {
-    let kernel = without_row_rules(kernel).map_err(refused)?;
+    let mut features = writer_features(kernel);
+    // The kernel needs the columns only to add them to the optional struct statistics.
+    if clustering_columns(engine, kernel)?.iter().any(|c| matches!(c, ClusteringColumn::Name(_))) {
+        features.retain(|feature| feature != CLUSTERING);
+    }
+    let kernel = without_irrelevant_features(kernel, features).map_err(refused)?;
     let writer = kernel.create_checkpoint_writer(engine);
     let writer = writer.map_err(refused)?;
     let actions = writer.checkpoint_data(engine).map_err(refused)?;
@@ -88,13 +105,15 @@ pub(crate) fn write_checkpoint(
     })
 }
 
-/// The same snapshot without [`ROW_RULES`], for which the kernel refuses every write, and which writer versions 3 to 6
+/// The same snapshot with these writer features, except [`IRRELEVANT_FEATURES`], for which the kernel refuses every write, and some of which writer versions 3 to 6
 /// imply. This affects only that check: a checkpoint's protocol and metadata are copied from the log.
-fn without_row_rules(kernel: &KernelSnapshot) -> KernelResult<KernelSnapshot> {
+fn without_irrelevant_features(
+    kernel: &KernelSnapshot,
+    mut features: Vec<String>,
+) -> KernelResult<KernelSnapshot> {
     let table = kernel.table_configuration();
     let (protocol, metadata) = (table.protocol(), table.metadata());
-    let mut features = writer_features(kernel);
-    features.retain(|feature| !ROW_RULES.contains(&feature.as_str()));
+    features.retain(|feature| !IRRELEVANT_FEATURES.contains(&feature.as_str()));
     if protocol.writer_features().is_none() && protocol.min_reader_version() == 2 {
         features.push("columnMapping".to_owned());
     }

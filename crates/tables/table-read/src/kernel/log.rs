@@ -2,6 +2,8 @@
 
 use super::change_files::scan_change_files;
 use super::checkpoint::{has_checkpoint, write_checkpoint, writer_features};
+use super::clustering::{ClusteringColumn, clustering_columns};
+use super::error::explain;
 use super::removed::scan_removed;
 use super::{Cancel, CheckpointError, CheckpointFile, RemovedFile};
 use crate::error::Error;
@@ -25,6 +27,19 @@ impl Log {
     /// The names of the table's writer features, as the log spells them.
     pub fn writer_features(&self) -> Vec<String> {
         writer_features(&self.kernel)
+    }
+
+    /// The highest row id that row tracking has assigned, if the log records one. Blocks.
+    pub fn row_id_high_water_mark(&self) -> Result<Option<i64>, Error> {
+        self.kernel.get_row_tracking_high_water_mark(&*self.engine).map_err(explain)
+    }
+
+    /// The physical paths of the clustering columns. Blocks.
+    pub fn clustering_columns(&self) -> Result<Vec<Vec<String>>, Error> {
+        Ok(clustering_columns(&*self.engine, &self.kernel)?
+            .into_iter()
+            .map(ClusteringColumn::into_path)
+            .collect())
     }
 
     /// The table's retention of removed files; `None` if it is not set or invalid.

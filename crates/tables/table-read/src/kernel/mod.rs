@@ -4,6 +4,7 @@
 mod cancel;
 mod change_files;
 mod checkpoint;
+mod clustering;
 mod columns;
 mod commits;
 mod error;

@@ -147,6 +147,21 @@ impl WriteSpec {
         })
     }
 
+    /// For the position delete files of an Iceberg table. `write.delete.parquet.*` overrides `write.parquet.*`.
+    pub(crate) fn iceberg_deletes(table: &TableMetadata) -> Result<Self, WriteError> {
+        let mut properties = with_prefix(table.properties(), ICEBERG_PREFIXES);
+        for (name, value) in table.properties() {
+            if let Some(option) = name.strip_prefix("write.delete.parquet.") {
+                properties.insert(format!("write.parquet.{option}"), value.clone());
+            } else if name == "write.delete.format.default"
+                && !value.trim().eq_ignore_ascii_case("parquet")
+            {
+                return Err(super::properties::invalid(name, value, "'parquet'"));
+            }
+        }
+        Self::new(properties, Vec::new(), defaults(ROW_GROUP_BYTES))
+    }
+
     pub fn delta(table: &DeltaMetadata) -> Result<Self, WriteError> {
         let fields = TableSchema::parse(table)
             .and_then(|schema| delta_schema::parse(&table.schema_string, schema.mapping))
@@ -240,6 +255,15 @@ impl WriteSpec {
                 let builder =
                     builder.set_column_statistics_enabled(path.into(), EnabledStatistics::Page);
                 self.parquet = builder.build();
+            }
+        }
+    }
+
+    /// Records statistics for the Delta columns with these physical paths, whatever the table's properties say.
+    pub(crate) fn require_delta_stats(&mut self, paths: &[Vec<String>]) {
+        for column in &mut self.columns {
+            if column.mode == Mode::None && paths.contains(&column.path) {
+                column.mode = Mode::Full;
             }
         }
     }

@@ -1,5 +1,7 @@
 //! The actions of a Delta log entry.
 
+use super::row_ids::FreshRowIds;
+use crate::delta_features::RowTracking;
 use bytes::Bytes;
 use lakeport_env::{Randomness, SystemRandom};
 use lakeport_table_read::{DeletionVector, FileRow, TableMetadata, TableSnapshot};
@@ -8,6 +10,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use uuid::Uuid;
+
+/// Begins the tags in which Spark records which files were clustered together, and by which columns.
+const CLUSTER_TAG: &str = "ZCUBE_";
 
 /// The values of the partition columns, by their physical names.
 pub(crate) type Partition = BTreeMap<String, Option<String>>;
@@ -31,6 +36,9 @@ pub(crate) struct OldFile {
     pub(crate) modified_ms: i64,
     pub(crate) tags: BTreeMap<String, Option<String>>,
     pub(crate) vector: Option<OldVector>,
+    pub(crate) base_row_id: Option<i64>,
+    pub(crate) default_row_commit_version: Option<i64>,
+    pub(crate) clustering_provider: Option<String>,
 }
 
 /// Its deletion vector, as the log has it.
@@ -85,6 +93,7 @@ pub(super) fn entry(
     changes: &[Change],
     now: TimestampMs,
     earliest_commit_ms: Option<i64>,
+    row_ids: Option<&FreshRowIds>,
 ) -> Bytes {
     let now_ms = i64::try_from(now.0).unwrap_or(i64::MAX);
     let mut info = commit_info(base, operation, changes);
@@ -93,6 +102,11 @@ pub(super) fn entry(
     info["txnId"] = json!(Uuid::from_bytes(SystemRandom.uuid_bytes()));
     if let Some(base) = base {
         info["readVersion"] = base.version.into();
+    }
+    // Only a correction that overwrites the table copies rows without their ids.
+    if base.is_some_and(|base| RowTracking::of(base) == RowTracking::Enabled) {
+        let is_preserved = !matches!(operation, Operation::Correct { is_overwrite: true, .. });
+        info["tags"] = json!({ "delta.rowTracking.preserved": is_preserved.to_string() });
     }
     if let Some(earliest_ms) = earliest_commit_ms {
         info["inCommitTimestamp"] = now_ms.max(earliest_ms).into();
@@ -110,6 +124,9 @@ pub(super) fn entry(
         | Operation::Correct { metadata: Some(metadata), .. } => line("metaData", metadata),
         _ => {}
     }
+    if let Some(row_ids) = row_ids {
+        line("domainMetadata", &row_ids.domain_metadata());
+    }
     let is_data_change = !matches!(operation, Operation::Optimize { .. });
     for change in changes {
         for file in &change.removed {
@@ -117,7 +134,7 @@ pub(super) fn entry(
             line("remove", &remove);
         }
         for file in &change.added {
-            let add = json!({
+            let mut add = json!({
                 "path": file.path,
                 "partitionValues": file.partition_values,
                 "size": file.size,
@@ -125,6 +142,12 @@ pub(super) fn entry(
                 "dataChange": is_data_change,
                 "stats": file.stats,
             });
+            if let Some(row_ids) = row_ids {
+                row_ids.annotate(file, &mut add);
+            }
+            if let (false, [source]) = (is_data_change, &change.removed[..]) {
+                source.copy_clustering(&mut add);
+            }
             line("add", &add);
         }
     }
@@ -197,6 +220,20 @@ impl OldFile {
                 size_in_bytes: vector.size_in_bytes,
                 cardinality: vector.cardinality,
             }),
+            base_row_id: row.base_row_id(),
+            default_row_commit_version: row.default_row_commit_version(),
+            clustering_provider: row.clustering_provider().map(str::to_owned),
+        }
+    }
+
+    /// Completes the `add` action of a file that has only rows of this one, in their order, and so is as clustered.
+    fn copy_clustering(&self, add: &mut Value) {
+        if let Some(provider) = &self.clustering_provider {
+            add["clusteringProvider"] = json!(provider);
+            for (name, value) in self.tags.iter().filter(|(name, _)| name.starts_with(CLUSTER_TAG))
+            {
+                add["tags"][name] = json!(value);
+            }
         }
     }
 
@@ -218,6 +255,12 @@ impl OldFile {
         }
         if let Some(vector) = &self.vector {
             remove["deletionVector"] = json!(vector);
+        }
+        if let Some(id) = self.base_row_id {
+            remove["baseRowId"] = id.into();
+        }
+        if let Some(version) = self.default_row_commit_version {
+            remove["defaultRowCommitVersion"] = version.into();
         }
         remove
     }

@@ -5,6 +5,7 @@
 //! version will name them. An overwrite removes the files of the version that it follows, whoever wrote them.
 
 mod actions;
+mod row_ids;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +25,7 @@ use lakeport_table_read::{
     At, DELETE_KEYS_MAX, Error, Payload, SourceEncryption, StoreError, TableReader, TableRef,
     TableSnapshot, TableStore, WriteMode,
 };
+use row_ids::FreshRowIds;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
@@ -100,7 +102,7 @@ impl<'a> Committer<'a> {
         changes: &[Change],
         source: &SourceEncryption,
     ) -> Result<(), CommitError> {
-        let entry = entry(None, operation, changes, clock.wall(), None);
+        let entry = entry(None, operation, changes, clock.wall(), None, None);
         if write_version(store, table, 0, entry, source).await? {
             return Ok(());
         }
@@ -161,8 +163,15 @@ impl<'a> Committer<'a> {
                 return Ok(());
             }
             let earliest_ms = earliest_commit_ms(&latest)?;
-            let entry =
-                entry(Some(&latest), operation, &done.applied, self.clock.wall(), earliest_ms);
+            let row_ids = FreshRowIds::assign(self.reader, &latest, &done.applied).await?;
+            let entry = entry(
+                Some(&latest),
+                operation,
+                &done.applied,
+                self.clock.wall(),
+                earliest_ms,
+                row_ids.as_ref(),
+            );
             let version = latest.version + 1;
             let source = of_last_commit(self.store, &latest).await;
             let mut source = source.map_err(Error::from)?;
@@ -208,9 +217,11 @@ impl<'a> Committer<'a> {
         latest: &Arc<TableSnapshot>,
         done: &mut Committed,
     ) -> Result<(), Error> {
+        // Enabling row tracking adds files again with row ids, which their removal must repeat.
+        let key = |file: &OldFile| (file.identity(), file.base_row_id);
         let mut missing = HashSet::new();
         for change in &done.applied {
-            missing.extend(change.removed.iter().map(OldFile::identity));
+            missing.extend(change.removed.iter().map(key));
         }
         if missing.is_empty() {
             return Ok(());
@@ -218,12 +229,12 @@ impl<'a> Committer<'a> {
         let mut files = self.reader.files(latest).await?;
         while let Some(batch) = files.next().await {
             for row in batch?.rows() {
-                missing.remove(&identity(row.path(), row.deletion_vector()));
+                missing.remove(&(identity(row.path(), row.deletion_vector()), row.base_row_id()));
             }
         }
         let conflicts = |change: &mut Change| {
             let mut removed = change.removed.iter();
-            removed.any(|file| missing.contains(&file.identity()))
+            removed.any(|file| missing.contains(&key(file)))
         };
         done.conflicting.extend(done.applied.extract_if(.., conflicts));
         Ok(())

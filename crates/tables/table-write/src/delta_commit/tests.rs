@@ -85,7 +85,7 @@ fn the_lines_of_an_entry() {
         size_in_bytes: 34,
         cardinality: 2,
     });
-    let lines = lines(&entry(None, &OPTIMIZE, &[change], TimestampMs(7), Some(i64::MAX)));
+    let lines = lines(&entry(None, &OPTIMIZE, &[change], TimestampMs(7), Some(i64::MAX), None));
     assert_eq!(lines.len(), 3);
     let info = &lines[0]["commitInfo"];
     assert_eq!(info["timestamp"], 7);

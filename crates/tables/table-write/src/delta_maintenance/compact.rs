@@ -1,5 +1,6 @@
 //! Puts small files together.
 
+use super::columns::Columns;
 use super::plan::{CompactionPlan, FILES_MAX, Group, Planner};
 use super::refusals::check_rewritable;
 use super::rewrite::Rewrite;
@@ -8,7 +9,6 @@ use crate::WriteSpec;
 use crate::delta_commit::{AddFile, Change, Committed, Committer, Operation, entry_path};
 use crate::delta_encryption::{of_files, of_last_commit};
 use futures::{StreamExt, TryStreamExt, stream};
-use lakeport_table_read::low_level::FileShape;
 use lakeport_table_read::{At, Content, Error, SourceEncryption, TableSnapshot};
 use std::sync::Arc;
 
@@ -51,6 +51,7 @@ impl DeltaMaintenance {
     ) -> Result<CompactionPlan, MaintenanceError> {
         let snapshot = self.reader.open(&self.table, At::Latest).await?;
         check_rewritable(&snapshot)?;
+        let columns = Columns::of(&snapshot)?;
         let mut planner = Planner::new(target_bytes);
         let mut files = self.reader.files(&snapshot).await?;
         let is_partial = loop {
@@ -62,7 +63,7 @@ impl DeltaMaintenance {
                 break true;
             }
         };
-        Ok(CompactionPlan { groups: planner.groups(), snapshot, target_bytes, is_partial })
+        Ok(CompactionPlan { groups: planner.groups(), snapshot, columns, target_bytes, is_partial })
     }
 
     /// Does what was planned. The table has the same rows after each entry, and the files that were
@@ -78,8 +79,7 @@ impl DeltaMaintenance {
             Committer::new(&*self.store, &*self.clock, &self.reader, &plan.snapshot);
         let target_bytes = plan.target_bytes;
         let operation = Operation::Optimize { target_bytes };
-        let shape = FileShape::of(&plan.snapshot)?;
-        let spec = Arc::new(WriteSpec::delta(&plan.snapshot.metadata).map_err(Error::from)?);
+        let spec = Arc::new(self.write_spec(&plan.snapshot).await?);
         let mut all = Compacted::default();
         let mut groups = plan.groups.into_iter().peekable();
         while groups.peek().is_some() {
@@ -88,7 +88,7 @@ impl DeltaMaintenance {
             committer.source = of_entry;
             let files = part.into_iter().zip(sources).map(|(group, source)| {
                 let bytes = group.bytes();
-                let done = self.replace(group, source, shape.clone(), Arc::clone(&spec));
+                let done = self.replace(group, source, plan.columns.clone(), Arc::clone(&spec));
                 async move { Ok::<_, MaintenanceError>((done.await?, bytes)) }
             });
             let files = stream::iter(files).buffer_unordered(self.files_at_once);
@@ -102,6 +102,15 @@ impl DeltaMaintenance {
             all.add(&committer.commit(&operation, changes).await?);
         }
         Ok(all)
+    }
+
+    /// The table's write properties, and the statistics that clustering requires.
+    async fn write_spec(&self, snapshot: &TableSnapshot) -> Result<WriteSpec, Error> {
+        let (mut spec, log) = (WriteSpec::delta(&snapshot.metadata)?, snapshot.log()?.clone());
+        let clustering =
+            self.reader.run_blocking(STEP_DEADLINE, move |_| log.clustering_columns()).await?;
+        spec.require_delta_stats(&clustering);
+        Ok(spec)
     }
 
     /// How the inputs of each group are encrypted, and those of their log entry. Nothing is rewritten unless all of them can
@@ -133,7 +142,7 @@ impl DeltaMaintenance {
         &self,
         mut group: Group,
         source: SourceEncryption,
-        shape: FileShape,
+        columns: Columns,
         spec: Arc<WriteSpec>,
     ) -> Result<(Change, Vec<SkippedFile>), MaintenanceError> {
         let id = new_id();
@@ -142,7 +151,7 @@ impl DeltaMaintenance {
             store: Arc::clone(&self.store),
             handle: self.reader.runtime().clone(),
             table: self.table.clone(),
-            shape,
+            columns,
             spec,
             files: group.files.clone(),
             output: local.clone(),

@@ -12,6 +12,7 @@
 
 mod blockers;
 mod checkpoint;
+mod columns;
 mod compact;
 mod error;
 mod leftovers;

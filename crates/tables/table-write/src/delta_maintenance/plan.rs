@@ -1,5 +1,8 @@
 //! Which files become one: small ones of the same partition, and those with deleted rows.
+//!
+//! A file that an engine has clustered is never merged with another, which would widen its bounds.
 
+use super::columns::Columns;
 pub(super) use crate::delta_commit::OldFile;
 use crate::delta_commit::{Partition, owned};
 use lakeport_table_read::{FileRow, TableSnapshot};
@@ -20,6 +23,7 @@ const DOMINANT_BYTES_MIN: u64 = 8 << 20;
 /// Files of a table that are to become others.
 pub struct CompactionPlan {
     pub(super) snapshot: Arc<TableSnapshot>,
+    pub(super) columns: Columns,
     pub(super) target_bytes: u64,
     pub(super) groups: Vec<Group>,
     /// Whether there are more, for another plan.
@@ -94,7 +98,7 @@ impl Planner {
 
     pub(super) fn add(&mut self, row: &FileRow<'_>) {
         let is_large = row.size() >= self.target_bytes / 100 * LARGE_PERCENT;
-        if is_large && row.deletion_vector().is_none() {
+        if (is_large || row.clustering_provider().is_some()) && row.deletion_vector().is_none() {
             return;
         }
         let partition = row.partition_values().map(owned).collect();
@@ -118,7 +122,9 @@ impl Planner {
 /// together, and bounds stay narrow. Nothing is won by a file that would stay alone as it is.
 fn pack(mut files: Vec<OldFile>, target_bytes: u64) -> Vec<Vec<OldFile>> {
     files.sort_by(|a, b| (a.modified_ms, &a.path).cmp(&(b.modified_ms, &b.path)));
-    let mut groups = vec![Vec::new()];
+    let clustered = files.extract_if(.., |file| file.clustering_provider.is_some());
+    let mut groups: Vec<Vec<OldFile>> = clustered.map(|file| vec![file]).collect();
+    groups.push(Vec::new());
     let mut bytes = 0;
     for file in files {
         let is_full = bytes + file.size > target_bytes;

@@ -1,6 +1,7 @@
 //! Makes one file of several, on a thread that may wait.
 
 use super::blockers::find_blocker;
+use super::columns::Columns;
 use super::compact::SkippedFile;
 use super::plan::OldFile;
 use super::{MaintenanceError, temporary_file};
@@ -28,7 +29,7 @@ pub(super) struct Rewrite {
     pub(super) store: Arc<dyn TableStore>,
     pub(super) handle: Handle,
     pub(super) table: TableRef,
-    pub(super) shape: FileShape,
+    pub(super) columns: Columns,
     pub(super) spec: Arc<WriteSpec>,
     pub(super) files: Vec<OldFile>,
     /// The new file on this machine. The old one that is being read is in the same folder.
@@ -49,7 +50,9 @@ impl Rewrite {
         let failed =
             |e: WriteError| MaintenanceError::local(self.output.path(), io::Error::other(e));
         let file = self.output.clone();
-        let mut new = FileWriter::new(&self.spec, &self.shape.arrow, None, file).map_err(failed)?;
+        let mut new =
+            FileWriter::new(&self.spec, &self.columns.schema, Some(&self.columns.descriptor), file)
+                .map_err(failed)?;
         let mut calendar: Option<KeyValue> = None;
         let (mut rewritten, mut skipped) = (Vec::new(), Vec::new());
         let reader = FileReader {
@@ -64,13 +67,14 @@ impl Rewrite {
             }
             let deleted = reader.deleted_rows(old)?;
             let rows = reader.fetch(old)?;
-            let blocker = find_blocker(&rows, &self.shape);
+            let blocker = find_blocker(&rows, &self.columns.shape, &self.columns.hidden);
+            let blocker = blocker.map(|found| found.or_else(|| self.columns.blocker(old)));
             if let Some(reason) = blocker.map_err(|error| fault(old, error.to_string()))? {
                 let path = old.path.clone();
                 skipped.push(SkippedFile { path, reason });
                 continue;
             }
-            let read = self.shape.read(rows, &deleted, &mut |batch| {
+            let read = self.columns.read(old, rows, &deleted, &mut |batch| {
                 new.write(batch).map_err(|error| error.to_string())
             });
             calendar = calendar.or(read.map_err(|what| fault(old, what))?);
@@ -109,7 +113,7 @@ impl FileReader<'_> {
         each: &mut dyn FnMut(&RecordBatch) -> Result<(), String>,
     ) -> Result<(), MaintenanceError> {
         let (deleted, rows) = (self.deleted_rows(old)?, self.fetch(old)?);
-        match find_blocker(&rows, shape).map_err(|error| fault(old, error.to_string()))? {
+        match find_blocker(&rows, shape, &[]).map_err(|error| fault(old, error.to_string()))? {
             Some(reason) => Err(fault(old, reason)),
             None => shape.read(rows, &deleted, each).map(drop).map_err(|what| fault(old, what)),
         }

@@ -5,7 +5,7 @@ use crate::OVERWRITE_FILES_MAX;
 use crate::delta_commit::{
     Change, CommitError, Committer, OldFile, Operation, Partition, metadata_action, owned,
 };
-use crate::delta_features::{COMMON_FEATURES, WRITER_VERSION_MAX};
+use crate::delta_features::{WRITER_VERSION_MAX, is_preserved};
 use lakeport_env::Clock;
 use lakeport_table_read::{
     At, Error, FileRow, TableMetadata, TableReader, TableRef, TableSnapshot, TableStore,
@@ -15,15 +15,13 @@ use serde_json::{Value, json};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// These ask nothing of a writer that only adds earlier files again, with all their fields.
-const MORE_FEATURES: [&str; 5] =
-    ["clustering", "rowTracking", "variantType", "variantType-preview", "variantShredding"];
 /// Properties that describe the log and not the rows, so they keep their present values.
-const OF_THE_LOG: [&str; 5] = [
+const OF_THE_LOG: [&str; 6] = [
     "delta.enableInCommitTimestamps",
     "delta.inCommitTimestamp",
     "delta.checkpointPolicy",
     "delta.columnMapping.maxColumnId",
+    "delta.requireCheckpointProtectionBeforeVersion",
     "delta.rowTracking.",
 ];
 
@@ -116,9 +114,8 @@ impl DeltaState {
             return Err(no_commit("its protocol is unknown or has lost a feature"));
         }
         for feature in now.protocol.writer_features.iter().flatten().map(String::as_str) {
-            let is_known = COMMON_FEATURES.contains(&feature) || MORE_FEATURES.contains(&feature);
             let lacks_row_ids = || added.iter().any(|add| add["baseRowId"].is_null());
-            if !is_known || (feature == "rowTracking" && lacks_row_ids()) {
+            if !is_preserved(feature) || (feature == "rowTracking" && lacks_row_ids()) {
                 return Err(no_commit(&format!("it has the table feature {feature}")));
             }
         }

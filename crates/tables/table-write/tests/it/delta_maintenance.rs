@@ -278,7 +278,7 @@ async fn times_in_the_log_go_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_would_not_be_kept_right_is_refused_by_name() {
-    for feature in ["rowTracking", "clustering", "fromTheFuture"] {
+    for feature in ["materializePartitionColumns", "fromTheFuture"] {
         let lake = Lake::new();
         let features = ["domainMetadata", feature];
         let protocol = json!({"protocol": {"minReaderVersion": 1, "minWriterVersion": 7,
@@ -523,5 +523,144 @@ async fn an_entry_without_an_answer_is_looked_for() {
         // It may still come, so what it names has to be there.
         assert_eq!(lake.store.keys("lake", "some/table/p=a/part-").len(), 1);
         assert_eq!(numbers(&lake, "a").await, [0, 1]);
+    }
+}
+
+fn with_features(features: &[&str]) -> Value {
+    let mut protocol = with_vectors();
+    protocol["protocol"]["writerFeatures"] =
+        json!([&["deletionVectors", "domainMetadata"][..], features].concat());
+    protocol
+}
+
+fn domain(name: &str, configuration: &Value) -> Value {
+    json!({"domainMetadata": {"domain": name, "configuration": configuration.to_string(), "removed": false}})
+}
+
+fn high_water_mark(mark: i64) -> Value {
+    domain("delta.rowTracking", &json!({"rowIdHighWaterMark": mark}))
+}
+
+fn tracked(mut file: Value, base_row_id: i64, version: u64) -> Value {
+    file["add"]["baseRowId"] = base_row_id.into();
+    file["add"]["defaultRowCommitVersion"] = version.into();
+    file
+}
+
+/// The protocol and metadata of a table that supports row tracking, and in which `property` is true.
+fn row_tracking(property: &str) -> [Value; 2] {
+    let properties = json!({
+        property: "true",
+        "delta.rowTracking.materializedRowIdColumnName": "id",
+        "delta.rowTracking.materializedRowCommitVersionColumnName": "version",
+    });
+    [with_features(&["rowTracking"]), metadata_with(&["p"], properties)]
+}
+
+fn actions(lake: &Lake, version: u64, name: &str) -> Vec<Value> {
+    last_entry(lake, version).iter().filter_map(|line| line.get(name).cloned()).collect()
+}
+
+/// The sorted rows of an added file, with its hidden columns.
+fn stored_rows(lake: &Lake, add: &Value) -> Vec<Vec<i64>> {
+    let bytes = lake.store.get("lake", &lake.table.key(add["path"].as_str().unwrap())).unwrap();
+    let mut rows: Vec<Vec<i64>> = Vec::new();
+    for batch in ParquetRecordBatchReaderBuilder::try_new(bytes).unwrap().build().unwrap() {
+        let batch = batch.unwrap();
+        for row in 0..batch.num_rows() {
+            rows.push(
+                batch.columns().iter().map(|c| c.as_primitive::<Int64Type>().value(row)).collect(),
+            );
+        }
+    }
+    rows.sort();
+    rows
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_keep_their_ids_and_new_files_follow_a_concurrent_writer() {
+    let lake = Lake::new();
+    // A whole batch of the reader is deleted.
+    let deleted: Vec<u64> = (1..19_999).collect();
+    let file = tracked(data(&lake, "p=a/1", 0..20_000, &deleted), 100, 0);
+    lake.commit(
+        0,
+        &table(&row_tracking("delta.enableRowTracking"), &[file, high_water_mark(20_099)]),
+    );
+    let (maintenance, _scratch) = open(&lake);
+    let plan = maintenance.plan_compaction(TARGET_BYTES).await.unwrap();
+    lake.commit(1, &[tracked(data(&lake, "p=a/2", 7..8, &[]), 20_100, 1), high_water_mark(20_100)]);
+    maintenance.compact(plan, |_| ()).await.unwrap();
+    let add = &actions(&lake, 2, "add")[0];
+    assert_eq!([&add["baseRowId"], &add["defaultRowCommitVersion"]], [20_101, 2]);
+    assert_eq!(actions(&lake, 2, "remove")[0]["baseRowId"], 100);
+    assert_eq!(actions(&lake, 2, "commitInfo")[0]["tags"]["delta.rowTracking.preserved"], "true");
+
+    maintenance.checkpoint().await.unwrap();
+    let (maintenance, _scratch) = open(&lake);
+    compact(&maintenance).await.unwrap();
+    let rows = stored_rows(&lake, &actions(&lake, 3, "add")[0]);
+    assert_eq!(rows, [[0, 100, 0], [7, 20_100, 1], [19_999, 20_099, 0]]);
+    assert!(last_entry(&lake, 3).contains(&high_water_mark(20_105)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn row_tracking_that_is_not_enabled_assigns_ids_unless_suspended() {
+    for (property, base_row_id) in [("other", Some(0)), ("delta.rowTrackingSuspended", None)] {
+        let lake = Lake::new();
+        lake.commit(0, &table(&row_tracking(property), &[data(&lake, "p=a/1", 0..2, &[0])]));
+        let (maintenance, _scratch) = open(&lake);
+        compact(&maintenance).await.unwrap();
+        let add = &actions(&lake, 1, "add")[0];
+        assert_eq!(add["baseRowId"].as_i64(), base_row_id);
+        assert_eq!(stored_rows(&lake, add), [[1]]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_with_doubtful_row_ids_stays() {
+    let lake = Lake::new();
+    let file = data(&lake, "p=a/1", 0..2, &[0]);
+    lake.commit(0, &table(&row_tracking("delta.enableRowTracking"), std::slice::from_ref(&file)));
+    let (maintenance, _scratch) = open(&lake);
+    assert!(compact(&maintenance).await.unwrap().skipped[0].reason.contains("no row ids"));
+    lake.commit(1, &[tracked(file.clone(), 5, 1)]);
+    assert!(compact(&maintenance).await.unwrap_err().to_string().contains("high-water mark"));
+    let plan = maintenance.plan_compaction(TARGET_BYTES).await.unwrap();
+    lake.commit(2, &[tracked(file, 7, 2), high_water_mark(8)]);
+    assert_eq!(maintenance.compact(plan, |_| ()).await.unwrap().n_left, 1);
+    assert_eq!(lake.store.keys("lake", "some/table/p=a/"), ["some/table/p=a/1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clustered_files_are_not_merged() {
+    for columns in [json!([["n"]]), json!(["n"])] {
+        let lake = Lake::new();
+        let clustered = |mut file: Value| {
+            file["add"]["clusteringProvider"] = "liquid".into();
+            file["add"]["tags"] = json!({"ZCUBE_ID": "z", "other": "x"});
+            file
+        };
+        let commit = [
+            with_features(&["clustering", "collations", "checkpointProtection"]),
+            metadata_with(&[], json!({"delta.dataSkippingNumIndexedCols": "0"})),
+            domain("delta.clustering", &json!({"clusteringColumns": columns})),
+            clustered(data(&lake, "1", 0..2, &[])),
+            clustered(data(&lake, "2", 2..4, &[0])),
+            data(&lake, "3", 4..5, &[]),
+            data(&lake, "4", 5..6, &[]),
+        ];
+        lake.commit(0, &commit);
+        let (maintenance, _scratch) = open(&lake);
+        assert_eq!(compact(&maintenance).await.unwrap().n_removed, 3);
+        let describe = |add: &Value| {
+            let stats: Value = serde_json::from_str(add["stats"].as_str().unwrap()).unwrap();
+            format!("{} {} {}", stats["maxValues"]["n"], add["clusteringProvider"], add["tags"])
+        };
+        let mut added: Vec<String> = actions(&lake, 1, "add").iter().map(describe).collect();
+        added.sort();
+        assert_eq!(added, [r#"3 "liquid" {"ZCUBE_ID":"z"}"#, "5 null null"]);
+        assert_eq!(maintenance.checkpoint().await.unwrap().version, 1);
+        assert_eq!(maintenance.find_garbage(WEEK, COMMIT_TIME).await.unwrap().n_files, 0);
     }
 }

@@ -9,6 +9,7 @@ use super::{Table, log, log_reader, table, unreadable, version_of};
 use crate::arrays::repeat;
 use crate::delta_commit::{Change, Committer, OldFile, Operation, entry_path, owned};
 use crate::delta_encryption::of_files;
+use crate::delta_features::is_preserved;
 use crate::delta_maintenance::{FileReader, MaintenanceError};
 use arrow::array::{ArrayRef, StringArray};
 use arrow::compute::{CastOptions, cast_with_options};
@@ -35,7 +36,8 @@ impl Table<'_> {
         base: &TableSnapshot,
         mut preparation: Preparation,
     ) -> Outcome {
-        table::check_protocol(base).map_err(|why| ImportError::unsupported(self.name, &why))?;
+        table::check_protocol(base, is_preserved)
+            .map_err(|why| ImportError::unsupported(self.name, &why))?;
         let (mut metadata, new) = (base.metadata.clone(), &preparation.descriptions);
         let mut schema: Value = serde_json::from_str(&metadata.schema_string).unwrap_or_default();
         let old = (&mut schema, metadata.description.as_deref());

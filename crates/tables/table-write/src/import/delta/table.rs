@@ -17,10 +17,12 @@ const COLUMN_RULES: [(&str, &str); 4] = [
     ("__CHAR_VARCHAR_TYPE_STRING", "has a length limit"),
 ];
 
-/// The error says why nothing can be committed to the table.
-pub(super) fn check_protocol(table: &TableSnapshot) -> Result<(), String> {
+/// The error says why a writer that knows these features cannot commit to the table.
+pub(super) fn check_protocol(
+    table: &TableSnapshot,
+    is_known: fn(&str) -> bool,
+) -> Result<(), String> {
     let mut features = table.protocol.writer_features.iter().flatten();
-    let is_known = |feature: &str| feature == CLUSTERING || COMMON_FEATURES.contains(&feature);
     if let Some(feature) = features.find(|feature| !is_known(feature)) {
         return Err(format!("it uses the writer feature {feature}"));
     }
@@ -32,7 +34,7 @@ pub(super) fn check_protocol(table: &TableSnapshot) -> Result<(), String> {
 
 /// The error says why rows cannot be appended to the table.
 pub(super) fn target(table: &TableSnapshot) -> Result<Target, String> {
-    check_protocol(table)?;
+    check_protocol(table, |feature| feature == CLUSTERING || COMMON_FEATURES.contains(&feature))?;
     let mut keys = table.metadata.configuration.keys();
     let blockers = [
         (

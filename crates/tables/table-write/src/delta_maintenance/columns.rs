@@ -1,0 +1,213 @@
+//! The columns of a compacted file.
+//!
+//! [`FileShape`] reads most of them. Variants, which may be shredded, and the hidden columns of row tracking come from a
+//! second reader of the same file, which advances in step with the first.
+
+use super::MaintenanceError;
+use crate::annotated_schema;
+use crate::arrays::{child_arrays, with_children};
+use crate::delta_commit::OldFile;
+use crate::delta_features::{ROW_TRACKING_COLUMNS, RowTracking};
+use arrow::array::{
+    Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, new_null_array,
+};
+use arrow::compute::{CastOptions, cast_with_options, filter};
+use arrow::datatypes::{DataType, Field, FieldRef, Int64Type, Schema, SchemaRef};
+use arrow::error::ArrowError;
+use lakeport_iceberg_format::DeletedRows;
+use lakeport_table_read::low_level::FileShape;
+use lakeport_table_read::matching::{children, field_id};
+use lakeport_table_read::variant::unshred;
+use lakeport_table_read::{Error, LocalFile, TableSnapshot, delta_schema};
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::{
+    ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
+};
+use parquet::file::metadata::KeyValue;
+use parquet::schema::types::SchemaDescriptor;
+use std::sync::Arc;
+
+#[derive(Clone)]
+pub(super) struct Columns {
+    /// The table's columns.
+    pub(super) shape: FileShape,
+    /// What the first reader reads of them.
+    plain: FileShape,
+    /// The names of the hidden columns of row tracking, even if it is no longer enabled.
+    pub(super) hidden: Vec<String>,
+    keeps_row_ids: bool,
+    /// The table's columns, followed by the hidden ones if they are kept.
+    pub(super) schema: SchemaRef,
+    /// The same with the annotations of variants.
+    pub(super) descriptor: SchemaDescriptor,
+}
+
+impl Columns {
+    pub(super) fn of(table: &TableSnapshot) -> Result<Self, MaintenanceError> {
+        let shape = FileShape::of(table)?;
+        let keeps_row_ids = RowTracking::of(table) == RowTracking::Enabled;
+        let (mut fields, mut hidden) = (shape.arrow.fields().to_vec(), Vec::new());
+        for property in ROW_TRACKING_COLUMNS {
+            let name = table.property(property);
+            let name = name.filter(|name| fields.iter().all(|field| field.name() != *name));
+            hidden.extend(name.map(str::to_owned));
+            if keeps_row_ids {
+                let name = name.ok_or_else(|| {
+                    MaintenanceError::refused(format!(
+                        "the table has the feature 'rowTracking', but its rows would lose their ids: set the property {property} to an unused column name"
+                    ))
+                })?;
+                fields.push(Arc::new(Field::new(name, DataType::Int64, true)));
+            }
+        }
+        let (plain, schema) = (shape.without_variant_values()?, Arc::new(Schema::new(fields)));
+        let columns = delta_schema::parse(&table.metadata.schema_string, table.schema.mapping)?;
+        let descriptor = annotated_schema(&schema, &columns).map_err(Error::from)?;
+        Ok(Self { shape, plain, hidden, keeps_row_ids, schema, descriptor })
+    }
+
+    /// Why the ids of a file's rows can't be kept, and the remedy.
+    pub(super) fn blocker(&self, old: &OldFile) -> Option<String> {
+        let lacks_ids = old.base_row_id.is_none() || old.default_row_commit_version.is_none();
+        (self.keeps_row_ids && lacks_ids).then(|| {
+            "row tracking is enabled, but the log has no row ids for this file; disable and enable \
+             delta.enableRowTracking with Spark to assign them"
+                .to_owned()
+        })
+    }
+
+    /// As [`FileShape::read`], with all columns of [`Self::schema`].
+    pub(super) fn read(
+        &self,
+        old: &OldFile,
+        file: LocalFile,
+        deleted: &DeletedRows,
+        each: &mut dyn FnMut(&RecordBatch) -> Result<(), String>,
+    ) -> Result<Option<KeyValue>, String> {
+        if self.plain.arrow.fields() == self.schema.fields() {
+            return self.plain.read(file, deleted, each);
+        }
+        let batches = self.open(file.clone()).map_err(|error| error.to_string())?;
+        let mut second = SecondReader { columns: self, old, deleted, batches, position: 0 };
+        self.plain.read(file, deleted, &mut |rows| {
+            each(&second.complete(rows).map_err(|error| error.to_string())?)
+        })
+    }
+
+    /// Reads the top-level columns that the first reader omits in whole or in part.
+    fn open(&self, file: LocalFile) -> Result<ParquetRecordBatchReader, ArrowError> {
+        let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
+        let builder = ParquetRecordBatchReaderBuilder::try_new_with_options(file, options)?;
+        let fields = self.schema.fields().iter().enumerate();
+        let omitted =
+            fields.filter(|(at, field)| self.plain.arrow.fields().get(*at) != Some(*field));
+        let roots = omitted.filter_map(|(_, field)| position(builder.schema().fields(), field));
+        let mask = ProjectionMask::roots(builder.parquet_schema(), roots);
+        Ok(builder.with_projection(mask).with_batch_size(FileShape::BATCH_ROWS).build()?)
+    }
+}
+
+struct SecondReader<'a> {
+    columns: &'a Columns,
+    old: &'a OldFile,
+    deleted: &'a DeletedRows,
+    batches: ParquetRecordBatchReader,
+    /// The position of the next row in the file.
+    position: u64,
+}
+
+impl SecondReader<'_> {
+    /// The next batch that has live rows, the position of its first row, and which rows are live.
+    fn next_batch(&mut self) -> Result<Option<(RecordBatch, u64, BooleanArray)>, ArrowError> {
+        for batch in &mut self.batches {
+            let (batch, first) = (batch?, self.position);
+            self.position += batch.num_rows() as u64;
+            let live: Vec<bool> =
+                (first..self.position).map(|row| !self.deleted.contains(row)).collect();
+            if live.contains(&true) {
+                return Ok(Some((batch, first, live.into())));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Adds what the first reader has omitted from its next batch.
+    fn complete(&mut self, rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
+        let next = self.next_batch()?.filter(|(.., live)| live.true_count() == rows.num_rows());
+        let (batch, first, live) = next.ok_or_else(|| invalid("its columns differ in length"))?;
+        let stored =
+            |field: &Field| position(batch.schema_ref().fields(), field).map(|at| batch.column(at));
+        let (visible, hidden) = self.columns.schema.fields().split_at(rows.num_columns());
+        let mut columns = Vec::new();
+        for (field, plain) in visible.iter().zip(rows.columns()) {
+            let column = stored(field).map(|column| filter(column, &live)).transpose()?;
+            columns.push(with_variants(field, plain, column.as_ref())?);
+        }
+        if let [id, version] = hidden {
+            let fresh_id =
+                |row: usize| self.old.base_row_id?.checked_add_unsigned(first + row as u64);
+            columns.push(materialize(stored(id), &live, fresh_id)?);
+            columns.push(materialize(stored(version), &live, |_| {
+                self.old.default_row_commit_version
+            })?);
+        }
+        RecordBatch::try_new(Arc::clone(&self.columns.schema), columns)
+    }
+}
+
+fn invalid(what: &str) -> ArrowError {
+    ArrowError::ParquetError(what.to_owned())
+}
+
+/// Finds a column in a file as the first reader does: by its field id, or else by its exact name.
+fn position(stored: &[FieldRef], column: &Field) -> Option<usize> {
+    let by_id = field_id(column).and_then(|id| stored.iter().position(|f| field_id(f) == Some(id)));
+    by_id.or_else(|| stored.iter().position(|field| field.name() == column.name()))
+}
+
+/// The stable ids or commit versions of the live rows: the stored value of each, or else its default.
+fn materialize(
+    stored: Option<&ArrayRef>,
+    live: &BooleanArray,
+    default: impl Fn(usize) -> Option<i64>,
+) -> Result<ArrayRef, ArrowError> {
+    let exact = CastOptions { safe: false, ..CastOptions::default() };
+    let stored =
+        stored.map(|column| cast_with_options(column, &DataType::Int64, &exact)).transpose()?;
+    let stored = stored.as_ref().map(|column| column.as_primitive::<Int64Type>());
+    let values = live.values().set_indices().map(|row| match stored {
+        Some(stored) if stored.is_valid(row) => Some(stored.value(row)),
+        _ => default(row),
+    });
+    let values: Option<Vec<i64>> = values.collect();
+    Ok(Arc::new(Int64Array::from(values.ok_or_else(|| invalid("its row ids overflow"))?)))
+}
+
+/// Fills in the variants of `plain`, at any depth, from the same column as the file stores it.
+fn with_variants(
+    field: &Field,
+    plain: &ArrayRef,
+    stored: Option<&ArrayRef>,
+) -> Result<ArrayRef, ArrowError> {
+    let target = field.data_type();
+    if plain.data_type() == target {
+        return Ok(Arc::clone(plain));
+    }
+    let Some(stored) = stored else {
+        return Ok(new_null_array(target, plain.len()));
+    };
+    let (fields, (parts, _)) = (children(target), child_arrays(plain));
+    // Only a variant lacks one of its fields.
+    if parts.len() < fields.len() {
+        let variant = unshred(field.name(), stored)?;
+        return with_children(plain, target, child_arrays(&variant).0.to_vec());
+    }
+    let parts = fields.iter().zip(parts).enumerate().map(|(at, (field, part))| {
+        let at = match stored.data_type() {
+            DataType::Struct(fields) => position(fields, field),
+            _ => Some(at),
+        };
+        with_variants(field, part, at.and_then(|at| child_arrays(stored).0.get(at)))
+    });
+    with_children(plain, target, parts.collect::<Result<_, _>>()?)
+}
