@@ -132,8 +132,8 @@ impl TableMetadata {
 
     /// Refuses a client's snapshot expiry that would take the position of a sink.
     ///
-    /// A refusal fails the client's whole expiry. So unless the table sets a retention itself, this
-    /// guards only a sink that would be at the head of its branch but for compactions.
+    /// A refusal fails the client's whole expiry. So this applies only to a table that sets
+    /// [`SINK_RETENTION_HOURS`] itself.
     pub fn check_sinks(&self, updates: &[TableUpdate], now_ms: i64) -> Result<(), Error> {
         let (mut removed, mut dropped) = (HashSet::<i64>::new(), HashSet::new());
         for update in updates {
@@ -145,20 +145,18 @@ impl TableMetadata {
                 _ => {}
             }
         }
-        if removed.is_empty() {
+        if removed.is_empty() || !self.properties.contains_key(SINK_RETENTION_HOURS) {
             return Ok(());
         }
-        let guards_all = self.properties.contains_key(SINK_RETENTION_HOURS);
         let (ancestry, found) = (Ancestry::of(self), self.sink_positions(now_ms));
         for of_branch in found.positions.chunk_by(|a, b| a.branch == b.branch) {
-            let position = &of_branch[if guards_all { of_branch.len() - 1 } else { 0 }];
+            let position = &of_branch[of_branch.len() - 1];
             let head = self.refs[position.branch].snapshot_id;
-            let later = || ancestry.ancestors(head).take(position.n_later);
-            let is_guarded = guards_all || later().all(|s| s.operation() == Some("replace"));
-            if !is_guarded || dropped.contains(position.branch) || removed.contains(&head) {
+            if dropped.contains(position.branch) || removed.contains(&head) {
                 continue;
             }
-            if later().chain([position.snapshot]).any(|s| removed.contains(&s.id)) {
+            if ancestry.ancestors(head).take(position.n_later + 1).any(|s| removed.contains(&s.id))
+            {
                 let reason = format!(
                     "{} needs snapshot {} and all later ones to resume. Retain the last {} snapshots of branch {}, or set \
                      the table property {SINK_RETENTION_HOURS} to 0 if it will not resume",

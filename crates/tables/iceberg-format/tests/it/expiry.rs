@@ -196,11 +196,13 @@ fn a_sink_keeps_its_branch() {
 }
 
 #[test]
-fn clients_may_not_expire_the_position_of_the_last_writer() {
+fn clients_may_not_expire_positions_if_the_table_sets_a_retention() {
     let may_remove = |table: &TableMetadata, id: i64| {
         table.check_sinks(&[TableUpdate::RemoveSnapshots(vec![id])], NOW_MS).is_ok()
     };
     let table = written_by(&[flink("a", 1), flink("a", 2), compaction(), compaction()]);
+    assert!(may_remove(&table, 2));
+    let table = with_sink_hours(&table, "720");
     assert_eq!([1, 2, 3].map(|id| may_remove(&table, id)), [true, false, false]);
     assert!(may_remove(&with_sink_hours(&table, "0"), 2));
     let table = written_by(&[flink("a", 5), flink("b", 1)]);
