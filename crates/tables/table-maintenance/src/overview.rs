@@ -159,7 +159,7 @@ async fn jobs_of(
         owner: &warehouse.row.owner,
     };
     let runs: Runs = site.read(Runs::NAME).await?;
-    let health = match req.api.table(warehouse, row).await {
+    let health = match req.api.table_or_later(warehouse, row).await {
         Ok(table) => board.near_limit.check(site, &table, req.api.now()).await,
         // Its runs say more than this error would.
         Err(_) => Health::default(),

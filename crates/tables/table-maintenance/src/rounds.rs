@@ -172,7 +172,7 @@ impl Maintenance {
         warehouse: &Warehouse,
         row: &EntryRow,
     ) -> Result<u64, Error> {
-        let table = self.api.table(warehouse, row).await?;
+        let table = self.api.table_or_later(warehouse, row).await?;
         let mut wanted = Vec::new();
         for job in Job::ALL {
             let config = Config::of(job, &view, &warehouse.row, Some(&table.metadata))?;

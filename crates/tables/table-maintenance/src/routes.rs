@@ -160,7 +160,7 @@ pub(crate) async fn table(
     let levels = req.levels(view)?;
     let name = Name::table(&levels, req.param("table"));
     let row = req.entry(view, &warehouse, &name, req.action).await?;
-    let loaded = req.api.table(&warehouse, &row).await?;
+    let loaded = req.api.table_or_later(&warehouse, &row).await?;
     Ok((warehouse, row, loaded))
 }
 

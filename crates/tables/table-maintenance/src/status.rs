@@ -94,7 +94,7 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
         let message = "this job is already running on the table: see its status for progress";
         Error::new(Kind::NotNow, message)
     })?;
-    let health = match work.latest().await {
+    let health = match api.latest_table(&warehouse, &row).await {
         Ok(table) => board.near_limit.check(site, &table, api.now()).await,
         // The run has ended, and its result must reach the client.
         Err(_) => Health::default(),

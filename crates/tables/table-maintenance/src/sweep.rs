@@ -227,7 +227,7 @@ impl Sweep<'_> {
             if file_of(&row) == known.state {
                 return Ok(());
             }
-            let loaded = self.api.table(self.warehouse, &row).await?;
+            let loaded = self.api.table_or_later(self.warehouse, &row).await?;
             let table = &loaded.metadata;
             if let Some(why) = exemption(table) {
                 return Err(Error::invalid(why));

@@ -7,14 +7,12 @@ use crate::observe;
 use crate::runs::{Counts, Outcome, Run, Runs, StartedRun};
 use crate::sweep::Sweep;
 use crate::undone;
-use lakeport_catalog::extension::{CatalogApi, Error, Kind, Loaded, Site, Warehouse, id_of};
-use lakeport_iceberg_format::TableMetadata;
+use lakeport_catalog::extension::{CatalogApi, Error, Kind, Site, Warehouse, id_of};
 use lakeport_metadata::is_future;
 use lakeport_proto::control::EntryRow;
 use lakeport_settings::maintenance::Job;
 use lakeport_table_write::RewriteMode;
 use lakeport_types::TimestampMs;
-use std::sync::Arc;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -103,14 +101,6 @@ impl Work<'_> {
         self.site.update(Runs::NAME, begin).await
     }
 
-    /// Loads the table as it is now. The file that `row` names may have been deleted since.
-    pub(crate) async fn latest(&self) -> Result<Arc<Loaded<TableMetadata>>, Error> {
-        let table = id_of("entry", &self.row.uuid)?;
-        let row = self.api.view().await?.entry_by_uuid(self.warehouse.id, table)?;
-        let row = row.ok_or_else(|| Error::new(Kind::NoSuchTable, "the table no longer exists"))?;
-        self.api.table(self.warehouse, &row).await
-    }
-
     /// Executes the job and returns its warning, which may be empty.
     async fn work(&self, job: Job, now: TimestampMs, guard: &RunGuard) -> Result<String, Error> {
         let Self { api, warehouse, row, site, config, mode, .. } = *self;
@@ -118,7 +108,9 @@ impl Work<'_> {
         match job {
             Job::Compaction => {
                 if mode == RewriteMode::Compact
-                    && let Some(why) = undone::pause(site, &self.latest().await?.metadata).await?
+                    && let Some(why) =
+                        undone::pause(site, &api.latest_table(warehouse, row).await?.metadata)
+                            .await?
                 {
                     return Ok(why);
                 }

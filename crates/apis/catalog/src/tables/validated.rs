@@ -1,8 +1,8 @@
 //! Builds the metadata file and the control state changes of a validated commit.
 
 use crate::api::{Warehouse, id_of};
-use crate::error::Error;
-use crate::files::{Loaded, NewFile, next_name};
+use crate::error::{Error, Kind};
+use crate::files::{Loaded, NewFile, again_if_gone, next_name};
 use crate::location::Location;
 use crate::rights::Name;
 use bytes::Bytes;
@@ -116,5 +116,35 @@ impl crate::api::CatalogApi {
         let bucket = self.bucket(warehouse).await?;
         let uuid = id_of("entry", &row.uuid)?;
         self.files.table(&bucket, file_of(row), row.revision, uuid).await
+    }
+
+    /// Loads the metadata that the table of this row has now.
+    pub async fn latest_table(
+        &self,
+        warehouse: &Warehouse,
+        row: &EntryRow,
+    ) -> Result<Arc<Loaded<TableMetadata>>, Error> {
+        let uuid = id_of("entry", &row.uuid)?;
+        let load = || async move {
+            let row = self.view().await?.entry_by_uuid(warehouse.id, uuid)?;
+            let row =
+                row.ok_or_else(|| Error::new(Kind::NoSuchTable, "the table no longer exists"))?;
+            self.table(warehouse, &row).await
+        };
+        again_if_gone(load).await
+    }
+
+    /// Like [`Self::table`], but loads the latest metadata if commits have deleted the row's file.
+    pub async fn table_or_later(
+        &self,
+        warehouse: &Warehouse,
+        row: &EntryRow,
+    ) -> Result<Arc<Loaded<TableMetadata>>, Error> {
+        match self.table(warehouse, row).await {
+            Err(error) if error.kind == Kind::Gone => {
+                Box::pin(self.latest_table(warehouse, row)).await
+            }
+            loaded => loaded,
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! Compaction merges the small files of a table into large ones, and applies their deletes.
+//! Compaction merges the small files of a table into large ones, and applies their deletes. It
+//! then converts the [`deletes`] of the other files, and merges small [`manifests`].
 //!
 //! [`plan`] groups the files, `lakeport_table_write` rewrites each group, and [`Replace`] swaps the
 //! new files in with one commit. Readers see the same rows before and after, and concurrent writers
@@ -6,8 +7,10 @@
 //! committed.
 
 mod conflicts;
+mod deletes;
 mod folders;
 mod left;
+mod manifests;
 mod plan;
 mod replace;
 
@@ -34,7 +37,7 @@ use lakeport_table_write::{
 use lakeport_types::{ErrorClass, HasClass};
 use left::LeftFiles;
 use plan::{plan, small_bytes};
-use replace::{Attempt, Replace};
+use replace::{Attempt, Change, Replace};
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,6 +59,11 @@ const PASS_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 /// A rewrite of all files yields to the table's writers after this many consecutive passes without
 /// a commit.
 const STALLS_MAX: usize = 3;
+
+/// A commit whose preparation took this long is prepared again, up to [`PREPARATIONS_MAX`] times,
+/// so that few commits of other writers remain to be checked while they wait for the lock.
+const CATCH_UP_AFTER: Duration = Duration::from_secs(1);
+const PREPARATIONS_MAX: usize = 3;
 
 /// Memory for sorting the rows of a table that has a sort order.
 const SORT_BYTES_MAX: usize = 96 * 1024 * 1024;
@@ -113,7 +121,10 @@ impl Compaction<'_> {
         let (run, mut left) = (self.api.new_uuid().to_string(), LeftFiles::default());
         self.progress.count(compacted(&Attempt::default()));
         if self.mode == RewriteMode::Compact {
-            self.compact(&run, &mut left).await?;
+            // A data file that can't be rewritten must not let delete files and manifests pile up.
+            let data = Box::pin(self.compact(&run, &mut left)).await;
+            let deletes = Box::pin(self.compact_deletes(&run, &mut left)).await;
+            data.and(deletes)?;
             return left.end();
         }
         self.rewrite_all(&run, &mut left).await?;
@@ -152,14 +163,7 @@ impl Compaction<'_> {
     async fn pass(&self, run: &str, bytes_max: u64, left: &mut LeftFiles) -> Result<Pass, Error> {
         let (row, base) = self.state().await?;
         (left.table, left.n_overtaken) = (table_path(&row), 0);
-        let configured = self.config.get(Number::TargetFileSizeMb) * MB;
-        let setup = Setup {
-            run,
-            locations: readable(&row),
-            data: owned_folder(&owned_locations(&row)?, &base.metadata, Folder::Data)?,
-            target_bytes: target_file_bytes(&base.metadata).unwrap_or(configured),
-            bytes_max,
-        };
+        let setup = self.setup(run, (&row, &base.metadata), bytes_max)?;
         let selection = Selection {
             mode: self.mode,
             small_bytes: small_bytes(setup.target_bytes),
@@ -171,18 +175,38 @@ impl Compaction<'_> {
             return Ok(Pass::default());
         };
         left.skipped.clone_from(&survey.skipped);
-        let store = EngineTableStore::new(self.site.engine.clone());
-        let store = store.in_bucket(self.site.bucket.clone()).owned_by(self.site.owner);
-        let files = Arc::new(FileIo::new(Arc::new(store)));
+        let files = Arc::new(self.file_io());
         let written = self.write(&survey, &setup, &files, left).await;
         let has_more = survey.has_more || written.is_cut_off;
         let n_rewritten: usize = written.groups.iter().map(|group| group.old.len()).sum();
-        let n_replaced = self.commit(&row, &base, survey, written.groups, &files).await?;
+        let change = Change::Data(written.groups);
+        let n_replaced = self.commit(&row, &base, survey, change, &files).await?.n_old;
         left.n_overtaken = (n_rewritten as u64).saturating_sub(n_replaced);
         match written.failure {
             Some(error) => Err(error),
             None => Ok(Pass { bytes: written.bytes, has_more, has_committed: n_replaced > 0 }),
         }
+    }
+
+    fn setup<'r>(
+        &self,
+        run: &'r str,
+        (row, table): (&EntryRow, &TableMetadata),
+        bytes_max: u64,
+    ) -> Result<Setup<'r>, Error> {
+        let configured = self.config.get(Number::TargetFileSizeMb) * MB;
+        Ok(Setup {
+            run,
+            locations: readable(row),
+            data: owned_folder(&owned_locations(row)?, table, Folder::Data)?,
+            target_bytes: target_file_bytes(table).unwrap_or(configured),
+            bytes_max,
+        })
+    }
+
+    fn file_io(&self) -> FileIo {
+        let store = EngineTableStore::new(self.site.engine.clone());
+        FileIo::new(Arc::new(store.in_bucket(self.site.bucket.clone()).owned_by(self.site.owner)))
     }
 
     fn options(&self, setup: &Setup<'_>, group_bytes: u64) -> RewriteOptions {
@@ -271,62 +295,71 @@ impl Compaction<'_> {
         let gone = || Error::new(Kind::NoSuchTable, "the table no longer exists");
         let row = row.filter(is_here).ok_or_else(gone)?;
         drop(view);
-        let loaded = self.api.table(self.warehouse, &row).await?;
+        let loaded = self.api.table_or_later(self.warehouse, &row).await?;
         if let Some(why) = exemption_from(self.mode, &loaded.metadata) {
             return Err(Error::invalid(why));
         }
         Ok((row, loaded))
     }
 
-    /// Commits the groups and deletes the new files that the commit did not use. Returns the number
-    /// of old files that were replaced.
+    /// Commits the change and deletes the new files that the commit did not use.
     async fn commit(
         &self,
         row: &EntryRow,
         base: &Loaded<TableMetadata>,
         survey: Arc<Survey>,
-        groups: Vec<Rewritten>,
+        change: Change,
         files: &FileIo,
-    ) -> Result<u64, Error> {
+    ) -> Result<Attempt, Error> {
+        let is_empty = matches!(&change, Change::Data(groups) if groups.is_empty());
         let replace = Replace {
             api: self.api,
             site: self.site,
             locations: &owned_locations(row)?,
+            readable: readable(row),
+            inputs: Arc::new(change.inputs(&survey)),
             survey,
-            groups: Arc::new(groups),
+            change,
             format_version: base.metadata.format_version(),
             schema_id: base.metadata.current_schema().id(),
             files,
             state: Default::default(),
         };
-        let committed = if replace.groups.is_empty() { Ok(()) } else { self.edit(&replace).await };
+        let committed = if is_empty { Ok(()) } else { self.edit(&replace).await };
         if let Err(error) = &committed
             && !error.is_surely_not_made()
         {
             // The commit may have succeeded, so all new files stay. If not, the sweep removes them.
-            return committed.map(|()| 0);
+            return committed.map(|()| Attempt::default());
         }
-        let done = replace.last_attempt().await.filter(|_| committed.is_ok());
-        let needed = done.iter().flat_map(|done| &done.needed);
-        let needed: HashSet<&str> = needed.map(String::as_str).collect();
+        let done =
+            if committed.is_ok() { replace.last_attempt().await } else { Attempt::default() };
+        let needed: HashSet<&str> = done.needed.iter().map(String::as_str).collect();
         let mut others = files.created();
         others.retain(|url| !needed.contains(url.as_str()));
         let others: Vec<Location> = others.iter().flat_map(|url| Location::parse(url)).collect();
         self.api.discard(self.site.bucket, &others, self.site.owner).await;
         committed?;
-        if let Some(done) = &done {
+        if done.n_old > 0 {
             observe::compacted(&row.name, done.n_old, done.n_new, done.bytes);
-            self.progress.count(compacted(done));
         }
-        Ok(done.map_or(0, |done| done.n_old))
+        self.progress.count(compacted(&done));
+        Ok(done)
     }
 
     async fn edit(&self, replace: &Replace<'_>) -> Result<(), Error> {
         // Do the slow preparation before taking the commit lock, which blocks other writers.
-        let (row, now) = self.state().await?;
-        replace.of(&now.metadata).await?;
-        let by = (self.site.owner, None);
-        self.api.edit(self.warehouse, &row, by, replace).await
+        let mut n_rounds = 0;
+        loop {
+            let (began, (row, now)) = (Instant::now(), self.state().await?);
+            if replace.of(&now.metadata).await?.is_empty() {
+                return Ok(());
+            }
+            n_rounds += 1;
+            if began.elapsed() < CATCH_UP_AFTER || n_rounds == PREPARATIONS_MAX {
+                return self.api.edit(self.warehouse, &row, (self.site.owner, None), replace).await;
+            }
+        }
     }
 }
 
@@ -335,7 +368,12 @@ fn amount(files: &[SurveyedFile], wanted: &[usize]) -> Amount {
 }
 
 fn compacted(done: &Attempt) -> Counts {
+    let (delete_files, new_delete_files) =
+        Some(done.n_delete_files).filter(|n| *n != (0, 0)).unzip();
     Counts {
+        delete_files,
+        new_delete_files,
+        manifests: (done.n_manifests > 0).then_some(done.n_manifests),
         files: Some(done.n_old),
         bytes: Some(done.bytes),
         new_files: Some(done.n_new),
