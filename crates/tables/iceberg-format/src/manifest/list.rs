@@ -54,10 +54,10 @@ pub struct ManifestCounts {
 /// A `field_summary`: the bounds of a partition field in a manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct FieldSummary {
-    has_nulls: bool,
-    has_nans: Option<bool>,
-    lower_bound: Option<Box<[u8]>>,
-    upper_bound: Option<Box<[u8]>>,
+    pub has_nulls: bool,
+    pub has_nans: Option<bool>,
+    pub lower_bound: Option<Box<[u8]>>,
+    pub upper_bound: Option<Box<[u8]>>,
 }
 
 /// The header metadata of a manifest list.

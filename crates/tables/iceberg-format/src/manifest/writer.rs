@@ -4,7 +4,7 @@
 //! tuples of one spec can have different Avro types, so each manifest is for one partition type.
 
 use super::avro_schemas;
-use super::entry::{DataFile, Entry, EntryStatus};
+use super::entry::{DataFile, DeletedAs, Entry, EntryStatus, FileContent};
 use super::list::{ListedManifest, ManifestCounts, ManifestFile};
 use super::write::NewDataFile;
 use crate::avro::{ContainerWriter, Schema, write_bytes, write_items, write_long, write_optional};
@@ -133,6 +133,31 @@ impl ManifestWriter {
         self.container.add(|out| write_entry(out, version, head, &file));
         let n_rows = number(file.n_records);
         self.count_one(head, n_rows);
+    }
+
+    /// The same for position deletes of the one data file `referenced`: a Parquet file, or a `vector` in a Puffin file.
+    pub fn add_deletes(
+        &mut self,
+        file: &NewDataFile,
+        (referenced, vector): (&str, Option<DeletedAs>),
+        partition: &[u8],
+        sequence_number: i64,
+    ) {
+        let head = EntryFields {
+            status: EntryStatus::Added,
+            snapshot_id: self.listed.added_snapshot_id,
+            sequence_number: Some(sequence_number),
+            file_sequence_number: None,
+        };
+        self.count_one(head, file.n_records);
+        let mut file = DataFile::of_new(file, &self.partitions, partition);
+        file.content = FileContent::PositionDeletes;
+        (file.referenced_data_file, file.vector) = (Some(referenced), vector);
+        if vector.is_some() {
+            file.format = "PUFFIN";
+        }
+        let version = self.format_version;
+        self.container.add(|out| write_entry(out, version, head, &file));
     }
 
     fn count(&mut self, head: EntryFields, file: &DataFile<'_>) {

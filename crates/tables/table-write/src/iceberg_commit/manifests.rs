@@ -1,16 +1,19 @@
 //! Writes the manifests of a new snapshot.
 //!
-//! A manifest that names a removed file is rewritten, and rewritten manifests of one kind are merged. All others stay.
+//! A manifest that names a removed file is rewritten, as are those that the caller merges. Rewritten manifests of one
+//! kind become one. All others stay.
 
+use super::bounds::PartitionBounds;
 use super::summary::Changes;
 use super::{SnapshotError, SnapshotOperation, StagedSnapshot};
 use crate::FileIo;
 use lakeport_env::Randomness;
 use lakeport_iceberg_format::{
-    DataFile, FieldSummary, FileError, Json, ListedManifest, ManifestHead, ManifestReader,
-    ManifestWriter, NewDataFile, TableMetadata,
+    DataFile, DeletedAs, Entry, FieldSummary, FileError, Json, ListedManifest, ManifestHead,
+    ManifestReader, ManifestWriter, NewDataFile, PartitionKey, TableMetadata,
 };
-use std::collections::{HashMap, HashSet};
+use lakeport_table_read::low_level::Scope;
+use std::collections::HashMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -24,23 +27,62 @@ pub struct SnapshotBuilder {
     /// The URL of the metadata folder.
     folder: String,
     random: Arc<dyn Randomness>,
-    open: HashMap<Kind, ManifestWriter>,
+    open: HashMap<Kind, OpenManifest>,
     /// New manifests, with their bytes.
     closed: Vec<(Vec<u8>, ListedManifest)>,
-    /// The paths of the manifests that they replace.
-    replaced: HashSet<String>,
+    /// The paths of the manifests that they replace, with their first row ids.
+    replaced: HashMap<String, Option<i64>>,
     /// The manifest kind and the partition of each removed file that a new one may replace, by its path.
-    vacated: HashMap<String, (Arc<Kind>, Vec<u8>)>,
+    vacated: HashMap<String, (Arc<Kind>, PartitionTuple)>,
     changes: Changes,
 }
 
-/// What the files of one manifest have in common. The partition summary stays valid for any subset of them.
+/// What the files of one manifest have in common.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Kind {
     has_deletes: bool,
     spec_id: i32,
-    partition_type: String,
+    partition_type: Arc<str>,
+    /// The summaries of the manifest that they come from, where none can be computed.
     partitions: Option<Vec<FieldSummary>>,
+}
+
+struct OpenManifest {
+    writer: ManifestWriter,
+    bounds: Option<PartitionBounds>,
+}
+
+/// The partition of an existing file, for a new file beside it.
+#[derive(Clone, Debug)]
+pub struct PartitionTuple {
+    spec_id: i32,
+    key: PartitionKey,
+    avro_type: Arc<str>,
+    avro: Vec<u8>,
+}
+
+/// The positions of all deleted rows of one data file.
+#[derive(Clone, Debug)]
+pub struct NewDeletes {
+    /// A position delete file, or the Puffin file of `vector`.
+    pub file: NewDataFile,
+    pub vector: Option<DeletedAs>,
+    pub data_file: Box<str>,
+    pub partition: PartitionTuple,
+}
+
+impl PartitionTuple {
+    pub(crate) fn of(file: &DataFile<'_>, (spec_id, key): Scope, avro_type: &Arc<str>) -> Self {
+        Self { spec_id, key, avro_type: Arc::clone(avro_type), avro: file.raw_partition().to_vec() }
+    }
+}
+
+impl OpenManifest {
+    /// Returns the writer for an entry of this partition. An unknown partition ends the bounds.
+    fn writer_for(&mut self, partition: Option<&PartitionKey>) -> &mut ManifestWriter {
+        self.bounds = self.bounds.take().and_then(|bounds| bounds.with(partition?));
+        &mut self.writer
+    }
 }
 
 impl SnapshotBuilder {
@@ -54,7 +96,7 @@ impl SnapshotBuilder {
             random,
             open: HashMap::new(),
             closed: Vec::new(),
-            replaced: HashSet::new(),
+            replaced: HashMap::new(),
             vacated: HashMap::new(),
             changes: Changes::default(),
         }
@@ -70,12 +112,12 @@ impl SnapshotBuilder {
         let kind = Kind {
             has_deletes: false,
             spec_id,
-            partition_type: partition_type.to_owned(),
+            partition_type: partition_type.into(),
             partitions: None,
         };
         for (file, partition) in files {
             // The entry inherits its sequence number, so the manifest is valid for every attempt.
-            self.add(&kind, file, partition, None)?;
+            self.add(&kind, file, (partition, None), None)?;
             self.changes.partitions.insert((spec_id, partition.clone()));
         }
         Ok(())
@@ -90,17 +132,32 @@ impl SnapshotBuilder {
         bytes: &[u8],
         is_removed: &dyn Fn(&DataFile<'_>) -> bool,
     ) -> Result<(), FileError> {
-        if listed.counts.is_some() && !has_live(listed, bytes, is_removed)? {
+        self.rewrite(listed, bytes, false, &mut |entry| is_removed(&entry.file))
+    }
+
+    /// The same by entries. With `merges`, the manifest is rewritten even if it loses no file.
+    /// `is_removed` sees each live entry at least once.
+    pub fn rewrite(
+        &mut self,
+        listed: &ListedManifest,
+        bytes: &[u8],
+        merges: bool,
+        is_removed: &mut dyn FnMut(&Entry<'_>) -> bool,
+    ) -> Result<(), FileError> {
+        if !merges && listed.counts.is_some() && !has_live(listed, bytes, is_removed)? {
             return Ok(());
         }
         let mut reader = ManifestReader::open(bytes, &listed.manifest)?;
-        let kind = Arc::new(Kind {
+        let mut kind = Kind {
             has_deletes: listed.manifest.has_deletes,
             spec_id: reader.spec_id(),
-            partition_type: reader.partition_type()?,
-            partitions: listed.partitions.clone(),
-        });
-        let mut writer = self.take_writer(&kind)?;
+            partition_type: reader.partition_type()?.into(),
+            partitions: None,
+        };
+        if !merges && self.bounds(&kind).is_none() {
+            kind.partitions.clone_from(&listed.partitions);
+        }
+        let (mut open, kind) = (self.take_writer(&kind)?, Arc::new(kind));
         while let Some(entries) = reader.next_block()? {
             for entry in entries {
                 let entry = entry?;
@@ -112,23 +169,24 @@ impl SnapshotBuilder {
                     let what = "an encrypted file".to_owned();
                     return Err(FileError::Unsupported { what });
                 }
-                if !is_removed(file) {
+                // Writers encode one partition in several ways; its key is always the same.
+                let key = file.partition()?;
+                let writer = open.writer_for(Some(&key));
+                if !is_removed(&entry) {
                     writer.keep(&entry);
                     continue;
                 }
                 writer.remove(&entry);
                 self.changes.remove(file);
+                self.changes.partitions.insert((kind.spec_id, key.as_bytes().to_vec()));
                 if !kind.has_deletes {
-                    // Writers encode one partition in several ways; its key is always the same.
-                    let key = file.partition()?.as_bytes().to_vec();
-                    self.changes.partitions.insert((kind.spec_id, key));
-                    let vacancy = (Arc::clone(&kind), file.raw_partition().to_vec());
-                    self.vacated.insert(file.path.to_owned(), vacancy);
+                    let tuple = PartitionTuple::of(file, (kind.spec_id, key), &kind.partition_type);
+                    self.vacated.insert(file.path.to_owned(), (Arc::clone(&kind), tuple));
                 }
             }
         }
-        self.put_back(&kind, writer);
-        self.replaced.insert(listed.manifest.path.clone());
+        self.put_back(&kind, open);
+        self.replaced.insert(listed.manifest.path.clone(), listed.manifest.first_row_id);
         Ok(())
     }
 
@@ -145,8 +203,29 @@ impl SnapshotBuilder {
             let what = format!("the file to replace, '{old}', is not in any manifest");
             return Err(FileError::Invalid { what });
         };
-        let mut files = files.iter();
-        files.try_for_each(|file| self.add(&kind, file, &partition, Some(sequence_number)))
+        let (mut files, partition) = (files.iter(), (&*partition.avro, Some(&partition.key)));
+        files.try_for_each(|file| self.add(&kind, file, partition, Some(sequence_number)))
+    }
+
+    /// Adds position deletes with the data sequence number `sequence_number`. The caller removes
+    /// the data file's earlier deletion vector.
+    pub fn add_deletes(&mut self, new: &NewDeletes, sequence_number: i64) -> Result<(), FileError> {
+        let PartitionTuple { spec_id, key, avro_type, avro } = &new.partition;
+        let partition_type = Arc::clone(avro_type);
+        let kind = Kind { has_deletes: true, spec_id: *spec_id, partition_type, partitions: None };
+        let mut open = self.take_writer(&kind)?;
+        let writer = open.writer_for(Some(key));
+        writer.add_deletes(&new.file, (&new.data_file, new.vector), avro, sequence_number);
+        self.put_back(&kind, open);
+        self.changes.add_deletes(&new.file, new.vector);
+        self.changes.partitions.insert((*spec_id, key.as_bytes().to_vec()));
+        Ok(())
+    }
+
+    /// Whether it adds or removes a file, or leaves the table with fewer manifests.
+    pub fn has_effect(&self) -> bool {
+        !self.changes.partitions.is_empty()
+            || self.open.len() + self.closed.len() < self.replaced.len()
     }
 
     /// Stores the new manifests.
@@ -178,17 +257,23 @@ impl SnapshotBuilder {
         &mut self,
         kind: &Kind,
         file: &NewDataFile,
-        partition: &[u8],
+        (partition, key): (&[u8], Option<&PartitionKey>),
         sequence_number: Option<i64>,
     ) -> Result<(), FileError> {
-        let mut writer = self.take_writer(kind)?;
-        writer.add(file, partition, sequence_number);
-        self.put_back(kind, writer);
+        let mut open = self.take_writer(kind)?;
+        open.writer_for(key).add(file, partition, sequence_number);
+        self.put_back(kind, open);
         self.changes.add(file);
         Ok(())
     }
 
-    fn take_writer(&mut self, kind: &Kind) -> Result<ManifestWriter, FileError> {
+    fn bounds(&self, kind: &Kind) -> Option<PartitionBounds> {
+        let spec = self.table.partition_specs().iter().find(|spec| spec.id() == kind.spec_id)?;
+        let ids: Vec<i32> = spec.fields().iter().map(|field| field.id).collect();
+        PartitionBounds::new(&ids, &kind.partition_type)
+    }
+
+    fn take_writer(&mut self, kind: &Kind) -> Result<OpenManifest, FileError> {
         if let Some(writer) = self.open.remove(kind) {
             return Ok(writer);
         }
@@ -209,17 +294,18 @@ impl SnapshotBuilder {
             partition_type: &kind.partition_type,
             snapshot_id: self.snapshot_id,
         };
-        ManifestWriter::new(&head, self.random.uuid_bytes())
+        let writer = ManifestWriter::new(&head, self.random.uuid_bytes())?;
+        Ok(OpenManifest { writer, bounds: self.bounds(kind) })
     }
 
-    fn put_back(&mut self, kind: &Kind, writer: ManifestWriter) {
-        match writer.len() < MANIFEST_BYTES {
-            true => drop(self.open.insert(kind.clone(), writer)),
-            false => self.close(kind, writer),
+    fn put_back(&mut self, kind: &Kind, open: OpenManifest) {
+        match open.writer.len() < MANIFEST_BYTES {
+            true => drop(self.open.insert(kind.clone(), open)),
+            false => self.close(kind, open),
         }
     }
 
-    fn close(&mut self, kind: &Kind, writer: ManifestWriter) {
+    fn close(&mut self, kind: &Kind, OpenManifest { writer, bounds }: OpenManifest) {
         if writer.is_empty() {
             return;
         }
@@ -227,7 +313,7 @@ impl SnapshotBuilder {
         let path = format!("{}/{name}-m{}.avro", self.folder, self.closed.len());
         // Each attempt to commit sets its own sequence number.
         let (bytes, mut listed) = writer.finish(path, i64::MAX);
-        listed.partitions.clone_from(&kind.partitions);
+        listed.partitions = bounds.map(PartitionBounds::finish).or_else(|| kind.partitions.clone());
         self.closed.push((bytes, listed));
     }
 }
@@ -235,13 +321,13 @@ impl SnapshotBuilder {
 fn has_live(
     listed: &ListedManifest,
     bytes: &[u8],
-    is_wanted: &dyn Fn(&DataFile<'_>) -> bool,
+    is_wanted: &mut dyn FnMut(&Entry<'_>) -> bool,
 ) -> Result<bool, FileError> {
     let mut reader = ManifestReader::open(bytes, &listed.manifest)?;
     while let Some(entries) = reader.next_block()? {
         for entry in entries {
             let entry = entry?;
-            if entry.is_live() && is_wanted(&entry.file) {
+            if entry.is_live() && is_wanted(&entry) {
                 return Ok(true);
             }
         }

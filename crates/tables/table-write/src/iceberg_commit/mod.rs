@@ -4,11 +4,12 @@
 //! state of the table that still has the manifests it replaces: a retry writes only a new manifest list. The caller sends
 //! the request to the catalog.
 
+mod bounds;
 mod manifests;
 mod snapshot;
 mod summary;
 
-pub use manifests::SnapshotBuilder;
+pub use manifests::{NewDeletes, PartitionTuple, SnapshotBuilder};
 pub use snapshot::{SnapshotCommit, StagedSnapshot, current_manifests};
 pub use summary::SnapshotOperation;
 

@@ -11,7 +11,7 @@ use lakeport_iceberg_format::{
 use lakeport_table_read::low_level::MANIFESTS_MAX;
 use lakeport_types::TimestampMs;
 use serde_json::{Value, json};
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -23,7 +23,7 @@ pub struct StagedSnapshot {
     pub(super) folder: String,
     pub(super) random: Arc<dyn Randomness>,
     pub(super) manifests: Vec<ListedManifest>,
-    pub(super) replaced: HashSet<String>,
+    pub(super) replaced: HashMap<String, Option<i64>>,
     pub(super) changes: Changes,
 }
 
@@ -71,10 +71,17 @@ impl StagedSnapshot {
         self.manifests.is_empty()
     }
 
-    /// Whether all manifests that it replaces are among these.
+    /// The numbers of delete files that it removes and adds.
+    pub fn n_delete_files(&self) -> (u64, u64) {
+        (self.changes.get("removed-delete-files"), self.changes.get("added-delete-files"))
+    }
+
+    /// Whether all manifests that it replaces are among these, with the same row ids. The first
+    /// snapshot after an upgrade to format version 3 assigns ids to existing manifests.
     pub fn applies_to(&self, current: &[ListedManifest]) -> bool {
-        let paths: HashSet<&str> = current.iter().map(|l| &*l.manifest.path).collect();
-        self.replaced.iter().all(|path| paths.contains(&**path))
+        let current = current.iter().map(|l| (&*l.manifest.path, l.manifest.first_row_id));
+        let current: HashMap<&str, Option<i64>> = current.collect();
+        self.replaced.iter().all(|(path, first_row_id)| current.get(&**path) == Some(first_row_id))
     }
 
     /// Stores the manifest list that follows the current snapshot of `table`, whose manifests are `current`.
@@ -140,7 +147,7 @@ impl StagedSnapshot {
             let what = "another writer replaced a manifest that the snapshot rewrites".to_owned();
             return Err(FileError::Invalid { what });
         }
-        kept.retain(|listed| !self.replaced.contains(&listed.manifest.path));
+        kept.retain(|listed| !self.replaced.contains_key(&listed.manifest.path));
         // The new list would lose its key.
         if kept.iter().any(|listed| listed.manifest.is_encrypted) {
             let what = "an encrypted manifest".to_owned();

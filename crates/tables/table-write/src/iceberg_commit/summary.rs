@@ -1,7 +1,7 @@
 //! The summary of a snapshot: what it changes, and the table's totals after it.
 
 use lakeport_iceberg_format::{
-    DataFile, FileContent, ListedManifest, ManifestCounts, NewDataFile, Snapshot,
+    DataFile, DeletedAs, FileContent, ListedManifest, ManifestCounts, NewDataFile, Snapshot,
 };
 use std::collections::{BTreeMap, HashSet};
 
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashSet};
 pub enum SnapshotOperation {
     /// It only adds data files.
     Append,
-    /// It moves rows into other files.
+    /// It replaces data files, delete files or manifests, and changes no row.
     Replace,
     /// It only removes files.
     Delete,
@@ -32,7 +32,7 @@ impl Changes {
         *count = count.saturating_add(n);
     }
 
-    fn get(&self, name: &str) -> u64 {
+    pub(super) fn get(&self, name: &str) -> u64 {
         self.counts.get(name).copied().unwrap_or(0)
     }
 
@@ -40,6 +40,13 @@ impl Changes {
         self.count("added-data-files", 1);
         self.count("added-records", file.n_records.unsigned_abs());
         self.count("added-files-size", file.size.unsigned_abs());
+    }
+
+    pub(super) fn add_deletes(&mut self, file: &NewDataFile, vector: Option<DeletedAs>) {
+        self.count("added-delete-files", 1);
+        self.count(if vector.is_some() { "added-dvs" } else { "added-position-delete-files" }, 1);
+        self.count("added-position-deletes", file.n_records.unsigned_abs());
+        self.count("added-files-size", vector.map_or(file.size.unsigned_abs(), |blob| blob.len));
     }
 
     pub(super) fn remove(&mut self, file: &DataFile<'_>) {
@@ -90,12 +97,16 @@ impl Changes {
         };
         let (total, added) = ("total-files-size", self.get("added-files-size"));
         counts.extend(continued(total, added, "removed-files-size").map(|n| (total, n)));
-        for (total, removed) in [
-            ("total-position-deletes", "removed-position-deletes"),
-            ("total-equality-deletes", "removed-equality-deletes"),
+        for (total, added, removed) in [
+            (
+                "total-position-deletes",
+                self.get("added-position-deletes"),
+                "removed-position-deletes",
+            ),
+            ("total-equality-deletes", 0, "removed-equality-deletes"),
         ] {
             let none = (n_delete_files == 0).then_some(0);
-            counts.extend(none.or(continued(total, 0, removed)).map(|n| (total, n)));
+            counts.extend(none.or(continued(total, added, removed)).map(|n| (total, n)));
         }
         let operation = match operation {
             SnapshotOperation::Append => "append",
