@@ -5,8 +5,8 @@ use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use bytes::Bytes;
 use lakeport_iceberg_format::{
-    EntryStatus, FileContent, ListedManifest, ManifestHead, ManifestList, ManifestReader,
-    ManifestWriter, NewDataFile, read_listed_manifests,
+    DeletedAs, DeletedRows, EntryStatus, FileContent, ListedManifest, ManifestHead, ManifestList,
+    ManifestReader, ManifestWriter, NewDataFile, read_listed_manifests,
 };
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
@@ -45,6 +45,8 @@ pub(crate) struct Live {
     /// Its sequence number.
     pub(crate) age: i64,
     first_row_id: Option<i64>,
+    /// A deletion vector, and its data file.
+    vector: Option<(DeletedAs, String)>,
 }
 
 /// A row, with its identity and age in tables that keep them.
@@ -227,6 +229,10 @@ impl Table {
                         content: entry.file.content,
                         age: entry.sequence_number,
                         first_row_id: entry.file.first_row_id,
+                        vector: entry
+                            .file
+                            .vector
+                            .zip(entry.file.referenced_data_file.map(Into::into)),
                     });
                 }
             }
@@ -241,6 +247,14 @@ impl Table {
         let mut positions: HashMap<(String, i64), i64> = HashMap::new();
         let mut ids: BTreeMap<i64, i64> = BTreeMap::new();
         for file in files.iter().filter(|f| f.content != FileContent::Data) {
+            if let Some((blob, data)) = &file.vector {
+                let [start, len] = [blob.offset, blob.len].map(|n| usize::try_from(n).unwrap());
+                let rows =
+                    DeletedRows::from_blob(&self.read(&file.path).await[start..][..len]).unwrap();
+                positions
+                    .extend(rows.iter().map(|at| ((data.clone(), at.cast_signed()), file.age)));
+                continue;
+            }
             let rows = self.rows_of(&file.path).await;
             if file.content == FileContent::EqualityDeletes {
                 for id in numbers(&rows, "id").into_iter().flatten() {

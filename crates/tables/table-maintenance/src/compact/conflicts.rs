@@ -1,79 +1,98 @@
 //! Detects concurrent changes to the files that compaction has rewritten.
 
 use lakeport_iceberg_format::{DataFile, FileContent, FileError, ManifestFile, ManifestReader};
-use lakeport_table_write::{Rewritten, Survey};
-use std::collections::HashSet;
+use lakeport_table_write::Survey;
+use std::collections::{HashMap, HashSet};
 
 /// The reserved field id of `file_path` in position delete files.
 const PATH_COLUMN: i32 = 2_147_483_546;
 
-/// Returns the groups whose input files may have lost rows to position deletes in `manifest` since
-/// the survey. Newer equality deletes do not conflict: the new files keep the sequence number of
-/// the surveyed snapshot, so those deletes apply to them too.
+/// Data files with position deletes that the survey did not see, by their indexes in it.
+#[derive(Default)]
+pub(super) struct Touched {
+    pub(super) certainly: HashSet<usize>,
+    /// Only the content of a delete file for several data files can tell.
+    pub(super) possibly: HashSet<usize>,
+}
+
+/// Finds those of the `inputs` that got position deletes in `manifest` since the survey. Newer
+/// equality deletes do not conflict: new data files keep the sequence number of the surveyed
+/// snapshot, so those deletes apply to them too.
 pub(super) fn touched_since(
     survey: &Survey,
-    groups: &[Rewritten],
+    inputs: &HashMap<Box<str>, usize>,
     manifest: &ManifestFile,
     bytes: &[u8],
-) -> Result<HashSet<usize>, FileError> {
-    let mut touched = HashSet::new();
+) -> Result<Touched, FileError> {
+    let mut touched = Touched::default();
     let mut reader = ManifestReader::open(bytes, manifest)?;
     let spec_id = reader.spec_id();
     while let Some(entries) = reader.next_block()? {
         for entry in entries {
             let entry = entry?;
             let file = &entry.file;
-            let is_new = entry.sequence_number > survey.sequence_number;
+            // A rewritten deletion vector may keep an old data sequence number.
+            let number = entry.sequence_number.max(entry.file_sequence_number);
+            let is_new = number > survey.sequence_number;
             if !entry.is_live() || !is_new || file.content != FileContent::PositionDeletes {
                 continue;
             }
+            if let Some(named) = file.referenced_data_file {
+                touched.certainly.extend(inputs.get(named));
+                continue;
+            }
             let partition = file.partition()?;
-            for (at, group) in groups.iter().enumerate() {
-                let mut old = group.old.iter().filter_map(|at| survey.files.get(*at));
-                let is_of_group = old.any(|data| {
-                    let is_same_partition = data.spec_id == spec_id && data.partition == partition;
-                    may_name(file, &data.uri, is_same_partition)
-                });
-                if is_of_group {
-                    touched.insert(at);
-                }
+            let named = inputs.values().filter(|at| {
+                let data = &survey.files[**at];
+                may_name(file, &data.uri, data.spec_id == spec_id && data.partition == partition)
+            });
+            match (path_bound(&file.lower_bounds), path_bound(&file.upper_bounds)) {
+                (Some(low), Some(high)) if low == high => touched.certainly.extend(named),
+                _ => touched.possibly.extend(named),
             }
         }
     }
     Ok(touched)
 }
 
+fn path_bound<'a>(bounds: &[(i32, &'a [u8])]) -> Option<&'a [u8]> {
+    bounds.iter().find(|(column, _)| *column == PATH_COLUMN).map(|(_, bound)| *bound)
+}
+
 /// Whether a position delete file may refer to the data file `uri`, going by its manifest entry.
 fn may_name(deletes: &DataFile<'_>, uri: &str, is_same_partition: bool) -> bool {
-    if let Some(named) = deletes.referenced_data_file {
-        return named == uri;
-    }
-    let bound = |bounds: &[(i32, &[u8])]| {
-        let mut bounds = bounds.iter();
-        let found = bounds.find(|(column, _)| *column == PATH_COLUMN);
-        found.map(|(_, bound)| bound.to_vec())
-    };
     let uri = uri.as_bytes();
     // Bounds may be truncated.
     is_same_partition
-        && bound(&deletes.lower_bounds).is_none_or(|low| low.as_slice() <= uri)
-        && bound(&deletes.upper_bounds)
-            .is_none_or(|high| uri <= &high[..] || uri.starts_with(&high))
+        && path_bound(&deletes.lower_bounds).is_none_or(|low| low <= uri)
+        && path_bound(&deletes.upper_bounds).is_none_or(|high| uri <= high || uri.starts_with(high))
 }
 
-/// Returns those of the `wanted` files that are live in a data manifest.
-pub(super) fn live_among(
-    wanted: &HashSet<Box<str>>,
+/// The rows from before the survey in a data manifest that was written after it.
+#[derive(Default)]
+pub(super) struct OldRows {
+    /// The inputs that have moved into it, by their indexes in the survey.
+    pub(super) inputs: Vec<usize>,
+    /// Whether another writer has rewritten such rows into a file that the survey did not see.
+    pub(super) has_new_files: bool,
+}
+
+/// `later` are the ids of the snapshots after the surveyed one.
+pub(super) fn old_rows_in(
+    (survey, later): (&Survey, &HashSet<i64>),
+    inputs: &HashMap<Box<str>, usize>,
     manifest: &ManifestFile,
     bytes: &[u8],
-) -> Result<HashSet<Box<str>>, FileError> {
-    let mut found = HashSet::new();
+) -> Result<OldRows, FileError> {
+    let mut found = OldRows::default();
     let mut reader = ManifestReader::open(bytes, manifest)?;
     while let Some(entries) = reader.next_block()? {
         for entry in entries {
             let entry = entry?;
-            if entry.is_live() && wanted.contains(entry.file.path) {
-                found.insert(entry.file.path.into());
+            if entry.is_live() && entry.sequence_number <= survey.sequence_number {
+                found.inputs.extend(inputs.get(entry.file.path));
+                found.has_new_files |= entry.file_sequence_number > survey.sequence_number
+                    || entry.snapshot_id.is_none_or(|id| later.contains(&id));
             }
         }
     }

@@ -20,6 +20,8 @@ pub(super) struct LeftFiles {
     /// The number of files whose rewrite the last pass discarded, because a concurrent writer
     /// changed them or the table.
     pub(super) n_overtaken: u64,
+    /// The number of equality delete files that were surveyed and are still needed.
+    pub(super) n_equality_files: u64,
     /// The reason for each file, by URI.
     files: HashMap<Box<str>, String>,
     /// The first error that fails the run.
@@ -108,6 +110,11 @@ impl LeftFiles {
         if let n_files @ 1.. = self.n_overtaken {
             lines.push(format!(
                 "{n_files} files, because a concurrent writer changed them or the table's schema; run it again"
+            ));
+        }
+        if let n_files @ 1.. = self.n_equality_files {
+            lines.push(format!(
+                "{n_files} equality delete files, because they apply to data files that this run has left"
             ));
         }
         Ok(match lines.is_empty() {

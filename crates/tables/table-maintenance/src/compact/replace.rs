@@ -1,24 +1,27 @@
-//! The commit that replaces old data files with the rewritten ones.
+//! The commit that replaces data files, or delete files and manifests, and changes no row.
 //!
 //! It is built against the current table, not the surveyed one: files that were added concurrently
-//! stay, and a group whose input files have changed is dropped. The new files keep the sequence
-//! number of the surveyed snapshot, so later equality deletes apply to them too.
+//! stay, and work whose input files have changed is dropped. The new files keep the sequence number
+//! of the surveyed snapshot, so later equality deletes apply to new data files too.
 
-use super::conflicts::{live_among, touched_since};
+use super::conflicts::{OldRows, old_rows_in, touched_since};
 use super::folders::owned_folder;
+use super::manifests::{Merge, min_count, to_merge};
 use async_trait::async_trait;
 use lakeport_catalog::extension::{
     CatalogApi, Error, Kind, Location, Site, Updates, on_own_thread,
 };
 use lakeport_iceberg_format::{
-    DataFile, FileContent, ListedManifest, Snapshot, TableCommit, TableMetadata, TableUpdate,
+    Entry, FileContent, ListedManifest, ManifestFile, Snapshot, TableCommit, TableMetadata,
+    TableUpdate,
 };
-use lakeport_table_read::StoreError;
+use lakeport_table_read::{StoreError, TableRef};
 use lakeport_table_write::{
-    FileIo, Folder, Rewritten, SnapshotBuilder, SnapshotError, SnapshotOperation, StagedSnapshot,
-    Survey, current_manifests,
+    Converted, DeleteChanges, DeleteId, DeleteSurvey, FileIo, Folder, Rewritten, SnapshotBuilder,
+    SnapshotError, SnapshotOperation, StagedSnapshot, Survey, current_manifests,
+    files_with_new_deletes,
 };
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -27,8 +30,12 @@ pub(super) struct Replace<'a> {
     pub(super) site: Site<'a>,
     /// The locations that the table owns.
     pub(super) locations: &'a [Location],
+    /// The locations from which files may be read.
+    pub(super) readable: TableRef,
     pub(super) survey: Arc<Survey>,
-    pub(super) groups: Arc<Vec<Rewritten>>,
+    pub(super) change: Change,
+    /// See [`Change::inputs`].
+    pub(super) inputs: Arc<HashMap<Box<str>, usize>>,
     /// The table's format version and schema id at the time of the survey.
     pub(super) format_version: u8,
     pub(super) schema_id: i32,
@@ -36,21 +43,30 @@ pub(super) struct Replace<'a> {
     pub(super) state: Mutex<State>,
 }
 
+pub(super) enum Change {
+    /// Replaces data files.
+    Data(Vec<Rewritten>),
+    /// Replaces delete files, drops the dangling ones, and merges small manifests.
+    Deletes(Arc<DeleteSurvey>, Arc<Converted>),
+}
+
 /// The state that is kept between attempts at the commit.
 #[derive(Default)]
 pub(super) struct State {
-    /// Groups that have a conflict and can no longer be committed.
-    conflicting: BTreeSet<usize>,
+    /// Inputs that a concurrent writer has changed, by their indexes in the survey.
+    conflicting: HashSet<usize>,
     /// Delete manifests that were already checked for conflicts.
     seen: HashSet<String>,
+    /// The same for data manifests, with what they hold.
+    old_rows: HashMap<String, OldRows>,
     ready: Option<Ready>,
-    last: Option<Attempt>,
+    last: Attempt,
 }
 
 /// The effect of one attempt on the table, if it succeeds.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Attempt {
-    /// The new data and metadata files that the table then refers to.
+    /// The new files that the table then refers to. There are none if nothing is committed.
     pub(super) needed: Vec<String>,
     /// The numbers of removed and added data files.
     pub(super) n_old: u64,
@@ -59,75 +75,107 @@ pub(super) struct Attempt {
     pub(super) bytes: u64,
     /// The size of the added files.
     pub(super) new_bytes: u64,
+    /// The numbers of removed and added delete files.
+    pub(super) n_delete_files: (u64, u64),
+    /// The number of small manifests that were merged.
+    pub(super) n_manifests: u64,
+    pub(super) has_more_manifests: bool,
+    /// The surveyed equality delete files that a conversion leaves in the table.
+    pub(super) n_equality_files_left: u64,
 }
 
 /// Staged manifests. They stay valid while the manifests that they replace are in the table,
 /// whatever else is added.
 struct Ready {
-    snapshot: StagedSnapshot,
-    /// Whether no manifest added since the survey could hold older rows when these were staged.
+    /// `None` if there is nothing to commit.
+    snapshot: Option<StagedSnapshot>,
+    effect: Attempt,
+    /// Whether no other writer had rewritten older rows when these were staged.
     is_alone: bool,
+    n_conflicting: usize,
 }
 
 /// The files that leave the table.
+#[derive(Default)]
 struct Removals {
     data: HashSet<Box<str>>,
-    /// Delete files that no longer apply to any data file. Deletion vectors leave with their data
-    /// file.
-    deletes: HashSet<Box<str>>,
+    /// Delete files that applied only to `data`. Deletion vectors leave with their data file.
+    idle: HashSet<Box<str>>,
+    /// Its sources are crossed off as they are found in the current manifests.
+    converted: DeleteChanges,
 }
 
 #[async_trait]
 impl Updates for Replace<'_> {
     async fn of(&self, table: &TableMetadata) -> Result<Vec<TableUpdate>, Error> {
         let mut state = self.state.lock().await;
-        state.last = None;
-        let base = self.survey.snapshot_id;
-        let current = table.current_snapshot().filter(|_| descends(table, base));
+        state.last = Attempt::default();
         let is_same = table.format_version() == self.format_version
             && table.current_schema().id() == self.schema_id;
-        let Some(current) = current.filter(|_| is_same) else {
+        let Some(later) = snapshots_after(table, self.survey.snapshot_id).filter(|_| is_same)
+        else {
             // A rollback may have changed which rows are deleted, and another schema may have
             // columns that the new files lack.
             return Ok(Vec::new());
         };
-        if current.id != base && self.has_rows_without_ids() {
+        if !later.is_empty() && self.has_rows_without_ids() {
             return Ok(Vec::new());
         }
         let list = current_manifests(table, self.files).await.map_err(explain)?;
-        self.find_conflicts(&list, &mut state).await?;
-        if state.conflicting.len() == self.groups.len() {
-            return Ok(Vec::new());
-        }
-        let is_alone = !list.iter().any(|listed| self.may_have_old_rows(listed));
-        let is_valid =
-            |ready: &Ready| ready.is_alone == is_alone && ready.snapshot.applies_to(&list);
+        self.find_new_deletes(&list, &mut state).await?;
+        let is_alone = self.find_moved_inputs(&list, Arc::new(later), &mut state).await?;
+        let n_conflicting = state.conflicting.len();
+        let is_valid = |ready: &Ready| {
+            (ready.is_alone, ready.n_conflicting) == (is_alone, n_conflicting)
+                && ready.snapshot.as_ref().is_some_and(|snapshot| snapshot.applies_to(&list))
+        };
         let ready = match state.ready.take().filter(is_valid) {
             Some(ready) => ready,
-            None => self.stage(table, &list, &state.conflicting, is_alone).await?,
+            None => Box::pin(self.stage(table, &list, &state.conflicting, is_alone)).await?,
         };
-        let commit = ready.snapshot.apply(table, list, self.api.now(), self.files);
+        state.last = ready.effect.clone();
+        let Some(snapshot) = &ready.snapshot else {
+            return Ok(Vec::new());
+        };
+        let commit = snapshot.apply(table, list, self.api.now(), self.files);
         let commit = commit.await.map_err(explain)?;
         // The requirements can be dropped, because the catalog calls this again for each new state
         // of the table.
         let updates = TableCommit::parse(commit.request.to_string().as_bytes())?.updates;
         state.ready = Some(ready);
-        state.last = Some(self.outcome(commit.files, &state.conflicting));
+        state.last.needed.extend(commit.files);
         Ok(updates)
     }
 }
 
-impl Removals {
-    fn has(&self, file: &DataFile<'_>) -> bool {
-        match (file.content, file.vector, file.referenced_data_file) {
-            (FileContent::Data, ..) => self.data.contains(file.path),
-            (_, Some(_), Some(data)) => self.data.contains(data),
-            _ => self.deletes.contains(file.path),
+impl Change {
+    /// Returns the data files that it replaces or gives new deletes, with their indexes in the
+    /// survey.
+    pub(super) fn inputs(&self, survey: &Survey) -> HashMap<Box<str>, usize> {
+        let named = |at: &usize| (survey.files[*at].uri.clone(), *at);
+        match self {
+            Self::Data(groups) => groups.iter().flat_map(|group| &group.old).map(named).collect(),
+            Self::Deletes(_, converted) => converted.new.iter().map(|(at, _)| named(at)).collect(),
         }
     }
 }
 
-fn explain(error: SnapshotError) -> Error {
+impl Removals {
+    fn has(&mut self, entry: &Entry<'_>) -> bool {
+        let file = &entry.file;
+        let is_idle = match (file.content, file.vector, file.referenced_data_file) {
+            (FileContent::Data, ..) => return self.data.contains(file.path),
+            (_, Some(_), Some(data)) => self.data.contains(data),
+            _ => self.idle.contains(file.path),
+        };
+        let id = DeleteId::of(entry);
+        self.converted.sources.remove(&id);
+        is_idle || self.converted.removed.contains(&id)
+    }
+}
+
+fn explain(error: impl Into<SnapshotError>) -> Error {
+    let error = error.into();
     let kind = match &error {
         SnapshotError::Store(StoreError::NotFound { .. }) => Kind::NoSuchFile,
         SnapshotError::Store(StoreError::Unavailable { .. }) => Kind::NotNow,
@@ -136,171 +184,258 @@ fn explain(error: SnapshotError) -> Error {
     Error::new(kind, error.to_string())
 }
 
-/// Whether the snapshot `from` is the head of `main` or one of its ancestors.
-fn descends(table: &TableMetadata, from: i64) -> bool {
+/// Returns the ids of the snapshots of `main` after `from`, or `None` if that is not among them.
+fn snapshots_after(table: &TableMetadata, from: i64) -> Option<HashSet<i64>> {
     let parent = |s: &&Snapshot| table.snapshot(s.parent_id?);
-    let line = std::iter::successors(table.current_snapshot(), parent);
-    // The parents in a damaged table may form a cycle.
-    line.take(table.snapshots().len()).any(|s| s.id == from)
+    let mut later = HashSet::new();
+    for snapshot in std::iter::successors(table.current_snapshot(), parent) {
+        if snapshot.id == from {
+            return Some(later);
+        }
+        // The parents in a damaged table may form a cycle.
+        if !later.insert(snapshot.id) {
+            break;
+        }
+    }
+    None
 }
 
 impl Replace<'_> {
-    /// Takes the last attempt. Returns `None` if that attempt had nothing left to commit.
-    pub(super) async fn last_attempt(&self) -> Option<Attempt> {
-        self.state.lock().await.last.take()
+    pub(super) async fn last_attempt(&self) -> Attempt {
+        std::mem::take(&mut self.state.lock().await.last)
     }
 
-    /// Sums up an attempt that has written these manifests.
-    fn outcome(&self, manifests: Vec<String>, conflicting: &BTreeSet<usize>) -> Attempt {
-        let mut outcome = Attempt { needed: manifests, ..Attempt::default() };
-        for group in self.left(conflicting) {
-            for at in &group.old {
-                outcome.n_old += 1;
-                outcome.bytes += self.survey.files[*at].size;
-            }
-            for file in &group.new {
-                outcome.n_new += 1;
-                outcome.new_bytes += file.size.unsigned_abs();
-                outcome.needed.push(file.path.clone());
-            }
-        }
-        outcome
-    }
-
-    /// Whether some input rows had no row id although the table is of version 3, as happens right
-    /// after an upgrade. The next snapshot assigns ids, which the new files would not carry.
+    /// Whether some rewritten rows had no row id although the table is of version 3, as happens
+    /// right after an upgrade. The next snapshot assigns ids, which the new files would not carry.
     fn has_rows_without_ids(&self) -> bool {
-        let mut old = self.groups.iter().flat_map(|group| &group.old);
-        self.format_version >= 3 && old.any(|at| self.survey.files[*at].first_row_id.is_none())
+        self.format_version >= 3
+            && matches!(self.change, Change::Data(_))
+            && self.inputs.values().any(|at| self.survey.files[*at].first_row_id.is_none())
+    }
+
+    fn is_surveyed(&self, manifest: &ManifestFile) -> bool {
+        self.survey.manifests.contains(manifest.path.as_str())
     }
 
     /// Whether a data manifest was added after the survey and may hold older rows, either because
     /// manifests were merged or because another writer has rewritten files.
     fn may_have_old_rows(&self, listed: &ListedManifest) -> bool {
-        let manifest = &listed.manifest;
-        !manifest.has_deletes
-            && !manifest.is_empty()
-            && !self.survey.manifests.contains(manifest.path.as_str())
+        !listed.manifest.has_deletes
+            && !self.is_surveyed(&listed.manifest)
             && listed.min_sequence_number <= self.survey.sequence_number
     }
 
-    /// Finds the groups whose input files were removed or have new position deletes.
-    async fn find_conflicts(
+    /// Finds the inputs that have new position deletes.
+    async fn find_new_deletes(
         &self,
         list: &[ListedManifest],
         state: &mut State,
     ) -> Result<(), Error> {
-        for listed in list {
-            let manifest = &listed.manifest;
+        for ListedManifest { manifest, .. } in list {
             let path = manifest.path.as_str();
-            if !manifest.has_deletes
-                || manifest.is_empty()
-                || self.survey.manifests.contains(path)
-                || !state.seen.insert(path.to_owned())
-            {
+            if !manifest.has_deletes || self.is_surveyed(manifest) || state.seen.contains(path) {
                 continue;
             }
-            let bytes = self.site.read_manifest(path).await?;
-            let (survey, groups) = (Arc::clone(&self.survey), Arc::clone(&self.groups));
-            let manifest = manifest.clone();
-            let scan = move || touched_since(&survey, &groups, &manifest, &bytes);
+            let (bytes, listed) = (self.site.read_manifest(path).await?, manifest.clone());
+            let (survey, inputs) = (Arc::clone(&self.survey), Arc::clone(&self.inputs));
+            let scan = move || touched_since(&survey, &inputs, &listed, &bytes);
             let touched = on_own_thread(path, scan).await?;
-            if !touched.is_empty() {
-                state.ready = None;
+            state.conflicting.extend(touched.certainly);
+            let unsure: Vec<_> = touched.possibly.difference(&state.conflicting).copied().collect();
+            if !unsure.is_empty() {
+                // A streaming writer may add such a file with every commit, for its own new rows.
+                let (reader, listed, all) = (self.api.reader(), manifest.clone(), unsure.clone());
+                let named =
+                    files_with_new_deletes(reader, &self.readable, &self.survey, listed, all);
+                let named = named.await.unwrap_or(unsure);
+                state.conflicting.extend(named);
             }
-            state.conflicting.extend(touched);
+            state.seen.insert(path.to_owned());
         }
-        // Manifests are immutable, so only files whose manifest is gone can be missing.
-        let listed: HashSet<&str> = list.iter().map(|l| &*l.manifest.path).collect();
-        let mut missing: HashSet<Box<str>> = HashSet::new();
-        for file in self.groups.iter().flat_map(|group| &group.old) {
-            let file = &self.survey.files[*file];
-            if !listed.contains(&*file.manifest) {
-                missing.insert(file.uri.clone());
-            }
-        }
-        for listed in list {
-            if missing.is_empty() {
-                return Ok(());
-            }
-            if self.may_have_old_rows(listed) {
-                let manifest = listed.manifest.clone();
-                let bytes = self.site.read_manifest(&manifest.path).await?;
-                let wanted = missing.clone();
-                let scan = move || live_among(&wanted, &manifest, &bytes);
-                for found in on_own_thread(&listed.manifest.path, scan).await? {
-                    missing.remove(&found);
-                }
-            }
-        }
-        let is_missing = |at: &usize| missing.contains(&self.survey.files[*at].uri);
-        let groups = self.groups.iter().enumerate();
-        let conflicting = groups.filter(|(_, group)| group.old.iter().any(is_missing));
-        let conflicting: Vec<usize> = conflicting.map(|(at, _)| at).collect();
-        if conflicting.iter().any(|at| !state.conflicting.contains(at)) {
-            state.ready = None;
-        }
-        state.conflicting.extend(conflicting);
         Ok(())
     }
 
-    fn left(&self, conflicting: &BTreeSet<usize>) -> Vec<&Rewritten> {
-        let left = (0..self.groups.len()).filter(|at| !conflicting.contains(at));
-        left.map(|at| &self.groups[at]).collect()
+    /// Finds the inputs that were removed. Returns whether the survey saw all data files that its
+    /// delete files can apply to.
+    async fn find_moved_inputs(
+        &self,
+        list: &[ListedManifest],
+        later: Arc<HashSet<i64>>,
+        state: &mut State,
+    ) -> Result<bool, Error> {
+        let (mut moved, mut is_alone) = (HashSet::<usize>::new(), true);
+        for listed in list {
+            let path = listed.manifest.path.as_str();
+            if self.may_have_old_rows(listed) && !state.old_rows.contains_key(path) {
+                let bytes = self.site.read_manifest(path).await?;
+                let (survey, inputs) = (Arc::clone(&self.survey), Arc::clone(&self.inputs));
+                let (later, manifest) = (Arc::clone(&later), listed.manifest.clone());
+                let scan = move || old_rows_in((&survey, &later), &inputs, &manifest, &bytes);
+                let found = on_own_thread(path, scan).await?;
+                state.old_rows.insert(path.to_owned(), found);
+            }
+            if let Some(found) = state.old_rows.get(path) {
+                moved.extend(&found.inputs);
+                is_alone &= !found.has_new_files;
+            }
+        }
+        // Manifests are immutable, so only files whose manifest is gone can be missing.
+        let listed: HashSet<&str> = list.iter().map(|l| &*l.manifest.path).collect();
+        let is_missing = |at: &&usize| {
+            !listed.contains(&*self.survey.files[**at].manifest) && !moved.contains(*at)
+        };
+        state.conflicting.extend(self.inputs.values().filter(is_missing));
+        Ok(is_alone)
     }
 
     async fn stage(
         &self,
         table: &TableMetadata,
         list: &[ListedManifest],
-        conflicting: &BTreeSet<usize>,
+        conflicting: &HashSet<usize>,
         is_alone: bool,
     ) -> Result<Ready, Error> {
-        let mut data = HashSet::new();
-        let mut concerned: HashSet<&str> = HashSet::new();
-        for group in self.left(conflicting) {
-            for file in &group.old {
-                let file = &self.survey.files[*file];
-                data.insert(file.uri.clone());
-                concerned.insert(&file.manifest);
+        let mut effect = Attempt::default();
+        let builder = match &self.change {
+            Change::Data(groups) => {
+                // By path, because a table may list a file twice.
+                let files = &self.survey.files;
+                let changed: HashSet<&str> =
+                    conflicting.iter().map(|at| &*files[*at].uri).collect();
+                let mut groups: Vec<&Rewritten> = groups.iter().collect();
+                groups
+                    .retain(|group| !group.old.iter().any(|at| changed.contains(&*files[*at].uri)));
+                self.replace_data((table, list), &groups, is_alone, &mut effect).await?
+            }
+            // The old deletes apply to the files of the other writer, which were not examined.
+            Change::Deletes(..) if !is_alone && self.format_version > 1 => None,
+            Change::Deletes(survey, converted) => {
+                let conversion = (survey, converted);
+                self.replace_deletes((table, list), conversion, conflicting, &mut effect).await?
+            }
+        };
+        let mut snapshot = None;
+        if let Some(builder) = builder.filter(SnapshotBuilder::has_effect) {
+            let staged = builder.finish(SnapshotOperation::Replace, self.files).await;
+            let staged = snapshot.insert(staged.map_err(explain)?);
+            effect.n_delete_files = staged.n_delete_files();
+            effect.n_manifests = self.merge(table, list).paths.len() as u64;
+        }
+        Ok(Ready { snapshot, effect, is_alone, n_conflicting: conflicting.len() })
+    }
+
+    /// Newer manifests are left out, because their writer is the most likely to replace them.
+    fn merge(&self, table: &TableMetadata, list: &[ListedManifest]) -> Merge {
+        let surveyed = list.iter().filter(|listed| self.is_surveyed(&listed.manifest));
+        match self.change {
+            Change::Data(_) => Merge::default(),
+            Change::Deletes(..) => to_merge(surveyed, min_count(table)),
+        }
+    }
+
+    async fn replace_data(
+        &self,
+        (table, list): (&TableMetadata, &[ListedManifest]),
+        groups: &[&Rewritten],
+        is_alone: bool,
+        effect: &mut Attempt,
+    ) -> Result<Option<SnapshotBuilder>, Error> {
+        if groups.is_empty() {
+            return Ok(None);
+        }
+        let (mut gone, mut concerned) = (HashSet::<&str>::new(), HashSet::<&str>::new());
+        for at in groups.iter().flat_map(|group| &group.old) {
+            let file = &self.survey.files[*at];
+            gone.insert(&file.uri);
+            concerned.insert(&file.manifest);
+            effect.n_old += 1;
+            effect.bytes += file.size;
+        }
+        let removals = Removals {
+            idle: self.survey.idle_deletes(&gone, is_alone).into_iter().map(Into::into).collect(),
+            data: gone.into_iter().map(Into::into).collect(),
+            ..Removals::default()
+        };
+        for listed in list {
+            if listed.manifest.has_deletes || self.may_have_old_rows(listed) {
+                concerned.insert(&listed.manifest.path);
             }
         }
-        let deletes = {
-            let gone = data.iter().map(|uri| &**uri).collect();
-            let idle = self.survey.idle_deletes(&gone, is_alone);
-            idle.into_iter().map(Into::into).collect()
-        };
-        let removals = Arc::new(Removals { data, deletes });
+        let (mut builder, _) =
+            self.rewrite((table, list), &concerned, &Merge::default(), removals).await?;
+        for group in groups {
+            // A group has old files, all of one partition.
+            let old = &self.survey.files[group.old[0]].uri;
+            builder.replace(old, &group.new, self.survey.sequence_number).map_err(explain)?;
+            for file in &group.new {
+                effect.n_new += 1;
+                effect.new_bytes += file.size.unsigned_abs();
+                effect.needed.push(file.path.clone());
+            }
+        }
+        Ok(Some(builder))
+    }
 
+    async fn replace_deletes(
+        &self,
+        (table, list): (&TableMetadata, &[ListedManifest]),
+        (survey, converted): (&Arc<DeleteSurvey>, &Arc<Converted>),
+        conflicting: &HashSet<usize>,
+        effect: &mut Attempt,
+    ) -> Result<Option<SnapshotBuilder>, Error> {
+        let mut replaced: HashSet<usize> = self.inputs.values().copied().collect();
+        replaced.retain(|at| !conflicting.contains(at));
+        let (survey, results) = (Arc::clone(survey), Arc::clone(converted));
+        let changes = move || Ok(survey.changes(&results, &replaced));
+        let changes = on_own_thread("the list of delete files", changes).await?;
+        let changes = changes.map_err(|error| Error::invalid(error.to_string()))?;
+        effect.n_equality_files_left = changes.n_equality_files_left;
+        let (merge, mut concerned) = (self.merge(table, list), HashSet::<&str>::new());
+        if !changes.removed.is_empty() || !changes.sources.is_empty() {
+            let manifests = list.iter().map(|listed| &listed.manifest);
+            concerned.extend(manifests.filter(|one| one.has_deletes).map(|one| &*one.path));
+        } else if merge.paths.is_empty() {
+            return Ok(None);
+        }
+        let removals = Removals { converted: changes, ..Removals::default() };
+        let (mut builder, removals) =
+            self.rewrite((table, list), &concerned, &merge, removals).await?;
+        if !removals.converted.sources.is_empty() {
+            // Another writer has removed deletes, and the new files would bring them back.
+            return Ok(None);
+        }
+        for (_, new) in converted.new.iter().filter(|(at, _)| !conflicting.contains(at)) {
+            builder.add_deletes(new, self.survey.sequence_number).map_err(explain)?;
+            effect.needed.push(new.file.path.clone());
+        }
+        effect.has_more_manifests = merge.has_more;
+        Ok(Some(builder))
+    }
+
+    /// Begins a snapshot that lacks the removed files of the `concerned` manifests.
+    async fn rewrite(
+        &self,
+        (table, list): (&TableMetadata, &[ListedManifest]),
+        concerned: &HashSet<&str>,
+        merge: &Merge,
+        mut removals: Removals,
+    ) -> Result<(SnapshotBuilder, Removals), Error> {
         let folder = owned_folder(self.locations, table, Folder::Metadata)?;
         let random = Arc::clone(self.api.gateway().random());
         let mut builder = SnapshotBuilder::new(table, folder, random);
         for listed in list {
-            let path = &listed.manifest.path;
-            let is_concerned = listed.manifest.has_deletes
-                || listed.counts.is_none()
-                || concerned.contains(path.as_str())
-                || self.may_have_old_rows(listed);
-            if is_concerned {
-                let inherited = self.files.inherit(&[path.as_str()]).await;
-                inherited.map_err(|error| explain(error.into()))?;
-                let bytes = self.site.read_manifest(path).await?;
-                let (listed, removals) = (listed.clone(), Arc::clone(&removals));
-                let remove = move || {
-                    builder.remove(&listed, &bytes, &|file| removals.has(file))?;
-                    Ok(builder)
+            let path = listed.manifest.path.as_str();
+            let merges = merge.paths.contains(path);
+            if merges || listed.counts.is_none() || concerned.contains(path) {
+                self.files.inherit(&[path]).await.map_err(explain)?;
+                let (bytes, listed) = (self.site.read_manifest(path).await?, listed.clone());
+                let rewrite = move || {
+                    builder.rewrite(&listed, &bytes, merges, &mut |entry| removals.has(entry))?;
+                    Ok((builder, removals))
                 };
-                builder = on_own_thread(path, remove).await?;
+                (builder, removals) = on_own_thread(path, rewrite).await?;
             }
         }
-        for group in self.left(conflicting) {
-            // A group has old files, all of one partition.
-            let old = &self.survey.files[group.old[0]].uri;
-            let replaced = builder.replace(old, &group.new, self.survey.sequence_number);
-            replaced.map_err(|error| explain(error.into()))?;
-        }
-        let snapshot = builder.finish(SnapshotOperation::Replace, self.files).await;
-        let snapshot = snapshot.map_err(explain)?;
-        Ok(Ready { snapshot, is_alone })
+        Ok((builder, removals))
     }
 }

@@ -10,7 +10,7 @@ const MAINTENANCE: &str = "/warehouses/lake/namespaces/n/tables/t/maintenance";
 
 impl Table {
     /// Has it done now, and says what came of it.
-    async fn compact(&self) -> Value {
+    pub(crate) async fn compact(&self) -> Value {
         let path = format!("{MAINTENANCE}/{JOB}/run");
         let answer = self.world.post(&path, json!({})).await.ok();
         answer["status"][JOB].clone()
@@ -30,7 +30,7 @@ impl Table {
     }
 
     /// The same when it must come to something. The state after it.
-    async fn compacted(&self) -> State {
+    pub(crate) async fn compacted(&self) -> State {
         let before = self.state().await;
         let status = self.compact().await;
         assert_eq!(status["status"], "Successful", "{status}");
@@ -42,7 +42,7 @@ impl Table {
         after
     }
 
-    async fn ids(&self) -> Vec<i64> {
+    pub(crate) async fn ids(&self) -> Vec<i64> {
         let rows = self.rows(&self.state().await).await;
         rows.into_iter().map(|row| row.id).collect()
     }
@@ -109,9 +109,8 @@ async fn files_that_are_mostly_deleted() {
     let table = Table::new("2").await;
     table.append(0..10).await;
     table.delete(&[0]).await;
-    let before = table.state().await;
-    table.compact().await;
-    assert_eq!(table.state().await.id(), before.id(), "it is not worth it");
+    let after = table.compacted().await;
+    assert!(after.snapshot["summary"]["deleted-data-files"].is_null(), "it is not worth it");
     table.delete(&[1, 2, 3]).await;
     let after = table.compacted().await;
     assert_eq!(table.files(&after).await.len(), 1);

@@ -5,6 +5,7 @@ mod arrivals;
 mod blockers;
 mod cleanup;
 mod compaction;
+mod deletes;
 mod jobs;
 mod maintenance;
 mod overview;

@@ -57,7 +57,8 @@ pub struct DeleteTarget<'a> {
 
 #[derive(Debug, Default)]
 pub struct DeleteIndex {
-    pub(super) vectors: HashMap<Box<str>, Arc<DeleteFile>>,
+    /// By the data file that each refers to.
+    pub vectors: HashMap<Box<str>, Arc<DeleteFile>>,
     /// Positions in a single data file.
     pub by_path: HashMap<Box<str>, Vec<Arc<DeleteFile>>>,
     /// By partition spec and partition.

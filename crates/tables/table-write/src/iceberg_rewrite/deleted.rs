@@ -1,18 +1,24 @@
 //! Which rows of some files are deleted, in whatever way.
 
+use super::ahead::decode;
 use super::fault::is_about_files;
 use super::input::Inputs;
 use super::survey::SurveyedFile;
 use lakeport_iceberg_format::DeletedRows;
 use lakeport_table_read::Error;
-use lakeport_table_read::low_level::{DeleteFile, DeleteReader, DeleteTarget};
-use std::collections::{BTreeSet, HashMap};
+use lakeport_table_read::low_level::{DeleteFile, DeleteReader, DeleteTarget, Scope};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-/// Deletes that compare the same columns: they are looked up together.
+/// The compared columns of equality deletes, and their partition unless they are global.
+type Comparison = (BTreeSet<i32>, Option<Scope>);
+
+/// Deletes with the same [`Comparison`], which are looked up together.
 #[derive(Default)]
 struct ByValue {
     deletes: Vec<Arc<DeleteFile>>,
+    /// The addresses of `deletes`.
+    known: HashSet<usize>,
     /// The files that they may be about, by their indexes among those that are wanted.
     concerned: Vec<usize>,
 }
@@ -25,7 +31,7 @@ pub(super) fn deleted_rows(
 ) -> Result<Vec<Result<DeletedRows, Error>>, Error> {
     let survey = inputs.survey;
     let mut rows = Vec::with_capacity(wanted.len());
-    let mut by_value: HashMap<BTreeSet<i32>, ByValue> = HashMap::new();
+    let mut by_value: HashMap<Comparison, ByValue> = HashMap::new();
     let targets = wanted.iter().map(|at| target_of(&survey.files[*at]));
     let targets: Vec<DeleteTarget<'_>> = targets.collect();
     for (index, target) in targets.iter().enumerate() {
@@ -38,19 +44,21 @@ pub(super) fn deleted_rows(
                 &deletes,
             )?;
             for file in deletes.equalities {
-                let group = by_value.entry(file.columns.clone()).or_default();
+                let scope = (!file.is_global()).then(|| (target.spec_id, target.partition.clone()));
+                let group = by_value.entry((file.columns.clone(), scope)).or_default();
                 group.add(file, index);
             }
             Ok(found)
         });
         rows.push(of_file(found)?);
     }
-    for (compared, ByValue { deletes, concerned }) in &by_value {
+    for ((compared, _), ByValue { deletes, concerned, .. }) in &by_value {
         let (files, columns) = (inputs.files, &survey.columns);
         let looked = delete_reader.keys_in_parts(files, deletes, columns, |keys| {
             for index in concerned {
                 let file = &survey.files[wanted[*index]];
-                let found = inputs.deleted_by_value(&targets[*index], file, keys, compared);
+                let found =
+                    decode(|| inputs.deleted_by_value(&targets[*index], file, keys, compared));
                 add(&mut rows[*index], of_file(found)?);
             }
             Ok(())
@@ -89,7 +97,7 @@ impl ByValue {
         if self.concerned.last() != Some(&index) {
             self.concerned.push(index);
         }
-        if !self.deletes.iter().any(|known| Arc::ptr_eq(known, &file)) {
+        if self.known.insert(Arc::as_ptr(&file).addr()) {
             self.deletes.push(file);
         }
     }

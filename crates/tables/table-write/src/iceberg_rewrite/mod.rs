@@ -11,6 +11,7 @@
 //! [`RewriteOptions::sort_bytes_max`].
 
 mod ahead;
+pub(crate) mod convert;
 mod deleted;
 mod encryption;
 mod fault;

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 /// Files that are noted at a time, with a third of a kilobyte each. The others come when these are done.
-const FILES_MAX: usize = 200_000;
+pub(super) const FILES_MAX: usize = 200_000;
 
 /// From so many tenths of deleted rows on a file is written again however large it is: readers go through all
 /// of them.
@@ -115,13 +115,12 @@ struct Look<'a> {
     n_rows: u64,
 }
 
-/// Looks at the files that `main` has now; `None` if it has none.
-pub(super) fn survey(
+/// Returns a survey of `main` with its delete files and no data files yet, and its manifests.
+pub(super) fn begin(
     files: &Files,
     table: Arc<TableMetadata>,
-    delete_reader: &DeleteReader,
-    selection: &Selection,
-) -> Result<Option<Survey>, Error> {
+    mode: RewriteMode,
+) -> Result<Option<(Survey, Vec<ManifestFile>)>, Error> {
     let Some(snapshot) = table.current_snapshot() else {
         return Ok(None);
     };
@@ -140,15 +139,28 @@ pub(super) fn survey(
         columns: key_columns(&table),
         mapping: NameMapping::of(&table)?,
         skipped: BTreeMap::new(),
-        mode: selection.mode,
-        // Files that stay keep their names, and recipients of a share must find a column under one name in all files.
-        names: match selection.mode {
-            RewriteMode::Compact => delete_reader.shared_names(files, &table),
-            RewriteMode::All { .. } => HashMap::new(),
-        },
+        mode,
+        names: HashMap::new(),
         others: Oldest::default(),
         table,
     };
+    Ok(Some((survey, manifests)))
+}
+
+/// Looks at the files that `main` has now; `None` if it has none.
+pub(super) fn survey(
+    files: &Files,
+    table: Arc<TableMetadata>,
+    delete_reader: &DeleteReader,
+    selection: &Selection,
+) -> Result<Option<Survey>, Error> {
+    let Some((mut survey, manifests)) = begin(files, table, selection.mode)? else {
+        return Ok(None);
+    };
+    if selection.mode == RewriteMode::Compact {
+        // Files that stay keep their names, and recipients of a share must find a column under one name in all files.
+        survey.names = delete_reader.shared_names(files, &survey.table);
+    }
     let mut look = Look {
         files,
         delete_reader,
@@ -193,7 +205,7 @@ impl Look<'_> {
             let rows = self.rows.entry(scope.clone()).or_default();
             *rows = rows.saturating_add(file.n_records);
         }
-        if let Some(reason) = self.skip_reason(file) {
+        if let Some(reason) = skip_reason(self.files, file) {
             let first = || Skipped { example: file.path.into(), n_files: 0 };
             let skipped = self.survey.skipped.entry(reason).or_insert_with(first);
             skipped.n_files += 1;
@@ -218,33 +230,9 @@ impl Look<'_> {
         if is_doubtful {
             self.doubtful.push(self.survey.files.len());
         }
-        let (spec_id, partition) = scope;
         self.wear.push(wear);
-        self.survey.files.push(SurveyedFile {
-            uri: file.path.into(),
-            size: file.size,
-            n_records: file.n_records,
-            sequence_number: entry.sequence_number,
-            spec_id,
-            partition,
-            manifest: Arc::clone(manifest),
-            is_due: takes_all,
-            first_row_id: file.first_row_id,
-            sort_order_id: file.sort_order_id,
-        });
+        self.survey.files.push(SurveyedFile::of(entry, scope, manifest, takes_all));
         Ok(())
-    }
-
-    fn skip_reason(&self, file: &DataFile<'_>) -> Option<SkipReason> {
-        if file.is_encrypted {
-            Some(SkipReason::Encrypted)
-        } else if file.content != FileContent::Data || !file.format.eq_ignore_ascii_case("parquet")
-        {
-            Some(SkipReason::Format)
-        } else {
-            let key = self.files.key(file.path);
-            key.is_err().then_some(SkipReason::Outside)
-        }
     }
 
     /// Marks outdated files as due. So are files that can't be projected: the attempt to rewrite them reports why.
@@ -322,6 +310,34 @@ impl Look<'_> {
             }
         }
         survey
+    }
+}
+
+pub(super) fn skip_reason(files: &Files, file: &DataFile<'_>) -> Option<SkipReason> {
+    if file.is_encrypted {
+        Some(SkipReason::Encrypted)
+    } else if file.content != FileContent::Data || !file.format.eq_ignore_ascii_case("parquet") {
+        Some(SkipReason::Format)
+    } else {
+        files.key(file.path).is_err().then_some(SkipReason::Outside)
+    }
+}
+
+impl SurveyedFile {
+    pub(super) fn of(entry: &Entry<'_>, scope: Scope, manifest: &Arc<str>, is_due: bool) -> Self {
+        let (file, (spec_id, partition)) = (&entry.file, scope);
+        Self {
+            uri: file.path.into(),
+            size: file.size,
+            n_records: file.n_records,
+            sequence_number: entry.sequence_number,
+            spec_id,
+            partition,
+            manifest: Arc::clone(manifest),
+            is_due,
+            first_row_id: file.first_row_id,
+            sort_order_id: file.sort_order_id,
+        }
     }
 }
 
