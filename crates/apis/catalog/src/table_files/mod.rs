@@ -10,6 +10,7 @@ mod folders;
 mod needed;
 mod other_tables;
 mod site;
+mod stale_rewrite;
 mod walk;
 
 pub use borrowed::Borrowed;

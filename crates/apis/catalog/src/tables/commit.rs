@@ -248,6 +248,7 @@ impl Commits<'_> {
             };
             let updates: Vec<_> = in_one_location.iter().map(|(_, u)| (*u).clone()).collect();
             target.check_lists(&updates).await?;
+            Box::pin(target.check_rewrites(&updates)).await?;
         }
         Ok(step)
     }
