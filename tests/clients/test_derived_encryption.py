@@ -9,6 +9,7 @@ import pyarrow.parquet as pq
 import pytest
 from deltalake import DeltaTable, write_deltalake
 from governance import catalog_of, keys, refusal
+from harness.iceberg_tables import delete_by_value, upgrade
 from harness.store import Store, wait_for
 
 ROWS = pa.table({"id": [1]})
@@ -220,3 +221,19 @@ def test_the_keys_of_a_warehouse_and_a_table_hold_for_every_writer(store):
     assert s3.put_object(Bucket=name, Key="t/later", Body=b"x")["SSEKMSKeyId"] == "a"
     store.cli("table", "encrypt", "clear", f"it/{name}")
     assert "ServerSideEncryption" not in s3.put_object(Bucket=name, Key="t/last", Body=b"x")
+
+
+@pytest.mark.parametrize("version", [2, 3])
+def test_converted_deletes_take_the_key_of_their_data_file(store, version):
+    name, catalog = warehouse(store)
+    table, s3 = catalog.create_table("ns.t", ROWS.schema, location=f"s3://{name}/t"), store.s3()
+    pq.write_table(pa.table({"id": range(10)}), body := io.BytesIO())
+    s3.put_object(Bucket=name, Key="t/data/0.parquet", Body=body.getvalue(), **kms("a"))
+    table.add_files([f"s3://{name}/t/data/0.parquet"])
+    delete_by_value(table, ROWS, 1)
+    if version == 3:
+        upgrade(table)
+    compact(store, name)
+    [converted] = (key for key in keys(s3, name) if "converted-deletes" in key)
+    assert s3.head_object(Bucket=name, Key=converted)["SSEKMSKeyId"] == "a"
+    assert len(table.refresh().scan().to_arrow()) == 9

@@ -6,6 +6,8 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from typing import Any
 
+from harness.upserts import equality_deletes, row_delta
+
 from ..data import DATA, DELTA, ICEBERG, PREFIX, VAULT, WAREHOUSE, Bucket, Table
 from ..engines import arrow
 from ..invariants.storage import listing
@@ -14,7 +16,7 @@ from ..world import PROTECTION, World
 from .operator import start, try_deleting_locked
 from .rebuilds import delete_folder, table_route
 from .registry import action
-from .writer import append_to, describe_new, free_paths, is_blocked, new_rows, new_table, put_document
+from .writer import append_to, describe_new, free_paths, is_blocked, new_rows, new_table, put_document, writable, writing
 
 DUE = {"Expiration": {"Date": datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)}}
 
@@ -156,6 +158,36 @@ def iceberg_maintenance(world: World) -> None:
             world.report("quota-blocks-freeing" if table.bucket.is_over_quota else "command-refused", describe(response))
         elif not may_refuse(world, table):
             world.report("command-refused", describe(response))
+
+
+def compact_deletes(world: World, table: Table) -> None:
+    """Within a step. No data file counts as small, so the run only converts deletes and merges manifests."""
+    properties = {"write.target-file-size-bytes": "100", "commit.manifest.min-count-to-merge": "2"}
+    world.engines.iceberg(table).transaction().set_properties(properties).commit_transaction()
+    response = run_job(world, table, "icebergCompaction")
+    world.engines.iceberg(table).transaction().remove_properties(*properties).commit_transaction()
+    if checked(response).json()["status"]["icebergCompaction"]["status"] != "Successful":
+        world.report("command-refused", describe(response))
+
+
+@action(1.5, level=PROTECTION, is_recent=True)
+def convert_deletes(world: World) -> None:
+    """It ends with a rewrite of all files, because the invariants don't apply deletes to the latest version."""
+    table = world.pick(table for table in writable(world, ICEBERG) if "customer" not in table.columns)
+    with writing(world, table, "append eight rows to"):
+        for _ in range(4):
+            table.rows += new_rows(world, table)
+        world.engines.iceberg(table).append(arrow(table, table.rows[-8:]))
+    world.require(not may_refuse(world, table))
+    with writing(world, table, "delete rows by equality, convert the deletes, merge the manifests and rewrite"):
+        for row in table.rows[-1], world.pick(table.live_rows()[:-1]):
+            loaded, row.removed_at = world.engines.iceberg(table), world.now
+            row_delta(loaded, [equality_deletes(loaded, arrow(table, [row]).select(["id"]))], spec_id=0)
+            compact_deletes(world, table)
+            found = world.engines.iceberg(table).scan(selected_fields=("id",)).to_arrow()["id"].to_pylist()
+            if sorted(map(str, found)) != sorted(one.cells["id"] for one in table.live_rows()):
+                world.report("table-damaged", f"{table} has the ids {found} after a conversion of deletes")
+        checked(run_job(world, table, "icebergCompaction", rewriteAll="true"))
 
 
 @action(0.5)

@@ -22,7 +22,7 @@ from .pipeline import COLUMNS, CONDITIONS, DELAY, Cause, Pipeline, today
 
 # It takes the pipeline, and may have optional parameters.
 Event = Callable[..., None]
-# With the share of the seeds that have each, and its weight in those.
+# With the share of the seeds that have each, and its weight in those. The seed's number decides on those with a share of 0.
 EVENTS: dict[Event, tuple[float, float]] = {}
 # Well within `delta_sharing.history_window`.
 DAYS_MAX = 15
@@ -90,6 +90,13 @@ def compact(line: Pipeline) -> None:
                 line.world.engines.delta(table).optimize.compact()
             else:
                 checked(jobs.run_job(line.world, table, "icebergCompaction", rewriteAll="true"))
+
+
+@event(0, 2)
+def merge_manifests(line: Pipeline) -> None:
+    line.world.require(ICEBERG in line.tables)
+    with line.world.step("merge manifests"):
+        jobs.compact_deletes(line.world, line.tables[ICEBERG])
 
 
 def reachable(table: Any) -> set[str]:
