@@ -119,6 +119,23 @@ def test_a_range_and_later_versions_outlive_clean_up_until_they_are_erased(store
     assert retained(owner) == 0
 
 
+def test_a_stream_retains_few_metadata_files(store):
+    owner = writer(store)
+    reader = owner.share().recipient()
+    assert ids_in(changes(reader, "i", 1, 1)) == [1, 2]
+    table, padding = owner.iceberg(), 200_000
+    table.transaction().set_properties({f"p{n}": random.randbytes(500).hex() for n in range(padding // 1000)}).commit_transaction()
+    for version in range(2, 67):
+        table.append(rows(version + 1))
+    clean_up(owner)
+    wait_for(lambda: retained(owner) < 16 * padding, "most of 66 metadata files are released")
+    store.restart()
+    for version in range(2, 67):
+        assert ids_in(changes(reader, "i", version, version)) == [version + 1]
+    assert ids_in(reader.lines("i", "add", startingVersion=1)) == list(range(1, 68))
+    assert ids_in(reader.lines("i", version=21)) == list(range(1, 23))
+
+
 def time_of(file):
     return (dt.datetime.fromtimestamp(0, dt.UTC) + dt.timedelta(milliseconds=file["timestamp"])).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"
 

@@ -1,7 +1,7 @@
 //! Reads versions that are promised to recipients after their writers have deleted them.
 //!
 //! A Delta log is read through a view of the store that includes retained objects. The snapshots that an Iceberg table has
-//! expired are taken from the metadata files of their versions.
+//! expired are taken from the metadata files of their versions, or of later ones.
 
 use crate::error::Error;
 use crate::iceberg::IcebergState;
@@ -18,11 +18,29 @@ use lakeport_iceberg_format::{ManifestFile, ManifestReader, Snapshot, TableMetad
 use lakeport_object::ReadView;
 use lakeport_proto::control::DeltaVersionRow;
 use lakeport_types::TimestampMs;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
+use uuid::Uuid;
+
+#[cfg(test)]
+mod tests;
 
 /// Files of the promised versions of one Iceberg table. Their hashes take about 150 MB.
 const PROMISED_FILES_MAX: usize = 14_000_000;
+
+/// The *anchors* of a version are the next multiples of these numbers. Each metadata file repeats all unexpired snapshots, so
+/// retaining one for each commit of a streaming writer would take far more space than its data. Only the file of the farthest
+/// anchor that has a version's snapshots is retained. Readers rely on that, so no number may be removed.
+pub(crate) const ANCHOR_SPACINGS: [u64; 4] = [4096, 512, 64, 8];
+
+/// A version may be promised when its own file and its anchors' have left the metadata log and are deleted. It is then looked
+/// for in the first surviving file of every so many versions, which is fewer than the 100 of a default log.
+pub(crate) const SURVIVOR_SPACING: u64 = 64;
+/// How many versions later that file may be: more than the catalog keeps of a table without promises.
+pub(crate) const SURVIVOR_DISTANCE_MAX: u64 = 16_384;
+
+/// Reads an earlier metadata file of a table, unless it is lost.
+type ReadEarlier<'a> = &'a dyn Fn(&str) -> Result<Option<TableMetadata>, Error>;
 
 /// The time from the first commit of a Delta log until that of the next log in the same folder. Logs have the same file
 /// names, so a view must never span two.
@@ -62,6 +80,10 @@ pub struct EarlierVersions {
     pub(crate) versions: Vec<(u64, DeltaVersionRow)>,
     /// Some later metadata files, since a version's own may have been deleted before it was promised.
     pub(crate) later_files: Vec<String>,
+    /// The metadata files of their [anchors](ANCHOR_SPACINGS) and possible [survivors](SURVIVOR_SPACING), by version.
+    pub(crate) anchors: BTreeMap<u64, String>,
+    /// From this version on, each may be pinned. A pin needs its own file, because the catalog may forget its anchors.
+    pub(crate) first_pinnable: Option<u64>,
 }
 
 impl EarlierVersions {
@@ -91,14 +113,88 @@ impl EarlierVersions {
         self.complete(at, table).unwrap_or_else(|| own().into_iter().collect())
     }
 
-    /// The newest go first, because one file usually has the snapshots of many versions before it.
-    fn restore(&self, files: &Files, table: &mut TableMetadata) -> Result<(), Error> {
+    /// Calls `found` for each of the ascending positions in `wanted` with a file that has its snapshots: the farthest such
+    /// anchor's, or else the first survivor's. Returns the positions for which there is none.
+    fn find_in_anchors<'a>(
+        &'a self,
+        read: ReadEarlier<'_>,
+        mut wanted: Vec<usize>,
+        mut found: impl FnMut(&'a str, &TableMetadata, &[&Snapshot]),
+    ) -> Result<Vec<usize>, Error> {
+        for spacing in ANCHOR_SPACINGS {
+            let anchor = |at: &usize| self.versions[*at].0.next_multiple_of(spacing);
+            let mut missing: Vec<usize> = Vec::new();
+            for group in wanted.chunk_by(|a, b| anchor(a) == anchor(b)) {
+                let file = self.anchors.get(&anchor(&group[0])).map(String::as_str);
+                let Some((file, table)) = file.zip(file.map(read).transpose()?.flatten()) else {
+                    missing.extend(group);
+                    continue;
+                };
+                for at in group {
+                    match self.complete(*at, &table) {
+                        Some(snapshots) => found(file, &table, &snapshots),
+                        None => missing.push(*at),
+                    }
+                }
+            }
+            wanted = missing;
+        }
+        let mut candidates = self
+            .anchors
+            .iter()
+            .filter(|(version, _)| version.is_multiple_of(SURVIVOR_SPACING))
+            .peekable();
+        let (mut survivor, mut missing) = (None::<(u64, &str, TableMetadata)>, Vec::new());
+        for at in wanted {
+            let version = self.versions[at].0;
+            survivor.take_if(|(number, ..)| *number < version);
+            while survivor.is_none()
+                && let Some((number, file)) =
+                    candidates.next_if(|(number, _)| **number <= version + SURVIVOR_DISTANCE_MAX)
+            {
+                if *number >= version {
+                    survivor = read(file)?.map(|table| (*number, file.as_str(), table));
+                }
+            }
+            if let Some((_, file, table)) = &survivor
+                && let Some(snapshots) = self.complete(at, table)
+            {
+                found(file, table, &snapshots);
+            } else {
+                missing.push(at);
+            }
+        }
+        Ok(missing)
+    }
+
+    /// The metadata files that [`Self::restore`] needs, for all of these versions or for some.
+    fn needed_files(&self, read: ReadEarlier<'_>) -> Result<HashSet<&str>, Error> {
+        let mut needed: HashSet<&str> = self.later_files.iter().map(String::as_str).collect();
+        let all = 0..self.versions.len();
+        let missing = self.find_in_anchors(read, all.clone().collect(), |file, _, _| {
+            needed.insert(file);
+        })?;
+        let pinnable =
+            all.filter(|at| self.first_pinnable.is_some_and(|first| first <= self.versions[*at].0));
+        for at in pinnable.chain(missing) {
+            needed.insert(self.versions[at].1.metadata_location.as_str());
+        }
+        Ok(needed)
+    }
+
+    fn restore(&self, read: ReadEarlier<'_>, table: &mut TableMetadata) -> Result<(), Error> {
+        let expired: Vec<usize> =
+            (0..self.versions.len()).filter(|at| self.complete(*at, table).is_none()).collect();
+        let missing = self.find_in_anchors(read, expired, |_, anchor, snapshots| {
+            table.restore(anchor, snapshots);
+        })?;
         let (mut last, mut later) = (None::<TableMetadata>, self.later_files.iter().rev());
-        for (at, (_, row)) in self.versions.iter().enumerate().rev() {
+        // The newest go first, because one file usually has the snapshots of many versions before it.
+        for at in missing.into_iter().rev() {
             if self.complete(at, table).is_some() {
                 continue;
             }
-            let mut own = Some(&row.metadata_location);
+            let mut own = Some(&self.versions[at].1.metadata_location);
             loop {
                 if let Some(last) = &last {
                     table.restore(last, &self.available(at, last));
@@ -109,13 +205,20 @@ impl EarlierVersions {
                 let Some(file) = next else {
                     break;
                 };
-                let is_same =
-                    |read: &TableMetadata| read.uuid().is_none() || read.uuid() == table.uuid();
-                last = unless_lost(read_metadata(files, file))?.filter(is_same).or(last);
+                last = read(file)?.or(last);
             }
         }
         Ok(())
     }
+}
+
+fn read_earlier(
+    files: &Files,
+    file: &str,
+    uuid: Option<Uuid>,
+) -> Result<Option<TableMetadata>, Error> {
+    let is_same = |read: &TableMetadata| read.uuid().is_none() || read.uuid() == uuid;
+    Ok(unless_lost(read_metadata(files, file))?.filter(is_same))
 }
 
 fn unless_lost<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
@@ -130,7 +233,8 @@ impl IcebergState {
     pub(crate) fn read_metadata(&self, files: &Files) -> Result<TableMetadata, Error> {
         let mut table = read_metadata(files, &self.metadata_location)?;
         if let Some(earlier) = &self.earlier {
-            earlier.restore(files, &mut table)?;
+            let uuid = table.uuid();
+            earlier.restore(&|file| read_earlier(files, file, uuid), &mut table)?;
         }
         Ok(table)
     }
@@ -192,11 +296,11 @@ impl IcebergFiles {
     fn read(files: &Files, state: &IcebergState) -> Result<Self, Error> {
         let (mut all, table) = (Self::default(), state.read_metadata(files)?);
         let earlier = state.earlier.clone().unwrap_or_default();
-        for file in earlier.later_files.iter().chain([&state.metadata_location]) {
+        all.add(&state.metadata_location);
+        for file in earlier.needed_files(&|file| read_earlier(files, file, table.uuid()))? {
             all.add(file);
         }
-        for (at, (_, row)) in earlier.versions.iter().enumerate() {
-            all.add(&row.metadata_location);
+        for at in 0..earlier.versions.len() {
             for snapshot in earlier.available(at, &table) {
                 all.add_snapshot(files, snapshot)?;
             }

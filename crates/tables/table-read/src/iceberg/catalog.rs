@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::limits::COMMITS_MAX;
 use crate::published::Head;
 use crate::reader::At;
-use crate::retained::EarlierVersions;
+use crate::retained::{ANCHOR_SPACINGS, EarlierVersions, SURVIVOR_DISTANCE_MAX, SURVIVOR_SPACING};
 use crate::table_ref::{needs_view, rewrites_files};
 use lakeport_metadata::control::{
     ControlView, IcebergSource, Promised, ReadError, SHARING_OPTIONS, TableLocations, TableOptions,
@@ -107,7 +107,27 @@ impl<'a> CatalogTable<'a> {
         let first = versions.first().map_or(self.latest(), |(version, _)| *version);
         let later = (0..u32::BITS).filter_map(|n| known(first + (1 << n)));
         let later = later.map(|found| found.map(|(_, row)| row.metadata_location));
-        Ok(Arc::new(EarlierVersions { versions, later_files: later.collect::<Result<_, _>>()? }))
+        let last = versions.last().map_or(first, |(version, _)| *version);
+        let end = self.latest().min(last.saturating_add(SURVIVOR_DISTANCE_MAX));
+        let survivors = first.div_ceil(SURVIVOR_SPACING)..=end / SURVIVOR_SPACING;
+        let anchors: BTreeSet<u64> = versions
+            .iter()
+            .flat_map(|(version, _)| {
+                ANCHOR_SPACINGS.map(|spacing| version.next_multiple_of(spacing))
+            })
+            .chain(survivors.map(|n| n * SURVIVOR_SPACING))
+            .collect();
+        let anchors = anchors.into_iter().filter_map(known);
+        let anchors =
+            anchors.map(|found| found.map(|(version, row)| (version, row.metadata_location)));
+        let delayed = self.promised.from_time.map(|time| self.committed_by(time)).transpose()?;
+        let pinned = self.promised.versions.iter().copied();
+        Ok(Arc::new(EarlierVersions {
+            versions,
+            later_files: later.collect::<Result<_, _>>()?,
+            anchors: anchors.collect::<Result<_, _>>()?,
+            first_pinnable: pinned.chain(delayed.map(Option::unwrap_or_default)).min(),
+        }))
     }
 
     /// The latest state, whose metadata has the snapshots of all promised versions.
