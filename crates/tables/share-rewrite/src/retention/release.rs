@@ -24,6 +24,9 @@ const PAUSE_PER_ROUND: u32 = 5;
 const PAUSE_MAX: Duration = Duration::from_mins(5);
 /// Promises also end without any change, so everything is checked at least this often.
 const SWEEP_EVERY: Duration = Duration::from_mins(30);
+/// Retained objects that are checked together. Each check reads all promised versions of a table that has had a commit since
+/// the last one, which a streaming writer's table always has.
+const CHECKED_AT_ONCE: usize = 50_000;
 const FIRST_COMMIT: &str = "_delta_log/00000000000000000000.json";
 
 #[derive(Default)]
@@ -175,11 +178,17 @@ impl Rewriter {
     ) -> Result<Erased, Error> {
         let engine = &self.cache.engine;
         let (mut erased, mut after, mut first_commits) = (Erased::default(), None, Vec::new());
+        let mut listed = Vec::new();
         loop {
             let page =
                 engine.list_retained(bucket, prefix, after.as_ref()).await.map_err(unavailable)?;
-            let mut names = Vec::new();
-            for object in self.unneeded(bucket.name.as_str(), page.objects, erasing).await? {
+            listed.extend(page.objects);
+            after = page.next;
+            if after.is_some() && listed.len() < CHECKED_AT_ONCE {
+                continue;
+            }
+            let (mut names, objects) = (Vec::new(), std::mem::take(&mut listed));
+            for object in self.unneeded(bucket.name.as_str(), objects, erasing).await? {
                 erased.files += u64::from(!object.delete_marker);
                 erased.bytes += object.size;
                 // These go last, because they tell the logs of a folder apart.
@@ -190,7 +199,6 @@ impl Rewriter {
                 };
                 list.push(RetainedName::from(&object));
             }
-            after = page.next;
             if after.is_none() {
                 names.append(&mut first_commits);
             }
