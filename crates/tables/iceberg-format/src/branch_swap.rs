@@ -11,11 +11,17 @@ impl TableMetadata {
     /// branches that have the snapshot to which it last did so. They may all have been dropped.
     pub fn undone_by(&self) -> Option<Vec<&str>> {
         let ancestry = Ancestry::of(self);
+        let branches = self.refs.iter().filter(|(name, head)| *name != MAIN && !head.is_tag);
+        let heads: HashSet<i64> = branches.map(|(_, head)| head.snapshot_id).collect();
         let mut moves = self.snapshot_log.windows(2).rev();
         let to = moves.find_map(|pair| {
             let (from, to) = (pair[0].snapshot_id, pair[1].snapshot_id);
             ancestry.ancestors(from).next().filter(|s| s.operation() == Some("replace"))?;
-            (!ancestry.ancestors(to).any(|s| s.id == from)).then_some(to)
+            let descends =
+                |id: i64, ancestor: i64| ancestry.ancestors(id).any(|s| s.id == ancestor);
+            // A sync without new rows moves `main` back too, but to the head of its branch.
+            let is_rollback = || descends(from, to) && !heads.contains(&to);
+            (!descends(to, from) && !is_rollback()).then_some(to)
         })?;
         Some(self.branches_from(to).into_iter().map(|(name, _)| name).collect())
     }

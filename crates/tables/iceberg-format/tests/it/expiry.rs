@@ -231,3 +231,11 @@ fn of_very_many_schemas_those_expire_that_hold_no_former_name() {
     assert!(with_schemas(1_000).expired_schemas(&[]).is_empty());
     assert_eq!(with_schemas(1_001).expired_schemas(&[]), [0, 2, 3]);
 }
+
+#[test]
+fn a_rollback_of_a_compaction_is_no_branch_swap() {
+    let table = written_by(&[flink("a", 1), compaction()]);
+    assert_eq!(changed(&table, &json!([set_ref("main", 1)])).undone_by(), None);
+    let swapped = changed(&table, &json!([set_ref("staging", 1), set_ref("main", 1)]));
+    assert_eq!(swapped.undone_by(), Some(vec!["staging"]));
+}
