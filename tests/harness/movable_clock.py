@@ -72,9 +72,14 @@ def take_own_clock() -> None:
 
 def pass_midnight(by_s: int = 60) -> None:
     """Moves a worker's clock to that long after the next midnight in UTC, or before it if negative."""
+    advance(DAY_S - int(time.time()) % DAY_S + by_s)
+
+
+def advance(seconds: int) -> None:
+    """Moves a worker's clock forward."""
     with open(os.environ["CLOCK_OFFSET_FILE"], "r+b", buffering=0) as file:
         (offset,) = struct.unpack("q", file.read())
-        os.pwrite(file.fileno(), struct.pack("q", offset + DAY_S - int(time.time()) % DAY_S + by_s), 0)
+        os.pwrite(file.fileno(), struct.pack("q", offset + seconds), 0)
 
 
 class MovableClock:
