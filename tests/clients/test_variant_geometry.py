@@ -131,6 +131,16 @@ def test_refusals_name_the_feature(iceberg: Table, share: Any) -> None:
     assert list(share(f"{iceberg.source}:readable").rows()[0]) == ["id", "secret"]
 
 
+def test_iceberg_clients_learn_that_variants_may_be_shredded(db: Any, warehouse: str, delta: Table, share: Any, tmp_path: Path) -> None:
+    """Spark chooses its reader by this property."""
+    db.execute("CREATE TABLE lake.newer.shredded (v VARIANT) WITH ('format-version' = '3', 'write.parquet.shred-variants' = 'true')")
+    for source in delta.source, f"iceberg:{warehouse}:newer:shredded":
+        shared = share(source)
+        url = Reader(ENDPOINT, shared.name, shared.profile["bearerToken"], tmp_path).catalog().url("namespaces/s/tables/t")
+        properties = requests.get(url, headers=shared.headers, timeout=60).json()["metadata"]["properties"]
+        assert properties["write.parquet.shred-variants"] == "true"
+
+
 def test_shredding_has_the_name_that_the_client_knows(delta: Table, share: Any, tmp_path: Path) -> None:
     assert Listing(share(delta.source).request("/metadata", None, SPARK_4_0), tmp_path).features == {"variantType", "variantShredding-preview"}
 
@@ -147,12 +157,14 @@ def test_copies_keep_the_types(db: Any, table: Table, share: Any, tmp_path: Path
 
 @pytest.mark.ci
 def test_each_client_gets_the_forms_that_it_reads(db: Any, iceberg: Table, share: Any, tmp_path: Path) -> None:
-    shared = share(iceberg.source, "--columns", "id,v,g", "--rewrite", "on")
+    shared = share(iceberg.source, "--columns", "id,v,g")
     for capabilities, types in (SPARK, ["variant", "geometry(OGC:CRS84)"]), (SPARK_4_0, ["variant", "binary"]):
         listing = Listing(shared.request("/query", {}, capabilities), tmp_path)
         assert list(listing.types.values()) == ["long", *types]
         assert ("geospatial" in listing.features) == ("Geometry" in str(pq.ParquetFile(listing.paths[0]).schema)) == (capabilities == SPARK)
     assert "variant" not in shared.request("/metadata", None, SPARK_3).text
+    shared.update("--rewrite", "on")
+    assert list(Listing(shared.request("/metadata", None, SPARK), tmp_path).types.values()) == ["long", "variant", "binary"]
     rows = Reader(ENDPOINT, shared.name, shared.profile["bearerToken"], tmp_path).rows("t")
     assert [json.loads(row["v"]) for row in rows] == TEXTS
     assert [(row["g"],) for row in rows] == db.execute(f"SELECT st_aswkb(g) FROM {iceberg.relation} ORDER BY id").fetchall()

@@ -24,9 +24,16 @@ pub(crate) fn choose(
             _ => Err(needs_delta_format(needed)),
         };
     }
-    if let Some(feature) = needed.iter().find(|f| !capabilities.reads(**f)) {
+    let lacking = needed.iter().filter(|f| !capabilities.reads(**f));
+    let lacking = lacking.map(ToString::to_string).collect::<Vec<_>>();
+    if let Some((feature, more)) = lacking.split_first() {
+        let more = if more.is_empty() {
+            String::new()
+        } else {
+            format!(" (nor is {})", more.join(" or "))
+        };
         return Err(Error::unsupported(format!(
-            "the table uses {feature}, which is not among the client's reader features: use a \
+            "the table uses {feature}, which is not among the client's reader features{more}: use a \
              client that supports it, such as a current Delta connector for Spark; {REWRITE_REMEDY}"
         )));
     }

@@ -223,12 +223,13 @@ fn check_types((check, table): (Check<'_>, &Table), loaded: &Value, run: &mut Ru
         places.any(|place| schemas.contains(&format!(r#""{place}":"{name}"#)))
     };
     let used = Vec::from_iter(["variant", "geometry", "geography"].into_iter().filter(is_used));
+    let clients = match used[..] {
+        ["variant"] => "PyIceberg and Spark 3",
+        _ => "PyIceberg, Spark 3 and Spark 4.1's Delta Sharing connector",
+    };
     if !used.is_empty() {
         run.add(check.warning(
-            format!(
-                "it uses {}, on which clients such as PyIceberg and Spark 3 fail",
-                used.join(", ")
-            ),
+            format!("it uses {}, on which clients such as {clients} can fail", used.join(", ")),
             format!("to give them JSON text and WKB: {}", table.update("--rewrite on")),
         ));
     }

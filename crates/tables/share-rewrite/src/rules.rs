@@ -69,9 +69,14 @@ impl Rules {
         table.with_head(self.head.as_ref()).with_promised(&self.promised)
     }
 
+    /// Whether the owner has asked for files that every client reads.
+    fn asks_for_plain(&self) -> bool {
+        self.rewrite || self.self_contained
+    }
+
     pub(crate) fn for_iceberg(mut self) -> Self {
         // Iceberg clients announce no types, so the owner chooses.
-        let keeps = !self.rewrite && !self.self_contained;
+        let keeps = !self.asks_for_plain();
         self.arguments.kept_types = KeptTypes { variant: keeps, geospatial: keeps };
         (self.is_for_iceberg, self.options.self_contained) = (true, true);
         self
@@ -108,7 +113,9 @@ impl ResolvedTable {
     }
 
     /// Makes copies keep the types that the client reads.
-    pub fn keep_types(&mut self, types: KeptTypes) {
+    pub fn keep_types(&mut self, mut types: KeptTypes) {
+        // Delta 4.4 for Spark lists the feature, but refuses such columns unless a preview is enabled.
+        types.geospatial &= !self.rules.asks_for_plain();
         self.rules.arguments.kept_types = types;
     }
 

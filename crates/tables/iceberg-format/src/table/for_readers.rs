@@ -82,7 +82,9 @@ impl TableMetadata {
     }
 }
 
-/// Whether a property affects reading: the name mapping, and `read.*`, which controls scan splits.
+/// Whether a property affects reading: the name mapping, `read.*`, which controls scan splits, and the shredding of
+/// variants, which Spark's vectorized reader must avoid.
 fn is_for_readers(property: &str) -> bool {
-    property == "schema.name-mapping.default" || property.starts_with("read.")
+    matches!(property, "schema.name-mapping.default" | "write.parquet.shred-variants")
+        || property.starts_with("read.")
 }

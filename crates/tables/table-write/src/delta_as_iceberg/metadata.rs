@@ -61,6 +61,8 @@ pub(super) fn metadata(
     if table.columns.iter().any(Field::has_variant_or_geo) {
         metadata["format-version"] = 3.into();
         metadata["next-row-id"] = 0.into();
+        // Otherwise Spark chooses its vectorized reader, which fails on shredded files.
+        metadata["properties"]["write.parquet.shred-variants"] = "true".into();
     }
     Ok(metadata)
 }
