@@ -71,7 +71,8 @@ def delta(db: Any, s3: Any, bucket: str, tmp_path: Path) -> Table:
         path = tmp_path / f"source-{n}.parquet"
         db.execute(f"COPY (SELECT {n}::BIGINT AS id, 'hidden' AS secret, ({value})::VARIANT AS v) TO '{path}'")
         s3.put_object(Bucket=bucket, Key=f"{log.prefix}/{path.name}", Body=path.read_bytes())
-        log.commit({"add": {"path": path.name, "partitionValues": {}, "size": path.stat().st_size, "dataChange": True, "modificationTime": 1}})
+        add = {"path": path.name, "partitionValues": {}, "size": path.stat().st_size, "dataChange": True, "modificationTime": 1}
+        log.commit({"add": add})
     return Table(log.source, f"'{tmp_path}/source-*.parquet'", ("table", "optimize", f"it/{bucket}/{log.prefix}"))
 
 
@@ -142,7 +143,8 @@ def test_iceberg_clients_learn_that_variants_may_be_shredded(db: Any, warehouse:
 
 
 def test_shredding_has_the_name_that_the_client_knows(delta: Table, share: Any, tmp_path: Path) -> None:
-    assert Listing(share(delta.source).request("/metadata", None, SPARK_4_0), tmp_path).features == {"variantType", "variantShredding-preview"}
+    listing = Listing(share(delta.source).request("/metadata", None, SPARK_4_0), tmp_path)
+    assert listing.features == {"variantType", "variantShredding-preview"}
 
 
 @pytest.mark.parametrize("options", RESTRICTIONS, ids=lambda options: options[0])
@@ -210,7 +212,8 @@ def test_nested_variants_and_a_column_that_is_added_later(db: Any, s3: Any, buck
     shared = share(log.source, "--exclude-columns", "s.secret")
     expected = [{"id": 1, "s": {"v": "7"}, "l": ["7", None], "m": [("k", "7")]}, {"id": 2, "s": None, "l": None, "m": None}]
     assert pq.read_table(Listing(shared.request("/query", {}, FORMATS[1]), tmp_path).paths[0]).to_pylist() == expected
-    changes = Listing(share(log.source, *FILTER, "--history", "on").request("/query", {"startingVersion": 0}, SPARK.replace("parquet,", "")), tmp_path)
+    filtered = share(log.source, *FILTER, "--history", "on")
+    changes = Listing(filtered.request("/query", {"startingVersion": 0}, SPARK.replace("parquet,", "")), tmp_path)
     assert changes.features == {"variantType"}
     for relation in changes.relation, attach(db, shared):
         assert db.execute(f"SELECT s.v, l, m FROM {relation} ORDER BY id").fetchall() == [(7, [7, None], {"k": 7}), (None, None, None)]
