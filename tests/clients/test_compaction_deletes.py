@@ -106,7 +106,7 @@ def test_deletes_keep_their_partitions_and_sequence_numbers(new, engine, version
     assert [len(table.scan(only).to_arrow()) for only in ("part = 'b'", "part IS NULL")] == [48, 48]
     assert len(live_files(table, POSITIONS)) == 4 and is_settled(table)
     engine.execute(f"DELETE FROM lake.n.{table.name()[-1]} WHERE id = 20 AND part = 'b'")
-    assert read(table, engine).total() == 193
+    assert read(table, engine).total() == 193, "DuckDB has replaced only the deletes of that file"
 
 
 def test_position_deletes_are_merged_and_dangling_ones_dropped(new, engine):

@@ -1,4 +1,4 @@
-//! Writes deleted rows as position delete files, or as deletion vectors in a Puffin file.
+//! Writes deleted rows as position delete files, or as deletion vectors in Puffin files.
 
 use super::DeleteSurvey;
 use crate::iceberg_rewrite::RewriteOptions;
@@ -72,40 +72,32 @@ pub(super) fn convert(
             }
         }
     }
-    let save = |number: usize, extension: &str, bytes: Vec<u8>| -> Result<NewDataFile, Error> {
-        let name = format!("{}-{number:05}{CONVERTED_DELETES}{extension}", options.name);
-        let path = format!("{}/{}", options.folder, spec.path_in(&options.folder, "", &name));
-        let size = (bytes.len() as u64).cast_signed();
-        let write = lakeport_env::Priority::Background.scope(store.write(&path, bytes.into()));
-        files.handle.block_on(write)?;
-        Ok(NewDataFile { path, size, ..NewDataFile::default() })
-    };
-    let mut add = |at: usize, rows: &DeletedRows, mut file: NewDataFile, vector| {
-        file.n_records = rows.len().cast_signed();
-        let (data_file, partition) = (data.files[at].uri.clone(), survey.partitions[at].clone());
-        done.new.push((at, NewDeletes { file, vector, data_file, partition }));
-    };
-    if data.table.format_version() < 3 {
-        let encoding = WriteSpec::iceberg_deletes(&data.table)?;
-        for (at, rows) in &changed {
-            let uri = &*data.files[*at].uri;
-            let mut file = save(*at, "parquet", position_file(&encoding, uri, rows)?)?;
+    for (at, rows) in changed {
+        let uri = &*data.files[at].uri;
+        let (bytes, vector, extension) = if data.table.format_version() >= 3 {
+            let (bytes, blob) = puffin_file(uri, &rows);
+            (bytes, Some(blob), "puffin")
+        } else {
+            (position_file(&WriteSpec::iceberg_deletes(&data.table)?, uri, &rows)?, None, "parquet")
+        };
+        let name = format!("{}-{at:05}{CONVERTED_DELETES}{extension}", options.name);
+        let file = NewDataFile {
+            path: format!("{}/{}", options.folder, spec.path_in(&options.folder, "", &name)),
+            n_records: rows.len().cast_signed(),
+            size: (bytes.len() as u64).cast_signed(),
             // Readers that ignore `referenced_data_file` find the data file by these equal bounds.
-            file.columns.push(ColumnFacts {
+            columns: vec![ColumnFacts {
                 id: PATH_COLUMN,
                 lower_bound: Some(uri.into()),
                 upper_bound: Some(uri.into()),
                 ..ColumnFacts::default()
-            });
-            add(*at, rows, file, None);
-        }
-    } else if !changed.is_empty() {
-        let vectors = changed.iter().map(|(at, rows)| (&*data.files[*at].uri, rows));
-        let (bytes, blobs) = puffin_file(vectors);
-        let file = save(0, "puffin", bytes)?;
-        for ((at, rows), blob) in changed.iter().zip(blobs) {
-            add(*at, rows, file.clone(), Some(blob));
-        }
+            }],
+            ..NewDataFile::default()
+        };
+        let write = store.write(&file.path, bytes.into());
+        files.handle.block_on(lakeport_env::Priority::Background.scope(write))?;
+        let partition = survey.partitions[at].clone();
+        done.new.push((at, NewDeletes { file, vector, data_file: uri.into(), partition }));
     }
     Ok(done)
 }
@@ -131,32 +123,26 @@ fn position_file(spec: &WriteSpec, uri: &str, rows: &DeletedRows) -> Result<Vec<
     Ok(std::mem::take(file.sink()))
 }
 
-/// Returns a Puffin file with a vector for each data file, and where each vector is.
-fn puffin_file<'a>(
-    vectors: impl Iterator<Item = (&'a str, &'a DeletedRows)>,
-) -> (Vec<u8>, Vec<DeletedAs>) {
-    let (mut bytes, mut places, mut blobs) = (PUFFIN_MAGIC.to_vec(), Vec::new(), Vec::new());
-    for (uri, rows) in vectors {
-        let blob = rows.to_blob();
-        let place = DeletedAs { offset: bytes.len() as u64, len: blob.len() as u64 };
-        bytes.extend(blob);
-        places.push(place);
-        // The specification asks for -1, because the manifest has the snapshot and its number.
-        blobs.push(json!({
-            "type": "deletion-vector-v1",
-            "fields": [ROW_POSITION],
-            "snapshot-id": -1,
-            "sequence-number": -1,
-            "offset": place.offset,
-            "length": place.len,
-            "properties": {"referenced-data-file": uri, "cardinality": rows.len().to_string()},
-        }));
-    }
-    let footer = json!({"blobs": blobs, "properties": {"created-by": "Lakeport"}}).to_string();
-    let len = i32::try_from(footer.len()).expect("a batch has a limited number of paths");
-    let flags = [0; 4];
-    for part in [PUFFIN_MAGIC, footer.as_bytes(), &len.to_le_bytes(), &flags, PUFFIN_MAGIC] {
-        bytes.extend_from_slice(part);
-    }
-    (bytes, places)
+/// Returns a Puffin file with the vector of one data file, and where that is. Vectors don't share a
+/// file, because DuckDB 1.5 drops all vectors of a file from the table when it replaces one.
+fn puffin_file(uri: &str, rows: &DeletedRows) -> (Vec<u8>, DeletedAs) {
+    let blob = rows.to_blob();
+    let place = DeletedAs { offset: PUFFIN_MAGIC.len() as u64, len: blob.len() as u64 };
+    // The specification asks for -1, because the manifest has the snapshot and its number.
+    let described = json!({
+        "type": "deletion-vector-v1",
+        "fields": [ROW_POSITION],
+        "snapshot-id": -1,
+        "sequence-number": -1,
+        "offset": place.offset,
+        "length": place.len,
+        "properties": {"referenced-data-file": uri, "cardinality": rows.len().to_string()},
+    });
+    let footer =
+        json!({"blobs": [described], "properties": {"created-by": "Lakeport"}}).to_string();
+    let len = i32::try_from(footer.len()).expect("the length of a key is limited").to_le_bytes();
+    let flags = [0_u8; 4];
+    let parts: [&[u8]; 7] =
+        [PUFFIN_MAGIC, &blob, PUFFIN_MAGIC, footer.as_bytes(), &len, &flags, PUFFIN_MAGIC];
+    (parts.concat(), place)
 }
