@@ -10,6 +10,12 @@ const FIRST_GREGORIAN_DAY: i64 = -141_427;
 const JULIAN_ORIGIN: i64 = -719_470;
 /// The start of 1900 in UTC. Before it, Java's legacy classes give a zone today's standard offset.
 const FIRST_MODERN_SECOND: i64 = -2_208_988_800;
+/// Zones whose history the IANA database has revised since Spark fixed its conversion tables. For all other zones that are
+/// accepted here, the results equal those of Spark 3.5.7 and 4.1.2. Compare them again when `chrono-tz` is updated.
+const REVISED_ZONES: &str = "Africa/Blantyre Africa/Bujumbura Africa/Gaborone Africa/Harare Africa/Kigali \
+    Africa/Lubumbashi Africa/Lusaka Africa/Maputo America/Matamoros America/Nipigon America/Rainy_River \
+    America/Thunder_Bay America/Yellowknife Antarctica/Casey Asia/Choibalsan Asia/Manila Europe/Uzhgorod \
+    Europe/Zaporozhye CET EET MET WET CST6CDT EST5EDT MST7MDT PST8PDT EST HST MST";
 
 /// What a value counts since 1970.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,6 +71,9 @@ impl Zone {
 
     /// `None` also if the standard offset changed since Spark 3 was written, because the writer may have used either.
     fn region(id: &str) -> Option<Self> {
+        if REVISED_ZONES.split(' ').any(|zone| zone == id) {
+            return None;
+        }
         let rules: Tz = id.parse().ok()?;
         let standard_in = |year: i32| {
             let offset = |month: u32| {

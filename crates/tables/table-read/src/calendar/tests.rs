@@ -63,6 +63,7 @@ fn timestamps_keep_their_local_time() {
         ("America/Los_Angeles", year_1850, Some(-422)),
         ("America/Los_Angeles", year_1, Some(172_800 - 422)),
         ("Asia/Almaty", year_1850, None),
+        ("CET", year_1850, None),
         ("Nowhere", year_1850, None),
         ("Nowhere", 0, Some(0)),
     ] {
