@@ -15,16 +15,18 @@ use arrow::compute::{CastOptions, cast_with_options, filter};
 use arrow::datatypes::{DataType, Field, FieldRef, Int64Type, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use lakeport_iceberg_format::DeletedRows;
-use lakeport_table_read::low_level::FileShape;
+use lakeport_table_read::low_level::{Calendar, FileShape, is_int96, read_as_micros};
 use lakeport_table_read::matching::{children, field_id};
 use lakeport_table_read::variant::unshred;
 use lakeport_table_read::{Error, LocalFile, TableSnapshot, delta_schema};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
-    ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
+    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
+    ParquetRecordBatchReaderBuilder,
 };
-use parquet::file::metadata::KeyValue;
-use parquet::schema::types::SchemaDescriptor;
+use parquet::basic::LogicalType;
+use parquet::file::metadata::{KeyValue, ParquetMetaData, ParquetMetaDataReader};
+use parquet::schema::types::{SchemaDescriptor, Type};
 use std::sync::Arc;
 
 #[derive(Clone)]
@@ -66,6 +68,10 @@ impl Columns {
         Ok(Self { shape, plain, hidden, keeps_row_ids, schema, descriptor })
     }
 
+    pub(super) fn has_variants(&self) -> bool {
+        self.plain.arrow.fields() != self.shape.arrow.fields()
+    }
+
     /// Why the ids of a file's rows can't be kept, and the remedy.
     pub(super) fn blocker(&self, old: &OldFile) -> Option<String> {
         let lacks_ids = old.base_row_id.is_none() || old.default_row_commit_version.is_none();
@@ -87,30 +93,58 @@ impl Columns {
         if self.plain.arrow.fields() == self.schema.fields() {
             return self.plain.read(file, deleted, each);
         }
-        let batches = self.open(file.clone()).map_err(|error| error.to_string())?;
-        let mut second = SecondReader { columns: self, old, deleted, batches, position: 0 };
+        let mut second =
+            self.open(old, file.clone(), deleted).map_err(|error| error.to_string())?;
         self.plain.read(file, deleted, &mut |rows| {
             each(&second.complete(rows).map_err(|error| error.to_string())?)
         })
     }
 
     /// Reads the top-level columns that the first reader omits in whole or in part.
-    fn open(&self, file: LocalFile) -> Result<ParquetRecordBatchReader, ArrowError> {
+    fn open<'a>(
+        &'a self,
+        old: &'a OldFile,
+        file: LocalFile,
+        deleted: &'a DeletedRows,
+    ) -> Result<SecondReader<'a>, ArrowError> {
         let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
-        let builder = ParquetRecordBatchReaderBuilder::try_new_with_options(file, options)?;
+        let metadata = ArrowReaderMetadata::load(&file, options.clone())?;
+        let footer = Arc::clone(metadata.metadata());
+        let are_int96: Vec<bool> =
+            metadata.parquet_schema().columns().iter().map(|leaf| is_int96(leaf)).collect();
+        let metadata = read_as_micros(metadata, options, &are_int96)?;
+        let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata);
         let fields = self.schema.fields().iter().enumerate();
         let omitted =
             fields.filter(|(at, field)| self.plain.arrow.fields().get(*at) != Some(*field));
         let roots = omitted.filter_map(|(_, field)| position(builder.schema().fields(), field));
         let mask = ProjectionMask::roots(builder.parquet_schema(), roots);
-        Ok(builder.with_projection(mask).with_batch_size(FileShape::BATCH_ROWS).build()?)
+        let batches =
+            builder.with_projection(mask.clone()).with_batch_size(FileShape::BATCH_ROWS).build()?;
+        Ok(SecondReader { columns: self, old, deleted, footer, mask, batches, position: 0 })
     }
+}
+
+/// Whether a file has Parquet's annotation for variants. `None` if it has no variant, or can't be read.
+pub(super) fn annotates_variants(file: &LocalFile) -> Option<bool> {
+    fn annotates(kind: &Type) -> Option<bool> {
+        let fields = kind.is_group().then(|| kind.get_fields())?;
+        if matches!(kind.get_basic_info().logical_type_ref(), Some(LogicalType::Variant(_))) {
+            return Some(true);
+        }
+        let has = |name: &str| fields.iter().any(|field| field.name() == name);
+        let own = (has("metadata") && has("value")).then_some(false);
+        fields.iter().filter_map(|field| annotates(field)).chain(own).max()
+    }
+    annotates(ParquetMetaDataReader::new().parse_and_finish(file).ok()?.file_metadata().schema())
 }
 
 struct SecondReader<'a> {
     columns: &'a Columns,
     old: &'a OldFile,
     deleted: &'a DeletedRows,
+    footer: Arc<ParquetMetaData>,
+    mask: ProjectionMask,
     batches: ParquetRecordBatchReader,
     /// The position of the next row in the file.
     position: u64,
@@ -125,6 +159,9 @@ impl SecondReader<'_> {
             let live: Vec<bool> =
                 (first..self.position).map(|row| !self.deleted.contains(row)).collect();
             if live.contains(&true) {
+                let batch = Calendar::strictly_of(&self.footer)
+                    .rebase(batch, &self.mask)
+                    .map_err(ArrowError::ParquetError)?;
                 return Ok(Some((batch, first, live.into())));
             }
         }

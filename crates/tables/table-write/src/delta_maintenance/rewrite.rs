@@ -1,7 +1,7 @@
 //! Makes one file of several, on a thread that may wait.
 
 use super::blockers::find_blocker;
-use super::columns::Columns;
+use super::columns::{Columns, annotates_variants};
 use super::compact::SkippedFile;
 use super::plan::OldFile;
 use super::{MaintenanceError, temporary_file};
@@ -45,14 +45,26 @@ pub(super) struct Outcome {
 }
 
 impl Rewrite {
+    /// Whether variants get Parquet's annotation. Iceberg clients need it and older Parquet readers fail at it, so the new
+    /// file follows the latest input that has a variant.
+    fn is_annotated(
+        &self,
+        reader: &FileReader<'_>,
+        cancel: &Cancel,
+    ) -> Result<bool, MaintenanceError> {
+        let files = self.files.iter().rev();
+        for old in files.take_while(|_| self.columns.has_variants() && !cancel.is_cancelled()) {
+            if let Some(is_annotated) = annotates_variants(&reader.fetch(old)?) {
+                return Ok(is_annotated);
+            }
+        }
+        Ok(false)
+    }
+
     /// Writes the rows that are left into a new file.
     pub(super) fn run(&self, cancel: &Cancel) -> Result<Outcome, MaintenanceError> {
         let failed =
             |e: WriteError| MaintenanceError::local(self.output.path(), io::Error::other(e));
-        let file = self.output.clone();
-        let mut new =
-            FileWriter::new(&self.spec, &self.columns.schema, Some(&self.columns.descriptor), file)
-                .map_err(failed)?;
         let mut calendar: Option<KeyValue> = None;
         let (mut rewritten, mut skipped) = (Vec::new(), Vec::new());
         let reader = FileReader {
@@ -61,6 +73,10 @@ impl Rewrite {
             table: &self.table,
             folder: self.output.path(),
         };
+        let descriptor = self.is_annotated(&reader, cancel)?.then_some(&self.columns.descriptor);
+        let mut new =
+            FileWriter::new(&self.spec, &self.columns.schema, descriptor, self.output.clone())
+                .map_err(failed)?;
         for old in &self.files {
             if cancel.is_cancelled() {
                 return Err(Error::Cancelled.into());
