@@ -3,10 +3,11 @@
 //! Files have columns that the table's schema lacks: those of row tracking, dropped ones, and `_change_type`. Unless every
 //! field of a file has an id, `PyIceberg` finds all of them by the name mapping, and fails at one that is not there.
 
+use crate::delta_features::ROW_TRACKING_COLUMNS;
 use arrow::datatypes::{DataType, FieldRef};
-use lakeport_table_read::Error;
 use lakeport_table_read::delta_schema::{Field, Kind};
 use lakeport_table_read::matching::{children, elements, field_id};
+use lakeport_table_read::{Error, TableSnapshot};
 use parquet::arrow::parquet_to_arrow_schema;
 use parquet::schema::types::SchemaDescriptor;
 use serde_json::{Value, json};
@@ -50,6 +51,19 @@ fn all_have_ids(fields: &[FieldRef]) -> bool {
 }
 
 impl HiddenColumns {
+    /// Those that a table's properties announce. An incremental scan may find them in files that this version lacks.
+    pub(super) fn announced(table: &TableSnapshot, columns: &[Field]) -> Result<Self, Error> {
+        let change_type = table.is_on("delta.enableChangeDataFeed").then_some("_change_type");
+        let names = ROW_TRACKING_COLUMNS.map(|property| table.property(property));
+        let mut hidden = Self::default();
+        for name in names.into_iter().flatten().chain(change_type) {
+            if !columns.iter().any(|column| column.physical.eq_ignore_ascii_case(name)) {
+                hidden.insert(vec![name.to_owned()])?;
+            }
+        }
+        Ok(hidden)
+    }
+
     /// Adds those of an earlier conversion, whose files are not read again.
     pub(super) fn add_mapping(&mut self, mapping: &str) -> Result<(), Error> {
         let all = entries(&serde_json::from_str(mapping).unwrap_or_default(), &[]).into_iter();

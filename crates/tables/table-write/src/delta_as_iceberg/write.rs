@@ -38,7 +38,7 @@ pub(super) fn show(
         known: known(files, options),
         kept: HashSet::new(),
         new: Vec::new(),
-        hidden: HiddenColumns::default(),
+        hidden: HiddenColumns::announced(snapshot, &table.columns)?,
     };
     if let Some(mapping) = &options.earlier_mapping {
         walk.hidden.add_mapping(mapping)?;
