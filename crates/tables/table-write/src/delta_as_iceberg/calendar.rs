@@ -53,3 +53,16 @@ impl ModernColumns {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::ModernColumns;
+
+    #[test]
+    fn only_a_lowest_timestamp_after_1900_saves_the_check() {
+        let stats = r#"{"minValues": {"a": "0001-01-01T00:00:00.000Z", "b": "1900-01-01T00:30:00.000+01:00",
+            "c": "-2020-01-01T00:00:00.000Z", "d": null, "s": {"at": "2026-01-01T00:00:00.000Z"}}}"#;
+        assert_eq!(ModernColumns::of(Some(stats)).0, [["s", "at"]]);
+        assert!(ModernColumns::of(Some("{")).0.is_empty());
+    }
+}
