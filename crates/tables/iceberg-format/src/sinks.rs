@@ -93,6 +93,28 @@ pub struct SinkPositions<'a> {
 }
 
 impl TableMetadata {
+    /// Hides expired parents from engines, in a table that gets upserts and may have deletion vectors.
+    ///
+    /// Upsert sinks name no snapshot from which to validate. Before Iceberg for Java (1.12) commits their
+    /// deletion vectors, it therefore walks all ancestors, and fails if the oldest one names a parent. Other
+    /// tables keep that id, with which an incremental read can begin after the expired snapshot.
+    pub(crate) fn hide_expired_parents(&mut self, exists: impl Fn(i64) -> bool) {
+        let is_upsert = |one: &Snapshot| {
+            one.summary("added-equality-deletes").is_some_and(|n_rows| n_rows != "0")
+                || checkpoint(one).is_some()
+        };
+        let property = self.properties.get("write.upsert.enabled");
+        let is_declared = property.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        if self.format_version < 3 || !(is_declared || self.snapshots.iter().any(is_upsert)) {
+            return;
+        }
+        for snapshot in &mut self.snapshots {
+            if snapshot.parent_id.is_some_and(|parent| !exists(parent)) {
+                snapshot.hide_parent();
+            }
+        }
+    }
+
     /// Finds the sinks that may still resume at this time.
     pub fn sink_positions(&self, now_ms: i64) -> SinkPositions<'_> {
         let hours = self.properties.get(SINK_RETENTION_HOURS).and_then(|n| n.parse::<u32>().ok());

@@ -17,6 +17,9 @@ const KNOWN: [&str; 11] = [
     "key-id",
 ];
 
+/// Holds `parent-snapshot-id` where engines must not see it: see `TableMetadata::hide_expired_parents`.
+const EXPIRED_PARENT: &str = "lakeport-expired-parent-id";
+
 /// A snapshot: the state of a table's data at one time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
@@ -46,7 +49,7 @@ impl Snapshot {
             json.need::<&str>("manifest-list")?;
         }
         json.find::<&str>("key-id")?;
-        let parent_id = json.find("parent-snapshot-id")?;
+        let parent_id = json.find::<i64>("parent-snapshot-id")?.or(json.find(EXPIRED_PARENT)?);
         Ok(Self {
             id: json.need("snapshot-id")?,
             // Some writers use -1 for none.
@@ -107,6 +110,9 @@ impl Snapshot {
     #[must_use]
     pub fn for_readers(&self) -> Self {
         let mut json = Object::clone(&self.json);
+        if let Some((_, parent)) = json.take(EXPIRED_PARENT).zip(self.parent_id) {
+            json.set("parent-snapshot-id", Json::int(parent));
+        }
         json.retain(|name, _| KNOWN.contains(&name));
         if let Some(summary) = json.get_mut("summary").and_then(Json::as_object_mut) {
             summary.retain(|name, value| name == "operation" || is_count(name, value));
@@ -119,6 +125,15 @@ impl Snapshot {
         let mut json = Object::clone(&self.json);
         json.take("sequence-number");
         Self::read(json)
+    }
+
+    /// Makes engines take it for the first snapshot. [`Self::parent_id`] stays.
+    pub(crate) fn hide_parent(&mut self) {
+        let json = Arc::make_mut(&mut self.json);
+        json.take("parent-snapshot-id");
+        if let Some(parent) = self.parent_id {
+            json.set(EXPIRED_PARENT, Json::int(parent));
+        }
     }
 
     /// The same snapshot with another `schema-id`.

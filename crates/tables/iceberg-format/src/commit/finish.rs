@@ -98,6 +98,7 @@ impl Draft<'_> {
                 log.drain(..=gap);
             }
         }
+        table.hide_expired_parents(is_there);
         // No reader saw an intermediate snapshot of this commit.
         let current = table.current_snapshot_id();
         self.new_heads.retain(|id| Some(*id) != current);

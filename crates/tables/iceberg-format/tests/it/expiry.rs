@@ -239,3 +239,31 @@ fn a_rollback_of_a_compaction_is_no_branch_swap() {
     let swapped = changed(&table, &json!([set_ref("staging", 1), set_ref("main", 1)]));
     assert_eq!(swapped.undone_by(), Some(vec!["staging"]));
 }
+
+#[test]
+fn an_expired_parent_is_hidden_only_from_writers_of_version_3_upserts() {
+    let flink = "flink.max-committed-checkpoint-id";
+    for (version, entry, is_hidden) in [
+        (3, flink, true),
+        (3, "added-equality-deletes", true),
+        (3, "other", false),
+        (2, flink, false),
+    ] {
+        let mut table = small_table(version);
+        for id in 1..=3 {
+            let mut snapshot = snapshot(&table, id);
+            snapshot["summary"][entry] = id.to_string().into();
+            table = changed(&table, &json!([add(&snapshot), set_ref("main", id)]));
+        }
+        table = changed(&table, &json!([{"action": "remove-snapshots", "snapshot-ids": [1]}]));
+        let parents = |table: &TableMetadata| {
+            [0_usize, 1].map(|at| value(table)["snapshots"][at]["parent-snapshot-id"].as_i64())
+        };
+        assert_eq!(parents(&table), [(!is_hidden).then_some(1), Some(2)]);
+        assert_eq!(parents(&table.for_readers(true)), [Some(1), Some(2)]);
+        assert_eq!(table.ancestors_after(Some(1), Some(3)).unwrap().len(), 2);
+        let upserts =
+            json!([{"action": "set-properties", "updates": {"write.upsert.enabled": "true"}}]);
+        assert_eq!(parents(&changed(&table, &upserts))[0].is_none(), version == 3);
+    }
+}
