@@ -48,6 +48,8 @@ class Run:
         self.store = stack.enter_context(closing(Store(home, n_drives=1))).start()
         for setting in SETTINGS.items():
             self.store.cli("admin", "config", "set", "it", *setting)
+        # For a week after their lifetime was changed, expiry allows for URLs with the longest one.
+        self.pass_time(8 * DAY_S)
         self.store.cli("table", "warehouse", "create", "it/lake")
         self.pool = stack.enter_context(ThreadPoolExecutor(1))
         self.flink = stack.enter_context(closing(Flink(self.store, options.format_version, options.sink)))
