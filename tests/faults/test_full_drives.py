@@ -7,6 +7,7 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+import requests
 from botocore.exceptions import BotoCoreError, ClientError
 from harness.gauges import metric
 from harness.store import wait_for
@@ -326,3 +327,22 @@ def test_a_cluster_goes_on_when_all_drives_of_its_leader_hang(make_cluster, disk
     revoke(other, token)
     disks.thaw()
     wait_for(lambda: takes_writes(hung, buckets), "the node is back")
+
+
+@pytest.mark.long(30)
+def test_large_uploads_skip_a_hung_drive_of_another_node_before_its_deadline(make_cluster, disks):
+    cluster = make_cluster(n_nodes=4, n_drives=2, env={"LAKEPORT_INDEX_GROUPS": "1"})
+    first, hung = cluster.nodes[0], cluster.nodes[-1]
+    (hung.home / "meta").mkdir()
+    hung.args += ["--meta-dir", str(hung.home / "meta")]
+    disks.give_to([hung], 1024)
+    cluster.start()
+    [bucket], s3, body = make_buckets(first, 1), first.s3(signature_version="s3v4"), os.urandom(24 * MIB)
+    # Their shards on the hung drive are more than the connections to its node can buffer.
+    urls = [s3.generate_presigned_url("put_object", {"Bucket": bucket, "Key": str(n)}) for n in range(24)]
+    disks.freeze(hung.drives[1])
+    with ThreadPoolExecutor(len(urls)) as pool:
+        assert set(pool.map(lambda url: requests.put(url, data=body, timeout=120).status_code, urls)) == {200}
+    assert metric(first, "lakeport_degraded_writes_total") > 0
+    assert metric(first, 'lakeport_object_shards_left_out_total{reason="failed"}') == 0, "an upload waited for the deadline"
+    assert s3.get_object(Bucket=bucket, Key="0")["Body"].read() == body

@@ -81,7 +81,9 @@ def volumes(home: Path, on_disk: bool) -> Iterator[Volumes]:
     unshare = ["unshare", "--mount", *([] if on_disk else ["--map-root-user"])]
     if on_disk and not (os.geteuid() == 0 and os.path.exists("/dev/loop-control")):
         pytest.skip("needs root and loop devices")
-    with subprocess.Popen([*unshare, "sh", "-c", "echo && read line"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+    # In its own session it survives Ctrl-C, so that frozen drives can still be thawed.
+    with subprocess.Popen([*unshare, "sh", "-c", "echo && read line"], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                          start_new_session=True) as holder:
         assert holder.stdout
         if not holder.stdout.readline():
             pytest.skip("needs a mount namespace")
