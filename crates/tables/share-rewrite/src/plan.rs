@@ -440,8 +440,8 @@ impl Plan {
                 });
             });
         }
-        let names = |more: Option<&'static str>| {
-            Some(features.iter().copied().chain(more).map(str::to_owned).collect())
+        let names = |more: &[&'static str]| {
+            Some(features.iter().chain(more).copied().map(str::to_owned).collect())
         };
         match (self.is_plain, !features.is_empty()) {
             (false, _) => of_source.clone(),
@@ -454,8 +454,9 @@ impl Plan {
             (true, true) => TableProtocol {
                 min_reader_version: 3,
                 min_writer_version: 7,
-                reader_features: names(None),
-                writer_features: names(Some("changeDataFeed")),
+                reader_features: names(&[]),
+                // Spark refuses to read a required column without `invariants`.
+                writer_features: names(&["changeDataFeed", "invariants"]),
             },
         }
     }

@@ -139,7 +139,8 @@ async fn what_a_client_lacks_is_named() {
         let protocol = &answer.lines()[0]["protocol"]["deltaProtocol"];
         let features = protocol["readerFeatures"].as_array().unwrap();
         assert!(features.contains(&json!(feature)), "{protocol}");
-        assert_eq!(protocol["readerFeatures"], protocol["writerFeatures"]);
+        let of_writers = [features.clone(), vec![json!("invariants")]].concat();
+        assert_eq!(protocol["writerFeatures"], json!(of_writers));
     }
 }
 

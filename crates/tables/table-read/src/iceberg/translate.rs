@@ -135,7 +135,8 @@ fn protocol(features: &[(&str, bool)]) -> TableProtocol {
         min_reader_version: 3,
         min_writer_version: 7,
         reader_features: Some(names.clone()),
-        writer_features: Some(names),
+        // Spark refuses to read a required column without `invariants`.
+        writer_features: Some([names, vec!["invariants".to_owned()]].concat()),
     }
 }
 
