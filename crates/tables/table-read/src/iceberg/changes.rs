@@ -462,19 +462,34 @@ impl IcebergChanges {
     }
 
     /// The data manifests that a step scans on one side, and the deletes that can apply to their files.
+    /// `loaded` has the delete manifests of the side before by path, because consecutive sides share almost all.
     fn load_side(
         &self,
         files: &Files,
         sides: &Sides,
         side: usize,
         affected: &Affected,
+        loaded: &mut HashMap<String, DeleteIndex>,
     ) -> Result<(Vec<ManifestFile>, DeleteIndex), Error> {
         let data = [&sides.data[side][..], &sides.kept[..]].concat();
         // Deletes apply to no file that is younger than they are. Zero is also a missing sequence number.
         let is_older = |number: i64| number != 0 && Some(number) < affected.oldest;
         let mut deletes = sides.deletes[side].clone();
         deletes.retain(|manifest| !data.is_empty() && !is_older(manifest.sequence_number));
-        Ok((data, DeleteIndex::load(files, &deletes, &self.global_specs)?))
+        let live: HashSet<&str> = sides.deletes[side].iter().map(|m| m.path.as_str()).collect();
+        loaded.retain(|path, _| live.contains(path.as_str()));
+        let mut all = DeleteIndex::default();
+        for manifest in deletes {
+            let one = match loaded.remove(&manifest.path) {
+                Some(one) => one,
+                None => {
+                    DeleteIndex::load(files, std::slice::from_ref(&manifest), &self.global_specs)?
+                }
+            };
+            all.append(&one)?;
+            loaded.insert(manifest.path, one);
+        }
+        Ok((data, all))
     }
 
     fn give(
@@ -484,6 +499,7 @@ impl IcebergChanges {
         caches: &DeleteCaches,
         give: &mut dyn FnMut(Change) -> bool,
     ) -> Result<(), Error> {
+        let mut loaded = HashMap::new();
         for (step, affected) in self.steps.iter().zip(&self.affected) {
             let mut sides = step.sides(files)?;
             sides.kept.retain(|manifest| affected.has_manifest(&manifest.path));
@@ -494,7 +510,7 @@ impl IcebergChanges {
                     && (!kept.contains(manifest.path.as_str())
                         || affected.has_file(entry.file.path))
             };
-            let prepare = |side| self.load_side(files, &sides, side, affected);
+            let mut prepare = |side| self.load_side(files, &sides, side, affected, &mut loaded);
             let prepared = [prepare(0)?, prepare(1)?];
             let scan = |side: usize, each: &mut dyn FnMut(FileBatch) -> bool| {
                 let part = Part {

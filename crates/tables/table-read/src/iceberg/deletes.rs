@@ -111,19 +111,49 @@ impl DeleteIndex {
         Ok(this)
     }
 
-    fn add(
-        &mut self,
-        entry: &Entry<'_>,
-        scope: Scope,
-        global_specs: &BTreeSet<i32>,
-    ) -> Result<(), Error> {
-        self.n_files += 1;
+    /// Adds the delete files of later manifests, as if all had been loaded together.
+    pub(super) fn append(&mut self, other: &Self) -> Result<(), Error> {
+        self.count(other.n_files)?;
+        for (path, vector) in &other.vectors {
+            self.add_vector(path, Arc::clone(vector))?;
+        }
+        for (path, files) in &other.by_path {
+            self.by_path.entry(path.clone()).or_default().extend_from_slice(files);
+        }
+        for (scope, group) in &other.by_partition {
+            let own = self.by_partition.entry(scope.clone()).or_default();
+            own.positions.extend_from_slice(&group.positions);
+            own.equalities.extend_from_slice(&group.equalities);
+        }
+        self.everywhere.extend_from_slice(&other.everywhere);
+        Ok(())
+    }
+
+    fn count(&mut self, n_files: usize) -> Result<(), Error> {
+        self.n_files += n_files;
         if self.n_files > DELETE_FILES_MAX {
             let what = format!(
                 "a table with more than {DELETE_FILES_MAX} delete files (its owner can apply them with an engine's rewrite_data_files)"
             );
             return Err(Error::Unsupported { what });
         }
+        Ok(())
+    }
+
+    fn add_vector(&mut self, path: &str, vector: Arc<DeleteFile>) -> Result<(), Error> {
+        if self.vectors.insert(path.into(), vector).is_some() {
+            return Err(Error::invalid_metadata(format!("'{path}' has two deletion vectors")));
+        }
+        Ok(())
+    }
+
+    fn add(
+        &mut self,
+        entry: &Entry<'_>,
+        scope: Scope,
+        global_specs: &BTreeSet<i32>,
+    ) -> Result<(), Error> {
+        self.count(1)?;
         let file = &entry.file;
         if file.is_encrypted {
             return Err(Error::Inaccessible { what: "an encrypted delete file".to_owned() });
@@ -142,12 +172,7 @@ impl DeleteIndex {
                 return Err(Error::invalid_metadata(what));
             }
             FileContent::PositionDeletes => match referenced(file) {
-                Some(path) if deletes.vector.is_some() => {
-                    if self.vectors.insert(path.into(), deletes).is_some() {
-                        let what = format!("'{path}' has two deletion vectors");
-                        return Err(Error::invalid_metadata(what));
-                    }
-                }
+                Some(path) if deletes.vector.is_some() => self.add_vector(path, deletes)?,
                 None if deletes.vector.is_some() => {
                     let what = "a deletion vector names no data file".to_owned();
                     return Err(Error::invalid_metadata(what));
