@@ -125,8 +125,9 @@ def test_a_stream_retains_few_metadata_files(store):
     assert ids_in(changes(reader, "i", 1, 1)) == [1, 2]
     table, padding = owner.iceberg(), 200_000
     table.transaction().set_properties({f"p{n}": random.randbytes(500).hex() for n in range(padding // 1000)}).commit_transaction()
-    for version in range(2, 67):
+    for version in range(2, 66):
         table.append(rows(version + 1))
+    owner.append(rows(67))
     clean_up(owner)
     wait_for(lambda: retained(owner) < 16 * padding, "most of 66 metadata files are released")
     store.restart()

@@ -75,8 +75,10 @@ class Spark:
         return sorted(map(tuple, self.session.read.format("deltaSharing").load(table).collect()))
 
     def close(self) -> None:
-        process = self.session.sparkContext._gateway.proc
+        gateway = self.session.sparkContext._gateway
         for query in self.session.streams.active:
             query.stop()
         self.session.stop()
-        process.communicate()
+        # Otherwise Python would go on releasing objects of a JVM that has ended.
+        gateway.shutdown()
+        gateway.proc.communicate()

@@ -71,7 +71,7 @@ class Flink:
         print(command, argument, file=self.process.stdin, flush=True)
         if response := self.process.stdout.readline():
             return response.strip()
-        messages = [line[:400] for line in self.log.read_text().splitlines() if not line.startswith("\t")]
+        messages = [line[:400] for line in self.log.read_text().splitlines() if "Exception" in line and not line.startswith("\t")]
         raise AssertionError("\n".join([f"Flink failed at `{command}`:", *messages[-15:]]))
 
     def close(self) -> None:

@@ -28,7 +28,7 @@ N_ROUNDS, ROUND_S = 20, 3 * 3600
 SPARK_STOPS, FLINK_STOPS = 1, 5
 # Snapshots stay for the lifetime of URLs plus two hours, so the table is in a steady state three rounds after the resume.
 EARLY, LATE = slice(8, 14), slice(14, 20)
-# The median of what grows in proportion to the checkpoints rises by a factor of 1.52 from the early rounds to the late ones.
+# With growth in proportion to the checkpoints, the late rounds have 1.52 times the early ones' median, and 1.67 times their minimum.
 GROWTH_MAX, TIME_GROWTH_MAX = 1.2, 1.45
 SETTINGS = {
     "delta_sharing.presigned_url_expiry": "270m",
@@ -174,8 +174,10 @@ class Run:
     def check_levels(self) -> None:
         growing = []
         for name in self.samples[0]:
-            early, late = (statistics.median(sample[name] for sample in self.samples[rounds]) for rounds in (EARLY, LATE))
-            print(f"{name}: median {early:.0f}, then {late:.0f}", flush=True)
+            # Other work on the machine only adds to a time.
+            typical: Any = min if name.endswith(" ms") else statistics.median
+            early, late = (typical(sample[name] for sample in self.samples[rounds]) for rounds in (EARLY, LATE))
+            print(f"{name}: {early:.0f}, then {late:.0f}", flush=True)
             if late > early * (TIME_GROWTH_MAX if name.endswith(" ms") else GROWTH_MAX):
                 growing.append(name)
         assert not growing, f"these do not level off: {', '.join(growing)}"
@@ -196,14 +198,14 @@ def run(options: argparse.Namespace, home: Path) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--checkpoints", type=int, default=1000, help="at least 200 (default: 1000)")
+    parser.add_argument("--checkpoints", type=int, default=1000, help="at least 300 (default: 1000)")
     parser.add_argument("--format-version", type=int, choices=[2, 3], default=2)
     parser.add_argument("--sink", choices=["FlinkSink", "IcebergSink"], default="FlinkSink")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--jars", default="", help="local jars of Spark's Delta Sharing connector, separated by commas")
     options = parser.parse_args()
-    if options.checkpoints < 200:
-        parser.error("the log of 100 metadata files needs at least 200 checkpoints to level off")
+    if options.checkpoints < 300:
+        parser.error("the log of 100 metadata files needs at least 300 checkpoints to level off")
     fetch_jars()
     home = Path(tempfile.mkdtemp(prefix="lakeport-flink-"))
     print(f"logs and data are in {home}, and stay if the test fails", flush=True)
