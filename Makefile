@@ -251,7 +251,7 @@ sharing-matrix: build venv spark-venv balancers ## Table features by sharing cli
 	@LAKEPORT_FAULTS=long LAKEPORT_BIN="$(BIN)" LAKEPORT_CLIENTS="$(CLIENTS)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider tests/faults/test_sharing_matrix.py
 
 flink: build spark-venv ## Flink upserts during maintenance, and Spark streams the share: CHECKPOINTS=1000 FORMAT_VERSION=2 (Java 17 and Maven)
-	@LAKEPORT_BIN="$(BIN)" PYTHONDONTWRITEBYTECODE=1 "$(SPARK_VENV)/bin/python" tests/flink/run.py --jars "$(SPARK_JARS)" \
+	@LAKEPORT_BIN="$(BIN)" PYTHONDONTWRITEBYTECODE=1 "$(SPARK_VENV)/bin/python" tests/flink/checkpoints.py --jars "$(SPARK_JARS)" \
 	  $(if $(CHECKPOINTS),--checkpoints $(CHECKPOINTS)) $(if $(FORMAT_VERSION),--format-version $(FORMAT_VERSION)) $(FLINK)
 
 spark-venv:
