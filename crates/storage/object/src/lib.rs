@@ -66,7 +66,7 @@ pub use derived::{EncryptionConflict, EncryptionTarget, SourceEncryption};
 pub use encryption::{CustomerKey, Rewrapped, Sse, check_customer_key};
 pub use engine::{Deps, Engine};
 pub use error::{DeleteMarker, Error, PartsProblem};
-pub use get::{GetAnswer, GetRequest, HeadAnswer, ObjectBody, PartInfo, RangeSpec};
+pub use get::{GetAnswer, GetRequest, HeadAnswer, ObjectBody, PartInfo, RangeSpec, ReadAhead};
 pub use heal_notes::{Finding, HealNote, HealNotes};
 pub use lakeport_kms::Error as KmsError;
 pub use lakeport_proto::index::{

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, SharedTable};
 use lakeport_object::{
-    BucketHandle, Engine, Error, GetAnswer, GetRequest, HeadAnswer, ObjectInfo, ReadView,
+    BucketHandle, Engine, Error, GetAnswer, GetRequest, HeadAnswer, ObjectInfo, ReadAhead, ReadView,
 };
 use lakeport_types::{ErrorClass, HasClass, TimestampMs};
 use std::sync::Weak;
@@ -41,13 +41,13 @@ impl Gateway {
         request: &'a GetRequest<'a>,
     ) -> BoxFuture<'a, Result<GetAnswer, Error>> {
         Box::pin(async move {
-            let live = engine.get(request).await;
+            let live = ReadAhead::for_client(engine.get(request)).await;
             let info = live.as_ref().map(|answer| &answer.info);
             let Some(bucket) = &self.promised_view(grant, request, info).await? else {
                 return live;
             };
             drop(live);
-            engine.get(&GetRequest { bucket, ..request.clone() }).await
+            ReadAhead::for_client(engine.get(&GetRequest { bucket, ..request.clone() })).await
         })
     }
 

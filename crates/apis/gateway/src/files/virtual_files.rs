@@ -8,10 +8,13 @@ use crate::gateway::Gateway;
 use async_trait::async_trait;
 use axum::body::Body;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt, TryFutureExt};
 use http::header::{ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE};
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode};
+use lakeport_object::ReadAhead;
 use lakeport_types::{ByteRange, ErrorClass};
 use percent_encoding::percent_decode_str;
 use std::io;
@@ -53,6 +56,19 @@ pub trait VirtualFile: Send + Sync {
         &self,
         range: ByteRange,
     ) -> Result<BoxStream<'static, io::Result<Bytes>>, ErrorClass>;
+}
+
+impl dyn VirtualFile {
+    /// As [`VirtualFile::read`], for a client that may disconnect before the end of the range.
+    pub fn download(
+        &self,
+        range: ByteRange,
+        has_range_header: bool,
+    ) -> BoxFuture<'_, Result<BoxStream<'static, io::Result<Bytes>>, ErrorClass>> {
+        let read_ahead = ReadAhead::of_request(range, self.size(), has_range_header);
+        let body = read_ahead.scope(self.read(range));
+        body.map_ok(move |body| read_ahead.follow(body).boxed()).boxed()
+    }
 }
 
 /// Whether a path is that of a virtual file.
@@ -97,7 +113,7 @@ pub(crate) async fn answer(
         _ => {
             metrics::counter!("lakeport_sharing_bytes_sent_total", "at" => at)
                 .increment(range.len());
-            let bytes = file.read(range).await.map_err(refuse)?;
+            let bytes = file.download(range, wanted.is_some()).await.map_err(refuse)?;
             Body::from_stream(gateway.watch_shared_file(bytes, grant, bucket, key))
         }
     };

@@ -10,6 +10,7 @@ use crate::http::lingering::Lingering;
 use crate::http::proxy_header;
 use crate::http::request::RequestInfo;
 use crate::http::request_span::{BodyInSpan, request_span};
+use crate::http::slow_start::{PacedSocket, SlowStart};
 use crate::http::stalled_streams::StreamExecutor;
 use crate::http::timeouts::Timeouts;
 use crate::http::tls::TlsReloader;
@@ -241,25 +242,22 @@ impl Connection {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "failed to set TCP_NODELAY");
         }
-        // Otherwise the kernel keeps megabytes for each slow reader, whose progress shows only when a third of them is gone.
-        if let Err(error) = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(self.buffer_bytes)
-        {
-            tracing::debug!(%error, "can't set TCP_NOTSENT_LOWAT");
-        }
         let stall = self.settings.timeouts.response;
         let Some(peer) = self.peer(&mut stream).await else {
             return;
         };
+        let slow_start = Arc::new(SlowStart::default());
+        let stream = PacedSocket::new(stream, self.buffer_bytes, Arc::clone(&slow_start));
         let Some(tls) = &self.tls else {
             let io = Lingering::new(stream, self.traffic.clone(), stall);
-            return self.http(io, peer).await;
+            return self.http(io, peer, slow_start).await;
         };
         let secure = Origin { secure: true, ..peer };
         let handshake = TlsAcceptor::from(tls.config()).accept(stream);
         match within(self.settings.timeouts.header, handshake).await {
             Some(Ok(stream)) => {
                 let io = Lingering::new(stream, self.traffic.clone(), stall);
-                self.http(io, secure).await;
+                self.http(io, secure, slow_start).await;
             }
             Some(Err(error)) => {
                 tracing::debug!(%error, remote = %self.remote, "tls handshake failed")
@@ -303,7 +301,7 @@ impl Connection {
         let _ = tokio::time::timeout(FIRST_REQUEST_GRACE, first_request).await;
     }
 
-    async fn http<IO>(&self, io: Lingering<IO>, peer: Origin)
+    async fn http<IO>(&self, io: Lingering<IO>, peer: Origin, slow_start: Arc<SlowStart>)
     where
         IO: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -342,6 +340,7 @@ impl Connection {
             // too, and then waits for the rest of it for a minute.
             let has_no_body = request.body().is_end_stream();
             let is_head = request.method() == Method::HEAD;
+            let slow_start = (request.version() < Version::HTTP_2).then(|| Arc::clone(&slow_start));
             let span = request_span(&request, info.id);
             let answer = (self.dispatch)(request).instrument(span.clone());
             async move {
@@ -349,6 +348,9 @@ impl Connection {
                 if waits && (has_no_body || !answer.status().is_success()) {
                     let close = HeaderValue::from_static("close");
                     answer.headers_mut().insert(CONNECTION, close);
+                }
+                if let Some(slow_start) = slow_start {
+                    answer = slow_start.apply(answer);
                 }
                 let answer = answer.map(|body| BodyInSpan { body, span });
                 Ok::<_, std::convert::Infallible>(answer)
@@ -449,7 +451,7 @@ mod tests {
         tokio::spawn(async move {
             let io = Lingering::new(server, Traffic::default(), Timeouts::default().response);
             let peer = Origin { address: [127, 0, 0, 1].into(), secure: false };
-            connection.http(io, peer).await;
+            connection.http(io, peer, Arc::default()).await;
             drop(running);
         });
         client

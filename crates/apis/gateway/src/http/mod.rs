@@ -19,6 +19,7 @@ pub(crate) mod revisions;
 pub(crate) mod routes;
 pub(crate) mod scrape;
 pub(crate) mod share_metrics;
+pub(crate) mod slow_start;
 pub(crate) mod stalled_streams;
 pub(crate) mod stream_probe;
 pub(crate) mod timeouts;

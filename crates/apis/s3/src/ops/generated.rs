@@ -93,7 +93,8 @@ impl Generated {
                 StreamingBlob::wrap(Exclusive::new(futures::stream::iter([part])))
             }
             GeneratedFile::Copy { file, .. } => {
-                let body = file.read(range).await.map_err(|class| match class {
+                let body = file.download(range, head.content_range.is_some()).await;
+                let body = body.map_err(|class| match class {
                     ErrorClass::InvalidInput => refusal(ErrorClass::NotFound),
                     class => refusal(class),
                 })?;

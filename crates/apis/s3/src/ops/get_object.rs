@@ -13,7 +13,7 @@ use lakeport_gateway::Principal;
 use lakeport_iam::Action;
 use lakeport_object::{
     BucketHandle, Error, GetAnswer, GetRequest, HeadAnswer, ObjectBody, ObjectChecksum, ObjectInfo,
-    RangeSpec, Versioning, check_customer_key,
+    RangeSpec, ReadAhead, Versioning, check_customer_key,
 };
 use lakeport_types::ObjectKey;
 use s3s::dto::*;
@@ -121,7 +121,7 @@ async fn read(
 ) -> Result<GetAnswer, Error> {
     match &s3_caller.principal {
         Principal::TableReader(grant) => api.gateway.get_shared(&api.engine, grant, request).await,
-        _ => api.engine.get(request).await,
+        _ => ReadAhead::for_client(api.engine.get(request)).await,
     }
 }
 

@@ -1,5 +1,6 @@
 use super::block_cache::Held;
 use super::plan::{Piece, PieceBytes};
+use super::read_ahead::ReadAhead;
 use crate::encryption::Decryptor;
 use crate::engine::Engine;
 use crate::error::Error;
@@ -24,7 +25,7 @@ use std::time::Duration;
 ///
 /// The piece that is sent and the one that is fetched have their place in a budget from the
 /// beginning, so that any number of slow clients takes a bounded amount of memory. A few cells more
-/// are fetched ahead out of another one: without room there, one cell at a time. When the first budget is short, a read
+/// are fetched ahead out of another one, as far as [`ReadAhead`] allows: without room there, one cell at a time. When the first budget is short, a read
 /// goes by slices of a cell until there is room again. Where cells are lost, those of a
 /// stripe are fetched together, if there is room for them. After an error the stream ends;
 /// what was given out before it is right, but not all. When a whole object is read, its CRC64NVME
@@ -50,6 +51,9 @@ pub struct ObjectBody {
     priority: Priority,
     /// Whether any bytes have arrived.
     has_started: bool,
+    pub(super) read_ahead: ReadAhead,
+    /// Bytes that were requested from drives and not given out yet.
+    bytes_ahead: u64,
 }
 
 type Fetch = BoxFuture<'static, Result<Fetched, Error>>;
@@ -105,6 +109,8 @@ impl ObjectBody {
             is_over: false,
             priority: Priority::current(),
             has_started: false,
+            read_ahead: ReadAhead::FULL,
+            bytes_ahead: 0,
         }
     }
 
@@ -118,6 +124,7 @@ impl ObjectBody {
             if self.remaining() > limit {
                 return Err(Error::TooLarge { limit });
             }
+            self.read_ahead = ReadAhead::FULL;
             let Some(first) = self.next().await.transpose()? else {
                 return Ok(Bytes::new());
             };
@@ -185,6 +192,7 @@ impl ObjectBody {
             };
             let rest = ByteRange { start: piece.range.start + next.len, end: piece.range.end };
             self.n_stripes += usize::from(!next.slices.is_empty());
+            self.bytes_ahead += next.len;
             let mut part = piece.clone();
             part.range.end = rest.start;
             // The first one is decrypted into another buffer as soon as it is there.
@@ -225,14 +233,21 @@ impl ObjectBody {
 
     /// What of a piece is fetched next, with memory for it; `None` while there is none. The first has a place of its own.
     fn take_next(&self, piece: &Piece, is_first: bool) -> Option<Next> {
+        let slice_max = match self.is_narrow {
+            true => Some(NARROW_BYTES as u64),
+            false => self.read_ahead.after(self.bytes_ahead).slice_max(),
+        };
         let take = |len: u64| {
+            if !is_first && self.bytes_ahead + len > self.read_ahead.window() {
+                return None;
+            }
             let bytes = usize::try_from(len).unwrap_or(usize::MAX);
             self.engine.prefetch_memory().try_take(bytes)
         };
         let mut len = piece.range.len();
         if let PieceBytes::Striped(target) = &piece.bytes {
             let slices =
-                if self.is_narrow { Vec::new() } else { target.degraded_stripe(piece.range) };
+                if slice_max.is_some() { Vec::new() } else { target.degraded_stripe(piece.range) };
             if !slices.is_empty() {
                 let len: u64 = slices.iter().map(|slice| u64::from(slice.len)).sum();
                 match take(len) {
@@ -245,11 +260,8 @@ impl ObjectBody {
             }
             let slice = target.stripes.layout.slices(piece.range).next();
             len = slice.map_or(len, |slice| {
-                let to_border = NARROW_BYTES as u64 - slice.shard_offset % BLOCK as u64;
-                match self.is_narrow {
-                    true => u64::from(slice.len).min(to_border),
-                    false => u64::from(slice.len),
-                }
+                let to_border = slice_max.map(|max| max - slice.shard_offset % BLOCK as u64);
+                u64::from(slice.len).min(to_border.unwrap_or(u64::MAX))
             });
         }
         let share = if is_first { None } else { Some(take(len)?) };
@@ -266,6 +278,8 @@ impl ObjectBody {
                     self.ready = None;
                 }
                 if let Some(cell) = cell {
+                    self.bytes_ahead = self.bytes_ahead.saturating_sub(cell.len() as u64);
+                    self.read_ahead = self.read_ahead.after(cell.len() as u64);
                     return Poll::Ready(Ok(cell));
                 }
             }

@@ -1,5 +1,6 @@
 use super::body::ObjectBody;
 use super::range::RangeSpec;
+use super::read_ahead::ReadAhead;
 use crate::bucket::BucketHandle;
 use crate::conditions::ReadConditions;
 use crate::encryption::Decryptor;
@@ -123,6 +124,7 @@ impl Engine {
         let crc = (record.has_crc64nvme && is_whole && key.is_none()).then_some(record.crc64nvme);
         let decryptor = key.map(|key| Box::new(Decryptor::new(key, plan.spans)));
         let mut body = ObjectBody::new(self.clone(), plan.pieces, head.range.len(), crc, decryptor);
+        body.read_ahead = ReadAhead::at_open(head.range, record.size, request.range.is_some());
         body.fetch_first().await?;
         Ok(Some(GetAnswer {
             info: head.info,
