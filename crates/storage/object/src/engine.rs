@@ -2,7 +2,6 @@ use crate::bucket::BucketCache;
 use crate::encryption::DefaultCache;
 use crate::get::{BlockCache, HedgeClock, SlowDrives, TrailerCache};
 use crate::heal_notes::HealNotes;
-use crate::holders::LocationCache;
 use crate::md5_queue::Md5Queue;
 use crate::memory::Budget;
 use crate::ranges::RangeState;
@@ -51,7 +50,6 @@ struct Inner {
     default_encryption: DefaultCache,
     write_policy: OnceLock<Weak<dyn WritePolicy>>,
     retain_policy: OnceLock<Weak<dyn RetainPolicy>>,
-    location_cache: LocationCache,
     trailers: TrailerCache,
     blocks: Option<BlockCache>,
     md5_queue: Arc<Md5Queue>,
@@ -97,8 +95,7 @@ impl Engine {
                 default_encryption: DefaultCache::default(),
                 write_policy: OnceLock::new(),
                 retain_policy: OnceLock::new(),
-                location_cache: LocationCache::new(settings.cache_bytes / 2),
-                trailers: TrailerCache::new(settings.cache_bytes / 2),
+                trailers: TrailerCache::new(settings.cache_bytes),
                 blocks: BlockCache::new(settings.block_cache_bytes),
                 md5_queue: Md5Queue::new(),
                 heal_notes: HealNotes::default(),
@@ -192,10 +189,6 @@ impl Engine {
 
     pub(crate) fn default_encryption(&self) -> &DefaultCache {
         &self.inner.default_encryption
-    }
-
-    pub(crate) fn location_cache(&self) -> &LocationCache {
-        &self.inner.location_cache
     }
 
     pub(crate) fn trailers(&self) -> &TrailerCache {

@@ -26,7 +26,6 @@ mod engine;
 mod error;
 mod get;
 mod heal_notes;
-mod holders;
 pub mod limits;
 mod list;
 pub mod maintenance;

@@ -50,16 +50,6 @@ pub(crate) const CELLS_OF_STRAGGLER: usize = FEED_DEPTH + 2;
 /// Parts that one page of a range asks the index for.
 pub(crate) const PARTS_PER_PAGE: u32 = 1_000;
 
-/// Keys that one question about holders names: what the index takes.
-pub(crate) const LOCATED_AT_ONCE: usize = lakeport_metadata::index::limits::MAX_LOCATED_KEYS;
-
-/// Memory for remembering where one object is stored.
-pub(crate) const LOCATION_HINT_BYTES: usize = 64;
-
-/// How long that is remembered. Files of tables are never written again; when other objects are, or move to another
-/// placement group, a hint is wrong for so long.
-pub(crate) const LOCATION_CACHE_AGE: Duration = Duration::from_secs(3_600);
-
 /// Attempts to read a record and its parts when the object is being replaced meanwhile.
 pub(crate) const LOOKUP_ATTEMPTS: usize = 4;
 

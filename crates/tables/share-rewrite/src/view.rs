@@ -227,9 +227,11 @@ impl TableView {
                 if let Some(slots) = slots {
                     labels = mapping.fill_slots(&slots, commit, &batch, &mut files)?;
                 }
+                let listed = batch.rows().zip(&files).filter(|(_, file)| file.is_some());
+                let sources = listed.map(|(row, _)| row.path().to_owned()).collect();
                 let (files, unordered): (Vec<_>, Vec<_>) =
                     files.into_iter().flatten().map(|m| (m.file, m.unordered)).unzip();
-                batch = FileBatch::of_view(files)?;
+                batch = FileBatch::of_view(files, sources)?;
                 if labels.is_empty() && unordered.iter().any(Option::is_some) {
                     let all = batch.rows().zip(unordered);
                     labels = all

@@ -40,7 +40,7 @@ pub struct FileUrl<'a> {
     pub grant: Grant,
     /// Life in seconds, at most [`MAX_URL_TTL_S`].
     pub expires_s: u64,
-    /// A node that holds the data: a hint for balancers.
+    /// The node that should serve the file: a hint for balancers.
     pub holder: NodeId,
 }
 

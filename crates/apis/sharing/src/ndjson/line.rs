@@ -202,7 +202,7 @@ impl FileLines {
         row: &FileRow<'_>,
     ) -> Result<(), Error> {
         if let Some(path) = row.rewritten_path() {
-            self.urls.rewritten_url(out, path);
+            self.urls.rewritten_url(out, path, table, row.source_path());
         } else if let Some((bucket, key)) = table.in_other_bucket(row.path()) {
             self.urls.url_in(out, bucket, &key);
         } else {

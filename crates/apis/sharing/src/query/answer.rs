@@ -1,6 +1,5 @@
 //! What all responses with files need: the recipient, the format, and signed URLs.
 
-use super::holders::HolderFinder;
 use super::sign::{FileSigner, Signing};
 use crate::api::{FoundTable, SharingApi};
 use crate::capabilities::{Capabilities, Format};
@@ -113,23 +112,15 @@ impl SharingApi {
         };
         let view = &found.view;
         let map = view.map()?.ok_or_else(|| Error::absent("the store is not initialised yet"))?;
-        let finder = match map.nodes.len() {
-            0 | 1 => None,
-            _ => HolderFinder::new(&self.engine, bucket),
-        };
-        // URLs of files without a known holder name this node, unless it is a witness.
-        let node = match map.is_witness(self.settings.node) {
-            true => map.workers().next().map_or(self.settings.node, |node| node.id),
-            false => self.settings.node,
-        };
         let signing = Signing {
             signer: self.gateway.url_signer(view)?,
             endpoints: self.gateway.file_endpoints(view, &map, endpoint).for_recipient(recipient),
             expires_s: self.gateway.sharing_url_ttl(view).as_secs(),
-            node,
+            holders: map.holders(),
+            node: self.settings.node,
             bucket: bucket.to_owned(),
             grant,
         };
-        Ok(FileSigner::new(signing, finder))
+        Ok(FileSigner::new(signing))
     }
 }

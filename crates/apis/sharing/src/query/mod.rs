@@ -5,7 +5,6 @@ mod asynchronous;
 mod body;
 mod changes;
 mod handlers;
-mod holders;
 mod pages;
 mod read;
 mod refresh;

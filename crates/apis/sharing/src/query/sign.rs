@@ -1,9 +1,11 @@
-use super::holders::HolderFinder;
 use lakeport_gateway::{
     FileEndpoints, FileUrl, Grant, PreparedUrls, REWRITTEN_FILES, UrlSigner, VIRTUAL_VECTORS,
 };
+use lakeport_metadata::control::Holders;
+use lakeport_table_read::{TableRef, VirtualVector};
 use lakeport_types::NodeId;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::OnceLock;
 
 /// What the data-file URLs of one query have in common.
 pub(crate) struct Signing {
@@ -13,101 +15,100 @@ pub(crate) struct Signing {
     pub(crate) grant: Grant,
     pub(crate) expires_s: u64,
     pub(crate) bucket: String,
-    /// This node, which is named when no holder is known.
+    pub(crate) holders: Holders,
+    /// This node, which is named when no worker is known to be up.
     pub(crate) node: NodeId,
 }
 
-/// Makes the data-file URLs of one query. Each names a node that holds the file, as far as these are known.
+/// Makes the data-file URLs of one query. Each names the holder of its file.
 pub(crate) struct FileSigner {
     pub(crate) signing: Signing,
     expiry_ms: u64,
-    /// `None` when there is no other node.
-    finder: Option<HolderFinder>,
-    /// Of the files at hand.
-    holders: HashMap<String, NodeId>,
-    /// URLs that name this node, and those that name others.
-    own: PreparedUrls,
-    others: HashMap<NodeId, PreparedUrls>,
+    own: BucketUrls,
     /// For the files of a shallow clone in other buckets.
-    buckets: HashMap<String, PreparedUrls>,
+    buckets: HashMap<String, BucketUrls>,
 }
 
-impl Signing {
-    fn prepare(&self, holder: NodeId) -> PreparedUrls {
-        self.prepare_for(holder, self.grant)
+struct BucketUrls {
+    grant: Grant,
+    /// Prepared on first use, since a small table names few nodes of a large cluster.
+    by_node: BTreeMap<NodeId, OnceLock<Box<PreparedUrls>>>,
+}
+
+impl BucketUrls {
+    fn new(signing: &Signing, grant: Grant) -> Self {
+        let nodes = signing.holders.nodes().iter().chain([&signing.node]);
+        Self { grant, by_node: nodes.map(|node| (*node, OnceLock::new())).collect() }
     }
 
-    fn prepare_for(&self, holder: NodeId, grant: Grant) -> PreparedUrls {
-        self.signer.prepare(&FileUrl {
-            endpoint: &self.endpoints.of(holder),
-            path: "",
-            grant,
-            expires_s: self.expires_s,
-            holder,
-        })
+    /// The URLs that name the holder of an object.
+    fn at_holder(&self, signing: &Signing, bucket: &str, key: &str) -> &PreparedUrls {
+        let holder = signing.holders.of(bucket, key).unwrap_or(signing.node);
+        let prepare = || {
+            Box::new(signing.signer.prepare(&FileUrl {
+                endpoint: &signing.endpoints.of(holder),
+                path: "",
+                grant: self.grant,
+                expires_s: signing.expires_s,
+                holder,
+            }))
+        };
+        self.by_node[&holder].get_or_init(prepare).as_ref()
     }
 }
 
 impl FileSigner {
-    pub(super) fn new(signing: Signing, finder: Option<HolderFinder>) -> Self {
+    pub(super) fn new(signing: Signing) -> Self {
         Self {
             expiry_ms: signing.signer.expiry_ms(signing.expires_s),
-            own: signing.prepare(signing.node),
-            others: HashMap::new(),
+            own: BucketUrls::new(&signing, signing.grant),
             buckets: HashMap::new(),
-            holders: HashMap::new(),
             signing,
-            finder,
         }
     }
 
     /// Prepares URLs of another bucket, whose index group has a commit order of its own.
     pub(super) fn add_bucket(&mut self, bucket: &str, commit_order: u64) {
         let grant = Grant { commit_order, ..self.signing.grant };
-        let urls = self.signing.prepare_for(self.signing.node, grant);
-        self.buckets.insert(bucket.to_owned(), urls);
-    }
-
-    /// Whether [`Self::look_up`] is of any use.
-    pub(super) fn has_choice(&self) -> bool {
-        self.finder.is_some()
-    }
-
-    /// Finds out which nodes to name for the files that are signed next.
-    pub(super) async fn look_up(&mut self, keys: Vec<String>) {
-        let Some(finder) = &mut self.finder else {
-            return;
-        };
-        self.holders = finder.find(keys).await;
-        for holder in self.holders.values() {
-            if *holder != self.signing.node && !self.others.contains_key(holder) {
-                let urls = self.signing.prepare(*holder);
-                self.others.insert(*holder, urls);
-            }
-        }
+        self.buckets.insert(bucket.to_owned(), BucketUrls::new(&self.signing, grant));
     }
 
     /// Appends the URL of a key to a line. URLs need no escaping in JSON.
     pub(crate) fn url(&self, out: &mut Vec<u8>, key: &str) {
-        let holder = self.holders.get(key);
-        let urls = holder.and_then(|holder| self.others.get(holder));
-        let path = ["/", &self.signing.bucket, "/", key];
-        urls.unwrap_or(&self.own).write(out, &path);
+        let bucket = self.signing.bucket.as_str();
+        self.own.at_holder(&self.signing, bucket, key).write(out, &["/", bucket, "/", key]);
     }
 
     /// The same for a key in another bucket that the table may have files in.
     pub(crate) fn url_in(&self, out: &mut Vec<u8>, bucket: &str, key: &str) {
         let urls = self.buckets.get(bucket).unwrap_or(&self.own);
-        urls.write(out, &["/", bucket, "/", key]);
+        urls.at_holder(&self.signing, bucket, key).write(out, &["/", bucket, "/", key]);
     }
 
-    pub(crate) fn rewritten_url(&self, out: &mut Vec<u8>, path: &str) {
-        self.own.write(out, &[REWRITTEN_FILES, path]);
+    /// Names the holder of `source`, the table's file that this one is derived from. So all views of a file share its node's
+    /// local copies.
+    pub(crate) fn rewritten_url(
+        &self,
+        out: &mut Vec<u8>,
+        path: &str,
+        table: &TableRef,
+        source: &str,
+    ) {
+        let (bucket, key) = table.in_other_bucket(source).unwrap_or_else(|| {
+            (self.signing.bucket.as_str(), table.resolve(source).unwrap_or_default())
+        });
+        self.own.at_holder(&self.signing, bucket, &key).write(out, &[REWRITTEN_FILES, path]);
     }
 
-    /// Names this node: it has just looked at the deletes, and any other can do so too.
+    /// Names the holder of the object that the vector is cut out of, or of the data file that it is computed for.
     pub(crate) fn vector_url(&self, out: &mut Vec<u8>, path: &str) {
-        self.own.write(out, &[VIRTUAL_VECTORS, path]);
+        let key = match VirtualVector::parse(path) {
+            Some(VirtualVector::Stored { key, .. }) => key,
+            Some(VirtualVector::Gathered { file, .. }) => file.key,
+            None => String::new(),
+        };
+        let urls = self.own.at_holder(&self.signing, &self.signing.bucket, &key);
+        urls.write(out, &[VIRTUAL_VECTORS, path]);
     }
 
     /// When the URLs expire, in milliseconds since the epoch.

@@ -8,7 +8,7 @@ use crate::ndjson::{EndStreamAction, FileLines, StateLines, TableFacts};
 use async_trait::async_trait;
 use lakeport_gateway::Grant;
 use lakeport_metadata::control::Publications;
-use lakeport_table_read::{Change, Changed, FileRow, TableRef, VectorLocation};
+use lakeport_table_read::{Change, Changed};
 use std::sync::Arc;
 
 /// Files written in one go. Bounds the memory of a slow client, and the time that a thread of the
@@ -46,7 +46,7 @@ impl Lines for Streaming {
         let mut out = std::mem::take(&mut self.start);
         let is_waiting = matches!(selected, Selected::Waiting);
         match selected {
-            Selected::Files(chosen) => self.write_files(&mut out, &chosen).await?,
+            Selected::Files(chosen) => self.write_files(&mut out, &chosen)?,
             Selected::State(change) => self.write_state(&mut out, &change)?,
             Selected::Waiting => {}
         }
@@ -100,12 +100,8 @@ impl Streaming {
         }
     }
 
-    async fn write_files(&mut self, out: &mut Vec<u8>, chosen: &[Chosen]) -> Result<(), Error> {
+    fn write_files(&mut self, out: &mut Vec<u8>, chosen: &[Chosen]) -> Result<(), Error> {
         let snapshot = Arc::clone(self.selection.view.snapshot());
-        if self.lines.urls.has_choice() {
-            let keys = keys_of(&snapshot.table, chosen.iter().flat_map(Chosen::rows));
-            self.lines.urls.look_up(keys).await;
-        }
         out.reserve(chosen.iter().flat_map(Chosen::rows).count() * LINE_BYTES);
         for files in chosen {
             if let (Some((versioned, _)), Some(history)) = (files.commit, &self.history) {
@@ -139,17 +135,4 @@ impl Streaming {
         }
         Ok(())
     }
-}
-
-/// The keys of the objects in the table's bucket that lines about these files name.
-fn keys_of<'a>(table: &TableRef, rows: impl Iterator<Item = FileRow<'a>>) -> Vec<String> {
-    let mut keys = Vec::new();
-    for row in rows.filter(|row| row.rewritten_path().is_none()) {
-        keys.extend(table.resolve(row.path()).ok());
-        let vector = row.deletion_vector().map(|v| table.resolve_vector(&v));
-        if let Some(Ok(VectorLocation::Object(key))) = vector {
-            keys.push(key);
-        }
-    }
-    keys
 }

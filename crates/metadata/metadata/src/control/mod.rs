@@ -11,6 +11,7 @@
 
 mod basis;
 pub mod edits;
+mod holders;
 mod keys;
 mod level;
 pub mod limits;
@@ -31,6 +32,7 @@ mod view;
 mod zones;
 
 pub use basis::{basis_absent, basis_revision};
+pub use holders::Holders;
 pub use lakeport_proto::control::{
     Lineage, SchemaSource, ShareRule, TableOptions, VersionNumbering,
 };

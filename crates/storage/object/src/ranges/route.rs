@@ -196,37 +196,6 @@ impl Engine {
         Ok(self.route(bucket).query(None, ask).await?.1)
     }
 
-    /// Where the newest versions of keys lie, in their order. Asks each group once.
-    pub(crate) async fn locate(
-        &self,
-        bucket: &BucketHandle,
-        keys: Vec<String>,
-    ) -> Result<Vec<index::Location>, Error> {
-        let mut route = self.route(bucket);
-        let mut locations = vec![index::Location::default(); keys.len()];
-        let mut open: Vec<usize> = (0..keys.len()).collect();
-        while let Some(first) = open.first() {
-            let group = route.group_of(&keys[*first]);
-            let is_there = |n: &usize| route.group_of(&keys[*n]) == group;
-            let (there, rest): (Vec<usize>, Vec<usize>) = open.iter().copied().partition(is_there);
-            let ask = query::Kind::LocateObjects(index::LocateObjects {
-                bucket_id: bucket.id.0,
-                keys: there.iter().map(|n| keys[*n].clone()).collect(),
-            });
-            match self.metadata().query_index(group, ask).await? {
-                answer::Kind::Locations(page) if page.locations.len() == there.len() => {
-                    for (n, location) in there.into_iter().zip(page.locations) {
-                        locations[n] = location;
-                    }
-                    open = rest;
-                }
-                other if is_stale(&other) => route.follow().await?,
-                other => return Err(Error::unexpected("Locations", &other)),
-            }
-        }
-        Ok(locations)
-    }
-
     /// Proposes a command. It is repeated only after a refusal, so it is never applied twice. A refusal comes back as a value.
     ///
     /// Sets `is_handed_over` once a new write may have a holder in its home group whatever the outcome is: from then on only

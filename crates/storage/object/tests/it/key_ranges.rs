@@ -161,10 +161,6 @@ async fn a_node_with_an_old_map_gives_no_false_answer() {
     create.precondition.if_none_match_any = true;
     let refused = other_node(&world).put(create, body_of(bytes.clone())).await;
     assert_eq!(refused, Err(Error::PreconditionFailed));
-    let keys = ["t/x", "a", "t/none"].map(str::to_owned);
-    let holders = other_node(&world).holders(&world.bucket, &keys).await.unwrap();
-    let is_found: Vec<bool> = holders.iter().map(|nodes| !nodes.is_empty()).collect();
-    assert_eq!(is_found, [true, true, false]);
 
     assert!(world.delete("t/x").await.unwrap().existed);
     world.delete("a").await.unwrap();

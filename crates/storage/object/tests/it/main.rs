@@ -15,7 +15,6 @@ mod damage;
 mod deletions;
 mod garbage;
 mod healing;
-mod holders;
 mod key_ranges;
 mod killed;
 mod leftovers;

@@ -8,6 +8,7 @@ use arrow::array::{
 use arrow::buffer::NullBuffer;
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Int32Type, Int64Type};
+use std::sync::Arc;
 
 /// Some files of a table. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -22,6 +23,8 @@ pub struct FileBatch {
     pub(super) base_row_id: Int64Array,
     pub(super) default_row_commit_version: Int64Array,
     pub(super) clustering_provider: StringArray,
+    /// For the files of a view, the paths of the table's files that they stand for.
+    pub(super) sources: Option<Arc<[String]>>,
     pub(super) bytes: usize,
 }
 
@@ -160,6 +163,7 @@ impl FileBatch {
             base_row_id: longs(constants, "baseRowId")?,
             default_row_commit_version: longs(constants, "defaultRowCommitVersion")?,
             clustering_provider: strings(constants, "clusteringProvider")?,
+            sources: None,
             bytes,
         })
     }
@@ -271,6 +275,12 @@ impl<'a> FileRow<'a> {
     /// Who clustered the file.
     pub fn clustering_provider(&self) -> Option<&'a str> {
         text(&self.batch.clustering_provider, self.row)
+    }
+
+    /// The path of the table's file that this one is, or is derived from. Not for recipients: it may contain withheld values.
+    pub fn source_path(&self) -> &'a str {
+        let source = self.batch.sources.as_ref().and_then(|sources| sources.get(self.row));
+        source.map_or_else(|| self.path(), String::as_str)
     }
 
     /// Which rows of it are deleted.

@@ -83,6 +83,7 @@ impl FileBatch {
             base_row_id: nothing(),
             default_row_commit_version: nothing(),
             clustering_provider: StringArray::new_null(files.len()),
+            sources: None,
             bytes: files.iter().map(OwnFile::memory).sum(),
         }
     }

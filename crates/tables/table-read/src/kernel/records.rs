@@ -204,6 +204,7 @@ impl FileBatch {
             base_row_id: row_id.finish(),
             default_row_commit_version: version.finish(),
             clustering_provider: provider.finish(),
+            sources: None,
             bytes,
         })
     }

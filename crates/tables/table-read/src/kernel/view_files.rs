@@ -64,7 +64,8 @@ impl<'a> FileRow<'a> {
 }
 
 impl FileBatch {
-    pub fn of_view(files: Vec<ViewFile>) -> Result<Self, Error> {
+    /// `sources` has each file's [`FileRow::source_path`].
+    pub fn of_view(files: Vec<ViewFile>, sources: Vec<String>) -> Result<Self, Error> {
         let mut values = MapBuilder::new(None, StringBuilder::new(), StringBuilder::new());
         let mut own = Vec::with_capacity(files.len());
         for file in files {
@@ -91,6 +92,7 @@ impl FileBatch {
         }
         let mut batch = Self::of_own(&own);
         batch.partition_values = StringMap::new(&values.finish());
+        batch.sources = Some(sources.into());
         Ok(batch)
     }
 }
