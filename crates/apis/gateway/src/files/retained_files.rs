@@ -41,13 +41,13 @@ impl Gateway {
         request: &'a GetRequest<'a>,
     ) -> BoxFuture<'a, Result<GetAnswer, Error>> {
         Box::pin(async move {
-            let live = ReadAhead::for_client(engine.get(request)).await;
+            let live = ReadAhead::for_recipient(engine.get(request)).await;
             let info = live.as_ref().map(|answer| &answer.info);
             let Some(bucket) = &self.promised_view(grant, request, info).await? else {
                 return live;
             };
             drop(live);
-            ReadAhead::for_client(engine.get(&GetRequest { bucket, ..request.clone() })).await
+            ReadAhead::for_recipient(engine.get(&GetRequest { bucket, ..request.clone() })).await
         })
     }
 

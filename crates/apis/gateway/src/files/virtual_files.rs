@@ -63,9 +63,8 @@ impl dyn VirtualFile {
     pub fn download(
         &self,
         range: ByteRange,
-        has_range_header: bool,
     ) -> BoxFuture<'_, Result<BoxStream<'static, io::Result<Bytes>>, ErrorClass>> {
-        let read_ahead = ReadAhead::of_request(range, self.size(), has_range_header);
+        let read_ahead = ReadAhead::of_request(range, self.size());
         let body = read_ahead.scope(self.read(range));
         body.map_ok(move |body| read_ahead.follow(body).boxed()).boxed()
     }
@@ -113,7 +112,7 @@ pub(crate) async fn answer(
         _ => {
             metrics::counter!("lakeport_sharing_bytes_sent_total", "at" => at)
                 .increment(range.len());
-            let bytes = file.download(range, wanted.is_some()).await.map_err(refuse)?;
+            let bytes = file.download(range).await.map_err(refuse)?;
             Body::from_stream(gateway.watch_shared_file(bytes, grant, bucket, key))
         }
     };

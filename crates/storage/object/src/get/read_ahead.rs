@@ -1,7 +1,8 @@
 //! How far a download reads ahead of its client.
 //!
-//! Spark, Iceberg's Java reader and S3A request everything up to the end of a file, and disconnect when they seek. Such a
-//! request does not say how much is needed, so its read-ahead starts small and grows with the bytes that were taken.
+//! Spark, Iceberg's Java reader and S3A request everything up to the end of a file, and disconnect when they seek. pandas
+//! requests a whole shared file only to learn its size. Such a request does not say how much is needed, so its
+//! read-ahead starts small and grows with the bytes that were taken.
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -10,16 +11,22 @@ use std::task::Poll;
 
 /// Bytes of one read during slow start. Socket buffers hold about two of them.
 const SLICE_BYTES: u64 = 256 << 10;
-/// Up to this length, a whole object or a range that ends before the object does is expected to be read completely. It covers
+/// Up to this length, a whole S3 object or a range that ends before the object does is expected to be read completely. It covers
 /// the parts of the AWS SDKs' downloads, and most column chunks.
 const EXACT_BYTES_MAX: u64 = 16 << 20;
 
 tokio::task_local! {
-    /// `None` if each object's range is the one that a client requested.
-    static CURRENT: Option<ReadAhead>;
+    static CURRENT: Scope;
 }
 
-/// The read-ahead of one response. Reads outside [`Self::for_client`] and [`Self::scope`] are [`Self::FULL`].
+#[derive(Clone, Copy)]
+enum Scope {
+    Client,
+    Recipient,
+    Part(ReadAhead),
+}
+
+/// The read-ahead of one response. The server's own reads are [`Self::FULL`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadAhead {
     /// Bytes that were passed on to the client.
@@ -32,21 +39,25 @@ impl ReadAhead {
     /// Slow start lasts for this many bytes, which is more than the buffers of a new connection hold.
     pub const SLOW_START_BYTES: u64 = 1 << 20;
 
-    /// For a client's request for `range` of a file of `size` bytes.
-    pub fn of_request(range: ByteRange, size: u64, has_range_header: bool) -> Self {
-        let is_open_ended = has_range_header && range.end == size;
-        let limit = if is_open_ended { Self::SLOW_START_BYTES } else { EXACT_BYTES_MAX };
+    /// For a recipient's request for `range` of a file of `size` bytes.
+    pub fn of_request(range: ByteRange, size: u64) -> Self {
+        let limit = if range.end == size { Self::SLOW_START_BYTES } else { EXACT_BYTES_MAX };
         if range.len() <= limit { Self::FULL } else { Self { taken: 0 } }
     }
 
     /// Objects that `open` opens get the read-ahead [of their request](Self::of_request).
+    pub fn for_recipient<F: Future>(open: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(Scope::Recipient, open)
+    }
+
+    /// The same for an S3 client, which uses HEAD to learn a size, and so reads an object that it requests without a range.
     pub fn for_client<F: Future>(open: F) -> impl Future<Output = F::Output> {
-        CURRENT.scope(None, open)
+        CURRENT.scope(Scope::Client, open)
     }
 
     /// Objects that `open` opens start with this read-ahead. For responses that are assembled from ranges of objects.
     pub fn scope<F: Future>(self, open: F) -> impl Future<Output = F::Output> {
-        CURRENT.scope(Some(self), open)
+        CURRENT.scope(Scope::Part(self), open)
     }
 
     /// As [`Self::scope`] for the objects that a body opens later, with the read-ahead that it has reached by then.
@@ -55,7 +66,7 @@ impl ReadAhead {
         mut body: impl Stream<Item = Result<Bytes, E>> + Unpin,
     ) -> impl Stream<Item = Result<Bytes, E>> {
         futures::stream::poll_fn(move |cx| {
-            let next = CURRENT.sync_scope(Some(self), || body.poll_next_unpin(cx));
+            let next = CURRENT.sync_scope(Scope::Part(self), || body.poll_next_unpin(cx));
             if let Poll::Ready(Some(Ok(bytes))) = &next {
                 self = self.after(bytes.len() as u64);
             }
@@ -65,13 +76,17 @@ impl ReadAhead {
 
     /// That of the enclosing [`Self::scope`] or [`Self::follow`].
     pub fn current() -> Self {
-        CURRENT.try_with(|current| *current).ok().flatten().unwrap_or(Self::FULL)
+        match CURRENT.try_with(|scope| *scope) {
+            Ok(Scope::Part(read_ahead)) => read_ahead,
+            _ => Self::FULL,
+        }
     }
 
     /// What an object that this task opens now starts with.
     pub(crate) fn at_open(range: ByteRange, size: u64, has_range_header: bool) -> Self {
-        match CURRENT.try_with(Option::is_none) {
-            Ok(true) => Self::of_request(range, size, has_range_header),
+        match CURRENT.try_with(|scope| *scope) {
+            Ok(Scope::Client) if !has_range_header && size <= EXACT_BYTES_MAX => Self::FULL,
+            Ok(Scope::Client | Scope::Recipient) => Self::of_request(range, size),
             _ => Self::current(),
         }
     }
@@ -111,7 +126,11 @@ mod tests {
             (47, 48, 48, true, false),
         ] {
             let range = ByteRange { start: start << 20, end: end << 20 };
-            let read_ahead = ReadAhead::of_request(range, size << 20, has_range);
+            let open = || ReadAhead::at_open(range, size << 20, has_range);
+            assert_eq!(open(), ReadAhead::FULL);
+            let of_recipient = CURRENT.sync_scope(Scope::Recipient, open);
+            assert_eq!(of_recipient.is_slow_start(), is_slow || !has_range);
+            let read_ahead = CURRENT.sync_scope(Scope::Client, open);
             assert_eq!(read_ahead.is_slow_start(), is_slow, "{start}..{end} of {size} MiB");
         }
     }

@@ -22,6 +22,7 @@ mod lists;
 mod moves;
 mod multipart;
 mod ranges;
+mod read_ahead;
 mod retained;
 mod round_trip;
 mod small_cells;
