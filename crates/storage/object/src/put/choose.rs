@@ -36,7 +36,7 @@ pub(super) struct Chosen {
     /// Bit i: the drive of shard i was much slower than others lately. It is written to and not waited for, as long as
     /// there are enough others.
     pub(super) slow: u32,
-    feature_level: u32,
+    pub(super) feature_level: u32,
 }
 
 impl Chosen {

@@ -34,6 +34,8 @@ pub(super) struct StripeWriter {
     engine: Engine,
     codec: Codec,
     cell_bytes: u32,
+    /// Of the cluster, if the size of the body was not announced.
+    level_if_unsized: Option<u32>,
     write: WriteId,
     group: Arc<Group>,
     store: Arc<dyn ShardStore>,
@@ -96,6 +98,7 @@ impl StripeWriter {
             engine: engine.clone(),
             codec: engine.codec(geometry),
             cell_bytes,
+            level_if_unsized: announced.is_none().then_some(chosen.feature_level),
             write,
             store: engine.shards(),
             stall: engine.settings().append_stall,
@@ -152,6 +155,7 @@ impl StripeWriter {
     /// When `Ok`, the shards named in the outcome are flushed: a write quorum of them, or fewer when drives
     /// have failed meanwhile.
     pub(super) async fn finish(mut self) -> Result<Written, Error> {
+        self.fit_cells().await?;
         self.send_stripe().await?;
         // The trailer of each parity shard has a copy of all block hashes.
         let geometry = self.group.geometry;
@@ -175,6 +179,29 @@ impl StripeWriter {
         flushed.late |= self.late;
         flushed.last_failure = flushed.last_failure.or(self.last_failure);
         Ok(Written { layout, roots_hash, flushed })
+    }
+
+    /// A body of unknown size is received into the largest cells. If it ends within its first stripe, it is cut again into
+    /// the cells of its size: parity cells are as long as the first data cell, so it would be stored up to m+1 times.
+    async fn fit_cells(&mut self) -> Result<(), Error> {
+        let (len, size) = (self.stripe.len(), Some(self.size));
+        let Some(level) = self.level_if_unsized.filter(|_| len as u64 == self.size) else {
+            return Ok(());
+        };
+        let cell_bytes = super::cell_size::cell_bytes(self.group.geometry, size, level);
+        if cell_bytes == self.cell_bytes {
+            return Ok(());
+        }
+        let _memory = self.take_memory(len).await?;
+        let received = self.stripe.take().await?;
+        self.cell_bytes = cell_bytes;
+        self.stripe = StripeBuffer::new(self.engine.clone(), cell_bytes as usize, size);
+        self.hashed.clear();
+        self.shards.fill_with(Shard::default);
+        for cell in received {
+            self.stripe.push(&cell).await?;
+        }
+        Ok(())
     }
 
     /// Bit i: shard i has several cells and goes to another node.

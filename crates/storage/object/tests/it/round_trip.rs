@@ -63,6 +63,22 @@ async fn uploads_short_of_memory_store_the_same() {
 }
 
 #[tokio::test]
+async fn a_body_of_unknown_size_gets_the_cells_of_its_size() {
+    for (k, m) in [(2, 2), (8, 4)] {
+        let world = Shape::new(k, m).build().await;
+        for len in [20_000, 100_000, 500 * KIB, MIB + 1, 3 * MIB + 5, 9 * MIB] {
+            let mut n_cells = Vec::<u64>::new();
+            for announced in [true, false] {
+                world.shards.reset_counters();
+                check(&world, len, 70_001, announced).await;
+                n_cells.push(world.drives.iter().map(|d| world.shards.counters(*d).appends).sum());
+            }
+            assert_eq!(n_cells[0], n_cells[1], "{len} bytes at {k}+{m}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn what_is_stored_is_the_code_and_no_more() {
     let world = Shape::new(4, 2).build().await;
     world.put("large", &pattern(1, 8 * MIB)).await.unwrap();
