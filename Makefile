@@ -340,8 +340,8 @@ faults: build venv balancers clients ## The long form of all fault tests, or of 
 BENCH ?=
 BENCH_NGINX := $(HOME)/.cache/lakeport-bench/nginx
 BENCH_PEERS := $(HOME)/.cache/lakeport-bench/peers
-BENCH_PARTS := erasure s3 minio encryption tpch one-drive metadata million sharing selective filtered wan paging fairness audit cluster saturation ranges replication transport catalog full-node
-bench: bench-tools ## All benchmarks, with results in benches/results (about 75 minutes; docs/reference/performance.md)
+BENCH_PARTS := erasure s3 minio encryption tpch one-drive metadata million sharing selective filtered wan paging fairness audit cluster saturation ranges replication transport catalog full-node targets patterns older
+bench: bench-tools ## All benchmarks, with results in benches/results (about 100 minutes; docs/reference/performance.md)
 	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin:$(BENCH_PEERS)/bin" "$(VENV)/bin/python" benches/bench.py --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
 
 # One part, such as `make bench-s3`.

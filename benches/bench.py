@@ -4,7 +4,7 @@
     bench.py [PART...] --binary LAKEPORT --tools FOLDER [--quick] [--label WORD]
 
 Parts: erasure, s3, minio, encryption, tpch, one-drive, metadata, million, sharing, selective, filtered, wan, paging, fairness, audit,
-cluster, saturation, ranges, replication, transport, catalog, full-node; all of them when none is named. See
+cluster, saturation, ranges, replication, transport, catalog, full-node, targets, patterns, older; all of them when none is named. See
 docs/reference/performance.md for what each measures, how long it takes and how to read it. --quick
 takes a few minutes for all, with less of everything: good for trying, not for numbers to keep.
 """
@@ -19,7 +19,8 @@ from runner import results
 from runner.context import Context
 
 PARTS = ["erasure", "s3", "minio", "encryption", "tpch", "one-drive", "metadata", "million", "sharing", "selective", "paging",
-         "filtered", "wan", "fairness", "audit", "cluster", "saturation", "ranges", "replication", "transport", "catalog", "full-node"]
+         "filtered", "wan", "fairness", "audit", "cluster", "saturation", "ranges", "replication", "transport", "catalog", "full-node",
+         "targets", "patterns", "older"]
 
 
 def main():
@@ -35,8 +36,10 @@ def main():
     parser.add_argument("--segments", type=int, help="segments per drive of the part `full-node` (default: 74,500, as in 20 TB)")
     parser.add_argument("--rounds", type=int, help="repetitions, where a part has them")
     parser.add_argument("--sections", metavar="WORD,...", help="of the part `catalog`: commits, tables, share, compaction; "
-                        "of the part `minio`: one, four, one-tls, four-tls; of `encryption`: one, four; of `saturation`: cpu, link, lakeport, minio")
-    parser.add_argument("--old-binary", type=Path, help="an older lakeport, for the part `selective` to compare with")
+                        "of the part `minio`: one, four, one-tls, four-tls; of `encryption`: one, four; of `saturation`: cpu, link, lakeport, minio; "
+                        "of `targets`: disk, read, seek, idle, commits, columns, filter, tenants, read-tls, put; "
+                        "of `patterns`: spark-two-columns and the like; of `older`: get, listing")
+    parser.add_argument("--old-binary", type=Path, help="an older lakeport, for the parts `older` and `selective` to compare with")
     parser.add_argument("--label", help="appended to the names of the results")
     parser.add_argument("--quick", action="store_true")
     saturation = parser.add_argument_group("the part `saturation`")
@@ -45,10 +48,11 @@ def main():
     saturation.add_argument("--step-seconds", type=float, help="length of a step; twice that at 4 times the capacity (default: 10)")
     saturation.add_argument("--server-cores", type=int, default=1, help="cores that the four nodes share (default: %(default)s)")
     saturation.add_argument("--link-mbit", type=int, default=100, help="rate of the throttled link (default: %(default)s)")
-    saturation.add_argument("--set", action="append", default=[], metavar="NAME=VALUE",
-                            help="a runtime setting of Lakeport or, in capitals, an environment variable of the servers; repeatable")
     saturation.add_argument("--metrics", metavar="REGEX", help="print these metrics of Lakeport for each step")
-    saturation.add_argument("--server-log", type=Path, metavar="FILE", help="append the servers' logs to this file")
+    servers = parser.add_argument_group("the parts `saturation`, `targets` and `patterns`")
+    servers.add_argument("--set", action="append", default=[], metavar="NAME=VALUE",
+                         help="a runtime setting of Lakeport or, in capitals, an environment variable of a cluster's nodes; repeatable")
+    servers.add_argument("--server-log", type=Path, metavar="FILE", help="append the servers' logs to this file")
     options = parser.parse_args()
     if unknown := set(options.parts) - set(PARTS):
         parser.error(f"no such part: {', '.join(sorted(unknown))}")

@@ -9,7 +9,7 @@ from runner import peers, single_copy
 from runner.context import Context, median
 from runner.results import short, table
 
-SAYS = "PUT, and hot and cold GET, beside MinIO, SeaweedFS and Garage: one and four nodes, with and without TLS (about 15 minutes)"
+SAYS = "PUT, and hot and cold GET, beside MinIO, SeaweedFS and Garage: one and four nodes, with and without TLS (about 25 minutes)"
 KIB, MIB = 1 << 10, 1 << 20
 SETUPS = {"one": (1, False), "four": (4, False), "one-tls": (1, True), "four-tls": (4, True)}
 # Size, objects written in a round, objects that are read repeatedly, and clients.
@@ -91,7 +91,7 @@ def run(context: Context) -> dict[str, Any] | None:
     if reason := peers.unavailable():
         context.say(f"skipped: {reason}")
         return None
-    rounds, seconds = context.options.rounds or (1 if context.quick else 3), 0.5 if context.quick else 2
+    rounds, seconds = context.options.rounds or (1 if context.quick else 3), 0.5 if context.quick else 5
     results, texts = {}, []
     with peers.own_network():
         versions = single_copy.versions()
@@ -101,10 +101,12 @@ def run(context: Context) -> dict[str, Any] | None:
             with peers.both_stores(context, *SETUPS[setup]) as stores, more as others:
                 reports = measure(context, (*stores, *others), rounds, seconds)
             for peer in ["minio", *(other.name for other in others)]:
-                rows = results[setup if peer == "minio" else f"{setup}-{peer}"] = summary(reports, peer=peer)
+                # SeaweedFS does not flush uploads, so its PUTs do other work.
+                comparable = {row: sides for row, sides in reports.items() if peer != "seaweedfs" or not row.startswith("PUT")}
+                rows = results[setup if peer == "minio" else f"{setup}-{peer}"] = summary(comparable, peer=peer)
                 head = [setup, "Lakeport ops/s", peer, "ratio", "Lakeport CPU s/GB", peer, "ratio"]
                 texts.append(table(head, [[row["row"], *cells(row, peer=peer)] for row in rows]))
         found = limits(context, seconds)
     texts.append(table(["limits", "ops/s", "GB/s", "CPU s/GB"], [[name, *map(short, row.values())] for name, row in found.items()]))
-    texts.append(f"Medians of {rounds} rounds, beside {peers.minio_version()}.")
+    texts.append(f"Medians of {rounds} rounds, beside {peers.minio_version()}. In `four`, only Lakeport encrypts between nodes.")
     return {"minio": peers.minio_version(), "others": versions, "results": results, "limits": found, "markdown": "\n\n".join(texts)}

@@ -2,7 +2,6 @@
 
 import contextlib
 import http.client
-import json
 import os
 import re
 import shutil
@@ -128,19 +127,6 @@ def step(context: Context, store: peers.Store, switch: Switch, limit: Limit, sec
     return report
 
 
-def spread_leaders(context: Context, store: peers.Store) -> None:
-    """Gives each index group its preferred leader. A new cluster does so after 30 seconds, which would fall into a step."""
-    for _ in range(60):
-        groups = map(json.loads, store.cli(context, "admin", "cluster", "groups", "it", "--json").splitlines())
-        if not (misplaced := [row for row in groups if row["group"] != "control" and row.get("leader") != row["voters"][0]]):
-            return
-        for row in misplaced:
-            with contextlib.suppress(Fault):
-                store.cli(context, "admin", "cluster", "lead", "it", row["group"].removeprefix("index-"), str(row["voters"][0]))
-        time.sleep(0.5)
-    raise Fault(f"these groups did not get their preferred leaders: {misplaced}")
-
-
 @contextlib.contextmanager
 def cluster(context: Context, product: str, switch: Switch, cores: list[int]) -> Iterator[peers.Store]:
     """One product at 12+4, with the objects to download."""
@@ -148,16 +134,16 @@ def cluster(context: Context, product: str, switch: Switch, cores: list[int]) ->
     # Cached blocks would not cross the link, and MinIO has no such cache.
     store = peers.Store(product, context.home / product, [PORT] * NODES, None, hosts=switch.hosts,
                         wrappers=[enter + pin for enter in switch.enter], extra_env={"LAKEPORT_BLOCK_CACHE": "off"})
-    settings = dict(setting.split("=", 1) for setting in context.options.set)
-    store.extra_env |= {name: value for name, value in settings.items() if name.isupper()}
+    settings, env = context.overrides()
+    store.extra_env |= env
     try:
         store.start(context.options.binary.resolve() if product == "lakeport" else Path("minio"), store.home)
         store.wait_ready()
         if product == "lakeport":
             store.match_minio(context)
-            spread_leaders(context, store)
-            for name in settings.keys() - store.extra_env.keys():
-                store.cli(context, "admin", "config", "set", "it", name, settings[name])
+            store.spread_leaders(context)
+            for name, value in settings.items():
+                store.cli(context, "admin", "config", "set", "it", name, value)
         store.load(context, "bucket")
         store.load(context, "put", count=OBJECTS["keys"], clients=2, seconds=600, **OBJECTS)
         yield store
@@ -165,9 +151,7 @@ def cluster(context: Context, product: str, switch: Switch, cores: list[int]) ->
         for process in store.processes:
             process.kill()
             process.wait()
-        if context.options.server_log:
-            with open(context.options.server_log, "ab") as log:
-                log.write((store.home / "server.log").read_bytes())
+        context.keep_log(store.home / "server.log")
         shutil.rmtree(store.home)
 
 

@@ -6,8 +6,6 @@ import subprocess
 import sys
 from typing import Any
 
-import boto3
-from botocore.config import Config
 from runner import peers
 from runner.context import Context, Fault, median
 from runner.distant import distant
@@ -25,8 +23,7 @@ print(len(delta_sharing.load_as_pandas(sys.argv[1], **json.loads(sys.argv[2]))),
 
 def presigned(context: Context, store: peers.Store) -> list[str]:
     """Writes the table and a large object. Returns the URL of that, then those of the data files."""
-    s3 = boto3.client("s3", endpoint_url=store.url(), aws_access_key_id=peers.ROOT, aws_secret_access_key=peers.ROOT,
-                      region_name="us-east-1", verify=str(store.ca), config=Config(signature_version="s3v4"))
+    s3 = store.s3()
     write_table(s3, folder := context.home / store.name, N_FILES)
     s3.put_object(Bucket="sales", Key="large", Body=os.urandom(LARGE_BYTES))
     keys = ["large", *(f"t/{file.name}" for file in folder.glob("*.parquet"))]

@@ -198,6 +198,16 @@ class Context:
             lines = self.last_server.log.read_text(errors="replace").splitlines()
             print("the end of the server's log:", *lines[-15:], sep="\n  ", file=sys.stderr)
 
+    def keep_log(self, path: Path) -> None:
+        if self.options.server_log and path.exists():
+            with open(self.options.server_log, "ab") as log:
+                log.write(path.read_bytes())
+
+    def overrides(self) -> tuple[dict[str, str], dict[str, str]]:
+        """The runtime settings and the environment variables of --set."""
+        pairs = [setting.split("=", 1) for setting in self.options.set]
+        return {name: value for name, value in pairs if not name.isupper()}, {name: value for name, value in pairs if name.isupper()}
+
     def say(self, text):
         print(f"   {text}", flush=True)
 

@@ -2,6 +2,7 @@
 
 import contextlib
 import ctypes
+import json
 import os
 import secrets
 import shutil
@@ -13,6 +14,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+
+import boto3
+from botocore.config import Config
 
 from runner.context import Context, Fault, free_port
 
@@ -43,6 +47,14 @@ class Store:
     @property
     def address(self) -> str:
         return f"{self.host(0)}:{self.ports[0]}"
+
+    @property
+    def pids(self) -> list[int]:
+        return [process.pid for process in self.processes]
+
+    def s3(self) -> Any:
+        return boto3.client("s3", endpoint_url=self.url(), aws_access_key_id=ROOT, aws_secret_access_key=ROOT, region_name="us-east-1",
+                            verify=self.ca and str(self.ca), config=Config(signature_version="s3v4"))
 
     def url(self, node: int = 0) -> str:
         return f"{'https' if self.ca else 'http'}://{self.host(node)}:{self.ports[node]}"
@@ -78,7 +90,7 @@ class Store:
 
     def load(self, context: Context, operation: str, **options: Any) -> dict[str, Any]:
         tls = {"ca_file": self.ca} if self.ca else {}
-        return context.load(operation, self.address, [process.pid for process in self.processes], **tls, **options)
+        return context.load(operation, self.address, self.pids, **tls, **options)
 
     def cli(self, context: Context, *args: str) -> str:
         env = os.environ | {"XDG_CONFIG_HOME": str(self.home / "config")}
@@ -93,6 +105,18 @@ class Store:
         if len(self.ports) > 1:
             self.cli(context, "admin", "config", "set", "it", "storage.standard", "12+4")
             self.cli(context, "admin", "cluster", "expand", "it", "--apply", "--force")
+
+    def spread_leaders(self, context: Context) -> None:
+        """Gives each index group its preferred leader. A new cluster does so after 30 seconds, which would fall into a round."""
+        for _ in range(60):
+            groups = map(json.loads, self.cli(context, "admin", "cluster", "groups", "it", "--json").splitlines())
+            if not (misplaced := [row for row in groups if row["group"] != "control" and row.get("leader") != row["voters"][0]]):
+                return
+            for row in misplaced:
+                with contextlib.suppress(Fault):
+                    self.cli(context, "admin", "cluster", "lead", "it", row["group"].removeprefix("index-"), str(row["voters"][0]))
+            time.sleep(0.5)
+        raise Fault(f"these groups did not get their preferred leaders: {misplaced}")
 
     def cpu_seconds(self) -> float:
         stats = [Path(f"/proc/{process.pid}/stat").read_text().rsplit(")", 1)[1].split() for process in self.processes]
@@ -145,11 +169,12 @@ def make_certificates(folder: Path) -> Path:
 
 
 @contextlib.contextmanager
-def both_stores(context: Context, n_nodes: int, tls: bool) -> Iterator[tuple[Store, Store]]:
+def both_stores(context: Context, n_nodes: int, tls: bool, env: dict[str, str] | None = None) -> Iterator[tuple[Store, Store]]:
     """Lakeport, with the alias `it`, and MinIO: 2+2 on one node, 12+4 on four. Each has the bucket `bench`."""
     home = context.home / "peers"
     ca = make_certificates(home / "certs") if tls else None
     ours, theirs = (Store(name, home / name, [free_port() for _ in range(n_nodes)], ca) for name in ("lakeport", "minio"))
+    ours.extra_env = theirs.extra_env = env or {}
     try:
         ours.start(context.options.binary.resolve(), home / "certs")
         theirs.start(Path("minio"), home / "certs")
@@ -163,4 +188,5 @@ def both_stores(context: Context, n_nodes: int, tls: bool) -> Iterator[tuple[Sto
         for process in ours.processes + theirs.processes:
             process.kill()
             process.wait()
+        context.keep_log(ours.home / "server.log")
         shutil.rmtree(home)

@@ -1,4 +1,7 @@
-"""SeaweedFS and Garage on one node. Each keeps one copy, and flushes it before it responds."""
+"""SeaweedFS and Garage on one node. Each keeps one copy.
+
+Garage flushes it before it responds. SeaweedFS 4.18 does not flush S3 uploads, even after `fs.configure -fsync`.
+"""
 
 import contextlib
 import os
@@ -30,8 +33,8 @@ class Peer(Store):
         with open(self.home / "server.log", "ab") as log:
             self.processes.append(subprocess.Popen(command.split(), cwd=self.home, env=self.env, stdout=log, stderr=log))
 
-    def run(self, command: str, text: str = "") -> str:
-        return self.retry(lambda: subprocess.check_output(command.split(), env=self.env, input=text, text=True, stderr=subprocess.DEVNULL))
+    def run(self, command: str) -> str:
+        return self.retry(lambda: subprocess.check_output(command.split(), env=self.env, text=True, stderr=subprocess.DEVNULL))
 
     def retry(self, attempt: Callable[[], Any]) -> str:
         deadline = time.monotonic() + START_LIMIT_S
@@ -78,7 +81,6 @@ def stores(context: Context) -> Iterator[tuple[Store, ...]]:
         start_garage(garage)
         for peer in both:
             peer.create_bucket(context)
-        weed.run(f"weed shell -master={HOST}:9333", "fs.configure -apply -fsync -locationPrefix=/buckets/\n")
         yield both
     finally:
         for peer in both:

@@ -26,7 +26,6 @@ import delta_sharing
 from harness import duck
 from pyspark.sql import SparkSession
 from runner import peers
-
 from sharing import sales
 
 BUFFER_BYTES = 32 << 10

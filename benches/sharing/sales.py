@@ -6,7 +6,6 @@ from typing import Any
 
 import duckdb
 import pyarrow.parquet as pq
-
 from sharing import tables
 
 TYPES = {"id": "long", "day": "integer", "customer": "string", "note": "string", "amount": "double", "product": "long"}
@@ -32,6 +31,9 @@ def metadata() -> dict[str, Any]:
     return tables.metadata() | {"schemaString": json.dumps(SCHEMA), "partitionColumns": []}
 
 
-def first_commit(names: list[str], size: int) -> bytes:
-    files = [{"add": {"path": name, "size": size, "partitionValues": {}, "modificationTime": 1, "dataChange": True}} for name in names]
-    return tables.commit([{"protocol": tables.PROTOCOL}, {"metaData": metadata()}, *files])
+def commit(added: dict[str, int], removed: list[str]) -> bytes:
+    """Adds files of these sizes. A commit that removes none creates the table."""
+    head: list[dict[str, Any]] = [{"remove": {"path": name, "dataChange": True}} for name in removed]
+    files = [{"add": {"path": name, "size": size, "partitionValues": {}, "modificationTime": 1, "dataChange": True}}
+             for name, size in added.items()]
+    return tables.commit([*(head or [{"protocol": tables.PROTOCOL}, {"metaData": metadata()}]), *files])

@@ -1,0 +1,64 @@
+"""Small requests and a full listing, beside an older binary on the same machine."""
+
+import contextlib
+import shutil
+from collections.abc import Iterator
+from functools import partial
+from typing import Any
+
+from runner import results, usage
+from runner.context import Context, Server
+from targets import sections
+from targets.figures import Figure, Report, alternate, compare, round_seconds
+
+from parts.selective import Shared, delta_table
+
+SAYS = "hot GETs of 4 KiB and a shared table's full listing, beside --old-binary (about 90 seconds)"
+SIDES = "new", "old"
+OBJECTS = {"size": 4 << 10, "keys": 400, "clients": 32}
+FILES = 200_000
+
+
+@contextlib.contextmanager
+def start(context: Context) -> Iterator[list[Server]]:
+    servers = [Server(context.options.binary, context.home / "new"), Server(context.options.old_binary, context.home / "old")]
+    with contextlib.ExitStack() as stack:
+        for server in servers:
+            stack.callback(shutil.rmtree, server.home)
+            stack.callback(server.stop)
+            server.start()
+        yield servers
+
+
+def get(context: Context, servers: list[Server]) -> Iterator[Figure]:
+    seconds = round_seconds(context)
+    loads = [partial(context.load, address=server.address, pids=[server.process.pid], **OBJECTS) for server in servers]
+    for load in loads:
+        load("bucket")
+        load("put", count=OBJECTS["keys"], seconds=600)
+        load("verify", seconds=600)
+    rounds = alternate(context, *(partial(load, "get", seconds=seconds, warmup_seconds=seconds / 10) for load in loads))
+    yield from compare("GET/s", SIDES, rounds, lambda of: of["operations_per_second"], raw=rounds)
+    yield from compare("CPU µs per GET", SIDES, rounds, lambda of: of["server_cpu_us_per_operation"])
+
+
+def listing(context: Context, servers: list[Server]) -> Iterator[Figure]:
+    n_files = 2_000 if context.quick else FILES
+    tables = [delta_table(context, server, n_files)[0] for server in servers]
+
+    def side(server: Server, table: Shared, seconds: float) -> Report:
+        return usage.repeat(seconds, partial(usage.during, [server.process.pid], partial(table.query, n_files, {})))
+
+    sides = [partial(side, server, table) for server, table in zip(servers, tables, strict=True)]
+    yield from compare("first listing, files/s", SIDES, [[once(0) for once in sides]], lambda of: n_files / of["seconds"])
+    rounds = alternate(context, *(partial(once, round_seconds(context)) for once in sides))
+    yield from compare("files/s", SIDES, rounds, lambda of: n_files * of["runs"] / of["seconds"], raw=rounds)
+    yield from compare("CPU µs per file", SIDES, rounds, lambda of: 1e6 * of["server_cpu_seconds"] / n_files / of["runs"])
+    yield Figure("cores of the load generator", [usage.cores(new, "client") for new, _ in rounds])
+
+
+def run(context: Context) -> dict[str, Any] | None:
+    if not context.options.old_binary:
+        context.say("skipped: it needs --old-binary")
+        return None
+    return sections.run(context, {"get": (start, get), "listing": (start, listing)}) | {"old": results.version(context.options.old_binary)}

@@ -1,0 +1,131 @@
+"""Reads of a shared table from the drives of four nodes, beside the same files in MinIO."""
+
+import json
+import random
+import shutil
+import ssl
+import subprocess
+import urllib.request
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from urllib.parse import parse_qs, urlsplit
+
+from runner import peers, usage
+from runner.context import Context, Fault
+from runner.download import File
+from sharing import sales
+
+from targets.cluster import LIMIT_S, SIDES, Stores, gb_per_second, idle_cores, net_cpu_per_gb
+from targets.figures import Figure, Report, alternate, compare, round_seconds
+
+MIB = 1 << 20
+FILES, READERS = 16, 4
+SEEKS_PER_FILE, SEEK_BYTES = 8, 64 << 10
+# A client that decodes before it disconnects lets the server fill the socket's buffers.
+SEEK_PAUSE_S = 0.05
+
+
+def source(context: Context) -> Path:
+    if not (path := context.home / "large.parquet").exists():
+        sales.write_large_file(path)
+    return path
+
+
+def upload(context: Context, store: peers.Store, name: str, n_files: int) -> list[File]:
+    """A new table. Lakeport shares it and names each file's node; MinIO's presigned URLs go to its nodes in turn."""
+    s3, path, names = store.s3(), source(context), [f"{n}.parquet" for n in range(n_files)]
+    tls = ssl.create_default_context(cafile=store.ca) if store.ca else None
+
+    def presigned(operation: str) -> list[str]:
+        return [s3.generate_presigned_url(operation, {"Bucket": "bench", "Key": f"{name}/{file}"}) for file in names]
+
+    curl = ["curl", "-sSf", "--noproxy", "*", *(["--cacert", str(store.ca)] if store.ca else []), "--upload-file", str(path)]
+    with ThreadPoolExecutor(READERS) as pool:
+        list(pool.map(lambda url: subprocess.run([*curl, url], check=True, timeout=LIMIT_S), presigned("put_object")))
+    if store.name == "minio":
+        return [File(url, (peers.HOST, store.ports[n % len(store.ports)]), tls) for n, url in enumerate(presigned("get_object"))]
+    s3.put_object(Bucket="bench", Key=f"{name}/_delta_log/{0:020}.json", Body=sales.commit(dict.fromkeys(names, path.stat().st_size), []))
+    store.cli(context, "share", "create", f"it/{name}", "s", f"t:delta:bench:{name}")
+    token = json.loads(store.cli(context, "share", "token", "create", f"it/{name}", "--json"))["profile"]["bearerToken"]
+    query = urllib.request.Request(f"{store.url()}/_delta-sharing/v1/shares/{name}/schemas/s/tables/t/query", b"{}",
+                                   {"Authorization": f"Bearer {token}"})
+    with urllib.request.urlopen(query, timeout=LIMIT_S, context=tls) as response:
+        urls = [line["file"]["url"] for line in map(json.loads, response) if "file" in line]
+    if len(urls) != n_files:
+        raise Fault(f"the share lists {len(urls)} of {n_files} files")
+    return [File(url, (peers.HOST, store.ports[int(parse_qs(urlsplit(url).query)["lp_holder"][0]) - 1]), tls) for url in urls]
+
+
+def cold_pass(store: peers.Store, files: list[File], read: Callable[[File], Report] = File.discard) -> Report:
+    """Drops the page cache, and then measures one read of each file."""
+    store.drop_page_cache()
+    with ThreadPoolExecutor(READERS) as pool:
+        return usage.during(store.pids, lambda: usage.total(pool.map(read, files)))
+
+
+def between_nodes(report: Report) -> float:
+    """All traffic in the namespace that clients did not receive, so also heartbeats and TCP's headers."""
+    return (report["loopback_bytes"] - report["received_bytes"]) / report["bytes"]
+
+
+def read(context: Context, stores: Stores) -> Iterator[Figure]:
+    files = {store.name: upload(context, store, "read", 2 if context.quick else FILES) for store in stores}
+    ours, base = stores[0], idle_cores(context, stores)
+
+    def passes(store: peers.Store, seconds: float) -> Report:
+        return usage.repeat(seconds, partial(cold_pass, store, files[store.name])) | {"idle_cores": base[store.name]}
+
+    theirs, first, after = passes(stores[1], 0), passes(ours, 0), usage.settle(ours.pids)
+    yield from compare("first read, GB/s", SIDES, [[first, theirs]], gb_per_second, raw=[first, theirs])
+    yield Figure("seconds until the nodes are quiet after it", [after["seconds"]], raw=after)
+    first = first | {name: first[name] + value for name, value in after.items()}
+    yield from compare("first read and the work after it, CPU s/GB net of idle", SIDES, [[first, theirs]], net_cpu_per_gb)
+    second = passes(ours, 0)
+    yield Figure("second read, bytes between nodes ÷ bytes served", [between_nodes(second)], at_most=0.05, raw=second)
+    usage.settle(ours.pids)
+    rounds = alternate(context, *(partial(passes, store, round_seconds(context)) for store in stores))
+    for store in stores:
+        for file in files[store.name][::READERS]:
+            file.verify(source(context).read_bytes())
+    yield from compare("GB/s", SIDES, rounds, gb_per_second, at_least=1.5, raw=rounds)
+    yield from compare("CPU s/GB net of idle", SIDES, rounds, net_cpu_per_gb, at_most=0.5)
+    for side, reports in zip(SIDES, zip(*rounds, strict=True), strict=True):
+        yield Figure(f"bytes between nodes ÷ bytes served, {side}", [between_nodes(of) for of in reports])
+        yield Figure(f"drive bytes ÷ bytes served, {side}", [of["drive_read_bytes"] / of["bytes"] for of in reports])
+        yield Figure(f"cores of the nodes, {side}", [usage.cores(of) for of in reports])
+        yield Figure(f"cores of the load generator, {side}", [usage.cores(of, "client") for of in reports])
+
+
+def disk(context: Context, _: object) -> Iterator[Figure]:
+    """The limit of any cold read."""
+    (folder := context.home / "disk").mkdir()
+    report = context.load("disk-read", "none:0", [], directory=folder, size=4 * MIB, clients=READERS, seconds=round_seconds(context))
+    shutil.rmtree(folder)
+    yield Figure("direct reads of 4 MiB without a server, GB/s", [report["gb_per_second"]], raw=report)
+
+
+def seek(context: Context, stores: Stores) -> Iterator[Figure]:
+    """Asks up to the end of a file and disconnects, as Spark does. This is a count, so it has no rounds."""
+    ours, size, offsets = stores[0], source(context).stat().st_size, random.Random(1)
+    files = upload(context, ours, "seek", 1 if context.quick else 4)
+
+    def seeks(pause_s: float) -> None:
+        for file in files * SEEKS_PER_FILE:
+            file.discard(f"bytes={offsets.randrange(size - SEEK_BYTES)}-{size - 1}", SEEK_BYTES, pause_s)
+        usage.settle(ours.pids)
+
+    def mib_per_seek(pause_s: float) -> list[float]:
+        usage.settle(ours.pids)
+        ours.drop_page_cache()
+        per_seek = usage.during(ours.pids, partial(seeks, pause_s))["drive_read_bytes"] / len(files) / SEEKS_PER_FILE
+        if per_seek < SEEK_BYTES:
+            raise Fault("the kernel did not count the reads: --work must name a folder on a disk")
+        return [per_seek / MIB]
+
+    for state in "new files", "files that were read whole":
+        # The bound is two cells.
+        yield Figure(f"MiB from drives for 64 KiB, {state}", mib_per_seek(0), at_most=2)
+        yield Figure(f"the same if the client disconnects {SEEK_PAUSE_S} s later, {state}", mib_per_seek(SEEK_PAUSE_S))
+        cold_pass(ours, files)
