@@ -156,11 +156,6 @@ impl World {
     }
 
     /// The bucket of the tables, for objects: their logs are in a store of their own.
-    pub(crate) async fn bucket(&self) -> BucketHandle {
-        let name = BucketName::new("lake").unwrap();
-        self.engine.bucket(&name).await.unwrap()
-    }
-
     async fn create_bucket(&self) -> BucketHandle {
         let bucket = CreateBucket {
             name: BucketName::new("lake").unwrap(),
