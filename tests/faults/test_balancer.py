@@ -12,6 +12,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pyarrow as pa
 import pytest
+from pyiceberg.catalog.rest import RestCatalog
+from harness.gauges import metric
 from harness.balancer import Balancer
 from botocore.exceptions import BotoCoreError, ClientError
 from harness.cluster import Cluster
@@ -229,6 +231,38 @@ def test_files_come_from_their_holders(balancer, cluster):
         assert len(fetch(url)) == size
         grown = [tuple(now - was for now, was in zip(sent_bytes(node), then)) for node, then in zip(cluster.nodes, before)]
         assert grown == [(size if n == place else 0, 0) for n in range(1, 4)], (place, grown)
+
+
+@pytest.mark.parametrize("options", [(), ("--columns", "text"), ("--row-filter", "text > '4'")], ids=["plain", "columns", "filter"])
+def test_iceberg_clients_read_each_file_from_one_node(balancer, cluster, options):
+    node, share = cluster.nodes[0], f"iceberg{balancer.port}"
+    node.cli("table", "share", "create", f"it/{share}", "s", f"t:delta:{BUCKET}:few", *options)
+    for asked in cluster.nodes:
+        files_behind(cluster, balancer, asked)
+
+    def counters(name):
+        return [metric(one, name) for one in cluster.nodes]
+
+    def read_files():
+        """As a new recipient. Returns the node that sent each file, by its content."""
+        profile = node.cli_json("table", "share", "token", "create", f"it/{share}")[0]["profile"]
+        table = RestCatalog("c", uri=profile["icebergEndpoint"], warehouse=share, token=profile["bearerToken"]).load_table("s.t")
+        senders, sent = {}, 'lakeport_s3_bytes_total{direction="out"}'
+        for task in list(table.scan().plan_files()):
+            before = counters(sent)
+            content = table.io.new_input(task.file.file_path).open().read()
+            [senders[hash(content)]] = [n for n, now in enumerate(counters(sent)) if now > before[n]]
+        return senders
+
+    def is_local():
+        hits, misses = (f'lakeport_local_copy_read_bytes_total{{result="{result}"}}' for result in ("hit", "miss"))
+        before = counters(hits), counters(misses)
+        assert read_files() == first
+        return counters(hits) != before[0] and counters(misses) == before[1]
+
+    first = read_files()
+    assert len(first) == N_FILES and len(set(first.values())) > 1
+    wait_for(is_local, "all files come from local copies", 20)
 
 
 def test_a_node_dies_and_returns(balancer, cluster):

@@ -206,14 +206,18 @@ fn haproxy(front: &Front<'_>, nodes: &[Node]) -> String {
         format!("    server node{id} {host}:{port} {more}{tls}")
     };
     let upload = |node: &Node| server(node, &format!("tcp-ut 20s track nodes/node{}", node.id));
+    // The id fixes a node's place on the hash ring when others are added or removed.
+    let file =
+        |node: &Node| server(node, &format!("id {0} tcp-ut 2s track nodes/node{0}", node.id));
     let (plain, secure) = front.listens();
     let plain = plain.map(|address| format!("    bind {address}"));
     let secure =
         secure.map(|(address, file)| format!("    bind {address} ssl crt {file} alpn h2,http/1.1"));
     let listen: Vec<_> = plain.into_iter().chain(secure).collect();
-    let placeholders: [(&str, &str); 5] = [
+    let placeholders: [(&str, &str); 6] = [
         ("LISTEN", &listen.join("\n")),
         ("SERVERS", &lines(nodes, |node| server(node, "tcp-ut 2s"))),
+        ("FILES", &lines(nodes, file)),
         ("UPLOADS", &lines(nodes, upload)),
         ("TLS", if is_secure { HAPROXY_TLS } else { "" }),
         ("AUTHORITIES", front.authorities.unwrap_or("@system-ca")),
@@ -251,10 +255,11 @@ fn nginx(front: &Front<'_>, nodes: &[Node]) -> String {
     let listen: Vec<_> = plain.into_iter().chain(secure).collect();
     let tls_name = nodes.iter().find_map(|node| node.tls_name.as_deref());
     let system = "/etc/ssl/certs/ca-certificates.crt";
-    let placeholders: [(&str, &str); 9] = [
+    let placeholders: [(&str, &str); 10] = [
         ("LISTEN", &listen.join("\n")),
         ("SERVERS", &lines(nodes, first)),
         ("BACKUPS", &lines(nodes, backup)),
+        ("FILES", &lines(nodes, |node| server(node, "max_fails=0 weight=10"))),
         ("HOLDERS", &lines(nodes, holder)),
         ("UPSTREAMS", &lines(nodes, upstream)),
         ("SCHEME", tls_name.map_or("http", |_| "https")),
