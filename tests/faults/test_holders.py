@@ -1,4 +1,4 @@
-"""URLs of shared files name a node that has the file on its own drives, in either mode."""
+"""URLs of shared files are spread over the nodes, in the same way by every query."""
 
 import json
 import re
@@ -9,15 +9,18 @@ from urllib.parse import urlsplit
 import delta_sharing
 import pyarrow as pa
 import pytest
+import requests
 from harness.cluster import Cluster
 from harness.content import body_of
 from deltalake import write_deltalake
+from harness.delta_fixture import put_vector
+from harness.share_views import FORMATS, Log, Shared, field, urls_in
 from harness.store import wait_for
 
 BUCKET, SHARE = "held", "it/held"
 N_FILES, ROWS = 12, 300
-# A file of one cell lies whole on one node; one below the first bound would lie in its record.
-ONE_CELL = range((16 << 10) + 1, (28 << 10) + 1)
+# So many that a node gets none of them once in ten million runs.
+N_SPREAD = 64
 
 
 @pytest.fixture(scope="module")
@@ -53,49 +56,67 @@ def files(cluster, node, table):
     return [(file["url"], file["size"], holder(file["url"])) for file in found]
 
 
-def read_bytes(node):
-    """Of shards that this node has read: from its own drives, and from those of others."""
-    metrics = node.get("/_lakeport/metrics")[1]
-    found = dict(re.findall(r'^lakeport_shard_read_bytes_total\{from="(\w+)"\} (\d+)', metrics, re.M))
-    return int(found.get("node", 0)), int(found.get("peer", 0))
-
-
 def fetch(url, node):
-    """A file from any node, as through a balancer: the host is the one that was signed. What was read for it where."""
+    """A file from any node, as through a balancer: the host is the one that was signed."""
     there = urlsplit(url)._replace(netloc=urlsplit(node.endpoint).netloc).geturl()
-    before = read_bytes(node)
-    data = urllib.request.urlopen(urllib.request.Request(there, headers={"Host": urlsplit(url).netloc}), timeout=60).read()
-    own, others = (now - was for now, was in zip(read_bytes(node), before))
-    return len(data), own, others
+    return urllib.request.urlopen(urllib.request.Request(there, headers={"Host": urlsplit(url).netloc}), timeout=60).read()
 
 
-@pytest.mark.ci
-def test_every_url_names_a_holder(cluster):
-    """The holder reads the file from its own drives and any other node from the holder's, which the metric tells."""
-    def wait_read(url, size, node, is_right, what):
-        """A read that waits 10 ms for its drive takes parity from elsewhere, so on a busy machine one read proves nothing."""
-        def reads_right():
-            length, own, others = fetch(url, node)
-            assert length == size
-            return is_right(own, others)
-        wait_for(reads_right, f"{what}: {url}", 180)
-
-    holders = set()
-    for url, size, holder in files(cluster, cluster.nodes[-1], "small"):
-        assert size in ONE_CELL, size
-        holders.add(holder.port)
-        wait_read(url, size, holder, lambda own, others: own >= size and others == 0, "the holder reads only its own drives")
-        other = next(node for node in cluster.nodes if node is not holder)
-        wait_read(url, size, other, lambda own, others: own == 0 and others >= size, "another node reads only from peers")
-    assert len(holders) > 1
-    [(url, size, holder)] = files(cluster, cluster.nodes[0], "large")
-    wait_read(url, size, holder, lambda own, _: own >= size // 4, "the holder has its part of a large file")
+@pytest.fixture(scope="module")
+def log(cluster):
+    """Version 0 adds files, version 1 has change files, and version 2 gives each file a deletion vector."""
+    log = Log(cluster.nodes[0].s3(), BUCKET, ["deletionVectors"], {"delta.enableDeletionVectors": "true"})
+    rows = pa.table({"tenant": ["a", "b"] * 5, "id": range(10)})
+    added = [log.file(rows, day="x") | {"stats": '{"numRecords":10}'} for _ in range(N_SPREAD)]
+    fields = [field("tenant", "string"), field("id", "long"), field("day", "string")]
+    log.commit(log.metadata(fields, ["day"]), *({"add": file} for file in added))
+    changes = rows.append_column("_change_type", pa.array(["insert"] * 10))
+    log.commit(*({"cdc": log.file(changes, day="x") | {"dataChange": False}} for _ in added))
+    log.commit(*({"remove": file} for file in added),
+               *({"add": file | {"deletionVector": put_vector(log.s3, BUCKET, log.prefix, [2])}} for file in added))
+    return log
 
 
-def test_all_nodes_name_the_same_holder(cluster):
-    named = [{urlsplit(url).path: holder.port for url, _, holder in files(cluster, node, table)}
-             for table in ("small", "large") for node in cluster.nodes]
-    assert all(names == named[0] for names in named[:4]) and all(names == named[4] for names in named[4:]), named
+def share(cluster, folder, source, *options):
+    return Shared(lambda *args: cluster.nodes[0].cli(*args).stdout, folder, source, *options)
+
+
+def holders(shared, node, tail, body):
+    """The number of the node that each URL of a response names, by its path."""
+    url = f"{node.endpoint}/_delta-sharing/v1/shares/{shared.name}/schemas/s/tables/t/{tail}"
+    headers = shared.headers | {"delta-sharing-capabilities": FORMATS[1]}
+    response = requests.request("GET" if body is None else "POST", url, json=body, headers=headers, timeout=120)
+    assert response.ok, response.text
+    urls = [url for line in response.text.splitlines() for url in urls_in(json.loads(line))]
+    return {urlsplit(url).path: int(re.search(r"lp_holder=(\d+)", url)[1]) for url in urls}
+
+
+@pytest.mark.parametrize("options", [
+    (), ("--columns", "id"), ("--partition-filter", "day = 'x'"), pytest.param(("--row-filter", "tenant = 'a'"), marks=pytest.mark.ci),
+], ids=["plain", "columns", "partitions", "rows"])
+def test_all_nodes_spread_a_table_like_its_source_files(cluster, log, tmp_path, options):
+    plain, shared = (share(cluster, tmp_path, log.source, "--history", *more) for more in ((), options))
+    for request in ("query", {"version": 0}), ("changes?startingVersion=1&endingVersion=1", None), ("query", {}):
+        first, *others = (holders(shared, node, *request) for node in cluster.nodes)
+        assert all(other == first for other in others)
+        sources = holders(plain, cluster.nodes[0], *request)
+        # Copies have their deletion vectors applied.
+        expected = [node for path, node in sources.items() if len(first) == len(sources) or path.endswith(".parquet")]
+        assert sorted(first.values()) == sorted(expected) and set(expected) == {1, 2, 3, 4}
+
+
+def test_only_the_files_of_a_lost_node_move_and_they_return_with_it(cluster, log, tmp_path):
+    shared, asked, lost = share(cluster, tmp_path, log.source, "--row-filter", "tenant = 'a'"), cluster.nodes[0], cluster.nodes[3]
+    before = holders(shared, asked, "query", {})
+    contents = {file["url"]: fetch(file["url"], lost) for file in shared.files() if "lp_holder=4" in file["url"]}
+    assert lost.terminate(60) == 0
+    try:
+        assert contents and all(fetch(url, asked) == content for url, content in contents.items())
+        wait_for(lambda: 4 not in holders(shared, asked, "query", {}).values(), "no URL names the lost node")
+        assert all(before[path] in (node, 4) for path, node in holders(shared, asked, "query", {}).items())
+    finally:
+        lost.start()
+    wait_for(lambda: holders(shared, asked, "query", {}) == before, "its files name it again")
 
 
 def test_direct_urls_lead_to_the_holder(cluster, tmp_path):
