@@ -23,6 +23,7 @@ from load.backup_client import Backups, drill
 from load.catalog import Catalog
 from load.clients import Clients, Load
 from load.copies import Copies
+from load.downloads import Downloads
 from load.expiry import Expiry
 from load.objects import BUCKETS
 from load.operator import Operator
@@ -70,6 +71,7 @@ class Run:
         self.tokens, self.catalog = (kind(self.clients, self.history, args.seed, self.tables) for kind in (Tokens, Catalog))
         self.copies = Copies(self.archive, args.seed)
         self.backups = Backups(self.clients, self.history, home) if scenario.backups else None
+        self.downloads = Downloads(self.clients, self.history, args.seed) if scenario.local_copies else None
         # Drives can be taken out only where they are disks.
         self.operator = None if args.loopback else Operator(self.cluster, self.clients, self.history, args.seed, scenario.drains_s)
         self.expiry = Expiry(self.clients, args.seed) if getattr(args, "encrypt", False) else None
@@ -106,6 +108,8 @@ class Run:
             self.clients.s3["n1"].create_bucket(Bucket=bucket)
         self.copies.prepare()
         self.tables.prepare()
+        if self.downloads:
+            self.downloads.prepare()
         self.begin()
         for part in (self.registers, self.archive, self.copies):
             part.start(self.load, self.pause + self.schedule.scenario.objects_rest_s)
@@ -117,6 +121,8 @@ class Run:
             self.load.start("expiry", self.expiry.step, pause=0.5)
         if self.backups:
             self.backups.start(self.load)
+        if self.downloads:
+            self.downloads.start(self.load, self.pause)
         self.load.start("init", self.supervise, pause=1)
 
     def begin(self):
@@ -156,12 +162,14 @@ class Run:
         # What is on its way looks like something to be healed.
         wait_for(lambda: not any(node.sum_of("lakeport_positions_moving") for node in self.cluster.nodes), "nothing moves", STILL_WITHIN_S)
         self.settle()
-        if self.expiry:
-            self.findings += self.expiry.findings()
+        found = list(self.expiry.findings()) if self.expiry else []
+        if self.downloads:
+            found += [{"check": "local_copies", "text": text, "shown": []} for text in self.downloads.problems()]
         self.prove(SHELVES)
         self.heal()
         self.heal(again=True)
         self.judge()
+        self.findings += found
         if not self.findings:
             # Who has all its shards can do without some.
             names = self.archive.names(SHELVES) + self.registers.names

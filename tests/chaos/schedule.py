@@ -66,6 +66,8 @@ class Scenario:
     # Whether backups are made throughout the run, and whether it ends with a restore.
     backups: bool = False
     restore: bool = False
+    # Whether recipients download large shared files, whose local copies are damaged throughout the run.
+    local_copies: bool = False
     # Runtime settings of the store.
     settings: dict = field(default_factory=dict)
 

@@ -16,6 +16,8 @@ ALLOWED = {
     # An earlier attempt without an answer was carried out.
     "share": {409},
     "backup": {409},
+    # The file was overwritten after its URL was issued.
+    "download_replaced": {412},
     "revoke": {404},
     # Its time was over before it was made.
     "create_short_token": {400},

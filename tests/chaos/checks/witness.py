@@ -7,7 +7,7 @@ Operation = dict[str, Any]
 
 LEADS = "lakeport_raft_is_leader"
 MUST_BE_ZERO = (LEADS, "lakeport_shard_read_bytes_total", "lakeport_heal_objects_total", "lakeport_moved_bytes_total",
-                "lakeport_sharing_rewrites_total", "lakeport_lifecycle_expired_total")
+                "lakeport_sharing_rewrites_total", "lakeport_lifecycle_expired_total", "lakeport_local_copy_written_bytes_total")
 
 
 def check(history: list[Operation]) -> Iterator[tuple[str, list[Operation]]]:
