@@ -32,8 +32,8 @@ mod retry;
 
 pub use conversions::{ColumnForm, Conversions};
 pub use data_file::{
-    FileStats, FileWriter, Partition, PartitionedWriter, WriteError, WriteSpec, WrittenFile,
-    annotated_schema,
+    ColumnSource, FileStats, FileWriter, Part, Partition, PartitionedWriter, Splice, SpliceCheck,
+    WriteError, WriteSpec, WrittenFile, annotated_schema,
 };
 pub use delta_as_iceberg::{
     AddedManifests, ConvertedFiles, ConvertedTable, CopiedTable, CopyLayout, NameOfFile,

@@ -1,6 +1,7 @@
 //! Decides whether some columns of a file can be copied into a new one without decoding them.
 
 use super::spec::WriteSpec;
+use super::splice::is_consistent;
 use parquet::basic::{ColumnOrder, Encoding};
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData};
 use parquet::file::statistics::Statistics;
@@ -17,13 +18,16 @@ impl Chunks {
     /// `roots` are the positions in the source of the columns of `target`, and have the same types. `None` if they must be
     /// encoded again: to follow the specification, to get statistics, or because not every client reads their encoding.
     pub(crate) fn of(
-        source: &ParquetMetaData,
+        (source, footer_start): (&ParquetMetaData, u64),
         roots: &[usize],
         target: &SchemaDescriptor,
         spec: &WriteSpec,
     ) -> Option<Self> {
         let (file, codec) = (source.file_metadata(), discriminant(&spec.codec_alone()?));
-        if roots.len() != target.num_columns() || file.num_rows() <= 0 || !are_disjoint(source) {
+        if roots.len() != target.num_columns()
+            || !is_consistent(source, footer_start)
+            || !are_in_order(source)
+        {
             return None;
         }
         let stored = file.schema_descr();
@@ -61,8 +65,7 @@ impl Chunks {
     }
 }
 
-/// A wrong offset or length must not copy bytes of another column.
-fn are_disjoint(source: &ParquetMetaData) -> bool {
+fn are_in_order(source: &ParquetMetaData) -> bool {
     let mut chunks = source.row_groups().iter().flat_map(|group| group.columns());
     let end = chunks.try_fold(MAGIC_BYTES, |end, chunk| {
         let start = chunk.dictionary_page_offset().unwrap_or(chunk.data_page_offset());
@@ -70,6 +73,19 @@ fn are_disjoint(source: &ParquetMetaData) -> bool {
         (end <= start && own.contains(&chunk.data_page_offset())).then_some(own.end)
     });
     end.is_some()
+}
+
+/// Whether every client can decode it.
+pub(super) fn has_common_encodings(chunk: &ColumnChunkMetaData) -> bool {
+    #[allow(
+        deprecated,
+        reason = "parquet-mr names BIT_PACKED for levels that a flat column does not have"
+    )]
+    let is_common = |encoding| {
+        use Encoding::{BIT_PACKED, PLAIN, PLAIN_DICTIONARY, RLE, RLE_DICTIONARY};
+        matches!(encoding, PLAIN | PLAIN_DICTIONARY | RLE | RLE_DICTIONARY | BIT_PACKED)
+    };
+    chunk.encodings().all(is_common)
 }
 
 fn describe(
@@ -80,17 +96,9 @@ fn describe(
     let layout = |c: &ColumnDescPtr| {
         (c.physical_type(), c.type_length().max(0), c.max_def_level(), c.max_rep_level())
     };
-    #[allow(
-        deprecated,
-        reason = "parquet-mr names BIT_PACKED for levels that a flat column does not have"
-    )]
-    let is_common = |encoding| {
-        use Encoding::{BIT_PACKED, PLAIN, PLAIN_DICTIONARY, RLE, RLE_DICTIONARY};
-        matches!(encoding, PLAIN | PLAIN_DICTIONARY | RLE | RLE_DICTIONARY | BIT_PACKED)
-    };
     if target.path().parts().len() > 1
         || layout(&chunk.column_descr_ptr()) != layout(target)
-        || !chunk.encodings().all(is_common)
+        || !has_common_encodings(chunk)
     {
         return None;
     }

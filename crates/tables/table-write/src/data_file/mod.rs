@@ -12,6 +12,7 @@ mod metrics;
 mod partition;
 mod properties;
 mod spec;
+mod splice;
 mod stats;
 pub(crate) mod surplus;
 #[cfg(test)]
@@ -29,6 +30,7 @@ pub(crate) use partition::partition_folder;
 pub(crate) use properties::spark_size;
 pub(crate) use spec::ROW_GROUP_BYTES;
 pub use spec::WriteSpec;
+pub use splice::{ColumnSource, Part, Splice, SpliceCheck};
 pub use stats::FileStats;
 pub(crate) use transform::Transform;
 pub use writer::{FileWriter, PartitionedWriter, WrittenFile};

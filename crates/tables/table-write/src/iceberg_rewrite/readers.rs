@@ -9,17 +9,21 @@ use super::scan::{EachBatch, RowFilter, Scan};
 use super::survey::{Oldest, Survey, SurveyedFile};
 use super::target::{Target, find_field, unsupported};
 use super::values::of_partition;
-use crate::data_file::{Chunks, FileStats, FileWriter, WriteSpec, surplus};
+use crate::data_file::{
+    Chunks, ColumnSource, FileStats, FileWriter, Splice, SpliceCheck, WriteSpec, surplus,
+};
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::{DataType, Fields, Schema};
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::{
     Calendar, DeleteIndex, Files, IcebergFacts, IcebergOrigin, KeyColumns, NAME_MAPPING,
-    NameMapping, ParquetFile, is_int96, read_as_micros,
+    NameMapping, ParquetFile, Windows, is_int96, read_as_micros,
 };
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::arrow::{ArrowSchemaConverter, parquet_to_arrow_schema};
+use parquet::file::metadata::ParquetMetaData;
+use parquet::file::reader::ChunkReader;
 use parquet::schema::types::SchemaDescriptor;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
@@ -42,17 +46,27 @@ pub struct ParquetReader<'a> {
     files: &'a Files,
     file: &'a StoredFile,
     metadata: ArrowReaderMetadata,
+    footer_start: u64,
 }
 
 impl<'a> ParquetReader<'a> {
     /// Reads the footer.
     pub fn open(files: &'a Files, file: &'a StoredFile) -> Result<Self, Error> {
         let parquet = files.parquet_in(&file.uri(files), file.size, FOOTER)?;
+        let tail = parquet.get_bytes(file.size.saturating_sub(8), 4);
         let metadata = read_footer(&parquet)?;
+        let tail = tail.map_err(|error| parquet.explain(&error))?;
+        let footer_bytes = u32::from_le_bytes(std::array::from_fn(|at| tail[at]));
+        let footer_start = file.size.saturating_sub(8 + u64::from(footer_bytes));
         let leaves = metadata.parquet_schema().columns().iter();
         let are_int96: Vec<bool> = leaves.map(|leaf| is_int96(leaf)).collect();
         let metadata = read_as_micros(metadata, reader_options(), &are_int96);
-        Ok(Self { metadata: metadata.map_err(|error| parquet.explain(&error))?, files, file })
+        Ok(Self {
+            metadata: metadata.map_err(|error| parquet.explain(&error))?,
+            files,
+            file,
+            footer_start,
+        })
     }
 
     pub fn columns(&self) -> &Fields {
@@ -127,10 +141,28 @@ impl<'a> ParquetReader<'a> {
             }
         }
         let default = ArrowSchemaConverter::new().convert(schema).ok()?;
-        Chunks::of(footer, roots, descriptor.unwrap_or(&default), spec)
+        Chunks::of((&**footer, self.footer_start), roots, descriptor.unwrap_or(&default), spec)
     }
 
-    /// Completes a new file with them.
+    /// Describes a file with the schema `target`, made of this one's chunks. It may be listed only after [`Self::can_serve`].
+    pub fn splice(&self, target: &SchemaDescriptor, columns: &[ColumnSource]) -> Option<Splice> {
+        let footer: &ParquetMetaData = self.metadata.metadata();
+        Splice::of((footer, self.footer_start), target, columns)
+    }
+
+    /// Whether clients find the values of a copy in a spliced file, and no others. `None` if that takes decoding columns,
+    /// and `check` does not allow it.
+    pub fn can_serve(
+        &self,
+        splice: &Splice,
+        check: &SpliceCheck<'_>,
+    ) -> Result<Option<bool>, Error> {
+        let (uri, size) = (self.file.uri(self.files), self.file.size);
+        let parquet = Arc::new(self.files.parquet_in(&uri, size, Windows::default())?);
+        check.run(splice, &parquet, self.metadata.metadata()).map_err(|e| parquet.explain(&e))
+    }
+
+    /// Completes a new file with [`Self::chunks`].
     pub fn copy(
         self,
         chunks: Chunks,

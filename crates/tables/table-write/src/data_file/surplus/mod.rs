@@ -49,8 +49,23 @@ pub(crate) fn by_footer(footer: &ParquetMetaData) -> Option<bool> {
     if !notes::describe_only_columns(head) {
         return Some(true);
     }
-    let writer = head.created_by().unwrap_or_default();
-    EXACT_WRITERS.iter().any(|name| writer.starts_with(name)).then_some(false)
+    has_exact_writer(footer).then_some(false)
+}
+
+pub(super) fn has_exact_writer(footer: &ParquetMetaData) -> bool {
+    let writer = footer.file_metadata().created_by().unwrap_or_default();
+    EXACT_WRITERS.iter().any(|name| writer.starts_with(name))
+}
+
+/// Decodes one chunk.
+pub(super) fn in_chunk(
+    file: &Arc<impl ChunkReader + 'static>,
+    group: &RowGroupMetaData,
+    chunk: &ColumnChunkMetaData,
+) -> Result<bool> {
+    use pages::has_surplus;
+    let pages = page_reader(file, group, chunk)?;
+    with_physical_type!(chunk, has_surplus(&**file, chunk, pages))
 }
 
 /// Whether anything in front of the footer has surplus. Decodes the whole file, unless it finds some.
@@ -58,11 +73,9 @@ pub(crate) fn in_pages(
     file: &Arc<impl ChunkReader + 'static>,
     footer: &ParquetMetaData,
 ) -> Result<bool> {
-    use pages::has_surplus;
     for group in footer.row_groups() {
         for chunk in group.columns() {
-            let pages = page_reader(file, group, chunk)?;
-            if with_physical_type!(chunk, has_surplus(&**file, chunk, pages))? {
+            if in_chunk(file, group, chunk)? {
                 return Ok(true);
             }
         }
