@@ -17,6 +17,10 @@ impl FoundTable {
         if client.is_tableau {
             self.table.prefer_self_contained();
         }
+        // pandas would get times without a zone from spliced files, and with one from copies.
+        if client.is_python {
+            self.table.avoid_int96();
+        }
         // The preview's name does not count: Spark 3 lists it, and has no variant type.
         let reads = |name: &str| client.delta && client.reader_features.iter().any(|f| f == name);
         self.table.keep_types(KeptTypes {

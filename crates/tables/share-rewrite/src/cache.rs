@@ -55,6 +55,9 @@ pub(crate) struct Entry {
     /// Set if the rewrite reads dates or timestamps. Earlier releases ignored their calendar.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_rebased: bool,
+    /// Set if the file is made of ranges of its source, and is not in [`FILES`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_spliced: bool,
 }
 
 /// The object that a file was rewritten from.

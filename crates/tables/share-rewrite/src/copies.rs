@@ -42,12 +42,13 @@ pub(crate) type Written = (u64, String, String);
 /// A rewrite, with all that determines its result.
 pub(crate) struct Job {
     pub(crate) context: Arc<Context>,
-    plan: Arc<Plan>,
-    file: SourceFile,
-    bucket: String,
-    object: StoredFile,
+    pub(crate) plan: Arc<Plan>,
+    pub(crate) file: SourceFile,
+    pub(crate) bucket: String,
+    pub(crate) object: StoredFile,
     /// The object's commit order.
-    identity: u64,
+    pub(crate) identity: u64,
+    pub(crate) modified_ms: u64,
     selection: Selection,
     /// Set if other jobs rewrite the same object.
     pub(crate) decoded: OnceLock<Arc<Decoded>>,
@@ -194,6 +195,7 @@ impl Job {
             plan: Arc::clone(plan),
             object: StoredFile { key, size: facts.size },
             identity: facts.identity,
+            modified_ms: facts.modified.0,
             decoded: OnceLock::new(),
             id,
             name,
@@ -272,13 +274,14 @@ impl Job {
             .await
     }
 
-    async fn entry_of(&self, (size, etag, stats): Written) -> Result<Entry, Error> {
+    pub(crate) async fn entry_of(&self, (size, etag, stats): Written) -> Result<Entry, Error> {
         Ok(Entry {
             version: self.plan.version,
             source: self.file.clone(),
             arguments: self.context.options.arguments.clone(),
             object: Some(self.source_object().await?),
             is_rebased: reads_dates(&self.plan),
+            is_spliced: false,
             size,
             etag,
             stats,
@@ -297,7 +300,7 @@ impl Job {
     }
 
     /// The copy is encrypted as if it were written beside its source.
-    async fn encryption(&self) -> Result<Option<Sse>, Error> {
+    pub(crate) async fn encryption(&self) -> Result<Option<Sse>, Error> {
         let (engine, key) = (&self.context.rewriter.cache.engine, &self.object.key);
         let store = self.context.reader.table_store().for_files(self.context.table.files_view);
         let source = store.encryption(&self.bucket, key).await?;

@@ -282,7 +282,7 @@ impl Listed {
             options.options.self_contained = is_self_contained;
             let plan = Arc::new(Plan::of(&snapshot, &options)?);
             let job = Job::new(&context, &plan, self.entry.source.clone()).await?;
-            if job.id == self.id {
+            if job.id == self.id || (self.entry.is_spliced && job.is_spliced_as(&self.id)) {
                 return Ok(job);
             }
         }
@@ -338,7 +338,21 @@ impl Listed {
         Err(Error::Busy)
     }
 
+    /// If the footer can't be generated again, the entry goes, so that the next query lists a new one.
+    async fn spliced_body(&self, range: Range<u64>) -> Result<Body, Error> {
+        let (file, cache) = ((self.id.as_str(), &self.entry), &self.rewriter.cache);
+        let body = self.rewriter.read_spliced(file, Box::pin(self.job()), range).await;
+        let is_gone = body.as_ref().is_err_and(is_final);
+        if is_gone && cache.head(ENTRIES, &self.name).await?.is_some() {
+            cache.delete(ENTRIES, &self.name).await?;
+        }
+        body
+    }
+
     async fn body(&self, range: Range<u64>) -> Result<Body, Error> {
+        if self.entry.is_spliced {
+            return Box::pin(self.spliced_body(range)).await;
+        }
         let unstored = &self.rewriter.unstored;
         if let Some(body) = unstored.read(&self.id, &self.entry.etag, range.clone()) {
             return Ok(body);

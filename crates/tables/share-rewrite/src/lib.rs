@@ -3,7 +3,8 @@
 //! [`Rewriter::resolve`] binds a table to a recipient and to its published version (`rules`).
 //! [`Rewriter::open`] then gives a [`SourceTable`], whose metadata and files can be read only through its [`TableView`]. For
 //! one version of a table the view has a plan (`plan`): which columns and rows recipients get. Each source file is then
-//! listed as it is, left out, or replaced by a rewritten copy (`copies`). Copies are objects of a hidden bucket (`cache`),
+//! listed as it is, left out, served in part under a generated footer (`spliced`),
+//! or replaced by a rewritten copy (`copies`). Copies are objects of a hidden bucket (`cache`),
 //! named by a keyed hash of all that determines their bytes. They end with their source (`erasure`). While the cache can't
 //! be written, each node makes them in memory (`unstored`). What recipients were told is recorded (`reads`), so that they can
 //! continue (`continuity`) in lists whose order lasts (`slots`).
@@ -29,6 +30,7 @@ mod iceberg;
 mod mask;
 mod numbering;
 mod output;
+mod parts;
 mod placeholder;
 mod plan;
 mod prepare;
@@ -41,6 +43,7 @@ mod rules;
 mod schema;
 mod slots;
 mod source;
+mod spliced;
 mod surplus;
 mod table;
 #[cfg(test)]

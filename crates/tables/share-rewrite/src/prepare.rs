@@ -277,7 +277,10 @@ impl Preparer {
                     && !context.has_surplus(plan, &file, logged).await?)
             {
                 let job = Job::new(context, plan, file.clone()).await?;
-                jobs.insert(job.id.clone(), job);
+                let stats = row.stats().unwrap_or_default();
+                if !all_pass || Box::pin(job.spliced(stats)).await?.is_none() {
+                    jobs.insert(job.id.clone(), job);
+                }
             }
         }
         if jobs.len() > 1 {

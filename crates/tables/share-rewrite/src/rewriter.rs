@@ -8,6 +8,7 @@ use crate::iceberg::Listings;
 use crate::plan::Plan;
 use crate::rules::Rules;
 use crate::source::SourceFile;
+use crate::spliced::Layouts;
 use crate::table::delta_table_ref;
 use crate::unchanged::Digest;
 use crate::unstored::Unstored;
@@ -68,6 +69,7 @@ pub struct Rewriter {
     pub(crate) reader: Arc<TableReader>,
     pub(crate) cache: Cache,
     pub(crate) unstored: Unstored,
+    pub(crate) layouts: Layouts,
     pub(crate) n_rewrites: usize,
     pub(crate) rewrites: Arc<Semaphore>,
     /// More than rewrites, so that those run while others wait for the commits of their leases and entries.
@@ -75,6 +77,7 @@ pub struct Rewriter {
     /// Unset on a single node.
     pub(crate) cluster: OnceLock<Cluster>,
     pub(crate) footers: Semaphore,
+    /// Also has the files that can't be spliced, under the ids of that form.
     pub(crate) plain_files: quick_cache::sync::Cache<blake3::Hash, bool>,
     /// Whether files hold values that none of their rows has.
     pub(crate) surplus: quick_cache::sync::Cache<blake3::Hash, bool>,
@@ -114,6 +117,7 @@ impl Rewriter {
                 write_failed: Default::default(),
             },
             unstored: Unstored::new(),
+            layouts: Layouts::new(),
             n_rewrites,
             rewrites: Arc::new(Semaphore::new(n_rewrites)),
             leases: Arc::new(Semaphore::new(2 * n_rewrites)),

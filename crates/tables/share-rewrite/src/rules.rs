@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use lakeport_gateway::Attributes;
 use lakeport_metadata::control::replicated::MASK_KEY;
 use lakeport_metadata::control::{
-    ControlView, Promised, Publishing, SharedTable, TableOptions, TableSource,
+    ControlView, Promised, Publishing, SHARE_HISTORY, SharedTable, TableOptions, TableSource,
 };
 use lakeport_table_read::{
     At, CatalogTable, Error, Head, IcebergState, needs_view, rewrites_files,
@@ -46,6 +46,10 @@ pub(crate) struct Rules {
     pub(crate) needs_partitions: bool,
     /// Who repeats this query to renew its URLs, and where it begins.
     pub(crate) renewal: Option<(Reader, At)>,
+    /// Whether every node serves spliced files, and the order of listed files does not depend on their bytes.
+    pub(crate) splices: bool,
+    /// Whether the client takes the types of columns from the files, in which INT96 has no time zone.
+    pub(crate) avoids_int96: bool,
 }
 
 impl Deref for Rules {
@@ -72,6 +76,11 @@ impl Rules {
     /// Whether the owner has asked for files that every client reads.
     fn asks_for_plain(&self) -> bool {
         self.rewrite || self.self_contained
+    }
+
+    /// Whether a spliced file may have Spark's INT96 timestamps, which a copy converts.
+    pub(crate) fn allows_int96(&self) -> bool {
+        !self.avoids_int96 && !self.asks_for_plain()
     }
 
     pub(crate) fn for_iceberg(mut self) -> Self {
@@ -110,6 +119,11 @@ impl ResolvedTable {
     /// Gives self-contained files, if the owner has agreed to rewriting. They share nothing more.
     pub fn prefer_self_contained(&mut self) {
         self.rules.options.self_contained |= rewrites_files(&self.rules);
+    }
+
+    /// Copies the files with INT96 timestamps instead of splicing them.
+    pub fn avoid_int96(&mut self) {
+        self.rules.avoids_int96 = true;
     }
 
     /// Makes copies keep the types that the client reads.
@@ -188,6 +202,8 @@ impl Rewriter {
                     .is_none_or(|history| table.generation < history.since_revision),
             needs_partitions: false,
             renewal: None,
+            splices: view.share_history().is_some() && view.has_level(SHARE_HISTORY)?,
+            avoids_int96: false,
             arguments,
         })
     }

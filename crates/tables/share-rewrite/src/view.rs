@@ -216,6 +216,8 @@ impl TableView {
     ) -> BoxFuture<'static, Result<ListedFiles, Error>> {
         let mapping = self.mapping.clone();
         let slots = self.slots.clone().filter(|slots| batch.version >= slots.first_version);
+        // A stream from before the store kept a history has a position that depends on the bytes of copies.
+        let may_splice = slots.is_some() || self.slots.is_none();
         Box::pin(async move {
             if mapping.is_none() && slots.is_none() {
                 return Ok(ListedFiles { batch: batch.files, rows, labels: Vec::new() });
@@ -223,7 +225,8 @@ impl TableView {
             let commit = (batch.version, batch.commit.map(|(_, action)| action));
             let (mut batch, mut labels) = (batch.files.take(&rows)?, Vec::new());
             if let Some(mapping) = mapping {
-                let mut files = Arc::clone(&mapping).files(commit, batch.clone()).await?;
+                let mut files =
+                    Arc::clone(&mapping).files(commit, batch.clone(), may_splice).await?;
                 if let Some(slots) = slots {
                     labels = mapping.fill_slots(&slots, commit, &batch, &mut files)?;
                 }
@@ -395,7 +398,7 @@ impl TableMapping {
         let mut mapped = Mapped { file: self.as_it_is(file, row)?, ..Mapped::default() };
         if let Some(whole) = whole {
             mapped.unordered = Some(Label::unordered(row));
-            Box::pin(self.list_copy(plan, whole, &mut mapped)).await?;
+            Box::pin(self.list_copy(plan, whole, None, &mut mapped)).await?;
             if row.stats().is_none() {
                 mapped.file.stats.clear();
             }
@@ -403,16 +406,27 @@ impl TableMapping {
         Ok(mapped)
     }
 
-    /// Makes `mapped` describe the copy of a file. Returns `false` if no row is left.
+    /// Makes `mapped` describe the copy of a file. Returns `false` if no row is left. A file that comes with its
+    /// statistics in the log is spliced instead, if it can be.
     async fn list_copy(
         &self,
         plan: &Arc<Plan>,
         file: SourceFile,
+        to_splice: Option<&str>,
         mapped: &mut Mapped,
     ) -> Result<bool, Error> {
         let job = Job::new(&self.context, plan, file).await?;
-        let (entry, is_stored) = job.entry().await?;
-        let name = self.context.rewriter.url_name(&job.id, &entry, is_stored)?;
+        let spliced = match to_splice {
+            Some(stats) => Box::pin(job.spliced(stats)).await?,
+            None => None,
+        };
+        let (id, entry, is_stored) = match spliced {
+            Some(spliced) => spliced,
+            None => {
+                job.entry().await.map(|(entry, is_stored)| (job.id.clone(), entry, is_stored))?
+            }
+        };
+        let name = self.context.rewriter.url_name(&id, &entry, is_stored)?;
         mapped.file.path = ViewFile::rewritten_path(&name);
         (mapped.file.size, mapped.file.stats) = (entry.size, entry.stats);
         mapped.unordered.iter_mut().for_each(|label| label.add_content(&entry.etag));
@@ -425,6 +439,7 @@ impl TableMapping {
         (version, action): (u64, Option<FileAction>),
         batch: Arc<FileBatch>,
         at: usize,
+        may_splice: bool,
     ) -> Result<Option<Mapped>, Error> {
         let (plan, row) = (self.plan_of(version), batch.row(at));
         let Some((file, all_pass)) = self.candidate(version, action, &row)? else {
@@ -454,7 +469,8 @@ impl TableMapping {
                 }
                 mapped.unordered = Some(Label::unordered(&row));
             }
-            self.list_copy(plan, file.clone(), &mut mapped).await
+            let to_splice = (may_splice && all_pass).then(|| row.stats().unwrap_or_default());
+            self.list_copy(plan, file.clone(), to_splice, &mut mapped).await
         };
         let has_rows = match has_rows.await {
             Err(Error::Store(StoreError::NotFound { key })) => {
@@ -543,11 +559,13 @@ impl TableMapping {
         self: Arc<Self>,
         (version, action): (u64, Option<FileAction>),
         batch: FileBatch,
+        may_splice: bool,
     ) -> Result<Vec<Option<Mapped>>, Error> {
         let (n_files, batch) = (batch.len(), Arc::new(batch));
         let at_once = self.context.rewriter.files_at_once();
         let file = move |at| {
-            let file = Arc::clone(&self).file((version, action), Arc::clone(&batch), at);
+            let file =
+                Arc::clone(&self).file((version, action), Arc::clone(&batch), at, may_splice);
             file.boxed()
         };
         let files = stream::iter(0..n_files).map(file).buffered(at_once);
@@ -586,7 +604,7 @@ impl TableMapping {
         let mut totals = Totals::default();
         for batch in small {
             for Mapped { file, .. } in
-                Arc::clone(&self).files((version, None), batch).await?.iter().flatten()
+                Arc::clone(&self).files((version, None), batch, true).await?.iter().flatten()
             {
                 totals.n_files += 1;
                 totals.bytes += file.size;
