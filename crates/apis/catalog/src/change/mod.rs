@@ -77,11 +77,13 @@ pub(crate) enum Changed<T> {
 impl CatalogApi {
     /// Queues for the commit lock of tables or views, and fails if control state becomes unavailable
     /// meanwhile. Otherwise each queued commit would wait for the time-outs of all those before it.
+    /// A commit for which `is_stale` holds leaves the queue without a lock.
     pub(crate) async fn lock_for_commit(
         &self,
         warehouse: Uuid,
         names: &[(&[String], &str)],
-    ) -> Result<CommitLock, Error> {
+        is_stale: impl Future<Output = bool>,
+    ) -> Result<Option<CommitLock>, Error> {
         let outage = async {
             loop {
                 tokio::time::sleep(CHECK_EVERY).await;
@@ -91,7 +93,7 @@ impl CatalogApi {
             }
         };
         tokio::select! {
-            lock = self.commit_locks.take(warehouse, names) => Ok(lock),
+            lock = self.commit_locks.take(warehouse, names, is_stale) => Ok(lock),
             error = outage => Err(error),
         }
     }

@@ -1,6 +1,7 @@
 //! The cluster-wide lock table on the control leader, and the RPCs by which other nodes use it.
 
 use super::Locks;
+use super::retries::{DELAY_MAX, RetryQueues};
 use async_trait::async_trait;
 use lakeport_rpc::{Caller, Frame, Lane, Peers, Refusal, Service};
 use lakeport_types::NodeId;
@@ -17,6 +18,9 @@ const SERVICE: &str = "turns";
 const TAKE: &str = "take";
 const RENEW: &str = "renew";
 const END: &str = "end";
+/// These two return when a client's response is due. A leader of an older release refuses them.
+const SUCCEED: &str = "succeed";
+const CONFLICT: &str = "conflict";
 
 /// A lock that its holder does not renew for this long is released.
 const LOCK_TIME_MAX: Duration = Duration::from_secs(2);
@@ -39,6 +43,7 @@ const NUMBER_BYTES: usize = 8;
 
 pub(super) struct LockTable {
     tables: Locks,
+    retries: RetryQueues,
     /// The locks of other nodes. Sending renews one, and dropping releases it.
     granted: Mutex<HashMap<u64, watch::Sender<()>>>,
     next: AtomicU64,
@@ -50,12 +55,18 @@ pub(super) enum ClusterLock {
     /// The lock is in this node's lock table.
     Here { _tables: Vec<OwnedMutexGuard<()>> },
     /// The lock is in the leader's lock table, and is released by an RPC.
-    By { peers: Arc<Peers>, leader: NodeId, number: u64, renewal: JoinHandle<()> },
+    By {
+        peers: Arc<Peers>,
+        leader: NodeId,
+        number: u64,
+        renewal: JoinHandle<()>,
+        is_released: bool,
+    },
 }
 
 impl Drop for ClusterLock {
     fn drop(&mut self) {
-        let Self::By { peers, leader, number, renewal } = self else {
+        let Self::By { peers, leader, number, renewal, is_released: false } = self else {
             return;
         };
         renewal.abort();
@@ -88,12 +99,19 @@ pub(super) async fn ask(peers: &Arc<Peers>, leader: NodeId, tables: &[u64]) -> O
             leader,
             number: u64::from_be_bytes(number),
             renewal: tokio::spawn(keep_renewing(Arc::clone(peers), leader, number)),
+            is_released: false,
         }),
         Err(error) => {
             tracing::debug!(lock_table = %leader, error, "failed to take the table lock; committing without it");
             None
         }
     }
+}
+
+/// Waits until the leader lets this node report a conflict, or the call fails.
+pub(super) async fn ask_to_report(peers: &Peers, leader: NodeId, table: u64) {
+    let (method, request) = ((SERVICE, CONFLICT), Frame::of(table.to_be_bytes().to_vec()));
+    let _ = peers.call(leader, Lane::Calls, method, request, DELAY_MAX + END_TIMEOUT).await;
 }
 
 /// A leader of an older release refuses the call, and releases the lock after [`LOCK_TIME_MAX`].
@@ -109,15 +127,42 @@ impl LockTable {
     pub(super) fn new(peers: Option<Arc<Peers>>) -> Arc<Self> {
         Arc::new(Self {
             tables: Locks::new(),
+            retries: RetryQueues::default(),
             granted: Mutex::default(),
             next: AtomicU64::new(0),
             peers,
         })
     }
 
+    async fn lock(&self, tables: &[u64]) -> Vec<OwnedMutexGuard<()>> {
+        for table in tables {
+            self.retries.arrive(*table, || self.tables.is_locked(*table));
+        }
+        self.tables.lock(tables).await
+    }
+
+    /// Releases the lock of a successful commit, and waits until its response is due.
+    pub(super) async fn succeed(&self, mut lock: ClusterLock, table: u64) {
+        if let ClusterLock::By { peers, leader, number, renewal, is_released } = &mut lock {
+            renewal.abort();
+            let request = Frame::of([*number, table].map(u64::to_be_bytes).concat());
+            let call = peers.call(*leader, Lane::Calls, (SERVICE, SUCCEED), request, END_TIMEOUT);
+            *is_released = call.await.is_ok();
+            return;
+        }
+        let due = self.retries.succeed(table);
+        drop(lock);
+        due.await;
+    }
+
+    /// Waits until a conflict is to be reported. `node` is `None` for this one.
+    pub(super) async fn conflict(&self, table: u64, node: Option<NodeId>) {
+        self.retries.conflict(table, node, move || self.tables.is_locked(table)).await;
+    }
+
     /// Takes a lock for a request of this node.
     pub(super) async fn take(&self, tables: &[u64]) -> Option<ClusterLock> {
-        let tables = timeout(WAIT_MAX, self.tables.lock(tables)).await.ok()?;
+        let tables = timeout(WAIT_MAX, self.lock(tables)).await.ok()?;
         Some(ClusterLock::Here { _tables: tables })
     }
 
@@ -127,7 +172,7 @@ impl LockTable {
         tables: &[u64],
         gone: impl Future<Output = ()> + Send + 'static,
     ) -> u64 {
-        let tables = self.tables.lock(tables).await;
+        let tables = self.lock(tables).await;
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let (renew, mut renewed) = watch::channel(());
         self.granted.lock().insert(number, renew);
@@ -190,6 +235,16 @@ impl Service for CommitLockService {
             }
             (RENEW, [number]) => {
                 self.0.renew(*number);
+                Ok(Frame::default())
+            }
+            (SUCCEED, [number, table]) => {
+                let due = self.0.retries.succeed(*table);
+                self.0.end(*number);
+                due.await;
+                Ok(Frame::default())
+            }
+            (CONFLICT, [table]) => {
+                self.0.conflict(*table, Some(node)).await;
                 Ok(Frame::default())
             }
             (END, [number]) => {

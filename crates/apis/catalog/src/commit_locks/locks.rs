@@ -20,15 +20,18 @@ impl Locks {
         Self { stripes: (0..STRIPES).map(|_| Arc::default()).collect(), hasher: RandomState::new() }
     }
 
+    fn stripe_of<T: Hash>(&self, key: &T) -> usize {
+        usize::try_from(self.hasher.hash_one(key) % self.stripes.len() as u64).unwrap_or(0)
+    }
+
+    pub(super) fn is_locked(&self, key: u64) -> bool {
+        self.stripes[self.stripe_of(&key)].try_lock().is_err()
+    }
+
     /// Locks all the given keys. Stripes are always taken in ascending order, which prevents
     /// deadlocks. Cancel safe.
     pub(crate) async fn lock<T: Hash>(&self, keys: &[T]) -> Vec<OwnedMutexGuard<()>> {
-        let n = self.stripes.len() as u64;
-        let stripe_of = |key: &T| {
-            let hash = self.hasher.hash_one(key);
-            usize::try_from(hash % n).unwrap_or(0)
-        };
-        let stripes: BTreeSet<usize> = keys.iter().map(stripe_of).collect();
+        let stripes: BTreeSet<usize> = keys.iter().map(|key| self.stripe_of(key)).collect();
         let mut guards = Vec::with_capacity(stripes.len());
         for stripe in stripes {
             let stripe = Arc::clone(&self.stripes[stripe]);

@@ -3,10 +3,12 @@
 //! The locks are only an optimisation: control state decides every commit, and the loser of a race
 //! is validated again. But the node that made the last commit has the metadata cached and is faster
 //! than the others, so it could starve writers on other nodes. The control leader therefore keeps a
-//! cluster-wide lock table. While it is unreachable, commits race.
+//! cluster-wide lock table. While it is unreachable, commits race. The leader also orders the
+//! retries of clients whose commits conflict ([`retries`]).
 
 mod lock_table;
 mod locks;
+mod retries;
 
 pub use lock_table::CommitLockService;
 pub(crate) use locks::Locks;
@@ -40,11 +42,17 @@ pub(crate) struct CommitLocks {
 pub(crate) struct CommitLock {
     tables: Vec<u64>,
     cluster_lock: Mutex<Option<ClusterLock>>,
-    _here: Vec<OwnedMutexGuard<()>>,
+    here: Vec<OwnedMutexGuard<()>>,
+}
+
+/// Where the cluster-wide lock table is.
+enum Leader<'a> {
+    Here,
+    Peer(&'a Arc<Peers>, NodeId),
 }
 
 impl CommitLocks {
-    /// Without `neighbours`, only local locks are taken.
+    /// Without `neighbours`, this node is the leader.
     pub(crate) fn new(neighbours: Option<Neighbours>) -> Self {
         Self {
             here: Locks::new(),
@@ -58,14 +66,45 @@ impl CommitLocks {
     }
 
     /// Locks tables or views of a warehouse. The wait for the cluster-wide lock is limited to a few
-    /// seconds, after which the commit proceeds without it. Cancel safe.
-    pub(crate) async fn take(&self, warehouse: Uuid, names: &[(&[String], &str)]) -> CommitLock {
+    /// seconds, after which the commit proceeds without it. Returns `None` if the commit has waited
+    /// behind another one of this node, and `is_stale` then holds. Cancel safe.
+    pub(crate) async fn take(
+        &self,
+        warehouse: Uuid,
+        names: &[(&[String], &str)],
+        is_stale: impl Future<Output = bool>,
+    ) -> Option<CommitLock> {
         let tables: Vec<u64> = names.iter().map(|name| digest(warehouse, *name)).collect();
+        let waits = tables.iter().any(|table| self.here.is_locked(*table));
         let here = self.here.lock(&tables).await;
-        CommitLock {
+        if waits && is_stale.await {
+            return None;
+        }
+        Some(CommitLock {
             cluster_lock: Mutex::new(self.cluster_lock(&tables).await),
             tables,
-            _here: here,
+            here,
+        })
+    }
+
+    /// Releases the lock of a client's successful commit, and waits until its response is due.
+    pub(crate) async fn succeed(&self, commit_lock: CommitLock) {
+        let CommitLock { tables, cluster_lock, here } = commit_lock;
+        drop(here);
+        if let Some((lock, table)) = cluster_lock.into_inner().zip(tables.into_iter().min()) {
+            self.lock_table.succeed(lock, table).await;
+        }
+    }
+
+    /// Waits until it is the turn of a client whose commit has conflicted. Call it without the lock.
+    pub(crate) async fn conflict(&self, warehouse: Uuid, names: &[(&[String], &str)]) {
+        let table = names.iter().map(|name| digest(warehouse, *name)).min();
+        match self.leader().zip(table) {
+            Some((Leader::Here, table)) => self.lock_table.conflict(table, None).await,
+            Some((Leader::Peer(peers, leader), table)) => {
+                lock_table::ask_to_report(peers, leader, table).await;
+            }
+            None => {}
         }
     }
 
@@ -78,17 +117,24 @@ impl CommitLocks {
     }
 
     async fn cluster_lock(&self, tables: &[u64]) -> Option<ClusterLock> {
-        // With locks, these injected faults would hardly ever show, because they need a race.
-        let is_race = Mutant::UncheckedPointer.is_on() || Mutant::TornTransactions.is_on();
-        let neighbours = self.neighbours.as_ref().filter(|_| !is_race);
-        match neighbours {
-            Some(neighbours) if tables.len() <= TABLES_MAX => match (neighbours.leader)() {
-                Some(leader) if leader == neighbours.node => self.lock_table.take(tables).await,
-                Some(leader) => lock_table::ask(&neighbours.peers, leader, tables).await,
-                None => None,
-            },
-            _ => None,
+        match self.leader().filter(|_| tables.len() <= TABLES_MAX)? {
+            Leader::Here => self.lock_table.take(tables).await,
+            Leader::Peer(peers, leader) => lock_table::ask(peers, leader, tables).await,
         }
+    }
+
+    fn leader(&self) -> Option<Leader<'_>> {
+        // With locks, these injected faults would hardly ever show, because they need a race.
+        if Mutant::UncheckedPointer.is_on() || Mutant::TornTransactions.is_on() {
+            return None;
+        }
+        let Some(neighbours) = &self.neighbours else {
+            return Some(Leader::Here);
+        };
+        Some(match (neighbours.leader)()? {
+            leader if leader == neighbours.node => Leader::Here,
+            leader => Leader::Peer(&neighbours.peers, leader),
+        })
     }
 }
 

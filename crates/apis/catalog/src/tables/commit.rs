@@ -36,7 +36,7 @@ pub(crate) async fn commit_table(req: CatalogRequest) -> Result<Response, Error>
     let commits =
         vec![Named { levels, name: req.param("table").to_owned(), commit: Arc::new(commit) }];
     authorize(&req, &view, &warehouse, &commits).await?;
-    let tables = match execute(&req, &warehouse, commits).await? {
+    let tables = match execute(&req, view, &warehouse, commits).await? {
         Changed::Now(tables, _) | Changed::Unchanged(tables) => tables,
         Changed::Before(rows) => return answer::replay(&req, &warehouse, rows).await,
     };
@@ -58,7 +58,7 @@ pub(crate) async fn commit_transaction(req: CatalogRequest) -> Result<Response, 
     let commits = commits.collect::<Result<Vec<_>, Error>>()?;
     if !commits.is_empty() {
         authorize(&req, &view, &warehouse, &commits).await?;
-        execute(&req, &warehouse, commits).await?;
+        execute(&req, view, &warehouse, commits).await?;
     }
     Ok(answer::empty(StatusCode::NO_CONTENT))
 }
@@ -72,6 +72,13 @@ struct Named {
 impl Named {
     fn name(&self) -> Name<'_> {
         Name::table(&self.levels, &self.name)
+    }
+
+    fn requires_ref(&self) -> bool {
+        self.commit
+            .requirements
+            .iter()
+            .any(|one| matches!(one, TableRequirement::RefSnapshotId(..)))
     }
 
     /// Authorises the commit and returns the table's row, or `None` if the commit creates the
@@ -111,29 +118,74 @@ async fn authorize(
     Ok(())
 }
 
+/// Whether a branch or tag has moved since one of the commits was prepared. This only saves queueing
+/// for the lock: validation decides.
+async fn is_stale(
+    api: &CatalogApi,
+    view: &ControlView,
+    warehouse: &Warehouse,
+    commits: &[Named],
+) -> bool {
+    for named in commits {
+        if named.requires_ref()
+            && let Ok(Some(row)) = view.entry(warehouse.id, &named.levels, &named.name)
+            && let Ok(base) = api.table(warehouse, &row).await
+            && named.commit.requirements.iter().any(|one| one.check(&base.metadata).is_err())
+        {
+            return true;
+        }
+    }
+    false
+}
+
 async fn execute(
     req: &CatalogRequest,
+    view: ControlView,
     warehouse: &Warehouse,
     commits: Vec<Named>,
 ) -> Result<Changed<Vec<Validated>>, Error> {
     let api = &req.api;
     let names = commits.iter().map(|c| (&c.levels[..], &c.name[..]));
     let names: Vec<_> = names.collect();
-    let commit_lock = api.lock_for_commit(warehouse.id, &names).await?;
-    let request = Commits { req, warehouse, commits: &commits, commit_lock: &commit_lock };
+    let arrived_stale = Box::pin(is_stale(api, &view, warehouse, &commits)).await;
+    drop(view);
+    let has_become_stale = async {
+        if commits.iter().any(Named::requires_ref)
+            && let Ok(view) = api.view().await
+        {
+            return Box::pin(is_stale(api, &view, warehouse, &commits)).await;
+        }
+        false
+    };
+    let commit_lock = match arrived_stale {
+        true => None,
+        false => api.lock_for_commit(warehouse.id, &names, has_become_stale).await?,
+    };
+    let request = Commits { req, warehouse, commits: &commits, commit_lock: commit_lock.as_ref() };
     let once = req.once.as_ref();
     let principal = req.principal();
-    let changed = api.change(warehouse, &principal, once, &request).await?;
-    if let Changed::Now(tables, rows) = &changed {
-        for (table, row) in tables.iter().zip(rows) {
-            let loaded = Arc::clone(&table.loaded);
-            api.files.keep_table(file_of(row), row.revision, loaded);
+    let changed = api.change(warehouse, &principal, once, &request).await;
+    match &changed {
+        Ok(Changed::Now(tables, rows)) => {
+            for (table, row) in tables.iter().zip(rows) {
+                let loaded = Arc::clone(&table.loaded);
+                api.files.keep_table(file_of(row), row.revision, loaded);
+            }
+            let release = async move {
+                if let Some(commit_lock) = commit_lock {
+                    api.commit_locks.succeed(commit_lock).await;
+                }
+            };
+            let expired = tables.iter().flat_map(|t| t.expired.clone()).collect();
+            tokio::join!(release, delete_expired(req, warehouse, expired));
         }
-        drop(commit_lock);
-        let expired = tables.iter().flat_map(|t| t.expired.clone()).collect();
-        delete_expired(req, warehouse, expired).await;
+        Err(error) if error.kind == Kind::CommitFailed => {
+            drop(commit_lock);
+            api.commit_locks.conflict(warehouse.id, &names).await;
+        }
+        _ => {}
     }
-    Ok(changed)
+    changed
 }
 
 /// Deletes the metadata files that have dropped out of the metadata log. Reads in progress can
@@ -152,7 +204,7 @@ pub(crate) struct Commits<'a> {
     req: &'a CatalogRequest,
     warehouse: &'a Warehouse,
     commits: &'a [Named],
-    commit_lock: &'a crate::commit_locks::CommitLock,
+    commit_lock: Option<&'a crate::commit_locks::CommitLock>,
 }
 
 #[async_trait]
@@ -160,7 +212,7 @@ impl Request for Commits<'_> {
     type Validated = Vec<Validated>;
 
     fn commit_lock(&self) -> Option<&crate::commit_locks::CommitLock> {
-        Some(self.commit_lock)
+        self.commit_lock
     }
 
     async fn validate(&self, view: &ControlView) -> Result<Plan<Vec<Validated>>, Error> {

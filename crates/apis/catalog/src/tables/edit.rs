@@ -42,7 +42,8 @@ impl CatalogApi {
         updates: &U,
     ) -> Result<(), Error> {
         let name = (&table.levels[..], &table.name[..]);
-        let commit_lock = self.lock_for_commit(warehouse.id, &[name]).await?;
+        let commit_lock =
+            self.lock_for_commit(warehouse.id, &[name], std::future::ready(false)).await?;
         let edit =
             Edit { api: self, warehouse, table: crate::api::id_of("entry", &table.uuid)?, updates };
         let changed = self.change(warehouse, principal, once, &edit).await?;

@@ -31,7 +31,7 @@ pub(crate) async fn replace_view(req: CatalogRequest) -> Result<Response, Error>
         row.await?;
     }
     let name = (&levels[..], req.param("view"));
-    let _lock = req.api.lock_for_commit(warehouse.id, &[name]).await?;
+    let _lock = req.api.lock_for_commit(warehouse.id, &[name], std::future::ready(false)).await?;
     execute(&req, &warehouse, &replacement).await
 }
 
