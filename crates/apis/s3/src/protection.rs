@@ -120,7 +120,7 @@ impl Tables {
                 }
             }
         })?;
-        let revision = view.sharing_revision();
+        let revision = view.shares_revision();
         Ok(Self { revision, retains, buckets })
     }
 
@@ -240,8 +240,7 @@ impl DeleteProtection {
         let view = self.metadata.control(freshness).await;
         let view = view.map_err(|_| Protected::Unavailable)?;
         let mut known = self.tables.lock();
-        if let Some(known) =
-            known.as_ref().filter(|known| known.revision >= view.sharing_revision())
+        if let Some(known) = known.as_ref().filter(|known| known.revision >= view.shares_revision())
             && (known.retains || !view.has_level(SHARE_HISTORY).unwrap_or(false))
         {
             return Ok(Arc::clone(known));

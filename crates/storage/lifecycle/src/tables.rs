@@ -55,8 +55,8 @@ impl Tables {
         now: TimestampMs,
     ) -> Result<Option<String>, Error> {
         let (name, key) = (bucket.name.as_str(), object.key.as_str());
-        if self.shared.as_ref().is_none_or(|(at, _)| *at != view.sharing_revision()) {
-            self.shared = Some((view.sharing_revision(), shared_folders(view, name)?));
+        if self.shared.as_ref().is_none_or(|(at, _)| *at != view.shares_revision()) {
+            self.shared = Some((view.shares_revision(), shared_folders(view, name)?));
         }
         let shared = folders_of(key)
             .find_map(|folder| self.shared.as_ref()?.1.get(folder.trim_end_matches('/')));

@@ -107,7 +107,7 @@ impl DeltaSchedule {
     }
 
     fn read(&mut self, view: &ControlView) -> Result<(), ReadError> {
-        if self.revision == Some(view.sharing_revision()) {
+        if self.revision == Some(view.shares_revision()) {
             return Ok(());
         }
         // A table in several shares gets the shortest interval.
@@ -130,7 +130,7 @@ impl DeltaSchedule {
             (table, known.copied().unwrap_or(new))
         });
         self.tables = entries.collect();
-        self.revision = Some(view.sharing_revision());
+        self.revision = Some(view.shares_revision());
         Ok(())
     }
 }

@@ -132,8 +132,8 @@ impl ShareDiscovery {
         revision: &mut u64,
     ) -> Result<(), Failure> {
         let view = self.gateway.metadata().control(Freshness::Confirmed).await?;
-        if view.sharing_revision() != *revision {
-            (*watched, *revision) = (sources(&view, watched)?, view.sharing_revision());
+        if view.shares_revision() != *revision {
+            (*watched, *revision) = (sources(&view, watched)?, view.shares_revision());
         }
         let prefix_interval = SHARING_DISCOVERY_INTERVAL.get(&view);
         let revisions = Some((view.catalog_revision(), *revision));

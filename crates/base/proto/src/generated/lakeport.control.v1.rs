@@ -301,6 +301,9 @@ pub struct Counters {
     /// feature level 14, once there is a share
     #[prost(message, optional, tag = "400")]
     pub share_history: ::core::option::Option<ShareHistory>,
+    /// With share_history: the last change of shares, if only recipients, grants or tokens have changed since; otherwise 0.
+    #[prost(uint64, tag = "401")]
+    pub shares_revision: u64,
     /// present while the store is read-only; feature level 12
     #[prost(message, optional, tag = "301")]
     pub standby: ::core::option::Option<Standby>,

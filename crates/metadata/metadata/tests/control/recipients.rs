@@ -4,7 +4,7 @@ use crate::golden::assert_history;
 use crate::lake::raise_level_to;
 use crate::world::{T0, World, create_share, create_token, hash, id, uuid};
 use bytes::Bytes;
-use lakeport_metadata::control::RECIPIENT_SETTINGS;
+use lakeport_metadata::control::{RECIPIENT_SETTINGS, SHARE_HISTORY};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
     ActivateToken, CreateToken, Federation, IssueToken, LastUse, PutRecipient, RateLimits, Reason,
@@ -169,6 +169,22 @@ fn the_last_use_only_advances_and_invalidates_nothing() {
     let recipient = world.view().recipient(uuid(ACME)).unwrap().unwrap();
     assert_eq!(recipient.last_use.unwrap().at, TimestampMs(T0));
     assert_eq!(world.view().sharing_revision(), revision);
+}
+
+#[test]
+fn tokens_and_recipients_do_not_advance_the_revision_of_shares() {
+    let mut world = World::bootstrapped();
+    for command in raise_level_to(SHARE_HISTORY) {
+        world.done(command);
+    }
+    for (share, name) in [(1, "a"), (2, "b")] {
+        let revision = world.share(create_share(share, name, Vec::new())).revision;
+        assert_eq!(world.view().shares_revision(), revision);
+        world.token(Kind::CreateToken(create_token(100 + share, share)));
+        let last = world.done(Kind::PutRecipient(create(ACME + share, name)));
+        let view = world.view();
+        assert_eq!((view.shares_revision(), view.sharing_revision()), (revision, last));
+    }
 }
 
 /// In the form of `control.txt`, with only the rows of recipients and tokens.

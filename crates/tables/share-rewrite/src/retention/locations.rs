@@ -93,7 +93,7 @@ impl Locations {
     }
 
     fn is_current(&self, view: &ControlView) -> bool {
-        view.sharing_revision().max(view.counters().last_drop_revision) <= self.revision
+        view.shares_revision().max(view.counters().last_drop_revision) <= self.revision
             && (view.catalog_revision() <= self.revision || self.read_at.elapsed() < self.pause)
     }
 

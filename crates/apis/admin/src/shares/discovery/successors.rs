@@ -32,7 +32,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The shares, as far as they have tables that are shared by name.
 #[derive(Default)]
 pub(super) struct Followed {
-    sharing_revision: u64,
+    shares_revision: u64,
     shares: BTreeMap<Uuid, Watched>,
 }
 
@@ -204,7 +204,7 @@ fn is_temporary(error: &TableError) -> bool {
 impl Followed {
     /// Reads the tables of the shares that have changed.
     fn refresh(&mut self, view: &ControlView) -> Result<(), AdminError> {
-        if self.sharing_revision == view.sharing_revision() {
+        if self.shares_revision == view.shares_revision() {
             return Ok(());
         }
         let mut shares = BTreeMap::new();
@@ -229,7 +229,7 @@ impl Followed {
             };
             shares.insert(share.id, watched);
         }
-        (self.shares, self.sharing_revision) = (shares, view.sharing_revision());
+        (self.shares, self.shares_revision) = (shares, view.shares_revision());
         Ok(())
     }
 }

@@ -37,6 +37,8 @@ pub(super) enum Area {
     Iam,
     Buckets,
     Sharing,
+    /// Recipients, grants and tokens, which are part of sharing but change no shared table.
+    Recipients,
     Settings,
     Keys,
     Catalog,
@@ -102,7 +104,17 @@ impl<'a> Change<'a> {
             Area::Map => &mut counters.map_revision,
             Area::Iam => &mut counters.iam_revision,
             Area::Buckets => &mut counters.buckets_revision,
-            Area::Sharing => &mut counters.sharing_revision,
+            Area::Sharing => {
+                counters.shares_revision = 0;
+                &mut counters.sharing_revision
+            }
+            Area::Recipients => {
+                // The history shows that all nodes have a feature level that knows this counter.
+                if counters.shares_revision == 0 && counters.share_history.is_some() {
+                    counters.shares_revision = counters.sharing_revision;
+                }
+                &mut counters.sharing_revision
+            }
             Area::Settings => &mut counters.settings_revision,
             Area::Keys => &mut counters.keys_revision,
             Area::Catalog => &mut counters.catalog_revision,

@@ -72,7 +72,7 @@ pub(super) fn put_recipient(change: &mut Change<'_>, command: PutRecipient) -> A
         row.properties_epoch = row.properties_epoch.wrapping_add(1);
     }
     row.settings = Some(settings);
-    row.revision = change.revise(Area::Sharing);
+    row.revision = change.revise(Area::Recipients);
     change.put(&row_key, &row);
     for share_id in command.revoke {
         let recipient_id = command.recipient_id.clone();
@@ -100,7 +100,7 @@ pub(super) fn remove_recipient(change: &mut Change<'_>, command: &RemoveRecipien
     let id = check::id("recipient", &command.recipient_id)?;
     let row = get_recipient(change, id)?;
     check_basis(command.based_on.as_ref(), Some(row.revision), "the recipient")?;
-    let revision = change.revise(Area::Sharing);
+    let revision = change.revise(Area::Recipients);
     delete_grants_of(change, id)?;
     delete_recipient(change, id, &row)?;
     Ok(done(revision))
@@ -130,7 +130,7 @@ pub(super) fn revoke_share(change: &mut Change<'_>, command: &RevokeShare) -> Ap
     if !change.exists(&grant_key)? {
         return Ok(done(change.counters.sharing_revision));
     }
-    let revision = change.revise(Area::Sharing);
+    let revision = change.revise(Area::Recipients);
     recipient.n_grants -= 1;
     share.n_grants -= 1;
     change.put(&key::uuid(key::RECIPIENT, recipient_id), &recipient);
@@ -153,7 +153,7 @@ pub(super) fn put_new_recipient(
         name,
         description,
         created_ms: change.now_ms(),
-        revision: change.revise(Area::Sharing),
+        revision: change.revise(Area::Recipients),
         ..RecipientRow::default()
     };
     change.put(&key::uuid(key::RECIPIENT, id), &row);
@@ -180,7 +180,7 @@ pub(super) fn put_grant(
     }
     recipient.n_grants += 1;
     share.n_grants += 1;
-    let grant = GrantRow { granted_ms: change.now_ms(), revision: change.revise(Area::Sharing) };
+    let grant = GrantRow { granted_ms: change.now_ms(), revision: change.revise(Area::Recipients) };
     change.put(&key::uuid(key::RECIPIENT, recipient_id), recipient);
     change.put(&key::uuid(key::SHARE, share_id), share);
     change.put(&key::uuid_pair(key::GRANT, recipient_id, share_id), &grant);

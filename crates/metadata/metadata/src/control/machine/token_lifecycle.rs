@@ -138,7 +138,7 @@ fn replace(
         row.expires_ms = end;
     }
     row.replaced_by = by.token_id.clone();
-    row.revision = change.revise(Area::Sharing);
+    row.revision = change.revise(Area::Recipients);
     change.put(&key::uuid(key::TOKEN, id), &row);
     Ok(())
 }
@@ -167,7 +167,7 @@ pub(super) fn update_token(change: &mut Change<'_>, command: UpdateToken) -> App
     check_basis(basis.as_ref(), Some(row.revision), "the token")?;
     row.description = command.description;
     row.settings.get_or_insert_default().limits = command.limits;
-    row.revision = change.revise(Area::Sharing);
+    row.revision = change.revise(Area::Recipients);
     change.put(&key::uuid(key::TOKEN, id), &row);
     Ok(OutcomeKind::Token(row))
 }
@@ -193,7 +193,7 @@ pub(super) fn activate_token(change: &mut Change<'_>, command: ActivateToken) ->
     change.put_raw(&hash_key, id.as_bytes());
     row.secret_hash = command.secret_hash;
     row.settings.get_or_insert_default().link_expires_ms = 0;
-    row.revision = change.revise(Area::Sharing);
+    row.revision = change.revise(Area::Recipients);
     change.put(&key::uuid(key::TOKEN, id), &row);
     Ok(OutcomeKind::Token(row))
 }

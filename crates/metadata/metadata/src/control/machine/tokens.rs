@@ -64,7 +64,7 @@ pub(super) fn create_token(change: &mut Change<'_>, command: CreateToken) -> App
         created_by: command.created_by,
         created_ms: change.now_ms(),
         expires_ms: command.expires_ms,
-        revision: change.revise(Area::Sharing),
+        revision: change.revise(Area::Recipients),
         ..TokenRow::default()
     };
     change.put(&key::uuid(key::RECIPIENT, recipient_id), &recipient);
@@ -80,7 +80,7 @@ pub(super) fn remove_token(change: &mut Change<'_>, command: &RemoveToken) -> Ap
     let row = get_token(change, id)?;
     let recipient_id = check::id("recipient", &row.recipient_id)?;
     let mut recipient = get_recipient(change, recipient_id)?;
-    let revision = change.revise(Area::Sharing);
+    let revision = change.revise(Area::Recipients);
     if recipient.name.is_empty() {
         delete_grants_of(change, recipient_id)?;
         delete_recipient(change, recipient_id, &recipient)?;

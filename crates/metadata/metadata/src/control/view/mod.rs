@@ -123,6 +123,15 @@ impl ControlView {
         self.inner.counters.sharing_revision
     }
 
+    /// Revision of the last change of shares and their tables. From feature level 14, recipients,
+    /// grants and tokens don't advance it.
+    pub fn shares_revision(&self) -> u64 {
+        match self.inner.counters.shares_revision {
+            0 => self.sharing_revision(),
+            revision => revision,
+        }
+    }
+
     pub fn settings_revision(&self) -> u64 {
         self.inner.counters.settings_revision
     }
