@@ -95,7 +95,7 @@ def holders(shared, node, tail, body):
     (), ("--columns", "id"), ("--partition-filter", "day = 'x'"), pytest.param(("--row-filter", "tenant = 'a'"), marks=pytest.mark.ci),
 ], ids=["plain", "columns", "partitions", "rows"])
 def test_all_nodes_spread_a_table_like_its_source_files(cluster, log, tmp_path, options):
-    plain, shared = (share(cluster, tmp_path, log.source, "--history", *more) for more in ((), options))
+    plain, shared = (share(cluster, tmp_path, log.source, "--history", "on", *more) for more in ((), options))
     for request in ("query", {"version": 0}), ("changes?startingVersion=1&endingVersion=1", None), ("query", {}):
         first, *others = (holders(shared, node, *request) for node in cluster.nodes)
         assert all(other == first for other in others)
