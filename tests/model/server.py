@@ -86,6 +86,10 @@ class Server(Store):
     def any_node(self) -> "Server":
         return next(node for node in self.turns if node is self or node.is_running)
 
+    def holder_of(self, url: str) -> "Server":
+        """Where a balancer would send a file URL."""
+        return next((node for n, node in enumerate(self.peers, 2) if f"lp_holder={n}&" in url and node.is_running), self)
+
     def kill(self) -> None:
         for node in self, *self.peers:
             Store.kill(node)

@@ -82,6 +82,12 @@ def test_streams_pass_and_stop_inside_versions(seeds):
         assert re.search(rf"\b[1-9]\d* {check}", done.stdout), done.stdout
 
 
+def test_streams_pass_over_damaged_local_copies():
+    done = run("--streams", "--seeds", "1..3", "--nodes", "3", "--steps", "15", "--only", "damage_local_copies")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert re.search(r"\b[1-9]\d* local copies rejected", done.stdout), done.stdout
+
+
 def test_a_poller_is_stopped_after_a_lost_publication():
     done = run("--streams", "--seeds", "155,170", "--verbose")
     assert done.returncode == 0, done.stdout + done.stderr

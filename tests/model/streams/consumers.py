@@ -88,7 +88,7 @@ class SharingClient(Consumer):
 
     def read(self, file: File) -> list[Record]:
         url = file.content.get("url") or file.content["path"]
-        data = body_of(self.world.server.send("GET", url), f"a file of version {file.version}")
+        data = body_of(self.world.server.holder_of(url).send("GET", url), f"a file of version {file.version}")
         if self.world.downloads.setdefault(file.id, data) != data or len(data) != file.content["size"]:
             self.world.report("file-changed", f"the file {file.id} of version {file.version}")
         self.world.counts["empty files read"] += not records_in(data)

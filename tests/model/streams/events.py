@@ -1,11 +1,14 @@
 """What happens between the runs of consumers. Only an event that enters `breaking` may make them fail."""
 
 import datetime as dt
+import random
 from collections.abc import Callable
 from typing import Any
 
 from deltalake import Field
 from deltalake.exceptions import DeltaError
+from harness import copy_damage
+from harness.gauges import metric
 from harness.movable_clock import pass_midnight
 from pyiceberg.exceptions import BadRequestError
 from pyiceberg.expressions import EqualTo
@@ -26,6 +29,8 @@ Event = Callable[..., None]
 EVENTS: dict[Event, tuple[float, float]] = {}
 # Well within `delta_sharing.history_window`.
 DAYS_MAX = 15
+# Rows of a tenant that make a file too large to be stored in its record, so that it gets a local copy.
+LARGE_FILE_ROWS = 1_500
 
 
 def event(rate: float, weight: float = 1) -> Callable[[Event], Event]:
@@ -441,3 +446,47 @@ def publish_ref(line: Pipeline) -> None:
         append(line)
         line.drain()
         set_mode(line, "immediate")
+
+
+def read_again(line: Pipeline) -> None:
+    with line.world.step("all consumers discard their checkpoints"):
+        for job in list(line.jobs):
+            line.reload(job)
+    line.drain()
+
+
+@event(0.6, 2)
+def damage_local_copies(line: Pipeline) -> None:
+    world, nodes = line.world, [line.world.server, *line.world.server.peers]
+    world.require(len(nodes) > 1)
+    # The number of copies varies, and must not change the seed's later choices.
+    kind, damage = world.pick(copy_damage.KINDS), copy_damage.CopyDamage(random.Random(world.now))
+    if len(line.rows) < LARGE_FILE_ROWS:
+        with world.step(f"append large files, from id {len(line.rows)}"):
+            for table in line.tables.values():
+                line.append(table, 1, LARGE_FILE_ROWS)
+    line.drain()
+
+    def rejected() -> int:
+        return int(sum(metric(node, "lakeport_local_copy_errors_total") for node in nodes))
+
+    before = rejected()
+    with world.step(f"{kind} all local copies"):
+        damage.remember(copies := copy_damage.copies_on(node.drives[0] for node in nodes))
+        world.counts["local copies damaged"] += damage.apply(kind, copies)
+    read_again(line)
+    world.counts["local copies rejected"] += rejected() - before
+
+
+@event(0.3)
+def limit_local_copies(line: Pipeline) -> None:
+    line.world.require(bool(line.world.server.peers))
+    size = line.world.pick(["off", "1MiB"])
+    with line.world.step(f"set the size of local copies to {size} for one read"):
+        line.admin("PUT", "/config/delta_sharing.local_copy_size", {"value": size})
+    read_again(line)
+    line.admin("DELETE", "/config/delta_sharing.local_copy_size")
+
+
+# A single node keeps no local copies.
+NEED_CLUSTER = {damage_local_copies, limit_local_copies}

@@ -115,9 +115,9 @@ class Pipeline:
         self.append(table, 2)
         return table
 
-    def append(self, table: Table, regions: int) -> None:
+    def append(self, table: Table, regions: int, times: int = 1) -> None:
         """Within a step."""
-        rows = self.new_rows(table, regions)
+        rows = [row for _ in range(times) for row in self.new_rows(table, regions)]
         if table.format == DELTA:
             self.world.engines.write_delta(table, rows, mode="append")
         else:

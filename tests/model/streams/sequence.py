@@ -35,8 +35,9 @@ def run_streams(world: World, counts: Counter[str], n_steps: int, only: frozense
     for kind in sorted(only & CONSUMERS.keys()) or CONSUMERS:
         line.jobs.append(Job(CONSUMERS[kind](world, kind, format, common or line.new_token())))
     line.observe()
+    possible = {event: rate for event, (rate, _) in EVENTS.items() if world.server.peers or event not in events.NEED_CLUSTER}
     drawn = [event for event in EVENTS if event.__name__ in only] or [
-        event for event, (rate, _) in EVENTS.items() if (world.chance(rate) if rate else world.seed % 4 == 0)]
+        event for event, rate in possible.items() if (world.chance(rate) if rate else world.seed % 4 == 0)]
     weights = {event: EVENTS[event][1] for event in [events.append, *drawn]}
     advance(line, 0.9)
     while world.now < n_steps:
