@@ -6,6 +6,7 @@
 //! travels are [`Frame`]s in gRPC messages (tonic) over HTTP/2; what they mean is for the crates above,
 //! which register a [`Service`] each. The time a caller allows travels with the call. Shard reads
 //! bypass HTTP/2 where they can ([`Route::SHARD_READ`]). Shard data is flow-controlled ([`Peers::fetch`], [`Outflow`]).
+//! Raft and small calls use a lighter protocol (`mux`) with peers that support it.
 //!
 //! **Invariants:** an error says whether the peer can have acted on the call. No call without a
 //! deadline. A caller is a node only by a certificate of this cluster, checked against its membership
@@ -16,6 +17,7 @@ mod error;
 mod flow;
 mod frame;
 mod framed;
+mod mux;
 mod server;
 mod service;
 mod tls;

@@ -1,8 +1,10 @@
 use super::limits::{
     CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, Pings, READ_BUFFER_BYTES, STREAM_WINDOW_BYTES,
 };
+use super::mux::Multiplexed;
 use super::pulse::{Heard, Pulse};
 use crate::flow::Stopwatch;
+use crate::tls::Protocol;
 use crate::zero_copy_body::{Arriving, Leaving, ZeroCopyBody};
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
@@ -47,7 +49,13 @@ pub(super) async fn connect(
 
 /// An open connection. Clones share it.
 #[derive(Clone)]
-pub(super) struct Connection {
+pub(super) enum Connection {
+    Http2(Http2),
+    Multiplexed(Arc<Multiplexed>),
+}
+
+#[derive(Clone)]
+pub(super) struct Http2 {
     requests: SendRequest<Body>,
     /// Closed when the connection is.
     open: watch::Receiver<()>,
@@ -68,6 +76,9 @@ impl Connection {
         Box::pin(async move {
             let opening = async {
                 let stream = connect(address, name, tls, pulse, pings).await?;
+                if Protocol::is_multiplexed(stream.get_ref().1.alpn_protocol()) {
+                    return Ok(Self::Multiplexed(Multiplexed::start(stream)));
+                }
                 let mut builder = Builder::new(TokioExecutor::new());
                 builder
                     .timer(TokioTimer::new())
@@ -88,7 +99,7 @@ impl Connection {
                     }
                     drop(is_open);
                 });
-                Ok(Self { requests, open, zero_copy_body: None, progress: None })
+                Ok(Self::Http2(Http2 { requests, open, zero_copy_body: None, progress: None }))
             };
             match tokio::time::timeout(CONNECT_TIMEOUT, opening).await {
                 Ok(opened) => opened,
@@ -99,9 +110,33 @@ impl Connection {
 
     /// The same for one call whose frames may have large bodies.
     pub(super) fn for_shards(self) -> Self {
-        Self { zero_copy_body: Some(ZeroCopyBody::default()), ..self }
+        match self {
+            Self::Http2(http2) => {
+                Self::Http2(Http2 { zero_copy_body: Some(ZeroCopyBody::default()), ..http2 })
+            }
+            other => other,
+        }
     }
 
+    pub(super) fn is_closed(&self) -> bool {
+        match self {
+            Self::Http2(http2) => http2.requests.is_closed(),
+            Self::Multiplexed(multiplexed) => multiplexed.is_closed(),
+        }
+    }
+
+    /// Returns when the connection is closed. Cancel safe.
+    pub(super) async fn closed(&self) {
+        let mut open = match self {
+            Self::Http2(http2) => http2.open.clone(),
+            Self::Multiplexed(multiplexed) => multiplexed.open.clone(),
+        };
+        // Nothing is ever sent: this returns when the other end is dropped.
+        let _ = open.changed().await;
+    }
+}
+
+impl Http2 {
     /// The same for one call, which reports the progress of its response.
     pub(super) fn reporting_to(self, progress: Option<Stopwatch>) -> Self {
         Self { progress, ..self }
@@ -110,19 +145,9 @@ impl Connection {
     pub(super) fn zero_copy_body(&self) -> Option<ZeroCopyBody> {
         self.zero_copy_body.clone()
     }
-
-    pub(super) fn is_closed(&self) -> bool {
-        self.requests.is_closed()
-    }
-
-    /// Returns when the connection is closed. Cancel safe.
-    pub(super) async fn closed(&self) {
-        // Nothing is ever sent: this returns when the other end is dropped.
-        let _ = self.open.clone().changed().await;
-    }
 }
 
-impl tower::Service<http::Request<Body>> for Connection {
+impl tower::Service<http::Request<Body>> for Http2 {
     type Response = http::Response<Arriving<Incoming>>;
     type Error = hyper::Error;
     type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;

@@ -19,6 +19,7 @@ pub(super) struct Link {
     next: AtomicU64,
     /// Where the connections are worked on.
     runtime: Handle,
+    pub(super) up: metrics::Gauge,
 }
 
 #[derive(Default)]
@@ -52,11 +53,12 @@ impl NoConnection {
 }
 
 impl Link {
-    pub(super) fn new(n_connections: usize, runtime: Handle) -> Self {
+    pub(super) fn new(n_connections: usize, runtime: Handle, up: metrics::Gauge) -> Self {
         Self {
             slots: (0..n_connections).map(|_| Arc::default()).collect(),
             next: AtomicU64::new(0),
             runtime,
+            up,
         }
     }
 

@@ -4,6 +4,7 @@ mod address_book;
 mod connection;
 pub(crate) mod limits;
 mod link;
+mod mux;
 mod outflow;
 mod peers;
 mod pool;

@@ -1,5 +1,5 @@
 use super::address_book::AddressBook;
-use super::connection::{CONNECT_TIMEOUT, Connection, connect};
+use super::connection::{CONNECT_TIMEOUT, Connection, Http2, connect};
 use super::limits::{BULK_PINGS, QUICK_PINGS};
 use super::link::{ATTEMPT_EVERY, Link, NoConnection};
 use super::pool::Pool;
@@ -371,12 +371,7 @@ impl Peers {
         call: &Call<'_>,
         frame: &Frame,
     ) -> Option<Result<Arrived, Error>> {
-        let request = framed::Request {
-            allowed: call.deadline.saturating_duration_since(Instant::now()),
-            service: call.service.to_owned(),
-            method: call.method.to_owned(),
-            frame: frame.clone(),
-        };
+        let request = call.framed(frame.clone());
         let pool = self.pool(to);
         let Some(response) = pool.send(request.encode(), call.progress.clone()) else {
             count_framed("no_connection");
@@ -468,26 +463,28 @@ impl Peers {
                     Lane::Raft | Lane::Calls => &self.quick,
                     Lane::Bulk => &self.bulk,
                 };
-                Arc::new(Link::new(lane.n_connections(), runtime.clone()))
+                let up = metrics::gauge!("lakeport_peer_up", "peer" => to.to_string(), "lane" => lane.as_str());
+                Arc::new(Link::new(lane.n_connections(), runtime.clone(), up))
             });
             Arc::clone(link)
         };
-        let tls = self.tls.client(to, lane.protocol());
-        let told = Arc::clone(pulse);
+        let (tls, told) = (Arc::clone(&self.tls), Arc::clone(pulse));
         let open = async move {
             told.ask();
+            let tls = tls.client(to, lane.protocol());
             let (name, tls) =
                 tls.ok_or_else(|| std::io::Error::other("this node is not a member of a cluster"))?;
             Connection::open(&address, name, tls, told, lane.pings()).await
         };
         let connected = tokio::select! {
+            // An open connection needs no timer.
+            biased;
             connected = timeout_at(deadline, link.connection(key, pulse, open)) => {
                 connected.unwrap_or_else(|_| Err(NoConnection::because(LATE)))
             }
             () = pulse.silence() => Err(NoConnection::because(SILENT)),
         };
-        metrics::gauge!("lakeport_peer_up", "peer" => to.to_string(), "lane" => lane.as_str())
-            .set(if connected.is_ok() { 1.0 } else { 0.0 });
+        link.up.set(if connected.is_ok() { 1.0 } else { 0.0 });
         match lane {
             Lane::Raft | Lane::Calls => connected,
             Lane::Bulk => connected.map(Connection::for_shards),
@@ -500,15 +497,36 @@ impl<'a> Call<'a> {
         Self { kind, service, method, deadline: Instant::now() + allowed, progress: None }
     }
 
+    fn framed(&self, frame: Frame) -> framed::Request {
+        framed::Request {
+            allowed: self.deadline.saturating_duration_since(Instant::now()),
+            service: self.service.to_owned(),
+            method: self.method.to_owned(),
+            frame,
+        }
+    }
+
     async fn unary(
         &self,
         connection: Connection,
         peer: String,
         frame: Frame,
     ) -> Result<Arrived, Error> {
+        let connection = match connection {
+            Connection::Http2(http2) => http2,
+            Connection::Multiplexed(multiplexed) => {
+                let answer = multiplexed.call(&peer, self.framed(frame));
+                let answer = timeout_at(self.deadline, answer).await;
+                return match answer {
+                    Ok(answer) => answer.map(Arrived::Whole),
+                    Err(late) => self.outcome(peer, Err(late)),
+                };
+            }
+        };
         let codec = FrameCodec::new(connection.zero_copy_body());
         let mut grpc = grpc(connection.reporting_to(self.progress.clone()));
-        let answer = grpc.unary(self.request(frame), self.path(), codec);
+        // Boxed, or every other call would copy a future of this size.
+        let answer = Box::pin(grpc.unary(self.request(frame), self.path(), codec));
         self.outcome(peer, timeout_at(self.deadline, answer).await)
     }
 
@@ -518,9 +536,12 @@ impl<'a> Call<'a> {
         peer: String,
         frames: BoxStream<'static, Frame>,
     ) -> Result<Arrived, Error> {
+        let Connection::Http2(connection) = connection else {
+            return Err(unreachable(peer, NoConnection::because("streams need the bulk lane")));
+        };
         let codec = FrameCodec::new(connection.zero_copy_body());
         let mut grpc = grpc(connection);
-        let answer = grpc.client_streaming(self.request(frames), self.path(), codec);
+        let answer = Box::pin(grpc.client_streaming(self.request(frames), self.path(), codec));
         self.outcome(peer, timeout_at(self.deadline, answer).await)
     }
 
@@ -580,7 +601,7 @@ fn unreachable(peer: String, failure: NoConnection) -> Error {
     Error::Unreachable { peer, reason }
 }
 
-fn grpc(connection: Connection) -> tonic::client::Grpc<Connection> {
+fn grpc(connection: Http2) -> tonic::client::Grpc<Http2> {
     // HTTP/2 wants an authority; who the peer is was settled when the connection was made.
     let origin = Uri::from_static("https://node.lakeport");
     tonic::client::Grpc::with_origin(connection, origin)

@@ -6,11 +6,11 @@ use crate::tls::Protocol;
 /// What a connection is for. A heartbeat must never wait behind a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Lane {
-    /// Raft.
+    /// Raft, read confirmations and status polls, which share network writes.
     Raft,
     /// Small calls that somebody waits for.
     Calls,
-    /// Shards.
+    /// Shards, and all streams.
     Bulk,
 }
 
@@ -53,7 +53,7 @@ impl Lane {
 
     pub(super) fn protocol(self) -> Protocol {
         match self {
-            Self::Raft | Self::Calls => Protocol::Quick,
+            Self::Raft | Self::Calls => Protocol::Multiplexed,
             Self::Bulk => Protocol::Bulk,
         }
     }

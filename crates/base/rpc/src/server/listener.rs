@@ -1,4 +1,4 @@
-use super::{dispatch, framed};
+use super::{dispatch, framed, mux};
 use crate::client::limits::{
     BULK_PINGS, CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, QUICK_PINGS, READ_BUFFER_BYTES,
     STREAM_WINDOW_BYTES,
@@ -44,7 +44,7 @@ pub struct ServerSettings {
     pub framed_max: usize,
     /// A peer that has not proved who it is by then is cut off.
     pub handshake_timeout: Duration,
-    /// Calls of one connection at once.
+    /// Calls of one gRPC connection at once.
     pub calls_max: u32,
     /// How long open calls may take after a stop.
     pub drain: Duration,
@@ -165,7 +165,8 @@ impl Connection {
         let handshake = tokio::time::timeout(self.settings.handshake_timeout, self.greet(stream));
         match handshake.await {
             Ok(Ok((caller, protocol, mut stream))) => {
-                let bulk = self.settings.bulk.clone().filter(|_| protocol != Protocol::Quick);
+                let is_quick = matches!(protocol, Protocol::Quick | Protocol::Multiplexed);
+                let bulk = self.settings.bulk.clone().filter(|_| !is_quick);
                 if let Some(bulk) = &bulk
                     && let Err(error) = move_socket(stream.get_mut().0.get_mut(), bulk)
                 {
@@ -173,6 +174,7 @@ impl Connection {
                 }
                 let serving = match protocol {
                     Protocol::Framed => self.serve_framed(caller, stream, watcher),
+                    Protocol::Multiplexed => self.serve_multiplexed(caller, stream, watcher),
                     _ => self.serve(caller, protocol == Protocol::Bulk, stream, watcher),
                 };
                 match bulk {
@@ -227,6 +229,24 @@ impl Connection {
                 framed::serve(stream, node, (&self.services, &self.admit), self.running).await
             {
                 tracing::debug!(%error, ?caller, "framed connection of a peer ended");
+            }
+            // A graceful stop waits for this.
+            drop(watcher);
+        })
+    }
+
+    fn serve_multiplexed(
+        self,
+        caller: Caller,
+        stream: Stream,
+        watcher: Watcher,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let Caller::Node(node) = caller else { return };
+            QUICK_PINGS.keep_short(stream.get_ref().0.get_ref());
+            let serving = mux::serve(stream, node, (self.services, self.admit), self.running);
+            if let Err(error) = serving.await {
+                tracing::debug!(%error, ?caller, "connection of a peer ended");
             }
             // A graceful stop waits for this.
             drop(watcher);

@@ -3,5 +3,6 @@
 mod dispatch;
 mod framed;
 mod listener;
+mod mux;
 
 pub use listener::{Admit, Server, ServerSettings};

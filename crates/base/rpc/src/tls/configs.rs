@@ -33,6 +33,7 @@ struct Ends {
     /// For connections that carry shards.
     bulk_client: Arc<ClientConfig>,
     framed_client: Arc<ClientConfig>,
+    multiplexed_client: Arc<ClientConfig>,
 }
 
 /// The ALPN name of gRPC connections.
@@ -42,6 +43,8 @@ const HTTP2: &[u8] = b"h2";
 const BULK: &[u8] = b"lakeport-bulk";
 /// Offered alone, so the handshake fails with a server that does not know it.
 const FRAMED: &[u8] = b"lakeport-framed/1";
+/// Offered beside `h2`, which a server of an earlier release chooses.
+const MULTIPLEXED: &[u8] = b"lakeport-calls/1";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
@@ -50,14 +53,22 @@ pub(crate) enum Protocol {
     /// gRPC with shards.
     Bulk,
     Framed,
+    /// Small messages without HTTP/2. A client falls back to [`Self::Quick`].
+    Multiplexed,
 }
 
 impl Protocol {
+    pub(crate) fn is_multiplexed(negotiated: Option<&[u8]>) -> bool {
+        negotiated == Some(MULTIPLEXED)
+    }
+
     pub(crate) fn of(hello: &ClientHello<'_>) -> Self {
         let offers =
             |name: &[u8]| hello.alpn().into_iter().flatten().any(|offered| offered == name);
         if offers(FRAMED) {
             Self::Framed
+        } else if offers(MULTIPLEXED) {
+            Self::Multiplexed
         } else if offers(BULK) {
             Self::Bulk
         } else {
@@ -143,6 +154,7 @@ impl Tls {
         let name = server_name_of_node(member.cluster, node)?;
         let config = match protocol {
             Protocol::Quick => &member.ends.client,
+            Protocol::Multiplexed => &member.ends.multiplexed_client,
             Protocol::Bulk => &member.ends.bulk_client,
             Protocol::Framed => &member.ends.framed_client,
         };
@@ -171,12 +183,15 @@ impl Ends {
         bulk_client.alpn_protocols.push(BULK.to_vec());
         let mut framed_client = client.clone();
         framed_client.alpn_protocols = vec![FRAMED.to_vec()];
+        let mut multiplexed_client = client.clone();
+        multiplexed_client.alpn_protocols.insert(0, MULTIPLEXED.to_vec());
         let server = server_config(&roots, certified, &provider)?;
         Ok(Self {
             server: Arc::new(server),
             client: Arc::new(client),
             bulk_client: Arc::new(bulk_client),
             framed_client: Arc::new(framed_client),
+            multiplexed_client: Arc::new(multiplexed_client),
         })
     }
 }
@@ -193,7 +208,7 @@ fn server_config(
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(verifier)
         .with_single_cert(own.chain.clone(), own.key.clone_key())?;
-    config.alpn_protocols = vec![FRAMED.to_vec(), HTTP2.to_vec()];
+    config.alpn_protocols = vec![FRAMED.to_vec(), MULTIPLEXED.to_vec(), HTTP2.to_vec()];
     Ok(config)
 }
 
