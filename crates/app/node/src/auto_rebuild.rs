@@ -21,7 +21,7 @@ use lakeport_types::NodeId;
 use parking_lot::RwLock;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// The pause between two rounds.
 const EVERY: Duration = Duration::from_secs(2);
@@ -74,7 +74,7 @@ impl AutoRebuild {
         let mut observed = Observed::default();
         loop {
             job.round(Box::pin(self.round(&mut observed))).await;
-            sleep(EVERY + std::mem::take(&mut observed.rest)).await;
+            job.pause(EVERY + std::mem::take(&mut observed.rest)).await;
         }
     }
 

@@ -115,7 +115,7 @@ impl Watch {
                 Ok(looked.map(drop)?)
             })
             .await;
-            tokio::time::sleep(EVERY).await;
+            job.pause(EVERY).await;
         }
     }
 

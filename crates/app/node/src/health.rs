@@ -107,13 +107,13 @@ impl NodeHealth {
         jobs.spawn("heal-backlog-watch", self, |health, job| async move {
             loop {
                 job.round(health.watch_backlog()).await;
-                tokio::time::sleep(health.until_next_look()).await;
+                job.pause(health.until_next_look()).await;
             }
         });
         jobs.spawn("suggestions", self, |health, job| async move {
             loop {
                 job.round(health.update_suggestions()).await;
-                tokio::time::sleep(health.until_next_look()).await;
+                job.pause(health.until_next_look()).await;
             }
         });
         jobs.spawn("voter-watch", self, Self::watch_votes);
@@ -123,7 +123,7 @@ impl NodeHealth {
                 loop {
                     let map = health.known_map().await;
                     job.round(health.jobs.collect(&peers, &map).map(Ok)).await;
-                    tokio::time::sleep(health.until_next_look()).await;
+                    job.pause(health.until_next_look()).await;
                 }
             });
         }
@@ -174,7 +174,7 @@ impl NodeHealth {
                 Ok(())
             })
             .await;
-            tokio::time::sleep(self.until_next_look()).await;
+            job.pause(self.until_next_look()).await;
         }
     }
 

@@ -10,7 +10,7 @@ use lakeport_proto::control::BucketState;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 const MOVES_EVERY: Duration = Duration::from_millis(500);
 /// A move that has made no progress for this long is cancelled, so that a lost target keeps no range frozen.
@@ -63,7 +63,7 @@ impl RangeJobs {
             let mut has_more = false;
             job.round(self.step_moves(&mut failing, &mut has_more)).await;
             if !has_more {
-                sleep(MOVES_EVERY).await;
+                job.pause(MOVES_EVERY).await;
             }
         }
     }
@@ -130,7 +130,7 @@ impl RangeJobs {
                 Ok::<_, Failure>(())
             })
             .await;
-            sleep(BALANCE_EVERY).await;
+            job.pause(BALANCE_EVERY).await;
         }
     }
 }

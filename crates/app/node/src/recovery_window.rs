@@ -112,7 +112,7 @@ impl Windows {
         loop {
             let began = Instant::now();
             job.round(self.expire_once(&mut last)).await;
-            job.idle(tokio::time::sleep(pause_after(began))).await;
+            job.idle(job.pause(pause_after(began))).await;
         }
     }
 
@@ -263,8 +263,7 @@ impl Windows {
                 Ok::<_, Failure>(())
             })
             .await;
-            job.idle(tokio::time::sleep(pause_after(began).max(self.health.until_next_look())))
-                .await;
+            job.idle(job.pause(pause_after(began).max(self.health.until_next_look()))).await;
         }
     }
 }

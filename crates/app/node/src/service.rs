@@ -417,7 +417,7 @@ async fn say_when_ready(health: Arc<NodeHealth>, _: Job) {
 async fn watch_remote_drives(shards: Arc<ClusterShards>, job: Job) {
     loop {
         job.round(shards.look().map(Ok)).await;
-        tokio::time::sleep(shards.until_next_look()).await;
+        job.pause(shards.until_next_look()).await;
     }
 }
 

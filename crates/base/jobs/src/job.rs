@@ -8,10 +8,12 @@ use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout};
 
 /// How often a job that waits for work records that it has none.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// A pause is rounded to the first of these steps that divides it.
+const STEPS_MS: [u128; 5] = [1_000, 500, 250, 200, 100];
 
 /// The result of a round that ran to its end.
 ///
@@ -52,6 +54,7 @@ impl<E: Display> From<E> for Failure {
 
 pub(crate) struct Entry {
     pub(crate) name: String,
+    pub(crate) origin: Instant,
     pub(crate) history: Mutex<History>,
 }
 
@@ -64,13 +67,25 @@ impl Job {
         self.record(work.await.map(Into::into));
     }
 
+    /// Sleeps between two rounds, for about `pause` from this call. The end moves by at most half of that, and half a
+    /// second, to an instant that the node's other jobs share: waking a thread costs more than a round without work.
+    pub fn pause(&self, pause: Duration) -> Sleep {
+        let mut steps = STEPS_MS.into_iter().map(|ms| ms * 1_000_000);
+        let step = steps.find(|step| !pause.is_zero() && pause.as_nanos().is_multiple_of(*step));
+        let end = step.and_then(|step| {
+            let elapsed = (self.0.origin.elapsed().as_nanos() + step / 2) / step * step;
+            (self.0.origin + Duration::from_nanos_u128(elapsed)).checked_add(pause)
+        });
+        end.map_or_else(|| sleep(pause), sleep_until)
+    }
+
     /// Pauses, and then runs one round.
     pub async fn round_after<T: Into<Round>>(
         &self,
         pause: Duration,
         work: impl Future<Output = Result<T, Failure>>,
     ) {
-        sleep(pause).await;
+        self.pause(pause).await;
         self.start_round();
         self.record(work.await.map(Into::into));
     }

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use lakeport_env::{Backoff, Priority};
 use parking_lot::Mutex;
 use std::fmt;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -24,13 +24,24 @@ struct Registry {
     jobs: Mutex<Vec<Weak<Entry>>>,
     exit: Box<dyn Fn() + Send + Sync>,
     injected_panics: Vec<String>,
+    origin: OnceLock<Instant>,
 }
 
 impl Runner {
     /// `exit` must end the process; it is called when an essential job has panicked. Each name in `injected_panics`
     /// makes one round of that job panic, for tests.
     pub fn new(exit: impl Fn() + Send + Sync + 'static, injected_panics: Vec<String>) -> Self {
-        Self(Arc::new(Registry { jobs: Mutex::default(), exit: Box::new(exit), injected_panics }))
+        Self(Arc::new(Registry {
+            jobs: Mutex::default(),
+            exit: Box::new(exit),
+            injected_panics,
+            origin: OnceLock::new(),
+        }))
+    }
+
+    /// The instant from which the node's periodic timers count, so that they expire together.
+    pub fn origin(&self) -> Instant {
+        *self.0.origin.get_or_init(Instant::now)
     }
 
     pub fn job_set(&self) -> JobSet {
@@ -53,6 +64,7 @@ impl Runner {
         let injected_panics = self.0.injected_panics.iter().filter(|n| *n == name);
         let entry = Arc::new(Entry {
             name: name.to_owned(),
+            origin: self.origin(),
             history: Mutex::new(History::new(injected_panics.count())),
         });
         let mut jobs = self.0.jobs.lock();
@@ -94,7 +106,7 @@ impl JobSet {
     {
         self.spawn(name, state, move |state, job| async move {
             loop {
-                sleep(pause).await;
+                job.pause(pause).await;
                 let work = round(state.clone());
                 job.round(work).await;
             }

@@ -35,7 +35,7 @@ async fn a_job_that_panics_is_restarted_and_the_others_go_on() {
     let mut jobs = runner.job_set();
     jobs.every("b", SECOND, &b, count);
     jobs.every("a", SECOND, &a, count);
-    // It panics at 1 s and at 2.5 s, and is started again at 3.5 s.
+    // It panics at 1 s and at 3 s, and is started again at 4 s.
     sleep(4 * SECOND + MOMENT).await;
     let crashed = &runner.statuses()[0];
     assert_eq!((crashed.state, crashed.restarts), (State::Restarting, 2));
@@ -45,7 +45,7 @@ async fn a_job_that_panics_is_restarted_and_the_others_go_on() {
     let recovered = Status {
         name: "a".to_owned(),
         state: State::Ok,
-        since_success: Some(SECOND / 2 + MOMENT),
+        since_success: Some(MOMENT),
         failures: 2,
         restarts: 2,
     };
@@ -84,7 +84,7 @@ async fn a_panic_releases_the_locks_that_the_round_held() {
     let runner = Runner::default();
     let mut jobs = runner.job_set();
     jobs.every("locks", SECOND, &Arc::default(), round);
-    sleep(5 * SECOND).await;
+    sleep(5 * SECOND + MOMENT).await;
     assert_eq!(summary(&runner), (State::Ok, 1, 1));
 }
 
@@ -217,4 +217,21 @@ async fn a_caught_panic_keeps_its_message() {
     assert_eq!(catch_panic(item(0)).await, Ok(0));
     assert_eq!(catch_panic(item(1)).await, Err("panicked: plain".into()));
     assert_eq!(catch_panic(item(2)).await, Err("panicked: table 2".into()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_wake_together_whenever_they_started_and_however_long_they_work() {
+    let (runner, wakes) = (Runner::default(), Arc::<Mutex<Vec<Instant>>>::default());
+    let mut jobs = runner.job_set();
+    for pause in [SECOND, SECOND / 2, SECOND] {
+        jobs.every("polls", pause, &wakes, |wakes| async move {
+            wakes.lock().push(Instant::now());
+            sleep(3 * MOMENT).await;
+            Ok(())
+        });
+        sleep(7 * MOMENT).await;
+    }
+    sleep(2 * SECOND).await;
+    let ms: Vec<_> = wakes.lock().iter().map(|at| (*at - runner.origin()).as_millis()).collect();
+    assert_eq!(ms, [500, 1_000, 1_000, 1_000, 1_500, 2_000, 2_000, 2_000]);
 }

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// Memory for events that are not serialised yet: about 30,000, which is a second of the fastest node.
 const QUEUE_BYTES_MAX: usize = 24 << 20;
@@ -286,7 +286,7 @@ impl Writer {
                     let filling = timeout(BATCH_TIME, recorder.urgent.notified());
                     futures::future::join(audit.view(BATCH_TIME), filling).await.0
                 }
-                () = sleep(IDLE_TIME) => None,
+                () = job.pause(IDLE_TIME) => None,
             };
             let is_last = recorder.is_stopping.load(Relaxed);
             job.round(async {

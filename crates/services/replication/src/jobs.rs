@@ -20,7 +20,7 @@ use metrics::{Gauge, gauge};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 const CONFIG_EVERY: Duration = Duration::from_millis(200);
 const MAINTAIN_EVERY: Duration = Duration::from_secs(1);
@@ -78,7 +78,7 @@ impl Replication {
     async fn supervise(self: Arc<Self>, job: Job) {
         let (mut workers, mut revision) = (Workers::new(), None);
         loop {
-            let mut next = Box::pin(sleep(CONFIG_EVERY).then(|()| self.duty()));
+            let mut next = Box::pin(job.pause(CONFIG_EVERY).then(|()| self.duty()));
             let duty = std::future::poll_fn(|context| {
                 for (_, worker) in workers.values_mut() {
                     let _ = worker.poll_unpin(context);

@@ -125,7 +125,7 @@ async fn maintain((drive, due, every): (Weak<Drive>, Arc<Notify>, Duration), job
     let (mut wait, mut is_over) = (every, false);
     while !is_over {
         tokio::select! {
-            () = tokio::time::sleep(wait) => {}
+            () = job.pause(wait) => {}
             () = due.notified(), if wait == every => {}
         }
         let Some(drive) = drive.upgrade() else { return };

@@ -29,7 +29,7 @@ impl Backups {
             job.round(self.round(&mut last_good, &mut reported)).await;
             let age = last_good.map_or(0, |at: u64| self.clock.wall().0.saturating_sub(at));
             metrics::gauge!("lakeport_backup_age_seconds").set((age / 1_000) as f64);
-            tokio::time::sleep(LOOK_EVERY).await;
+            job.pause(LOOK_EVERY).await;
         }
     }
 

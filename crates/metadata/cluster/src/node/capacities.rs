@@ -217,7 +217,7 @@ impl Groups {
 pub(super) async fn run(groups: Arc<Groups>, job: Job) {
     for round in 0_usize.. {
         job.round(exchange(&groups, round)).await;
-        tokio::time::sleep(EVERY).await;
+        job.pause(EVERY).await;
     }
 }
 

@@ -69,7 +69,7 @@ pub(super) async fn run(groups: Arc<Groups>, job: Job) {
             recorded
         })
         .await;
-        tokio::time::sleep(EVERY).await;
+        job.pause(EVERY).await;
     }
 }
 

@@ -164,7 +164,7 @@ impl ClusterNode {
                 clock: deps.clock.clone(),
                 fatal: fatal.clone(),
                 settings: settings.clone(),
-                started: tokio::time::Instant::now(),
+                started: settings.runner.origin(),
                 witnesses: Witnesses::default(),
             };
             let beginning = decode_beginning(&row)?;

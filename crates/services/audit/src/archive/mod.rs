@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 const TICK: Duration = Duration::from_secs(1);
 /// How long records wait for others. The rest of a minute is left for the upload.
@@ -168,7 +168,7 @@ impl Audit {
                 Err(Failure(error.to_string()))
             })
             .await;
-            sleep(pause).await;
+            job.pause(pause).await;
         }
     }
 

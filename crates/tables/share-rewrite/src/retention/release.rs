@@ -57,7 +57,7 @@ impl Rewriter {
                 let (mut last, mut took) = (Progress::default(), Duration::ZERO);
                 loop {
                     let pause = (took * PAUSE_PER_ROUND).clamp(ROUND_EVERY, PAUSE_MAX);
-                    job.idle(tokio::time::sleep(pause)).await;
+                    job.idle(job.pause(pause)).await;
                     let began = Instant::now();
                     job.round(rewriter.release_round(is_leader(), &mut last)).await;
                     took = began.elapsed();

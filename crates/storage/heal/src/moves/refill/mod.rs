@@ -91,7 +91,7 @@ impl Shared {
             tokio::select! {
                 Some(attempt) = refills.running.join_next() => ended = Some(attempt),
                 () = self.replaced.notified() => refills.retry_failed(),
-                () = tokio::time::sleep(POLL_EVERY) => {}
+                () = task.pause(POLL_EVERY) => {}
             }
         }
     }
