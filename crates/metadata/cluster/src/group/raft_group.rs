@@ -1,6 +1,7 @@
 use super::capacity::Admission;
 use super::clocks;
 use super::leadership::{Leadership, Steward};
+use super::read_index::{ROUND_TIMEOUT, until_applied};
 use super::retention::Retention;
 use super::timers::{LastHeard, Timers};
 use super::{RaftHandle, ReadIndex, ReadIndexError, Witnesses, metrics_of};
@@ -8,7 +9,7 @@ use crate::blocking::blocking;
 use crate::error::Error;
 use crate::fatal::FatalHook;
 use crate::log::{GroupLog, GroupLogStorage, LogHolds, LogPace, LogWriter};
-use crate::network::{GroupNetwork, PeerTransport};
+use crate::network::{GroupNetwork, Peer, PeerTransport, Question, Reply};
 use crate::propose::{Batcher, Proposals, WriteBarrier};
 use crate::settings::Settings;
 use crate::state::{GroupState, RaftMachine};
@@ -21,7 +22,7 @@ use lakeport_metadata::{ApplyError, ClockGuard, MetadataError, Plane};
 use lakeport_types::{NodeId, TimestampMs};
 use openraft::errors::{InitializeError, RaftError};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
-use openraft::{Config, RaftMetrics, SnapshotPolicy};
+use openraft::{Config, LinearizerOption, RaftMetrics, SnapshotPolicy};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -123,7 +124,7 @@ impl RaftGroup {
                 holds,
             };
             let last_heard = LastHeard::default();
-            let timers = Timers::new(raft.clone(), last_heard.clone(), deps);
+            let timers = Timers::new(plane, raft.clone(), last_heard.clone(), deps);
             let tasks: [BoxFuture<'static, ()>; 4] = [
                 Box::pin(timers.run()),
                 Box::pin(steward.run()),
@@ -293,6 +294,33 @@ impl RaftGroup {
             true => self.check_alive(),
             false => self.confirm_by(&self.copy_reads, allowed).await,
         }
+    }
+
+    /// As [`Self::read_index`], without messages of its own. A quorum must still acknowledge a heartbeat or an append
+    /// that was sent after this call, so it relies on no lease.
+    pub(crate) async fn read_index_at_heartbeat(&self) -> Result<u64, MetadataError> {
+        if self.is_unconfirmed() {
+            return self.read_index(ROUND_TIMEOUT).await;
+        }
+        self.check_alive()?;
+        let passive = LinearizerOption::new(Some(Duration::ZERO), false);
+        let confirmed = self.raft.get_read_linearizer(passive).await;
+        Ok(confirmed.map_err(|_| self.unavailable("no_quorum"))?.read_log_id().index())
+    }
+
+    /// One attempt at [`Self::confirm`] that waits for the leader's next heartbeat. Cancel safe.
+    pub(crate) async fn confirm_at_heartbeat(&self, transport: &dyn PeerTransport) -> Option<()> {
+        self.check_alive().ok()?;
+        let index = if self.leads() {
+            self.read_index_at_heartbeat().await.ok()?
+        } else {
+            let leader = Peer { plane: self.plane, node: self.leader()?, address: String::new() };
+            match transport.ask(&leader, Question::ReadIndexAtHeartbeat, ROUND_TIMEOUT).await {
+                Ok(Reply::ReadIndex(index)) => index,
+                _ => return None,
+            }
+        };
+        until_applied(&self.raft, index).await.ok()
     }
 
     /// Whether a deliberate fault has this copy read without asking anybody.

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 /// How long another leader may take to answer, and this copy to catch up with it. Longer than an answer
 /// takes, shorter than an election: who waits asks again, and then the new leader.
-const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ReadIndexError {
@@ -159,6 +159,10 @@ async fn follow(
     let Ok(Reply::ReadIndex(index)) = requested.await else {
         return Err(ReadIndexError::NoLeader);
     };
+    until_applied(raft, index).await
+}
+
+pub(super) async fn until_applied(raft: &RaftHandle, index: u64) -> Result<(), ReadIndexError> {
     let mut progress = raft.data_metrics();
     let applied = progress.wait_until(|m| m.last_applied.is_some_and(|id| id.index >= index));
     match tokio::time::timeout(ROUND_TIMEOUT, applied).await {

@@ -22,6 +22,8 @@ pub(super) fn encode_question(plane: Plane, question: Question) -> (Vec<u8>, Byt
         Question::Propose(command) => (0, command),
         Question::Query(query) => (1, query),
         Question::ReadIndex => (2, Bytes::new()),
+        // Earlier releases ignore the body, and send a heartbeat.
+        Question::ReadIndexAtHeartbeat => (2, Bytes::from_static(&[1])),
         Question::Wall => (3, Bytes::new()),
         Question::Capacity => (4, Bytes::new()),
     };
@@ -35,7 +37,8 @@ pub(super) fn decode_question(head: &[u8], body: Bytes) -> Result<(Plane, Questi
     let question = match from.u8("kind")? {
         0 => Question::Propose(body),
         1 => Question::Query(body),
-        2 => Question::ReadIndex,
+        2 if body.is_empty() => Question::ReadIndex,
+        2 => Question::ReadIndexAtHeartbeat,
         3 => Question::Wall,
         4 => Question::Capacity,
         _ => return Err(from.malformed("kind")),
@@ -184,6 +187,7 @@ mod tests {
             Question::Propose(bytes.clone()),
             Question::Query(bytes.clone()),
             Question::ReadIndex,
+            Question::ReadIndexAtHeartbeat,
             Question::Wall,
             Question::Capacity,
         ] {

@@ -186,9 +186,13 @@ impl<C: Calls> PeerTransport for RpcTransport<C> {
         question: Question,
         allowed: Duration,
     ) -> Result<Reply, PeerError> {
+        let lane = match question {
+            Question::Propose(_) | Question::Query(_) => Lane::Calls,
+            _ => Lane::Raft,
+        };
         let (head, body) = encode_question(to.plane, question);
         let head = Bytes::from(head);
-        let answer = self.call(to, (Lane::Calls, ASK), Frame { head, body }, allowed);
+        let answer = self.call(to, (lane, ASK), Frame { head, body }, allowed);
         let Frame { head, body } = answer.await?;
         decode_reply(to.plane, &head, body).map_err(|e| garbled(to, &e))
     }

@@ -107,7 +107,9 @@ impl PeerService {
 async fn answer(group: &RaftGroup, question: Question, allowed: Duration) -> Reply {
     let answered = match question {
         Question::Wall => Ok(Reply::Wall(group.wall())),
-        Question::Propose(_) | Question::ReadIndex if !group.leads() => {
+        Question::Propose(_) | Question::ReadIndex | Question::ReadIndexAtHeartbeat
+            if !group.leads() =>
+        {
             return Reply::Elsewhere(group.leader());
         }
         Question::Propose(command) => match group.admit(&command) {
@@ -116,6 +118,9 @@ async fn answer(group: &RaftGroup, question: Question, allowed: Duration) -> Rep
         },
         Question::Capacity => Ok(Reply::Capacity(group.capacity())),
         Question::ReadIndex => group.read_index(allowed).await.map(Reply::ReadIndex),
+        Question::ReadIndexAtHeartbeat => {
+            group.read_index_at_heartbeat().await.map(Reply::ReadIndex)
+        }
         Question::Query(query) => group.query(&query, allowed).await.map(Reply::Done),
     };
     match answered {

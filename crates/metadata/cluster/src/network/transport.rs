@@ -41,6 +41,8 @@ pub enum Question {
     Query(Bytes),
     /// How far a copy must be applied to hold everything acknowledged by now; for the leader.
     ReadIndex,
+    /// The same, but the leader waits for its next heartbeat instead of sending one.
+    ReadIndexAtHeartbeat,
     /// The time, by the wall clock.
     Wall,
     /// What the node's metadata store can take.

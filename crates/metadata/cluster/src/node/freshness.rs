@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 /// The interval between confirmations (ARCHITECTURE.md §5).
 const ROUND: Duration = Duration::from_millis(200);
@@ -16,6 +17,10 @@ const ROUND: Duration = Duration::from_millis(200);
 /// The maximum age of a confirmation on which a request may be allowed (ARCHITECTURE.md §5). With
 /// the request's round trip added, a revocation takes effect everywhere within a second.
 const CONFIRMED_MAX: Duration = Duration::from_millis(800);
+
+/// A round waits for the leader's regular heartbeat for at most this long, and only if the last
+/// confirmation is younger than this. Twice this time leaves a round trip before [`CONFIRMED_MAX`].
+const HEARTBEAT_WAIT: Duration = Duration::from_millis(250);
 
 /// How long one round may take before the next one is tried.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
@@ -55,18 +60,40 @@ impl ControlFreshness {
     /// would pin old versions of every row in the store.
     pub(crate) async fn run(self: Arc<Self>, job: Job) {
         loop {
+            let is_rare = Mutant::RareConfirmation.is_on();
+            let next = job.pause(if is_rare { ROUND * 8 } else { ROUND });
             job.round(async {
-                let at = self.clock.monotonic();
-                self.group.confirm(ROUND_TIMEOUT).await?;
+                let at = self.confirm().await?;
                 let view = self.view_now()?;
                 self.publish_addresses(&view);
                 self.keep(at, &view);
                 Ok(())
             })
             .await;
-            let is_rare = Mutant::RareConfirmation.is_on();
-            tokio::time::sleep(if is_rare { ROUND * 8 } else { ROUND }).await;
+            next.await;
         }
+    }
+
+    /// Returns a time before which everything acknowledged is applied here. Asking for a heartbeat
+    /// in each round would make the leader's messages grow with the square of the number of nodes.
+    async fn confirm(&self) -> Result<Duration, MetadataError> {
+        let now = self.clock.monotonic();
+        let last = self.confirmed.borrow().as_ref().map(|c| (c.at, c.view.index()));
+        if let Some((at, index)) = last.filter(|(at, _)| now.saturating_sub(*at) < HEARTBEAT_WAIT) {
+            // Changes that have arrived already don't wait for the heartbeat.
+            if self.group.state().applied().0.is_some_and(|id| id.index > index) {
+                let view = self.view_now()?;
+                self.publish_addresses(&view);
+                self.keep(at, &view);
+            }
+            let confirming = self.group.confirm_at_heartbeat(&*self.transport);
+            if let Ok(Some(())) = timeout(HEARTBEAT_WAIT, confirming).await {
+                return Ok(now);
+            }
+        }
+        let now = self.clock.monotonic();
+        self.group.confirm(ROUND_TIMEOUT).await?;
+        Ok(now)
     }
 
     fn publish_addresses(&self, view: &ControlView) {

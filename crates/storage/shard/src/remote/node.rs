@@ -190,7 +190,7 @@ impl RemoteNode<'_> {
 
     /// How its drives are; `None` when it does not say.
     pub(super) async fn drives(&self) -> Option<Vec<DriveStatus>> {
-        let how = (Lane::Calls, STATUS_DEADLINE);
+        let how = (Lane::Raft, STATUS_DEADLINE);
         let requested = self.ask(None, ask::Kind::Drives(wire::Drives {}), how);
         match requested.await {
             Ok((reply::Kind::Drives(list), _)) => {
