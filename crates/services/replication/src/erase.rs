@@ -132,7 +132,8 @@ impl Replication {
 
     /// A sentence for operators while recovery windows are shorter than their periods for lack of space.
     pub async fn shortened_windows(&self) -> Result<Option<String>> {
-        if !self.deps.engine.has_recovery_window().await? {
+        let engine = &self.deps.engine;
+        if !engine.has_recovery_window().await? || !engine.has_shortened_window().await? {
             return Ok(None);
         }
         let mut all = self.deps.engine.recovery_windows().await?;

@@ -2,6 +2,7 @@
 //!
 //! Until they are healed, these writes tolerate fewer failures than the cluster map suggests.
 
+use futures::future::try_join_all;
 use lakeport_metadata::control::{ClusterMap, PROTECTION};
 use lakeport_metadata::{MetadataClient, MetadataError, Plane};
 use lakeport_proto::index::{ListAtRisk, ListDegraded, Striped, answer, query};
@@ -12,6 +13,9 @@ use std::collections::BTreeSet;
 /// rest of that group is skipped, because it may have millions. From feature level 11 on, a second
 /// pass then lists one write for each distinct set of missing shards.
 const PAGE: u32 = 200;
+
+/// Concurrent queries share network writes and wake-ups.
+const GROUPS_AT_ONCE: usize = 16;
 
 /// A cursor that sorts after every write of a placement group.
 const LAST_WRITE: [u8; WriteId::ENCODED_LEN] = [0xff; WriteId::ENCODED_LEN];
@@ -32,12 +36,27 @@ impl HealBacklog {
         metadata: &dyn MetadataClient,
         map: &ClusterMap,
     ) -> Result<Self, MetadataError> {
+        let groups: Vec<IndexGroupId> = map.index_groups.keys().copied().collect();
         let mut backlog = Self::default();
-        for group in map.index_groups.keys() {
-            let has_skipped = backlog.add_degraded_writes(*group, metadata).await?;
-            if has_skipped && map.cluster.feature_level >= PROTECTION {
-                backlog.add_shard_classes(*group, metadata).await?;
+        for groups in groups.chunks(GROUPS_AT_ONCE) {
+            let asking: Vec<_> =
+                groups.iter().map(|id| Self::of_group(*id, metadata, map)).collect();
+            for part in try_join_all(asking).await? {
+                backlog.found.extend(part.found);
             }
+        }
+        Ok(backlog)
+    }
+
+    async fn of_group(
+        group: IndexGroupId,
+        metadata: &dyn MetadataClient,
+        map: &ClusterMap,
+    ) -> Result<Self, MetadataError> {
+        let mut backlog = Self::default();
+        let has_skipped = backlog.add_degraded_writes(group, metadata).await?;
+        if has_skipped && map.cluster.feature_level >= PROTECTION {
+            backlog.add_shard_classes(group, metadata).await?;
         }
         Ok(backlog)
     }

@@ -3,7 +3,7 @@
 use super::{RecoveryWindow, name_of};
 use crate::engine::Engine;
 use crate::error::Error;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join_all};
 use lakeport_metadata::control::Bucket;
 use lakeport_metadata::ranges::RangeMap;
 use lakeport_metadata::{Freshness, MetadataError};
@@ -14,6 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The versions that give way in one step. No query returns more.
 const OLDEST_AT_ONCE: u16 = 1_000;
+/// Concurrent queries share read confirmations and network writes.
+const QUERIES_AT_ONCE: usize = 16;
 
 type Buckets = BTreeMap<u64, (Bucket, RangeMap)>;
 /// What each group holds of a bucket.
@@ -35,17 +37,45 @@ impl Engine {
         let (mut by_bucket, mut oldest) = (BTreeMap::<u64, Holdings>::new(), Holdings::new());
         if self.has_recovery_window().await? {
             let map = self.map(Freshness::Confirmed).await?;
-            for group in map.index_groups.keys() {
-                let usage = self.measure_windows(*group, 0, n_oldest.into()).await?;
-                for holding in usage.buckets {
-                    by_bucket.entry(holding.bucket_id).or_default().push((*group, holding));
+            let groups: Vec<IndexGroupId> = map.index_groups.keys().copied().collect();
+            for groups in groups.chunks(QUERIES_AT_ONCE) {
+                let asking: Vec<_> =
+                    groups.iter().map(|id| self.measure_windows(*id, 0, n_oldest.into())).collect();
+                let usages = try_join_all(asking).await?;
+                for (group, usage) in groups.iter().zip(usages) {
+                    for holding in usage.buckets {
+                        by_bucket.entry(holding.bucket_id).or_default().push((*group, holding));
+                    }
+                    oldest.extend(usage.oldest.into_iter().map(|one| (*group, one)));
+                    oldest.sort_by_key(|(_, one)| one.oldest_ms);
+                    oldest.truncate(n_oldest.into());
                 }
-                oldest.extend(usage.oldest.into_iter().map(|one| (*group, one)));
-                oldest.sort_by_key(|(_, one)| one.oldest_ms);
-                oldest.truncate(n_oldest.into());
             }
         }
         Ok((by_bucket, oldest))
+    }
+
+    /// Whether any window is shorter than its period because it gave way. Unlike [`Self::recovery_windows`], it measures nothing.
+    pub fn has_shortened_window(&self) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            let view = self.metadata().control(Freshness::Confirmed).await?;
+            let buckets = view.buckets("", None, usize::MAX).map_err(MetadataError::from)?;
+            drop(view);
+            for buckets in buckets.chunks(QUERIES_AT_ONCE) {
+                let asking: Vec<_> =
+                    buckets.iter().map(|one| self.home_row(one.id, one.index_group)).collect();
+                let (rows, now) =
+                    (try_join_all(asking).await?, self.metadata().clock().running_time());
+                if rows
+                    .into_iter()
+                    .flatten()
+                    .any(|row| RecoveryWindow::of(row, now).gave_way.is_some())
+                {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        })
     }
 
     /// All buckets that have a window, or still hold something for one. It asks for the row of every bucket.
