@@ -33,7 +33,7 @@ const SPAWNS: &[(&str, usize)] = &[
     ("heal", 5),
     ("kv", 7),
     ("node", 9),
-    ("object", 11),
+    ("object", 12),
     ("replication", 2),
     ("rpc", 8),
     ("shard", 1),

@@ -2,6 +2,7 @@ use crate::bucket::BucketCache;
 use crate::encryption::DefaultCache;
 use crate::get::{BlockCache, HedgeClock, SlowDrives, TrailerCache};
 use crate::heal_notes::HealNotes;
+use crate::local_copies::LocalCopies;
 use crate::md5_queue::Md5Queue;
 use crate::memory::Budget;
 use crate::ranges::RangeState;
@@ -52,6 +53,7 @@ struct Inner {
     retain_policy: OnceLock<Weak<dyn RetainPolicy>>,
     trailers: TrailerCache,
     blocks: Option<BlockCache>,
+    local_copies: Arc<LocalCopies>,
     md5_queue: Arc<Md5Queue>,
     /// Each upload in progress holds a reference.
     uploads: Arc<()>,
@@ -95,7 +97,8 @@ impl Engine {
                 default_encryption: DefaultCache::default(),
                 write_policy: OnceLock::new(),
                 retain_policy: OnceLock::new(),
-                trailers: TrailerCache::new(settings.cache_bytes),
+                trailers: TrailerCache::new(settings.cache_bytes / 2),
+                local_copies: LocalCopies::new(&settings, Arc::clone(&deps.clock)),
                 blocks: BlockCache::new(settings.block_cache_bytes),
                 md5_queue: Md5Queue::new(),
                 heal_notes: HealNotes::default(),
@@ -197,6 +200,10 @@ impl Engine {
 
     pub(crate) fn block_cache(&self) -> Option<&BlockCache> {
         self.inner.blocks.as_ref()
+    }
+
+    pub(crate) fn local_copies(&self) -> &Arc<LocalCopies> {
+        &self.inner.local_copies
     }
 
     pub(crate) fn md5_queue(&self) -> &Arc<Md5Queue> {

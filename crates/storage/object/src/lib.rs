@@ -18,6 +18,7 @@ mod cluster_map;
 mod conditions;
 mod congestion;
 mod copy;
+mod crc;
 mod delete;
 mod derived;
 mod digest;
@@ -28,6 +29,7 @@ mod get;
 mod heal_notes;
 pub mod limits;
 mod list;
+mod local_copies;
 pub mod maintenance;
 mod md5_queue;
 mod memory;
@@ -74,6 +76,9 @@ pub use lakeport_proto::index::{
 };
 pub use lakeport_shard::QueueDelay;
 pub use list::{ListObjects, ListVersions, ObjectsPage, VersionsPage};
+pub use local_copies::{
+    LocalCopyDrive, LocalCopySweep, stream_with_local_copies, with_local_copies,
+};
 pub use multipart::{
     CompleteUpload, CopyPart, CreateUpload, ListParts, ListUploads, NamedPart, PartDone, PartEntry,
     PartsPage, PutPart, UploadEntry, UploadId, UploadsPage,

@@ -12,7 +12,7 @@ pub struct Settings {
     pub upload_memory_wait: Duration,
     /// Where incomplete stripes go when that memory is short.
     pub spool: Spool,
-    /// Bytes of cached verified trailers.
+    /// Bytes of cached verified trailers and of the index of local copies, half each.
     pub cache_bytes: usize,
     /// Bytes of cached object data. With 0, every read goes to the drives.
     pub block_cache_bytes: usize,

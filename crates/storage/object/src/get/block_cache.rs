@@ -100,8 +100,8 @@ impl BlockCache {
         found
     }
 
-    /// Offers blocks that were read and verified, in a buffer of `capacity` bytes.
-    pub(super) fn offer(&self, shard: ShardId, range: CellRange, blocks: &Bytes, capacity: usize) {
+    /// Offers blocks that were read and verified. `entry` is called if they are admitted.
+    pub(super) fn offer(&self, shard: ShardId, range: CellRange, entry: impl FnOnce() -> Entry) {
         let key = Key(shard, range.first_block, range.len);
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
         let (slot, fingerprint) = ((hash & 0xffff_ffff) as usize, (hash >> 32) as u32);
@@ -110,7 +110,7 @@ impl BlockCache {
         let before = seen.load(Relaxed);
         if before | 1 == fingerprint | 1 {
             seen.store(0, Relaxed);
-            self.entries.insert(key, (blocks.clone(), capacity));
+            self.entries.insert(key, entry());
             self.report();
         } else if before & 1 == 1 {
             seen.store(before - 1, Relaxed);

@@ -1,23 +1,26 @@
 use super::block_cache::Held;
 use super::plan::{Piece, PieceBytes};
 use super::read_ahead::ReadAhead;
+use crate::crc;
 use crate::encryption::Decryptor;
 use crate::engine::Engine;
 use crate::error::Error;
+use crate::local_copies::{CHUNK_BYTES, READ_BYTES};
 use crate::memory::Share;
+use crate::stripes::Stripes;
 use crate::task::Task;
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt, Stream, StreamExt};
 use lakeport_checksum::BLOCK;
-use lakeport_checksum::s3::{Algorithm, Hasher};
 use lakeport_env::Priority;
 use lakeport_erasure::CellSlice;
 use lakeport_types::ByteRange;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -44,7 +47,12 @@ pub struct ObjectBody {
     /// Fetched, and to be given out next.
     ready: Option<Fetched>,
     rest: u64,
-    crc: Option<(Hasher, u64)>,
+    /// That of the bytes so far, and the one that is expected at the end.
+    crc: Option<(u64, u64)>,
+    /// The CRC of the next bytes, if verifying them has computed it.
+    next_crc: Option<u64>,
+    /// The writes that are read through local copies: all or none.
+    copied: Vec<Arc<Stripes>>,
     decryptor: Option<Box<Decryptor>>,
     is_over: bool,
     /// That of the task that opened the object. Another one may read the body.
@@ -62,6 +70,8 @@ type Fetching = FuturesOrdered<Fetch>;
 struct Fetched {
     /// In their order.
     cells: VecDeque<Bytes>,
+    /// Only if there is one cell.
+    crc: Option<u64>,
     is_stripe: bool,
     _share: Option<Share>,
 }
@@ -76,13 +86,16 @@ struct Next {
 /// Stripes that are fetched at once when their cells are read together: one while another one is given out.
 const STRIPES_AHEAD: usize = 2;
 
+/// Bytes that a download reads ahead from a local copy. They come from one drive, so more would only lengthen its queue.
+const COPY_AHEAD_BYTES: u64 = 3 * READ_BYTES as u64;
+
 /// Bytes that a read fetches at once while memory is short.
 const NARROW_BYTES: usize = 2 * BLOCK;
 /// Memory that is kept for such reads if the budget allows it: enough for more than a thousand.
 const NARROW_RESERVE_BYTES: usize = 1_100 * 2 * NARROW_BYTES;
 
 /// With this queue delay the links are full without prefetching, which would only lengthen the queue.
-const PREFETCH_DELAY_MAX: Duration = Duration::from_millis(250);
+pub(super) const PREFETCH_DELAY_MAX: Duration = Duration::from_millis(250);
 /// A fetch is deferred by this for each one ahead of it, so that downloads that start together take turns.
 const PREFETCH_DEFERRED: Duration = Duration::from_millis(50);
 
@@ -94,6 +107,11 @@ impl ObjectBody {
         crc: Option<u64>,
         decryptor: Option<Box<Decryptor>>,
     ) -> Self {
+        let writes = pieces.iter().filter_map(|piece| match &piece.bytes {
+            PieceBytes::Striped(target) => Some(Arc::clone(&target.stripes)),
+            PieceBytes::Inline(_) => None,
+        });
+        let copied = if engine.local_copies().is_wanted() { writes.collect() } else { Vec::new() };
         Self {
             engine,
             pieces: pieces.into(),
@@ -104,7 +122,9 @@ impl ObjectBody {
             n_stripes: 0,
             ready: None,
             rest: len,
-            crc: crc.map(|expected| (Hasher::new(Algorithm::Crc64Nvme), expected)),
+            crc: crc.map(|expected| (0, expected)),
+            next_crc: None,
+            copied,
             decryptor,
             is_over: false,
             priority: Priority::current(),
@@ -149,7 +169,7 @@ impl ObjectBody {
             if self.own.is_none() {
                 let memory = self.engine.read_memory();
                 let max_wait = self.engine.settings().read_memory_wait;
-                let bytes = own_bytes(&self.pieces, NARROW_BYTES);
+                let bytes = own_bytes(&self.pieces, NARROW_BYTES, self.uses_copies());
                 self.own = Some(memory.take(bytes, max_wait).await?);
                 self.is_narrow = true;
             }
@@ -163,7 +183,11 @@ impl ObjectBody {
         let memory = self.engine.read_memory();
         let total = memory.total_bytes();
         let reserve = NARROW_RESERVE_BYTES.clamp(total / 2, total / 8 * 7);
-        memory.try_take_leaving(own_bytes(&self.pieces, usize::MAX), reserve)
+        memory.try_take_leaving(own_bytes(&self.pieces, usize::MAX, self.uses_copies()), reserve)
+    }
+
+    fn uses_copies(&self) -> bool {
+        !self.copied.is_empty()
     }
 
     /// Starts reads until the window is full.
@@ -203,7 +227,8 @@ impl ObjectBody {
             let needs_task =
                 (next.len > NARROW_BYTES as u64 || !is_first && self.is_remote(&part)) && !is_alone;
             let priority = self.next_priority();
-            let mut fetch = priority.scope(fetch(self.engine.clone(), part, next, held)).boxed();
+            let fetch = fetch(self.engine.clone(), part, next, held, self.uses_copies());
+            let mut fetch = priority.scope(fetch).boxed();
             if needs_task {
                 fetch = start(fetch);
             }
@@ -246,8 +271,20 @@ impl ObjectBody {
         };
         let mut len = piece.range.len();
         if let PieceBytes::Striped(target) = &piece.bytes {
+            let mut range = piece.range;
+            if self.uses_copies() {
+                range.end = range.end.min((range.start + 1).next_multiple_of(CHUNK_BYTES));
+                let max = slice_max.unwrap_or_else(|| self.copy_read_max());
+                if let Some(len) = self.engine.copy_read_len(target, range, max) {
+                    if !is_first && self.bytes_ahead + len > COPY_AHEAD_BYTES {
+                        return None;
+                    }
+                    let share = if is_first { None } else { Some(take(len)?) };
+                    return Some(Next { slices: Vec::new(), len, share });
+                }
+            }
             let slices =
-                if slice_max.is_some() { Vec::new() } else { target.degraded_stripe(piece.range) };
+                if slice_max.is_some() { Vec::new() } else { target.degraded_stripe(range) };
             if !slices.is_empty() {
                 let len: u64 = slices.iter().map(|slice| u64::from(slice.len)).sum();
                 match take(len) {
@@ -258,7 +295,7 @@ impl ObjectBody {
                     }
                 }
             }
-            let slice = target.stripes.layout.slices(piece.range).next();
+            let slice = target.stripes.layout.slices(range).next();
             len = slice.map_or(len, |slice| {
                 let to_border = slice_max.map(|max| max - slice.shard_offset % BLOCK as u64);
                 u64::from(slice.len).min(to_border.unwrap_or(u64::MAX))
@@ -266,6 +303,12 @@ impl ObjectBody {
         }
         let share = if is_first { None } else { Some(take(len)?) };
         Some(Next { slices: Vec::new(), len, share })
+    }
+
+    /// The longest read from a local copy. Decryption needs a second buffer, and those are pooled only up to a cell.
+    fn copy_read_max(&self) -> u64 {
+        let max = if self.decryptor.is_some() { READ_BYTES / 2 } else { READ_BYTES };
+        self.read_ahead.after(self.bytes_ahead).window().min(max as u64)
     }
 
     /// The next bytes as they are stored.
@@ -291,6 +334,7 @@ impl ObjectBody {
             };
             self.n_stripes -= usize::from(fetched.is_stripe);
             self.has_started = true;
+            self.next_crc = fetched.crc;
             self.ready = Some(fetched);
         }
     }
@@ -301,22 +345,17 @@ impl ObjectBody {
         self.rest = self.rest.checked_sub(n).ok_or_else(|| Error::Internal {
             what: "more bytes were read than requested".to_owned(),
         })?;
-        let Some((hasher, expected)) = &mut self.crc else {
+        let Some((so_far, expected)) = &mut self.crc else {
             return Ok(());
         };
-        hasher.update(bytes);
-        if self.rest > 0 {
-            return Ok(());
-        }
-        let expected = *expected;
-        let Some((hasher, _)) = self.crc.take() else {
-            return Ok(());
-        };
-        if hasher.finish() != expected.to_be_bytes() {
+        let next = self.next_crc.take().unwrap_or_else(|| crc::of(bytes));
+        *so_far = crc::concat(*so_far, next, bytes.len());
+        if self.rest == 0 && so_far != expected {
             metrics::counter!("lakeport_bitrot_detected_total", "by" => "object").increment(1);
             if let Some(cache) = self.engine.block_cache() {
                 cache.clear();
             }
+            self.copied.iter().for_each(|write| self.engine.local_copies().discard(write));
             return Err(Error::Corrupt {
                 what: "the object does not match its stored CRC64NVME".to_owned(),
             });
@@ -327,12 +366,13 @@ impl ObjectBody {
 
 /// Memory that a read takes without reading ahead: the slice that is sent, the one that is fetched,
 /// and the list of what is to be read.
-fn own_bytes(pieces: &VecDeque<Piece>, slice_max: usize) -> usize {
+fn own_bytes(pieces: &VecDeque<Piece>, slice_max: usize, uses_copies: bool) -> usize {
     let slice = |piece: &Piece| match &piece.bytes {
         // Came with the record, and is sent as it is.
         PieceBytes::Inline(bytes) => bytes.len(),
         PieceBytes::Striped(target) => {
-            let cell = target.stripes.layout.cell_bytes as usize;
+            let cell =
+                if uses_copies { READ_BYTES } else { target.stripes.layout.cell_bytes as usize };
             let wanted = usize::try_from(piece.range.len()).unwrap_or(usize::MAX);
             // Whole blocks are read: a short range may lie across two.
             wanted.saturating_add(2 * BLOCK).min(cell).min(slice_max)
@@ -354,12 +394,22 @@ fn start(mut fetch: Fetch) -> Fetch {
 }
 
 /// Reads what is next of a piece.
-async fn fetch(engine: Engine, piece: Piece, next: Next, held: Held) -> Result<Fetched, Error> {
+async fn fetch(
+    engine: Engine,
+    piece: Piece,
+    next: Next,
+    held: Held,
+    uses_copies: bool,
+) -> Result<Fetched, Error> {
     let is_stripe = !next.slices.is_empty();
     let cells = match &piece.bytes {
         PieceBytes::Inline(bytes) => {
             let at = |n: u64| usize::try_from(n).unwrap_or(usize::MAX).min(bytes.len());
             vec![bytes.slice(at(piece.range.start)..at(piece.range.end))]
+        }
+        PieceBytes::Striped(target) if uses_copies => {
+            let (cells, crc) = engine.read_through_copy(target, piece.range, held).await?;
+            return Ok(Fetched { cells: cells.into(), crc, is_stripe, _share: next.share });
         }
         PieceBytes::Striped(target) if is_stripe => engine.read_slices(target, next.slices).await?,
         PieceBytes::Striped(target) => {
@@ -369,7 +419,7 @@ async fn fetch(engine: Engine, piece: Piece, next: Next, held: Held) -> Result<F
             vec![engine.read_slice(target, slice, held).await?]
         }
     };
-    Ok(Fetched { cells: cells.into(), is_stripe, _share: next.share })
+    Ok(Fetched { cells: cells.into(), crc: None, is_stripe, _share: next.share })
 }
 
 /// An API may need both.

@@ -59,7 +59,7 @@ impl Engine {
         let capacity = buffer.allocated();
         let blocks = Bytes::from_owner(buffer);
         if let Some(cache) = cache {
-            cache.offer(shard, range, &blocks, capacity);
+            cache.offer(shard, range, || (blocks.clone(), capacity));
         }
         Ok(blocks)
     }

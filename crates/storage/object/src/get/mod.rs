@@ -6,6 +6,7 @@ mod body;
 mod breaker;
 mod cell;
 mod hedge;
+mod local_copy;
 mod lookup;
 mod object;
 mod plan;

@@ -84,7 +84,7 @@ impl Engine {
 
 impl Engine {
     /// What a home group knows of writes, in the order they are named; at most 1,000.
-    pub(super) async fn states_of(
+    pub(crate) async fn states_of(
         &self,
         home: IndexGroupId,
         writes: impl ExactSizeIterator<Item = WriteId>,
