@@ -7,6 +7,7 @@
 //! DRIVE/lakeport/guard/  vote guard (crate cluster), on some drives
 //! DRIVE/lakeport/witness/ the newest generation of those copies (crate kv)
 //! DRIVE/lakeport/node/   the sealing key of the store's secrets, on every drive
+//! DRIVE/lakeport/local-copies/  disposable copies of shared files (crate object)
 //! DRIVE/lakeport/founding.json  there until the bootstrap has ended
 //! DRIVE/lakeport/unfinished     there while one drive is being made for a store that exists
 //! ```
@@ -53,6 +54,10 @@ impl Layout {
 
     pub(crate) fn witness(&self) -> PathBuf {
         self.home().join("witness")
+    }
+
+    pub(crate) fn local_copies(&self) -> PathBuf {
+        self.home().join("local-copies")
     }
 
     pub(crate) fn node(&self) -> PathBuf {

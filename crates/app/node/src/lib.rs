@@ -29,6 +29,7 @@ mod layout;
 mod leave;
 mod lifecycle;
 mod listener;
+mod local_copies;
 mod machine;
 mod meta;
 mod metrics;

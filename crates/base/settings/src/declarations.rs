@@ -250,6 +250,22 @@ settings! {
 
     // The default outlasts the longest read and a file URL. The minimum is what a full store grants, and the maximum is
     // the longest lifetime of a URL; versioning keeps objects for longer.
+    LOCAL_COPIES_SIZE: parse::SpaceLimit {
+        name: "local_copies.size",
+        default: "25%",
+        help: "Space on each node of a cluster for local copies of the shared files that it serves: a percentage of its \
+               drives, a size such as 500GiB, or off",
+        parse: parse::space_limit,
+    }
+
+    LOCAL_COPIES_PREPARE: Vec<String> {
+        name: "local_copies.prepare",
+        default: "off",
+        help: "Shares whose local copies are filled after each commit, instead of by the first read: off, *, or a \
+               comma-separated list of names",
+        parse: parse::names,
+    }
+
     GARBAGE_GRACE: Duration {
         name: "garbage.grace",
         default: "1h",

@@ -66,6 +66,36 @@ pub fn origins(text: &str) -> Result<Vec<String>, String> {
     text.split(',').map(origin).collect()
 }
 
+/// How much of a node's drives something may take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpaceLimit {
+    Bytes(u64),
+    Percent(u64),
+}
+
+impl SpaceLimit {
+    /// In bytes, for drives of this capacity.
+    pub fn of(self, capacity_bytes: u64) -> u64 {
+        match self {
+            Self::Bytes(bytes) => bytes,
+            Self::Percent(percent) => capacity_bytes / 100 * percent,
+        }
+    }
+}
+
+/// A size, a whole percentage, or `off`. A size below 1 MB has probably lost its unit.
+pub fn space_limit(text: &str) -> Result<SpaceLimit, String> {
+    let limit = match text.strip_suffix('%') {
+        Some(percent) => percent.parse::<u64>().ok().filter(|n| *n <= 100).map(SpaceLimit::Percent),
+        None if text == "off" => Some(SpaceLimit::Bytes(0)),
+        None => size(text).ok().filter(|n| *n >= 1_000_000).map(SpaceLimit::Bytes),
+    };
+    limit.ok_or_else(|| {
+        "expected off, a percentage such as 25%, or a size of at least 1MB, such as 500GiB"
+            .to_owned()
+    })
+}
+
 /// Bytes, such as `100MB` or `4GiB`.
 pub fn size(text: &str) -> Result<u64, String> {
     parse_size(text).map_err(|error| error.to_string())

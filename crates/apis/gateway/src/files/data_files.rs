@@ -18,7 +18,7 @@ use http::header::{
 };
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
-use lakeport_object::{Engine, Error, GetRequest, ObjectInfo, RangeSpec};
+use lakeport_object::{Engine, Error, GetRequest, ObjectInfo, RangeSpec, with_local_copies};
 use lakeport_types::{BucketName, ByteRange, ErrorClass, HasClass, NodeId, ObjectKey};
 use percent_encoding::percent_decode_str;
 use std::sync::Arc;
@@ -28,6 +28,9 @@ use time::format_description::well_known::Rfc2822;
 
 const FILE_DELETED: &str = "This data file of the shared table was deleted. Query the table again. If it still lists the \
                             file, ask the provider to restore the file or an earlier version of the table.";
+
+/// The label of requests at the node that their URL names. Only that node keeps a local copy.
+pub(crate) const AT_HOLDER: &str = "holder";
 
 #[derive(Clone)]
 pub struct DataFiles {
@@ -98,9 +101,10 @@ impl DataFiles {
             check_version(&grant, &head.info)?;
             return head_response(&head.info, head.range, head.is_partial, Body::empty());
         }
-        let answer = self.gateway.get_shared(&self.engine, &grant, &request).await?;
+        let (at, get) = (self.at(parts), self.gateway.get_shared(&self.engine, &grant, &request));
+        let answer = with_local_copies(at == AT_HOLDER, get).await?;
         check_version(&grant, &answer.info)?;
-        metrics::counter!("lakeport_sharing_bytes_sent_total", "at" => self.at(parts))
+        metrics::counter!("lakeport_sharing_bytes_sent_total", "at" => at)
             .increment(answer.range.len());
         let body = answer.body.inspect_err(|error| tracing::error!(%error, "download failed"));
         let body =
@@ -112,7 +116,7 @@ impl DataFiles {
     fn at(&self, parts: &Parts) -> &'static str {
         let mut pairs = parts.uri.query().unwrap_or_default().split('&');
         let named = pairs.find_map(|pair| pair.strip_prefix(HOLDER)?.strip_prefix('='));
-        if named.is_some_and(|named| named == self.node.to_string()) { "holder" } else { "other" }
+        if named.is_some_and(|named| named == self.node.to_string()) { AT_HOLDER } else { "other" }
     }
 }
 

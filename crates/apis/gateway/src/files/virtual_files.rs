@@ -2,7 +2,7 @@
 //! of one, when they are asked for. Who makes them is above the gateway; who may have them is decided
 //! here, as for every data-file URL.
 
-use crate::files::data_files::{Refusal, range_of};
+use crate::files::data_files::{AT_HOLDER, Refusal, range_of};
 use crate::files::grant::Grant;
 use crate::gateway::Gateway;
 use async_trait::async_trait;
@@ -14,7 +14,7 @@ use futures::{FutureExt, StreamExt, TryFutureExt};
 use http::header::{ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE};
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode};
-use lakeport_object::ReadAhead;
+use lakeport_object::{ReadAhead, stream_with_local_copies, with_local_copies};
 use lakeport_types::{ByteRange, ErrorClass};
 use percent_encoding::percent_decode_str;
 use std::io;
@@ -59,14 +59,18 @@ pub trait VirtualFile: Send + Sync {
 }
 
 impl dyn VirtualFile {
-    /// As [`VirtualFile::read`], for a client that may disconnect before the end of the range.
+    /// As [`VirtualFile::read`], for a client that may disconnect before the end of the range. The file's holder
+    /// reads through its local copies.
     pub fn download(
         &self,
         range: ByteRange,
     ) -> BoxFuture<'_, Result<BoxStream<'static, io::Result<Bytes>>, ErrorClass>> {
         let read_ahead = ReadAhead::of_request(range, self.size());
-        let body = read_ahead.scope(self.read(range));
-        body.map_ok(move |body| read_ahead.follow(body).boxed()).boxed()
+        let body = read_ahead.scope(with_local_copies(is_holder, self.read(range)));
+        body.map_ok(move |body| {
+            read_ahead.follow(stream_with_local_copies(is_holder, body)).boxed()
+        })
+        .boxed()
     }
 }
 

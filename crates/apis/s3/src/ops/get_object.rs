@@ -13,7 +13,7 @@ use lakeport_gateway::Principal;
 use lakeport_iam::Action;
 use lakeport_object::{
     BucketHandle, Error, GetAnswer, GetRequest, HeadAnswer, ObjectBody, ObjectChecksum, ObjectInfo,
-    RangeSpec, ReadAhead, Versioning, check_customer_key,
+    RangeSpec, ReadAhead, Versioning, check_customer_key, with_local_copies,
 };
 use lakeport_types::ObjectKey;
 use s3s::dto::*;
@@ -120,7 +120,10 @@ async fn read(
     request: &GetRequest<'_>,
 ) -> Result<GetAnswer, Error> {
     match &s3_caller.principal {
-        Principal::TableReader(grant) => api.gateway.get_shared(&api.engine, grant, request).await,
+        // These requests name no holder. Balancers route them by their path.
+        Principal::TableReader(grant) => {
+            with_local_copies(true, api.gateway.get_shared(&api.engine, grant, request)).await
+        }
         _ => ReadAhead::for_client(api.engine.get(request)).await,
     }
 }

@@ -50,6 +50,13 @@ impl LocalShards {
         drives.get(&drive).map(|slot| Arc::clone(&slot.drive))
     }
 
+    /// Files of this size on a drive are removed when shards need their space, so its status counts them as free.
+    pub fn set_disposable_bytes(&self, drive: DriveId, bytes: u64) {
+        if let Some(slot) = self.slot(drive) {
+            slot.disposable_bytes.store(bytes, Ordering::Relaxed);
+        }
+    }
+
     fn slot(&self, drive: DriveId) -> Option<Arc<Slot>> {
         self.drives.read().get(&drive).cloned()
     }

@@ -4,7 +4,7 @@ use crate::status::DriveStatus;
 use lakeport_drive::Drive;
 use lakeport_types::DriveId;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Whole shards that a drive verifies at a time, for all nodes together. Each has one read of up to 1 MiB in flight, which
@@ -19,6 +19,7 @@ pub(super) struct Slot {
     waiting: AtomicUsize,
     writers: Arc<Semaphore>,
     pub(super) verifies: Semaphore,
+    pub(super) disposable_bytes: AtomicU64,
 }
 
 impl Slot {
@@ -30,17 +31,19 @@ impl Slot {
             waiting: AtomicUsize::new(0),
             writers: Arc::new(Semaphore::new(limits.open_writers)),
             verifies: Semaphore::new(VERIFIES_AT_ONCE),
+            disposable_bytes: AtomicU64::new(0),
             limits,
         }
     }
 
     pub(super) fn status(&self) -> DriveStatus {
         let space = self.drive.space();
+        let disposable = self.disposable_bytes.load(Ordering::Relaxed);
         DriveStatus {
             drive: self.id,
             state: self.drive.state(),
-            total_bytes: space.total_bytes,
-            free_bytes: space.free_bytes,
+            total_bytes: space.total_bytes + disposable,
+            free_bytes: space.free_bytes + disposable,
             unchecked: self.drive.unchecked().is_some(),
             hardware: self.drive.hardware(),
         }
