@@ -35,7 +35,7 @@ const SPAWNS: &[(&str, usize)] = &[
     ("node", 9),
     ("object", 12),
     ("replication", 2),
-    ("rpc", 8),
+    ("rpc", 10),
     ("shard", 1),
     ("share-rewrite", 4),
     ("table-read", 4),

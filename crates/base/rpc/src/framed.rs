@@ -13,6 +13,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Framed connections that a node opens, and that it accepts, by default. An open one has about 150 KiB of buffers.
 pub const FRAMED_CONNECTIONS_MAX: usize = 512;
+/// Encrypted before each system call, instead of the 64 KiB of rustls.
+pub(crate) const WRITE_BYTES: usize = 256 * 1024;
 /// Progress is reported in steps of this size, which take half a second at 1 Mbit/s.
 const PROGRESS_BYTES: usize = 64 * 1024;
 
@@ -59,12 +61,17 @@ fn check_size(len: usize) -> io::Result<()> {
     }
 }
 
-pub(crate) async fn write(stream: &mut (impl AsyncWrite + Unpin), frame: Frame) -> io::Result<()> {
+pub(crate) fn put_lengths(out: &mut Vec<u8>, frame: &Frame) -> io::Result<()> {
     check_size(frame.len())?;
-    let mut lengths = Vec::new();
     for part in [&frame.head, &frame.body] {
-        lengths.put_u32(u32::try_from(part.len()).map_err(io::Error::other)?);
+        out.put_u32(u32::try_from(part.len()).map_err(io::Error::other)?);
     }
+    Ok(())
+}
+
+pub(crate) async fn write(stream: &mut (impl AsyncWrite + Unpin), frame: Frame) -> io::Result<()> {
+    let mut lengths = Vec::new();
+    put_lengths(&mut lengths, &frame)?;
     let mut bytes = Bytes::from(lengths).chain(frame.head).chain(frame.body);
     stream.write_all_buf(&mut bytes).await?;
     stream.flush().await
@@ -82,9 +89,8 @@ pub(crate) async fn read_reporting(
     let head_len = stream.read_u32().await? as usize;
     let body_len = stream.read_u32().await? as usize;
     check_size(head_len.saturating_add(body_len))?;
-    let (mut head, mut body) = (vec![0; head_len], AlignedBuf::unfilled(body_len));
-    stream.read_exact(&mut head).await?;
-    for part in body.chunks_mut(PROGRESS_BYTES) {
+    let (mut head, mut body) = (vec![0u8; head_len], AlignedBuf::unfilled(body_len));
+    for part in head.chunks_mut(PROGRESS_BYTES).chain(body.chunks_mut(PROGRESS_BYTES)) {
         progress();
         stream.read_exact(part).await?;
     }

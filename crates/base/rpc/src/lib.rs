@@ -4,7 +4,7 @@
 //! Both ends prove who they are by certificates of the cluster's own authority, which name cluster
 //! and node; who knows only the join secret gets as far as the service that takes in new nodes. What
 //! travels are [`Frame`]s in gRPC messages (tonic) over HTTP/2; what they mean is for the crates above,
-//! which register a [`Service`] each. The time a caller allows travels with the call. Shard reads
+//! which register a [`Service`] each. The time a caller allows travels with the call. Shard reads and writes
 //! bypass HTTP/2 where they can ([`Route::SHARD_READ`]). Shard data is flow-controlled ([`Peers::fetch`], [`Outflow`]).
 //! Raft and small calls use a lighter protocol (`mux`) with peers that support it.
 //!
@@ -20,6 +20,7 @@ mod framed;
 mod mux;
 mod server;
 mod service;
+mod streams;
 mod tls;
 mod zero_copy_body;
 

@@ -1,5 +1,6 @@
 use crate::error::Refusal;
 use crate::frame::{AlignedFrame, Arrived, Frame, FrameCodec};
+use crate::server::Inflow;
 use async_trait::async_trait;
 use lakeport_types::NodeId;
 use std::collections::HashMap;
@@ -48,12 +49,17 @@ pub struct Frames(Source);
 
 enum Source {
     Wire(Box<Streaming<Arrived>>),
+    Framed(Inflow),
     Here(futures::stream::BoxStream<'static, Frame>),
 }
 
 impl Frames {
     pub(crate) fn of_wire(stream: Streaming<Arrived>) -> Self {
         Self(Source::Wire(Box::new(stream)))
+    }
+
+    pub(crate) fn of_framed(inflow: Inflow) -> Self {
+        Self(Source::Framed(inflow))
     }
 
     /// Frames of this process, for tests of services.
@@ -78,6 +84,7 @@ impl Frames {
                 let next = stream.message().await;
                 next.map_err(|status| status.message().to_owned())
             }
+            Source::Framed(inflow) => Ok(inflow.next().await?.map(Arrived::Parted)),
             Source::Here(stream) => {
                 let next = futures::StreamExt::next(stream).await;
                 Ok(next.map(Arrived::Whole))

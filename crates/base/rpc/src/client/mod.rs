@@ -10,6 +10,7 @@ mod peers;
 mod pool;
 mod pulse;
 mod route;
+mod streams;
 
 pub use outflow::Outflow;
 pub use peers::Peers;

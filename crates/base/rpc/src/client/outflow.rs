@@ -1,16 +1,19 @@
 //! Flow control for the frames of a stream.
 //!
 //! A stream has no acknowledgements, and the kernel accepts seconds of a slow link. But a connection delivers in order,
-//! so the response to a later call proves that a frame has arrived. A refusal proves it too, so any release can respond.
+//! so the response to a later ping proves that a frame has arrived. Over gRPC, a ping is a call that any release refuses.
 
 use super::limits::HTTP_FRAME_BYTES;
-use super::peers::Peers;
+use super::peers::{LINK_STALL_MAX, Peers};
 use super::route::{Lane, Route};
+use super::streams::FramedStream;
+use crate::error::Error;
 use crate::flow::Stopwatch;
 use crate::frame::Frame;
 use bytes::Bytes;
+use futures::Stream;
 use lakeport_env::Priority;
-use lakeport_types::NodeId;
+use lakeport_types::{DriveId, NodeId};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,11 +24,11 @@ use tokio::time::timeout;
 const PING_AFTER: Duration = Duration::from_millis(200);
 /// How long a body may take to leave before the first ping, and between two pings.
 const PING_PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(1));
-/// The streams of a connection take turns, so each can send an HTTP/2 frame during a ping. This many are enough for
+/// The gRPC streams of a connection take turns, so each can send an HTTP/2 frame during a ping. This many are enough for
 /// the three cells that a stream buffers. A body that is still here then is held up by its drive.
 const PINGS_MAX: usize = 12;
 
-/// The sending side of one stream, which must use [`Self::route`].
+/// The sending side of one stream. It uses a framed connection if one is open, and otherwise gRPC.
 #[derive(Clone)]
 pub struct Outflow {
     peers: Arc<Peers>,
@@ -33,9 +36,12 @@ pub struct Outflow {
     route: Route,
     /// The service and method of the stream.
     call: (&'static str, &'static str),
-    /// Closed when the latest body has been written to the socket.
+    framed: Option<FramedStream>,
+    n_admitted: usize,
+    has_admitted_body: bool,
+    /// Only for gRPC: closed when the latest body has been written to the socket.
     unsent: Option<watch::Receiver<()>>,
-    /// Nothing reports when the latest head has been written.
+    /// Only for gRPC, where nothing reports when the latest head has been written.
     head_bytes: usize,
 }
 
@@ -54,31 +60,63 @@ impl Outflow {
     /// `key` selects the connection, as in [`Lane::keyed`]. The method must refuse an empty stream, which is a ping.
     pub fn new(
         peers: Arc<Peers>,
-        to: NodeId,
+        (to, drive): (NodeId, DriveId),
         call: (&'static str, &'static str),
         key: u64,
     ) -> Self {
-        Self { peers, to, route: Lane::Bulk.keyed(key), call, unsent: None, head_bytes: 0 }
+        Self {
+            framed: peers.framed_stream(to, key, drive),
+            peers,
+            to,
+            route: Lane::Bulk.keyed(key),
+            call,
+            n_admitted: 0,
+            has_admitted_body: false,
+            unsent: None,
+            head_bytes: 0,
+        }
     }
 
-    pub fn route(&self) -> Route {
-        self.route
+    pub fn is_framed(&self) -> bool {
+        self.framed.is_some()
+    }
+
+    /// Makes the stream's one call, as [`Peers::send`] does. Each frame should have passed [`Self::admit`].
+    pub async fn send(
+        &self,
+        frames: impl Stream<Item = Frame> + Send + 'static,
+        allowed: Duration,
+    ) -> Result<Frame, Error> {
+        let transport = if self.is_framed() { "framed" } else { "grpc" };
+        metrics::counter!("lakeport_internode_shard_writes_total", "transport" => transport)
+            .increment(1);
+        let (peers, to) = (&self.peers, self.to);
+        match &self.framed {
+            Some(stream) => {
+                peers.send_framed(to, stream, self.call, Box::pin(frames), allowed).await
+            }
+            None => peers.send(to, self.route, self.call, frames, allowed).await,
+        }
     }
 
     /// Waits until the peer's window has room for the body of a frame. The result must be sent or dropped at once.
-    pub async fn admit(&mut self, frame: Frame) -> Frame {
-        self.head_bytes = frame.head.len();
+    pub async fn admit(&mut self, mut frame: Frame) -> Frame {
+        self.n_admitted += 1;
+        self.head_bytes = if self.is_framed() { 0 } else { frame.head.len() };
         if frame.body.is_empty() {
             return frame;
         }
-        let priority = match self.unsent {
-            Some(_) => Priority::current(),
-            None => Priority::current().deferred(Priority::NEW_TRANSFER),
+        let priority = match std::mem::replace(&mut self.has_admitted_body, true) {
+            true => Priority::current(),
+            false => Priority::current().deferred(Priority::NEW_TRANSFER),
         };
         let (bytes, stopwatch) = (frame.len() as u64, Stopwatch::current());
         let permit = self.peers.writes.acquire(self.to, None, bytes, priority, &stopwatch).await;
-        let (_until_dropped, unsent) = watch::channel(());
-        self.unsent = Some(unsent);
+        if !self.is_framed() {
+            let (_until_dropped, unsent) = watch::channel(());
+            self.unsent = Some(unsent);
+            frame.body = Bytes::from_owner(Unsent { body: frame.body, _until_dropped });
+        }
         if permit.is_tracked {
             let outflow = self.clone();
             tokio::spawn(async move {
@@ -88,10 +126,7 @@ impl Outflow {
                 }
             });
         }
-        Frame {
-            head: frame.head,
-            body: Bytes::from_owner(Unsent { body: frame.body, _until_dropped }),
-        }
+        frame
     }
 
     /// Waits for the peer to act on the admitted frames; `None` if it takes longer than `allowed`. Their time on the
@@ -109,7 +144,7 @@ impl Outflow {
                 match is_drained {
                     false => self.drain().await,
                     // The response may be waiting for a retransmission.
-                    true => self.peers.ping(self.to, self.route, self.call).await,
+                    true => self.ping().await,
                 }
             };
             let stopwatch = Stopwatch::current();
@@ -129,26 +164,44 @@ impl Outflow {
         timeout(left, work).await.ok()
     }
 
+    /// Whether a ping would be behind the admitted frames.
     fn is_sent(&self) -> bool {
-        self.unsent.as_ref().is_none_or(|unsent| unsent.has_changed().is_err())
+        match &self.framed {
+            Some(stream) => *stream.n_queued.borrow() >= self.n_admitted,
+            None => self.unsent.as_ref().is_none_or(|unsent| unsent.has_changed().is_err()),
+        }
+    }
+
+    async fn until_sent(&self) {
+        if let Some(stream) = &self.framed {
+            let mut n_queued = stream.n_queued.subscribe();
+            while !self.is_sent() && n_queued.changed().await.is_ok() {}
+        } else if let Some(mut unsent) = self.unsent.clone() {
+            let _ = unsent.changed().await;
+        }
+    }
+
+    async fn ping(&self) -> bool {
+        metrics::counter!("lakeport_internode_pings_total").increment(1);
+        match &self.framed {
+            Some(stream) => timeout(LINK_STALL_MAX, stream.ping()).await.unwrap_or(false),
+            None => self.peers.ping(self.to, self.route, self.call).await,
+        }
     }
 
     /// Returns when the link has delivered what the peer accepts of the admitted frames; `false` if a ping fails.
     async fn drain(&self) -> bool {
-        let ping = || self.peers.ping(self.to, self.route, self.call);
-        if let Some(mut unsent) = self.unsent.clone() {
-            for n in 0..PINGS_MAX {
-                let pause = if n == 0 { PING_PAUSES.0 } else { PING_PAUSES.1 };
-                if timeout(pause, unsent.changed()).await.is_ok() {
-                    break;
-                }
-                if !ping().await {
-                    return false;
-                }
+        for n in 0..PINGS_MAX {
+            let pause = if n == 0 { PING_PAUSES.0 } else { PING_PAUSES.1 };
+            if timeout(pause, self.until_sent()).await.is_ok() {
+                break;
+            }
+            if !self.ping().await {
+                return false;
             }
         }
         for _ in 0..=self.head_bytes / HTTP_FRAME_BYTES as usize {
-            if !ping().await {
+            if !self.ping().await {
                 return false;
             }
         }

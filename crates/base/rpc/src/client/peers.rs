@@ -1,10 +1,11 @@
 use super::address_book::AddressBook;
-use super::connection::{CONNECT_TIMEOUT, Connection, Http2, connect};
+use super::connection::{CONNECT_TIMEOUT, Connection, Http2, Stream as Socket, connect};
 use super::limits::{BULK_PINGS, QUICK_PINGS};
 use super::link::{ATTEMPT_EVERY, Link, NoConnection};
 use super::pool::Pool;
 use super::pulse::Pulse;
 use super::route::{Lane, Route};
+use super::streams::{FramedStream, StreamPool};
 use crate::error::Error;
 use crate::flow::{Direction, QueueDelay, Stopwatch, Window};
 use crate::frame::{AlignedFrame, Arrived, Frame, FrameCodec};
@@ -37,6 +38,7 @@ pub struct Peers {
     links: Mutex<HashMap<(NodeId, Lane), Arc<Link>>>,
     pulses: Mutex<HashMap<NodeId, Arc<Pulse>>>,
     pools: Mutex<HashMap<NodeId, Arc<Pool>>>,
+    stream_pools: Mutex<HashMap<NodeId, Arc<StreamPool>>>,
     framed_slots: Arc<Semaphore>,
     reads: Arc<Window>,
     pub(super) writes: Arc<Window>,
@@ -50,7 +52,7 @@ pub(super) const SILENT: &str = "it has stopped responding";
 /// The longest that a response may take while it makes progress: the largest frame at 0.3 Mbit/s.
 const TRANSFER_MAX: Duration = Duration::from_secs(300);
 /// The longest that a congested link may hold up a ping, or the next bytes of a response.
-const LINK_STALL_MAX: Duration = Duration::from_secs(60);
+pub(super) const LINK_STALL_MAX: Duration = Duration::from_secs(60);
 /// Below that, a response may stall for this many times the latency of its link.
 const STALL_LATENCIES: u32 = 8;
 
@@ -79,6 +81,7 @@ impl Peers {
             links: Mutex::default(),
             pulses: Mutex::default(),
             pools: Mutex::default(),
+            stream_pools: Mutex::default(),
             framed_slots: Arc::new(Semaphore::new(framed_max)),
             reads: Window::new(Direction::Read),
             writes: Window::new(Direction::Write),
@@ -100,6 +103,7 @@ impl Peers {
         self.links.lock().retain(|(node, _), _| !moved(node));
         self.pulses.lock().retain(|node, _| !moved(node));
         self.pools.lock().retain(|node, _| !moved(node));
+        self.stream_pools.lock().retain(|node, _| !moved(node));
     }
 
     /// Takes the address of a node of which nothing was known.
@@ -331,7 +335,7 @@ impl Peers {
         Error::Lost { peer: name_of(to), reason: "timed out waiting for the response".to_owned() }
     }
 
-    /// Makes a round trip on a connection, and returns whether that worked. It sends an empty stream, which the method
+    /// Makes a round trip on a gRPC connection, and returns whether that worked. It sends an empty stream, which the method
     /// must refuse once it has read to its end. That end takes its turn with the data of other streams, but needs no room
     /// in the connection's HTTP/2 window, which streams to a hung drive can fill.
     pub(super) fn ping<'a>(
@@ -341,7 +345,6 @@ impl Peers {
         (service, method): (&'a str, &'a str),
     ) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            metrics::counter!("lakeport_internode_pings_total").increment(1);
             let call = Call::new(TAKE, service, method, LINK_STALL_MAX);
             let Ok(connection) = self.connect(to, route, call.deadline, &self.pulse(to)).await
             else {
@@ -375,10 +378,7 @@ impl Peers {
         let pool = self.pool(to);
         let Some(response) = pool.send(request.encode(), call.progress.clone()) else {
             count_framed("no_connection");
-            let (name, tls) = self.tls.client(to, Protocol::Framed)?;
-            let (address, pulse) = (self.address(to)?, self.pulse(to));
-            let open = async move { connect(&address, name, tls, pulse, BULK_PINGS).await };
-            pool.grow(&self.framed_slots, &self.bulk, Box::pin(open));
+            pool.grow(&self.framed_slots, &self.bulk, self.open_framed(to, Protocol::Framed)?);
             return None;
         };
         let (result, outcome) = match timeout_at(call.deadline, response).await {
@@ -388,6 +388,53 @@ impl Peers {
         };
         count_framed(result);
         outcome
+    }
+
+    fn open_framed(
+        &self,
+        to: NodeId,
+        protocol: Protocol,
+    ) -> Option<BoxFuture<'static, std::io::Result<Socket>>> {
+        let (name, tls) = self.tls.client(to, protocol)?;
+        let (address, pulse) = (self.address(to)?, self.pulse(to));
+        Some(Box::pin(async move { connect(&address, name, tls, pulse, BULK_PINGS).await }))
+    }
+
+    /// `None` if the stream has to use gRPC.
+    pub(super) fn framed_stream(
+        &self,
+        to: NodeId,
+        key: u64,
+        drive: DriveId,
+    ) -> Option<FramedStream> {
+        let new = || StreamPool::new(name_of(to), self.pulse(to));
+        let pool = Arc::clone(self.stream_pools.lock().entry(to).or_insert_with(new));
+        let stream = pool.stream(key, drive);
+        if stream.is_none() {
+            pool.fill(&self.bulk, || self.open_framed(to, Protocol::Streams));
+        }
+        stream
+    }
+
+    /// As [`Self::send`], on a framed connection.
+    pub(super) fn send_framed<'a>(
+        &'a self,
+        to: NodeId,
+        stream: &'a FramedStream,
+        (service, method): (&'a str, &'a str),
+        frames: BoxStream<'static, Frame>,
+        allowed: Duration,
+    ) -> BoxFuture<'a, Result<Frame, Error>> {
+        Box::pin(async move {
+            let (call, started) = (Call::new(TAKE, service, method, allowed), Instant::now());
+            let sent = stream.send(call.framed(Frame::default()), frames);
+            let answer = match timeout_at(call.deadline, sent).await {
+                Ok(answer) => answer.map(Arrived::Whole),
+                Err(late) => call.outcome(name_of(to), Err(late)),
+            };
+            self.conclude(to, Lane::Bulk.into(), &call, started, &answer);
+            answer.map(Frame::from)
+        })
     }
 
     fn pool(&self, node: NodeId) -> Arc<Pool> {

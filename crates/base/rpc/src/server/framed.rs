@@ -2,16 +2,13 @@
 
 use super::listener::{Admit, Stream};
 use crate::frame::Frame;
-use crate::framed::{self, IDLE_TIMEOUT, Request};
+use crate::framed::{self, IDLE_TIMEOUT, Request, WRITE_BYTES};
 use crate::service::{Caller, Services};
 use lakeport_types::NodeId;
 use std::io;
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
-
-/// Encrypted before each system call, instead of the 64 KiB of rustls.
-const WRITE_BYTES: usize = 256 * 1024;
 
 /// Returns at the first error, or between two calls once `running` is closed.
 pub(super) async fn serve(

@@ -1,4 +1,4 @@
-use super::{dispatch, framed, mux};
+use super::{dispatch, framed, mux, streams};
 use crate::client::limits::{
     BULK_PINGS, CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, QUICK_PINGS, READ_BUFFER_BYTES,
     STREAM_WINDOW_BYTES,
@@ -38,13 +38,13 @@ pub(super) type Stream = TlsStream<BufReader<TcpStream>>;
 
 #[derive(Clone, Debug)]
 pub struct ServerSettings {
-    /// Connections at once: each node opens six to each other one, and there may be 1,000.
+    /// Connections at once: each node opens ten to each other one, and there may be 1,000.
     pub connections_max: usize,
-    /// How many of them may be framed connections, which come on top of the six.
+    /// How many of them may be for framed reads, which come on top of the ten.
     pub framed_max: usize,
     /// A peer that has not proved who it is by then is cut off.
     pub handshake_timeout: Duration,
-    /// Calls of one gRPC connection at once.
+    /// Calls at once on one connection for gRPC or for framed writes.
     pub calls_max: u32,
     /// How long open calls may take after a stop.
     pub drain: Duration,
@@ -56,7 +56,7 @@ pub struct ServerSettings {
 impl Default for ServerSettings {
     fn default() -> Self {
         Self {
-            connections_max: 8_192,
+            connections_max: 12_288,
             framed_max: FRAMED_CONNECTIONS_MAX,
             handshake_timeout: Duration::from_secs(5),
             calls_max: 4_096,
@@ -174,6 +174,7 @@ impl Connection {
                 }
                 let serving = match protocol {
                     Protocol::Framed => self.serve_framed(caller, stream, watcher),
+                    Protocol::Streams => self.serve_streams(caller, stream, watcher),
                     Protocol::Multiplexed => self.serve_multiplexed(caller, stream, watcher),
                     _ => self.serve(caller, protocol == Protocol::Bulk, stream, watcher),
                 };
@@ -229,6 +230,24 @@ impl Connection {
                 framed::serve(stream, node, (&self.services, &self.admit), self.running).await
             {
                 tracing::debug!(%error, ?caller, "framed connection of a peer ended");
+            }
+            // A graceful stop waits for this.
+            drop(watcher);
+        })
+    }
+
+    fn serve_streams(
+        self,
+        caller: Caller,
+        stream: Stream,
+        watcher: Watcher,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let Caller::Node(node) = caller else { return };
+            let (handlers, streams_max) = ((self.services, self.admit), self.settings.calls_max);
+            let serving = streams::serve(stream, node, handlers, streams_max, self.running);
+            if let Err(error) = serving.await {
+                tracing::debug!(%error, ?caller, "a peer's connection for shard writes ended");
             }
             // A graceful stop waits for this.
             drop(watcher);

@@ -4,5 +4,7 @@ mod dispatch;
 mod framed;
 mod listener;
 mod mux;
+mod streams;
 
 pub use listener::{Admit, Server, ServerSettings};
+pub(crate) use streams::Inflow;

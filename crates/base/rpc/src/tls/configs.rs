@@ -33,6 +33,7 @@ struct Ends {
     /// For connections that carry shards.
     bulk_client: Arc<ClientConfig>,
     framed_client: Arc<ClientConfig>,
+    streams_client: Arc<ClientConfig>,
     multiplexed_client: Arc<ClientConfig>,
 }
 
@@ -43,6 +44,8 @@ const HTTP2: &[u8] = b"h2";
 const BULK: &[u8] = b"lakeport-bulk";
 /// Offered alone, so the handshake fails with a server that does not know it.
 const FRAMED: &[u8] = b"lakeport-framed/1";
+/// Offered alone too.
+const STREAMS: &[u8] = b"lakeport-streams/1";
 /// Offered beside `h2`, which a server of an earlier release chooses.
 const MULTIPLEXED: &[u8] = b"lakeport-calls/1";
 
@@ -53,6 +56,8 @@ pub(crate) enum Protocol {
     /// gRPC with shards.
     Bulk,
     Framed,
+    /// Framed shard writes.
+    Streams,
     /// Small messages without HTTP/2. A client falls back to [`Self::Quick`].
     Multiplexed,
 }
@@ -67,6 +72,8 @@ impl Protocol {
             |name: &[u8]| hello.alpn().into_iter().flatten().any(|offered| offered == name);
         if offers(FRAMED) {
             Self::Framed
+        } else if offers(STREAMS) {
+            Self::Streams
         } else if offers(MULTIPLEXED) {
             Self::Multiplexed
         } else if offers(BULK) {
@@ -157,6 +164,7 @@ impl Tls {
             Protocol::Multiplexed => &member.ends.multiplexed_client,
             Protocol::Bulk => &member.ends.bulk_client,
             Protocol::Framed => &member.ends.framed_client,
+            Protocol::Streams => &member.ends.streams_client,
         };
         Some((name, Arc::clone(config)))
     }
@@ -183,6 +191,8 @@ impl Ends {
         bulk_client.alpn_protocols.push(BULK.to_vec());
         let mut framed_client = client.clone();
         framed_client.alpn_protocols = vec![FRAMED.to_vec()];
+        let mut streams_client = client.clone();
+        streams_client.alpn_protocols = vec![STREAMS.to_vec()];
         let mut multiplexed_client = client.clone();
         multiplexed_client.alpn_protocols.insert(0, MULTIPLEXED.to_vec());
         let server = server_config(&roots, certified, &provider)?;
@@ -191,6 +201,7 @@ impl Ends {
             client: Arc::new(client),
             bulk_client: Arc::new(bulk_client),
             framed_client: Arc::new(framed_client),
+            streams_client: Arc::new(streams_client),
             multiplexed_client: Arc::new(multiplexed_client),
         })
     }
@@ -208,7 +219,8 @@ fn server_config(
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(verifier)
         .with_single_cert(own.chain.clone(), own.key.clone_key())?;
-    config.alpn_protocols = vec![FRAMED.to_vec(), MULTIPLEXED.to_vec(), HTTP2.to_vec()];
+    config.alpn_protocols =
+        vec![FRAMED.to_vec(), STREAMS.to_vec(), MULTIPLEXED.to_vec(), HTTP2.to_vec()];
     Ok(config)
 }
 

@@ -4,6 +4,7 @@
 mod away;
 mod bodies;
 mod framed_reads;
+mod framed_writes;
 mod given_up;
 mod strangers;
 mod support;

@@ -62,7 +62,12 @@ impl RemoteWrite {
         limits: Limits,
     ) -> Self {
         Self {
-            outflow: Outflow::new(Arc::clone(&peers), node, (SERVICE, WRITE), shard.write.counter),
+            outflow: Outflow::new(
+                Arc::clone(&peers),
+                (node, drive),
+                (SERVICE, WRITE),
+                shard.write.counter,
+            ),
             peers,
             node,
             drive,
@@ -88,8 +93,9 @@ impl RemoteWrite {
     async fn open(&mut self) {
         // Unlike small shards, those of one large write are spread over the connections.
         let key = self.shard.write.counter.wrapping_add(self.shard.index.into());
-        self.outflow = Outflow::new(Arc::clone(&self.peers), self.node, (SERVICE, WRITE), key);
-        let (held, route) = (self.admit_held().await, self.outflow.route());
+        self.outflow =
+            Outflow::new(Arc::clone(&self.peers), (self.node, self.drive), (SERVICE, WRITE), key);
+        let held = self.admit_held().await;
         let (pieces, waiting) = mpsc::channel(PIECES_AHEAD);
         let later =
             stream::unfold(
@@ -97,12 +103,9 @@ impl RemoteWrite {
                 |mut waiting| async move { Some((waiting.recv().await?, waiting)) },
             );
         let frames = stream::iter(held).chain(later);
-        let (peers, node) = (Arc::clone(&self.peers), self.node);
+        let outflow = self.outflow.clone();
         self.pieces = Some(pieces);
-        self.answer = Some(tokio::spawn(async move {
-            let sent = peers.send(node, route, (SERVICE, WRITE), frames, ALLOWED);
-            sent.await
-        }));
+        self.answer = Some(tokio::spawn(async move { outflow.send(frames, ALLOWED).await }));
     }
 
     fn failed(&self, reason: impl ToString) -> Error {
@@ -135,15 +138,11 @@ impl RemoteWrite {
     /// Waits for the response. If the call has not begun, it consists of the held pieces.
     async fn outcome(&mut self, after: Duration) -> Result<(), Error> {
         let drive = self.drive;
-        let (held, route) = (self.admit_held().await, self.outflow.route());
+        let held = self.admit_held().await;
         let responding = async {
             match &mut self.answer {
                 Some(answer) => answer.await,
-                None => {
-                    let frames = stream::iter(held);
-                    let (peers, call) = (&self.peers, (SERVICE, WRITE));
-                    Ok(peers.send(self.node, route, call, frames, ALLOWED).await)
-                }
+                None => Ok(self.outflow.send(stream::iter(held), ALLOWED).await),
             }
         };
         let response = self.outflow.within(after, responding).await;
@@ -197,7 +196,7 @@ impl ShardWrite for RemoteWrite {
     async fn abort(mut self: Box<Self>) {
         // The stream ends without an end of the shard: the other node gives it up, and says so.
         self.pieces = None;
-        if self.answer.is_some() {
+        if self.answer.as_ref().is_some_and(|answer| !answer.is_finished()) {
             let _ = self.outcome(self.limits.append_deadline).await;
         }
     }
