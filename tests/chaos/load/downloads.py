@@ -144,7 +144,8 @@ class Downloads:
         """Outdates a copy, and fills the next one. A URL from before is refused, or has the bytes that it was issued for."""
         node, content, key = self.clients.pick(), encode(rows_of(-next(numbers) - 1, 300)), f"{REPLACED}/0.parquet"
         old_files, old, s3 = self.query(REPLACED), self.current, self.clients.s3[node.name]
-        done = self.history.record(lambda: s3.put_object(Bucket=NAME, Key=key, Body=content) and None, op="replace", key=key, node=node.name)
+        done = self.history.record(lambda: s3.put_object(Bucket=NAME, Key=key, Body=content) and None,
+                                   op="replace", key=key, node=node.name)
         if done["result"] == "ok":
             self.current = content
         elif done["result"] == "unknown":

@@ -483,9 +483,9 @@ def limit_local_copies(line: Pipeline) -> None:
     line.world.require(bool(line.world.server.peers))
     size = line.world.pick(["off", "1MiB"])
     with line.world.step(f"set the size of local copies to {size} for one read"):
-        line.admin("PUT", "/config/delta_sharing.local_copy_size", {"value": size})
+        line.admin("PUT", "/config/local_copies.size", {"value": size})
     read_again(line)
-    line.admin("DELETE", "/config/delta_sharing.local_copy_size")
+    line.admin("DELETE", "/config/local_copies.size")
 
 
 # A single node keeps no local copies.
