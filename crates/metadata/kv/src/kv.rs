@@ -28,6 +28,15 @@ pub enum Durability {
 /// Rows in key order, each a key and its value. Ends after the first `Err`.
 pub type RowIter<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Error>> + Send + 'a>;
 
+/// The state of a replicated log that a snapshot of rows reflects.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LogPosition {
+    /// Changes whenever the rows are replaced in another way than by applying commands.
+    pub generation: u32,
+    /// The rows reflect exactly the commands with a lower index.
+    pub next_index: u64,
+}
+
 /// Read access to the rows of one family. Calls block.
 pub trait Rows: Send + Sync {
     /// Returns the value under `key`. A failed read is an error, never `None`.
@@ -36,6 +45,11 @@ pub trait Rows: Send + Sync {
     /// Returns the rows between two bounds as they were at the moment of the call, in the order
     /// asked for. A range whose start lies behind its end is empty. Errors come as an item.
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, dir: Direction) -> RowIter<'_>;
+
+    /// The position of a snapshot whose rows a state machine writes, if it is known.
+    fn log_position(&self) -> Option<LogPosition> {
+        None
+    }
 
     /// Of a snapshot: the same rows, as far as they are in memory. See [`Kv::rows_in_memory`].
     fn cached(&self) -> Option<Arc<dyn Rows>> {

@@ -21,7 +21,7 @@ pub mod suite;
 pub use batch::{MAX_BATCH_BYTES, Op, WriteBatch};
 pub use error::Error;
 pub use floor::{Headroom, default_free_floor};
-pub use kv::{Direction, Durability, Family, Kv, RowIter, Rows};
+pub use kv::{Direction, Durability, Family, Kv, LogPosition, RowIter, Rows};
 pub use mem::MemKv;
 pub use mirror::{
     CopyLocation, CopyReport, CopyState, Look, MIRROR, MirrorOptions, MirrorReport, MirroredKv,

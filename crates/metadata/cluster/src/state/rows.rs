@@ -1,6 +1,8 @@
+use crate::format::Applied;
 use crate::keys;
+use crate::types::COMMAND_POSITION_BITS;
 use bytes::Bytes;
-use lakeport_kv::{Direction, Error, RowIter, Rows};
+use lakeport_kv::{Direction, Error, LogPosition, RowIter, Rows};
 use lakeport_metadata::Plane;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -9,6 +11,7 @@ use std::sync::Arc;
 /// apart, and without any row of another group.
 pub(crate) struct GroupRows {
     inner: Arc<dyn Rows>,
+    plane: Plane,
     prefix: [u8; keys::ROW_PREFIX_LEN],
     /// The first key behind the group's rows.
     end: Vec<u8>,
@@ -18,7 +21,7 @@ impl GroupRows {
     pub(crate) fn new(inner: Arc<dyn Rows>, plane: Plane, generation: u32) -> Self {
         let prefix = keys::rows(plane, generation);
         let end = keys::after(&prefix).expect("a plane is no 255");
-        Self { inner, prefix, end }
+        Self { inner, plane, prefix, end }
     }
 
     fn full(&self, key: &[u8]) -> Vec<u8> {
@@ -32,6 +35,16 @@ impl GroupRows {
 impl Rows for GroupRows {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.inner.get(&self.full(key))
+    }
+
+    fn log_position(&self) -> Option<LogPosition> {
+        let mark = self.inner.get(&keys::applied(self.plane)).ok()??;
+        let applied = Applied::decode(self.plane, &mark).ok()?;
+        let next_entry = (applied.log_id?.index + 1) << COMMAND_POSITION_BITS;
+        (keys::rows(self.plane, applied.generation) == self.prefix).then_some(LogPosition {
+            generation: applied.generation,
+            next_index: next_entry + u64::from(applied.commands_of_next),
+        })
     }
 
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, direction: Direction) -> RowIter<'_> {

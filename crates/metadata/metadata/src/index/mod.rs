@@ -10,6 +10,7 @@
 //! is not.
 
 mod apply;
+mod deleted_ranges;
 mod delta_logs;
 mod hosted;
 mod keys;

@@ -1,5 +1,7 @@
 use crate::clock::next_stamp;
+use crate::index::deleted_ranges::DeletedRanges;
 use crate::index::rows::read_message;
+use crate::index::version_row::VersionRow;
 use crate::index::{keys, moved_rows};
 use crate::{ApplyContext, ApplyError, Overlay};
 use lakeport_kv::Rows;
@@ -48,6 +50,9 @@ impl From<lakeport_kv::Error> for Stop {
 /// One command being applied: the rows, the group's own row, and the command's time.
 pub(crate) struct Tx<'t, 'o> {
     rows: &'t mut Overlay<'o>,
+    deleted: &'t DeletedRanges,
+    /// Of the command in the log.
+    index: u64,
     /// This group.
     pub(super) home: IndexGroupId,
     /// The group's own row; written by [`Tx::finish`].
@@ -76,6 +81,7 @@ pub(crate) struct Tx<'t, 'o> {
 impl<'t, 'o> Tx<'t, 'o> {
     pub(crate) fn begin(
         rows: &'t mut Overlay<'o>,
+        deleted: &'t DeletedRanges,
         home: IndexGroupId,
         ctx: ApplyContext,
         mut time: Option<ClusterTime>,
@@ -90,6 +96,8 @@ impl<'t, 'o> Tx<'t, 'o> {
         }
         Ok(Self {
             rows,
+            deleted,
+            index: ctx.index,
             home,
             before: group,
             group,
@@ -153,6 +161,12 @@ impl<'t, 'o> Tx<'t, 'o> {
 
     pub(super) fn put_raw(&mut self, key: impl Into<Vec<u8>>, value: impl Into<bytes::Bytes>) {
         let key = self.changed(key.into());
+        let value: bytes::Bytes = value.into();
+        if key.first() == Some(&keys::table::CURRENT)
+            && !VersionRow::parse(value.clone(), &key).is_ok_and(|row| row.is_delete_marker())
+        {
+            self.deleted.note_object(self.index, &key);
+        }
         self.rows.put(key, value);
     }
 

@@ -1,8 +1,10 @@
 use super::grouping::Grouping;
+use super::markers::Markers;
 use super::raw::{RawAnswer, RawListed, RawObjectPage};
 use super::view::Keys;
 use super::{encode, missing};
 use crate::ApplyError;
+use crate::index::deleted_ranges::DeletedRanges;
 use crate::index::limits::{MAX_INTERNAL_PAGE, MAX_PAGE};
 use crate::index::version_row::VersionRow;
 use crate::index::{delta_logs, hosted, rows};
@@ -15,17 +17,23 @@ use prost::Message;
 ///
 /// The page ends when it is full, or when the scan budget is spent on keys whose newest version is a
 /// delete marker. Either way it says so, and says where to go on.
-pub(super) fn run(rows: &dyn Rows, q: &ListObjects) -> Result<Vec<u8>, ApplyError> {
+pub(super) fn run(
+    rows: &dyn Rows,
+    deleted: &DeletedRanges,
+    q: &ListObjects,
+) -> Result<Vec<u8>, ApplyError> {
     if rows::bucket_head(rows, q.bucket_id)?.is_none() {
         return Ok(encode(missing(Reason::NoSuchBucket)));
     }
     let requested = usize::try_from(q.max_keys).unwrap_or(usize::MAX);
+    let mut markers = Markers::new(rows, deleted, q.bucket_id);
     let mut page = match (q.internal, requested) {
         (false, 0) => RawObjectPage::default(),
-        (false, n) => Page::new(q, n.min(MAX_PAGE)).fill(rows)?,
-        (true, 0) => Page::new(q, MAX_INTERNAL_PAGE).fill(rows)?,
-        (true, n) => Page::new(q, n.min(MAX_INTERNAL_PAGE)).fill(rows)?,
+        (false, n) => Page::new(q, n.min(MAX_PAGE)).fill(rows, &mut markers)?,
+        (true, 0) => Page::new(q, MAX_INTERNAL_PAGE).fill(rows, &mut markers)?,
+        (true, n) => Page::new(q, n.min(MAX_INTERNAL_PAGE)).fill(rows, &mut markers)?,
     };
+    markers.end();
     if let Some(folder) = delta_logs::log_folder(&q.prefix).filter(|_| q.internal) {
         let row_key = delta_logs::row_key(q.bucket_id, folder);
         let mut revision = delta_logs::read(rows, &row_key)?;
@@ -67,7 +75,11 @@ impl<'q> Page<'q> {
         }
     }
 
-    fn fill(mut self, rows: &dyn Rows) -> Result<RawObjectPage, ApplyError> {
+    fn fill(
+        mut self,
+        rows: &dyn Rows,
+        markers: &mut Markers<'_>,
+    ) -> Result<RawObjectPage, ApplyError> {
         if self.grouping.is_hopeless() {
             return Ok(self.page);
         }
@@ -81,9 +93,13 @@ impl<'q> Page<'q> {
                 return Ok(self.end_truncated());
             }
             let Some(row) = row else {
+                if self.query.view.is_none() {
+                    markers.pass(&key, &mut cursor)?;
+                }
                 self.pass(key);
                 continue;
             };
+            markers.end();
             if self.n_items == self.max_items {
                 return Ok(self.end_truncated());
             }

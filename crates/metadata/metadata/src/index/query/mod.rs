@@ -13,6 +13,7 @@ mod list_versions;
 mod locate;
 mod lookup;
 mod maintenance;
+mod markers;
 mod measure;
 mod parts;
 mod ranges;
@@ -24,6 +25,7 @@ mod window;
 pub(crate) use bodies::key_at_position;
 
 use crate::ApplyError;
+use crate::index::deleted_ranges::DeletedRanges;
 use crate::index::rows;
 use lakeport_kv::Rows;
 use lakeport_proto::index::answer::Kind as AnswerKind;
@@ -34,6 +36,7 @@ use prost::Message;
 
 pub(super) fn run(
     rows: &dyn Rows,
+    deleted: &DeletedRanges,
     home: IndexGroupId,
     query: QueryKind,
 ) -> Result<Vec<u8>, ApplyError> {
@@ -41,14 +44,14 @@ pub(super) fn run(
         return Ok(encode(missing(Reason::StaleRange)));
     }
     match query {
-        QueryKind::Range(q) => ranges::run(rows, home, q),
+        QueryKind::Range(q) => ranges::run(rows, deleted, home, q),
         QueryKind::GetBucket(q) => get_bucket(rows, &q).map(encode),
         QueryKind::Lookup(q) => lookup::run(rows, &q).map(encode),
         QueryKind::LookupInView(q) => lookup::in_view(rows, &q).map(encode),
         QueryKind::ListRetained(q) => retained::list(rows, &q).map(encode),
         QueryKind::RetainedUsage(bucket_id) => retained::usage(rows, bucket_id).map(encode),
         QueryKind::MeasureWindows(q) => window::measure(rows, q).map(encode),
-        QueryKind::ListObjects(q) => list_objects::run(rows, &q),
+        QueryKind::ListObjects(q) => list_objects::run(rows, deleted, &q),
         QueryKind::ListVersions(q) => list_versions::run(rows, &q),
         QueryKind::ListUploads(q) => list_uploads::run(rows, &q).map(encode),
         QueryKind::ListParts(q) => parts::list(rows, &q).map(encode),

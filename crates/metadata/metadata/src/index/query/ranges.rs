@@ -3,12 +3,13 @@
 use super::{bodies, encode, export, list_objects, list_uploads, list_versions, measure, missing};
 use crate::ApplyError;
 use crate::index::apply::load_group;
+use crate::index::deleted_ranges::DeletedRanges;
 use crate::index::hosted;
 use crate::index::keys::{self, BUCKET_HEAD_LEN, table};
 use crate::index::limits::{MOVE_PAGE_ROWS, RESERVATION_TTL_MS, SCAN_BUDGET_ROWS};
 use crate::index::rows::{read_message, scan_prefix};
 use bytes::Bytes;
-use lakeport_kv::{Direction, RowIter, Rows};
+use lakeport_kv::{Direction, LogPosition, RowIter, Rows};
 use lakeport_proto::index::answer::Kind as AnswerKind;
 use lakeport_proto::index::list_range::Kind as Listing;
 use lakeport_proto::index::query::Kind as QueryKind;
@@ -45,6 +46,7 @@ pub(super) fn is_owned(rows: &dyn Rows, query: &QueryKind) -> Result<bool, Apply
 
 pub(super) fn run(
     rows: &dyn Rows,
+    deleted: &DeletedRanges,
     home: IndexGroupId,
     q: RangeQuery,
 ) -> Result<Vec<u8>, ApplyError> {
@@ -58,7 +60,7 @@ pub(super) fn run(
                 n_range_commands: group.n_range_commands,
             })
         }
-        Some(Kind::List(q)) => list(rows, q)?,
+        Some(Kind::List(q)) => list(rows, deleted, q)?,
         Some(Kind::Bodies(q)) => bodies::in_span(rows, home, &q)?,
         Some(Kind::Export(q)) => export::run(rows, home, &q)?,
         Some(Kind::Releases(_)) => AnswerKind::Releases(releases(rows)?),
@@ -78,7 +80,7 @@ pub(super) fn run(
     Ok(encode(answer))
 }
 
-fn list(rows: &dyn Rows, q: ListRange) -> Result<AnswerKind, ApplyError> {
+fn list(rows: &dyn Rows, deleted: &DeletedRanges, q: ListRange) -> Result<AnswerKind, ApplyError> {
     let Some(listing) = q.kind else {
         return Ok(missing(Reason::InvalidCommand));
     };
@@ -96,7 +98,7 @@ fn list(rows: &dyn Rows, q: ListRange) -> Result<AnswerKind, ApplyError> {
     };
     let clipped = Clipped { rows, start: &q.from, end: end.as_bytes() };
     let answer = match &listing {
-        Listing::Objects(q) => list_objects::run(&clipped, q)?,
+        Listing::Objects(q) => list_objects::run(&clipped, deleted, q)?,
         Listing::Versions(q) => list_versions::run(&clipped, q)?,
         Listing::Uploads(q) => encode(list_uploads::run(&clipped, q)?),
     };
@@ -114,6 +116,10 @@ struct Clipped<'r> {
 impl Rows for Clipped<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, lakeport_kv::Error> {
         self.rows.get(key)
+    }
+
+    fn log_position(&self) -> Option<LogPosition> {
+        self.rows.log_position()
     }
 
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, dir: Direction) -> RowIter<'_> {

@@ -108,6 +108,11 @@ impl<'r> Keys<'r> {
         Ok(Some((key, selected)))
     }
 
+    /// Goes to the first key that is not before `from`. Only for a walk without a view.
+    pub(super) fn seek_current(&mut self, from: &[u8]) -> Result<(), ApplyError> {
+        self.current.seek(from)
+    }
+
     pub(super) fn skip_prefix(&mut self, prefix: &[u8]) -> Result<(), ApplyError> {
         self.current.skip_prefix(prefix)?;
         self.past.as_mut().map_or(Ok(()), |past| past.retained.skip_prefix(prefix))

@@ -4,17 +4,45 @@ use crate::index::IndexMachine;
 use crate::index::limits::INITIAL_RANGE_EPOCH;
 use crate::{ApplyContext, Overlay, StateMachine};
 use bytes::Bytes;
-use lakeport_kv::{Durability, Family, Kv, MemKv, WriteBatch};
+use lakeport_kv::{
+    Direction, Durability, Family, Kv, LogPosition, MemKv, RowIter, Rows, WriteBatch,
+};
 use lakeport_proto::index::answer::Kind as Answer;
 use lakeport_proto::index::command::Kind as Command;
 use lakeport_proto::index::outcome::Kind as Outcome;
 use lakeport_proto::index::query::Kind as Query;
 use lakeport_proto::index::*;
 use lakeport_types::{IndexGroupId, TimestampMs, WriteId};
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 pub(super) const HOME: IndexGroupId = IndexGroupId(3);
 pub(super) const BUCKET: u64 = 7;
 const ROWS: Family = Family("rows");
+
+/// A snapshot that knows its position, and counts the rows that are scanned.
+struct Snapshot {
+    rows: Arc<dyn Rows>,
+    next_index: u64,
+    n_scanned: AtomicUsize,
+}
+
+impl Rows for Snapshot {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, lakeport_kv::Error> {
+        self.rows.get(key)
+    }
+
+    fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, dir: Direction) -> RowIter<'_> {
+        Box::new(self.rows.scan(from, to, dir).inspect(|_| {
+            self.n_scanned.fetch_add(1, Ordering::Relaxed);
+        }))
+    }
+
+    fn log_position(&self) -> Option<LogPosition> {
+        Some(LogPosition { generation: 0, next_index: self.next_index })
+    }
+}
 
 /// An index group with its rows in memory.
 pub(super) struct Group {
@@ -93,7 +121,7 @@ impl Group {
         let kv = MemKv::new();
         for (n, commands) in (1u64..).zip(self.log.chunks(batch)) {
             let timed: Vec<_> = commands.iter().map(|(ms, c, _)| (*ms, c.clone())).collect();
-            let outcomes = apply_batch(&self.machine, &kv, n, &timed);
+            let outcomes = apply_batch(&IndexMachine::new(HOME), &kv, n, &timed);
             assert!(commands.iter().map(|(_, _, outcome)| outcome).eq(&outcomes));
         }
         assert_eq!(all_rows(&kv), self.snapshot_rows());
@@ -134,9 +162,15 @@ impl Group {
     }
 
     pub(super) fn query(&self, query: Query) -> Answer {
+        self.counted_query(query).0
+    }
+
+    /// Also returns the number of rows that were scanned.
+    pub(super) fn counted_query(&self, query: Query) -> (Answer, usize) {
         let rows = self.kv.snapshot(ROWS).unwrap();
-        let answer = self.machine.query(&*rows, &IndexMachine::encode_query(query));
-        IndexMachine::decode_answer(answer.unwrap()).unwrap()
+        let rows = Snapshot { rows, next_index: self.raft_index + 1, n_scanned: 0.into() };
+        let answer = self.machine.query(&rows, &IndexMachine::encode_query(query));
+        (IndexMachine::decode_answer(answer.unwrap()).unwrap(), rows.n_scanned.into_inner())
     }
 
     pub(super) fn lookup(&self, bucket_id: u64, key: &str, version_id: &str) -> Answer {

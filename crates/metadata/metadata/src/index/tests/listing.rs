@@ -275,6 +275,24 @@ fn odd_markers_and_prefixes() {
     }
 }
 
+#[test]
+fn delete_markers_are_read_once_and_hide_no_later_object() {
+    let dead = (0..3_000).map(|n| (format!("dead/{n:04}"), false));
+    let mut g = fill(&dead.chain([("a/1".into(), true), ("z/1".into(), true)]).collect());
+    let folders = ListObjects { delimiter: "/".into(), ..query(10) };
+    let (first, n_scanned) = g.counted_query(Query::ListObjects(folders.clone()));
+    assert!(n_scanned > 3_000);
+    g.put("z/2", "e");
+    let (second, n_scanned) = g.counted_query(Query::ListObjects(folders));
+    assert!(second == first && n_scanned < 10, "{n_scanned} rows for {second:?}");
+    g.put("dead/1000", "e");
+    g.put("dead/2000x", "e");
+    let marker = g.delete("dead/1000", "").version_id;
+    assert_eq!(g.keys(BUCKET), ["a/1", "dead/2000x", "z/1", "z/2"]);
+    g.delete("dead/1000", &marker);
+    assert_eq!(g.keys(BUCKET), ["a/1", "dead/1000", "dead/2000x", "z/1", "z/2"]);
+}
+
 /// minio#21621 and its like: a page over a million deleted keys must end, and say that it did.
 #[test]
 fn delete_markers_do_not_make_a_page_endless() {
@@ -284,8 +302,8 @@ fn delete_markers_do_not_make_a_page_endless() {
     keys.insert("dead/".into(), false);
     keys.insert("dead/9999999".into(), true);
     keys.insert("live".into(), true);
-    let g = fill(&keys);
     for delimiter in ["", "/"] {
+        let g = fill(&keys);
         let q = ListObjects { delimiter: delimiter.into(), ..query(10) };
         let first = page(&g, &q);
         assert!(first.truncated && items(&first).is_empty(), "{delimiter:?}");
