@@ -325,6 +325,10 @@ pub struct ShareChange {
     /// Make the caller the share's owner.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopt: bool,
+    /// Let the response omit the tables that did not change, with their warnings and required properties. This is
+    /// faster for a large share.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub brief: bool,
     /// Tables to add.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub add: Vec<TableChange>,

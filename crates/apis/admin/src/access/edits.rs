@@ -142,6 +142,7 @@ pub(crate) fn record(
     if origin == Origin::Discovery {
         return Ok(row);
     }
+    let view = &view.limited_to(command);
     let after =
         view.preview(command, now).map_err(|error| AdminError::internal(error.to_string()))?;
     let after = after.ok_or_else(|| AdminError::stale("the object"))?;

@@ -60,6 +60,7 @@ impl Difference {
         let Some(scope) = Scope::of(command) else {
             return Ok(None);
         };
+        let view = &view.limited_to(command);
         let after = view.preview(command, now);
         let after = after.map_err(|error| AdminError::internal(error.to_string()))?;
         after.map(|after| Self::between(view, &after, &scope)).transpose()

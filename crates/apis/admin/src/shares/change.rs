@@ -6,10 +6,10 @@ use super::source::{self, name_in};
 use crate::error::AdminError;
 use lakeport_admin_api::{Alteration, ShareChange, TableOptionsView};
 use lakeport_diagnostics::{Code, shell_word};
-use lakeport_metadata::control::{SchemaSource, fold_name};
+use lakeport_metadata::control::{SchemaSource, SharedTable, fold_name};
 use lakeport_settings::SHARING_DEFAULT_HISTORY;
 use lakeport_types::ErrorClass;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Alterations in one request. Each is compared with every table of the share.
 const ALTERATIONS_MAX: usize = 1_000;
@@ -45,7 +45,7 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
         edit.need_schema(&volume.schema)?;
     }
     if !change.alter.is_empty() || edit.changes_rule() {
-        for table in view.tables(edit.id, None, usize::MAX)? {
+        for table in alterations.tables(edit)? {
             let (schema, name) = (table.schema.as_str(), table.name.as_str());
             if edit.is_removed(schema, name)
                 || (table.discovered && !alterations.names(schema, name))
@@ -188,6 +188,20 @@ impl<'a> Alterations<'a> {
             unknown_patterns: alteration.unexclude.iter().collect(),
         });
         Ok(Self(pending.collect()))
+    }
+
+    /// The share's tables that they, or a change of its rule, may apply to.
+    fn tables(&self, edit: &Edit<'_>) -> Result<Vec<SharedTable>, AdminError> {
+        let names: Option<BTreeSet<_>> =
+            self.0.iter().map(|one| one.schema.as_ref().zip(one.name.as_ref())).collect();
+        let Some(names) = names.filter(|_| !edit.changes_rule()) else {
+            return Ok(edit.view.tables(edit.id, None, usize::MAX)?);
+        };
+        let mut tables = Vec::new();
+        for (schema, name) in names {
+            tables.extend(edit.view.table(edit.id, schema, name)?);
+        }
+        Ok(tables)
     }
 
     /// Whether one is for this table alone.

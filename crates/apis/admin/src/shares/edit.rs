@@ -83,6 +83,8 @@ pub(crate) struct Report {
     pub(crate) notes: Vec<String>,
     /// About the edit itself. [`exposure::warnings`] has those about the share.
     pub(crate) warnings: Vec<String>,
+    /// The state before the edit, limited to the tables that it has changed, if those are known.
+    pub(super) limited: Option<ControlView>,
 }
 
 impl<'a> Edit<'a> {
@@ -637,7 +639,16 @@ impl<'a> Edit<'a> {
         let Some(after) = self.preview()? else {
             return Ok(());
         };
-        publishing::validate(&after, self.id)?;
+        let changed = after.limited_to(&self.command(None));
+        publishing::validate(&changed, self.id)?;
+        let tables = changed.tables(self.id, None, usize::MAX)?;
+        if update.add_volumes.is_empty()
+            && update.set_sources.is_empty()
+            && update.publishing.is_none()
+            && !tables.iter().any(exposure::may_overlap)
+        {
+            return Ok(());
+        }
         let overlaps = exposure::new_overlaps((self.view, &after), self.id)?;
         overlaps.first().map_or(Ok(()), |first| Err(first.refusal()))
     }
@@ -667,6 +678,8 @@ impl<'a> Edit<'a> {
         if self.options().any(|options| options.by_name) {
             // What fails is tried again in the background.
             let _ = Box::pin(self.admin.discovery.follow(self.id)).await;
+        } else if self.command.set_sources.is_empty() {
+            report.limited = Some(self.view.limited_to(&self.command(None)));
         }
         for set in self.command.set_sources.iter().filter(|set| set.source.is_some()) {
             report.notes.extend(self.admin.discover(self.id, &set.schema).await.unwrap_or_else(
@@ -725,7 +738,12 @@ impl<'a> Edit<'a> {
         let warnings = warnings.iter().filter(|(names, _)| !names.is_empty());
         let warnings = warnings.map(|(names, what)| format!("{}: {what}", some_of(names)));
         let warnings = warnings.chain(self.cautions.iter().cloned());
-        Report { checks: self.checks.clone(), notes: notes.collect(), warnings: warnings.collect() }
+        Report {
+            checks: self.checks.clone(),
+            notes: notes.collect(),
+            warnings: warnings.collect(),
+            limited: None,
+        }
     }
 }
 

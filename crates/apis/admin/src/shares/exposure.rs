@@ -167,6 +167,11 @@ pub(super) fn preview(
     after.map_err(|error| AdminError::internal(error.to_string()))
 }
 
+/// Whether a table can be on either side of one of the [`new_overlaps`].
+pub(super) fn may_overlap(table: &SharedTable) -> bool {
+    table.options.directory_access || table.is_filtered() || table.is_held_back()
+}
+
 /// Where volumes and directory access open filtered tables after a change, and did not before it.
 pub(super) fn new_overlaps(
     (before, after): (&ControlView, &ControlView),

@@ -155,7 +155,7 @@ async fn update(
         Ok((view, report))
     };
     let (view, report) = retry_if_stale(ATTEMPTS_MAX, attempt).await?;
-    admin.changed_share(&view, &name, report).await
+    admin.describe_change(&view, &name, report, change.brief).await
 }
 
 async fn sync(
@@ -239,11 +239,24 @@ impl Admin {
         name: &str,
         report: Report,
     ) -> Result<Json<ShareView>, AdminError> {
-        let view = self.control(Freshness::Linearizable).await?;
+        self.describe_change(before, name, report, false).await
+    }
+
+    async fn describe_change(
+        &self,
+        before: &ControlView,
+        name: &str,
+        report: Report,
+        is_brief: bool,
+    ) -> Result<Json<ShareView>, AdminError> {
+        let whole = self.control(Freshness::Linearizable).await?;
+        let before = report.limited.as_ref().unwrap_or(before);
+        let changed = whole.limited_like(before);
+        let view = if is_brief { changed.clone() } else { whole };
         let share = find(&view, name)?;
         let scope = Scope::Share(share.id);
         let mut response = ShareView {
-            widens: Difference::between(before, &view, &scope)?.widens(),
+            widens: Difference::between(before, &changed, &scope)?.widens(),
             checks: report.checks,
             notes: report.notes,
             warnings: report.warnings,

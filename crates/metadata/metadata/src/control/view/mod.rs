@@ -9,6 +9,7 @@ mod history;
 mod identity;
 mod keys;
 mod kms_keys;
+mod limited;
 mod map;
 mod preview;
 mod retained_tables;
@@ -37,6 +38,7 @@ use lakeport_kv::Rows;
 use lakeport_proto::control::{ClusterRow, Counters};
 use lakeport_types::TimestampMs;
 use prost::Message;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The control plane as it was at one raft index. Cheap to clone.
@@ -47,6 +49,8 @@ use std::sync::Arc;
 pub struct ControlView {
     inner: Arc<Inner>,
     clock: Option<Arc<ClockGuard>>,
+    /// The keys of the only shared tables that it lists: see [`Self::limited_to`].
+    listed_tables: Option<Arc<BTreeSet<Vec<u8>>>>,
 }
 
 struct Inner {
@@ -71,7 +75,7 @@ impl ControlView {
         let counters = lookup(&*rows, "counters", &key::single(key::COUNTERS))?;
         let inner =
             Inner { index, counters: counters.unwrap_or_default(), cache: cache.clone(), rows };
-        Ok(Self { inner: Arc::new(inner), clock: None })
+        Ok(Self { inner: Arc::new(inner), clock: None, listed_tables: None })
     }
 
     /// Makes this a running node's confirmed view: the guard learns the recorded time from it.

@@ -75,7 +75,7 @@ impl ControlView {
         let after = after.map(fold_name);
         let after = after.as_ref().map(String::as_bytes);
         let prefix = key::tables_of_schema(share, schema);
-        self.list::<TableRow, _>("shared table", &prefix, after, max)
+        self.list_tables(&prefix, after, max)
     }
 
     /// All tables of a share in order of folded (schema, name), from behind that pair in `after`.
@@ -88,7 +88,7 @@ impl ControlView {
         let prefix = key::uuid(key::TABLE, share);
         let after = after.map(|(schema, name)| key::table(share, schema, name));
         let after = after.as_ref().map(|k| &k[prefix.len()..]);
-        self.list::<TableRow, _>("shared table", &prefix, after, max)
+        self.list_tables(&prefix, after, max)
     }
 
     /// Where the shared table with this id is; `None` when it is shared no more.
