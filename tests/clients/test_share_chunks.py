@@ -1,4 +1,6 @@
-"""What saves work for recipients: copied column chunks, limits that stop rewriting, and compressed responses."""
+"""What saves work for recipients: copied column chunks, limits that stop rewriting, and compressed responses.
+
+Chunks are copied where they can't be spliced, as below feature level 14."""
 
 import datetime as dt
 import io
@@ -27,7 +29,7 @@ ROWS = pa.Table.from_pylist([{
 
 @pytest.fixture(scope="module")
 def store(tmp_path_factory):
-    started = Store(tmp_path_factory.mktemp("chunks"), n_drives=1).start()
+    started = Store(tmp_path_factory.mktemp("chunks"), n_drives=1, env={"LAKEPORT_HOLD_FEATURE_LEVEL": "13"}).start()
     yield started
     started.close()
 
@@ -41,7 +43,6 @@ def download(reader, table):
     return requests.get(reader.lines(table)[0]["url"], timeout=60).content
 
 
-@pytest.mark.ci
 def test_every_client_reads_copied_chunks(store):
     owner, columns = Owner(store, ROWS), ["name", "id", "rate", "day", "yes", "price", "at"]
     owner.iceberg().transaction().set_properties({"write.parquet.compression-codec": "zstd"}).commit_transaction()
@@ -100,7 +101,10 @@ def test_chunks_are_copied_only_where_that_changes_nothing(store, tmp_path):
         assert reader.rows(f"t{n}") == reader.duckdb(f"t{n}") == rows_of(ROWS.select(["id", "name", "at"])), name
 
 
-def test_a_limit_stops_rewriting_and_listings_are_compressed(store):
+@pytest.mark.ci
+def test_a_limit_stops_rewriting_and_listings_are_compressed(own_store):
+    store = own_store(n_drives=1)
+
     def n_rewrites():
         return counted(store, "lakeport_sharing_rewrites_total")
 

@@ -13,6 +13,8 @@ from governance import catalog_of, keys
 from harness.store import Store, wait_for, wipe
 from pyiceberg.catalog import load_catalog
 
+SPLICED_OR_COPIED = pytest.mark.parametrize("option", ["--columns=id", "--mask=secret=redact"])
+
 
 @pytest.fixture(scope="module")
 def store(tmp_path_factory):
@@ -137,13 +139,14 @@ def test_a_delta_table_that_is_written_again_has_no_history_until_its_owner_says
     assert "written again" not in share.cli("info").stderr
 
 
-def test_copies_end_with_their_table_and_are_erased_by_table(store):
+@SPLICED_OR_COPIED
+def test_copies_end_with_their_table_and_are_erased_by_table(store, option):
     warehouse, catalog, _ = iceberg_table(store, [1], [2])
     bucket = delta_table(store, [1], [2])
-    iceberg = Share(store, f"t:iceberg:{warehouse}:ns:t", "--columns", "id")
-    delta = Share(store, f"t:delta:{bucket}:t/", "--columns", "id")
+    iceberg = Share(store, f"t:iceberg:{warehouse}:ns:t", option)
+    delta = Share(store, f"t:delta:{bucket}:t/", option)
     of_iceberg, of_delta = iceberg.files(), delta.files()
-    assert delta.erase() == 2
+    assert delta.erase() == (2 if "mask" in option else 0)
     assert [get(file).status_code for file in of_delta + of_iceberg] == [404, 404, 200, 200]
     assert delta.ids() == [1, 2]
 
@@ -161,7 +164,8 @@ def test_urls_of_copies_end_with_a_purge(store):
     wait_for(lambda: get(file).status_code in (403, 404), "the URL ends", 2)
 
 
-def test_copies_and_generated_metadata_have_the_key_of_their_source(own_store):
+@SPLICED_OR_COPIED
+def test_copies_and_generated_metadata_have_the_key_of_their_source(own_store, option):
     store = own_store()
     store.cli("admin", "kms", "create", "it", "finance")
     bucket = delta_table(store, [1], aws_server_side_encryption="aws:kms", aws_sse_kms_key_id="finance")
@@ -169,8 +173,8 @@ def test_copies_and_generated_metadata_have_the_key_of_their_source(own_store):
     generated = keys(store.s3(), bucket, "t/.lakeport-shared/")
     assert {store.s3().head_object(Bucket=bucket, Key=key).get("SSEKMSKeyId") for key in generated} == {"finance"}
 
-    secret = Share(store, f"t:delta:{bucket}:t/", "--columns", "id")
-    plain = Share(store, f"t:delta:{delta_table(store, [5])}:t/", "--columns", "id")
+    secret = Share(store, f"t:delta:{bucket}:t/", option)
+    plain = Share(store, f"t:delta:{delta_table(store, [5])}:t/", option)
     (file,) = secret.files()
     assert get(file).ok and plain.ids() == [5]
     store.kill()

@@ -19,7 +19,7 @@ pub(super) fn refuse_writes(world: &World) {
     *world.rewriter.cache.write_failed.lock() = Some(for_an_hour);
 }
 
-/// A table that is shared with one column, and has rewritten files.
+/// A table that is shared with a mask, and has rewritten files.
 async fn filtered(
     world: &World,
     seeds: std::ops::Range<u64>,
@@ -28,7 +28,8 @@ async fn filtered(
         let table = Table::random(&Dice::new(seed));
         world.create(&table);
         let options = TableOptions {
-            columns: vec![table.columns[table.columns.len() - 1].name.clone()],
+            masks: [(table.columns[table.columns.len() - 1].name.clone(), "null".to_owned())]
+                .into(),
             ..TableOptions::default()
         };
         let shared = world.share(&table, options).await;

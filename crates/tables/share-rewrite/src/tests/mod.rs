@@ -6,6 +6,7 @@ mod oracle;
 mod retention;
 mod rules;
 mod self_contained;
+mod spliced;
 mod tables;
 mod types;
 mod world;
