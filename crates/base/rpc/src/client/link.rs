@@ -62,6 +62,13 @@ impl Link {
         }
     }
 
+    /// Makes the next calls connect again. Open calls keep their connections.
+    pub(super) fn discard_connections(&self) {
+        for mut slot in self.slots.iter().filter_map(|slot| slot.try_lock().ok()) {
+            slot.connection = None;
+        }
+    }
+
     /// An open connection: that of the key, or all in turn. One caller has it opened, the others wait for what comes of it. It
     /// goes on when the caller's time is over: a heartbeat has less than a connection takes.
     ///

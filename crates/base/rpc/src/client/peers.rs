@@ -265,6 +265,11 @@ impl Peers {
         // Framed connections have no pings, and may have died unnoticed.
         if answer.is_err() && self.is_silent(to) {
             self.pool(to).close_idle();
+            // This lane may have no call during the outage that would replace its connection.
+            let calls = self.links.lock().get(&(to, Lane::Calls)).cloned();
+            if let Some(calls) = calls.filter(|_| route.lane == Lane::Raft) {
+                calls.discard_connections();
+            }
         }
         if let Err(Error::Unreachable { .. }) = answer {
             self.reads.forget_latency(to);

@@ -6,5 +6,6 @@ mod bodies;
 mod framed_reads;
 mod framed_writes;
 mod given_up;
+mod multiplexed;
 mod strangers;
 mod support;

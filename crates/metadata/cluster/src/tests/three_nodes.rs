@@ -379,3 +379,18 @@ async fn a_witness_with_the_newest_log_is_elected_and_runs_no_jobs() {
     tokio::time::timeout(Duration::from_secs(30), taken_over).await.unwrap();
     assert_eq!(cluster.rows(1), acknowledged);
 }
+
+/// Revocation depends on this. The leader's lease lasts for hours here.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_index_at_the_heartbeat_does_not_rely_on_the_lease() {
+    let cluster = long_timeout_cluster().await;
+    cluster.write("before".into()).await;
+    let leader = &cluster.members[0].group;
+    assert_eq!(leader.read_index_at_heartbeat().await.ok(), leader.log_end());
+    cluster.cut(0);
+    let mut reading = Box::pin(leader.read_index_at_heartbeat());
+    assert!(tokio::time::timeout(Duration::from_millis(300), &mut reading).await.is_err());
+    cluster.heal();
+    reading.await.unwrap();
+    cluster.check_alive();
+}
