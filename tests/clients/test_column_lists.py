@@ -16,6 +16,7 @@ import pyarrow.parquet as pq
 import pytest
 import requests
 import test_share_continuity as streams
+from compat import release
 from deltalake import write_deltalake
 from harness.rule_owner import TABLES, Owner, counted
 from harness.rule_readers import data_files, rows_of, status_of, vended
@@ -42,6 +43,13 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
     started = Store(tmp_path_factory.mktemp("columns"), n_drives=1).start()
     yield started
     started.close()
+
+
+@pytest.fixture(scope="module")
+def held_store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
+    """At the last feature level without spliced files."""
+    with release.opened(release.RELEASES / "566f0a91", tmp_path_factory.mktemp("held"), {"LAKEPORT_HOLD_FEATURE_LEVEL": "13"}) as sites:
+        yield sites[0]
 
 
 def n_copies(store: Store) -> int:
@@ -227,8 +235,8 @@ def test_a_url_ends_when_its_source_is_overwritten(store: Store) -> None:
     assert new["id"] != file["id"] and reader.pandas("t") == rows_of(FLAT[:9].drop_columns(SECRET))
 
 
-def test_a_stream_from_before_the_upgrade_keeps_its_copies(own_store: Any) -> None:
-    store = own_store(n_drives=1, env={"LAKEPORT_HOLD_FEATURE_LEVEL": "13"})
+def test_a_stream_from_before_the_upgrade_keeps_its_copies(held_store: Store) -> None:
+    store = held_store
     owner = Owner(store, streams.rows(range(8)), "part").share("--columns", "id")
     reader = owner.recipient()
 

@@ -13,10 +13,10 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import requests
+import test_column_lists
 from harness.rule_owner import TABLES, Owner, counted
 from harness.rule_readers import data_files, rows_of
 from harness.share_views import Log, field
-from harness.store import Store
 
 N = 600
 # Over a megabyte, of which most is withheld.
@@ -26,12 +26,7 @@ ROWS = pa.Table.from_pylist([{
     "at": dt.datetime(2026, 1, 1, tzinfo=dt.UTC) + dt.timedelta(microseconds=n),
 } for n in range(N)])
 
-
-@pytest.fixture(scope="module")
-def store(tmp_path_factory):
-    started = Store(tmp_path_factory.mktemp("chunks"), n_drives=1, env={"LAKEPORT_HOLD_FEATURE_LEVEL": "13"}).start()
-    yield started
-    started.close()
+store = test_column_lists.held_store
 
 
 def is_copied(data):

@@ -232,7 +232,11 @@ impl World {
 
     pub(super) async fn resolve(&self, shared: &SharedTable) -> ResolvedTable {
         let Granted { view, share, table, .. } = self.granted(shared).await;
-        self.rewriter.resolve(&view, (share, table), &self.recipient).await.unwrap()
+        let mut table =
+            self.rewriter.resolve(&view, (share, table), &self.recipient).await.unwrap();
+        // A store's first share turns this on, and this store has none.
+        table.rules.splices = true;
+        table
     }
 
     /// Queries a version as the sharing API does.
