@@ -70,10 +70,10 @@ impl Apis {
             let caller = caller_of(&request);
             let handler = async move { apis.call(request, is_of_bucket).await };
             let handler = on_behalf_of(caller, handler);
-            let handler = panics::catch(format, handler);
+            let handler: BoxFuture<'static, _> = Box::pin(panics::catch(format, handler));
             match trace {
                 Some(trace) => Box::pin(trace.follow(Arc::clone(&gateway), handler)),
-                None => Box::pin(handler),
+                None => handler,
             }
         })
     }
@@ -106,6 +106,13 @@ impl Apis {
             let (timeouts, method) = (Timeouts::of(request.extensions()), request.method().clone());
             return timeouts.limit_work(method, Box::pin(self.object(request, is_of_bucket))).await;
         }
+        // Boxed, so that S3 requests don't carry its size.
+        Box::pin(self.reserved(request)).await
+    }
+
+    /// A request for one of the store's own paths.
+    async fn reserved(&self, request: Request<Incoming>) -> Response<Body> {
+        let path = request.uri().path();
         if let Some(response) = answer(self.health.as_ref(), request.uri()).await {
             return response;
         }
@@ -127,7 +134,7 @@ impl Apis {
     async fn object(&self, request: Request<Incoming>, is_of_bucket: bool) -> Response<Body> {
         let (parts, body) = request.into_parts();
         if DataFiles::takes(&parts) {
-            return self.files.call(&parts).await;
+            return Box::pin(self.files.call(&parts)).await;
         }
         if !is_of_bucket {
             return StatusCode::FORBIDDEN.into_response();

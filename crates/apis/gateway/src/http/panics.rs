@@ -65,16 +65,17 @@ impl ErrorFormat {
     }
 }
 
-/// Runs `handler`, and responds with 500 if it panics.
-pub(crate) async fn catch(
+/// Runs `handler`, and responds with 500 if it panics. As an `async fn`, it would have twice the handler's size.
+pub(crate) fn catch(
     format: ErrorFormat,
     handler: impl Future<Output = Response<Body>>,
-) -> Response<Body> {
+) -> impl Future<Output = Response<Body>> {
     // The handler is dropped after a panic, as it would be with its connection.
-    let outcome = AssertUnwindSafe(handler).catch_unwind().await;
-    outcome.unwrap_or_else(|panic| {
-        report(panic.as_ref());
-        format.response()
+    AssertUnwindSafe(handler).catch_unwind().map(move |outcome| {
+        outcome.unwrap_or_else(|panic| {
+            report(panic.as_ref());
+            format.response()
+        })
     })
 }
 

@@ -73,7 +73,7 @@ pub(super) async fn verify(
     Ok(Authenticated {
         signer: Signer { principal: credential.principal, is_v2_url: false },
         chunks: is_chunked.then(|| ChunkVerifier {
-            key,
+            key: Box::new(key),
             scope: format!("{}\n{}", claim.amz_date, claim.scope.text()),
             previous: hex::encode(claim.signature()),
         }),
@@ -106,8 +106,11 @@ fn matches_any(
         // HTTP/2 carries the host in the authority.
         let authority = || Some(parts.uri.authority().filter(|_| name == "host")?.to_string());
         let value = joined(&parts.headers, name).or_else(authority);
-        let words: Vec<&str> = value.iter().flat_map(|v| v.split_whitespace()).collect();
-        words.join(" ")
+        let value = value.unwrap_or_default();
+        match value.bytes().all(|byte| byte.is_ascii_graphic()) {
+            true => value,
+            false => value.split_whitespace().collect::<Vec<_>>().join(" "),
+        }
     };
     let names = claim.signed_headers.iter();
     let headers: Vec<_> = names.map(|name| (name.clone(), value(name))).collect();
@@ -175,7 +178,8 @@ fn check_all_signed(
 
 /// Verifies the chain of signatures in an `aws-chunked` body.
 pub(crate) struct ChunkVerifier {
-    key: Key,
+    /// Boxed, because every request passes an `Option` of this type on, and a key has over a kilobyte.
+    key: Box<Key>,
     /// Time and credential scope, a line each.
     scope: String,
     previous: String,

@@ -42,6 +42,7 @@ pub(crate) use object_lock::{requested_hold, requested_retention};
 use crate::api::Operations;
 use s3s::dto::*;
 use s3s::{S3, S3Request, S3Response, S3Result};
+use std::sync::{LazyLock, OnceLock};
 
 /// One line for each operation: the trait's method, and the function that does it.
 macro_rules! operations {
@@ -50,7 +51,9 @@ macro_rules! operations {
         impl S3 for Operations {
             $(
                 async fn $method(&self, req: S3Request<$input>) -> S3Result<S3Response<$output>> {
-                    measured(stringify!($method), $run(self, req)).await
+                    static METRICS: OperationMetrics = OperationMetrics::new(stringify!($method));
+                    // Boxed here, because a future of kilobytes is copied each time that it is passed on.
+                    METRICS.measure(Box::pin($run(self, req))).await
                 }
             )*
         }
@@ -129,42 +132,56 @@ operations! {
     list_multipart_uploads: ListMultipartUploadsInput => ListMultipartUploadsOutput = multipart::list_uploads;
 }
 
+static IN_FLIGHT: LazyLock<metrics::Gauge> =
+    LazyLock::new(|| metrics::gauge!("lakeport_s3_in_flight"));
+
 /// Counts an operation as in flight until it ends or its client disconnects.
-struct InFlight(metrics::Gauge);
+struct InFlight;
 
 impl InFlight {
     fn start() -> Self {
-        let gauge = metrics::gauge!("lakeport_s3_in_flight");
-        gauge.increment(1.0);
-        Self(gauge)
+        IN_FLIGHT.increment(1.0);
+        Self
     }
 }
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        self.0.decrement(1.0);
+        IN_FLIGHT.decrement(1.0);
     }
 }
 
-/// Counts an operation and times it to the moment its answer begins.
-async fn measured<T>(
+/// Keeps the series of a successful request, so that it needs no look-up in the registry.
+struct OperationMetrics {
     operation: &'static str,
-    run: impl Future<Output = S3Result<S3Response<T>>>,
-) -> S3Result<S3Response<T>> {
-    let started = std::time::Instant::now();
-    let in_flight = InFlight::start();
-    let result = Box::pin(run).await;
-    drop(in_flight);
-    let code = match &result {
-        Ok(_) => "200".to_owned(),
-        Err(error) => error
-            .status_code()
-            .or_else(|| error.code().status_code())
-            .map_or_else(|| "500".to_owned(), |code| code.as_str().to_owned()),
-    };
-    metrics::counter!("lakeport_s3_requests_total", "operation" => operation, "code" => code)
-        .increment(1);
-    metrics::histogram!("lakeport_s3_request_duration_seconds", "operation" => operation)
-        .record(started.elapsed());
-    result
+    succeeded: OnceLock<metrics::Counter>,
+    duration: OnceLock<metrics::Histogram>,
+}
+
+impl OperationMetrics {
+    const fn new(operation: &'static str) -> Self {
+        Self { operation, succeeded: OnceLock::new(), duration: OnceLock::new() }
+    }
+
+    /// Counts an operation and times it to the moment its answer begins.
+    async fn measure<T>(&self, run: impl Future<Output = S3Result<T>>) -> S3Result<T> {
+        let (started, _in_flight) = (std::time::Instant::now(), InFlight::start());
+        let result = run.await;
+        self.record(result.as_ref().err(), started.elapsed());
+        result
+    }
+
+    fn record(&self, error: Option<&s3s::S3Error>, elapsed: std::time::Duration) {
+        let operation = self.operation;
+        let requests = |code: String| metrics::counter!("lakeport_s3_requests_total", "operation" => operation, "code" => code);
+        match error {
+            None => self.succeeded.get_or_init(|| requests("200".to_owned())).increment(1),
+            Some(error) => {
+                let status = error.status_code().or_else(|| error.code().status_code());
+                requests(status.map_or(500, |status| status.as_u16()).to_string()).increment(1);
+            }
+        }
+        let duration = || metrics::histogram!("lakeport_s3_request_duration_seconds", "operation" => operation);
+        self.duration.get_or_init(duration).record(elapsed);
+    }
 }
