@@ -7,7 +7,7 @@ from runner.results import table
 from parts.metadata import example
 
 SAYS = "a stream between nodes beside plain TCP and the cipher alone (about a minute)"
-LINE = re.compile(r"^(plain TCP|between nodes|gRPC reads|framed reads|cipher alone)\s+([\d.]+) GB/s\s+cpu\s+([\d.]+) s/GB", re.M)
+LINE = re.compile(r"^(plain TCP|gRPC writes|framed writes|gRPC reads|framed reads|cipher alone)\s+([\d.]+) GB/s\s+cpu\s+([\d.]+) s/GB", re.M)
 
 
 def run(context):
@@ -15,13 +15,13 @@ def run(context):
     seen = {}
     for what, speed, cpu in LINE.findall(example(context, "streams", gigabytes, rounds)):
         seen.setdefault(what, []).append((float(speed), float(cpu)))
-    if len(seen) != 5:
+    if len(seen) != 6:
         raise Fault("the example prints another form than is expected here")
     middle = {what: [median(column) for column in zip(*samples)] for what, samples in seen.items()}
-    more = median([nodes[1] - plain[1] for nodes, plain in zip(seen["between nodes"], seen["plain TCP"])])
+    more = median([nodes[1] - plain[1] for nodes, plain in zip(seen["framed writes"], seen["plain TCP"])])
     rows = [[what, f"{speed:.2f}", f"{cpu:.2f}"] for what, (speed, cpu) in middle.items()]
     markdown = f"""{table(["two streams of 1 MiB pieces", "GB/s", "core seconds per GB"], rows)}
 
-Both ends are on this machine, and the processor time is that of both. A stream between nodes is gRPC over HTTP/2 and TLS 1.3; it costs **{more:.2f} core seconds per GB** more
+Both ends are on this machine, and the processor time is that of both. A stream between nodes is frames over TLS 1.3; it costs **{more:.2f} core seconds per GB** more
 than a plain one, sender and receiver together, of which the cipher takes {middle["cipher alone"][1]:.2f}. Medians of {rounds} rounds."""
     return {"gigabytes": gigabytes, "rounds": seen, "columns": ["gigabytes_per_second", "core_seconds_per_gigabyte"], "markdown": markdown}

@@ -12,10 +12,10 @@ use bytes::Bytes;
 use futures::stream;
 use lakeport_env::{Clock, SystemClock};
 use lakeport_rpc::{
-    Authority, Caller, Frame, Frames, Lane, Peers, Refusal, Route, Server, ServerSettings, Service,
-    Services, Tls,
+    Authority, Caller, Frame, Frames, Lane, Outflow, Peers, Refusal, Route, Server, ServerSettings,
+    Service, Services, Tls,
 };
-use lakeport_types::{ClusterId, NodeId};
+use lakeport_types::{ClusterId, DriveId, NodeId};
 use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -60,7 +60,7 @@ fn node(id: u64, authority: &Authority) -> Result<Arc<Tls>, Box<dyn Error>> {
     Ok(tls)
 }
 
-/// Streams between nodes, as shards travel.
+/// Streams over gRPC.
 async fn nodes(peers: &Peers, pieces: usize) -> Result<(), Box<dyn Error>> {
     let body = Bytes::from(vec![7u8; PIECE]);
     let sends = (0..STREAMS).map(|_| {
@@ -70,6 +70,23 @@ async fn nodes(peers: &Peers, pieces: usize) -> Result<(), Box<dyn Error>> {
         let sink = ("sink", "take");
         peers.send(TO, Lane::Bulk, sink, stream::iter(frames), Duration::from_secs(600))
     });
+    futures::future::try_join_all(sends).await?;
+    Ok(())
+}
+
+/// The same over framed connections, as shards are written.
+async fn framed_writes(peers: &Arc<Peers>, pieces: usize) -> Result<(), Box<dyn Error>> {
+    let frame = Frame { head: Bytes::new(), body: vec![7u8; PIECE].into() };
+    let mut sends = Vec::new();
+    for key in 0..STREAMS as u64 {
+        let to = (TO, DriveId(Uuid::from_u128(key.into())));
+        let outflow = || Outflow::new(Arc::clone(peers), to, ("sink", "take"), key);
+        while !outflow().is_framed() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        let (outflow, frames) = (outflow(), stream::iter(vec![frame.clone(); pieces / STREAMS]));
+        sends.push(async move { outflow.send(frames, Duration::from_secs(600)).await });
+    }
     futures::future::try_join_all(sends).await?;
     Ok(())
 }
@@ -181,7 +198,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
         report("plain TCP", bytes, before);
         let before = (cpu(), Instant::now());
         nodes(&peers, pieces).await?;
-        report("between nodes", bytes, before);
+        report("gRPC writes", bytes, before);
+        let before = (cpu(), Instant::now());
+        framed_writes(&peers, pieces).await?;
+        report("framed writes", bytes, before);
         for (name, route) in
             [("gRPC reads", Lane::Bulk.into()), ("framed reads", Route::SHARD_READ)]
         {
