@@ -27,8 +27,6 @@ const BATCH_BYTES: usize = 64 * 1024;
 /// Large messages that take turns. It bounds the receiver's memory for incomplete ones.
 const INTERLEAVED_MAX: usize = 8;
 const HEADER_BYTES: usize = 13;
-/// When a client pings a connection without open calls. Health polls are more frequent, so it rarely has to.
-const IDLE_PING_AFTER: Duration = Duration::from_secs(4);
 
 /// The kinds of chunks.
 pub(crate) mod kind {
@@ -167,9 +165,10 @@ impl Inbox {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub(crate) enum Role {
-    Client,
+    /// With the silence after which it pings while no call is open.
+    Client(Duration),
     Server,
 }
 
@@ -189,13 +188,14 @@ pub(crate) struct State<C> {
 
 impl<C> State<C> {
     fn keepalive_due(&self, role: Role) -> Instant {
-        let idle = self.heard + IDLE_PING_AFTER;
-        match self.pinged {
-            Some(pinged) => pinged + QUICK_PINGS.timeout,
+        match (self.pinged, role) {
+            (Some(pinged), _) => pinged + QUICK_PINGS.timeout,
             // Later than the client, so that only one of them pings.
-            None if role == Role::Server => idle + QUICK_PINGS.every,
-            None if self.calls.is_empty() => idle,
-            None => idle.min(self.heard.max(self.busy_since) + QUICK_PINGS.every),
+            (None, Role::Server) => self.heard + QUICK_PINGS.when_idle + QUICK_PINGS.every,
+            (None, Role::Client(idle)) if self.calls.is_empty() => self.heard + idle,
+            (None, Role::Client(idle)) => {
+                (self.heard + idle).min(self.heard.max(self.busy_since) + QUICK_PINGS.every)
+            }
         }
     }
 }
@@ -391,8 +391,10 @@ mod tests {
     async fn pings_keep_a_connection_open_until_the_peer_is_silent() {
         for has_call in [false, true] {
             let (near, far) = tokio::io::duplex(1024);
-            let (client, server) =
-                (Endpoint::<()>::new(Role::Client), Endpoint::<()>::new(Role::Server));
+            let (client, server) = (
+                Endpoint::<()>::new(Role::Client(QUICK_PINGS.when_idle)),
+                Endpoint::<()>::new(Role::Server),
+            );
             client.state.lock().calls.extend(has_call.then_some((1, ())));
             let mut calling = pin!(client.run(near, |_| Ok(())));
             let mut serving = pin!(server.run(far, |_| Ok(())));
@@ -400,7 +402,7 @@ mod tests {
             assert!(tokio::time::timeout(Duration::from_secs(60), either).await.is_err());
             let silent = Instant::now();
             calling.await.unwrap_err();
-            let pause = if has_call { QUICK_PINGS.every } else { IDLE_PING_AFTER };
+            let pause = if has_call { QUICK_PINGS.every } else { QUICK_PINGS.when_idle };
             assert!(silent.elapsed() <= pause + QUICK_PINGS.timeout + Duration::from_millis(10));
         }
     }

@@ -77,7 +77,7 @@ impl Connection {
             let opening = async {
                 let stream = connect(address, name, tls, pulse, pings).await?;
                 if Protocol::is_multiplexed(stream.get_ref().1.alpn_protocol()) {
-                    return Ok(Self::Multiplexed(Multiplexed::start(stream)));
+                    return Ok(Self::Multiplexed(Multiplexed::start(stream, pings)));
                 }
                 let mut builder = Builder::new(TokioExecutor::new());
                 builder

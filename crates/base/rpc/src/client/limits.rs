@@ -19,6 +19,8 @@ pub(crate) const READ_BUFFER_BYTES: usize = 128 * 1024;
 pub(crate) struct Pings {
     /// Pause before the question.
     pub(crate) every: Duration,
+    /// The same on a multiplexed connection without open calls.
+    pub(crate) when_idle: Duration,
     /// How long the answer may take; then the connection is closed.
     pub(crate) timeout: Duration,
     /// Bytes that the kernel takes before it has sent any of them. By itself it takes megabytes for a peer that is
@@ -40,14 +42,20 @@ impl Pings {
 /// [`SILENT_AFTER`].
 pub(crate) const QUICK_PINGS: Pings = Pings {
     every: Duration::from_millis(500),
+    // Health polls are more frequent, so this ping is rare.
+    when_idle: Duration::from_secs(4),
     timeout: Duration::from_secs(6),
     unsent_bytes: 128 * 1024,
 };
+/// Raft's connection shows that the peer is alive while a call on another one waits for a slow drive. Status polls do that
+/// every 500 ms, so it pings only if one is late.
+pub(crate) const RAFT_PINGS: Pings = Pings { when_idle: Duration::from_millis(550), ..QUICK_PINGS };
 /// Where shards travel. The question lies behind what was sent before it, for 8 s each megabyte on a line of
 /// 1 Mbit/s: so it may take as long as anybody waits for a shard to be written. At 25 Gbit/s what is unsent lasts for
 /// 0.2 ms, in which the next bytes come.
 pub(crate) const BULK_PINGS: Pings = Pings {
     every: Duration::from_secs(2),
+    when_idle: Duration::from_secs(2),
     timeout: Duration::from_secs(15),
     unsent_bytes: 512 * 1024,
 };

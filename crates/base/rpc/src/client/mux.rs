@@ -1,6 +1,7 @@
 //! The calling end of a multiplexed connection.
 
 use super::connection::Stream;
+use super::limits::Pings;
 use crate::error::Error;
 use crate::frame::Frame;
 use crate::framed::Request;
@@ -23,8 +24,8 @@ pub(super) struct Multiplexed {
 }
 
 impl Multiplexed {
-    pub(super) fn start(stream: Stream) -> Arc<Self> {
-        let endpoint = Arc::new(Shared::new(Role::Client));
+    pub(super) fn start(stream: Stream, pings: Pings) -> Arc<Self> {
+        let endpoint = Arc::new(Shared::new(Role::Client(pings.when_idle)));
         let (is_open, open) = watch::channel(());
         tokio::spawn(Driver { endpoint: Arc::clone(&endpoint), _is_open: is_open }.run(stream));
         Arc::new(Self { endpoint, slots: Semaphore::new(CALLS_MAX), next_id: 1.into(), open })

@@ -1,6 +1,6 @@
 //! Which connection a call takes.
 
-use super::limits::{BULK_PINGS, Pings, QUICK_PINGS};
+use super::limits::{BULK_PINGS, Pings, QUICK_PINGS, RAFT_PINGS};
 use crate::tls::Protocol;
 
 /// What a connection is for. A heartbeat must never wait behind a shard.
@@ -60,7 +60,8 @@ impl Lane {
 
     pub(super) fn pings(self) -> Pings {
         match self {
-            Self::Raft | Self::Calls => QUICK_PINGS,
+            Self::Raft => RAFT_PINGS,
+            Self::Calls => QUICK_PINGS,
             Self::Bulk => BULK_PINGS,
         }
     }

@@ -139,3 +139,21 @@ async fn a_stop_finishes_open_calls() {
     tokio::join!(pair.call("wait", 1 << 20), stopping).0.unwrap();
     assert!(pair.call("echo", 1).await.unwrap_err().is_undone());
 }
+
+#[tokio::test]
+async fn an_idle_raft_connection_shows_that_a_peer_with_a_slow_drive_is_alive() {
+    let pair = Pair::start().await;
+    pair.call("echo", 1).await.unwrap();
+    let read = pair.peers.call(THERE, Lane::Bulk, ("echo", "wait"), Frame::default(), LONG);
+    let later = async {
+        pair.until_waiting(1).await;
+        // The connection's own set-up has ended, so nothing arrives on it after this request.
+        sleep(Duration::from_millis(100)).await;
+        let (wait, allowed) = (("echo", "wait"), Duration::from_secs(2));
+        let late =
+            pair.peers.call_aligned(THERE, Lane::Bulk.keyed(0), wait, Frame::default(), allowed);
+        late.await.unwrap_err();
+        pair.echo.release.send_replace(());
+    };
+    tokio::join!(read, later).0.unwrap();
+}
