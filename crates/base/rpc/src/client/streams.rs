@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::ReadHalf;
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 /// Each is encrypted by one core.
@@ -115,13 +115,14 @@ impl StreamPool {
             pulse: Arc::clone(&self.pulse),
             outbox,
             calls: Mutex::default(),
+            check_pulse: Notify::new(),
         });
         self.slots.lock()[at] = Slot::Open(Arc::clone(&connection));
         let ended = tokio::select! {
             ended = connection.receive(incoming, &watchdog) => ended,
             ended = writer.run(outgoing) => ended,
             error = watchdog.expired() => Err(error),
-            () = self.pulse.silence() => Err(io::Error::other(SILENT)),
+            () = connection.silence() => Err(io::Error::other(SILENT)),
             () = self.keep_alive(at, &connection) => Ok(()),
         };
         self.slots.lock()[at] = Slot::Busy;
@@ -135,6 +136,9 @@ impl StreamPool {
         loop {
             sleep(BULK_PINGS.every).await;
             connection.outbox.signal(Kind::Keepalive, 0);
+            if self.pulse.is_silent() {
+                connection.check_pulse.notify_one();
+            }
             let id = connection.calls.lock().last_id;
             idle = if id == last_id { idle + BULK_PINGS.every } else { Duration::ZERO };
             last_id = id;
@@ -155,6 +159,7 @@ struct Connection {
     pulse: Arc<Pulse>,
     outbox: Outbox,
     calls: Mutex<Calls>,
+    check_pulse: Notify,
 }
 
 #[derive(Default)]
@@ -184,6 +189,7 @@ impl Connection {
         let (id, (respond, response)) = (calls.last_id, oneshot::channel());
         calls.open.insert(id, Call { respond, credit: None });
         self.pulse.ask();
+        self.check_pulse.notify_one();
         self.outbox.send(kind, id, frame);
         Ok((id, response))
     }
@@ -235,6 +241,16 @@ impl Connection {
             let call = self.calls.lock().open.remove(&id);
             if let Some(call) = call {
                 let _ = call.respond.send(outcome);
+            }
+        }
+    }
+
+    /// Returns when the peer is silent. An idle connection sets no timer for that.
+    async fn silence(&self) {
+        while timeout(BULK_PINGS.every, self.pulse.silence()).await.is_err() {
+            let is_idle = self.calls.lock().open.is_empty();
+            if is_idle {
+                self.check_pulse.notified().await;
             }
         }
     }
