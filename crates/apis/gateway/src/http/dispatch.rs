@@ -134,7 +134,7 @@ impl Apis {
     async fn object(&self, request: Request<Incoming>, is_of_bucket: bool) -> Response<Body> {
         let (parts, body) = request.into_parts();
         if DataFiles::takes(&parts) {
-            return Box::pin(self.files.call(&parts)).await;
+            return self.files.call(&parts).await;
         }
         if !is_of_bucket {
             return StatusCode::FORBIDDEN.into_response();
