@@ -19,6 +19,10 @@ use lakeport_metadata::control::{ControlView, TableLocations};
 use lakeport_proto::control::EntryRow;
 use lakeport_table_read::{At, IcebergState};
 
+/// `PyIceberg` gives up after three silent seconds, but a file of a restricted table may wait for
+/// rewrites. Polars takes this value as the limit of a whole download.
+const COPY_TIMEOUT_SECONDS: &str = "600";
+
 /// `GET …/tables/{table}`
 pub(super) async fn load_table(req: CatalogRequest) -> Result<Response, Error> {
     let loaded = again_if_gone(|| load(&req)).await;
@@ -181,7 +185,11 @@ async fn access(
         false => gateway.vend_pinned(recipient, &context, found.share, &found.table, pin),
     };
     let renewal = renewal(req, "shares/", req.param("table"));
-    let config = config(req, view, &made.await?, &renewal);
+    let mut config = config(req, view, &made.await?, &renewal);
+    let is_pyiceberg = req.header("user-agent").is_some_and(|agent| agent.starts_with("PyIceberg"));
+    if found.table.is_filtered() && is_pyiceberg {
+        config["s3.request-timeout"] = COPY_TIMEOUT_SECONDS.into();
+    }
     Ok(Access::with(req, config, &locations))
 }
 

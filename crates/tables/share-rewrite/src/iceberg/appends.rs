@@ -62,6 +62,7 @@ impl SnapshotChain {
         let key = self.rewriter.cache.gateway.file_names().rotated_key().unwrap_or_default();
         let hash = blake3::hash(self.uri(append, &format!("{} {key}", append.id)).as_bytes());
         let id = std::array::from_fn(|at| hash.as_bytes()[at]);
+        let id = (id, matches!(self.source, Source::Copies(..)));
         self.rewriter.cached_listing(id, age_max, || Box::pin(self.clone().list(append))).await
     }
 
@@ -167,7 +168,17 @@ impl SnapshotChain {
     }
 
     async fn of_copies(&self, append: Append, listing: &mut Listing) -> Result<Manifests, Error> {
-        let (view, slots) = self.slots(append).await?;
+        let listings = &self.rewriter.listings;
+        let reading = listings.running.acquire().await.map_err(internal)?;
+        let (view, mut slots) = self.slots(append).await?;
+        drop(reading);
+        let mut large = None;
+        if slots.len() > super::SMALL_FILES_MAX {
+            // It must not hold their memory while it waits.
+            slots.clear();
+            listings.admit_large(&mut large).await?;
+            slots = self.slots(append).await?.1;
+        }
         let rules = &self.table.rules;
         let empty = self
             .table

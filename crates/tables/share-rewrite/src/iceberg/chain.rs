@@ -83,7 +83,7 @@ pub struct SnapshotChain {
     is_edited: bool,
 }
 
-fn is_transient(error: &Error) -> bool {
+pub(super) fn is_transient(error: &Error) -> bool {
     matches!(error, Error::Deadline | Error::Busy)
         || matches!(error.class(), ErrorClass::Unavailable | ErrorClass::Throttled)
 }
@@ -314,8 +314,8 @@ impl SnapshotChain {
 
     pub(super) fn uri(&self, append: Append, name: &str) -> String {
         let location = match &self.source {
-            Source::Copies(_, names, Load(_, day, claims)) => {
-                return names.uri(&Load(append.version, *day, claims.clone()), name);
+            Source::Copies(_, names, Load(_, day, claims, is_lazy)) => {
+                return names.uri(&Load(append.version, *day, claims.clone(), *is_lazy), name);
             }
             Source::Iceberg(metadata) => metadata.location().trim_end_matches('/').to_owned(),
             Source::Delta(snapshot) => {

@@ -289,7 +289,8 @@ impl Lineage {
                 Ok(Listing { reachable, ..Listing::new() })
             };
             let id = std::array::from_fn(|at| hash.as_bytes()[at]);
-            let listing = chain.rewriter.cached_listing(id, KEPT, || Box::pin(list)).await?;
+            let listing =
+                chain.rewriter.cached_listing((id, false), KEPT, || Box::pin(list)).await?;
             if listing.reachable.contains(key) {
                 return Ok(true);
             }

@@ -2,6 +2,7 @@
 //! snapshots that streams follow ([`chain`]).
 //!
 //! Their manifests are never stored. A node generates them from the cache's entries, and keeps them in memory.
+//! A load copies nothing. The manifest list waits for all copies, because it states their exact totals.
 
 mod appends;
 mod chain;
@@ -15,9 +16,11 @@ pub use chain::SnapshotChain;
 use crate::downloads::{Granted, gone};
 use crate::files::SourceItem;
 use crate::internal;
+use crate::plan::Plan;
 use crate::rewriter::Rewriter;
 use crate::rules::ResolvedTable;
 use crate::table::SourceTable;
+use crate::view::TableView;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_gateway::{Attributes, GeneratedFile, Grant, is_generated_metadata};
@@ -31,15 +34,20 @@ use quick_cache::sync::Cache;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 /// Bytes of the names and metrics of one recipient's files: about 50,000 of 15 columns.
 const LISTING_BYTES_MAX: usize = 64 << 20;
 const CACHE_BYTES: u64 = 256 << 20;
-/// Listings that are being generated, and requests that wait for one.
+/// Listings that may grow to that size at once: this many of tables' own files, and as many of copies.
 const LISTINGS_AT_ONCE: usize = 4;
+/// Listings of copies that run at once while they are small. They mostly wait for rewrites.
+const COPYING_AT_ONCE: usize = 64;
+const SMALL_FILES_MAX: usize = 2_000;
+const SMALL_BYTES_MAX: usize = 2 << 20;
+/// Requests that wait for a listing.
 const WAITING_MAX: usize = 1_024;
 /// Then the entries are read again, which fails if their key was withdrawn.
 const KEPT: Duration = Duration::from_secs(600);
@@ -91,6 +99,12 @@ impl Listing {
     }
 }
 
+/// Engines parse this name.
+fn metadata_name(json: &str) -> Result<String, Error> {
+    let id = Uuid::from_slice(&blake3::hash(json.as_bytes()).as_bytes()[..16]).map_err(internal)?;
+    Ok(format!("00000-{id}.metadata.json"))
+}
+
 fn check_size(listing_bytes: usize) -> Result<(), Error> {
     if listing_bytes > LISTING_BYTES_MAX {
         let what = "it has too many files for Iceberg clients; compact it, or use Delta Sharing";
@@ -113,6 +127,10 @@ impl Weighter<ListingId, Arc<Listing>> for ByBytes {
 pub(crate) struct Listings {
     cache: Cache<ListingId, Arc<Listing>, ByBytes>,
     running: Semaphore,
+    copying: Semaphore,
+    large: Semaphore,
+    /// Those that can't be made. Their next load tries again, because only it can report the cause.
+    failed: Cache<ListingId, ()>,
     waiting: Arc<Semaphore>,
 }
 
@@ -122,8 +140,22 @@ impl Listings {
             // Few expected items give a single shard, which has room for the largest.
             cache: Cache::with_weighter(32, CACHE_BYTES, ByBytes),
             running: Semaphore::new(LISTINGS_AT_ONCE),
+            copying: Semaphore::new(COPYING_AT_ONCE),
+            large: Semaphore::new(LISTINGS_AT_ONCE),
+            failed: Cache::new(WAITING_MAX),
             waiting: Arc::new(Semaphore::new(WAITING_MAX)),
         }
+    }
+
+    /// Waits until a listing of copies may become large, unless it has that permit.
+    async fn admit_large<'a>(
+        &'a self,
+        permit: &mut Option<SemaphorePermit<'a>>,
+    ) -> Result<(), Error> {
+        if permit.is_none() {
+            *permit = Some(self.large.acquire().await.map_err(internal)?);
+        }
+        Ok(())
     }
 
     pub(crate) fn clear(&self) {
@@ -158,19 +190,56 @@ impl IcebergCopies {
         self.names.pin(&self.load)
     }
 
-    /// The URI and the content of its metadata file, after rewriting the files that have no copy
-    /// yet. Fails with [`Error::Deadline`] while that goes on.
+    /// The URI and the content of its metadata file. Below feature level 14 that takes rewriting the
+    /// files that have no copy yet, and fails with [`Error::Deadline`] while that goes on.
     pub fn metadata(&self) -> BoxFuture<'_, Result<(String, Bytes), Error>> {
         Box::pin(async move {
+            if self.load.3 && self.rewriter.listings.failed.get(&self.listing_id()).is_none() {
+                let (view, uri_of) =
+                    (self.source.view(None).await?, |name: &str| self.names.uri(&self.load, name));
+                let id = self.snapshot_id(&view)?;
+                let json =
+                    CopiedTable::metadata_only(view.snapshot(), id, self.location(), uri_of)?;
+                return Ok((uri_of(&metadata_name(&json)?), Bytes::from(json)));
+            }
             let listing = self.listing(KEPT).await?;
             let name = &listing.metadata_name;
             Ok((self.names.uri(&self.load, name), listing.generated[name].clone()))
         })
     }
 
+    /// A keyed hash of all that determines the rows and the order of its copies.
+    fn snapshot_id(&self, view: &TableView) -> Result<[u8; 16], Error> {
+        let fingerprint = Plan::of(view.source(), &self.table.rules)?.fingerprint;
+        let hash = blake3::hash(self.names.uri(&self.load, &fingerprint.to_hex()).as_bytes());
+        Ok(std::array::from_fn(|at| hash.as_bytes()[at]))
+    }
+
+    fn listing_id(&self) -> ListingId {
+        self.source.listing_id(&self.names.uri(&self.load, ""))
+    }
+
     async fn listing(&self, age_max: Duration) -> Result<Arc<Listing>, Error> {
-        let id = self.source.listing_id(&self.names.uri(&self.load, ""));
-        self.rewriter.cached_listing(id, age_max, || Box::pin(self.clone().list())).await
+        let (id, failed) = (self.listing_id(), &self.rewriter.listings.failed);
+        let listing = self
+            .rewriter
+            .cached_listing((id, true), age_max, || Box::pin(self.clone().list()))
+            .await;
+        match &listing {
+            Ok(_) => _ = failed.remove(&id),
+            Err(error) if chain::is_transient(error) => {}
+            Err(_) => failed.insert(id, ()),
+        }
+        listing
+    }
+
+    /// Its metadata file, its manifest list or one of its manifests.
+    async fn generated(&self, key: &str, name: &str) -> Result<Option<Bytes>, Error> {
+        if is_generated_metadata(key) {
+            let (uri, json) = self.metadata().await?;
+            return Ok((uri == self.names.uri(&self.load, name)).then_some(json));
+        }
+        Ok(self.listing(KEPT).await?.generated.get(name).cloned())
     }
 
     /// The path of a copy that this version lists, or its append in `chain`.
@@ -194,7 +263,11 @@ impl IcebergCopies {
         let view = self.source.view(None).await?;
         let mut sources = self.source.files(self.recipient, false).await?;
         let (mut files, mut listing, mut bytes) = (Vec::new(), Listing::new(), 0);
+        let mut large = None;
         while let Some(SourceItem::Files(batch, _)) = sources.next(&view).await? {
+            if bytes + listing.path_bytes > SMALL_BYTES_MAX {
+                self.rewriter.listings.admit_large(&mut large).await?;
+            }
             let all = (0..batch.n_files()).collect();
             for row in view.files(*batch, all).await?.0.rows() {
                 let file = listing.add_copy(&row, |name| self.names.uri(&self.load, name))?;
@@ -204,15 +277,15 @@ impl IcebergCopies {
             check_size(bytes + listing.path_bytes)?;
         }
         let (names, load) = (self.names.clone(), self.load.clone());
+        let id = load.3.then(|| self.snapshot_id(&view)).transpose()?;
         let write = move |_: &_| {
-            CopiedTable::new(view.snapshot(), files, &names.location, |name| names.uri(&load, name))
+            CopiedTable::new(view.snapshot(), files, id, &names.location, |name| {
+                names.uri(&load, name)
+            })
         };
         let CopiedTable { metadata, manifests: mut generated } =
             self.rewriter.reader.run_blocking(TIMEOUT, write).await?;
-        let id = Uuid::from_slice(&blake3::hash(metadata.as_bytes()).as_bytes()[..16])
-            .map_err(internal)?;
-        // Engines parse this name.
-        let metadata_name = format!("00000-{id}.metadata.json");
+        let metadata_name = metadata_name(&metadata)?;
         generated.insert(metadata_name.clone(), metadata.into());
         Ok(Listing { generated, metadata_name, ..listing })
     }
@@ -222,7 +295,7 @@ impl Rewriter {
     /// Returns a listing that is younger than `age_max`, or else makes it with `list`.
     async fn cached_listing(
         self: &Arc<Self>,
-        id: ListingId,
+        (id, is_of_copies): (ListingId, bool),
         age_max: Duration,
         list: impl FnOnce() -> BoxFuture<'static, Result<Listing, Error>>,
     ) -> Result<Arc<Listing>, Error> {
@@ -236,7 +309,8 @@ impl Rewriter {
         let task = tokio::spawn(async move {
             let (_waiting, listings) = (waiting, &this.listings);
             let list = async {
-                let _permit = listings.running.acquire().await.map_err(internal)?;
+                let permits = if is_of_copies { &listings.copying } else { &listings.running };
+                let _permit = permits.acquire().await.map_err(internal)?;
                 let listing = list.await?;
                 Ok(Arc::new(Listing { made: Instant::now(), ..listing }))
             };
@@ -258,7 +332,12 @@ impl Rewriter {
             if source.version() < table.start_version && !source.is_renumbered().await? {
                 return Err(Error::NotPublished { why: "it is shared from a later version" });
             }
-            let load = Load(source.version(), table.day(), table.rules.arguments.claims.clone());
+            let load = Load(
+                source.version(),
+                table.day(),
+                table.rules.arguments.claims.clone(),
+                table.rules.splices,
+            );
             if load.encode().len() > LOAD_BYTES_MAX {
                 let problem = "are too long for Iceberg clients, though not for Delta Sharing";
                 return Err(Error::Parameter { name: "claims".to_owned(), problem });
@@ -294,14 +373,16 @@ impl Rewriter {
             let pinned = parsed
                 .as_ref()
                 .and_then(|(load, _)| names.pinned_version(grant.commit_order, load));
-            let Some(((Load(version, day, claims), name), pinned)) = parsed.zip(pinned) else {
+            let Some(((Load(version, day, claims, is_lazy), name), pinned)) = parsed.zip(pinned)
+            else {
                 return Ok(None);
             };
             let claims = claims.into_iter().map(|(name, values)| (name, values.into())).collect();
             let attributes = &Attributes { properties: recipient.properties, epoch, claims };
             let open = |version| async move {
                 let table = self.resolve(view, (grant.share_id, table.clone()), attributes).await?;
-                let table = table.on_day(day).ok_or_else(|| gone(key))?;
+                let mut table = table.on_day(day).ok_or_else(|| gone(key))?;
+                table.rules.splices = is_lazy;
                 self.open_for_iceberg(table, id, At::Version(version)).await
             };
             // Without history, credentials open an earlier version's files only as far as their own has them too.
@@ -318,7 +399,7 @@ impl Rewriter {
                 name.strip_suffix(".parquet").and_then(|name| name.split_once('-'))
             else {
                 let copies = open(version).await?;
-                let mut found = copies.listing(KEPT).await?.generated.get(name).cloned();
+                let mut found = copies.generated(key, name).await?;
                 if let Some(json) = found.as_mut().filter(|_| is_generated_metadata(key))
                     && let Some(chain) = copies.chain(view, grant.share_id).await?
                 {

@@ -15,7 +15,14 @@ const VERSION_BITS: u32 = 42;
 
 /// What differs between two loads of a table by one recipient: the version, the day and the claims.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Load(pub(super) u64, pub(super) Option<i32>, pub(super) Properties);
+pub(super) struct Load(
+    pub(super) u64,
+    pub(super) Option<i32>,
+    pub(super) Properties,
+    /// Set from feature level 14: its metadata needs no copies, and its files may be spliced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) bool,
+);
 
 impl Load {
     pub(super) fn encode(&self) -> String {
@@ -65,7 +72,7 @@ impl Names {
     }
 
     /// What credentials record of a load: its version, and enough of its claims to tell a recipient's users apart.
-    pub(super) fn pin(&self, Load(version, _, claims): &Load) -> u64 {
+    pub(super) fn pin(&self, Load(version, _, claims, _): &Load) -> u64 {
         let hash = self.check("", &serde_json::json!(claims).to_string());
         let claims = u64::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at]));
         (claims << VERSION_BITS) ^ version
@@ -86,10 +93,12 @@ mod tests {
         let names =
             |key: &[u8]| Names { key: blake3::hash(key), location: "s3://lake/t".to_owned() };
         let load = |version, tenant: &str| {
-            Load(version, Some(9), [("tenant".into(), vec![tenant.into()])].into())
+            Load(version, Some(9), [("tenant".into(), vec![tenant.into()])].into(), version > 3)
         };
         let (own, uri) = (names(b"a"), names(b"a").uri(&load(3, "x"), "1.parquet"));
         assert_eq!(own.parse(&uri), Some((load(3, "x"), "1.parquet")));
+        assert_eq!(serde_json::json!(load(3, "x")).to_string(), r#"[3,9,{"tenant":["x"]}]"#);
+        assert_eq!(own.parse(&own.uri(&load(5, "x"), "a")), Some((load(5, "x"), "a")));
         assert_eq!(names(b"b").parse(&uri), None);
         assert_eq!(own.parse(&uri.replace("1.parquet", "2.parquet")), None);
         assert_eq!(own.parse(&uri.replace(&load(3, "x").encode(), &load(3, "y").encode())), None);

@@ -118,32 +118,78 @@ pub(super) fn data_file(
 pub struct CopiedTable {
     /// As JSON.
     pub metadata: String,
-    /// The manifests and their list, each named by a hash of its bytes.
+    /// The manifests and their list, by name.
     pub manifests: HashMap<String, Bytes>,
 }
 
+fn table_at(view: &TableSnapshot, location: &str, id: [u8; 16]) -> Result<ConvertedTable, Error> {
+    let mut table = ConvertedTable::with_identity(view, &hex::encode(id))?;
+    // Engines cache by UUID, and one source can be shared under several rules.
+    let own = blake3::hash(location.as_bytes());
+    table.uuid = uuid::Uuid::from_slice(&own.as_bytes()[..16]).map_err(internal)?;
+    Ok(table)
+}
+
+fn metadata_of(
+    table: &ConvertedTable,
+    location: &str,
+    list: &str,
+    totals: Option<Totals>,
+) -> Result<String, Error> {
+    let mut metadata = metadata(table, location, list, totals.unwrap_or_default())?;
+    // The files have field ids, so they need no name mapping.
+    metadata["properties"] = serde_json::json!({});
+    if totals.is_none()
+        && let Some(summary) = metadata["snapshots"][0]["summary"].as_object_mut()
+    {
+        let unknown = ["total-data-files", "total-records", "total-files-size"];
+        summary.retain(|name, _| !unknown.contains(&name.as_str()));
+    }
+    Ok(metadata.to_string())
+}
+
+fn list_name(id: [u8; 16]) -> String {
+    format!("snap-{}.avro", hex::encode(id))
+}
+
 impl CopiedTable {
+    /// The metadata that [`Self::new`] gives for this `id`. It needs no copy, and so has no totals.
+    pub fn metadata_only(
+        view: &TableSnapshot,
+        id: [u8; 16],
+        location: &str,
+        uri_of: impl Fn(&str) -> String,
+    ) -> Result<String, Error> {
+        metadata_of(&table_at(view, location, id)?, location, &uri_of(&list_name(id)), None)
+    }
+
     /// `files` has the URI, size and metrics of each copy, and `uri_of` gives a manifest's URI for its name.
+    /// `id` identifies the snapshot and names its manifest list. Without one, the files do.
     pub fn new(
         view: &TableSnapshot,
         mut files: Vec<(String, u64, String)>,
+        id: Option<[u8; 16]>,
         location: &str,
         uri_of: impl Fn(&str) -> String,
     ) -> Result<Self, Error> {
-        files.sort_unstable();
-        let (mut identity, mut sync) = (blake3::Hasher::new(), [0; 16]);
-        for (uri, ..) in &files {
-            identity.update(uri.as_bytes());
+        let mut sync = id.unwrap_or_default();
+        if id.is_some() {
+            // A name begins with the copy's id, so the order does not depend on the bytes of copies.
+            files.sort_unstable_by(|a, b| a.0.rsplit('/').cmp(b.0.rsplit('/')));
+        } else {
+            files.sort_unstable();
+            let mut identity = blake3::Hasher::new();
+            for (uri, ..) in &files {
+                identity.update(uri.as_bytes());
+            }
+            identity.finalize_xof().fill(&mut sync);
         }
-        identity.finalize_xof().fill(&mut sync);
-        let mut table = ConvertedTable::with_identity(view, &hex::encode(sync))?;
-        // Engines cache by UUID, and one source can be shared under several rules.
-        let own = blake3::hash(location.as_bytes());
-        table.uuid = uuid::Uuid::from_slice(&own.as_bytes()[..16]).map_err(internal)?;
+        let table = table_at(view, location, sync)?;
         let (mut manifests, mut listed, mut totals) =
             (HashMap::new(), Vec::new(), Totals::default());
-        let mut keep = |bytes: Vec<u8>| {
-            let name = format!("{}.avro", &blake3::hash(&bytes).to_hex()[..32]);
+        let mut keep = |bytes: Vec<u8>, name: Option<String>| {
+            let name =
+                name.unwrap_or_else(|| format!("{}.avro", &blake3::hash(&bytes).to_hex()[..32]));
             manifests.insert(name.clone(), Bytes::from(bytes));
             uri_of(&name)
         };
@@ -156,14 +202,13 @@ impl CopiedTable {
             added.add(&file, &[])?;
         }
         for (bytes, mut manifest) in added.finish() {
-            manifest.manifest.path = keep(bytes);
+            manifest.manifest.path = keep(bytes, None);
             listed.push(manifest);
         }
         let list = table.manifest_list().write(&listed, sync);
-        let list = keep(list.map_err(|error| explain("a manifest list", error))?);
-        let mut metadata = metadata(&table, location, &list, totals)?;
-        // The files have field ids, so they need no name mapping.
-        metadata["properties"] = serde_json::json!({});
-        Ok(Self { metadata: metadata.to_string(), manifests })
+        let list =
+            keep(list.map_err(|error| explain("a manifest list", error))?, id.map(list_name));
+        let metadata = metadata_of(&table, location, &list, id.is_none().then_some(totals))?;
+        Ok(Self { metadata, manifests })
     }
 }
