@@ -28,7 +28,7 @@ pub use ids::{
 pub use names::{BucketName, MAX_KEY_BYTES, NameError, ObjectKey};
 pub use range::ByteRange;
 pub use secret::Secret;
-pub use size::{ParseSizeError, parse_size};
+pub use size::{ParseSizeError, format_size, parse_size};
 pub use time::TimestampMs;
 pub use write_id::{ShardId, WriteId};
 pub use zone::{InvalidZone, Zone};

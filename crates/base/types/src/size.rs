@@ -33,6 +33,18 @@ pub fn parse_size(text: &str) -> Result<u64, ParseSizeError> {
         .ok_or_else(|| ParseSizeError(text.to_owned()))
 }
 
+/// Bytes in the largest binary unit that keeps them above one.
+pub fn format_size(n: u64) -> String {
+    const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    let unit = (n.max(1).ilog2() / 10) as usize;
+    if unit == 0 {
+        return format!("{n} B");
+    }
+    // One digit after the point: rounding is for people only.
+    let tenths = (u128::from(n) * 10) >> (10 * unit);
+    format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,7 @@
 //! Builds one command that creates or changes a share. Each step checks permissions and reads the tables that it
 //! concerns; nothing changes before [`Edit::commit`].
 
+mod estimate;
 mod freeze;
 mod published;
 mod rebinding;
@@ -73,6 +74,7 @@ pub(crate) struct Edit<'a> {
     /// Folded names of the schemas whose source has all its filters set again.
     confirmed: BTreeSet<String>,
     sampling_left: Duration,
+    copies: estimate::Copies,
     /// Further warnings.
     cautions: Vec<String>,
 }
@@ -137,6 +139,7 @@ impl<'a> Edit<'a> {
             left_closed: Vec::new(),
             confirmed: BTreeSet::new(),
             sampling_left: SAMPLING_MAX,
+            copies: estimate::Copies::default(),
             cautions: Vec::new(),
         }
     }
@@ -224,6 +227,7 @@ impl<'a> Edit<'a> {
         may_list(self.caller, &source.table_ref.bucket, &source.table_ref.prefix).await?;
         let mut check = Box::pin(self.read((&source, None), options, &mut terms)).await?;
         self.sample(&source.table, &terms, &mut check).await;
+        self.estimate(&full_name, &source.table, &terms.options).await;
         self.checks.push(check);
         if let Some(old) = self.view.table(self.id, schema, name)?
             && !old.discovered
@@ -259,6 +263,9 @@ impl<'a> Edit<'a> {
         let (mut terms, mut check) = self.altered(table, change, Addressed::Itself).await?;
         if let Some(check) = check.as_mut().filter(|_| sets_filters(change)) {
             self.sample(&table.source, &terms, check).await;
+        }
+        if let Some(check) = &check {
+            self.estimate(&check.table, &table.source, &terms.options).await;
         }
         self.checks.extend(check);
         self.expose(format!("{}.{}", table.schema, table.name), &terms);
@@ -740,8 +747,8 @@ impl<'a> Edit<'a> {
         let warnings = warnings.chain(self.cautions.iter().cloned());
         Report {
             checks: self.checks.clone(),
-            notes: notes.collect(),
-            warnings: warnings.collect(),
+            notes: notes.chain(self.copies.note()).collect(),
+            warnings: warnings.chain(self.copies.warning(self.view)).collect(),
             limited: None,
         }
     }

@@ -34,6 +34,7 @@ use super::{ClientError, Context, Task};
 use crate::target::AliasArg;
 use clap::{Args, Subcommand};
 use lakeport_backup::restore::Restorer;
+pub(super) use lakeport_types::format_size as human_bytes;
 use serde_json::{Value, json};
 use std::io::Read;
 
@@ -222,18 +223,6 @@ pub(crate) fn read_input(path: &str) -> Result<String, ClientError> {
 fn read_secret(path: Option<&str>) -> Result<Option<String>, ClientError> {
     let text = path.map(read_input).transpose()?;
     Ok(text.map(|text| text.trim_end_matches(['\n', '\r']).to_owned()))
-}
-
-/// Bytes in the largest binary unit that keeps them above one.
-pub(super) fn human_bytes(n: u64) -> String {
-    const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    let unit = (n.max(1).ilog2() / 10) as usize;
-    if unit == 0 {
-        return format!("{n} B");
-    }
-    // One digit after the point: rounding is for people only.
-    let tenths = (u128::from(n) * 10) >> (10 * unit);
-    format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ pub use timers::{Probes, Timers};
 use std::time::Duration;
 
 /// Formats a duration for messages, rounding up.
-fn print_duration(duration: Duration) -> String {
+pub(crate) fn print_duration(duration: Duration) -> String {
     match duration.as_millis().div_ceil(1_000) {
         seconds @ 0..120 => format!("{seconds} s"),
         seconds @ 120..7_200 => format!("{} min", seconds.div_ceil(60)),
