@@ -300,3 +300,12 @@ def test_an_interrupted_apply_gives_no_mix_of_old_and_new(own_store, dies):
     assert all(reader.ask("d").status_code == 403 or reader.ids("d") == [1] for reader in readers)
     api("POST", "/sharing/apply", config("account", "2"))
     assert [reader.ids("d") for reader in readers] == [[1], [1]]
+
+
+def test_a_brief_response_has_only_the_changed_tables(store, api):
+    owner = Owner(store, ROWS).share()
+    for name, brief, expected in ("x", True, ["x"]), ("y", False, ["d", "i", "x", "y"]):
+        table = {"schema": "S", "name": name, "sourceType": "delta", "bucket": owner.name, "location": "d"}
+        share = api("PATCH", f"/shares/{owner.name}", {"add": [table], "brief": brief})
+        assert [table["name"] for table in share["schemas"][0]["tables"]] == expected
+        assert [line.split(":")[0] for line in share["widens"]] == [f"{owner.name}.s.{name}"]

@@ -172,3 +172,22 @@ def test_nodes_take_turns_at_a_table(make_cluster):
     metrics = "".join(node.get("/_lakeport/metrics")[1] for node in cluster.nodes)
     lost = re.findall(r'^lakeport_catalog_changes_total{result="lost"} (\d+)', metrics, re.M)
     assert sum(map(int, lost)) * 10 < sum(counts), (lost, counts)
+
+
+def test_competing_appends_starve_nobody(make_cluster):
+    """Each retry goes to another node, as behind a balancer."""
+    catalog = Catalog(make_cluster(n_nodes=3, n_drives=1).start())
+    catalog.need("POST", "/warehouses", {"name": "lake"})
+    catalog.need("POST", "/lake/namespaces", {"namespace": ["n"]})
+    catalog.need("POST", TABLES, {"name": "chain", "schema": {"type": "struct", "fields": []}})
+    writers = [Writer(catalog, n, append) for n in range(1, 17)]
+    [writer.start() for writer in writers]
+    try:
+        wait_for(lambda: all(len(writer.made) >= 8 for writer in writers), "everybody commits", 120)
+    finally:
+        [writer.stop.set() for writer in writers]
+        [writer.join() for writer in writers]
+    made, n_refused = set().union(*(writer.made for writer in writers)), sum(len(writer.refused) for writer in writers)
+    assert not any(writer.unknown for writer in writers)
+    assert {snapshot["snapshot-id"] for snapshot in catalog.metadata(catalog.cluster.nodes[0], "chain")["snapshots"]} == made
+    assert n_refused < 4 * len(made), (n_refused, [len(writer.made) for writer in writers])
