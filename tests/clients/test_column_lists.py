@@ -48,7 +48,8 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
 @pytest.fixture(scope="module")
 def held_store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
     """At the last feature level without spliced files."""
-    with release.opened(release.RELEASES / "566f0a91", tmp_path_factory.mktemp("held"), {"LAKEPORT_HOLD_FEATURE_LEVEL": "13"}) as sites:
+    with release.opened(release.RELEASES / "4fed1f5", tmp_path_factory.mktemp("held"), {"LAKEPORT_HOLD_FEATURE_LEVEL": "13"}) as sites:
+        wait_for(lambda: sites[0].cli_json("admin", "cluster", "info", "it")[0]["featureLevel"] == 13, "the level is held")
         yield sites[0]
 
 
