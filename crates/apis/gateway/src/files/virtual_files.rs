@@ -64,6 +64,7 @@ impl dyn VirtualFile {
     pub fn download(
         &self,
         range: ByteRange,
+        is_holder: bool,
     ) -> BoxFuture<'_, Result<BoxStream<'static, io::Result<Bytes>>, ErrorClass>> {
         let read_ahead = ReadAhead::of_request(range, self.size());
         let body = read_ahead.scope(with_local_copies(is_holder, self.read(range)));
@@ -116,7 +117,7 @@ pub(crate) async fn answer(
         _ => {
             metrics::counter!("lakeport_sharing_bytes_sent_total", "at" => at)
                 .increment(range.len());
-            let bytes = file.download(range).await.map_err(refuse)?;
+            let bytes = file.download(range, at == AT_HOLDER).await.map_err(refuse)?;
             Body::from_stream(gateway.watch_shared_file(bytes, grant, bucket, key))
         }
     };

@@ -93,7 +93,7 @@ impl Generated {
                 StreamingBlob::wrap(Exclusive::new(futures::stream::iter([part])))
             }
             GeneratedFile::Copy { file, .. } => {
-                let body = file.download(range).await;
+                let body = file.download(range, true).await;
                 let body = body.map_err(|class| match class {
                     ErrorClass::InvalidInput => refusal(ErrorClass::NotFound),
                     class => refusal(class),
