@@ -19,8 +19,12 @@ use lakeport_types::NodeId;
 use lock_table::{ClusterLock, LockTable, TABLES_MAX};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::{OwnedMutexGuard, Semaphore};
 use uuid::Uuid;
+
+/// Conflicts that wait in a call to the leader, of all tables. Further ones are reported at once, so
+/// that they leave room for other calls.
+const DELAYED_CALLS_MAX: usize = 128;
 
 /// What the commit locks need to know about the cluster.
 pub struct Neighbours {
@@ -36,6 +40,7 @@ pub(crate) struct CommitLocks {
     /// The cluster-wide locks, which are used while this node is the leader.
     lock_table: Arc<LockTable>,
     neighbours: Option<Neighbours>,
+    delayed_calls: Semaphore,
 }
 
 /// A commit lock, which is released on drop.
@@ -58,6 +63,7 @@ impl CommitLocks {
             here: Locks::new(),
             lock_table: LockTable::new(neighbours.as_ref().map(|n| Arc::clone(&n.peers))),
             neighbours,
+            delayed_calls: Semaphore::new(DELAYED_CALLS_MAX),
         }
     }
 
@@ -102,7 +108,9 @@ impl CommitLocks {
         match self.leader().zip(table) {
             Some((Leader::Here, table)) => self.lock_table.conflict(table, None).await,
             Some((Leader::Peer(peers, leader), table)) => {
-                lock_table::ask_to_report(peers, leader, table).await;
+                if let Ok(_permit) = self.delayed_calls.try_acquire() {
+                    lock_table::ask_to_report(peers, leader, table).await;
+                }
             }
             None => {}
         }
