@@ -319,6 +319,7 @@ impl Service {
         self.rewriter.start_releasing(&mut jobs, is_leader.clone());
         self.rewriter.start(&mut jobs, is_leader);
         self.rewriter.start_preparing(&mut jobs, self.store.node.node());
+        self.rewriter.start_prefilling(&mut jobs, self.store.node.node());
         crate::local_copies::start(
             &mut jobs,
             &self.kms.1,

@@ -186,6 +186,11 @@ impl ObjectBody {
         memory.try_take_leaving(own_bytes(&self.pieces, usize::MAX, self.uses_copies()), reserve)
     }
 
+    /// Whether reading on would add nothing to local copies.
+    pub fn is_copied(&self) -> bool {
+        self.copied.iter().all(|write| self.engine.local_copies().is_complete(write))
+    }
+
     fn uses_copies(&self) -> bool {
         !self.copied.is_empty()
     }

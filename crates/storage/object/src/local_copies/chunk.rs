@@ -57,6 +57,15 @@ impl Chunk {
         Self { tag: crc::of(&identity.concat()), write, number, len }
     }
 
+    pub(super) fn all(stripes: &Stripes) -> impl Iterator<Item = Self> {
+        let numbers = 0..stripes.layout.size.div_ceil(CHUNK_BYTES);
+        numbers.map(move |number| Self::at(stripes, number * CHUNK_BYTES))
+    }
+
+    pub(super) fn n_blocks(&self) -> usize {
+        self.len.div_ceil(BLOCK)
+    }
+
     pub(super) fn file_name(&self) -> String {
         let write = hex::encode(self.write.to_bytes());
         format!("{write}-{}-{}-{:016x}", self.number, self.len, self.tag)

@@ -85,6 +85,12 @@ impl Index {
         found
     }
 
+    /// Whether the next misses would find a chunk to replace.
+    pub(super) fn has_idle(&self, now: Duration) -> bool {
+        let mut next = self.after(self.hand).chain(self.after(None)).take(4 * CANDIDATES);
+        next.any(|chunk| now.saturating_sub(self.entries[&chunk].read_at) >= PROTECTED_FOR)
+    }
+
     /// Drives that have room take turns.
     fn take_room(&mut self, bytes: u64) -> Option<Arc<Directory>> {
         if self.used_bytes + bytes > self.limit_bytes || self.entries.len() >= self.entries_max {

@@ -106,11 +106,18 @@ impl Engine {
         })
     }
 
-    /// Whether `bytes` more would fit without replacing any local copy.
+    /// Whether local copies are on, and a drive is ready for them.
+    pub fn keeps_local_copies(&self) -> bool {
+        let index = self.local_copies().index.lock();
+        index.limit_bytes > 0 && index.directories.iter().any(|d| d.state.lock().is_loaded)
+    }
+
+    /// Whether a copy of this size would probably be kept: there is room, or there are idle copies to replace.
     pub fn has_room_for_local_copy(&self, bytes: u64) -> bool {
         let index = self.local_copies().index.lock();
         let room: u64 = index.directories.iter().map(|d| d.state.lock().room_bytes).sum();
         bytes < room.min(index.limit_bytes.saturating_sub(index.used_bytes))
+            || index.has_idle(self.clock().monotonic())
     }
 }
 

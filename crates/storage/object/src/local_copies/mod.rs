@@ -84,6 +84,12 @@ impl LocalCopies {
         self.index.lock().n_available(chunk, blocks)
     }
 
+    /// Whether all blocks of a write are filled or about to be.
+    pub(crate) fn is_complete(&self, stripes: &Stripes) -> bool {
+        Chunk::all(stripes)
+            .all(|chunk| self.n_available(&chunk, 0..chunk.n_blocks()) == chunk.n_blocks())
+    }
+
     /// Whether all of the blocks are filled. Waits for those that another read is filling, instead of fetching them again.
     pub(crate) async fn has(&self, chunk: &Chunk, blocks: &Range<usize>) -> bool {
         let deadline = tokio::time::Instant::now() + WAIT_MAX;
@@ -158,8 +164,8 @@ impl LocalCopies {
 
     /// Drops the copy of a write, for when it may have been filled from damaged memory.
     pub(crate) fn discard(&self, stripes: &Stripes) {
-        for number in 0..stripes.layout.size.div_ceil(CHUNK_BYTES) {
-            self.index.lock().remove(&Chunk::at(stripes, number * CHUNK_BYTES), "failed");
+        for chunk in Chunk::all(stripes) {
+            self.index.lock().remove(&chunk, "failed");
         }
     }
 
