@@ -19,6 +19,7 @@ mod key_ranges;
 mod killed;
 mod leftovers;
 mod lists;
+mod local_copies;
 mod moves;
 mod multipart;
 mod ranges;
