@@ -217,13 +217,48 @@ impl Default for Windows {
     }
 }
 
+/// A range of a file in the pieces that the store gave, each with its position. Joining them would copy every byte.
+struct Window {
+    range: Range<u64>,
+    pieces: Vec<(u64, Bytes)>,
+}
+
+impl Window {
+    fn new(start: u64, pieces: Vec<Bytes>) -> Self {
+        let mut window = Self { range: start..start, pieces: Vec::new() };
+        for piece in pieces {
+            let from = window.range.end;
+            window.range.end += piece.len() as u64;
+            window.pieces.push((from, piece));
+        }
+        window
+    }
+
+    /// The bytes from `start` on, `len` at least; `None` if it has fewer.
+    fn bytes(&self, start: u64, len: usize) -> Option<Bytes> {
+        let at = self.pieces.partition_point(|(from, _)| *from <= start).checked_sub(1)?;
+        let (from, piece) = &self.pieces[at];
+        let skipped = usize::try_from(start - from).ok().filter(|n| *n <= piece.len())?;
+        if piece.len() - skipped >= len {
+            return Some(piece.slice(skipped..));
+        }
+        let (mut joined, mut rest) = (Vec::with_capacity(len), self.pieces[at + 1..].iter());
+        joined.extend_from_slice(&piece[skipped..]);
+        while joined.len() < len {
+            let (_, next) = rest.next()?;
+            joined.extend_from_slice(&next[..next.len().min(len - joined.len())]);
+        }
+        Some(joined.into())
+    }
+}
+
 struct Windowed {
     files: Files,
     key: String,
     size: u64,
     kept: Windows,
-    /// Where they begin, and their bytes; the last one used is the last.
-    windows: Mutex<VecDeque<(u64, Bytes)>>,
+    /// The last one used is the last.
+    windows: Mutex<VecDeque<Arc<Window>>>,
     /// Why the store did not answer: readers of Parquet pass on no more than a text.
     failure: Mutex<Option<StoreError>>,
 }
@@ -260,37 +295,36 @@ impl Windowed {
             let mut windows = self.windows.lock();
             let at = windows
                 .iter()
-                .position(|(from, bytes)| *from <= start && end <= from + bytes.len() as u64);
+                .position(|window| window.range.start <= start && end <= window.range.end);
             let found = at.and_then(|at| windows.remove(at));
             windows.extend(found.clone());
             found
         };
-        let (from, bytes) = match found {
+        let window = match found {
             Some(found) => found,
             None => self.load(start, end)?,
         };
-        let skipped = usize::try_from(start - from).unwrap_or(usize::MAX);
-        match bytes.len() >= skipped + len {
-            true => Ok(bytes.slice(skipped..)),
-            false => Err(StoreError::Range { size: self.size }),
-        }
+        let bytes = (end <= window.range.end).then(|| window.bytes(start, len));
+        bytes.flatten().ok_or(StoreError::Range { size: self.size })
     }
 
     /// Reads a window that begins where it is asked for; at the end of the file, where readers begin,
     /// one that reaches back.
-    fn load(&self, start: u64, end: u64) -> Result<(u64, Bytes), StoreError> {
+    fn load(&self, start: u64, end: u64) -> Result<Arc<Window>, StoreError> {
         let last = self.size.saturating_sub(self.kept.bytes);
         let from = start.min(last);
         let end = end.max(from + self.kept.bytes).min(self.size);
-        let bytes = self.files.read(&self.key, from..end).inspect_err(|error| {
+        let read = self.files.store.read(&self.files.table.bucket, &self.key, Some(from..end));
+        let read = read.and_then(|(_, _, body)| body.try_collect::<Vec<Bytes>>());
+        let pieces = self.files.wait(read).inspect_err(|error| {
             *self.failure.lock() = Some(error.clone());
         })?;
-        let mut windows = self.windows.lock();
-        windows.push_back((from, bytes.clone()));
+        let (window, mut windows) = (Arc::new(Window::new(from, pieces)), self.windows.lock());
+        windows.push_back(Arc::clone(&window));
         if windows.len() > self.kept.number {
             windows.pop_front();
         }
-        Ok((from, bytes))
+        Ok(window)
     }
 }
 
@@ -330,5 +364,24 @@ impl io::Read for PartReader {
         out[..n].copy_from_slice(&bytes[..n]);
         self.at += n as u64;
         Ok(n)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_window_has_every_range_across_its_pieces() {
+        let all = Bytes::from_static(b"0123456789");
+        let window = Window::new(100, [0..3, 3..3, 3..4, 4..10].map(|at| all.slice(at)).to_vec());
+        for start in 0..=10 {
+            for len in 0..=10 - start {
+                let bytes = window.bytes(100 + start as u64, len).unwrap();
+                assert!(bytes.len() >= len && all[start..].starts_with(&bytes), "{start}, {len}");
+            }
+            assert_eq!(window.bytes(100 + start as u64, 11 - start), None);
+        }
+        assert_eq!(window.bytes(99, 1), None);
     }
 }
