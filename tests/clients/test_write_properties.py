@@ -467,7 +467,7 @@ def test_a_copy_without_properties_has_the_bytes_of_earlier_releases(lake, tmp_p
 
 
 @pytest.mark.parametrize("form", [Iceberg, Delta])
-def test_a_url_gives_its_bytes_or_an_error_after_the_properties_change(lake, tmp_path, form):
+def test_a_url_gives_its_bytes_after_the_properties_change(lake, tmp_path, form):
     table = form(lake, PLAIN)
     for start in range(0, N_ROWS, 200):
         table.append(ROWS[start : start + 200])
@@ -490,9 +490,6 @@ def test_a_url_gives_its_bytes_or_an_error_after_the_properties_change(lake, tmp
     lake.configure("delta_sharing.rewrite_cache_size", "64KiB")
     try:
         wait_for(lambda: metric(lake.store, "lakeport_sharing_rewrite_evictions_total") >= before + 3, "the old copies are evicted")
-        for url, body in old.items():
-            response = requests.get(url, timeout=60)
-            # A Delta version keeps its properties. Those of an Iceberg table are not versioned.
-            assert response.content == body if form is Delta else response.status_code == 404 and "Query the table again" in response.text
+        assert all(requests.get(url, timeout=60).content == body for url, body in old.items())
     finally:
         lake.cli("admin", "config", "reset", "it", "delta_sharing.rewrite_cache_size")

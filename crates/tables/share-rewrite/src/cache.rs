@@ -3,6 +3,7 @@
 use crate::eviction::Usage;
 use crate::filter::Arguments;
 use crate::internal;
+use crate::packs::Packed;
 use crate::source::SourceFile;
 use futures::{StreamExt, TryStreamExt};
 use lakeport_gateway::Gateway;
@@ -23,7 +24,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// The rewritten files.
+/// The rewritten files, and packs of them.
 pub(crate) const FILES: &str = "files/";
 /// An [`Entry`] for each, which outlives it.
 pub(crate) const ENTRIES: &str = "entries/";
@@ -58,6 +59,9 @@ pub(crate) struct Entry {
     /// Set if the file is made of ranges of its source, and is not in [`FILES`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_spliced: bool,
+    /// Set if the file is not an object of its own. Earlier releases take it for evicted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pack: Option<Packed>,
 }
 
 /// The object that a file was rewritten from.
@@ -293,6 +297,14 @@ mod tests {
         let golden = include_str!("../tests/data/v1/entry-with-object.json").trim_end();
         let entry: Entry = serde_json::from_str(golden).unwrap();
         assert_eq!(entry.object.as_ref().unwrap().identity, 42);
+        assert_eq!(serde_json::to_string(&entry).unwrap(), golden);
+    }
+
+    #[test]
+    fn entries_name_their_place_in_a_pack() {
+        let golden = include_str!("../tests/data/v1/entry-in-pack.json").trim_end();
+        let entry: Entry = serde_json::from_str(golden).unwrap();
+        assert_eq!(entry.pack.as_ref().unwrap().offset, 5_678);
         assert_eq!(serde_json::to_string(&entry).unwrap(), golden);
     }
 

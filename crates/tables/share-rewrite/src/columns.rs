@@ -1,6 +1,7 @@
 //! Some of a table's columns in the batches of one source file, and the filters on them.
 
 use crate::convert;
+use crate::filter::Condition;
 use crate::plan::Constants;
 use crate::source::Located;
 use arrow::array::{Array, ArrayRef, RecordBatch, StructArray};
@@ -15,6 +16,8 @@ pub(crate) struct Columns<'a> {
     /// Positions among the top-level columns, with their types.
     read: Vec<(usize, DataType)>,
     constants: Constants,
+    /// As a [`RowFilter`], it wants the rows that pass any of these.
+    filters: Vec<&'a [Condition]>,
 }
 
 impl<'a> Columns<'a> {
@@ -23,24 +26,29 @@ impl<'a> Columns<'a> {
         Ok(Self {
             read: read.collect::<Result<_, Error>>()?,
             constants: source.plan.constants(source.file)?,
+            filters: Vec::new(),
             source,
         })
     }
 
-    /// Those of the filters; `None` if these read none.
-    pub(crate) fn of_filters(source: &'a Located<'a>) -> Result<Option<Self>, Error> {
-        let paths = source.plan.conditions.iter().flat_map(|condition| &condition.columns);
+    /// Those of some filters; `None` if these read none.
+    pub(crate) fn of_filters(
+        source: &'a Located<'a>,
+        filters: Vec<&'a [Condition]>,
+    ) -> Result<Option<Self>, Error> {
+        let paths = filters.iter().copied().flatten().flat_map(|condition| &condition.columns);
         let mut positions: Vec<usize> = paths.map(|path| path[0]).collect();
         positions.sort_unstable();
         positions.dedup();
-        (!positions.is_empty()).then(|| Self::new(source, &positions)).transpose()
+        let columns = (!positions.is_empty()).then(|| Self::new(source, &positions)).transpose()?;
+        Ok(columns.map(|columns| Self { filters, ..columns }))
     }
 
     pub(crate) fn fields(&self) -> Vec<&'a Field> {
         self.read.iter().map(|(at, _)| &self.source.plan.fields[*at]).collect()
     }
 
-    /// The table's top-level columns, as far as they are among these.
+    /// The table's top-level columns, as far as they are among these. Strings stay views if they were read as such.
     pub(crate) fn of(&self, stored: &StructArray) -> Result<Vec<Option<ArrayRef>>, Error> {
         let (plan, unfit) = (self.source.plan, |error| self.source.file.mismatch(&error));
         if self.source.files.cancel.is_cancelled() {
@@ -49,8 +57,9 @@ impl<'a> Columns<'a> {
         let mut columns = vec![None; plan.fields.len()];
         let found = convert::locate(self.fields(), stored.fields()).map_err(unfit)?;
         for ((at, target), position) in self.read.iter().zip(found) {
-            let column = match &self.constants[*at] {
-                Some(value) if plan.iceberg.is_none() => repeat(value, stored.len()),
+            let column = match (&self.constants[*at], position.map(|at| stored.column(at))) {
+                (Some(value), _) if plan.iceberg.is_none() => repeat(value, stored.len()),
+                (_, Some(views)) if *views.data_type() == DataType::Utf8View => Ok(views.clone()),
                 _ => convert::column(&plan.fields[*at], target, stored, position),
             };
             columns[*at] = Some(column.map_err(unfit)?);
@@ -59,21 +68,36 @@ impl<'a> Columns<'a> {
     }
 }
 
+impl Columns<'_> {
+    /// Which of `len` items pass any filter. `apply` clears those that fail a condition.
+    fn pass_any(
+        &self,
+        len: usize,
+        apply: impl Fn(&Condition, &mut [bool]) -> Result<(), Error>,
+    ) -> Result<Vec<bool>, Error> {
+        let mut any = vec![false; len];
+        for filter in &self.filters {
+            let mut passes = vec![true; len];
+            filter.iter().try_for_each(|condition| apply(condition, &mut passes))?;
+            any.iter_mut().zip(passes).for_each(|(any, passes)| *any |= passes);
+        }
+        Ok(any)
+    }
+}
+
 impl RowFilter for Columns<'_> {
     fn may_pass(&self, lower: RecordBatch, upper: RecordBatch) -> Result<Vec<bool>, Error> {
-        let mut may_pass = vec![true; lower.num_rows()];
+        let len = lower.num_rows();
         let (lower, upper) = (self.of(&lower.into())?, self.of(&upper.into())?);
-        for condition in &self.source.plan.conditions {
-            condition.apply_to_bounds([&lower, &upper], &mut may_pass);
-        }
-        Ok(may_pass)
+        self.pass_any(len, |condition, may_pass| {
+            condition.apply_to_bounds([&lower, &upper], may_pass);
+            Ok(())
+        })
     }
 
     fn count(&self, rows: RecordBatch) -> Result<usize, Error> {
-        let (mut passes, columns) = (vec![true; rows.num_rows()], self.of(&rows.into())?);
-        for condition in &self.source.plan.conditions {
-            condition.apply(&columns, &mut passes)?;
-        }
+        let (len, columns) = (rows.num_rows(), self.of(&rows.into())?);
+        let passes = self.pass_any(len, |condition, passes| condition.apply(&columns, passes))?;
         Ok(passes.iter().filter(|passes| **passes).count())
     }
 }

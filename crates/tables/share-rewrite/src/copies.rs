@@ -1,7 +1,6 @@
-//! Finds the rewritten copy of a source file in the cache, or writes it: once per cluster, under a lease.
+//! Finds the rewritten copy of a source file in the cache, or writes it.
 
-use crate::cache::{ENTRY_REFRESH, Entry, FILES, LEASES, SourceObject, unavailable};
-use crate::decoded::Decoded;
+use crate::cache::{ENTRY_REFRESH, Entry, FILES, SourceObject, unavailable};
 use crate::delegate::{DELEGATED_BYTES_MIN, Request};
 use crate::internal;
 use crate::output::{self, Selection};
@@ -12,25 +11,20 @@ use arrow::array::RecordBatch;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
-use lakeport_env::Backoff;
 use lakeport_iceberg_format::DeletedRows;
 use lakeport_object::{BodyError, EncryptionTarget, Precondition, ReadView, Sse};
 use lakeport_table_read::low_level::{Cancel, REWRITE_DEADLINE};
 use lakeport_table_read::{At, Error, StoreError, VirtualVector};
 use lakeport_table_write::StoredFile;
 use lakeport_types::{BucketName, ErrorClass, HasClass};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::sync::{SemaphorePermit, mpsc, oneshot};
+use tokio::time::Instant;
 
 const KEY_PURPOSE: &str = "names of rewritten files";
-/// How often the node that rewrites a file renews its lease.
-const LEASE_RENEWAL: Duration = Duration::from_secs(3);
-/// A lease that has not changed for this long is taken over.
-const LEASE_TTL: Duration = Duration::from_secs(15);
-/// The pause between two looks at another node's lease.
-const POLL: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(1));
+/// An entry records at most so many write properties, because it may have to fit into a URL.
+const PROPERTIES_MAX: usize = 16;
 /// Time limit for reading one footer.
 pub(crate) const FOOTER_DEADLINE: Duration = Duration::from_secs(60);
 /// Pieces between the thread that writes a file and the store.
@@ -49,9 +43,7 @@ pub(crate) struct Job {
     /// The object's commit order.
     pub(crate) identity: u64,
     pub(crate) modified_ms: u64,
-    selection: Selection,
-    /// Set if other jobs rewrite the same object.
-    pub(crate) decoded: OnceLock<Arc<Decoded>>,
+    pub(crate) selection: Selection,
     /// Its name in URLs.
     pub(crate) id: String,
     /// Its name in the cache.
@@ -116,7 +108,6 @@ impl Context {
                 file: &file,
                 files: files.until(cancel),
                 object: StoredFile { key, size },
-                decoded: None,
             };
             located.is_plain()
         };
@@ -196,13 +187,19 @@ impl Job {
             object: StoredFile { key, size: facts.size },
             identity: facts.identity,
             modified_ms: facts.modified.0,
-            decoded: OnceLock::new(),
             id,
             name,
             file,
             bucket,
             selection,
         }))
+    }
+
+    /// Its source, for a thread of the table reader.
+    pub(crate) fn located(&self, cancel: &Cancel) -> Located<'_> {
+        let files = self.context.reader.files_in(self.context.table.whole_bucket(&self.bucket));
+        let (files, object) = (files.until(cancel), self.object.clone());
+        Located { plan: &self.plan, file: &self.file, files, object }
     }
 
     /// Passes the rows of the copy to `add` for as long as that returns true. Nothing is written.
@@ -213,15 +210,8 @@ impl Job {
         add: impl Fn(&mut T, &RecordBatch) -> Result<bool, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let reader = Arc::clone(&self.context.reader);
-        let files = reader.files_in(self.context.table.whole_bucket(&self.bucket));
         let read = move |cancel: &Cancel| {
-            let source = Located {
-                plan: &self.plan,
-                file: &self.file,
-                files: files.until(cancel),
-                object: self.object.clone(),
-                decoded: None,
-            };
+            let source = self.located(cancel);
             let mut wants_more = true;
             let read = output::read(&source, &self.selection, &mut |batch| {
                 wants_more = add(&mut state, &batch)?;
@@ -261,7 +251,6 @@ impl Job {
             return Ok(None);
         };
         if let Some(entry) = self.cached(false).await? {
-            metrics::counter!("lakeport_sharing_rewrite_cache_hits_total").increment(1);
             return Ok(Some(entry));
         }
         rewriter.cache.check_space().await?;
@@ -274,21 +263,31 @@ impl Job {
             .await
     }
 
-    pub(crate) async fn entry_of(&self, (size, etag, stats): Written) -> Result<Entry, Error> {
-        Ok(Entry {
+    pub(crate) async fn entry_of(&self, written: Written) -> Result<Entry, Error> {
+        Ok(self.entry_with(self.source_object().await?, written))
+    }
+
+    pub(crate) fn entry_with(&self, object: SourceObject, (size, etag, stats): Written) -> Entry {
+        let (mut arguments, properties) =
+            (self.context.options.arguments.clone(), self.plan.spec.properties());
+        // An Iceberg table keeps no earlier properties, with which an evicted file could be written again.
+        if self.plan.iceberg.is_some() && properties.len() <= PROPERTIES_MAX {
+            arguments.write_properties = Some(properties.clone());
+        }
+        Entry {
             version: self.plan.version,
             source: self.file.clone(),
-            arguments: self.context.options.arguments.clone(),
-            object: Some(self.source_object().await?),
+            object: Some(object),
             is_rebased: reads_dates(&self.plan),
-            is_spliced: false,
+            arguments,
             size,
             etag,
             stats,
-        })
+            ..Entry::default()
+        }
     }
 
-    async fn source_object(&self) -> Result<SourceObject, Error> {
+    pub(crate) async fn source_object(&self) -> Result<SourceObject, Error> {
         let store = self.context.reader.table_store().for_files(self.context.table.files_view);
         let encryption = store.encryption(&self.bucket, &self.object.key).await?;
         Ok(SourceObject {
@@ -316,42 +315,11 @@ impl Job {
 
     /// Its entry, after rewriting the file if there is none. With `needs_file`, also if only the file was evicted.
     pub(crate) async fn ensure(self: &Arc<Self>, needs_file: bool) -> Result<Entry, Error> {
-        let rewriter = &self.context.rewriter;
-        let mut polls = POLL.start();
-        let mut seen: Option<(String, Instant)> = None;
-        loop {
-            if let Some(entry) = self.cached(needs_file).await? {
-                metrics::counter!("lakeport_sharing_rewrite_cache_hits_total").increment(1);
-                return Ok(entry);
-            }
-            rewriter.cache.check_space().await?;
-            let mut precondition = Precondition::default();
-            match (rewriter.cache.head(LEASES, &self.name).await?, &seen) {
-                (None, _) => precondition.if_none_match_any = true,
-                (Some(lease), Some((etag, since)))
-                    if lease.etag == *etag && since.elapsed() > LEASE_TTL =>
-                {
-                    precondition.if_match = vec![lease.etag];
-                }
-                (Some(lease), _) => {
-                    let known = seen.take().filter(|(etag, _)| *etag == lease.etag);
-                    seen = known.or(Some((lease.etag, Instant::now())));
-                    polls.wait().await;
-                    continue;
-                }
-            }
-            let permit = Arc::clone(&rewriter.leases).acquire_owned().await;
-            let (job, permit) = (Arc::clone(self), permit.map_err(internal)?);
-            // It goes on when the client gives up, whose next attempt then finds the file.
-            let task = tokio::spawn(async move {
-                let entry = Box::pin(job.run_if_leased(precondition, needs_file)).await;
-                drop(permit);
-                entry
-            });
-            if let Some(entry) = task.await.map_err(internal)?? {
-                return Ok(entry);
-            }
+        if let Some(entry) = self.cached(needs_file).await? {
+            return Ok(entry);
         }
+        let written = self.context.rewriter.write_copies(vec![Arc::clone(self)], needs_file);
+        written.await.pop().unwrap_or(Err(Error::Cancelled))
     }
 
     /// Its entry and the age of that, unless an earlier release copied dates of the legacy calendar without converting them.
@@ -368,63 +336,33 @@ impl Job {
         Ok(found.filter(|_| !is_legacy))
     }
 
-    async fn cached(&self, needs_file: bool) -> Result<Option<Entry>, Error> {
+    /// Its entry, which then lasts for the life of a URL. With `needs_file`, only if the cache has the file too.
+    pub(crate) async fn cached(&self, needs_file: bool) -> Result<Option<Entry>, Error> {
         let cache = &self.context.rewriter.cache;
-        let Some((entry, age)) = Box::pin(self.valid_entry()).await? else {
+        let Some((mut entry, age)) = Box::pin(self.valid_entry()).await? else {
             return Ok(None);
         };
         if needs_file && entry.size > 0 {
-            let file = cache.head(FILES, &self.name).await?;
-            return Ok(file.filter(|file| file.etag == entry.etag).map(|_| entry));
+            let name = entry.pack.as_ref().map_or(&self.name, |pack| &pack.name);
+            let file = cache.head(FILES, name).await?;
+            if !file.is_some_and(|file| entry.pack.is_some() || file.etag == entry.etag) {
+                return Ok(None);
+            }
+        } else if age > ENTRY_REFRESH || entry.is_rebased != reads_dates(&self.plan) {
+            let Entry { size, etag, stats, pack, .. } = entry;
+            entry = Entry { pack, ..self.entry_of((size, etag, stats)).await? };
+            cache.put_entry(&self.name, &entry, self.encryption().await?).await?;
+            if let Some(pack) = &entry.pack {
+                Box::pin(self.keep_pack(&pack.name)).await?;
+            }
         }
-        if age > ENTRY_REFRESH || entry.is_rebased != reads_dates(&self.plan) {
-            let entry = self.entry_of((entry.size, entry.etag, entry.stats)).await?;
-            let encryption = self.encryption().await?;
-            cache.put_entry(&self.name, &entry, encryption).await?;
-            return Ok(Some(entry));
-        }
+        metrics::counter!("lakeport_sharing_rewrite_cache_hits_total").increment(1);
         Ok(Some(entry))
     }
 
-    /// `None` if another node got the lease.
-    async fn run_if_leased(
-        self: &Arc<Self>,
-        precondition: Precondition,
-        needs_file: bool,
-    ) -> Result<Option<Entry>, Error> {
-        let cache = &self.context.rewriter.cache;
-        if !cache.lease(&self.name, precondition).await? {
-            return Ok(None);
-        }
-        let work = async {
-            match self.cached(needs_file).await? {
-                Some(entry) => Ok(entry),
-                None => self.run().await,
-            }
-        };
-        let renew = async {
-            loop {
-                sleep(LEASE_RENEWAL).await;
-                let held = Precondition { if_match_any: true, ..Precondition::default() };
-                // At worst another node writes the same bytes.
-                if let Err(error) = cache.lease(&self.name, held).await {
-                    tracing::debug!(%error, "failed to renew the lease of a rewrite");
-                }
-            }
-        };
-        let entry = tokio::select! {
-            entry = work => entry,
-            never = renew => never,
-        };
-        if let Err(error) = cache.delete(LEASES, &self.name).await {
-            tracing::debug!(%error, "failed to release the lease of a rewrite");
-        }
-        entry.map(Some)
-    }
-
-    async fn run(self: &Arc<Self>) -> Result<Entry, Error> {
+    /// Writes it as an object of its own, with a permit for a rewrite.
+    pub(crate) async fn run(self: &Arc<Self>, permit: SemaphorePermit<'_>) -> Result<Entry, Error> {
         let (rewriter, encryption) = (&self.context.rewriter, self.encryption().await?);
-        let permit = rewriter.rewrites.acquire().await.map_err(internal)?;
         let written = counted(Box::pin(self.write(encryption.clone()))).await?;
         drop(permit);
         let (cache, entry) = (&rewriter.cache, self.entry_of(written).await?);
@@ -441,18 +379,8 @@ impl Job {
         let (sink, pieces) = mpsc::channel(PIECES_IN_FLIGHT);
         let rewrite = async move {
             let (reader, job) = (&self.context.reader, Arc::clone(self));
-            let limit = self.context.rewriter.cache.limit().await?;
-            let files = reader.files_in(self.context.table.whole_bucket(&self.bucket));
-            let rewrite = move |cancel: &Cancel| {
-                let source = Located {
-                    plan: &job.plan,
-                    file: &job.file,
-                    files: files.until(cancel),
-                    object: job.object.clone(),
-                    decoded: job.decoded.get().map(Arc::as_ref),
-                };
-                output::rewrite(&source, &job.selection, (&sink, limit))
-            };
+            let rewrite =
+                move |cancel: &Cancel| output::rewrite(&job.located(cancel), &job.selection, &sink);
             reader.run_blocking(REWRITE_DEADLINE, rewrite).await
         };
         (Box::pin(rewrite), pieces)
@@ -506,11 +434,14 @@ pub(crate) async fn counted(
 ) -> Result<Written, Error> {
     let began = Instant::now();
     let written = rewrite.await;
-    let result = if written.is_ok() { "ok" } else { "error" };
-    metrics::counter!("lakeport_sharing_rewrites_total", "result" => result).increment(1);
-    metrics::histogram!("lakeport_sharing_rewrite_duration_seconds").record(began.elapsed());
-    if let Ok((size, ..)) = &written {
-        metrics::counter!("lakeport_sharing_rewritten_bytes_total").increment(*size);
-    }
+    count(written.as_ref().ok().map(|(size, ..)| *size), began.elapsed());
     written
+}
+
+/// Records a copy of this size in the metrics, or a failure.
+pub(crate) fn count(size: Option<u64>, took: Duration) {
+    let result = if size.is_some() { "ok" } else { "error" };
+    metrics::counter!("lakeport_sharing_rewrites_total", "result" => result).increment(1);
+    metrics::histogram!("lakeport_sharing_rewrite_duration_seconds").record(took);
+    metrics::counter!("lakeport_sharing_rewritten_bytes_total").increment(size.unwrap_or(0));
 }

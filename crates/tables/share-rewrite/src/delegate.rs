@@ -1,4 +1,5 @@
-//! Spreads the rewrites of a query over the nodes. Each file has an owner, which writes its copy into the cache.
+//! Spreads the rewrites of a query over the nodes. Each file has an owner, the holder that its URLs name, which writes its
+//! copies into the cache. So the queries of all nodes meet in one pass over it.
 //!
 //! The owner plans the copy itself, as after an eviction, and refuses if that gives another name. After any failure, such as
 //! a node of an earlier release, the node with the query rewrites the file.
@@ -8,7 +9,7 @@ use crate::internal;
 use crate::rewriter::Rewriter;
 use async_trait::async_trait;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::ControlView;
+use lakeport_metadata::control::{ControlView, Holders};
 use lakeport_rpc::{Caller, Frame, Lane, Peers, Refusal, Service, Services};
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::REWRITE_DEADLINE;
@@ -44,17 +45,8 @@ pub(crate) struct Request {
     pub(crate) entry: Entry,
 }
 
-pub(crate) fn workers(view: &ControlView) -> Result<Vec<NodeId>, Error> {
-    let map = view.map()?.ok_or_else(|| internal("there is no cluster map"))?;
-    Ok(map.workers().map(|node| node.id).collect())
-}
-
-/// The node with the highest hash, so that few files change hands when one comes or goes.
-pub(crate) fn owner(nodes: &[NodeId], path: &str) -> Option<NodeId> {
-    nodes
-        .iter()
-        .copied()
-        .max_by_key(|node| *blake3::hash(format!("{node}/{path}").as_bytes()).as_bytes())
+pub(crate) fn holders(view: &ControlView) -> Result<Holders, Error> {
+    Ok(view.map()?.ok_or_else(|| internal("there is no cluster map"))?.holders())
 }
 
 impl Rewriter {
@@ -75,9 +67,9 @@ impl Rewriter {
         request: Request,
     ) -> Result<Option<Entry>, Error> {
         let view = self.cache.gateway.metadata().control(Freshness::Confirmed).await;
-        let nodes = workers(&view.map_err(unavailable)?)?;
-        let owner =
-            owner(&nodes, &request.entry.source.path).filter(|owner| *owner != cluster.node);
+        let (holders, source) = (holders(&view.map_err(unavailable)?)?, &request.entry.object);
+        let owner = source.as_ref().and_then(|source| holders.of(&source.bucket, &source.key));
+        let owner = owner.filter(|owner| *owner != cluster.node);
         let Some((owner, _permit)) = owner.zip(cluster.calls.try_acquire().ok()) else {
             return Ok(None);
         };

@@ -27,8 +27,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// How often a download rewrites a file that others evict before it can be read.
-const ATTEMPTS_MAX: usize = 4;
 /// The longest entry in a URL, before base64. Proxies take request lines of 8 KiB.
 const SEALED_BYTES_MAX: usize = 5 * 1_024;
 
@@ -308,9 +306,9 @@ impl Listed {
     }
 
     /// Writes an evicted file again. If that is impossible its entry goes too, so that the next query lists a new one.
-    async fn restore(&self) -> Result<(), Error> {
+    async fn restore(&self) -> Result<Entry, Error> {
         match async { self.job().await?.ensure(true).await }.await {
-            Ok(entry) if entry.etag == self.entry.etag => Ok(()),
+            Ok(entry) if entry.etag == self.entry.etag => Ok(entry),
             // Another release writes other bytes than those whose size was listed.
             Ok(_) => Err(gone(&self.id)),
             Err(error) => {
@@ -323,19 +321,27 @@ impl Listed {
         }
     }
 
-    async fn stored_body(&self, range: Range<u64>) -> Result<Body, Error> {
-        for attempt in 0..=ATTEMPTS_MAX {
-            if attempt > 0 {
-                self.restore().await?;
-            }
-            for name in [&self.name, &self.id] {
-                let found = self.rewriter.cache.get(FILES, name, range.clone());
-                if let Some((_, body)) = found.await?.filter(|(i, _)| i.etag == self.entry.etag) {
-                    return Ok(body);
-                }
+    /// A range of the file, from where `entry` has it. `None` if it was evicted.
+    async fn cached_body(&self, entry: &Entry, range: &Range<u64>) -> Result<Option<Body>, Error> {
+        if let Some(pack) = &entry.pack {
+            return self.rewriter.read_packed((pack, entry.size), range).await;
+        }
+        for name in [&self.name, &self.id] {
+            let found = self.rewriter.cache.get(FILES, name, range.clone()).await?;
+            if let Some((_, body)) = found.filter(|(info, _)| info.etag == entry.etag) {
+                return Ok(Some(body));
             }
         }
-        Err(Error::Busy)
+        Ok(None)
+    }
+
+    async fn stored_body(&self, range: Range<u64>) -> Result<Body, Error> {
+        if let Some(body) = self.cached_body(&self.entry, &range).await? {
+            return Ok(body);
+        }
+        let restored = self.restore().await?;
+        let body = self.cached_body(&restored, &range).await?;
+        body.ok_or_else(|| unavailable("a file was evicted before it could be read"))
     }
 
     /// If the footer can't be generated again, the entry goes, so that the next query lists a new one.

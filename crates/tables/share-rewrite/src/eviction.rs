@@ -6,10 +6,12 @@
 use crate::cache::{Cache, ENTRIES, ENTRY_REFRESH, FILES, LEASES, OWNER, unavailable};
 use crate::internal;
 use lakeport_gateway::MAX_URL_TTL_S;
+use lakeport_metadata::Freshness;
 use lakeport_object::{BucketHandle, DeleteItem, ListObjects};
 use lakeport_table_read::Error;
 use lakeport_types::ObjectKey;
 use std::collections::BinaryHeap;
+use std::ops::Range;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
@@ -17,7 +19,7 @@ use tokio::sync::Mutex;
 const SLACK: u64 = 16;
 /// With less free space on the drives, the cache shrinks.
 const SHORT_PERCENT: u64 = 10;
-/// Entries may take a sixteenth of the limit beside it, and at least this much.
+/// Entries may take a sixteenth of the limit beside it, and at least this much. Those that a URL may name stay in any case.
 const ENTRY_BYTES_MIN: u64 = 64 << 20;
 /// Copies of data that the owner has deleted go after this time at the latest.
 const FILE_AGE_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
@@ -97,40 +99,51 @@ impl Cache {
                 return Ok(());
             }
         }
-        *usage = Some(self.trim_all(limit, &format!("{FILES}{id}")).await?);
+        *usage = Some(self.trim_files(limit, &format!("{FILES}{id}")).await?);
         Ok(())
     }
 
     /// Evicts what exceeds `limit` or is too old.
     pub(crate) async fn sweep(&self, limit: u64) -> Result<(), Error> {
         let mut usage = self.usage.0.lock().await;
-        *usage = Some(self.trim_all(limit, "").await?);
-        Ok(())
+        *usage = Some(self.trim_files(limit, "").await?);
+        drop(usage);
+        self.trim_entries(ENTRY_BYTES_MIN.max(limit / SLACK)).await
     }
 
-    async fn trim_all(&self, limit: u64, spared: &str) -> Result<Estimate, Error> {
+    /// Also removes the leases of nodes that died.
+    pub(crate) async fn trim_entries(&self, limit: u64) -> Result<(), Error> {
+        let Some(bucket) = self.existing_bucket().await? else {
+            return Ok(());
+        };
+        let view = self.gateway.metadata().control(Freshness::Confirmed).await;
+        let now = self.gateway.clock().wall();
+        let url_ttl = self.gateway.longest_url_ttl(&view.map_err(unavailable)?, now);
+        let ages = url_ttl + ENTRY_REFRESH..Duration::from_secs(MAX_URL_TTL_S) + ENTRY_REFRESH;
+        self.trim(&bucket, ENTRIES, (limit, ages), "").await?;
+        self.trim(&bucket, LEASES, (u64::MAX, Duration::ZERO..LEASE_AGE_MAX), "").await.map(drop)
+    }
+
+    async fn trim_files(&self, limit: u64, spared: &str) -> Result<Estimate, Error> {
         let mut listed = 0;
         if let Some(bucket) = self.existing_bucket().await? {
-            listed = self.trim(&bucket, FILES, (limit, FILE_AGE_MAX), spared).await?;
-            let entry_bytes = ENTRY_BYTES_MIN.max(limit / SLACK);
-            let entry_age = Duration::from_secs(MAX_URL_TTL_S) + ENTRY_REFRESH;
-            self.trim(&bucket, ENTRIES, (entry_bytes, entry_age), "").await?;
-            self.trim(&bucket, LEASES, (u64::MAX, LEASE_AGE_MAX), "").await?;
+            listed =
+                self.trim(&bucket, FILES, (limit, Duration::ZERO..FILE_AGE_MAX), spared).await?;
         }
         metrics::gauge!("lakeport_sharing_rewrite_cache_bytes").set(listed as f64);
         Ok(Estimate { listed, written: 0 })
     }
 
-    /// Returns the bytes that are left in the folder.
+    /// Returns the bytes that are left in the folder. Objects that are younger than `ages` stay, and older ones go.
     async fn trim(
         &self,
         bucket: &BucketHandle,
         folder: &str,
-        (limit, age_max): (u64, Duration),
+        (limit, ages): (u64, Range<Duration>),
         spared: &str,
     ) -> Result<u64, Error> {
         loop {
-            let (mut bytes, oldest) = self.list(bucket, folder, age_max).await?;
+            let (mut bytes, oldest) = self.list(bucket, folder, &ages).await?;
             let is_all = oldest.len() < CANDIDATES_MAX;
             let goal = if bytes > limit { limit - limit / SLACK } else { limit };
             let (mut items, mut is_done) = (Vec::new(), is_all);
@@ -161,7 +174,7 @@ impl Cache {
         &self,
         bucket: &BucketHandle,
         folder: &str,
-        age_max: Duration,
+        ages: &Range<Duration>,
     ) -> Result<(u64, Vec<Candidate>), Error> {
         let (mut bytes, mut oldest) = (0, BinaryHeap::new());
         let mut next = Some(String::new());
@@ -178,8 +191,11 @@ impl Cache {
             let is_paused = self.gateway.metadata().clock().now().is_err();
             for object in page.objects {
                 bytes += object.size;
+                if self.age(&object) < ages.start {
+                    continue;
+                }
                 oldest.push(Candidate {
-                    is_current: is_paused || self.age(&object) <= age_max,
+                    is_current: is_paused || self.age(&object) <= ages.end,
                     commit_order: object.commit_order,
                     size: object.size,
                     key: object.key,

@@ -5,7 +5,8 @@
 //! one version of a table the view has a plan (`plan`): which columns and rows recipients get. Each source file is then
 //! listed as it is, left out, served in part under a generated footer (`spliced`),
 //! or replaced by a rewritten copy (`copies`). Copies are objects of a hidden bucket (`cache`),
-//! named by a keyed hash of all that determines their bytes. They end with their source (`erasure`). While the cache can't
+//! named by a keyed hash of all that determines their bytes. Those that are wanted together (`passes`) come of one
+//! reading of their source (`split`) and share objects (`packs`). They end with their source (`erasure`). While the cache can't
 //! be written, each node makes them in memory (`unstored`). What recipients were told is recorded (`reads`), so that they can
 //! continue (`continuity`) in lists whose order lasts (`slots`).
 //!
@@ -19,7 +20,6 @@ mod columns;
 mod continuity;
 mod convert;
 mod copies;
-mod decoded;
 mod delegate;
 mod downloads;
 mod erasure;
@@ -31,7 +31,9 @@ mod iceberg;
 mod mask;
 mod numbering;
 mod output;
+mod packs;
 mod parts;
+mod passes;
 mod placeholder;
 mod plan;
 mod prepare;
@@ -45,6 +47,7 @@ mod schema;
 mod slots;
 mod source;
 mod spliced;
+mod split;
 mod surplus;
 mod table;
 #[cfg(test)]

@@ -2,12 +2,13 @@
 
 use crate::columns::Columns;
 use crate::convert;
-use crate::decoded::DecodedBatch;
 use crate::filter::Condition;
 use crate::internal;
 use crate::source::{CHANGE_TYPE, Located};
-use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, StructArray};
-use arrow::compute::{filter_record_batch, take_record_batch};
+use arrow::array::{
+    Array, ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch, StructArray, UInt64Array,
+};
+use arrow::compute::{FilterBuilder, cast, take};
 use arrow::datatypes::{DataType, Fields, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use bytes::Bytes;
@@ -31,7 +32,7 @@ pub(crate) struct Selection {
     pub(crate) only: Option<DeletedRows>,
 }
 
-type Writer = FileWriter<BufWriter<Pipe>>;
+type EachRows<'a> = &'a mut dyn FnMut(RecordBatch) -> Result<(), Error>;
 
 struct Pipe(mpsc::Sender<Bytes>);
 
@@ -48,11 +49,24 @@ impl Write for Pipe {
     }
 }
 
-struct Output<'a> {
-    source: &'a Located<'a>,
+fn pipe(sink: &mpsc::Sender<Bytes>) -> BufWriter<Pipe> {
+    BufWriter::with_capacity(PIECE_BYTES, Pipe(sink.clone()))
+}
+
+/// Consecutive rows of a source file, before any filter.
+pub(crate) struct Decoded {
+    /// The position of the first one in the file.
+    first: u64,
+    n_rows: usize,
+    /// The table's top-level columns, as far as they are read.
+    pub(crate) columns: Vec<Option<ArrayRef>>,
+    change_type: Option<ArrayRef>,
+}
+
+/// Makes the rows of one copy.
+pub(crate) struct Output<'a> {
+    pub(crate) source: &'a Located<'a>,
     selection: &'a Selection,
-    columns: Columns<'a>,
-    change_type: Option<Field>,
     schema: SchemaRef,
 }
 
@@ -68,59 +82,67 @@ fn schema_of(source: &Located<'_>) -> Result<SchemaRef, Error> {
     Ok(Arc::new(Schema::new(columns.collect::<Result<Fields, _>>()?)))
 }
 
+/// Passes on the columns that the plan reads. If there are `filters`, it may skip batches in which no row passes any. Blocks.
+pub(crate) fn decode(
+    source: &Located<'_>,
+    filters: Vec<&[Condition]>,
+    each: &mut dyn FnMut(Decoded) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let (columns, change_type) = (Columns::new(source, &source.plan.read)?, change_type(source));
+    let mut wanted = columns.fields();
+    wanted.extend(&change_type);
+    let filter = Columns::of_filters(source, filters)?;
+    source.read(&wanted, filter.as_ref(), &mut |first, batch| {
+        let (n_rows, stored) = (batch.num_rows(), StructArray::from(batch));
+        let change_type = change_type.as_ref().map(|field| {
+            let position = convert::locate([field], stored.fields())?[0];
+            convert::column(field, &DataType::Utf8, &stored, position)
+        });
+        let change_type = change_type.transpose().map_err(|error| source.file.mismatch(&error))?;
+        each(Decoded { first, n_rows, columns: columns.of(&stored)?, change_type })
+    })
+}
+
 /// Passes on the rows that recipients get, in batches that may be empty. Blocks.
 pub(crate) fn read(
     source: &Located<'_>,
     selection: &Selection,
-    each: &mut dyn FnMut(RecordBatch) -> Result<(), Error>,
+    each: EachRows<'_>,
 ) -> Result<(), Error> {
-    let output = Output {
-        columns: Columns::new(source, &source.plan.read)?,
-        change_type: change_type(source),
-        schema: schema_of(source)?,
-        source,
-        selection,
-    };
-    let mut wanted = output.columns.fields();
-    wanted.extend(&output.change_type);
-    match source.decoded.and_then(|decoded| decoded.batches(source, &wanted)) {
-        Some(batches) => batches.iter().try_for_each(|batch| each(output.decoded_rows(batch)?)),
-        None => source.read(&wanted, Columns::of_filters(source)?.as_ref(), &mut |first, batch| {
-            each(output.rows(first.., batch)?)
-        }),
-    }
+    let (output, filter) = (Output::new(source, selection)?, source.plan.conditions.as_slice());
+    decode(source, vec![filter], &mut |batch| each(output.rows(&batch, None)?))
 }
 
-/// Sends the new file's bytes to `sink`, at most `limit` of them, and returns its statistics. If no row is left, nothing is
-/// sent and the result is `None`. Blocks.
+/// Sends the new file's bytes to `sink`, and returns its statistics. If no row is left, nothing is sent and the result is
+/// `None`. Blocks.
 pub(crate) fn rewrite(
     source: &Located<'_>,
     selection: &Selection,
-    (sink, limit): (&mpsc::Sender<Bytes>, u64),
+    sink: &mpsc::Sender<Bytes>,
 ) -> Result<Option<String>, Error> {
-    if !source.plan.is_plain {
-        return without_surplus(source, (sink, limit)).map(Some);
-    }
-    let stats = match copy_chunks(source, selection, (sink, limit))? {
-        None => encode(source, selection, (sink, limit))?,
-        copied => copied,
+    let write = || {
+        if !source.plan.is_plain {
+            return without_surplus(source, sink).map(Some);
+        }
+        match copy_chunks(source, selection, sink)? {
+            Some(stats) => Ok(Some(listed_stats(source, &stats))),
+            None => encode(source, &mut None, pipe(sink), |each| read(source, selection, each)),
+        }
     };
-    Ok(stats.map(|stats| match &source.plan.layout {
-        Some(layout) => layout.metrics(&stats),
-        None => source.plan.spec.delta_stats(&stats),
-    }))
+    write().map_err(|error| if sink.is_closed() { Error::Cancelled } else { error })
+}
+
+fn listed_stats(source: &Located<'_>, stats: &FileStats) -> String {
+    match &source.plan.layout {
+        Some(layout) => layout.metrics(stats),
+        None => source.plan.spec.delta_stats(stats),
+    }
 }
 
 /// For recipients who get the table's own schema and deletion vectors. The bounds in the log may be surplus too.
-fn without_surplus(
-    source: &Located<'_>,
-    (sink, limit): (&mpsc::Sender<Bytes>, u64),
-) -> Result<String, Error> {
-    check_size(source, source.object.size, limit)?;
-    let pipe = BufWriter::with_capacity(PIECE_BYTES, Pipe(sink.clone()));
-    let copied = ParquetReader::open(&source.files, &source.object)?.copy_without_surplus(pipe);
-    let (size, n_rows) = copied.map_err(|e| if sink.is_closed() { Error::Cancelled } else { e })?;
-    check_size(source, size, limit)?;
+fn without_surplus(source: &Located<'_>, sink: &mpsc::Sender<Bytes>) -> Result<String, Error> {
+    let reader = ParquetReader::open(&source.files, &source.object)?;
+    let (_, n_rows) = reader.copy_without_surplus(pipe(sink))?;
     Ok(serde_json::json!({ "numRecords": n_rows }).to_string())
 }
 
@@ -128,7 +150,7 @@ fn without_surplus(
 fn copy_chunks(
     source: &Located<'_>,
     selection: &Selection,
-    (sink, limit): (&mpsc::Sender<Bytes>, u64),
+    sink: &mpsc::Sender<Bytes>,
 ) -> Result<Option<FileStats>, Error> {
     let plan = source.plan;
     // Also no partition filter: a dictionary may have values of other partitions.
@@ -155,138 +177,123 @@ fn copy_chunks(
     let is_as_recorded = |n_rows: i64| {
         source.file.origin.iter().all(|origin| origin.n_records == n_rows.unsigned_abs())
     };
-    let Some(chunks) =
-        chunks.filter(|chunks| chunks.size() < limit / 2 && is_as_recorded(chunks.n_rows()))
-    else {
+    let Some(chunks) = chunks.filter(|chunks| is_as_recorded(chunks.n_rows())) else {
         return Ok(None);
     };
     // That can be the only reason for this copy.
     if plan.withholds_surplus && !plan.rewrites_all && reader.has_surplus()? {
         return Ok(None);
     }
-    let mut writer = begin(source, &schema, sink)?;
+    let mut writer = begin(source, &schema, pipe(sink))?;
     reader.calendar().marks_of_copy(false).into_iter().for_each(|mark| writer.add_metadata(mark));
-    match reader.copy(chunks, writer) {
-        Err(_) if sink.is_closed() => Err(Error::Cancelled),
-        copied => copied.map(Some),
-    }
+    reader.copy(chunks, writer).map(Some)
 }
 
-fn encode(
-    source: &Located<'_>,
-    selection: &Selection,
-    (sink, limit): (&mpsc::Sender<Bytes>, u64),
-) -> Result<Option<FileStats>, Error> {
-    let schema = schema_of(source)?;
-    let (mut writer, mut reader, mut is_misread) = (None, None, false);
-    read(source, selection, &mut |rows| {
+/// Writes the batches that `produce` passes on, and returns the statistics; `None` if there is no row. The bytes depend on where
+/// batches end. `footer` is that of the source, once it was needed. Blocks.
+pub(crate) fn encode<'a>(
+    source: &'a Located<'a>,
+    footer: &mut Option<ParquetReader<'a>>,
+    sink: impl Write + Send,
+    produce: impl FnOnce(EachRows<'_>) -> Result<(), Error>,
+) -> Result<Option<String>, Error> {
+    let (mut sink, mut writer, mut is_misread) = (Some(sink), None, false);
+    produce(&mut |rows: RecordBatch| {
         if rows.num_rows() == 0 {
             return Ok(());
         }
-        if writer.is_none() {
-            writer = Some(begin(source, &schema, sink)?);
-            reader = Some(ParquetReader::open(&source.files, &source.object)?);
+        if footer.is_none() {
+            *footer = Some(ParquetReader::open(&source.files, &source.object)?);
         }
-        is_misread = is_misread || reader.iter().any(|r| r.calendar().would_misread(&rows));
-        writer.iter_mut().try_for_each(|writer| {
-            writer.write(&rows).map_err(|error| failed(sink, error))?;
-            check_size(source, writer.size(), limit)
-        })
+        if let Some(sink) = sink.take() {
+            writer = Some(begin(source, rows.schema_ref(), sink)?);
+        }
+        is_misread = is_misread || footer.iter().any(|f| f.calendar().would_misread(&rows));
+        writer.iter_mut().try_for_each(|writer| writer.write(&rows).map_err(internal))
     })?;
-    let Some((mut writer, reader)) = writer.zip(reader) else {
+    let Some((mut writer, footer)) = writer.zip(footer.as_ref()) else {
         return Ok(None);
     };
     // The source's other footer entries may describe withheld columns.
-    for mark in reader.calendar().marks_of_copy(is_misread) {
+    for mark in footer.calendar().marks_of_copy(is_misread) {
         writer.add_metadata(mark);
     }
-    let stats = writer.finish().map_err(|error| failed(sink, error))?;
-    check_size(source, writer.size(), limit)?;
-    Ok(Some(stats))
+    Ok(Some(listed_stats(source, &writer.finish().map_err(internal)?)))
 }
 
-fn failed(sink: &mpsc::Sender<Bytes>, error: impl std::fmt::Display) -> Error {
-    if sink.is_closed() { Error::Cancelled } else { internal(error) }
-}
-
-fn check_size(source: &Located<'_>, size: u64, limit: u64) -> Result<(), Error> {
-    match size > limit {
-        true => Err(Error::Unsupported {
-            what: format!(
-                "the rewritten copy of '{}' is larger than the whole cache; raise the setting \
-                 delta_sharing.rewrite_cache_size",
-                source.file.path
-            ),
-        }),
-        false => Ok(()),
-    }
-}
-
-fn begin(
+fn begin<W: Write + Send>(
     source: &Located<'_>,
     schema: &SchemaRef,
-    sink: &mpsc::Sender<Bytes>,
-) -> Result<Writer, Error> {
-    let pipe = BufWriter::with_capacity(PIECE_BYTES, Pipe(sink.clone()));
+    sink: W,
+) -> Result<FileWriter<W>, Error> {
     let descriptor = source.plan.descriptor(schema, &source.plan.projection.fields)?;
-    FileWriter::new(&source.plan.spec, schema, Some(&descriptor), pipe).map_err(internal)
+    FileWriter::new(&source.plan.spec, schema, Some(&descriptor), sink).map_err(internal)
 }
 
-impl Output<'_> {
-    /// As [`Self::rows`], which still applies all filters to the candidates.
-    fn decoded_rows(&self, batch: &DecodedBatch) -> Result<RecordBatch, Error> {
-        let narrow = || {
-            let equality = self.source.plan.conditions.iter().find_map(Condition::equality)?;
-            let columns = self.columns.of(&batch.rows.clone().into()).ok()?;
-            let candidates =
-                batch.candidates(equality, columns[equality.0].as_ref()?.as_string_opt()?)?;
-            Some((take_record_batch(&batch.rows, &candidates).ok()?, candidates))
-        };
-        match narrow() {
-            Some((rows, candidates)) => {
-                self.rows(candidates.values().iter().map(|at| batch.first + u64::from(*at)), rows)
-            }
-            None => self.rows(batch.first.., batch.rows.clone()),
-        }
+impl<'a> Output<'a> {
+    pub(crate) fn new(source: &'a Located<'a>, selection: &'a Selection) -> Result<Self, Error> {
+        Ok(Self { schema: schema_of(source)?, source, selection })
     }
 
-    /// What recipients get of the source file's rows at these positions.
-    fn rows(
+    /// Which of the rows at these positions of the file are selected and pass the filters.
+    fn passes(
         &self,
-        positions: impl Iterator<Item = u64>,
-        batch: RecordBatch,
-    ) -> Result<RecordBatch, Error> {
-        let (plan, file) = (self.source.plan, self.source.file);
-        let unfit = |error: ArrowError| file.mismatch(&error);
-        let n_rows = batch.num_rows();
-        let stored = StructArray::from(batch);
-        let mut columns = self.columns.of(&stored)?;
+        positions: impl ExactSizeIterator<Item = u64>,
+        columns: &[Option<ArrayRef>],
+    ) -> Result<Vec<bool>, Error> {
         let Selection { deleted, only } = self.selection;
         let counts = |row| !deleted.contains(row) && only.as_ref().is_none_or(|o| o.contains(row));
         let mut passes: Vec<bool> = match deleted.is_empty() && only.is_none() {
-            true => vec![true; n_rows],
-            false => positions.take(n_rows).map(counts).collect(),
+            true => vec![true; positions.len()],
+            false => positions.map(counts).collect(),
         };
-        for condition in &plan.conditions {
-            condition.apply(&columns, &mut passes)?;
+        for condition in &self.source.plan.conditions {
+            condition.apply(columns, &mut passes)?;
         }
-        let written = plan.written.iter().filter_map(|at| columns[*at].take());
-        let mut written: Vec<ArrayRef> = written.collect();
-        if let Some(field) = &self.change_type {
-            written.push(
-                convert::column(
-                    field,
-                    &DataType::Utf8,
-                    &stored,
-                    convert::locate([field], stored.fields()).map_err(unfit)?[0],
-                )
-                .map_err(unfit)?,
-            );
+        Ok(passes)
+    }
+
+    /// The same for a batch, of which only the candidates are looked at.
+    fn passes_among(&self, batch: &Decoded, rows: &UInt64Array) -> Result<BooleanArray, Error> {
+        let mut columns: Vec<Option<ArrayRef>> = vec![None; batch.columns.len()];
+        for path in self.source.plan.conditions.iter().flat_map(|condition| &condition.columns) {
+            if let (None, Some(values)) = (&columns[path[0]], &batch.columns[path[0]]) {
+                columns[path[0]] = Some(take(values, rows, None).map_err(internal)?);
+            }
         }
-        let rows = RecordBatch::try_from_iter(written.into_iter().map(|column| ("", column)));
-        let rows = rows.and_then(|rows| filter_record_batch(&rows, &BooleanArray::from(passes)));
+        let passes = self.passes(rows.values().iter().map(|row| batch.first + row), &columns)?;
+        let mut all = BooleanBufferBuilder::new(batch.n_rows);
+        all.append_n(batch.n_rows, false);
+        for (row, passes) in rows.values().iter().zip(passes) {
+            all.set_bit(usize::try_from(*row).map_err(internal)?, passes);
+        }
+        Ok(BooleanArray::new(all.finish(), None))
+    }
+
+    /// What recipients get of a batch. `candidates` must include all rows that pass. They don't change how the arrays are laid
+    /// out, on which the bytes of the copy can depend.
+    pub(crate) fn rows(
+        &self,
+        batch: &Decoded,
+        candidates: Option<Vec<u64>>,
+    ) -> Result<RecordBatch, Error> {
+        let plan = self.source.plan;
+        let passes = match candidates {
+            Some(rows) => self.passes_among(batch, &UInt64Array::from(rows))?,
+            None => {
+                let positions = (0..batch.n_rows).map(|row| batch.first + row as u64);
+                BooleanArray::from(self.passes(positions, &batch.columns)?)
+            }
+        };
+        let unfit = |error: ArrowError| self.source.file.mismatch(&error);
+        let passes = FilterBuilder::new(&passes).optimize().build();
+        let written = plan.written.iter().filter_map(|at| batch.columns[*at].as_ref());
+        let written = written.chain(&batch.change_type).map(|column| match column.data_type() {
+            DataType::Utf8View => cast(&passes.filter(column)?, &DataType::Utf8),
+            _ => passes.filter(column),
+        });
+        let mut written = written.collect::<Result<Vec<ArrayRef>, _>>().map_err(unfit)?;
         // Filters see the stored values, and masks only the rows that pass.
-        let (_, mut written, _) = rows.map_err(unfit)?.into_parts();
         let key = plan.mask_key.as_ref().map(|key| key.expose());
         for ((column, at), field) in written.iter_mut().zip(&plan.written).zip(self.schema.fields())
         {

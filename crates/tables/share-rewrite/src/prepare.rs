@@ -1,14 +1,14 @@
 //! Writes the copies of a table's current version before recipients ask for them: `delta_sharing.prepare_copies`.
 //!
-//! Every node takes a part of the files, by a hash of their paths. It only fills the cache, with the copies that a query
+//! Every node takes a part of the files, those that it is the holder of. It only fills the cache, with the copies that a query
 //! would write, so nothing depends on its success.
 
 use crate::cache::unavailable;
 use crate::copies::Job;
-use crate::decoded::Decoded;
-use crate::delegate::{owner, workers};
+use crate::delegate::holders;
 use crate::filter::Arguments;
 use crate::internal;
+use crate::passes::{COPIES_PER_PASS, POOL_BYTES_PER_REWRITE};
 use crate::plan::Plan;
 use crate::rewriter::{Context, Rewriter};
 use crate::rules::{ResolvedTable, Rules};
@@ -18,7 +18,7 @@ use futures::{FutureExt, StreamExt, stream};
 use lakeport_gateway::Attributes;
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, SharedTable};
+use lakeport_metadata::control::{ControlView, Holders, SharedTable};
 use lakeport_settings::SHARING_PREPARE_COPIES;
 use lakeport_table_read::{At, Error, FileBatch, TableSnapshot, rewrites_files};
 use lakeport_types::NodeId;
@@ -34,10 +34,8 @@ use uuid::Uuid;
 const POLL: Duration = Duration::from_secs(2);
 /// When a version that failed is tried again.
 const RETRY: Duration = Duration::from_secs(300);
-/// Sets of parameter values that share one pass over a table.
-const VARIANTS_PER_PASS: usize = 256;
-/// Memory for decoded source files, for each rewrite that a node may run.
-const DECODED_BYTES_PER_REWRITE: usize = 64 << 20;
+/// How much larger the rows of a file are assumed to be in memory, so that few enough large files are split at once.
+const EXPANSION: u64 = 4;
 /// Files that are taken from one listing of a table, with some kilobytes each.
 const FILES_PER_LISTING: usize = 4_096;
 /// Files that a node remembers as prepared, with about 40 bytes each. Others cost a lookup per copy at each commit.
@@ -51,7 +49,6 @@ type Attempt = (u64, Option<Instant>);
 struct Preparer {
     rewriter: Arc<Rewriter>,
     node: NodeId,
-    memory: Arc<Semaphore>,
     /// Half of the node's leases, so that queries keep the others.
     slots: Semaphore,
     hasher: RandomState,
@@ -65,7 +62,16 @@ struct Work {
     /// By their JSON.
     arguments: BTreeMap<String, Arguments>,
     /// The nodes that share the work.
-    nodes: Vec<NodeId>,
+    holders: Holders,
+}
+
+impl Work {
+    /// Some node also takes a path outside the table, and reports it.
+    fn holder_of(&self, path: &str) -> Option<NodeId> {
+        let file = SourceFile { path: path.to_owned(), ..SourceFile::default() };
+        let (bucket, key) = file.locate(&self.snapshot.table).unwrap_or_default();
+        self.holders.of(&bucket, &key)
+    }
 }
 
 impl Rewriter {
@@ -74,7 +80,6 @@ impl Rewriter {
         let preparer = Arc::new(Preparer {
             rewriter: Arc::clone(self),
             node,
-            memory: Arc::new(Semaphore::new(self.n_rewrites * DECODED_BYTES_PER_REWRITE)),
             slots: Semaphore::new(self.n_rewrites),
             hasher: RandomState::new(),
             prepared: quick_cache::sync::Cache::new(FILES_REMEMBERED),
@@ -134,7 +139,7 @@ impl Preparer {
                 &snapshot.metadata.id,
                 snapshot.version,
                 arguments,
-                &work.nodes,
+                work.holders.nodes(),
             ));
             let is_done = |(last, failed): &Attempt| {
                 *last == state && failed.is_none_or(|at| at.elapsed() < RETRY)
@@ -177,16 +182,16 @@ impl Preparer {
         if arguments.is_empty() || view.lost_bucket(&table)?.is_some() {
             return Ok(None);
         }
-        let nodes = workers(&view)?;
+        let holders = holders(&view)?;
         let rules = rewriter.rules(&view, (share, &table), Arguments::default()).await?;
         let table = ResolvedTable { table, rules, epoch: 0, stream: None };
         let snapshot = rewriter.published_snapshot(&table, At::Latest).await?;
-        Ok(Some(Work { share, table, snapshot, arguments, nodes }))
+        Ok(Some(Work { share, table, snapshot, arguments, holders }))
     }
 
     async fn prepare_table(&self, work: &Work) -> Result<(), Error> {
         let (rewriter, mut outcome) = (&self.rewriter, Ok(()));
-        for some in Vec::from_iter(&work.arguments).chunks(VARIANTS_PER_PASS) {
+        for some in Vec::from_iter(&work.arguments).chunks(COPIES_PER_PASS) {
             let (mut variants, mut pass) = (Vec::new(), 0);
             for &(text, arguments) in some {
                 let rules = Rules { arguments: arguments.clone(), ..work.table.rules.clone() };
@@ -198,7 +203,7 @@ impl Preparer {
                 pass = self.hasher.hash_one((pass, work.table.id, text, plan.fingerprint));
                 variants.push((context, Arc::new(plan)));
             }
-            let at_once = (rewriter.n_rewrites / variants.len().max(1)).max(1);
+            let at_once = rewriter.n_rewrites;
             let mut after = None;
             loop {
                 let pending = self.pending(work, pass, after).await?;
@@ -236,7 +241,7 @@ impl Preparer {
                 ));
                 if Some(key) > after
                     && self.prepared.get(&key).is_none()
-                    && owner(&work.nodes, row.path()) == Some(self.node)
+                    && work.holder_of(row.path()) == Some(self.node)
                 {
                     pending.insert(key, batch.take(&[at])?);
                     if pending.len() > FILES_PER_LISTING {
@@ -278,25 +283,24 @@ impl Preparer {
             {
                 let job = Job::new(context, plan, file.clone()).await?;
                 let stats = row.stats().unwrap_or_default();
-                if !all_pass || Box::pin(job.spliced(stats)).await?.is_none() {
+                if !jobs.contains_key(&job.id)
+                    && (!all_pass || Box::pin(job.spliced(stats)).await?.is_none())
+                    && Box::pin(job.cached(false)).await?.is_none()
+                {
                     jobs.insert(job.id.clone(), job);
                 }
             }
         }
-        if jobs.len() > 1 {
-            let decoded = Decoded::new(&self.memory);
-            for job in jobs.values() {
-                job.decoded.get_or_init(|| Arc::clone(&decoded));
-            }
+        // A pass for many copies takes long, so such passes also leave half of the threads to queries.
+        let for_memory = logged.0.saturating_mul(EXPANSION).div_ceil(POOL_BYTES_PER_REWRITE as u64);
+        let n_slots = if jobs.len() > 1 { for_memory.max(2) } else { 1 };
+        let n_slots =
+            u32::try_from(n_slots.min(self.rewriter.n_rewrites as u64)).map_err(internal)?;
+        let _slots = self.slots.acquire_many(n_slots).await.map_err(internal)?;
+        for written in self.rewriter.write_copies(jobs.into_values().collect(), false).await {
+            written?;
         }
-        let copies = jobs.into_values().map(|job| self.prepare_copy(job).boxed());
-        run_all(copies.collect(), self.rewriter.n_rewrites).await?;
         self.prepared.insert(key, ());
         Ok(())
-    }
-
-    async fn prepare_copy(&self, job: Arc<Job>) -> Result<(), Error> {
-        let _slot = self.slots.acquire().await.map_err(internal)?;
-        job.ensure(false).await.map(drop)
     }
 }

@@ -5,6 +5,7 @@ use crate::cache::Cache;
 use crate::delegate::{Cluster, NODES_PER_QUERY};
 use crate::eviction::Usage;
 use crate::iceberg::Listings;
+use crate::passes::Passes;
 use crate::plan::Plan;
 use crate::rules::Rules;
 use crate::source::SourceFile;
@@ -70,6 +71,7 @@ pub struct Rewriter {
     pub(crate) cache: Cache,
     pub(crate) unstored: Unstored,
     pub(crate) layouts: Layouts,
+    pub(crate) passes: Passes,
     pub(crate) n_rewrites: usize,
     pub(crate) rewrites: Arc<Semaphore>,
     /// More than rewrites, so that those run while others wait for the commits of their leases and entries.
@@ -118,6 +120,7 @@ impl Rewriter {
             },
             unstored: Unstored::new(),
             layouts: Layouts::new(),
+            passes: Passes::new(n_rewrites),
             n_rewrites,
             rewrites: Arc::new(Semaphore::new(n_rewrites)),
             leases: Arc::new(Semaphore::new(2 * n_rewrites)),

@@ -2,7 +2,6 @@
 
 use crate::columns::Columns;
 use crate::convert;
-use crate::decoded::Decoded;
 use crate::plan::Plan;
 use arrow::datatypes::Fields;
 use arrow::error::ArrowError;
@@ -16,6 +15,8 @@ use std::collections::HashSet;
 
 /// The column of change data files that says what happened to a row.
 pub(crate) const CHANGE_TYPE: &str = "_change_type";
+/// With this property, the bytes of a copy depend on the capacity of its arrays, which string views would change.
+const ROW_GROUP_SIZE: &str = "write.parquet.row-group-size-bytes";
 
 /// What a rewrite reads. The cache keeps it, to repeat the rewrite after an eviction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,7 +113,6 @@ pub(crate) struct Located<'a> {
     /// Confined to the object's bucket.
     pub(crate) files: Files,
     pub(crate) object: StoredFile,
-    pub(crate) decoded: Option<&'a Decoded>,
 }
 
 impl Located<'_> {
@@ -158,7 +158,7 @@ impl Located<'_> {
             }
             return reader.read(&self.files, &self.object, origin, Some(&ids).zip(filter), each);
         }
-        let reader = ParquetReader::open(&self.files, &self.object)?;
+        let mut reader = ParquetReader::open(&self.files, &self.object)?;
         let roots = |fields: &[&Field]| {
             let (fields, stored) = (fields.iter().copied(), reader.columns());
             let roots = convert::require_ids(fields.clone(), stored)
@@ -166,7 +166,14 @@ impl Located<'_> {
             let roots = roots.map_err(|error| self.file.mismatch(&error))?;
             Ok::<Vec<usize>, Error>(roots.into_iter().flatten().collect())
         };
+        let found = convert::locate(wanted.iter().copied(), reader.columns()).unwrap_or_default();
+        let strings =
+            wanted.iter().zip(found).filter(|(f, _)| f.is("string") && f.name != CHANGE_TYPE);
+        let strings: Vec<usize> = strings.filter_map(|(_, root)| root).collect();
         let (wanted, filtered) = (roots(wanted)?, roots(&filtered)?);
+        if filter.is_some() && !self.plan.spec.properties().contains_key(ROW_GROUP_SIZE) {
+            reader.prefer_string_views(&strings);
+        }
         reader.read(&wanted, Some(&filtered[..]).zip(filter), each)
     }
 }

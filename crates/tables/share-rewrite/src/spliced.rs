@@ -230,7 +230,6 @@ impl Job {
                 file: &job.file,
                 files: files.until(cancel),
                 object: job.object.clone(),
-                decoded: None,
             };
             let reader = ParquetReader::open(&source.files, &source.object)?;
             let splice = source.splice(&reader)?;

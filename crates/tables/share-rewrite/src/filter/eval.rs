@@ -3,7 +3,7 @@
 use super::literal::{Cell, Literal};
 use super::{Condition, Expr};
 use crate::internal;
-use arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray, StringArray};
+use arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray, StringArray, StringViewArray};
 use arrow::buffer::NullBuffer;
 use arrow::compute::kernels::cmp;
 use arrow::datatypes::{
@@ -32,7 +32,11 @@ impl Condition {
             && let Some(text) = literal.exact_text()
         {
             let column = rows.column(path)?;
-            let equal = cmp::eq(column.values, &StringArray::new_scalar(text)).map_err(internal)?;
+            let equal = match column.values.data_type() {
+                DataType::Utf8View => cmp::eq(column.values, &StringViewArray::new_scalar(text)),
+                _ => cmp::eq(column.values, &StringArray::new_scalar(text)),
+            };
+            let equal = equal.map_err(internal)?;
             for (row, (passes, is_equal)) in passes.iter_mut().zip(equal.values()).enumerate() {
                 *passes &= is_equal & !column.is_null(row);
             }
@@ -42,16 +46,6 @@ impl Condition {
             *passes &= truth == Some(true);
         }
         Ok(())
-    }
-
-    /// If it only requires a top-level column to equal a string: that column and string.
-    pub(crate) fn equality(&self) -> Option<(usize, &str)> {
-        match &self.expr {
-            Expr::Compare(path, Comparison::Equal, literal) if path.len() == 1 => {
-                Some((path[0], literal.exact_text()?))
-            }
-            _ => None,
-        }
     }
 
     /// Clears `may_pass` for each row group whose bounds rule out that it is true. A null bound is unknown.
@@ -64,6 +58,20 @@ impl Condition {
             }
         }
     }
+}
+
+/// Passes on the values of a column that are not null, with their rows.
+pub(super) fn for_each_value<'a>(
+    columns: &'a [Option<ArrayRef>],
+    path: &[usize],
+    mut each: impl FnMut(u64, Cell<'a>),
+) -> Result<(), Error> {
+    let column = Rows { columns, len: 0 }.column(path)?;
+    let cells = column.cells()?;
+    for row in (0..column.values.len()).filter(|row| !column.is_null(*row)) {
+        each(row as u64, cells(row));
+    }
+    Ok(())
 }
 
 fn may_be_true(expr: &Expr, bounds: &[Rows<'_>; 2], group: usize) -> bool {
@@ -203,6 +211,10 @@ impl<'a> Column<'a> {
             }
             DataType::Utf8 => {
                 let values = values.as_string::<i32>();
+                Box::new(move |row| Cell::Text(values.value(row)))
+            }
+            DataType::Utf8View => {
+                let values = values.as_string_view();
                 Box::new(move |row| Cell::Text(values.value(row)))
             }
             DataType::Int8 => whole::<Int8Type>(values),

@@ -19,6 +19,13 @@ pub(super) enum Cell<'a> {
     Text(&'a str),
 }
 
+/// A value that equals no other one, unlike floats and padded strings.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Key<'a> {
+    Whole(i128),
+    Text(&'a str),
+}
+
 /// A literal in the units of its column.
 #[derive(Clone, Debug)]
 pub(super) struct Literal {
@@ -72,6 +79,15 @@ impl Literal {
         match &self.value {
             Value::Text(text) if !self.has_remainder => Some(text),
             _ => None,
+        }
+    }
+
+    /// The only value that can equal it, if there is at most one.
+    pub(super) fn key(&self) -> Option<Key<'_>> {
+        match &self.value {
+            Value::Whole(value) => Some(Key::Whole(*value)),
+            Value::Text(text) => Some(Key::Text(text)),
+            Value::Float(_) | Value::Unpadded(_) => None,
         }
     }
 

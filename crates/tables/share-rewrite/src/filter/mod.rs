@@ -6,6 +6,7 @@
 mod arguments;
 mod bind;
 mod eval;
+mod index;
 mod literal;
 mod source_type;
 #[cfg(test)]
@@ -13,6 +14,7 @@ mod tests;
 
 pub(crate) use arguments::Arguments;
 pub use arguments::parameters;
+pub(crate) use index::FilterIndex;
 use lakeport_table_read::Error;
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::low_level::{Comparison, Predicate, parse_filter};

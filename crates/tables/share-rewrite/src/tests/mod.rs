@@ -3,6 +3,7 @@
 
 mod lifetime;
 mod oracle;
+mod packs;
 mod retention;
 mod rules;
 mod self_contained;

@@ -54,15 +54,6 @@ impl Chunks {
             .map(ColumnChunkMetaData::num_values)
             .fold(0, i64::saturating_add)
     }
-
-    /// Bytes of all chunks.
-    pub fn size(&self) -> u64 {
-        self.0
-            .iter()
-            .flatten()
-            .map(|chunk| chunk.compressed_size().unsigned_abs())
-            .fold(0, u64::saturating_add)
-    }
 }
 
 fn are_in_order(source: &ParquetMetaData) -> bool {

@@ -73,6 +73,23 @@ impl<'a> ParquetReader<'a> {
         self.metadata.schema().fields()
     }
 
+    /// Reads the strings among these top-level columns as views of their pages, if it can. That saves copying those which a
+    /// filter then drops.
+    pub fn prefer_string_views(&mut self, roots: &[usize]) {
+        let fields = self.columns().iter().enumerate().map(|(at, field)| {
+            match *field.data_type() == DataType::Utf8 && roots.contains(&at) {
+                true => Arc::new(field.as_ref().clone().with_data_type(DataType::Utf8View)),
+                false => Arc::clone(field),
+            }
+        });
+        let options =
+            reader_options().with_schema(Arc::new(Schema::new(fields.collect::<Fields>())));
+        let footer = Arc::clone(self.metadata.metadata());
+        if let Ok(metadata) = ArrowReaderMetadata::try_new(footer, options) {
+            self.metadata = metadata;
+        }
+    }
+
     pub fn calendar(&self) -> Calendar<'_> {
         Calendar::of(self.metadata.metadata())
     }

@@ -150,7 +150,7 @@ impl Scan {
         let is_ordered = match field.data_type() {
             DataType::Timestamp(..) => schema.column(leaf).physical_type() == Type::INT64,
             // Older writers compared the bytes as signed.
-            DataType::Utf8 => {
+            DataType::Utf8 | DataType::Utf8View => {
                 let mut statistics =
                     groups.iter().filter_map(|group| group.column(leaf).statistics());
                 matches!(
