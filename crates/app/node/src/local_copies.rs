@@ -1,15 +1,17 @@
 //! The jobs that give this node's local copies their drives and their limit, and remove those of deleted objects.
 
 use crate::drive_set::DriveSet;
+use crate::setup::Store;
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::{Freshness, MetadataClient};
 use lakeport_object::{Engine, LocalCopyDrive, LocalCopySweep};
 use lakeport_settings::LOCAL_COPIES_SIZE;
 use lakeport_settings::parse::SpaceLimit;
 use lakeport_shard::ShardStore;
+use lakeport_types::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// How often the setting and the free space are checked, and a sweep takes a step.
 const EVERY: Duration = Duration::from_secs(1);
@@ -19,20 +21,15 @@ const EVERY_WITH_LITTLE_SPACE: Duration = Duration::from_millis(200);
 /// Between two sweeps. It is well below the shortest `garbage.grace`.
 const SWEEP_PAUSE: Duration = Duration::from_secs(15);
 
-pub(crate) fn start(
-    jobs: &mut JobSet,
-    engine: &Engine,
-    drives: &Arc<DriveSet>,
-    metadata: Arc<dyn MetadataClient>,
-) {
-    let state = (engine.clone(), Arc::clone(drives), metadata);
-    jobs.spawn("local-copies", &state, |(engine, drives, metadata), job| async move {
+pub(crate) fn start(jobs: &mut JobSet, engine: &Engine, store: &Store) {
+    let state = (engine.clone(), Arc::clone(&store.drives), store.node.client(), store.node.node());
+    jobs.spawn("local-copies", &state, |(engine, drives, metadata, node), job| async move {
         let (mut limit, mut pause) = (None, EVERY);
         loop {
             // Without a quorum the last limit holds, since copies must still give way.
-            limit = read_limit(&*metadata).await.or(limit);
+            limit = read_limit(&*metadata, node).await.or(limit);
             job.round(maintain(&engine, &drives, limit, &mut pause)).await;
-            sleep(pause).await;
+            job.pause(pause).await;
         }
     });
     jobs.spawn("local-copy-sweep", engine, |engine, job| async move {
@@ -44,12 +41,13 @@ pub(crate) fn start(
     });
 }
 
-async fn read_limit(metadata: &dyn MetadataClient) -> Option<SpaceLimit> {
+async fn read_limit(metadata: &dyn MetadataClient, node: NodeId) -> Option<SpaceLimit> {
     let view = timeout(EVERY, metadata.control(Freshness::Confirmed)).await.ok()?.ok()?;
-    match view.map().ok()??.nodes.len() {
-        // All of its shards are local already.
-        1 => Some(SpaceLimit::Bytes(0)),
-        _ => LOCAL_COPIES_SIZE.try_get(&view).ok(),
+    let map = view.map().ok()??;
+    // A single node has all shards already, and a witness has no drives for data.
+    match map.nodes.len() == 1 || map.is_witness(node) {
+        true => Some(SpaceLimit::Bytes(0)),
+        false => LOCAL_COPIES_SIZE.try_get(&view).ok(),
     }
 }
 

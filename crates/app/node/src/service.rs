@@ -320,12 +320,7 @@ impl Service {
         self.rewriter.start(&mut jobs, is_leader);
         self.rewriter.start_preparing(&mut jobs, self.store.node.node());
         self.rewriter.start_prefilling(&mut jobs, self.store.node.node());
-        crate::local_copies::start(
-            &mut jobs,
-            &self.kms.1,
-            &self.store.drives,
-            self.store.node.client(),
-        );
+        crate::local_copies::start(&mut jobs, &self.kms.1, &self.store);
         let Budgets { cpus, memory_bytes, .. } = self.budgets;
         self.gateway.start_admission(&mut jobs, self.kms.1.clone(), cpus, memory_bytes);
         lakeport_gateway::fold_metrics(&mut jobs);
