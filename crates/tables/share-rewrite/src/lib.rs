@@ -36,6 +36,7 @@ mod parts;
 mod passes;
 mod placeholder;
 mod plan;
+mod prefill;
 mod prepare;
 mod preview;
 mod projection;
