@@ -314,10 +314,7 @@ impl Job {
                 self.written(&splice)
             }
         };
-        let mut entry = Entry { is_spliced: true, ..self.entry_of(written).await? };
-        // They are part of the id, and an Iceberg table keeps no earlier ones.
-        entry.arguments.write_properties =
-            plan.iceberg.as_ref().map(|_| plan.spec.properties().clone());
+        let entry = Entry { is_spliced: true, ..self.entry_of(written).await? };
         let is_stored = match Box::pin(self.store_spliced(&name, &entry)).await {
             Err(Error::Store(StoreError::Unavailable { .. })) => false,
             stored => stored.map(|()| true)?,
