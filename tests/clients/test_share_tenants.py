@@ -99,6 +99,20 @@ def test_prepared_copies_of_an_encrypted_file_are_one_object(store: Store) -> No
     assert count(store, "rewrites_total") == 0
 
 
+def test_a_sorted_file_gives_the_same_copies_with_and_without_skipping(store: Store) -> None:
+    """A pass for more than 16 tenants skips nothing."""
+    owner = Owner(store, table_of(60_000).sort_by("name")).share("--row-filter", "name = current_recipient('n')")
+    readers = [owner.recipient(f"r{n}", f"n={n}") for n in range(18)]
+    prepared = count(store, "prepared_versions_total")
+    store.cli("admin", "config", "set", "it", PREPARE, owner.name)
+    wait_for(lambda: count(store, "prepared_versions_total") == prepared + len(TABLES), "the copies are written")
+    files = [file for reader in readers for table in TABLES for file in reader.lines(table)]
+    assert len(files) == N_TENANTS * len(TABLES)
+    packed, skipped = list(map(download, files)), count(store, 'rewrite_rows_total{result="skipped"}')
+    evict_all(store)
+    assert list(map(download, files)) == packed and count(store, 'rewrite_rows_total{result="skipped"}') > skipped
+
+
 def test_downloads_that_evict_each_other_all_succeed(store: Store) -> None:
     rows = table_of(18_000, 12)
     reader = Owner(store, rows, "part").share("--row-filter", "id > 0", "--columns", "id,note").recipient()

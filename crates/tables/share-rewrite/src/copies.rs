@@ -195,10 +195,14 @@ impl Job {
         }))
     }
 
-    /// Its source, for a thread of the table reader.
+    /// Its source, for a thread of the table reader. An object that has replaced it is not read.
     pub(crate) fn located(&self, cancel: &Cancel) -> Located<'_> {
-        let files = self.context.reader.files_in(self.context.table.whole_bucket(&self.bucket));
-        let (files, object) = (files.until(cancel), self.object.clone());
+        let mut table = self.context.table.whole_bucket(&self.bucket);
+        if let ReadView::Live | ReadView::AsOf { .. } = table.files_view {
+            table.files_view = ReadView::CommitOrder(self.identity);
+        }
+        let (files, object) =
+            (self.context.reader.files_in(table).until(cancel), self.object.clone());
         Located { plan: &self.plan, file: &self.file, files, object }
     }
 

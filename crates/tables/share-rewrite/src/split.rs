@@ -79,6 +79,7 @@ pub(crate) fn split(
     let (mut encoded, mut footer) = (Vec::new(), None);
     while !copies.is_empty() {
         let Collected { output, rows, n_bytes } = copies.remove(0);
+        // Its pages are touched only as the rows are freed.
         let mut bytes = Vec::<u8>::with_capacity(n_bytes);
         let stats = output::encode(output.source, &mut footer, &mut bytes, |each| {
             rows.into_iter().try_for_each(each)
