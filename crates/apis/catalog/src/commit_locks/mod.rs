@@ -22,9 +22,10 @@ use std::sync::Arc;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
 use uuid::Uuid;
 
-/// Conflicts that wait in a call to the leader, of all tables. Further ones are reported at once, so
-/// that they leave room for other calls.
-const DELAYED_CALLS_MAX: usize = 128;
+/// Conflicts that a node delays, of all tables. Further ones are reported at once. Each holds a slot of
+/// admission control, which has twice as many by default, and one of the calls to the leader.
+const DELAYED_PER_CPU: usize = 8;
+const DELAYED_MAX: usize = 512;
 
 /// What the commit locks need to know about the cluster.
 pub struct Neighbours {
@@ -40,7 +41,7 @@ pub(crate) struct CommitLocks {
     /// The cluster-wide locks, which are used while this node is the leader.
     lock_table: Arc<LockTable>,
     neighbours: Option<Neighbours>,
-    delayed_calls: Semaphore,
+    delayed: Semaphore,
 }
 
 /// A commit lock, which is released on drop.
@@ -59,11 +60,12 @@ enum Leader<'a> {
 impl CommitLocks {
     /// Without `neighbours`, this node is the leader.
     pub(crate) fn new(neighbours: Option<Neighbours>) -> Self {
+        let n_cpus = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             here: Locks::new(),
             lock_table: LockTable::new(neighbours.as_ref().map(|n| Arc::clone(&n.peers))),
             neighbours,
-            delayed_calls: Semaphore::new(DELAYED_CALLS_MAX),
+            delayed: Semaphore::new(DELAYED_MAX.min(DELAYED_PER_CPU * n_cpus)),
         }
     }
 
@@ -104,13 +106,14 @@ impl CommitLocks {
 
     /// Waits until it is the turn of a client whose commit has conflicted. Call it without the lock.
     pub(crate) async fn conflict(&self, warehouse: Uuid, names: &[(&[String], &str)]) {
+        let Ok(_permit) = self.delayed.try_acquire() else {
+            return;
+        };
         let table = names.iter().map(|name| digest(warehouse, *name)).min();
         match self.leader().zip(table) {
             Some((Leader::Here, table)) => self.lock_table.conflict(table, None).await,
             Some((Leader::Peer(peers, leader), table)) => {
-                if let Ok(_permit) = self.delayed_calls.try_acquire() {
-                    lock_table::ask_to_report(peers, leader, table).await;
-                }
+                lock_table::ask_to_report(peers, leader, table).await;
             }
             None => {}
         }
