@@ -44,12 +44,13 @@ def script(context, path, *args):
     return command(context, [sys.executable, path, *args])
 
 
-def command(context, words):
-    """Runs a program to its end; what it says of itself goes to our standard error."""
+def command(context, words, quiet=False):
+    """Runs a program to its end; unless `quiet`, its messages go to our standard error."""
     env = os.environ | {"XDG_CONFIG_HOME": str(context.home / "config")}
-    done = subprocess.run([str(word) for word in words], env=env, stdout=subprocess.PIPE, text=True, timeout=LIMIT_S)
+    done = subprocess.run([str(word) for word in words], env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE if quiet else None,
+                          text=True, timeout=LIMIT_S)
     if done.returncode:
-        raise Fault(f"{' '.join(map(str, words[:4]))} ended with {done.returncode}: {done.stdout[-300:]}")
+        raise Fault(f"{' '.join(map(str, words[:4]))} ended with {done.returncode}: {(done.stderr or done.stdout)[-300:]}")
     return done.stdout
 
 

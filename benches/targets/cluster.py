@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import json
 from collections.abc import Iterator
 from functools import partial
 
@@ -60,11 +61,16 @@ def put(context: Context, stores: Stores) -> Iterator[Figure]:
 
 
 def commits(context: Context, stores: Stores) -> Iterator[Figure]:
-    addresses = ",".join(f"{peers.HOST}:{port}" for port in stores[0].ports)
+    """The single client uses the control leader, so it needs no other node for the table's lock."""
+    groups = map(json.loads, stores[0].cli(context, "admin", "cluster", "groups", "it", "--json").splitlines())
+    leader = next(row["leader"] for row in groups if row["group"] == "control") - 1
+    addresses = ",".join(f"{peers.HOST}:{port}" for port in stores[0].ports[leader:] + stores[0].ports[:leader])
     load = partial(context.load, address=addresses, pids=stores[0].pids, warehouse="commits", limit_s=LIMIT_S)
     load("catalog namespace")
     load("catalog create", tables=1, clients=1)
     append = partial(load, "catalog append", tables=1, snapshots=100, seconds=round_seconds(context))
+    # Old metadata files are deleted only once the metadata log is full.
+    append(clients=1, seconds=round_seconds(context) / 2)
     rounds = alternate(context, partial(append, clients=16), partial(append, clients=1))
     yield from compare("commits/s", ("16 clients", "one"), rounds, lambda of: of["operations_per_second"], at_least=0.8, raw=rounds)
     yield Figure("slowest commit with its retries, s", [many["latency_us"]["max"] / 1e6 for many, _ in rounds])

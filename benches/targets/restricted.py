@@ -33,7 +33,7 @@ class Node:
                                region_name="us-east-1")
 
     def cli(self, *words: str) -> None:
-        command(self.context, [self.server.binary, *words])
+        command(self.context, [self.server.binary, *words], quiet=True)
 
     def share(self, name: str) -> Shared:
         if not (self.server.home / "sales").exists():
