@@ -11,6 +11,7 @@ from harness.gauges import metric
 from harness.rule_owner import TABLES, Owner
 from harness.rule_readers import data_files, oracle, rows_of, status_of, vended
 from harness.store import wait_for
+from pyiceberg.catalog import load_catalog
 from pyiceberg.exceptions import BadRequestError
 
 ROWS = pa.table({"id": range(6_000), "tenant": ["a", "b", "c"] * 2_000, "note": [secrets.token_hex(32) for _ in range(6_000)]})
@@ -29,7 +30,7 @@ def test_a_load_copies_nothing(own_store: Any, history: str) -> None:
     for table in loaded.values():
         assert table.schema().column_names == ROWS.column_names
         assert status_of(vended(table), table.metadata_location) == 200
-        assert float(table.io.properties["s3.request-timeout"]) > 50
+        assert "s3.request-timeout" not in table.io.properties, "Polars 1 can't parse it"
     assert n_rewrites(store) == 0
     # The node that generates the manifests need not know of the load.
     store.restart()
@@ -62,13 +63,19 @@ def test_first_scans_of_large_tables_do_not_block_a_small_one(own_store: Any) ->
     for n in range(5):
         owner.update("--add", f"s:large{n}:delta:{owner.name}:large", "--row-filter", f"id != {n}")
     reader = owner.recipient("a", "note=x")
-    *large, small = (reader.iceberg(name) for name in [*(f"large{n}" for n in range(5)), "d"])
+    lazy = load_catalog("lazy", **reader.catalog().properties, **{"header.X-Lakeport-Load": "lazy", "s3.request-timeout": "120"})
+    large = [lazy.load_table(f"s.large{n}") for n in range(5)]
+    assert n_rewrites(store) == 0
     with ThreadPoolExecutor(len(large)) as pool:
         scans = [pool.submit(data_files, table) for table in large]
         wait_for(lambda: n_rewrites(store) > 50, "the large tables are being copied")
-        assert len(data_files(small)) == 1
+        assert len(data_files(reader.iceberg("d"))) == 1
         assert n_rewrites(store) < 3 * n_files
         assert [len(scan.result()) for scan in scans] == [n_files] * len(large)
+    owner.update("--table", "s/large0", "--row-filter", "id != 9")
+    before = n_rewrites(store)
+    reader.iceberg("large0")
+    assert n_rewrites(store) == before + n_files, "by default, PyIceberg waits for a large table in its load"
 
 
 def test_sharing_estimates_copies_and_advises_partitioning(own_store: Any) -> None:

@@ -19,10 +19,6 @@ use lakeport_metadata::control::{ControlView, TableLocations};
 use lakeport_proto::control::EntryRow;
 use lakeport_table_read::{At, IcebergState};
 
-/// `PyIceberg` gives up after three silent seconds, but a file of a restricted table may wait for
-/// rewrites. Polars takes this value as the limit of a whole download.
-const COPY_TIMEOUT_SECONDS: &str = "600";
-
 /// `GET …/tables/{table}`
 pub(super) async fn load_table(req: CatalogRequest) -> Result<Response, Error> {
     let loaded = again_if_gone(|| load(&req)).await;
@@ -97,6 +93,12 @@ async fn load_copies(
     audit::version(copies.version());
     let access =
         access(req, view, found, (copies.pin(), TableLocations::single(copies.location()))).await?;
+    // PyIceberg waits for a load, but only seconds for a file. Polars 1 fails on a vended `s3.request-timeout`.
+    if req.header("user-agent").is_some_and(|agent| agent.starts_with("PyIceberg"))
+        && req.header("x-lakeport-load") != Some("lazy")
+    {
+        copies.prepare_if_slow().await.map_err(restricted::explain)?;
+    }
     let (file, json) = copies.metadata().await.map_err(restricted::explain)?;
     let chain = copies.chain(view, found.share).await.map_err(restricted::explain)?;
     let json = chain::extend(chain, json).await?;
@@ -185,11 +187,7 @@ async fn access(
         false => gateway.vend_pinned(recipient, &context, found.share, &found.table, pin),
     };
     let renewal = renewal(req, "shares/", req.param("table"));
-    let mut config = config(req, view, &made.await?, &renewal);
-    let is_pyiceberg = req.header("user-agent").is_some_and(|agent| agent.starts_with("PyIceberg"));
-    if found.table.is_filtered() && is_pyiceberg {
-        config["s3.request-timeout"] = COPY_TIMEOUT_SECONDS.into();
-    }
+    let config = config(req, view, &made.await?, &renewal);
     Ok(Access::with(req, config, &locations))
 }
 

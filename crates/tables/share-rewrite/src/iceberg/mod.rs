@@ -47,6 +47,9 @@ const LISTINGS_AT_ONCE: usize = 4;
 const COPYING_AT_ONCE: usize = 64;
 const SMALL_FILES_MAX: usize = 2_000;
 const SMALL_BYTES_MAX: usize = 2 << 20;
+/// A source of this size is copied within a few seconds.
+const QUICK_FILES_MAX: u64 = 128;
+const QUICK_BYTES_MAX: u64 = 64 << 20;
 /// Requests that wait for a listing.
 const WAITING_MAX: usize = 1_024;
 /// Then the entries are read again, which fails if their key was withdrawn.
@@ -205,6 +208,20 @@ impl IcebergCopies {
             let listing = self.listing(KEPT).await?;
             let name = &listing.metadata_name;
             Ok((self.names.uri(&self.load, name), listing.generated[name].clone()))
+        })
+    }
+
+    /// Makes the copies now, unless the manifest list will have them within a few seconds. Fails with
+    /// [`Error::Deadline`] while that goes on.
+    pub fn prepare_if_slow(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let view = self.source.view(None).await?;
+            let source = self.rewriter.reader.totals(view.source()).await?;
+            let is_busy = self.rewriter.listings.copying.available_permits() < COPYING_AT_ONCE;
+            if is_busy || source.n_files > QUICK_FILES_MAX || source.bytes > QUICK_BYTES_MAX {
+                self.listing(KEPT).await?;
+            }
+            Ok(())
         })
     }
 
