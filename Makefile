@@ -28,7 +28,7 @@ endif
 PACKAGES := ccache clang g++ iproute2 libclang-dev jq openssl python3 rclone
 say = @printf '\n\033[1m== %s\033[0m\n' "$(1)"
 
-.PHONY: help test-build release-check demo-check one-drive releases model-tests advisories dist test-packages test-chart test-image test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams spark-delta spark-venv flink go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos sim model
+.PHONY: help test-build release-check demo-check one-drive releases model-tests advisories dist test-packages test-chart test-image test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams spark4 spark-delta spark-variant spark-venv flink go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos sim model
 
 help: ## List the commands
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -243,9 +243,15 @@ spark-streams: build spark-venv ## Spark's streams stop inside a version and res
 
 # The same environment, with Spark 4 first on Python's path.
 SPARK4 ?= $(HOME)/.cache/lakeport-pyspark-4.1.2
-spark-delta: build spark-venv ## Spark 4 writes Delta tables with newer features, and checks their maintenance; SPARK4_JARS=… names local jars
+SPARK4_PYTEST = LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK4_JARS)" SPARK_HOME="$(SPARK4)/pyspark" PYTHONPATH="$(SPARK4):$$PYTHONPATH" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider
+spark4: spark-venv
 	@test -d "$(SPARK4)/pyspark" || "$(SPARK_VENV)/bin/python" -m pip install -q --target "$(SPARK4)" pyspark==4.1.2
-	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK4_JARS)" SPARK_HOME="$(SPARK4)/pyspark" PYTHONPATH="$(SPARK4):$$PYTHONPATH" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $(SUITES)/test_delta_features_spark.py
+
+spark-delta: build spark4 ## Spark 4 writes Delta tables with newer features, and checks their maintenance; SPARK4_JARS=… names local jars
+	@$(SPARK4_PYTEST) $(SUITES)/test_delta_features_spark.py
+
+spark-variant: build spark4 ## Spark 4 reads shared variant and geometry columns; SPARK4_JARS=… names local jars
+	@$(SPARK4_PYTEST) $(SUITES)/test_variant_spark.py
 
 sharing-matrix: build venv spark-venv balancers ## Table features by sharing clients, behind HAProxy; SPARK_JARS=… names local connector jars
 	@LAKEPORT_FAULTS=long LAKEPORT_BIN="$(BIN)" LAKEPORT_CLIENTS="$(CLIENTS)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider tests/faults/test_sharing_matrix.py

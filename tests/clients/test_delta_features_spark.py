@@ -63,13 +63,13 @@ CASES = {
 
 
 @pytest.fixture(scope="module")
-def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
+def spark(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
     pytest.importorskip("pyspark", minversion="4.1", reason="needs PySpark 4: make spark-delta")
     from pyspark.sql import SparkSession
 
     jars = os.environ.get("LAKEPORT_SPARK_JARS")
     session = SparkSession.builder.master("local[1]").config(map={
-        "spark.jars" if jars else "spark.jars.packages": jars or PACKAGES,
+        "spark.jars" if jars else "spark.jars.packages": jars or request.module.PACKAGES,
         "spark.ui.enabled": "false",
         "spark.ui.showConsoleProgress": "false",
         "spark.driver.host": "127.0.0.1",
