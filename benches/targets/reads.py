@@ -99,7 +99,7 @@ def read(context: Context, stores: Stores) -> Iterator[Figure]:
 
 
 def disk(context: Context, _: object) -> Iterator[Figure]:
-    """The limit of any cold read."""
+    """A reference for cold reads, with buffers in ordinary pages."""
     (folder := context.home / "disk").mkdir()
     report = context.load("disk-read", "none:0", [], directory=folder, size=4 * MIB, clients=READERS, seconds=round_seconds(context))
     shutil.rmtree(folder)
