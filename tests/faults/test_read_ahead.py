@@ -20,12 +20,13 @@ VIEWS = {"shared": (), "columns": ("--columns", "blob"), "filter": ("--row-filte
 BLOBS = [body_of(f"blob/{n}", 4096) for n in range(3_000)]
 # A client that pauses for so long has filled all buffers.
 PAUSE_S = 0.3
+# Every read looks in the block cache first, so this also counts those that are cancelled.
+READ_BYTES = "lakeport_block_cache_read_bytes_total"
 
 
 @pytest.fixture(scope="module")
 def store(tmp_path_factory):
-    """One drive has no parity, so no hedged read adds to the count."""
-    with closing(Store(tmp_path_factory.mktemp("store"), n_drives=1, args=["--block-cache", "off"])) as store:
+    with closing(Store(tmp_path_factory.mktemp("store"), n_drives=1)) as store:
         store.start().s3().create_bucket(Bucket="plain")
         store.s3().create_bucket(Bucket="encrypted")
         rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
@@ -62,7 +63,7 @@ def test_a_seek_reads_at_most_one_mebibyte(store, tmp_path, bucket, view):
     # As Spark, Iceberg's Java reader and pandas send them.
     seeks = [(5, {"Range": f"bytes=5-{len(whole) - 1}"}), (3 * MIB - 9, {"Range": f"bytes={3 * MIB - 9}-"}), *[(0, {})] * (view != "s3")]
     for start, headers in seeks:
-        before = metric(store, "lakeport_shard_read_bytes_total")
+        before = metric(store, READ_BYTES)
         assert peek(url, headers) == whole[start:start + 65_536]
-        assert 0 < metric(store, "lakeport_shard_read_bytes_total") - before <= MIB, headers
+        assert 0 < metric(store, READ_BYTES) - before <= MIB, headers
         assert requests.get(url, headers=headers, timeout=60).content == whole[start:]
