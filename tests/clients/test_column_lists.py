@@ -196,7 +196,7 @@ def test_a_chunk_with_a_wrong_length_exposes_nothing(store: Store, column: int) 
     footer = data[start:-8].replace(right, wrong)
     share_file(owner, "t", data[:start] + footer + len(footer).to_bytes(4, "little") + b"PAR1")
     response = owner.recipient().ask("t")
-    assert '"url"' not in response.text and "MKsecret" not in response.text and "f.parquet" in response.text, response.text
+    assert response.status_code == 400 and "metadata is invalid" in response.text, response.text
 
 
 def test_ranges_of_an_encrypted_source_outlast_a_restart_but_not_a_revocation(own_store: Any) -> None:
