@@ -26,7 +26,7 @@ READ_BYTES = "lakeport_block_cache_read_bytes_total"
 
 @pytest.fixture(scope="module")
 def store(tmp_path_factory):
-    with closing(Store(tmp_path_factory.mktemp("store"), n_drives=1)) as store:
+    with closing(Store(tmp_path_factory.mktemp("store"), n_drives=1, args=["--block-cache", "16MiB"])) as store:
         store.start().s3().create_bucket(Bucket="plain")
         store.s3().create_bucket(Bucket="encrypted")
         rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
