@@ -102,12 +102,16 @@ impl FileSigner {
 
     /// Names the holder of the object that the vector is cut out of, or of the data file that it is computed for.
     pub(crate) fn vector_url(&self, out: &mut Vec<u8>, path: &str) {
-        let key = match VirtualVector::parse(path) {
-            Some(VirtualVector::Stored { key, .. }) => key,
-            Some(VirtualVector::Gathered { file, .. }) => file.key,
-            None => String::new(),
+        let vector = VirtualVector::parse(path);
+        let of_delta = vector.as_ref().and_then(VirtualVector::delta_object);
+        let own = self.signing.bucket.as_str();
+        let (bucket, key) = match (&of_delta, &vector) {
+            (Some((bucket, key)), _) => (bucket.as_str(), key.as_str()),
+            (_, Some(VirtualVector::Stored { key, .. })) => (own, key.as_str()),
+            (_, Some(VirtualVector::Gathered { file, .. })) => (own, file.key.as_str()),
+            (None, None) => (own, path),
         };
-        let urls = self.own.at_holder(&self.signing, &self.signing.bucket, &key);
+        let urls = self.own.at_holder(&self.signing, bucket, key);
         urls.write(out, &[VIRTUAL_VECTORS, path]);
     }
 

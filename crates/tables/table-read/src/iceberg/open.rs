@@ -136,12 +136,11 @@ impl TableReader {
     ) -> BoxFuture<'a, Result<VectorObject, Error>> {
         Box::pin(async move {
             let unknown = || StoreError::NotFound { key: vector.to_string() };
-            let VirtualVector::Stored { key, offset, len } = vector else {
+            let VirtualVector::Stored { offset, len, .. } = vector else {
                 return Err(unknown().into());
             };
-            let decoded = hex::decode(key).ok().map(String::from_utf8);
-            let decoded = decoded.and_then(Result::ok).ok_or_else(unknown)?;
-            let (bucket, key) = decoded.split_once('/').ok_or_else(unknown)?;
+            let (bucket, key) = vector.delta_object().ok_or_else(unknown)?;
+            let (bucket, key) = (bucket.as_str(), key.as_str());
             let facts = self.store.for_files(view).head(bucket, key).await?;
             if offset.checked_add(*len).is_none_or(|end| end > facts.size) {
                 return Err(StoreError::Range { size: facts.size }.into());

@@ -58,6 +58,15 @@ impl VirtualVector {
         Self::Stored { key, offset, len }
     }
 
+    /// The bucket and key that [`Self::of_delta`] was given.
+    pub fn delta_object(&self) -> Option<(String, String)> {
+        let Self::Stored { key, .. } = self else {
+            return None;
+        };
+        let decoded = String::from_utf8(hex::decode(key).ok()?).ok()?;
+        decoded.split_once('/').map(|(bucket, key)| (bucket.to_owned(), key.to_owned()))
+    }
+
     /// Reads a path; `None` unless it is exactly what is written for some vector.
     pub fn parse(path: &str) -> Option<Self> {
         let (kind, rest) = path.split_once('/')?;
