@@ -30,7 +30,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce, watch};
 use tokio::time::Instant;
@@ -42,6 +42,8 @@ use tracing::Instrument;
 const BUFFER_BYTES: u32 = 128 * 1024;
 const LARGE_BUFFER_BYTES: u32 = 512 * 1024;
 const LARGE_BUFFER_CONNECTIONS: usize = 128;
+/// What those connections read at once with TLS. Without a buffer, rustls makes a system call for each record of 16 KiB.
+const TLS_READ_BYTES: usize = 128 * 1024;
 /// Connections that the kernel establishes before they are accepted.
 const BACKLOG: u16 = 1_024;
 /// How long after a stop a new connection may still send its first request. Clients and balancers retry a request on a
@@ -253,6 +255,9 @@ impl Connection {
             return self.http(io, peer, slow_start).await;
         };
         let secure = Origin { secure: true, ..peer };
+        // With no capacity, reads go straight to the socket.
+        let capacity = if self.buffer_bytes == LARGE_BUFFER_BYTES { TLS_READ_BYTES } else { 0 };
+        let stream = BufReader::with_capacity(capacity, stream);
         let handshake = TlsAcceptor::from(tls.config()).accept(stream);
         match within(self.settings.timeouts.header, handshake).await {
             Some(Ok(stream)) => {
