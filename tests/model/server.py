@@ -78,7 +78,8 @@ class Server(Store):
         for node in nodes if self.peers else []:
             node.layout = [f"{one.endpoint}{one.drives[0]}" for one in nodes]
             node.args += ["--cluster-address", f"127.0.0.1:{free_port()}"]
-            node.env["LAKEPORT_JOIN_SECRET"] = secret
+            # Cached blocks would hide damage to local copies.
+            node.env |= {"LAKEPORT_JOIN_SECRET": secret, "LAKEPORT_BLOCK_CACHE": "off"}
 
     def command(self) -> list[str]:
         return ["server", *self.layout, "--address", f"{self.address}:{self.port}", *self.args]
