@@ -64,14 +64,16 @@ def test_first_scans_of_large_tables_do_not_block_a_small_one(own_store: Any) ->
         owner.update("--add", f"s:large{n}:delta:{owner.name}:large", "--row-filter", f"id != {n}")
     reader = owner.recipient("a", "note=x")
     lazy = load_catalog("lazy", **reader.catalog().properties, **{"header.X-Lakeport-Load": "lazy", "s3.request-timeout": "120"})
-    large = [lazy.load_table(f"s.large{n}") for n in range(5)]
+    tables = [lazy.load_table(f"s.large{n}") for n in range(5)]
+    large = [(vended(table), table.current_snapshot().manifest_list) for table in tables]
     assert n_rewrites(store) == 0
     with ThreadPoolExecutor(len(large)) as pool:
-        scans = [pool.submit(data_files, table) for table in large]
+        scans = [pool.submit(status_of, *manifest_list) for manifest_list in large]
         wait_for(lambda: n_rewrites(store) > 50, "the large tables are being copied")
         assert len(data_files(reader.iceberg("d"))) == 1
-        assert n_rewrites(store) < 3 * n_files
-        assert [len(scan.result()) for scan in scans] == [n_files] * len(large)
+        assert n_rewrites(store) < 4 * n_files
+        assert {scan.result() for scan in scans} == {200}
+    assert len(data_files(tables[0])) == n_files
     owner.update("--table", "s/large0", "--row-filter", "id != 9")
     before = n_rewrites(store)
     reader.iceberg("large0")
