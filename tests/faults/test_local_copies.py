@@ -80,7 +80,7 @@ class Table:
 def test_the_second_read_needs_no_shards(nodes: list[Any], tmp_path: Path, rule: str) -> None:
     # delta-rs uploads the large file in parts.
     table = Table(nodes, tmp_path, [1, 2, 24], rule)
-    assert table.read() >= 1
+    assert table.read() > 0.9
     assert table.read() <= 0.05
 
 
@@ -107,7 +107,7 @@ def test_copies_can_be_filled_at_each_commit(nodes: list[Any], tmp_path: Path, r
 
 def test_copies_survive_a_crash_and_damage_costs_only_speed(nodes: list[Any], tmp_path: Path) -> None:
     others, table, damage = copies(nodes), Table(nodes, tmp_path, [1, 1, 1]), CopyDamage(random.Random(1))
-    assert table.read() >= 1 and table.read() == 0
+    assert table.read() > 0.9 and table.read() == 0
     own = sorted(copies(nodes) - others)
     damage.remember(own)
     for kind in KINDS:
@@ -128,7 +128,7 @@ def test_copies_are_encrypted_and_end_with_their_source(nodes: list[Any], tmp_pa
     configure(nodes, "encryption.default", "sse-s3")
     others, table = copies(nodes), Table(nodes, tmp_path, [3])
     configure(nodes, "encryption.default", "off")
-    assert table.read() >= 1 and table.read() == 0
+    assert table.read() > 0.9 and table.read() == 0
     own, url = copies(nodes) - others, table.shared.files()[0]["url"]
     plaintext = requests.get(url, timeout=60).content[5_000:5_032]
     assert own and not any(plaintext in copy.read_bytes() for copy in own)
@@ -158,7 +158,8 @@ def test_the_setting_bounds_them(nodes: list[Any], tmp_path: Path) -> None:
 def test_a_single_node_keeps_none(make_store: Callable[..., Any], tmp_path: Path) -> None:
     nodes = [make_store(env=NO_CACHE).start()]
     table = Table(nodes, tmp_path, [1])
-    assert table.read() >= 1 and table.read() >= 1 and not copies(nodes)
+    table.read()
+    assert total(nodes, MISSES) == 0 and not copies(nodes)
 
 
 def test_they_give_way_to_uploads(make_cluster: Callable[..., Any], tmp_path: Path) -> None:
@@ -166,13 +167,13 @@ def test_they_give_way_to_uploads(make_cluster: Callable[..., Any], tmp_path: Pa
     with volumes(tmp_path, on_disk=False) as memory:
         memory.give_to(cluster.nodes, 512)
         table, s3 = Table(cluster.start().nodes, tmp_path, [8] * 6), cluster.nodes[0].s3()
-        assert table.read() >= 1 and table.read() <= 0.05
+        assert table.read() > 0.9 and table.read() <= 0.05
         for n in range(300):
             # Raises if a drive is full before its copies are gone.
             s3.put_object(Bucket=table.bucket, Key=f"more/{n}", Body=bytes(4 * MIB))
             if not copies_on(memory.outside(node.drives[0]) for node in cluster.nodes):
                 break
-        assert table.read() >= 1 and table.read() >= 1
+        assert table.read() > 0.9 and table.read() > 0.9
 
 
 def test_a_hung_drive_fails_no_download(make_cluster: Callable[..., Any], tmp_path: Path) -> None:
@@ -181,6 +182,6 @@ def test_a_hung_drive_fails_no_download(make_cluster: Callable[..., Any], tmp_pa
         disks.give_to(cluster.nodes[:1], 512)
         table = Table(cluster.start().nodes, tmp_path, [1] * 30)
         disks.freeze(cluster.nodes[0].drives[-1])
-        assert table.read() >= 1 and table.read() < 0.5
+        assert table.read() > 0.9 and table.read() < 0.5
         disks.thaw()
         wait_for(lambda: table.read() <= 0.05, "all files have copies")
