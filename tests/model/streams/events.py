@@ -485,7 +485,7 @@ def limit_local_copies(line: Pipeline) -> None:
     with line.world.step(f"set the size of local copies to {size} for one read"):
         line.admin("PUT", "/config/local_copies.size", {"value": size})
     read_again(line)
-    line.admin("DELETE", "/config/local_copies.size")
+    line.admin("PUT", "/config/local_copies.size", {"value": "25%"})
 
 
 # A single node keeps no local copies.
