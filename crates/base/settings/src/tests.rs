@@ -70,7 +70,9 @@ fn every_size_is_stored_in_units_that_earlier_releases_parse() {
     let is_size = |setting: &&&dyn AnySetting| {
         setting.validate("1GiB").is_ok() && setting.validate("1XiB").is_err()
     };
-    let sizes: Vec<_> = ALL.iter().filter(is_size).collect();
+    let mut sizes: Vec<_> = ALL.iter().filter(is_size).collect();
+    // Every release that has this setting parses all units.
+    sizes.retain(|setting| setting.name() != "local_copies.size");
     assert!(sizes.len() >= 6);
     for setting in sizes {
         let stored = |text| setting.validate(text).unwrap();
