@@ -32,6 +32,7 @@ def expanded_for_zones(make_cluster, fill):
     for node, zone in zip(cluster.nodes, "aabc", strict=True):
         asked.cli("admin", "node", "zone", "it", str(node.number()), zone)
     asked.cli("admin", "cluster", "expand", "it", "--apply")
+    assert "zones" in health(asked), "health lags behind the commands that this node has acknowledged"
     return cluster, filled
 
 

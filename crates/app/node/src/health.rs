@@ -98,6 +98,15 @@ impl NodeHealth {
         *self.map.write() = Some(map);
     }
 
+    /// The confirmed map, or the drive watch's if that would take waiting. The watch polls, so it may not have seen what
+    /// an operator has just changed through this node. `None` until its first round.
+    fn current_map(&self) -> Option<Arc<ClusterMap>> {
+        let watched = self.map.read().clone()?;
+        let metadata = self.node.client();
+        let view = metadata.control(Freshness::Confirmed).now_or_never();
+        Some(view.and_then(|view| view.ok()?.map().ok()?).unwrap_or(watched))
+    }
+
     pub(crate) fn leaders(&self) -> &Arc<Leaders> {
         &self.leaders
     }
@@ -257,8 +266,7 @@ impl NodeHealth {
 
     /// What stands against stopping a zone, or else this node.
     async fn against(&self, zone: Option<Zone>) -> Vec<String> {
-        let map = self.map.read().clone();
-        let Some(map) = map else {
+        let Some(map) = self.current_map() else {
             return vec!["the cluster map is not loaded yet".to_owned()];
         };
         let looked = async {
@@ -312,7 +320,7 @@ impl NodeHealth {
 
     /// Nodes outside `zone` that should serve and do not. One that was just stopped is still up on the map.
     async fn others_not_ready(&self, zone: Option<Zone>) -> Vec<String> {
-        let map = self.map.read().clone();
+        let map = self.current_map();
         let (Some(peers), Some(map)) = (&self.peers, map) else {
             return Vec::new();
         };
@@ -417,7 +425,7 @@ impl Health for NodeHealth {
     fn report(&self) -> HealthReport {
         let readiness = self.node.readiness();
         let drives = self.shards.drives();
-        let map = self.map.read().clone();
+        let map = self.current_map();
         let summary = map.as_ref().map(|map| self.summary(map, &drives));
         let is_known = summary.is_some();
         let summary = summary.unwrap_or_default();
@@ -504,7 +512,7 @@ impl Health for NodeHealth {
     }
 
     async fn against_stopping_zone(&self, name: &str) -> Vec<String> {
-        let map = self.map.read().clone();
+        let map = self.current_map();
         let is_used = |zone: &Zone| {
             !zone.is_none() && map.as_ref().is_none_or(|map| map.zones().contains_key(zone))
         };
