@@ -248,8 +248,6 @@ settings! {
         stored: |config, _| Some(config.line(Job::Files)),
     }
 
-    // The default outlasts the longest read and a file URL. The minimum is what a full store grants, and the maximum is
-    // the longest lifetime of a URL; versioning keeps objects for longer.
     LOCAL_COPIES_SIZE: parse::SpaceLimit {
         name: "local_copies.size",
         default: "25%",
@@ -266,6 +264,8 @@ settings! {
         parse: parse::names,
     }
 
+    // The default outlasts the longest read and a file URL. The minimum is what a full store grants, and the maximum is
+    // the longest lifetime of a URL; versioning keeps objects for longer.
     GARBAGE_GRACE: Duration {
         name: "garbage.grace",
         default: "1h",
