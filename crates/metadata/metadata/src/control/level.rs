@@ -10,7 +10,7 @@ use lakeport_proto::control::{
 };
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 17;
+pub const FEATURE_LEVEL: u32 = 18;
 /// Shares refer to catalog tables by UUID instead of by name.
 pub const SHARED_BY_UUID: u32 = 4;
 /// A node may hold more positions of a closed placement group than the group's limit per node (s),
@@ -65,6 +65,12 @@ pub const SHARE_RULE: u32 = 15;
 pub const RECOVERY_WINDOW: u32 = 16;
 /// Closed placement groups are fenced, and retired once they hold no writes.
 pub const RETIRED_LAYOUTS: u32 = 17;
+/// Users sign in through an LDAP directory.
+pub const LDAP_SIGN_IN: u32 = 18;
+/// Events can be sent to Kafka.
+pub const KAFKA_TARGETS: u32 = 18;
+/// Iceberg views of one table can be shared.
+pub const SHARED_VIEWS: u32 = 18;
 
 /// Returns the feature level that the cluster must have reached before `command` may be proposed.
 /// Below that level, a node of an older version could stop at the command, or ignore fields that it
