@@ -1,8 +1,86 @@
-//! Lets a binary with RocksDB compiled in run with the C++ library of GCC 11, which RHEL 9 has.
+//! Finds the commit that `--version` prints, and sets link options.
+//!
+//! Only this crate knows the commit at compile time, so a new commit recompiles no other crate.
 
 use std::env::var;
+use std::path::Path;
+use std::process::Command;
+
+/// Fixed, because the length of git's own abbreviations differs between clones.
+const COMMIT_DIGITS: usize = 8;
+/// The workspace, relative to this crate's directory, in which Cargo runs the script.
+const ROOT: &str = "../../..";
 
 fn main() {
+    rerun_in_another_checkout();
+    println!("cargo::rustc-env=LAKEPORT_BUILD_COMMIT={}", commit().as_deref().unwrap_or("unknown"));
+    link_libstdcxx_compat();
+}
+
+/// Checkouts that share a target directory also share this script's cached output.
+fn rerun_in_another_checkout() {
+    println!("cargo::rerun-if-env-changed=LAKEPORT_CHECKOUT");
+    let configured = Path::new(&var("LAKEPORT_CHECKOUT").unwrap_or_default()).canonicalize();
+    if configured.ok() != Path::new(ROOT).canonicalize().ok() {
+        // Cargo has not read our `.cargo/config.toml`. A missing file makes it rerun every time.
+        println!("cargo::rerun-if-changed=always-rerun");
+    }
+}
+
+fn commit() -> Option<String> {
+    println!("cargo::rerun-if-env-changed=LAKEPORT_COMMIT");
+    if let Some(given) = var("LAKEPORT_COMMIT").ok().filter(|given| !given.is_empty()) {
+        return Some(abbreviate(&given).expect("LAKEPORT_COMMIT must have 8 or more hex digits"));
+    }
+    let archived = Path::new("archive-commit");
+    watch(archived);
+    read(archived).and_then(|id| abbreviate(&id)).or_else(checked_out_commit)
+}
+
+/// Reads git's files itself, since `cargo install --git` works without the `git` program. A
+/// repository above the workspace is another project's, and is ignored.
+fn checked_out_commit() -> Option<String> {
+    let root = Path::new(ROOT);
+    // In a linked work tree or a submodule, `.git` is a file that names the directory.
+    let git_dir = match read(&root.join(".git")) {
+        Some(link) => root.join(link.strip_prefix("gitdir: ")?),
+        None => root.join(".git"),
+    };
+    let common = git_dir.join(read(&git_dir.join("commondir")).unwrap_or_default());
+    for name in ["HEAD", "refs/heads", "reftable"] {
+        watch(&git_dir.join(name));
+        watch(&common.join(name));
+    }
+    let head = read(&git_dir.join("HEAD"))?;
+    let Some(branch) = head.strip_prefix("ref: ") else {
+        return abbreviate(&head);
+    };
+    read(&common.join(branch)).and_then(|id| abbreviate(&id)).or_else(|| {
+        // The branch is packed or in a reftable, which only the `git` program does.
+        let mut git = Command::new("git");
+        let output =
+            git.arg("--git-dir").arg(&git_dir).args(["rev-parse", "HEAD"]).output().ok()?;
+        abbreviate(String::from_utf8_lossy(&output.stdout).trim())
+    })
+}
+
+fn abbreviate(id: &str) -> Option<String> {
+    let is_hex = id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    id.get(..COMMIT_DIGITS).filter(|_| is_hex).map(str::to_owned)
+}
+
+fn read(path: &Path) -> Option<String> {
+    std::fs::read_to_string(path).ok().map(|text| text.trim().to_owned())
+}
+
+fn watch(path: &Path) {
+    if path.exists() {
+        println!("cargo::rerun-if-changed={}", path.display());
+    }
+}
+
+/// Lets a binary with RocksDB compiled in run with the C++ library of GCC 11, which RHEL 9 has.
+fn link_libstdcxx_compat() {
     println!("cargo::rerun-if-changed=libstdcxx_compat.c");
     println!("cargo::rerun-if-env-changed=ROCKSDB_LIB_DIR");
     println!("cargo::rerun-if-env-changed=CXXSTDLIB");

@@ -54,6 +54,12 @@ pub struct Node {
     pub incarnation: u64,
     /// Highest feature level that its version supports.
     pub feature_level: u32,
+    /// Version of its binary. Only in `/info`; absent if the node could not be asked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// Commit of its binary, or `unknown`. Present with every `version` but 0.1.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// Number of its drives.
     pub drives: usize,
     /// Number of placement group positions on its drives.

@@ -3,7 +3,7 @@
 use crate::drives;
 use crate::error::AdminError;
 use crate::json::print_time;
-use crate::nodes::describe;
+use crate::nodes::describe_with_versions;
 use crate::router::Admin;
 use crate::routes::Routes;
 use axum::Json;
@@ -24,6 +24,7 @@ async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Json<api::Inf
     let Some(map) = map else {
         return Ok(Json(api::Info::default()));
     };
+    let nodes = describe_with_versions(&admin, &map).await;
     // Of what is written now: older layouts may have another.
     let mut groups = map.placement_groups.values().rev();
     let geometry = groups.find(|g| g.open).map(|g| g.geometry.to_string());
@@ -36,7 +37,7 @@ async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Json<api::Inf
         geometry: Some(geometry),
         placement_groups: Some(map.placement_groups.len()),
         index_groups: Some(map.index_groups.len()),
-        nodes: Some(describe(&admin, &map)),
+        nodes: Some(nodes),
         drives: Some(drives::describe(&admin, &map)),
         health: Some(health),
         counts: Some(api::Counts {

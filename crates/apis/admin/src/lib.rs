@@ -65,6 +65,7 @@ pub use cluster::{
 pub use error::AdminError;
 pub use jobs::JobBoard;
 pub use lakeport_admin_api::ErrorBody;
+pub use nodes::{Build, NodeBuilds};
 pub use router::{
     Admin, AdminSettings, ControlVoters, DriveReplacer, DriveSpaces, Suspicion, router,
 };

@@ -7,13 +7,29 @@ use crate::router::Admin;
 use crate::routes::Routes;
 use axum::Json;
 use axum::extract::{Path, State};
+use futures::future::{BoxFuture, join_all};
 use http::StatusCode;
 use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ClusterMap, Node};
 use lakeport_proto::control::{NodeState, SetNodeZone, command};
-use lakeport_types::{ErrorClass, TimestampMs, Zone};
+use lakeport_types::{ErrorClass, NodeId, TimestampMs, Zone};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Binaries below this feature level can't be asked for their version. All of them are 0.1.0.
+const REPORTS_BUILD: u32 = 18;
+
+/// Identifies a node's binary. Nodes exchange it as JSON.
+#[derive(Serialize, Deserialize)]
+pub struct Build {
+    pub version: String,
+    pub commit: String,
+}
+
+/// Asks a node for its build. Returns `None` if it does not respond.
+pub type NodeBuilds = Arc<dyn Fn(NodeId) -> BoxFuture<'static, Option<Build>> + Send + Sync>;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(&api::LIST_NODES, list).on(&api::GET_NODE, get).on(&api::SET_NODE_ZONE, set_zone)
@@ -69,6 +85,20 @@ pub(crate) fn no_such_node(id: &str) -> AdminError {
         .with_remedy("`lakeport admin node list ALIAS` lists the nodes")
 }
 
+/// Like [`describe`], and asks the nodes that are up for their versions.
+pub(crate) async fn describe_with_versions(admin: &Admin, map: &ClusterMap) -> Vec<api::Node> {
+    let nodes = describe(admin, map).into_iter().map(|mut node| async move {
+        if node.feature_level < REPORTS_BUILD {
+            node.version = Some("0.1.0".to_owned());
+        } else if node.state == api::NodeState::Ok {
+            let build = (admin.builds)(NodeId(node.id)).await;
+            (node.version, node.commit) = build.map(|build| (build.version, build.commit)).unzip();
+        }
+        node
+    });
+    join_all(nodes).await
+}
+
 /// Every node of the map, removed ones included. One that is up by the map and says nothing to this node is suspect: either
 /// the map will learn it in a moment, or only the way between the two is broken.
 pub(crate) fn describe(admin: &Admin, map: &ClusterMap) -> Vec<api::Node> {
@@ -94,6 +124,8 @@ pub(crate) fn describe(admin: &Admin, map: &ClusterMap) -> Vec<api::Node> {
             started_at: (node.started != TimestampMs(0)).then(|| print_time(node.started)),
             incarnation: node.incarnation,
             feature_level: node.feature_level,
+            version: None,
+            commit: None,
             drives: drives.filter(|drive| !drive.is_gone()).count(),
             positions: positions.get(&node.id).copied().unwrap_or(0),
             leaving_since: node.leaving_since.map(print_time),

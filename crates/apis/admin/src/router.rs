@@ -76,6 +76,7 @@ pub struct AdminSettings {
     pub control_voters: ControlVoters,
     /// Reaches the nodes that lead groups of the metadata.
     pub groups: Arc<dyn GroupBoard>,
+    pub builds: nodes::NodeBuilds,
     /// Knows who is silent.
     pub is_suspect: Suspicion,
     /// Exchanges the authority that certifies nodes; none where there is one node.

@@ -12,11 +12,14 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+const COMMIT: &str = env!("LAKEPORT_BUILD_COMMIT");
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("LAKEPORT_BUILD_COMMIT"), ")");
+
 /// An object store that shares tables: server and client in one binary
 #[derive(Parser)]
 #[command(
     name = "lakeport",
-    version,
+    version = VERSION,
     before_help = "Examples:
   # From a file to a recipient. To try it on sample tables first, run `lakeport demo`.
   lakeport server ./data
@@ -144,7 +147,9 @@ pub(crate) fn run() -> ExitCode {
     };
     let context = Context { out, trust, change };
     let code = match cli.command {
-        Command::Server(args) => end(server::run(&args.with_ca_file(context.trust.ca_file))),
+        Command::Server(args) => {
+            end(server::run(&args.with_ca_file(context.trust.ca_file), COMMIT))
+        }
         Command::Recover(args) => end(server::recover(&args)),
         Command::Completion { shell } => client::run(out, Box::pin(async { complete(shell) })),
         Command::Alias(args) => client::run(out, client::alias::run(args, &context)),

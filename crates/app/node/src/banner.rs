@@ -17,13 +17,14 @@ impl Banner {
 
     fn text(&self, endpoint: &str, console: Option<&str>, warning: Option<String>) -> String {
         let warning = warning.map_or(String::new(), |text| format!("Warning: {text}.\n\n"));
+        let build = crate::version::local();
         let console = console.unwrap_or("off");
         let credentials = match self.has_default_credentials {
             true => "minioadmin minioadmin",
             false => "ACCESS_KEY SECRET_KEY",
         };
         format!(
-            "\nLakeport {}\n  \
+            "\nLakeport {} ({})\n  \
              Console:         {console}\n  \
              S3:              {endpoint}\n  \
              Iceberg catalog: {endpoint}/_iceberg\n  \
@@ -32,7 +33,7 @@ impl Banner {
              {warning}Next, in another terminal:\n  \
              lakeport alias set here {endpoint} {credentials}\n  \
              lakeport admin info here\n\n",
-            env!("CARGO_PKG_VERSION")
+            build.version, build.commit
         )
     }
 }

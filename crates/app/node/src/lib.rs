@@ -50,6 +50,7 @@ mod store;
 mod suggestions;
 mod survey;
 mod usage;
+mod version;
 mod watchdog;
 mod zone;
 

@@ -218,6 +218,7 @@ impl Service {
             drive_space: Arc::new(move || shards.drives().iter().map(space_of).collect()),
             control_voters: Arc::new(move || voters.control_voters()),
             groups: Arc::clone(health.leaders()) as Arc<dyn lakeport_admin::GroupBoard>,
+            builds: crate::version::of_nodes(node, links.as_deref()),
             is_suspect: health.suspicion(),
             authority: authority_rotation(links.clone(), member.clone(), &store),
         });

@@ -45,14 +45,14 @@ const QUICKSTART: &str = "minioadmin";
 /// megabyte: after tokio's usual 61 of them an answer is 50 ms late.
 const POLLS_PER_LOOK: u32 = 7;
 
-/// Runs a server until it is told to stop.
-pub fn run(args: &ServerArgs) -> Result<()> {
+/// Runs a server until it is told to stop. `commit` is the one that the binary was built from.
+pub fn run(args: &ServerArgs, commit: &'static str) -> Result<()> {
     init_log(args.log_format)?;
     if let Some(mutant) = Mutant::name() {
         tracing::error!("THIS BUILD IS FOR TESTS, AND LOSES DATA: it does {mutant}");
     }
     lakeport_gateway::install_metrics().context("metrics")?;
-    metrics::gauge!("lakeport_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
+    crate::version::publish(commit);
     rustls::crypto::aws_lc_rs::default_provider()
         .install_default()
         .map_err(|_| anyhow::anyhow!("a TLS provider is installed already"))?;

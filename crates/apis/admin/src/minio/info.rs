@@ -52,7 +52,8 @@ fn to_json(drive: &Drive) -> Value {
 pub(super) async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Json<Value>, Error> {
     caller.authorize(&Resource::Server).await?;
     let map = admin.map().await?;
-    let (mut nodes, mut drives) = (nodes::describe(&admin, &map), drives::describe(&admin, &map));
+    let mut nodes = nodes::describe_with_versions(&admin, &map).await;
+    let mut drives = drives::describe(&admin, &map);
     nodes.retain(|node| node.state != NodeState::Removed);
     drives.retain(|drive| !matches!(drive.state, DriveState::Replaced | DriveState::Removed));
     drives.retain(|drive| !drive.witness);
@@ -69,7 +70,8 @@ pub(super) async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Js
             "endpoint": endpoint(&node.api_address),
             "state": state(&node.state),
             "uptime": map.nodes.get(&NodeId(node.id)).map(|node| now.saturating_sub(node.started.secs())),
-            "version": concat!("Lakeport ", env!("CARGO_PKG_VERSION")),
+            "version": format!("Lakeport {}", node.version.as_deref().unwrap_or("unknown")),
+            "commitID": node.commit.as_deref().unwrap_or_default(),
             "network": network,
             "drives": drives.iter().filter(|drive| drive.node == node.id).map(to_json).collect::<Value>(),
         })

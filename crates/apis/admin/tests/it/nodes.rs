@@ -7,15 +7,15 @@ use serde_json::{Value, json};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_described_by_the_map_and_by_who_votes() {
     let world = World::new().await;
-    let expected = json!([{
+    let mut expected = json!([{
         "id": 1, "doorAddress": "", "clusterAddress": "", "state": "ok", "incarnation": 0,
         "featureLevel": FEATURE_LEVEL, "drives": 1, "positions": 32, "lost": false, "votesInControl": true,
         "votesInIndexGroups": [1],
     }]);
-    for path in ["/nodes", "/info"] {
-        let answer = world.done("root", "GET", path, &Value::Null).await;
-        assert_eq!(answer["nodes"], expected, "{path}");
-    }
+    assert_eq!(world.done("root", "GET", "/nodes", &Value::Null).await["nodes"], expected);
+    expected[0]["version"] = json!("1.2.3");
+    expected[0]["commit"] = json!("0123abcd");
+    assert_eq!(world.done("root", "GET", "/info", &Value::Null).await["nodes"], expected);
 }
 
 /// A node that most others heard and this one did not was fine, and everything that needed it failed.

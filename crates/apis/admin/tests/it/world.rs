@@ -131,6 +131,10 @@ impl AuthorityRotation for Rotated {
     }
 }
 
+fn build() -> lakeport_admin::Build {
+    lakeport_admin::Build { version: "1.2.3".into(), commit: "0123abcd".into() }
+}
+
 impl World {
     /// A store of one node with one drive.
     pub(crate) async fn new() -> Self {
@@ -223,6 +227,7 @@ impl World {
             drive_space: Arc::new(move || spaces(n_nodes, n_drives)),
             groups: Arc::new(Led(Arc::clone(&index_voters))),
             // Of nine nodes the last one says nothing.
+            builds: Arc::new(|_| Box::pin(async { Some(build()) })),
             is_suspect: Arc::new(|node| node == NodeId(9)),
             control_voters: Arc::new(move || (1..=n_nodes.min(3)).map(NodeId).collect()),
             authority: Some(Arc::new(Rotated)),

@@ -17,7 +17,7 @@ fn info_text(info: &api::Info) -> String {
     let ok_drives = drives.clone().filter(|drive| drive.state == DriveState::Ok);
     let nodes = info.nodes.iter().flatten().filter(|node| node.state != NodeState::Removed);
     let ok_nodes = nodes.clone().filter(|node| node.state == NodeState::Ok);
-    let n_nodes = nodes.count();
+    let n_nodes = nodes.clone().count();
     let geometry = info.geometry.clone().flatten().unwrap_or_default();
     let redundancy = if geometry.ends_with("+0") { " (no redundancy)" } else { "" };
     let mut lines = vec![
@@ -31,11 +31,14 @@ fn info_text(info: &api::Info) -> String {
             info.index_groups.unwrap_or(0)
         ),
         format!("Nodes: {n_nodes} ({} ok)", ok_nodes.count()),
+    ];
+    lines.extend(nodes.map(node_line));
+    lines.extend([
         format!("Drives: {} ({} ok)", drives.count(), ok_drives.count()),
         format!("Ready: {}", yes_no(health.ready)),
         format!("Quorum: {}", yes_no(health.cluster_ok)),
         format!("Can lose: {}", can_lose(health, n_nodes)),
-    ];
+    ]);
     lines.extend(zone_lines(health));
     lines.extend(health.reasons.iter().map(|reason| format!("! {reason}")));
     lines.extend(health.notices.iter().map(|line| format!("Note: {line}")));
@@ -44,6 +47,12 @@ fn info_text(info: &api::Info) -> String {
         counts.buckets, counts.shares, counts.shared_tables, counts.tokens, counts.users
     ));
     lines.join("\n")
+}
+
+fn node_line(node: &api::Node) -> String {
+    let version = node.version.as_deref().unwrap_or("unknown");
+    let commit = node.commit.as_ref().map(|commit| format!(" ({commit})")).unwrap_or_default();
+    format!("  Node {}: {}, {}, version {version}{commit}", node.id, node.api_address, node.state)
 }
 
 /// The further failures that are tolerated. For a single node, only those of drives.
@@ -103,15 +112,28 @@ mod tests {
     #[test]
     fn a_store_with_a_lost_drive() {
         let drive = |state| api::Drive { state, capacity_bytes: 1 << 40, ..api::Drive::default() };
+        let node = |id: u64, state, version: Option<&str>, commit: Option<&str>| api::Node {
+            id,
+            state,
+            api_address: format!("http://n{id}:9000"),
+            version: version.map(str::to_owned),
+            commit: commit.map(str::to_owned),
+            ..api::Node::default()
+        };
         let mut info = api::Info {
             bootstrapped: true,
             cluster: Some("c1".into()),
-            version: Some("0.1.0".into()),
+            version: Some("0.2.0".into()),
             bootstrapped_at: Some("2026-11-20T00:00:00Z".into()),
             geometry: Some(Some("2+2".into())),
             placement_groups: Some(8),
             index_groups: Some(1),
-            nodes: Some(vec![api::Node { state: NodeState::Ok, ..api::Node::default() }]),
+            nodes: Some(vec![
+                node(1, NodeState::Ok, Some("0.2.0"), Some("0123abcd")),
+                node(2, NodeState::Ok, Some("0.1.0"), None),
+                node(3, NodeState::Down, None, None),
+                node(4, NodeState::Removed, None, None),
+            ]),
             drives: Some(
                 [DriveState::Ok, DriveState::Down, DriveState::Replaced].map(drive).into(),
             ),
@@ -120,6 +142,7 @@ mod tests {
                 cluster_ok: true,
                 reasons: vec!["drive /d2 is down".into()],
                 can_lose_drives: Some(1),
+                can_lose_nodes: Some(0),
                 ..api::Health::default()
             }),
             counts: Some(api::Counts {
@@ -132,15 +155,18 @@ mod tests {
         };
         insta::assert_snapshot!(info_text(&info), @r"
         Cluster: c1
-        Version: 0.1.0
+        Version: 0.2.0
         Created: 2026-11-20T00:00:00Z
         Erasure coding: 2+2
         Groups: 8 placement, 1 index
-        Nodes: 1 (1 ok)
+        Nodes: 3 (2 ok)
+          Node 1: http://n1:9000, ok, version 0.2.0 (0123abcd)
+          Node 2: http://n2:9000, ok, version 0.1.0
+          Node 3: http://n3:9000, down, version unknown
         Drives: 2 (1 ok)
         Ready: yes
         Quorum: yes
-        Can lose: 1 more drive
+        Can lose: 1 more drive or 0 more nodes
         ! drive /d2 is down
         Contents: 2 buckets, 1 shares of 3 tables, 4 tokens, 0 users
         ");

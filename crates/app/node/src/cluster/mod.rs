@@ -27,7 +27,7 @@ pub(crate) use node_list::{NodeList, Others, find_me_in_time};
 pub(crate) use node_service::{
     BatchClient, NodeService, add_on, attach_on, background_jobs_on, not_ready, replace_on,
 };
-pub(crate) use node_service::{reached_by, reached_from_here, rebuild_notices_on};
+pub(crate) use node_service::{build_of, reached_by, reached_from_here, rebuild_notices_on};
 pub(crate) use rejoin::groups_that_need;
 pub(crate) use rollback::RollbackCheck;
 pub(crate) use rotation::Rotation;

@@ -5,7 +5,7 @@ use super::leaders::Leaders;
 use crate::health::NodeHealth;
 use async_trait::async_trait;
 use futures::future::{BoxFuture, join_all};
-use lakeport_admin::{AdminError, DriveReplacer, ErrorBody, GroupStatus};
+use lakeport_admin::{AdminError, Build, DriveReplacer, ErrorBody, GroupStatus};
 use lakeport_admin_api::BackgroundJob;
 use lakeport_gateway::Health;
 use lakeport_heal::{Batch, BatchPeers, BatchReport, Healer, JobId, NotStopped};
@@ -22,6 +22,7 @@ const REPLACE_DRIVE: &str = "replace_drive";
 const ADD_DRIVE: &str = "add_drive";
 const ATTACH_DRIVE: &str = "attach_drive";
 const IS_READY: &str = "is_ready";
+const BUILD: &str = "build";
 const JOBS: &str = "jobs";
 const BACKGROUND_JOBS: &str = "background_jobs";
 const STOP_JOB: &str = "stop_job";
@@ -107,6 +108,7 @@ impl Service for NodeService {
                 let notices = self.health.rebuilds.outages.read().clone();
                 encode(&notices)
             }
+            BUILD => encode(&crate::version::local()),
             JOBS => encode(&self.healer.jobs()),
             BACKGROUND_JOBS => encode(&self.health.jobs.local()),
             STOP_JOB => {
@@ -192,6 +194,11 @@ async fn make_on(
 
 pub(super) async fn jobs_on(peers: &Peers, node: NodeId) -> Result<Vec<Value>, String> {
     call(peers, node, JOBS, &(), JOBS_TIMEOUT).await
+}
+
+/// The version and commit of another node. Version 0.1.0 refuses the call.
+pub(crate) async fn build_of(peers: &Peers, node: NodeId) -> Result<Build, String> {
+    call(peers, node, BUILD, &(), READY_TIMEOUT).await
 }
 
 /// The background jobs of another node. An older release refuses the call.
