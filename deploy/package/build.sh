@@ -9,7 +9,7 @@ if [[ $(readelf --dynamic "$binary") == *librocksdb* ]]; then
   echo "error: $binary needs a RocksDB library of this machine. Run make dist, which compiles it in." >&2
   exit 1
 fi
-version=$("$binary" --version | cut -d' ' -f2)
+read -r _ version commit < <("$binary" --version | tr -d '()')
 name=lakeport-$version-linux-$(uname -m)
 deb=lakeport_${version}_$(dpkg --print-architecture).deb
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
@@ -26,6 +26,7 @@ objcopy --strip-all --add-gnu-debuglink="$out/$name.debug" "$binary" "$tree/bin/
 "$binary" completion fish >"$tree/share/fish/vendor_completions.d/lakeport.fish"
 python3 deploy/package/documents.py "$tree/share" "$version"
 cp -r deploy/{ansible,helm,monitoring,notebooks,systemd} "$tree/share/lakeport"
+sed -i "s|lakeport/commit: .*|lakeport/commit: \"$commit\"|" "$tree/share/lakeport/helm/lakeport/Chart.yaml"
 tar --sort=name --owner=0 --group=0 --mtime="@$SOURCE_DATE_EPOCH" -C "$work" -czf "$out/$name.tar.gz" "$name"
 
 root=$work/debian/lakeport
@@ -51,14 +52,18 @@ Priority: optional
 Description: distributed object store that shares its tables
  One binary per node serves S3 with erasure coding, an Iceberg REST catalog
  and Delta Sharing. It is also the command-line client.
+ .
+ Built from commit $commit.
 EOF
 dpkg-deb --root-owner-group -Zgzip --build "$root" "$out/$deb" >/dev/null
 
 rpm=lakeport-$version-1.$(uname -m).rpm
 rpmbuild --quiet -bb --define "_topdir $work/rpm" --define "_dbpath $work/rpm/db" --define "_buildhost localhost" \
-  --define "staged $root" --define "lakeport_version $version" deploy/package/lakeport.spec
+  --define "staged $root" --define "lakeport_version $version" --define "lakeport_commit $commit" deploy/package/lakeport.spec
 mv "$work/rpm/RPMS/$(uname -m)/$rpm" "$out"
 
 cd "$out"
+# For the label of the container image.
+echo "$commit" >COMMIT
 sha256sum "$name.tar.gz" "$deb" "$rpm" "$name.debug" >SHA256SUMS
 du -h "$name.tar.gz" "$deb" "$rpm" "$name.debug"

@@ -16,6 +16,8 @@ Recommends: ca-certificates
 One binary per node serves S3 with erasure coding, an Iceberg REST catalog
 and Delta Sharing. It is also the command-line client.
 
+Built from commit %{lakeport_commit}.
+
 %install
 cp -a %{staged}/etc %{staged}/usr %{buildroot}
 cp -a %{staged}/lib %{buildroot}/usr

@@ -49,7 +49,7 @@ def folder():
             base=$(buildah from scratch); root=$(buildah mount $base); cp -a {DEBIAN}/. $root
             for file in {shlex.join(libraries)}; do install -D $file $root$file; chmod 755 $root/root; done
             buildah commit --rm $base debian:12-slim
-            buildah build --pull=never {LIMITS} --format docker --file {CONTAINER}/Containerfile --tag lakeport dist""")
+            buildah build --pull=never {LIMITS} --format docker --file {CONTAINER}/Containerfile --build-arg COMMIT=0123abcd --tag lakeport dist""")
         yield Path(folder)
 
 
@@ -96,6 +96,12 @@ def test_a_table_and_the_state_outlive_the_container(folder, service, volumes):
     assert "Lisbon" in container("start; lakeport table preview here/lake/cities; kill $!; wait $!")
     shutil.rmtree(volumes["/data"])
     assert "--force-init" in container("if (serve 2>&1); then exit 1; fi")
+
+
+def test_the_labels_name_the_version_and_commit(folder):
+    labels = json.loads(run(folder, "buildah inspect --type image lakeport"))["Docker"]["config"]["Labels"]
+    assert labels["org.opencontainers.image.version"] == run(folder, f"{BINARY} --version").split()[1]
+    assert labels["org.opencontainers.image.revision"] == "0123abcd"
 
 
 def test_the_health_check_with_tls_on_another_port(folder, volumes):
