@@ -74,12 +74,13 @@ class Provider:
 
     def __init__(self):
         self.keys = [RsaKey(), EcKey()]
+        self.discovery = "/.well-known/openid-configuration"
         provider = self
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self):
                 documents = {
-                    "/.well-known/openid-configuration": {"issuer": provider.issuer, "jwks_uri": f"{provider.issuer}/keys"},
+                    provider.discovery: {"issuer": provider.issuer, "jwks_uri": f"{provider.issuer}/keys"},
                     "/keys": {"keys": [key.public() for key in provider.keys]},
                 }
                 body = json.dumps(documents.get(self.path, {})).encode()
@@ -114,6 +115,16 @@ def provider(cli):
     yield made
     cli.run("admin", "idp", "openid", "rm", "it", made.name)
     made.server.shutdown()
+
+
+@pytest.mark.parametrize("path", ["/metadata/oidc.json?tenant=7", "/.well-known/oauth-authorization-server"])
+def test_a_discovery_document_may_have_any_url(cli, provider, path):
+    provider.discovery = path
+    update = ("admin", "idp", "openid", "update", "it", provider.name)
+    assert "404" in cli.run(*update, f"config_url={provider.issuer}/nothing").stderr
+    assert cli.json(*update, f"config_url={provider.issuer}{path}")[0]["configUrl"] == provider.issuer + path
+    form = {"Action": "AssumeRoleWithWebIdentity", "Version": "2011-06-15", "WebIdentityToken": provider.token("readonly")}
+    assert requests.post(ENDPOINT, data=form, timeout=60).status_code == 200
 
 
 @pytest.fixture

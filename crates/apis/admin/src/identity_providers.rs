@@ -119,8 +119,8 @@ async fn locate(
             (Ok(found), _) => Ok((found.config_url, found.issuer)),
             (Err(_), Some(known)) => Ok(known),
             (Err(why), None) => Err(invalid(&why).with_remedy(
-                "set config_url to the issuer's URL; it must be reachable from the server, if need be \
-                 through --identity-proxy. Or pass its keys as jwks_file",
+                "set config_url to the URL of the issuer or of its discovery document; it must be reachable from the \
+                 server, if need be through --identity-proxy. Or pass its keys as jwks_file",
             )),
         },
     }

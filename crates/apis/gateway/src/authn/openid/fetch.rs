@@ -72,8 +72,22 @@ pub(super) struct Fetcher {
 }
 
 impl Fetcher {
+    /// Finds the discovery document below an issuer's URL, or else at the URL itself. Returns its URL, issuer and keys.
+    pub(super) async fn locate(&self, text: &str) -> Result<(String, String, KeySet), FetchError> {
+        let (mut url, exact) = (config_url(text)?, String::from(parse_url(text.trim())?));
+        let mut found = self.ask(&url).await;
+        let is_absent = |found: &Result<(String, KeySet), FetchError>, at: &str| matches!(found, Err(FetchError::Status { url, .. } | FetchError::Document { url, .. }) if url.as_str() == at);
+        if url != exact && is_absent(&found, &url) {
+            let second = self.ask(&exact).await;
+            if !is_absent(&second, &exact) {
+                (url, found) = (exact, second);
+            }
+        }
+        found.map(|(issuer, keys)| (url, issuer, keys))
+    }
+
     /// The issuer that a discovery document is of, and its keys.
-    pub(super) async fn ask(&self, config_url: &str) -> Result<(String, KeySet), FetchError> {
+    async fn ask(&self, config_url: &str) -> Result<(String, KeySet), FetchError> {
         let (client, config_url, discovered) = self.discover(config_url).await?;
         let keys_url = keys_url(&config_url, &discovered.jwks_uri)?;
         let keys = get(&client, &keys_url).await?;

@@ -61,9 +61,8 @@ impl Gateway {
         url: &'a str,
     ) -> BoxFuture<'a, Result<ProviderFound, String>> {
         Box::pin(async move {
-            let config_url = fetch::config_url(url).map_err(|error| error.to_string())?;
-            let requested = self.openid.fetcher.ask(&config_url).await;
-            let (issuer, keys) = requested.map_err(|error| error.to_string())?;
+            let requested = self.openid.fetcher.locate(url).await;
+            let (config_url, issuer, keys) = requested.map_err(|error| error.to_string())?;
             if keys.is_empty() {
                 return Err(format!("{config_url} publishes no supported signing keys"));
             }
