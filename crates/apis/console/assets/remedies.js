@@ -37,6 +37,7 @@ const REMEDIES = {
   TableBlocksPublishing: ({ schema, table }) => `repair it, or click Remove beside ${schema}/${table}`,
   TableNotPublished: null,
   TableClosed: () => "check its columns and filters and set them again in the table's Options, with Open the table again",
+  ViewChanged: ({ schema, table }) => `click Approve beside ${schema}/${table} to share the view that has this name as it is now`,
   BucketDeleted: ({ schema, table }) => `click Remove beside ${schema}/${table}; to share what is there now, run lakeport share update with --reattach, which keeps its options`,
   UnrestrictedCopy: ({ schema, table }) => `click Remove beside ${schema}/${table}`,
   RewriteNeeded: () => "with Plain Parquet ticked",

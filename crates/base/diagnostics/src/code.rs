@@ -94,6 +94,10 @@ codes! {
         => "check its columns and filters and set them again with `lakeport table share update \
             ALIAS/SHARE --table SCHEMA/TABLE` and --columns, --mask, --row-filter or \
             --partition-filter",
+    /// A shared view has changed, and waits for the share's owner.
+    ViewChanged { schema, table }
+        => "Pass `--approve-view {schema}/{table}` to `lakeport share update` to share the view \
+            that has this name as it is now",
     /// The bucket of a shared table or volume was deleted.
     BucketDeleted { schema, table }
         => "Pass `--remove {schema}/{table}` to `lakeport share update`, or `--reattach \

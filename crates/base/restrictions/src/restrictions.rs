@@ -57,9 +57,10 @@ impl<'a> Restrictions<'a> {
             start_was_current: _,
             numbering: _,
             lineage: _,
-            // The filters above include the share's rule.
+            // The filters above include the share's rule and the view.
             exempt: _,
             inherited: _,
+            view: _,
         } = options;
         let filters = Filters {
             columns,

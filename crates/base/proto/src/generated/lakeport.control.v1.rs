@@ -1072,6 +1072,46 @@ pub struct TableOptions {
     /// the parts of these options that only the share's rule has added
     #[prost(message, optional, tag = "451")]
     pub inherited: ::core::option::Option<ShareRule>,
+    /// feature level 18: the column list and the row filter include it
+    #[prost(message, optional, tag = "560")]
+    pub view: ::core::option::Option<SharedView>,
+}
+/// The Iceberg view through which a table is shared. Both are in one warehouse. Feature level 18.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SharedView {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub uuid: ::prost::bytes::Bytes,
+    #[prost(string, repeated, tag = "2")]
+    pub namespace: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    /// the name by which the view refers to the table
+    #[prost(string, repeated, tag = "4")]
+    pub table_namespace: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "5")]
+    pub table: ::prost::alloc::string::String,
+    /// those that are shared, in the view's order
+    #[prost(message, repeated, tag = "6")]
+    pub columns: ::prost::alloc::vec::Vec<ViewColumn>,
+    /// SQL over the table's columns; empty: none
+    #[prost(string, tag = "7")]
+    pub row_filter: ::prost::alloc::string::String,
+    /// the view's metadata file that these were last compared with
+    #[prost(string, tag = "8")]
+    pub metadata_location: ::prost::alloc::string::String,
+    /// describes the change in that file that waits for the owner; empty: none
+    #[prost(string, tag = "9")]
+    pub pending: ::prost::alloc::string::String,
+    /// nothing is served while it waits
+    #[prost(bool, tag = "10")]
+    pub closed: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ViewColumn {
+    #[prost(string, tag = "1")]
+    pub source: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
 }
 /// What a share remembers of a table's renames and replacements. Feature level 11.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

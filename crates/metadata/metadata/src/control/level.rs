@@ -89,6 +89,7 @@ pub fn level_of(command: &Kind) -> u32 {
 /// An older node would ignore an option that it does not know, and serve what the option withholds.
 fn level_of_options(options: &TableOptions) -> u32 {
     let TableOptions {
+        view,
         exempt,
         inherited,
         excluded_columns,
@@ -108,7 +109,9 @@ fn level_of_options(options: &TableOptions) -> u32 {
         maintenance_interval_secs: _,
         start_was_current: _,
     } = options;
-    if *exempt || inherited.is_some() {
+    if view.is_some() {
+        SHARED_VIEWS
+    } else if *exempt || inherited.is_some() {
         SHARE_RULE
     } else if !excluded_columns.is_empty()
         || lineage.iter().any(|lineage| lineage.pending.is_some())

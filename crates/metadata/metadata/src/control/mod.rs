@@ -34,15 +34,15 @@ mod zones;
 pub use basis::{basis_absent, basis_revision};
 pub use holders::Holders;
 pub use lakeport_proto::control::{
-    Lineage, SchemaSource, ShareRule, TableOptions, VersionNumbering,
+    Lineage, SchemaSource, ShareRule, SharedView, TableOptions, VersionNumbering, ViewColumn,
 };
 pub use lakeport_restrictions::{Aspect, Filters, Restrictions};
 pub use level::{
     BUCKET_GOVERNANCE, CLOSED_GROUPS_COLOCATED, FEATURE_LEVEL, INDEX_GROUPS_ADDED, NODES_REJOIN,
     OBJECTS_RESTRIPED, PLACEMENT_FENCES, PROTECTION, REBUILD_BY_LOCALITY, RECIPIENT_SETTINGS,
     RECOVERY_WINDOW, REPLICATION, RETIRED_LAYOUTS, SEALING_KEY_ROTATED, SHARE_HISTORY, SHARE_RULE,
-    SHARED_BY_UUID, SHARES_END_WITH_TABLE, SHARING_OPTIONS, SHARING_RULES, SMALL_CELLS,
-    TABLE_LOCATIONS, level_of,
+    SHARED_BY_UUID, SHARED_VIEWS, SHARES_END_WITH_TABLE, SHARING_OPTIONS, SHARING_RULES,
+    SMALL_CELLS, TABLE_LOCATIONS, level_of,
 };
 pub use location_remedy::{location_remedy, location_remedy_for, table_path};
 pub use machine::{ControlMachine, fork_history};
@@ -64,7 +64,7 @@ pub use restore::{ClusterRows, RESTORE_SETTING};
 pub use table_locations::{AddedLocation, LocationKind, TableLocations};
 pub use view::Scratch;
 pub use view::{
-    ControlCache, ControlView, FIRST_SEALING_KEY, PROMISE_RENEWALS, Promised, folder_contains,
-    folders_overlap,
+    ControlCache, ControlView, FIRST_SEALING_KEY, PROMISE_RENEWALS, Promised, ViewState,
+    folder_contains, folders_overlap,
 };
 pub use zones::WITNESS_POOL;

@@ -56,6 +56,7 @@ fn rule_of(options: &TableOptions) -> ShareRule {
         self_contained: _,
         by_name: _,
         exempt: _,
+        view: _,
         // They permit nothing.
         delete_protection: _,
         maintenance_interval_secs: _,
@@ -75,7 +76,9 @@ fn are_options_within(a: Option<&TableOptions>, b: Option<&TableOptions>) -> boo
     let is_rebound = a.schema_binding != b.schema_binding
         && (&rules.0, &a.columns) == (&rules.1, &b.columns)
         && (rules.0 != ShareRule::default() || !a.columns.is_empty());
+    let is_closed = |options: &TableOptions| options.view.as_ref().is_some_and(|view| view.closed);
     is_rule_within(&rules.0, &rules.1)
+        && is_closed(a) >= is_closed(b)
         && !is_rebound
         && (b.columns.is_empty() || !a.columns.is_empty() && is_subset(&a.columns, &b.columns))
         && is_subset(&a.allowed_locations, &b.allowed_locations)

@@ -17,8 +17,8 @@ use crate::control::rows::{decode, scan};
 use bytes::Bytes;
 use lakeport_proto::control::{
     AlterTable, BoundBucket, BucketRow, NewSchema, NewTable, Reason, SchemaRow, SetSchemaSource,
-    ShareRow, TableIdRow, TableName, TableOptions, TableRow, UniformSource, VolumeRow, new_table,
-    table_row,
+    ShareRow, SharedView, TableIdRow, TableName, TableOptions, TableRow, UniformSource, VolumeRow,
+    new_table, table_row,
 };
 use lakeport_types::BucketName;
 use prost::Message;
@@ -350,7 +350,14 @@ fn bucket_names<'a>(
 
 /// The options that affect what recipients can read.
 fn for_recipients(options: Option<&TableOptions>) -> TableOptions {
+    let view = options.and_then(|options| options.view.as_ref()).map(|view| SharedView {
+        uuid: view.uuid.clone(),
+        columns: view.columns.clone(),
+        closed: view.closed,
+        ..SharedView::default()
+    });
     TableOptions {
+        view,
         delete_protection: false,
         maintenance_interval_secs: 0,
         numbering: None,

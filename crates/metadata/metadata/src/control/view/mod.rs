@@ -15,6 +15,7 @@ mod preview;
 mod retained_tables;
 mod sealing;
 mod share_guards;
+mod shared_views;
 mod sharing;
 mod site;
 mod staged_tables;
@@ -27,6 +28,7 @@ pub use history::{PROMISE_RENEWALS, Promised};
 pub use preview::Scratch;
 pub use sealing::FIRST_SEALING_KEY;
 pub use share_guards::{folder_contains, folders_overlap};
+pub use shared_views::ViewState;
 
 use super::keys as key;
 use super::model::{ClusterInfo, RowShapeError};

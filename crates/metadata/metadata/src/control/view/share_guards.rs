@@ -66,7 +66,7 @@ impl ControlView {
         if let Some(table_ref) = self.table_by_id(id)?.filter(is_meant)
             && let Some(table) = self.table(share, &table_ref.schema, &table_ref.name)?
         {
-            return Ok(self.lost_bucket(&table)?.is_none());
+            return Ok(self.lost_bucket(&table)?.is_none() && !self.view_state(&table)?.is_closed());
         }
         if let Some(table_ref) = self.volume_by_id(id)?.filter(is_meant)
             && let Some(volume) = self.volume(share, &table_ref.schema, &table_ref.name)?

@@ -79,6 +79,7 @@ fn has_other_source(subject: &Subject, last: &Access) -> bool {
 /// Whether the last state may withhold a column or row that these options give.
 fn withholds_more(options: &TableOptions, last: &Access) -> bool {
     Restrictions::of(options).filters.bypasses(&last.restrictions().filters)
+        || (last.closed && options.view.as_ref().is_some_and(|view| !view.closed))
 }
 
 /// Turns off what the last state has off, and says what that was.
