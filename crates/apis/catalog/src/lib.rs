@@ -46,6 +46,7 @@ mod warehouses;
 
 pub use api::{CatalogApi, Settings};
 pub use commit_locks::{CommitLockService, Neighbours};
+pub use files::MetadataReader;
 pub use router::BASE;
 pub use routes::routes;
 pub use shares::SHARES_BASE;

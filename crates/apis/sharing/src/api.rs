@@ -4,7 +4,8 @@ use crate::query::{Submitted, recipient_of};
 use lakeport_gateway::{Caller, Gateway, Resource};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{
-    ControlView, Lineage, Publishing, SHARE_HISTORY, Share, SharedTable, TableSource, Volume,
+    ControlView, Lineage, Publishing, SHARE_HISTORY, Share, SharedTable, TableSource, ViewState,
+    Volume,
 };
 use lakeport_object::Engine;
 use lakeport_share_rewrite::{Reader, ResolvedTable, Rewriter, SourceTable};
@@ -17,7 +18,8 @@ use uuid::Uuid;
 
 /// Asynchronous queries that are remembered by their idempotency keys. Each has at most a few kilobytes.
 const SUBMISSIONS_MAX: usize = 1_024;
-/// A request for a table that is shared by name waits five seconds for the share to take over its successor.
+/// A request for a table that is shared by name waits five seconds for the share to take over its successor, and
+/// one for a view as long for its new definition.
 const SUCCESSOR_CHECKS_MAX: usize = 50;
 const SUCCESSOR_CHECK_EVERY: Duration = Duration::from_millis(100);
 
@@ -108,6 +110,7 @@ impl SharingApi {
     }
 
     /// All nodes switch to newly published versions at one moment, so that no reader sees them mixed with earlier ones.
+    /// The same holds for the definition of a view.
     async fn find_table(
         &self,
         share: Uuid,
@@ -115,8 +118,8 @@ impl SharingApi {
         name: &str,
     ) -> Result<Option<(ControlView, SharedTable)>, Error> {
         let view = self.view(Freshness::Confirmed).await?;
-        if let Some(table) = view.table(share, schema, name)?.filter(|table| !table.is_held_back())
-        {
+        let may_lag = |table: &SharedTable| !table.is_held_back() && table.options.view.is_none();
+        if let Some(table) = view.table(share, schema, name)?.filter(may_lag) {
             return Ok(Some((view, table)));
         }
         let view = self.view(Freshness::Linearizable).await?;
@@ -156,7 +159,12 @@ impl SharingApi {
                     false => Error::absent(message),
                 });
             }
+            let state = view.view_state(&table)?;
+            if state.is_closed() {
+                return Err(Error::view_closed(&table));
+            }
             match &table.source {
+                _ if state == ViewState::Outdated => {}
                 TableSource::Uniform(source)
                     if table.options.by_name
                         && table.published.is_none()

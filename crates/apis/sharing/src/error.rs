@@ -105,6 +105,14 @@ impl Error {
         Self::internal(StatusCode::SERVICE_UNAVAILABLE, message)
     }
 
+    pub(crate) fn view_closed(table: &SharedTable) -> Self {
+        let (schema, table) = (table.schema.as_str(), table.name.as_str());
+        let message = format!(
+            "'{schema}.{table}' is closed, because its view or the view's table has changed: ask its provider"
+        );
+        Self::unsupported(message).with_code(Code::ViewChanged { schema, table })
+    }
+
     pub(crate) fn access_changed() -> Self {
         let message = "your access changed during the request, try again";
         Self::internal(StatusCode::SERVICE_UNAVAILABLE, message)

@@ -281,7 +281,14 @@ fn needs_recipient(check: Check<'_>, session: &Session<'_>, failure: &Failure) -
 fn unreadable(check: Check<'_>, table: &Table, failure: &Failure) -> Finding {
     let failed = |remedy: &str| check.failed(format!("no client can read it: {failure}"), remedy);
     let info = format!("`lakeport table share info ALIAS/{}`", shell_word(&table.share));
-    let known: [(Code<'_>, &str); 3] = [
+    let known: [(Code<'_>, &str); 4] = [
+        (
+            Code::ViewChanged { schema: &table.schema, table: &table.name },
+            &format!(
+                "the provider reviews the change with {info}, and approves it: {}",
+                table.command("--approve-view")
+            ),
+        ),
         (
             Code::TableClosed,
             &format!(

@@ -9,11 +9,13 @@ mod encryption;
 mod erase;
 pub(crate) mod gzip;
 mod name;
+mod reader;
 mod workers;
 
 pub(crate) use again::again_if_gone;
 pub use erase::{Eraser, delete_exact_version};
 pub(crate) use name::next_name;
+pub use reader::MetadataReader;
 pub(crate) use workers::Workers;
 
 use crate::error::{Error, Kind};

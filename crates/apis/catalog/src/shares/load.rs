@@ -29,8 +29,7 @@ pub(super) async fn load_table(req: CatalogRequest) -> Result<Response, Error> {
 }
 
 async fn load(req: &CatalogRequest) -> Result<Response, Error> {
-    let view = req.api.view().await?;
-    let found = req.shared_table(&view).await?;
+    let (view, found) = req.table_to_read().await?;
     let snapshots = wanted_snapshots(req)?;
     if found.table.is_filtered() {
         return load_copies(req, &view, &found).await;
@@ -143,8 +142,7 @@ pub(super) async fn table_exists(req: CatalogRequest) -> Result<Response, Error>
 
 /// `GET …/tables/{table}/credentials`
 pub(super) async fn load_credentials(req: CatalogRequest) -> Result<Response, Error> {
-    let view = req.api.view().await?;
-    let found = req.shared_table(&view).await?;
+    let (view, found) = req.table_to_read().await?;
     let mut locations = None;
     let pin = match &found.source {
         _ if found.table.is_filtered() => {

@@ -7,11 +7,16 @@ use crate::names::no_such_namespace;
 use crate::request::CatalogRequest;
 use lakeport_gateway::{Principal, RecipientInfo, Resource};
 use lakeport_metadata::control::{
-    ControlView, SHARING_RULES, Schema, Share, SharedTable, TableLocations, TableSource,
+    ControlView, SHARING_RULES, Schema, Share, SharedTable, TableLocations, TableSource, ViewState,
 };
 use lakeport_proto::control::EntryRow;
 use lakeport_share_rewrite::SnapshotChain;
+use std::time::Duration;
 use uuid::Uuid;
+
+/// A request for a view that has changed waits five seconds for its share to follow it.
+const VIEW_CHECKS_MAX: usize = 50;
+const VIEW_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 pub(super) struct FoundTable {
     pub(super) share: Uuid,
@@ -61,6 +66,25 @@ impl CatalogRequest {
         let schema = view.schema(share.id, name)?;
         let schema = schema.ok_or_else(|| no_such_namespace(&[name.to_owned()]))?;
         Ok((share, schema))
+    }
+
+    /// As [`Self::shared_table`], for requests that give access to rows.
+    pub(super) async fn table_to_read(&self) -> Result<(ControlView, FoundTable), Error> {
+        for _ in 0..VIEW_CHECKS_MAX {
+            let view = self.api.view().await?;
+            let found = self.shared_table(&view).await?;
+            let state = view.view_state(&found.table)?;
+            if state == ViewState::Open {
+                return Ok((view, found));
+            }
+            if state.is_closed() {
+                let message = "the table is closed, because its view or the view's table has changed: ask its provider";
+                return Err(Error::new(Kind::Invalid, message));
+            }
+            drop(view);
+            tokio::time::sleep(VIEW_CHECK_EVERY).await;
+        }
+        Err(Error::new(Kind::NotNow, "the table is being replaced, try again"))
     }
 
     /// Looks up the shared table in the request path. The share is checked as in [`Self::share`].
