@@ -26,6 +26,27 @@ pub struct TableView {
     pub discovered: bool,
     /// Why recipients can't read it, if its schema no longer fits its columns or filters.
     pub closed: Option<String>,
+    /// What is shared of its base table, if the source is an Iceberg view.
+    pub view: Option<Box<ViewDefinition>>,
+}
+
+/// What a shared Iceberg view gives of its base table; only in responses. The options apply besides it, and name the
+/// columns of the base table.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ViewDefinition {
+    /// Namespace of the base table, its levels joined by dots.
+    pub namespace: String,
+    /// Name of the base table.
+    pub table: String,
+    /// In order, each as `COLUMN` or `COLUMN AS NAME`.
+    pub columns: Vec<String>,
+    /// SQL condition that selects the rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub row_filter: Option<String>,
+    /// The change of the view that waits for approval.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending: Option<String>,
 }
 
 /// Where a table is stored.
@@ -64,7 +85,19 @@ impl TableView {
             options: TableOptionsView::default(),
             discovered: false,
             closed: None,
+            view: None,
         }
+    }
+
+    /// The table that has its data: the base table of a view, or else its source.
+    pub fn base_table(&self) -> TableRef {
+        let mut source = self.source.clone();
+        if let (TableRef::Uniform { namespace, table, .. }, Some(view)) = (&mut source, &self.view)
+        {
+            namespace.clone_from(&view.namespace);
+            table.clone_from(&view.table);
+        }
+        source
     }
 
     /// The table as it is written on the command line.
@@ -114,7 +147,7 @@ struct TableFields {
     /// Namespace of an Iceberg table, its levels joined by dots.
     #[serde(skip_serializing_if = "Option::is_none")]
     namespace: Option<String>,
-    /// Name of an Iceberg table in the catalog.
+    /// Name of an Iceberg table or view in the catalog.
     #[serde(skip_serializing_if = "Option::is_none")]
     table: Option<String>,
     /// Share an Iceberg table without the columns whose types recipients can't read.
@@ -132,6 +165,9 @@ struct TableFields {
     /// Why recipients can't read it, if its schema no longer fits its columns or filters. Only in a single share's details.
     #[serde(skip_serializing_if = "Option::is_none")]
     closed: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(inline)]
+    view: Option<ViewDefinition>,
 }
 
 /// [`TableFields`], and the names of the fields that it ignores.
@@ -184,6 +220,7 @@ impl TryFrom<TableFields> for TableView {
             options: fields.options,
             discovered: fields.discovered,
             closed: fields.closed,
+            view: fields.view.map(Box::new),
         })
     }
 }
@@ -197,6 +234,7 @@ impl From<TableView> for TableFields {
             options: view.options,
             discovered: view.discovered,
             closed: view.closed,
+            view: view.view.map(|definition| *definition),
             ..Self::default()
         };
         match view.source {

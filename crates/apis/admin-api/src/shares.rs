@@ -206,7 +206,7 @@ pub struct SchemaView {
     /// The namespace or prefix whose tables it shares.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<SourceView>,
-    /// Tables of the source that are not shared, up to 100; only in responses.
+    /// Tables and views of the source that are not shared, up to 100 of each; only in responses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<SkippedTableView>,
 }
@@ -338,6 +338,9 @@ pub struct ShareChange {
     /// Changes of options, for existing and added tables. Later ones take precedence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alter: Vec<Alteration>,
+    /// Views to share as they are defined now, as `SCHEMA/NAME`. They keep their options.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub approve_views: Vec<String>,
     /// Volumes to add.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub add_volumes: Vec<VolumeChange>,

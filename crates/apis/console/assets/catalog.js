@@ -9,7 +9,7 @@ import { plural } from "./format.js";
 const FRESH_MS = 60_000;
 
 export const isDelta = (table) => table.sourceType === "delta";
-export const formatOf = (table) => (isDelta(table) ? "Delta" : table.isView ? "View" : "Iceberg");
+export const formatOf = (table) => (isDelta(table) ? "Delta" : table.isView || table.view ? "View" : "Iceberg");
 export const placeOf = (table) => (isDelta(table) ? `s3://${table.bucket}/${table.location}` : `${table.warehouse}.${table.namespace}.${table.table}`);
 export const keyOf = (table) => JSON.stringify(isDelta(table) ? [table.bucket, table.location] : [table.warehouse, table.namespace, table.table]);
 
@@ -17,7 +17,7 @@ export const deltaTable = (bucket, location) => ({ name: location.split("/").at(
 export const icebergTable = (warehouse, namespace, table) => ({ name: table, sourceType: "uniform", warehouse, namespace, table });
 
 export const routeOf = (table) =>
-  route(isDelta(table) ? ["tables", "delta", table.bucket, table.location] : ["tables", table.isView ? "view" : "iceberg", table.warehouse, table.namespace, table.table]);
+  route(isDelta(table) ? ["tables", "delta", table.bucket, table.location] : ["tables", table.isView || table.view ? "view" : "iceberg", table.warehouse, table.namespace, table.table]);
 
 /** The part of a catalog path that names an Iceberg table. */
 export const catalogPath = (table) => path`/${table.warehouse}/namespaces/${table.namespace.replaceAll(".", "\x1f")}/${table.isView ? "views" : "tables"}/${table.table}`;

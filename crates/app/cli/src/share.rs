@@ -24,11 +24,11 @@ use serde_json::json;
 
 /// What is written for a table that is to be shared.
 const TABLE_SPECS: &str = "TABLE-SPEC is one of these; NAME is what recipients see:
-  ALIAS/WAREHOUSE/NAMESPACE/TABLE         an Iceberg table, under its own name
+  ALIAS/WAREHOUSE/NAMESPACE/TABLE         an Iceberg table or view, under its own name
   ALIAS/BUCKET/PATH                       a Delta table, under the name of its folder
   s3://BUCKET/PATH                        the table of either format at this location
   NAME:delta:BUCKET:PATH                  a Delta table at a path of a bucket
-  NAME:iceberg:WAREHOUSE:NAMESPACE:TABLE  an Iceberg table of the catalog
+  NAME:iceberg:WAREHOUSE:NAMESPACE:TABLE  an Iceberg table or view of the catalog
   *:delta:BUCKET:PREFIX                   all Delta tables under a prefix, including future ones
   *:iceberg:WAREHOUSE:NAMESPACE           all Iceberg tables of a namespace, including future ones
   NAME:volume:BUCKET:PATH                 a volume: a folder of any files
@@ -150,6 +150,9 @@ struct UpdateArgs {
     /// that are given (repeatable)
     #[arg(long, value_name = "SCHEMA/TABLE", conflicts_with_all = ["exclude", "unexclude"])]
     reattach: Vec<String>,
+    /// Share a view as it is defined now, after a change that `share info` shows as waiting (repeatable)
+    #[arg(long, value_name = "SCHEMA/VIEW")]
+    approve_view: Vec<String>,
     /// Remove the share's rule; tables keep their own options. With --rule, replace it
     #[arg(long)]
     remove_rule: bool,
@@ -294,6 +297,7 @@ async fn update(mut args: UpdateArgs, context: &Context) -> Result<(), ClientErr
     names::replace_paths(&mut args.remove, &name, context).await?;
     names::replace_paths(&mut args.table, &name, context).await?;
     names::replace_paths(&mut args.reattach, &name, context).await?;
+    names::replace_paths(&mut args.approve_view, &name, context).await?;
     let reattached = parse_names("--reattach", &args.reattach)?;
     if !args.add.is_empty() {
         args.options.refuse_empty_filters()?;
@@ -324,6 +328,7 @@ fn change_of(args: UpdateArgs) -> Result<ShareChange, ClientError> {
         description: args.description,
         publish: args.publish,
         adopt: args.adopt,
+        approve_views: parse_names("--approve-view", &args.approve_view)?,
         remove_rule: args.remove_rule,
         ..ShareChange::default()
     };
@@ -359,7 +364,7 @@ fn change_of(args: UpdateArgs) -> Result<ShareChange, ClientError> {
             }
         }
     }
-    for name in parse_names("--table", &args.table)? {
+    for name in parse_names("--table", &args.table)?.iter().chain(&change.approve_views) {
         change.alter.extend(name.split_once('/').map(|(schema, name)| of(schema, name)));
     }
     if all == Alteration::default() {
@@ -371,7 +376,9 @@ fn change_of(args: UpdateArgs) -> Result<ShareChange, ClientError> {
         }
         change.alter.clear();
     } else if args.add.is_empty() && args.table.is_empty() {
-        change.alter.extend(args.reattach.is_empty().then_some(all));
+        change
+            .alter
+            .extend((args.reattach.is_empty() && args.approve_view.is_empty()).then_some(all));
     } else if args.table.is_empty() {
         if !all.unexclude.is_empty() || (!all.exclude.is_empty() && change.add_sources.is_empty()) {
             return Err(exclusion_without_source());

@@ -63,6 +63,13 @@ fn entries(share: &ShareView, schema: &SchemaView) -> Vec<(String, Fields)> {
     for table in &schema.tables {
         let (kind, fields) = described(table);
         let mut fields: Fields = fields.into_iter().map(|(k, v)| (k, v.to_owned())).collect();
+        if let Some(view) = &table.view {
+            fields.push(("Base table", format!("{}.{}", view.namespace, view.table)));
+            fields.push(("View columns", view.columns.join(", ")));
+            fields.extend(view.row_filter.clone().map(|filter| ("View filter", filter)));
+            let waiting = view.pending.clone().filter(|_| table.closed.is_none());
+            fields.extend(waiting.map(|change| ("Waiting for approval", change)));
+        }
         if !is_plain(table) {
             fields.extend(option_fields(&table.options));
         }
@@ -149,7 +156,7 @@ fn described(table: &TableView) -> (&str, Vec<(&'static str, &str)>) {
             if *leave_out_columns {
                 facts.push(("Columns", "only those that recipients can read"));
             }
-            ("UniForm", facts)
+            (if table.view.is_some() { "View" } else { "UniForm" }, facts)
         }
         TableRef::Other(source_type) => (source_type.as_str(), Vec::new()),
     }

@@ -166,7 +166,7 @@ async fn check_exists(
     Err(ClientError::refused(404, missing.code(), &message).with_remedy(&remedy))
 }
 
-/// As [`resolve`], where `s3://` means the store of this alias.
+/// As [`resolve`], where `s3://` means the store of this alias. It also finds a view.
 pub(crate) async fn resolve_in(
     alias: &str,
     word: &str,
@@ -178,9 +178,27 @@ pub(crate) async fn resolve_in(
             .as_ref()
             .map(view_of)
             .map_or_else(|| delta_at(&path), Ok)?,
-        None => resolve(word, context).await?,
+        None => match resolve(word, context).await {
+            Ok(found) if matches!(found.1.source, TableRef::Uniform { .. }) => found,
+            other => Box::pin(iceberg_view(word, context)).await?.map_or(other, Ok)?,
+        },
     };
     Ok(table)
+}
+
+/// The alias and the Iceberg view at a path, if the user may load one there.
+async fn iceberg_view(
+    word: &str,
+    context: &Context,
+) -> Result<Option<(String, TableView)>, ClientError> {
+    let found = async {
+        let entry = parse_entry(&[word.to_owned()], FORM)?;
+        let catalog = context.catalog(&entry.namespace.alias)?;
+        let route = EntryRoute::of(&catalog, &entry, "views").await?;
+        catalog.get(&route.path(), &[]).await?;
+        Ok(view_of(&entry))
+    };
+    unless_refused(found.await)
 }
 
 /// `None` for a refusal. A failure that may pass says nothing about what exists, and stays an error.

@@ -42,6 +42,9 @@ export function withoutRule(options = {}, rule) {
   };
 }
 
+/** What a shared view gives of its base table. */
+export const selectionOf = ({ columns, namespace, table, rowFilter }) => `${columns.join(", ")} from ${namespace}.${table}${rowFilter ? ` where ${rowFilter}` : ""}`;
+
 /** What recipients get of a table with these options. */
 function extentOf({ columns, excludeColumns = [], masks = {}, rowFilter, partitionFilter, history } = {}) {
   const filters = [rowFilter, partitionFilter].filter(Boolean);
@@ -143,9 +146,11 @@ export function rulesEditor(chosen, share, old = {}) {
   function update() {
     if (element.open) preview.update();
     exemption.hidden = !share();
+    const hasView = chosen().some((table) => table.isView || table.view);
     const [tables, history] = [chosen(), element.closest("form")?.elements.history.checked ?? old.history];
     if (!tables.length || listed?.length === 0) return fill(outcome, `No ${tables.length ? "column" : "table"} is selected.`);
     fill(outcome, `From ${tables.length > LISTED_TABLES_MAX ? plural(tables.length, "table") : tables.map(({ name }) => name).join(", ")}, recipients get `, h("strong", null, extentOf({ ...withRule(read(), inherited()), history })), ".",
+      hasView && " A view gives only what its query selects, and masks and filters name the columns of its base table.",
       inherited() && " This includes the share's rule.");
   }
   const element = h("details", { open: Boolean(share()?.rule || listed || old.excludeColumns?.length || masks.size || old.rowFilter || old.partitionFilter), ontoggle: update, oninput: update },

@@ -137,7 +137,7 @@ export function editOptions(share, schema, table) {
   const ofDelta = isDelta(table) && fields(
     input("Compact and checkpoint every", "maintenance", { value: old.maintenance, placeholder: "Off", hint: "Such as 6h or 1d." }),
     checkbox("Delete protection", "deleteProtection", { checked: old.deleteProtection, hint: "Refuses S3 deletes of the table's live files." }));
-  const reopen = table.closed && [notice("warn", inClicks(table.closed, share.diagnostics)), checkbox("Open the table again", "reopen", { hint: "Check the columns and filters in the preview first." })];
+  const reopen = table.closed && !table.view && [notice("warn", inClicks(table.closed, share.diagnostics)), checkbox("Open the table again", "reopen", { hint: "Check the columns and filters in the preview first." })];
   form(`Options of ${schema}.${table.name}`, [reopen, optionFields(rules, old), ofDelta], "Save", async (data) => {
     const wanted = { ...optionsOf(data, rules), ...(ofDelta && { maintenance: data.get("maintenance").trim() || undefined, deleteProtection: data.has("deleteProtection") }) };
     const optionsOn = (now) => {

@@ -9,6 +9,7 @@ import { may, mayOpen, permissionsOn, sharing } from "../permissions.js";
 import { inClicks, remedyOf } from "../remedies.js";
 import { activity } from "./activity.js";
 import { grantShare, invite, listRecipients, recipientStatus, revokeGrant } from "./recipients.js";
+import { selectionOf } from "./share-rules.js";
 import { addTables, createShare, editOptions, editRule, maskLines } from "./share-tables.js";
 import { issueShareToken, tokenGrid } from "./tokens.js";
 
@@ -28,12 +29,13 @@ async function shareList() {
   ];
 }
 
-function terms({ options = {}, closed, removed, discovered }, diagnostics) {
-  const isWhole = !["columns", "excludeColumns", "masks", "rowFilter", "partitionFilter"].some((name) => options[name]);
+function terms({ options = {}, closed, removed, discovered, view }, diagnostics) {
+  const isWhole = !view && !["columns", "excludeColumns", "masks", "rowFilter", "partitionFilter"].some((name) => options[name]);
   const history = options.startVersion ? `history from version ${options.startVersion}` : "full history";
   return [
     row(
       closed && badge("closed", "bad"),
+      view?.pending && badge("waits for approval", "warn"),
       removed && badge("dropped", "bad"),
       isWhole && !closed && !removed && badge("all rows and columns"),
       options.exempt && badge("exempt from the rule", "warn"),
@@ -44,7 +46,7 @@ function terms({ options = {}, closed, removed, discovered }, diagnostics) {
       options.byName && badge("by name"),
       options.deleteProtection && badge("delete protection"),
       discovered && badge("discovered")),
-    [closed && inClicks(closed, diagnostics), options.columns && `Columns: ${options.columns.join(", ")}`, options.excludeColumns && `Excluded columns: ${options.excludeColumns.join(", ")}`,
+    [closed && inClicks(closed, diagnostics), view && `View: ${selectionOf(view)}`, options.columns && `Columns: ${options.columns.join(", ")}`, options.excludeColumns && `Excluded columns: ${options.excludeColumns.join(", ")}`,
       options.masks && `Masks: ${maskLines(options.masks).join(", ")}`,
       options.rowFilter && `Rows: ${options.rowFilter}`, options.partitionFilter && `Partitions: ${options.partitionFilter}`]
       .map((text) => text && h("p.muted", null, text)),
@@ -82,6 +84,8 @@ function contents(share, mayEdit) {
   const sourceOf = ({ table, isVolume }) => (isVolume ? `s3://${table.bucket}/${table.location}` : placeOf(table));
   const remove = (one) => () => confirm(`Remove ${nameOf(one)}?`, "Recipients lose access within a second. The data itself stays.", "Remove",
     () => update(share, { remove: [`${one.schema}/${one.table.name}`] }));
+  const approve = (one) => () => confirm(`Approve ${nameOf(one)}?`, `Recipients get the view as it is defined now${one.table.view.pending ? `: ${one.table.view.pending}` : ""}.`, "Approve",
+    () => update(share, { approveViews: [`${one.schema}/${one.table.name}`] }));
   const sources = schemas.filter(({ source }) => source).map(({ name, source }) => notice("",
     `New tables of ${source.delta ?? `${source.iceberg.warehouse}.${source.iceberg.namespace}`} join the schema ${name} by themselves.`));
   return card("Tables", [sources, grid("shared tables", [
@@ -90,6 +94,7 @@ function contents(share, mayEdit) {
     { title: "Source", value: sourceOf },
     { title: "Recipients get", cell: (one) => (one.isVolume ? badge("every file", "warn") : terms(one.table, share.diagnostics)) },
     actionColumn((one) => mayEdit && [
+      one.table.view && (one.table.view.pending || one.table.closed) && button("Approve", approve(one), { subject: nameOf(one) }),
       !one.isVolume && button("Options", () => editOptions(share, one.schema, one.table), { subject: nameOf(one) }),
       button("Remove", remove(one), { style: "danger", subject: nameOf(one) }),
     ]),

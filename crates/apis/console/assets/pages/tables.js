@@ -89,7 +89,8 @@ async function viewPage(view, folder) {
   const { metadata } = await catalog("GET", catalogPath(view));
   const version = metadata.versions.find((one) => one["version-id"] === metadata["current-version-id"]);
   return [
-    heading(view.name, { crumbs: folderCrumbs(folder), subtitle: metadata.properties?.comment ?? "A view. Engines run its query; it can't be previewed or shared." }),
+    heading(view.name, { crumbs: folderCrumbs(folder), subtitle: metadata.properties?.comment ?? "A view. It can be shared if it only selects, renames and filters columns of one table.",
+      buttons: mayShare() && button("Share", () => shareTable(view), { style: "primary" }) }),
     card("Definition", version.representations.map(({ dialect, sql }) => copyable(`SQL for ${dialect}`, sql))),
     icebergSchema({ ...metadata, "current-schema-id": version["schema-id"] }),
     properties(metadata.properties),

@@ -53,7 +53,7 @@ impl Uses {
         let shares = all_shares(alias, context).await.map(|list| list.shares);
         let (is_known, shares) = (shares.is_some(), shares.unwrap_or_default());
         let is_meant = |shared: &TableView| {
-            let mut own = shared.source.clone();
+            let mut own = shared.base_table();
             if let TableRef::Uniform { leave_out_columns, .. } = &mut own {
                 *leave_out_columns = false;
             }
@@ -133,7 +133,12 @@ impl Uses {
         let shares = listed(self.all.iter().filter(|one| {
             let options = &one.table.options;
             let masked = options.masks.iter().flat_map(|masks| masks.keys());
-            masked.chain(&options.row_filter).chain(&options.partition_filter).any(has_name)
+            let of_view = one.table.view.iter().flat_map(|view| &view.row_filter);
+            masked
+                .chain(of_view)
+                .chain(&options.row_filter)
+                .chain(&options.partition_filter)
+                .any(has_name)
         }))?;
         Some(format!(
             "Column '{column}' is filtered or masked in {shares}. If such a rule no longer fits or could select other \
@@ -204,7 +209,7 @@ fn listed<'a>(uses: impl Iterator<Item = &'a Use>) -> Option<String> {
 
 /// Whether it is this very table that is shared: the store says what that is called now.
 fn is_same(shared: &TableView, table: &Entry) -> bool {
-    let TableRef::Uniform { warehouse, namespace, table: name, .. } = &shared.source else {
+    let TableRef::Uniform { warehouse, namespace, table: name, .. } = &shared.base_table() else {
         return false;
     };
     let wanted = &table.namespace;
