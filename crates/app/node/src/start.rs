@@ -37,7 +37,8 @@ const DEFAULT_ADDRESS: &str = "127.0.0.1:9000";
 /// What is logged by default. The S3 library logs the mistakes of clients as errors of
 /// ours; the access log of the S3 API has them as what they are. The raft library warns of every
 /// heartbeat that a node doesn't answer, ten times a second; that the node is down is logged once.
-const LOG_FILTER: &str = "info,openraft=error,delta_kernel=warn,s3s=off";
+/// The Kafka library logs every attempt to connect; a target that fails is logged once.
+const LOG_FILTER: &str = "info,openraft=error,delta_kernel=warn,rskafka=off,s3s=off";
 /// Credentials of a server that was told nothing, on loopback only: the quickstart.
 const QUICKSTART: &str = "minioadmin";
 

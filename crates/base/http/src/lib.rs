@@ -12,6 +12,7 @@ mod endpoint;
 mod proxy;
 mod s3;
 mod stream_probe;
+mod tcp;
 
 pub use address::{is_allowed_host, is_loopback};
 pub use certificate_end::certificate_ends_at;
@@ -21,6 +22,7 @@ pub use proxy::proxy_origin;
 pub use rustls::pki_types::CertificateDer;
 pub use s3::{S3Connector, s3_builder};
 pub use stream_probe::{STREAM_PROBE_PATH, STREAM_PROBE_PAUSE};
+pub use tcp::{check_host_addresses, tls_client_config};
 
 /// Whom a client talks to.
 #[derive(Clone, Copy)]

@@ -45,7 +45,10 @@ impl TlsFiles {
         let key = PrivateKeyDer::from_pem_file(&self.key)
             .map_err(|e| bad(&self.key.display().to_string(), &e))?;
         let ends = chain.first().and_then(|certificate| certificate_ends_at(certificate));
-        let mut config = ServerConfig::builder()
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|e| bad("TLS versions", &e))?
             .with_no_client_auth()
             .with_single_cert(chain, key)
             .map_err(|e| bad("certificate and key", &e))?;
@@ -167,7 +170,6 @@ mod tests {
 
     #[test]
     fn a_bad_pair_never_replaces_a_good_one() {
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let dir = tempfile::tempdir().unwrap();
         let clock = Arc::new(SystemClock::new());
         let tls = TlsReloader::load(write_pair(dir.path(), "one.example"), clock).unwrap();
@@ -181,7 +183,6 @@ mod tests {
     }
     #[test]
     fn expiry_is_reported_in_time() {
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let dir = tempfile::tempdir().unwrap();
         let clock = Arc::new(SystemClock::new());
         let files = write_pair(dir.path(), "one.example");
