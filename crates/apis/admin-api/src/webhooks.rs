@@ -1,14 +1,14 @@
-//! Webhooks that receive events.
+//! Webhooks and Kafka targets, which receive events.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 routes! {
-    /// List the webhooks with their backlogs
+    /// List the webhooks and Kafka targets with their backlogs
     LIST_WEBHOOKS: Get "/webhooks", ConfigGet, () => WebhookList;
-    /// Add a webhook, or change one and keep its backlog
+    /// Add a webhook or Kafka target, or change one and keep its backlog
     PUT_WEBHOOK: Put "/webhooks/{name}", Webhooks, WebhookSpec => WebhookList;
-    /// Remove a webhook, and drop its backlog
+    /// Remove a webhook or Kafka target, and drop its backlog
     DELETE_WEBHOOK: Delete "/webhooks/{name}", Webhooks, () => ();
     /// Set failing events aside, so that the later events of their keys are sent
     SKIP_EVENTS: Post "/webhooks/{name}/skipped", Webhooks, SkipEvents => FailedEvents;
@@ -74,7 +74,8 @@ pub struct FailedEvents {
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct WebhookSpec {
-    /// An `http` or `https` URL that accepts a POST of JSON.
+    /// An `http` or `https` URL that accepts a POST of JSON. Required, unless `kafka` is given.
+    #[serde(default)]
     pub url: String,
     /// Sent as `Authorization: Bearer TOKEN`; a value with a space is sent as the whole header.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -88,12 +89,87 @@ pub struct WebhookSpec {
     /// How long a request may take, from 1 to 900; by default 15.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_seconds: Option<u64>,
-    /// By default `s3`.
+    /// By default `s3`, and `minio` for Kafka.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<EventFormat>,
+    /// A Kafka topic, instead of `url` and `token`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kafka: Option<KafkaSpec>,
 }
 
-/// A webhook, without its secrets.
+/// A Kafka topic, and how to connect to its cluster.
+#[derive(Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct KafkaSpec {
+    /// 1 to 16 bootstrap brokers, each as `HOST:PORT`.
+    pub brokers: Vec<String>,
+    /// The topic's name.
+    pub topic: String,
+    /// Turns on TLS, even if it is empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<KafkaTls>,
+    /// Turns on SASL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sasl: Option<KafkaSasl>,
+}
+
+/// Certificates for Kafka, as PEM.
+#[derive(Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct KafkaTls {
+    /// CAs to trust besides those of the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<String>,
+    /// The client's certificate chain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_certificate: Option<String>,
+    /// Its unencrypted private key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_key: Option<String>,
+}
+
+/// Credentials for Kafka.
+#[derive(Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct KafkaSasl {
+    /// How they are checked.
+    pub mechanism: SaslMechanism,
+    /// The user's name.
+    pub username: String,
+    /// The user's password.
+    pub password: String,
+}
+
+/// A SASL mechanism, by its name in Kafka.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub enum SaslMechanism {
+    /// Sends the password itself.
+    #[serde(rename = "PLAIN")]
+    Plain,
+    /// SCRAM with SHA-256.
+    #[serde(rename = "SCRAM-SHA-256")]
+    ScramSha256,
+    /// SCRAM with SHA-512.
+    #[serde(rename = "SCRAM-SHA-512")]
+    ScramSha512,
+}
+
+/// The connection of a Kafka target, without its secrets.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct KafkaTarget {
+    /// Its bootstrap brokers.
+    pub brokers: Vec<String>,
+    /// The topic's name.
+    pub topic: String,
+    /// Whether it uses TLS.
+    pub tls: bool,
+    /// Absent without SASL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sasl_mechanism: Option<SaslMechanism>,
+}
+
+/// A webhook or Kafka target, without its secrets.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Webhook {
@@ -101,7 +177,7 @@ pub struct Webhook {
     pub name: String,
     /// How a bucket's notification rule names it.
     pub arn: String,
-    /// Scheme, host and port of its URL.
+    /// Scheme, host and port of its URL, or `kafka://BROKERS/TOPIC`.
     pub origin: String,
     /// Whether it gets the events of all tables and views.
     pub tables: bool,
@@ -132,6 +208,9 @@ pub struct Webhook {
     /// Events that were set aside and are still kept.
     #[serde(default)]
     pub skipped: u64,
+    /// Only for a Kafka target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kafka: Option<KafkaTarget>,
 }
 
 /// All webhooks.

@@ -149,8 +149,7 @@ async fn put_webhook(
     body: Body<api::WebhookSpec>,
 ) -> Result<Json<api::WebhookList>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    admin.replication.put_webhook(&name, body.parse()?, required_basis()).await?;
-    Ok(Json(admin.replication.webhooks().await?))
+    Ok(Json(admin.replication.put_webhook(&name, body.parse()?, required_basis()).await?))
 }
 
 async fn remove_webhook(

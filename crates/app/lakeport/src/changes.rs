@@ -38,7 +38,7 @@ const CONDITIONAL: &[(&str, Commands)] = &[
     ("policy", &[("admin policy", "update delete")]),
     ("provider", &[("admin idp openid", "update enable disable delete")]),
     ("setting", &[("admin config", "update delete")]),
-    ("webhook", &[("admin webhook", "add remove")]),
+    ("webhook", &[("admin webhook", "add add-kafka remove")]),
     ("quota", &[("admin quota", "set clear")]),
 ];
 
@@ -101,7 +101,7 @@ mod tests {
         ("admin quota", "set clear"),
         ("admin range", "split move cancel"),
         ("admin replication", "add resync pause resume update remove switchover promote rebuild"),
-        ("admin webhook", "add remove skip skipped"),
+        ("admin webhook", "add add-kafka remove skip skipped"),
         ("admin recovery-window", "set"),
         ("admin restore", "cancel"),
         ("admin audit webhook", "set remove"),

@@ -57,7 +57,7 @@ pub(crate) async fn put(
     {
         return Err(s3_error!(
             InvalidArgument,
-            "Events go to webhooks only: use a QueueConfiguration with the ARN from `lakeport admin webhook list`."
+            "Events go to webhooks and Kafka only: use a QueueConfiguration with the ARN from `lakeport admin webhook list`."
         ));
     }
     Document::check_elements(req.extensions.get(), ELEMENTS)?;
@@ -74,7 +74,7 @@ pub(crate) async fn put(
         if queue.id.as_ref().is_none_or(String::is_empty) {
             queue.id = Some(format!("{:016x}", api.gateway.random().next_u64()));
         }
-        rules.push(rule_of(&view, queue)?);
+        rules.push(rule_of(target_of(api, &view, &queue.queue_arn)?, queue)?);
         if rules.len() > MAX_NOTIFICATION_RULES {
             return Err(too_large());
         }
@@ -95,23 +95,36 @@ pub(crate) async fn put(
     Ok(S3Response::new(PutBucketNotificationConfigurationOutput {}))
 }
 
-fn rule_of(view: &ControlView, queue: &QueueConfiguration) -> S3Result<NotificationRule> {
-    let arn = &queue.queue_arn;
-    let target = match arn.split(':').collect::<Vec<_>>()[..] {
-        ["arn", _, "sqs", _, name, "webhook"] | ["arn", "aws", "sqs", _, _, name] => {
-            format!("{EVENT_TARGET_PREFIX}{name}")
-        }
-        _ => String::new(),
+/// The name of the sealed secret that describes the target with this ARN.
+fn target_of(api: &Operations, view: &ControlView, arn: &str) -> S3Result<String> {
+    let (name, wants_kafka) = match arn.split(':').collect::<Vec<_>>()[..] {
+        ["arn", _, "sqs", _, name, "webhook"] => (name, Some(false)),
+        ["arn", "aws", "sqs", _, _, name] => (name, None),
+        ["arn", _, "sqs", _, name, "kafka"] => (name, Some(true)),
+        _ => ("", None),
     };
     let found = view
-        .sealed_secret(&target)
+        .sealed_secret(&format!("{EVENT_TARGET_PREFIX}{name}"))
         .map_err(|error| from_engine(MetadataError::from(error).into()))?;
-    if found.is_none() {
-        return Err(s3_error!(
+    // In MinIO, a webhook and a Kafka target can have the same name. A rule for one must not feed the other.
+    let found = found.filter(|row| {
+        let plain = api.gateway.sealer().open(&row.name, &row.sealed_secret).ok();
+        let spec = plain
+            .and_then(|plain| serde_json::from_slice::<serde_json::Value>(plain.expose()).ok());
+        let is_kafka = spec.is_some_and(|spec| spec["kafka"].is_object());
+        wants_kafka.is_none_or(|wanted| wanted == is_kafka)
+    });
+    let (kind, verb) =
+        if wants_kafka == Some(true) { ("Kafka target", "add-kafka") } else { ("webhook", "add") };
+    found.map(|row| row.name).ok_or_else(|| {
+        s3_error!(
             InvalidArgument,
-            "No webhook has the ARN '{arn}': see `lakeport admin webhook list`, or add one with `lakeport admin webhook add`."
-        ));
-    }
+            "No {kind} has the ARN '{arn}': see `lakeport admin webhook list`, or add one with `lakeport admin webhook {verb}`."
+        )
+    })
+}
+
+fn rule_of(target: String, queue: &QueueConfiguration) -> S3Result<NotificationRule> {
     let kinds = parse_kinds(queue.events.iter().map(AsRef::as_ref))
         .map_err(|why| s3_error!(InvalidArgument, "{why}"))?;
     let mut rule = NotificationRule {

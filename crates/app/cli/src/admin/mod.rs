@@ -88,7 +88,7 @@ enum Noun {
     Erase(recovery_window::EraseArgs),
     /// Restore a key, prefix, table or bucket as of a time
     Restore(restore::RestoreArgs),
-    /// Manage the webhooks that receive events
+    /// Manage the webhooks and Kafka targets that receive events
     Webhook(webhook::WebhookArgs),
     /// See what lifecycle rules have deleted, or would delete
     Lifecycle(lifecycle::LifecycleArgs),

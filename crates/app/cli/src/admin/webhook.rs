@@ -8,10 +8,11 @@ use lakeport_admin_api as api;
 use lakeport_types::parse_duration;
 use std::time::Duration;
 
-/// Webhooks for events
+/// Webhooks and Kafka targets for events
 #[derive(Args)]
 #[command(before_help = "Examples:
   lakeport admin webhook add here/jobs https://jobs.example.net/events --tables
+  lakeport admin webhook add-kafka here/stream --brokers kafka1:9092 --topic events
   lakeport admin webhook list here")]
 pub(crate) struct WebhookArgs {
     #[command(subcommand)]
@@ -47,6 +48,11 @@ enum Verb {
         #[arg(long, value_parser = ["s3", "minio"])]
         format: Option<String>,
     },
+    /// Add a Kafka target, or change one and keep its backlog
+    #[command(
+        before_help = "Examples:\n  lakeport admin webhook add-kafka here/stream --brokers kafka1:9093,kafka2:9093 --topic events --tls"
+    )]
+    AddKafka(Box<KafkaArgs>),
     /// Set a failing event aside, so that the later events of its key are sent
     #[command(
         before_help = "Examples:\n  lakeport admin webhook skip here/jobs landing/broken.jpg"
@@ -76,13 +82,13 @@ enum Verb {
         #[arg(long)]
         clear: bool,
     },
-    /// List the webhooks with their ARNs, backlogs and errors
+    /// List the webhooks and Kafka targets with their ARNs, backlogs and errors
     #[command(visible_alias = "ls", before_help = "Examples:\n  lakeport admin webhook list here")]
     List {
         /// Alias of the store
         alias: String,
     },
-    /// Show a webhook
+    /// Show a webhook or Kafka target
     #[command(before_help = "Examples:\n  lakeport admin webhook info here/jobs")]
     Info {
         /// Alias of the store
@@ -90,7 +96,7 @@ enum Verb {
         /// Name of the webhook
         name: String,
     },
-    /// Remove a webhook, and drop its backlog
+    /// Remove a webhook or Kafka target, and drop its backlog
     #[command(
         visible_alias = "rm",
         before_help = "Examples:\n  lakeport admin webhook remove here/jobs"
@@ -103,6 +109,115 @@ enum Verb {
     },
 }
 
+#[derive(Args)]
+struct KafkaArgs {
+    /// Alias of the store
+    alias: String,
+    /// Name of the target, which is part of its ARN
+    name: String,
+    /// Bootstrap brokers, separated by commas
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
+    brokers: Vec<String>,
+    /// Topic that gets the events
+    #[arg(long)]
+    topic: String,
+    /// Connect with TLS; implied by --tls-ca and --tls-cert
+    #[arg(long)]
+    tls: bool,
+    /// PEM file with the CA of the brokers
+    #[arg(long, value_name = "FILE")]
+    tls_ca: Option<String>,
+    /// PEM file with a client certificate chain
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    tls_cert: Option<String>,
+    /// PEM file with the key of the client certificate
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    tls_key: Option<String>,
+    /// Authenticate with SASL as this user
+    #[arg(long, value_name = "NAME", requires = "sasl_password_file")]
+    sasl_username: Option<String>,
+    /// File with the SASL password, or - for standard input
+    #[arg(long, value_name = "FILE", requires = "sasl_username")]
+    sasl_password_file: Option<String>,
+    /// SASL mechanism [default: plain]
+    #[arg(long, value_name = "NAME", ignore_case = true, requires = "sasl_username")]
+    #[arg(value_parser = ["plain", "scram-sha-256", "scram-sha-512"])]
+    sasl_mechanism: Option<String>,
+    /// Send the commits of all Delta and Iceberg tables
+    #[arg(long)]
+    tables: bool,
+    /// Send the changes of all shares, grants and tokens
+    #[arg(long)]
+    shares: bool,
+    /// How long a request may take, up to 15m [default: 15s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    timeout: Option<Duration>,
+    /// Whose values a record has where S3 and MinIO differ [default: minio]
+    #[arg(long, value_parser = ["s3", "minio"])]
+    format: Option<String>,
+}
+
+impl KafkaArgs {
+    fn spec(&self) -> Result<api::WebhookSpec, ClientError> {
+        // Editors on Windows begin a file with a byte order mark.
+        let read = |path: &Option<String>| {
+            read_secret(path.as_deref()).map(|text| text.map(|text| text.replace('\u{feff}', "")))
+        };
+        let tls = api::KafkaTls {
+            ca: read(&self.tls_ca)?,
+            client_certificate: read(&self.tls_cert)?,
+            client_key: read(&self.tls_key)?,
+        };
+        let mechanism = match self.sasl_mechanism.as_deref().map(str::to_lowercase).as_deref() {
+            Some("scram-sha-256") => api::SaslMechanism::ScramSha256,
+            Some("scram-sha-512") => api::SaslMechanism::ScramSha512,
+            _ => api::SaslMechanism::Plain,
+        };
+        let credentials = self.sasl_username.clone().zip(read(&self.sasl_password_file)?);
+        let kafka = api::KafkaSpec {
+            brokers: self.brokers.iter().map(|broker| broker.trim().to_owned()).collect(),
+            topic: self.topic.clone(),
+            tls: (self.tls || self.tls_ca.is_some() || self.tls_cert.is_some()).then_some(tls),
+            sasl: credentials.map(|(username, password)| api::KafkaSasl {
+                mechanism,
+                username,
+                password,
+            }),
+        };
+        Ok(api::WebhookSpec {
+            tables: self.tables,
+            shares: self.shares,
+            timeout_seconds: self.timeout.map(|timeout| timeout.as_secs()),
+            format: (self.format.as_deref() == Some("s3")).then_some(api::EventFormat::S3),
+            kafka: Some(kafka),
+            ..api::WebhookSpec::default()
+        })
+    }
+}
+
+async fn add(
+    alias: &str,
+    name: &str,
+    spec: &api::WebhookSpec,
+    context: &Context,
+) -> Result<(), ClientError> {
+    let all =
+        context.api_for(alias, "webhook", name)?.call(&api::PUT_WEBHOOK, [name], spec).await?;
+    let added = all.webhooks.into_iter().find(|webhook| webhook.name == name).unwrap_or_default();
+    let state = match (&added.kafka, &added.error) {
+        (None, _) => format!("Webhook {name} is set. "),
+        (Some(_), None) => format!("Kafka target {name} is set, and its topic was found. "),
+        (Some(_), Some(error)) => format!(
+            "Kafka target {name} is set, but its events wait until this is fixed:\n  {error}\n"
+        ),
+    };
+    let text = format!(
+        "{state}For the events of a bucket:\n  mc event add {alias}/BUCKET {} --event put,delete",
+        added.arn
+    );
+    context.out.done("Webhook", &added, &text)
+}
+
 pub(super) async fn run(args: WebhookArgs, context: &Context) -> Result<(), ClientError> {
     match args.verb {
         Verb::Add { alias, name, url, token_file, tables, shares, timeout, format } => {
@@ -113,19 +228,11 @@ pub(super) async fn run(args: WebhookArgs, context: &Context) -> Result<(), Clie
                 shares,
                 timeout_seconds: timeout.map(|timeout| timeout.as_secs()),
                 format: format.filter(|format| format == "minio").map(|_| api::EventFormat::Minio),
+                kafka: None,
             };
-            let all = context
-                .api_for(&alias, "webhook", &name)?
-                .call(&api::PUT_WEBHOOK, [&name], &spec)
-                .await?;
-            let added =
-                all.webhooks.into_iter().find(|webhook| webhook.name == name).unwrap_or_default();
-            let text = format!(
-                "Webhook {name} is set. For the events of a bucket:\n  mc event add {alias}/BUCKET {} --event put,delete",
-                added.arn
-            );
-            context.out.done("Webhook", &added, &text)
+            add(&alias, &name, &spec, context).await
         }
+        Verb::AddKafka(args) => add(&args.alias, &args.name, &args.spec()?, context).await,
         Verb::Skip { alias, name, key, prefix, all } => {
             let wanted = api::SkipEvents { key, prefix, all };
             let found = context

@@ -1,10 +1,11 @@
-//! Posts events to one webhook: at least once, and those of one key, table or share in order.
+//! Sends events to one webhook or Kafka topic: at least once, and those of one key, table or share in order.
 //!
 //! Two loops share a [`Schedule`]: one posts, and the other reads the logs and stores the progress.
 
 use super::event::{Event, FAILING, HELD, SKIPPED, SKIPS, decode};
+use super::kafka::Producer;
 use super::schedule::{Place, Schedule};
-use super::{PAGE_ROWS, SKIPPED_MAX, TIMEOUT_SECONDS, can_hold, read_all};
+use super::{PAGE_ROWS, SKIPPED_MAX, can_hold, read_all, timeout_of};
 use crate::config::Stored;
 use crate::error::{Error, Result};
 use crate::node::Replication;
@@ -27,10 +28,15 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 const POLL_EVERY: Duration = Duration::from_millis(250);
 const CLIENT_RETRY: Duration = Duration::from_secs(10);
 
+enum Sender<'a> {
+    Http(reqwest::Client),
+    Kafka(Producer<'a>),
+}
+
 struct Delivery<'a> {
     node: &'a Replication,
     webhook: &'a Stored<WebhookSpec>,
-    client: reqwest::Client,
+    sender: Sender<'a>,
     schedule: Mutex<Schedule>,
     wake_poster: Notify,
     wake_reader: Notify,
@@ -47,33 +53,64 @@ struct Reading {
 impl Replication {
     /// Runs until it is dropped.
     pub(crate) async fn deliver(self: Arc<Self>, webhook: Stored<WebhookSpec>) {
-        let client = loop {
-            let builder = ClientBuilder::new(Destination::Webhook);
-            match builder.ca_file(self.deps.ca_file.as_deref()).and_then(ClientBuilder::build) {
-                Ok(client) => break client,
-                Err(why) => self.note_result(&webhook.id, 0, Some(&Error::failed(why))),
+        let spec = &webhook.value;
+        let sender = match &spec.kafka {
+            Some(kafka) => {
+                Sender::Kafka(Producer::new(kafka, self.deps.ca_file.as_deref(), timeout_of(spec)))
             }
-            sleep(CLIENT_RETRY).await;
+            None => Sender::Http(self.webhook_client(&webhook.id).await),
         };
         let delivery = Delivery {
             node: &self,
             webhook: &webhook,
-            client,
-            schedule: Mutex::default(),
+            sender,
+            schedule: Mutex::new(Schedule::new(spec.kafka.is_some())),
             wake_poster: Notify::new(),
             wake_reader: Notify::new(),
         };
-        futures::future::join(delivery.keep_reading(), delivery.keep_posting()).await;
+        futures::future::join3(
+            delivery.keep_reading(),
+            delivery.keep_posting(),
+            delivery.keep_connected(),
+        )
+        .await;
+    }
+
+    async fn webhook_client(&self, id: &str) -> reqwest::Client {
+        loop {
+            let builder = ClientBuilder::new(Destination::Webhook);
+            match builder.ca_file(self.deps.ca_file.as_deref()).and_then(ClientBuilder::build) {
+                Ok(client) => return client,
+                Err(why) => self.note_result(id, 0, Some(&Error::failed(why))),
+            }
+            sleep(CLIENT_RETRY).await;
+        }
     }
 }
 
 impl Delivery<'_> {
+    /// So that the status shows a wrong password or topic before the first event, also on a standby.
+    async fn keep_connected(&self) {
+        while let Sender::Kafka(producer) = &self.sender {
+            let _ = producer.check().await;
+            sleep(CLIENT_RETRY).await;
+        }
+    }
+
+    fn error(&self) -> Option<String> {
+        let failing = self.schedule.lock().error();
+        match &self.sender {
+            Sender::Http(_) => failing,
+            Sender::Kafka(producer) => failing.or_else(|| producer.error()),
+        }
+    }
+
     async fn keep_reading(&self) {
         let mut reading = Reading::default();
         loop {
             let result = Box::pin(self.round(&mut reading)).await;
             let has_more = matches!(result, Ok(true));
-            let error = result.err().or_else(|| self.schedule.lock().error().map(Error::failed));
+            let error = result.err().or_else(|| self.error().map(Error::failed));
             self.node.note_result(&self.webhook.id, 0, error.as_ref());
             self.wake_poster.notify_one();
             // Even with more to read, the requests and the leader's other work get their turn.
@@ -282,9 +319,17 @@ impl Delivery<'_> {
 
     async fn post(&self, event: &Event) -> Result<(), String> {
         let spec = &self.webhook.value;
-        let body = event.body(spec.format.unwrap_or_default(), &self.node.deps.region);
-        let allowed = Duration::from_secs(spec.timeout_seconds.unwrap_or(TIMEOUT_SECONDS));
-        let mut request = self.client.post(&spec.url).timeout(allowed).json(&body);
+        let body = || event.body(spec.format.unwrap_or_default(), &self.node.deps.region);
+        let client = match &self.sender {
+            Sender::Http(client) => client,
+            Sender::Kafka(producer) => {
+                return producer
+                    .send(&event.subject, || body().to_string(), self.node.now_ms())
+                    .await;
+            }
+        };
+        let allowed = timeout_of(spec);
+        let mut request = client.post(&spec.url).timeout(allowed).json(&body());
         if let Some(token) = &spec.token {
             request = request.header(AUTHORIZATION, authorization(token)?);
         }

@@ -1,7 +1,8 @@
-//! Webhooks: their configuration, and their cursors in the logs.
+//! Webhooks: their configuration, and their cursors in the logs. A Kafka target is a webhook with another sender.
 
 mod deliver;
 mod event;
+mod kafka;
 mod schedule;
 mod skip;
 
@@ -14,13 +15,15 @@ use futures::future::BoxFuture;
 use lakeport_admin_api::{EventFormat, Webhook, WebhookList, WebhookSpec};
 use lakeport_change_log::{Heads, Queues};
 use lakeport_http::validate_endpoint;
+use lakeport_metadata::control::limits::SEALED_BYTES_MAX;
 use lakeport_metadata::control::replicated::EVENT_TARGET_PREFIX;
-use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW};
+use lakeport_metadata::control::{ControlView, KAFKA_TARGETS, RECOVERY_WINDOW};
 use lakeport_metadata::ranges::raise_order;
 use lakeport_proto::control::{Basis, ControlCursor, site_command};
 use lakeport_proto::index::change_log_command::Kind;
 use lakeport_proto::index::{LogCursor, LogScope, QueueRow};
 use lakeport_types::IndexGroupId;
+use std::time::Duration;
 
 /// Each reads the logs by itself.
 const WEBHOOKS_MAX: usize = 16;
@@ -28,6 +31,10 @@ const WEBHOOKS_MAX: usize = 16;
 const TIMEOUT_SECONDS: u64 = 15;
 /// A request that hangs takes one of the webhook's few places for so long.
 const TIMEOUT_SECONDS_MAX: u64 = 900;
+/// Adding a Kafka target waits at most this long to say whether it works.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+/// Leaves room for what sealing adds.
+const SPEC_BYTES_MAX: usize = SEALED_BYTES_MAX - 1_024;
 const PAGE_ROWS: u32 = 1_000;
 /// The list names so many failing events of each webhook.
 const NAMED_MAX: u32 = 100;
@@ -39,6 +46,10 @@ const OPTIONS: &str = "#lakeport=";
 
 fn to_stored(spec: &WebhookSpec) -> WebhookSpec {
     let mut stored = spec.clone();
+    if spec.kafka.is_some() {
+        stored.format.get_or_insert(EventFormat::Minio);
+        return stored;
+    }
     let options = (stored.timeout_seconds.take(), stored.format.take());
     if options != (None, None) || stored.url.contains(OPTIONS) {
         stored.url = format!("{}{OPTIONS}{}", spec.url, serde_json::json!(options));
@@ -57,16 +68,38 @@ fn read_options(spec: &mut WebhookSpec) {
     }
 }
 
+fn timeout_of(spec: &WebhookSpec) -> Duration {
+    Duration::from_secs(spec.timeout_seconds.unwrap_or(TIMEOUT_SECONDS))
+}
+
+fn validate(spec: &WebhookSpec) -> Result<(), String> {
+    if spec.timeout_seconds.is_some_and(|n| !(1..=TIMEOUT_SECONDS_MAX).contains(&n)) {
+        return Err(format!("the time-out is 1 to {TIMEOUT_SECONDS_MAX} seconds"));
+    }
+    let Some(target) = &spec.kafka else {
+        return validate_endpoint("webhook", &spec.url, spec.token.as_deref()).map(drop);
+    };
+    if !spec.url.is_empty() || spec.token.is_some() {
+        return Err("a Kafka target has no URL or token".to_owned());
+    }
+    if serde_json::json!(spec).to_string().len() > SPEC_BYTES_MAX {
+        return Err(format!(
+            "a Kafka target with its certificates may have {SPEC_BYTES_MAX} bytes: put a large CA bundle into each node's --ca-file"
+        ));
+    }
+    kafka::validate(target)
+}
+
 /// Whether all nodes know the queues of webhooks.
 fn can_hold(view: &ControlView) -> Result<bool> {
     Ok(map_of(view)?.cluster.feature_level >= RECOVERY_WINDOW)
 }
 
-fn require_level(view: &ControlView, what: &str) -> Result<()> {
-    match can_hold(view)? {
+fn require_level(view: &ControlView, level: u32, what: &str) -> Result<()> {
+    match view.has_level(level)? {
         true => Ok(()),
         false => Err(Error::conflict(
-            format!("{what} needs feature level {RECOVERY_WINDOW}"),
+            format!("{what} needs feature level {level}"),
             "upgrade all nodes, and reset the setting feature_level.hold",
         )),
     }
@@ -75,7 +108,7 @@ fn require_level(view: &ControlView, what: &str) -> Result<()> {
 fn no_such_webhook(name: &str) -> Error {
     Error::new(
         "NoSuchWebhook",
-        format!("there is no webhook '{name}'"),
+        format!("there is no webhook or Kafka target '{name}'"),
         "see `lakeport admin webhook list`",
     )
 }
@@ -101,11 +134,22 @@ pub(crate) fn describe(
     let last = view.counters().log.unwrap_or_default().last;
     let (backlog, dropped) =
         control.map_or((0, 0), |cursor| (last.saturating_sub(cursor.position), cursor.n_dropped));
+    let (arn, origin) = match &webhook.value.kafka {
+        Some(target) => (
+            format!("arn:minio:sqs::{}:kafka", webhook.name()),
+            format!("kafka://{}/{}", target.brokers.join(","), target.topic),
+        ),
+        None => (
+            format!("arn:lakeport:sqs::{}:webhook", webhook.name()),
+            validate_endpoint("webhook", &webhook.value.url, None).unwrap_or_default(),
+        ),
+    };
     Ok(Webhook {
         revision: webhook.revision,
         name: webhook.name().to_owned(),
-        arn: format!("arn:lakeport:sqs::{}:webhook", webhook.name()),
-        origin: validate_endpoint("webhook", &webhook.value.url, None).unwrap_or_default(),
+        arn,
+        origin,
+        kafka: webhook.value.kafka.as_ref().map(kafka::describe),
         tables: webhook.value.tables,
         shares: webhook.value.shares,
         backlog: backlog + heads.backlog_of(&webhook.id) + heads.n_queued(&webhook.id, HELD),
@@ -153,34 +197,42 @@ impl Replication {
     }
 
     /// Adds or changes a webhook. It gets every event that is committed after this has returned.
+    /// Returns all webhooks. The error of this Kafka target is from a new attempt to connect.
     pub fn put_webhook<'a>(
         &'a self,
         name: &'a str,
         spec: WebhookSpec,
         based_on: Option<Basis>,
-    ) -> BoxFuture<'a, Result<()>> {
+    ) -> BoxFuture<'a, Result<WebhookList>> {
         Box::pin(async move {
             config::check_name(name)?;
-            validate_endpoint("webhook", &spec.url, spec.token.as_deref())
-                .map_err(Error::invalid)?;
-            if spec.timeout_seconds.is_some_and(|n| !(1..=TIMEOUT_SECONDS_MAX).contains(&n)) {
-                return Err(Error::invalid(format!(
-                    "the time-out is 1 to {TIMEOUT_SECONDS_MAX} seconds"
-                )));
-            }
+            validate(&spec).map_err(Error::invalid)?;
             let view = self.upgraded_view().await?;
-            if spec.timeout_seconds.is_some() || spec.format.is_some() {
-                require_level(&view, "a webhook's time-out or format")?;
+            if spec.kafka.is_some() {
+                require_level(&view, KAFKA_TARGETS, "a Kafka target")?;
+            } else if spec.timeout_seconds.is_some() || spec.format.is_some() {
+                require_level(&view, RECOVERY_WINDOW, "a webhook's time-out or format")?;
             }
-            if self.stored_webhooks(&view)?.iter().filter(|other| other.name() != name).count()
-                >= WEBHOOKS_MAX
-            {
-                return Err(Error::invalid(format!("a store has at most {WEBHOOKS_MAX} webhooks")));
+            let stored = self.stored_webhooks(&view)?;
+            match stored.iter().find(|other| other.name() == name) {
+                None if stored.len() >= WEBHOOKS_MAX => {
+                    return Err(Error::invalid(format!(
+                        "a store has at most {WEBHOOKS_MAX} webhooks and Kafka targets"
+                    )));
+                }
+                // The ARNs in the buckets' rules name the kind.
+                Some(known) if known.value.kafka.is_some() != spec.kafka.is_some() => {
+                    let kind = if spec.kafka.is_some() { "webhook" } else { "Kafka target" };
+                    return Err(Error::conflict(
+                        format!("'{name}' is the name of a {kind}"),
+                        "choose another name, or remove it with `lakeport admin webhook remove`",
+                    ));
+                }
+                _ => {}
             }
             let id = format!("{EVENT_TARGET_PREFIX}{name}");
             let heads = self.logs.heads(&view).await?;
-            let (is_new, is_first) =
-                (view.sealed_secret(&id)?.is_none(), self.stored_webhooks(&view)?.is_empty());
+            let (is_new, is_first) = (view.sealed_secret(&id)?.is_none(), stored.is_empty());
             self.store(self.sealed(&id, &to_stored(&spec)), based_on).await?;
             if is_new {
                 // The removal of a namesake may have been interrupted.
@@ -189,7 +241,16 @@ impl Replication {
             if is_first {
                 self.align_orders(&heads).await?;
             }
-            self.ensure_cursors(&view, &heads, (&id, &spec), true).await
+            self.ensure_cursors(&view, &heads, (&id, &spec), true).await?;
+            drop(view);
+            let mut list = self.webhooks().await?;
+            let added = list.webhooks.iter_mut().find(|webhook| webhook.name == name);
+            if let Some((added, target)) = added.zip(spec.kafka.as_ref()) {
+                let allowed = timeout_of(&spec).min(CHECK_TIMEOUT);
+                let producer = kafka::Producer::new(target, self.deps.ca_file.as_deref(), allowed);
+                added.error = producer.check().await.err();
+            }
+            Ok(list)
         })
     }
 

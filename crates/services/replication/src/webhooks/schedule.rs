@@ -16,6 +16,8 @@ use tokio::time::Instant;
 
 /// Requests to one webhook at once. Retries get half, so that keys which time out leave room for the others.
 const REQUESTS_MAX: usize = 32;
+/// The same for the events of a sender that batches them.
+const BATCHED_EVENTS_MAX: usize = 2_000;
 /// With so many events behind the cursors, no further page is read. They come again after a restart.
 const WINDOW_EVENTS: usize = 2_000;
 /// Each subject with held events has an entry in the leader's memory.
@@ -29,6 +31,8 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const RETRY: Backoff = Backoff::doubling(Duration::from_millis(250), Duration::from_secs(10));
 /// Each failed retry delays all retries by this, so that a receiver that is down is not flooded.
 const RETRY_SPACING: Duration = Duration::from_millis(20);
+/// Batched retries fail by the thousand, which delays the next ones by five seconds.
+const BATCHED_RETRY_SPACING: Duration = Duration::from_millis(5);
 
 /// A place in the index logs and in the control log.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -100,10 +104,20 @@ pub(super) struct Schedule {
     n_done: u64,
     /// Whether all subjects wait, since no more events can be held.
     is_blocked: bool,
+    /// Whether the sender puts many events into one request.
+    is_batched: bool,
     pub(super) edits: Edits,
 }
 
 impl Schedule {
+    pub(super) fn new(is_batched: bool) -> Self {
+        Self { is_batched, ..Self::default() }
+    }
+
+    fn posting_max(&self) -> usize {
+        if self.is_batched { BATCHED_EVENTS_MAX } else { REQUESTS_MAX }
+    }
+
     pub(super) fn has_room(&self) -> bool {
         self.pages.values().map(|page| page.n_events).sum::<usize>() < WINDOW_EVENTS
     }
@@ -225,14 +239,15 @@ impl Schedule {
 
     /// When the next retry may begin, unless that depends on the end of a request.
     pub(super) fn next_retry(&self) -> Option<Instant> {
-        let has_room = self.n_posting < REQUESTS_MAX && self.n_retrying < REQUESTS_MAX / 2;
+        let has_room =
+            self.n_posting < self.posting_max() && self.n_retrying < self.posting_max() / 2;
         let (due, _) = self.retries.first().filter(|_| has_room)?;
         Some(*due).max(self.no_retry_before)
     }
 
     /// An event to post now. [`Self::finish`] must follow.
     pub(super) fn start(&mut self) -> Option<Event> {
-        while self.n_posting < REQUESTS_MAX {
+        while self.n_posting < self.posting_max() {
             let name = match self.next_retry().is_some_and(|due| due <= Instant::now()) {
                 true => self.retries.pop_first()?.1,
                 false => self.ready.pop_front()?,
@@ -266,8 +281,10 @@ impl Schedule {
             Ok(()) => self.complete(&event),
             Err(error) => {
                 if subject.n_failed > 0 {
+                    let spacing =
+                        if self.is_batched { BATCHED_RETRY_SPACING } else { RETRY_SPACING };
                     self.no_retry_before =
-                        self.no_retry_before.max(Some(Instant::now())).map(|at| at + RETRY_SPACING);
+                        self.no_retry_before.max(Some(Instant::now())).map(|at| at + spacing);
                 }
                 subject.n_failed = subject.n_failed.saturating_add(1);
                 let failure = Some((event.id(), error.clone()));
