@@ -149,7 +149,7 @@ ci-releases:
 ci-demo:
 	@$(DEMOS)
 ci-tools:
-	@$(PYTEST) tests/chaos tests/test_release_check.py deploy/test_source_times.py
+	@$(PYTEST) tests/chaos tests/test_release_check.py deploy/test_source_times.py deploy/test_build_commit.py
 
 release-check: ## Every suite, against the release binary; resumes, and writes docs/test-results.md. PARTS="faults spark" runs some
 	@env -u MAKEFLAGS python3 tests/release_check.py $(PARTS) $(if $(AGAIN),--again)
@@ -185,7 +185,7 @@ dist: ## A stripped tarball, a Debian package and an RPM, with checksums, in dis
 	@rm -rf dist && deploy/package/build.sh "$(BIN)" dist
 
 PACKAGES_VENV ?= $(HOME)/.cache/lakeport-venv-packages
-test-packages: dist ## Install the packages in a namespace; run the notebooks, the Ansible role and, with Helm or conda, the chart (as root)
+test-packages: dist $(if $(LAKEPORT_OLD_BIN),,last-release) ## Install the packages in a namespace; run the notebooks, the Ansible role and, with Helm or conda, the chart (as root)
 	@deploy/setup.sh curl iproute2 man-db
 	@deploy/venv.sh "$(PACKAGES_VENV)" tests/packages/requirements.txt
 	@$(if $(CONDA),test -x "$(CLIENTS)/helm/bin/helm" || "$(CONDA)" create -q -y -p "$(CLIENTS)/helm" --override-channels -c conda-forge kubernetes-helm=4.2.0)

@@ -5,6 +5,8 @@ Without that release's binary, the tests that always run start from the present 
 import io
 import json
 import random
+import re
+import subprocess
 
 import delta_sharing
 import pyarrow as pa
@@ -64,6 +66,32 @@ def test_mixed_versions_serve_a_load_and_roll_back(make_cluster):
     load.check(last)
     content.check()
     assert len(last.s3().list_buckets()["Buckets"]) == 7
+
+
+@needs_old
+def test_admin_info_shows_which_nodes_are_upgraded(make_cluster):
+    cluster = make_cluster(n_nodes=3, n_drives=1)
+    first, second, last = cluster.nodes
+    for node in cluster.nodes:
+        node.binary = OLD
+    cluster.start()
+    old, new = (subprocess.check_output([binary, "--version"], text=True).removeprefix("lakeport ").strip() for binary in (OLD, BINARY))
+
+    def expect(*versions):
+        def shown():
+            return dict(re.findall(r"Node \d+: (\S+), \w+, version (.*)", first.cli("admin", "info", "it").stdout))
+
+        wait_for(f"the versions {versions}", lambda: shown() == {node.endpoint: version for node, version in zip(cluster.nodes, versions)})
+
+    first.cli("admin", "config", "set", "it", "feature_level.hold", str(info(first)["featureLevel"]))
+    cluster.switch(first, BINARY)
+    cluster.switch(second, BINARY)
+    expect(new, new, old)
+    cluster.switch(last, BINARY)
+    cluster.switch(second, OLD)
+    expect(new, old, new)
+    last.stop()
+    expect(new, old, "unknown")
 
 
 @needs_4fed1f5

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import nbformat
 import pytest
+from harness.last_release import COMMIT, OLD, needs_old
 from harness.store import BINARY, Store
 from nbclient import NotebookClient
 
@@ -94,6 +95,69 @@ def test_the_debian_package(tmp_path):
         dpkg --purge lakeport
         test ! -e /usr/bin/lakeport -a -d /var/lib/lakeport/data/d1""")
     assert_example_ran(output)
+
+
+def package_of_the_last_release(folder):
+    """Packed by that release's own script. Its binary may link this machine's RocksDB, and the manual is left out."""
+    folder.mkdir()
+    run("git", "archive", "--output", folder / "source.tar", COMMIT, "deploy", "LICENSE", cwd=ROOT)
+    run("tar", "-xf", "source.tar", cwd=folder)
+    (folder / "deploy/package/documents.py").write_text("")
+    script = folder / "deploy/package/build.sh"
+    debian_part = script.read_text().partition("\nrpm=")[0]
+    script.write_text(debian_part.replace("*librocksdb*", "never").replace("dpkg-shlibdeps", "dpkg-shlibdeps --ignore-missing-info"))
+    run(script, OLD, folder / "dist")
+    [package] = folder.glob("dist/*.deb")
+    return package
+
+
+@as_root
+@needs_old
+def test_apt_upgrades_the_last_release_and_keeps_the_data(tmp_path):
+    """The steps of the upgrade page, with a rollback. `apt upgrade` installs only what has a higher version."""
+    old, [new] = package_of_the_last_release(tmp_path / "old"), DIST.glob("*.deb")
+    # The capability lets the service's user load a RocksDB library from root's home.
+    user = "setpriv --reuid lakeport --regid lakeport --clear-groups --inh-caps +dac_override --ambient-caps +dac_override"
+    server = f"{user} env HOME=/var/lib/lakeport"
+    output = on_a_copy_of_this_machine(tmp_path, f"""
+        rm -rf /etc/apt/sources.list.d/* /var/lib/apt/lists/*
+        mkdir /mnt/repository; cp {new} /mnt/repository; (cd /mnt/repository; dpkg-scanpackages . > Packages)
+        echo 'deb [trusted=yes] file:/mnt/repository ./' > /etc/apt/sources.list
+        apt-get update
+        apt-get install --yes {old}
+        echo '# mine' >> /etc/lakeport/lakeport.env
+        cd /var/lib/lakeport
+        {readme_example(server)}
+        head -c 3000000 /dev/urandom > large; lakeport mb here/files; lakeport cp large here/files/large
+
+        level() {{ lakeport admin cluster info here --json | jq .featureLevel; }}
+        restart_as() {{
+          kill $!; wait $!
+          {server} lakeport server data/d{{1...4}} &
+          until curl -fs localhost:9000/_lakeport/health/ready; do kill -0 $!; sleep 0.1; done
+          test "$(lakeport admin info here --json | jq -r .version)" = "$(dpkg-deb --field $1 Version)"
+          grep -q mine /etc/lakeport/lakeport.env
+          lakeport cat here/files/large | cmp - large
+          python3 -c "import delta_sharing; print(delta_sharing.load_as_pandas('profile.share#analytics-share.HR.employees'))"
+        }}
+        held=$(level); lakeport admin config set here feature_level.hold $held
+        apt-get upgrade --yes; restart_as {new}
+        apt-get install --yes --allow-downgrades {old}; restart_as {old}
+        apt-get install --yes {new}; restart_as {new}
+        test $(level) = $held
+        lakeport admin config reset here feature_level.hold
+        until test $(level) = $(lakeport admin info here --json | jq '.nodes[0].featureLevel'); do kill -0 $!; sleep 0.1; done
+        restart_as {new}""")
+    assert len(re.findall(r"Alice +95000", output)) == 5, output
+
+
+def test_the_packages_name_the_commit_of_their_binary(tmp_path):
+    run("tar", "-xzf", *DIST.glob("*.tar.gz"), "--strip-components=1", "-C", tmp_path)
+    commit = (DIST / "COMMIT").read_text().strip()
+    assert run(tmp_path / "bin/lakeport", "--version").endswith(f" ({commit})\n")
+    assert f'lakeport/commit: "{commit}"' in (tmp_path / "share/lakeport/helm/lakeport/Chart.yaml").read_text()
+    assert f"commit {commit}" in run("dpkg-deb", "--field", *DIST.glob("*.deb"), "Description")
+    assert f"commit {commit}" in run("rpm", "--query", "--info", "--package", *DIST.glob("*.rpm"))
 
 
 @as_root
