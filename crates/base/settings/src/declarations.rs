@@ -393,6 +393,13 @@ settings! {
         parse: parse::count,
     }
 
+    LDAP_SYNC_INTERVAL: Duration {
+        name: "ldap.sync_interval",
+        default: "1m",
+        help: "How often the LDAP directory is checked for removed and disabled users and for changed groups, 1s to 1d",
+        parse: |text| parse::duration(text, "1s", "1d"),
+    }
+
     BLOCK_PUBLIC_ACCESS: bool {
         name: "s3.block_public_access",
         default: "off",

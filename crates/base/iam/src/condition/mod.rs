@@ -21,6 +21,8 @@ pub const CONDITION_KEYS: &[&str] = &[
     "aws:EpochTime",
     "jwt:sub",
     "jwt:preferred_username",
+    "ldap:user",
+    "ldap:username",
     "s3:prefix",
     "s3:delimiter",
     "s3:max-keys",

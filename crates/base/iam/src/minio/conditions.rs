@@ -29,6 +29,12 @@ pub(super) fn translate(
                     "MinIO takes {key:?} from the request for {action}, and Lakeport from the stored object"
                 ));
             }
+            if key == "ldap:user"
+                && !operator.contains("IgnoreCase")
+                && values.iter().any(|dn| dn.contains(char::is_uppercase))
+            {
+                return Err(format!("{key:?} is in lower case in Lakeport, and its value is not"));
+            }
             if operator == "Null" && ALWAYS_SET.contains(&key) {
                 if values == ["true"] {
                     return Ok(None);

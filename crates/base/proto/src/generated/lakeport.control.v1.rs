@@ -600,6 +600,23 @@ pub struct UserRow {
     pub updated_ms: u64,
     #[prost(uint64, tag = "8")]
     pub revision: u64,
+    /// feature level 18: of a user named `ldap:DN`. A PutUser without it keeps the stored one
+    #[prost(message, optional, tag = "540")]
+    pub ldap: ::core::option::Option<LdapAccount>,
+}
+/// What the directory reported about a user when it was last asked.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LdapAccount {
+    #[prost(enumeration = "LdapState", tag = "1")]
+    pub state: i32,
+    #[prost(string, tag = "2")]
+    pub username: ::prost::alloc::string::String,
+    /// such as entryUUID or objectGUID; empty if the directory shows none
+    #[prost(bytes = "bytes", tag = "3")]
+    pub entry_id: ::prost::bytes::Bytes,
+    /// 16 random bytes that sessions carry; new whenever the user becomes active
+    #[prost(bytes = "bytes", tag = "4")]
+    pub session_id: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupRow {
@@ -3572,6 +3589,41 @@ impl SigningKeyState {
             "SIGNING_KEY_ADDED" => Some(Self::SigningKeyAdded),
             "SIGNING_KEY_SIGNING" => Some(Self::SigningKeySigning),
             "SIGNING_KEY_RETIRED" => Some(Self::SigningKeyRetired),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum LdapState {
+    /// not looked up yet, or LDAP is turned off
+    LdapUnchecked = 0,
+    LdapActive = 1,
+    /// disabled, locked or expired
+    LdapDisabled = 2,
+    /// removed, moved, or no longer matched by the user filter
+    LdapMissing = 3,
+}
+impl LdapState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::LdapUnchecked => "LDAP_UNCHECKED",
+            Self::LdapActive => "LDAP_ACTIVE",
+            Self::LdapDisabled => "LDAP_DISABLED",
+            Self::LdapMissing => "LDAP_MISSING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "LDAP_UNCHECKED" => Some(Self::LdapUnchecked),
+            "LDAP_ACTIVE" => Some(Self::LdapActive),
+            "LDAP_DISABLED" => Some(Self::LdapDisabled),
+            "LDAP_MISSING" => Some(Self::LdapMissing),
             _ => None,
         }
     }

@@ -168,6 +168,7 @@ fn level_without_options(command: &Kind) -> u32 {
             PROTECTION
         }
         Kind::SetNodeZone(_) => PROTECTION,
+        _ if is_about_ldap(command) => LDAP_SIGN_IN,
         Kind::ResealSecrets(_) => SEALING_KEY_ROTATED,
         Kind::PutBucketAccess(_) => BUCKET_GOVERNANCE,
         Kind::StageTable(_) => PROTECTION,
@@ -206,6 +207,15 @@ fn level_without_options(command: &Kind) -> u32 {
         Kind::CreateShare(create) => level_of_tables(&create.tables),
         Kind::UpdateShare(update) => level_of_tables(&update.add_tables),
         _ => 1,
+    }
+}
+
+fn is_about_ldap(command: &Kind) -> bool {
+    match command {
+        Kind::PutUser(put) => put.user.iter().any(|row| super::ldap_dn(&row.name).is_some()),
+        Kind::PutGroup(put) => put.group.iter().any(|row| super::ldap_dn(&row.name).is_some()),
+        Kind::PutSealedSecret(put) => put.name == super::LDAP_CONFIG,
+        _ => false,
     }
 }
 

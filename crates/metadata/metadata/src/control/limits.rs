@@ -61,6 +61,10 @@ pub const POLICIES_MAX: u64 = 10_000;
 pub const ATTACHED_POLICIES_MAX: usize = 32;
 /// Groups of one user, for the same reason.
 pub const GROUPS_PER_USER_MAX: usize = 32;
+/// Groups of a directory's user. Active Directory itself admits no user with more than 1,015.
+pub const LDAP_GROUPS_MAX: usize = 1_024;
+/// Bytes of a normalised distinguished name. Sessions carry one in every request.
+pub const DN_BYTES_MAX: usize = 512;
 /// Access keys of one user: removing the user removes them in one entry.
 pub const ACCESS_KEYS_PER_USER_MAX: usize = 256;
 /// Identity providers: all are looked at for each token that one of them has signed.

@@ -13,6 +13,7 @@ mod basis;
 pub mod edits;
 mod holders;
 mod keys;
+mod ldap;
 mod level;
 pub mod limits;
 mod location_remedy;
@@ -37,12 +38,13 @@ pub use lakeport_proto::control::{
     Lineage, SchemaSource, ShareRule, SharedView, TableOptions, VersionNumbering, ViewColumn,
 };
 pub use lakeport_restrictions::{Aspect, Filters, Restrictions};
+pub use ldap::{LDAP_CONFIG, check_holder_name, ldap_dn, ldap_name, normalize_dn};
 pub use level::{
-    BUCKET_GOVERNANCE, CLOSED_GROUPS_COLOCATED, FEATURE_LEVEL, INDEX_GROUPS_ADDED, NODES_REJOIN,
-    OBJECTS_RESTRIPED, PLACEMENT_FENCES, PROTECTION, REBUILD_BY_LOCALITY, RECIPIENT_SETTINGS,
-    RECOVERY_WINDOW, REPLICATION, RETIRED_LAYOUTS, SEALING_KEY_ROTATED, SHARE_HISTORY, SHARE_RULE,
-    SHARED_BY_UUID, SHARED_VIEWS, SHARES_END_WITH_TABLE, SHARING_OPTIONS, SHARING_RULES,
-    SMALL_CELLS, TABLE_LOCATIONS, level_of,
+    BUCKET_GOVERNANCE, CLOSED_GROUPS_COLOCATED, FEATURE_LEVEL, INDEX_GROUPS_ADDED, KAFKA_TARGETS,
+    LDAP_SIGN_IN, NODES_REJOIN, OBJECTS_RESTRIPED, PLACEMENT_FENCES, PROTECTION,
+    REBUILD_BY_LOCALITY, RECIPIENT_SETTINGS, RECOVERY_WINDOW, REPLICATION, RETIRED_LAYOUTS,
+    SEALING_KEY_ROTATED, SHARE_HISTORY, SHARE_RULE, SHARED_BY_UUID, SHARED_VIEWS,
+    SHARES_END_WITH_TABLE, SHARING_OPTIONS, SHARING_RULES, SMALL_CELLS, TABLE_LOCATIONS, level_of,
 };
 pub use location_remedy::{location_remedy, location_remedy_for, table_path};
 pub use machine::{ControlMachine, fork_history};

@@ -61,9 +61,10 @@ pub fn lane_of(row_key: &[u8]) -> Option<Lane> {
     match *tag {
         key::SETTING => (SETTINGS.iter().any(begins) && !SITE_SETTINGS.iter().any(begins))
             .then_some(Lane::Access),
-        key::SEALED_SECRET => {
-            [EVENT_TARGET_PREFIX, MASK_KEY].iter().any(begins).then_some(Lane::Access)
-        }
+        key::SEALED_SECRET => [EVENT_TARGET_PREFIX, MASK_KEY, super::LDAP_CONFIG]
+            .iter()
+            .any(begins)
+            .then_some(Lane::Access),
         key::SIGNING_KEY
         | key::USER..=key::IDENTITY_PROVIDER
         | key::BUCKET_ACCESS

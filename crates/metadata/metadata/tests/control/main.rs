@@ -20,6 +20,7 @@ mod identity;
 mod identity_providers;
 mod invariants;
 mod lake;
+mod ldap;
 mod limits;
 mod map;
 mod namespaces;

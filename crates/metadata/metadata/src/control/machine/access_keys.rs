@@ -100,6 +100,15 @@ pub(super) fn delete_keys_of(change: &mut Change<'_>, user: &str) -> Result<(), 
     Ok(())
 }
 
+pub(super) fn disable_keys_of(change: &mut Change<'_>, user: &str) -> Result<(), Stop> {
+    let prefix = key::keys_of_user(user);
+    for (held, _) in scan(change.rows(), &prefix, None, usize::MAX)? {
+        let access_key_id = rest_as_text("key of a user", &prefix, &held)?;
+        set_key_status(change, &SetKeyStatus { access_key_id, enabled: false, based_on: None })?;
+    }
+    Ok(())
+}
+
 fn lookup(change: &Change<'_>, id: &str) -> Result<Option<AccessKeyRow>, Stop> {
     change.lookup("access key", &key::name(key::ACCESS_KEY, id))
 }

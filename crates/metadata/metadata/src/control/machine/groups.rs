@@ -2,14 +2,14 @@ use super::change::{Applied, Area, Change, check_basis, done, refuse};
 use super::check;
 use super::policies::{check_attached, put_holdings};
 use crate::control::keys::{self as key, Holding};
+use crate::control::ldap::check_stored_name;
 use crate::control::limits::GROUPS_MAX;
-use crate::control::names::check_identity_name;
 use lakeport_proto::control::{DeleteGroup, GroupRow, PutGroup, Reason};
 
 /// Makes a group, or replaces what is known of one. Its members are named by the users.
 pub(super) fn put_group(change: &mut Change<'_>, command: PutGroup) -> Applied {
     let mut row = command.group.ok_or_else(|| check::invalid("the group is missing"))?;
-    check::named("group", &row.name, check_identity_name(&row.name))?;
+    check::named("group", &row.name, check_stored_name(&row.name))?;
     check::description(&row.description)?;
     check_attached(change, &row.policies)?;
     let row_key = key::name(key::GROUP, &row.name);

@@ -1,11 +1,12 @@
-use super::access_keys::delete_keys_of;
+use super::access_keys::{delete_keys_of, disable_keys_of};
 use super::change::{Applied, Area, Change, Stop, check_basis, done, refuse};
 use super::check;
 use super::policies::{check_attached, put_holdings};
 use crate::control::keys::{self as key, Holding};
-use crate::control::limits::{GROUPS_PER_USER_MAX, USERS_MAX};
-use crate::control::names::{NameProblem, check_identity_name};
-use lakeport_proto::control::{DeleteUser, PutUser, Reason, UserRow};
+use crate::control::ldap::{check_stored_name, ldap_dn};
+use crate::control::limits::{GROUPS_PER_USER_MAX, LDAP_GROUPS_MAX, USERS_MAX};
+use crate::control::names::NameProblem;
+use lakeport_proto::control::{DeleteUser, LdapAccount, LdapState, PutUser, Reason, UserRow};
 
 /// Names of principals that are no users; an owner or a retry token by such a name must never mean
 /// a user.
@@ -16,7 +17,8 @@ pub(super) fn put_user(change: &mut Change<'_>, command: PutUser) -> Applied {
     check_name(&row.name)?;
     check::description(&row.description)?;
     check_attached(change, &row.policies)?;
-    check_groups(change, &row.groups)?;
+    let is_ldap = ldap_dn(&row.name).is_some();
+    check_groups(change, &row.groups, is_ldap)?;
     let row_key = key::name(key::USER, &row.name);
     let there: Option<UserRow> = change.lookup("user", &row_key)?;
     let current = there.as_ref().map(|r| r.revision);
@@ -28,9 +30,24 @@ pub(super) fn put_user(change: &mut Change<'_>, command: PutUser) -> Applied {
     row.updated_ms = change.now_ms();
     row.revision = change.revise(Area::Iam);
     let before = there.unwrap_or_default();
+    let account = row.ldap.take().or_else(|| before.ldap.clone());
+    row.ldap = is_ldap.then(|| account.unwrap_or_default());
+    if let (Some(old), Some(new)) = (&before.ldap, &row.ldap)
+        && is_another_entry(old, new)
+    {
+        disable_keys_of(change, &row.name)?;
+    }
     put_all_holdings(change, &row.name, &before, &row);
     change.put(&row_key, &row);
     Ok(done(row.revision))
+}
+
+/// Whether the DN may now belong to another person, whose rights the former one's keys must not get.
+fn is_another_entry(old: &LdapAccount, new: &LdapAccount) -> bool {
+    match old.entry_id.is_empty() {
+        true => old.state() == LdapState::LdapMissing && new.state != old.state,
+        false => old.entry_id != new.entry_id,
+    }
 }
 
 /// Deletes a user and, in the same entry, their access keys.
@@ -54,16 +71,21 @@ fn put_all_holdings(change: &mut Change<'_>, name: &str, before: &UserRow, after
 }
 
 fn check_name(name: &str) -> Result<(), Stop> {
-    let verdict = check_identity_name(name);
+    let verdict = check_stored_name(name);
     let verdict = if RESERVED.contains(&name) { Err(NameProblem::Reserved) } else { verdict };
     check::named("user", name, verdict)
 }
 
-fn check_groups(change: &Change<'_>, groups: &[String]) -> Result<(), Stop> {
-    check::distinct("groups", groups, GROUPS_PER_USER_MAX)?;
+fn check_groups(change: &Change<'_>, groups: &[String], is_ldap: bool) -> Result<(), Stop> {
+    check::distinct("groups", groups, if is_ldap { LDAP_GROUPS_MAX } else { GROUPS_PER_USER_MAX })?;
     for name in groups {
         if !change.exists(&key::name(key::GROUP, name))? {
             return Err(refuse(Reason::NoSuchGroup, format!("group {name} does not exist")));
+        }
+        if ldap_dn(name).is_some() != is_ldap {
+            return Err(check::invalid(
+                "local and LDAP users can't be members of each other's groups",
+            ));
         }
     }
     Ok(())

@@ -1,6 +1,8 @@
 use super::shape::{RowShapeError, time_or_none};
 use bytes::Bytes;
-use lakeport_proto::control::{AccessKeyRow, GroupRow, PolicyRow, Sealed, UserRow};
+use lakeport_proto::control::{
+    AccessKeyRow, GroupRow, LdapAccount, LdapState, PolicyRow, Sealed, UserRow,
+};
 use lakeport_types::TimestampMs;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +17,15 @@ pub struct User {
     pub created: TimestampMs,
     pub updated: TimestampMs,
     pub revision: u64,
+    /// `None` for a local user.
+    pub ldap: Option<LdapAccount>,
+}
+
+impl User {
+    /// Whether neither an administrator nor the user's directory has disabled them.
+    pub fn is_active(&self) -> bool {
+        self.enabled && self.ldap.iter().all(|account| account.state() == LdapState::LdapActive)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,10 +94,27 @@ impl From<UserRow> for User {
             enabled: row.enabled,
             policies: row.policies,
             groups: row.groups,
+            ldap: row.ldap,
             description: row.description,
             created: TimestampMs(row.created_ms),
             updated: TimestampMs(row.updated_ms),
             revision: row.revision,
+        }
+    }
+}
+
+impl From<User> for UserRow {
+    fn from(user: User) -> Self {
+        Self {
+            name: user.name,
+            enabled: user.enabled,
+            policies: user.policies,
+            groups: user.groups,
+            ldap: user.ldap,
+            description: user.description,
+            created_ms: user.created.0,
+            updated_ms: user.updated.0,
+            revision: user.revision,
         }
     }
 }
