@@ -81,7 +81,8 @@ def test_admin_info_shows_which_nodes_are_upgraded(make_cluster):
         def shown():
             return dict(re.findall(r"Node \d+: (\S+), \w+, version (.*)", first.cli("admin", "info", "it").stdout))
 
-        wait_for(f"the versions {versions}", lambda: shown() == {node.endpoint: version for node, version in zip(cluster.nodes, versions)})
+        expected = {node.endpoint: version for node, version in zip(cluster.nodes, versions, strict=True)}
+        wait_for(lambda: shown() == expected, f"the versions {expected}")
 
     first.cli("admin", "config", "set", "it", "feature_level.hold", str(info(first)["featureLevel"]))
     cluster.switch(first, BINARY)
