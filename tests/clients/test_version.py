@@ -9,7 +9,8 @@ ROOT = Path(__file__).parents[2]
 
 
 @pytest.mark.ci
-def test_the_binary_the_server_and_the_deployment_files_agree(store):
+def test_the_binary_the_server_and_the_deployment_files_agree(own_store):
+    store = own_store(n_drives=1)
     version, commit = re.fullmatch(r"lakeport (\S+) \(([0-9a-f]{8}|unknown)\)\n", store.cli("--version").stdout).groups()
     [info] = store.cli_json("admin", "info", "it")
     assert info["version"] == version != "0.1.0"
