@@ -38,9 +38,18 @@ MUTANTS = {
     "FirstRangeOnly": "ranges",
     "UnheldBytes": "ranges",
     "UnrecordedLoss": "segments",
+    "UnfilteredRows": "day",
+    "UnmaskedValues": "day",
+    "EarlyPublication": "day",
+    "ShuffledFiles": "day",
+    "KeptInputs": "day",
+    "IgnoredDeletes": "day",
+    "SkippedEncryption": "day",
 }
 # An overloaded machine fails these checks too, so they count only for a mutant that makes data unavailable.
 OF_AVAILABILITY, UNAVAILABLE = {"calm", "available"}, {"UnheldBytes"}
+# The mutants of the production day are there to test these, so no other check counts.
+OF_THE_DAY = {"pipelines", "invariants"}
 # A run ends with its first finding, mostly after half a minute. But a leader moves nothing in its first minute.
 SECONDS = 150
 RUN = Path(__file__).with_name("run.py")
@@ -48,7 +57,7 @@ RUN = Path(__file__).with_name("run.py")
 
 def finding_in(output, mutant=None):
     """The first finding of a named check in the output of a run. A run that breaks off has caught nothing."""
-    names = {check.__name__.removeprefix("checks.") for check in judge.CHECKS}
+    names = OF_THE_DAY if MUTANTS.get(mutant) == "day" else {check.__name__.removeprefix("checks.") for check in judge.CHECKS}
     names = "|".join(names if mutant in UNAVAILABLE else names - OF_AVAILABILITY)
     found = re.search(rf"^({names}): (.*)", output, re.MULTILINE)
     return found and found.groups()
@@ -59,7 +68,7 @@ def hunt(name, seconds, attempts):
     began = time.monotonic()
     for seed in range(1, attempts + 1):
         command = [sys.executable, RUN, "--scenario", MUTANTS[name], "--seed", str(seed), "--seconds", str(seconds), "--sweep",
-                   "--topology", "4x2", "--index-groups", "3", "--pause", "0.05"]
+                   *(["--no-upgrade"] if MUTANTS[name] == "day" else ["--topology", "4x2", "--index-groups", "3", "--pause", "0.05"])]
         done = subprocess.run(command, env=os.environ | {"LAKEPORT_MUTANT": name}, capture_output=True, text=True)
         if found := finding_in(done.stdout, name):
             return found, time.monotonic() - began

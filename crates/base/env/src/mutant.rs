@@ -60,6 +60,20 @@ pub enum Mutant {
     UnheldBytes,
     /// A drive that has lost segments is not checked for missing shards.
     UnrecordedLoss,
+    /// A row filter passes every row of the files that it is applied to.
+    UnfilteredRows,
+    /// A hash mask leaves the values as they are.
+    UnmaskedValues,
+    /// A delayed share publishes each commit at once.
+    EarlyPublication,
+    /// Each process lists the files of a restricted table in an order of its own.
+    ShuffledFiles,
+    /// The compaction of a Delta table keeps its input files in the table.
+    KeptInputs,
+    /// A standby acknowledges deletes without applying them.
+    IgnoredDeletes,
+    /// The store's default encryption is not applied.
+    SkippedEncryption,
 }
 
 #[cfg(feature = "mutants")]

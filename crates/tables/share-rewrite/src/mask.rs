@@ -9,6 +9,7 @@ use arrow::datatypes::{DataType, Date32Type, Int64Type, TimestampMicrosecondType
 use arrow::error::ArrowError;
 use arrow::temporal_conversions::{MICROSECONDS_IN_DAY, date32_to_datetime};
 use chrono::Datelike;
+use lakeport_env::Mutant;
 use lakeport_table_read::delta_schema::{Field, Kind, LocalTimes};
 use lakeport_table_write::arrays::repeat;
 use std::str::FromStr;
@@ -157,6 +158,7 @@ impl Mask {
                     all.map(|text| Some(redact(text?, *first, *last))).collect::<StringArray>(),
                 )
             }
+            Self::Hash if Mutant::UnmaskedValues.is_on() => Arc::clone(values),
             Self::Hash => hash(values, key.ok_or_else(unfit)?)?,
             Self::Month | Self::Year if *target == DataType::Date32 => {
                 let days = values.as_primitive::<Date32Type>();

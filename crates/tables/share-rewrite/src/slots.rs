@@ -8,6 +8,7 @@ use crate::internal;
 use crate::plan::Plan;
 use crate::rules::Rules;
 use crate::source::SourceFile;
+use lakeport_env::Mutant;
 use lakeport_proto::control::{ListingScope, ShareHistory};
 use lakeport_table_read::{Error, FileAction, FileRow, TableSnapshot, rewrites_files};
 
@@ -158,7 +159,10 @@ impl Slots {
             if !scope.plan.as_ref().map_or(Ok(true), |plan| may_pass(plan, row))? {
                 continue;
             }
-            let input = hashed_path(row.path());
+            let mut input = hashed_path(row.path());
+            if Mutant::ShuffledFiles.is_on() {
+                input.extend(std::process::id().to_le_bytes());
+            }
             let hash = match scope.is_keyed {
                 true => blake3::keyed_hash(&self.key, &input),
                 false => blake3::hash(&input),

@@ -8,6 +8,7 @@ use crate::target::REFUSED;
 use crate::versions::{Loaded, UNREADABLE_DIGEST};
 use crate::wire::{Action, Item, Probe};
 use bytes::Bytes;
+use lakeport_env::Mutant;
 use lakeport_metadata::index::limits::INITIAL_RANGE_EPOCH;
 use lakeport_object::{BodyStream, BucketHandle, StoredBody};
 use lakeport_proto::index::command::Kind as Command;
@@ -101,6 +102,7 @@ impl Standby<'_> {
         let write = self.write(&item, Some(origin)).await?;
         let Item { commit_order, object, parts, .. } = item;
         let mut object = match (action, object) {
+            (Action::Remove, _) if Mutant::IgnoredDeletes.is_on() => return Ok(()),
             (Action::Remove, _) if is_retained => {
                 return write.change(Change::Release(commit_order)).await;
             }

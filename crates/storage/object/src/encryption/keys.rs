@@ -7,6 +7,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac::{self, HMAC_SHA256};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use lakeport_env::Mutant;
 use lakeport_kms::{DEFAULT_KEY, Error as KmsError, Key, Kms, key_name};
 use lakeport_metadata::control::{BUCKET_GOVERNANCE, ControlView};
 use lakeport_metadata::{Freshness, MetadataError};
@@ -152,6 +153,7 @@ impl Engine {
         // The store's own bucket has rows of users' tables, any of which may be encrypted.
         let is_derived = BucketName::is_internal(bucket.name.as_str());
         Ok(match self.default_encryption().get(&view)? {
+            DefaultEncryption::S3 if Mutant::SkippedEncryption.is_on() => None,
             DefaultEncryption::S3 => Some(Sse::S3),
             DefaultEncryption::Kms(key) => Some(Sse::Kms(key)),
             DefaultEncryption::Off

@@ -10,6 +10,7 @@ use arrow::datatypes::{
     DataType, Date32Type, Decimal128Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type,
     Int64Type, TimeUnit, TimestampMicrosecondType,
 };
+use lakeport_env::Mutant;
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::Comparison;
 use std::cmp::Ordering;
@@ -26,6 +27,9 @@ impl Condition {
         columns: &[Option<ArrayRef>],
         passes: &mut [bool],
     ) -> Result<(), Error> {
+        if Mutant::UnfilteredRows.is_on() {
+            return Ok(());
+        }
         let rows = Rows { columns, len: passes.len() };
         // The usual filter of a tenant, by Arrow's kernel.
         if let Expr::Compare(path, Comparison::Equal, literal) = &self.expr

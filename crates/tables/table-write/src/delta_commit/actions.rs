@@ -3,7 +3,7 @@
 use super::row_ids::FreshRowIds;
 use crate::delta_features::RowTracking;
 use bytes::Bytes;
-use lakeport_env::{Randomness, SystemRandom};
+use lakeport_env::{Mutant, Randomness, SystemRandom};
 use lakeport_table_read::{DeletionVector, FileRow, TableMetadata, TableSnapshot};
 use lakeport_types::TimestampMs;
 use serde::Serialize;
@@ -129,7 +129,7 @@ pub(super) fn entry(
     }
     let is_data_change = !matches!(operation, Operation::Optimize { .. });
     for change in changes {
-        for file in &change.removed {
+        for file in change.removed.iter().filter(|_| !Mutant::KeptInputs.is_on()) {
             let remove = file.remove(&change.partition, now_ms, is_data_change);
             line("remove", &remove);
         }

@@ -2,6 +2,7 @@
 
 use super::ControlView;
 use crate::control::{Publishing, ReadError, Share, SharedTable};
+use lakeport_env::Mutant;
 use std::time::Duration;
 
 const PAGE: usize = 1_000;
@@ -26,6 +27,7 @@ impl ControlView {
     /// The time of the last commit that a share with this delay publishes, in milliseconds since the epoch. A clock
     /// that jumps ahead does not advance it.
     pub fn delayed_until(&self, delay: Duration) -> i64 {
+        let delay = if Mutant::EarlyPublication.is_on() { Duration::ZERO } else { delay };
         let now_ms = self.clock().running_time().0;
         now_ms.saturating_sub(delay.as_secs() * 1_000).cast_signed()
     }
