@@ -8,7 +8,6 @@ and the Go connector where they are installed (docs/testing.md).
 import io
 import json
 import os
-import re
 import subprocess
 import sys
 from collections import Counter
@@ -20,13 +19,12 @@ import pyarrow.parquet as pq
 import pytest
 import requests
 from deltalake import DeltaTable, write_deltalake
-from harness.balancer import Balancer
+from harness.balancer import Authority, TlsBalancer
 from harness.bi_clients import PowerBi, RefusedError, Tableau
 from harness.cluster import Cluster
 from harness.selection import LONG
 from harness.store import wait_for
 from matrix_tables import BUCKET, WAREHOUSE, WRITERS
-from test_tls import Authority
 
 pytestmark = pytest.mark.release_only("clients/test_sharing.py covers the feature")
 
@@ -36,26 +34,6 @@ OPTIONS = {"raw": [], "rewritten": ["--rewrite", "on"], "filtered": ["--columns"
 matrix = pytest.mark.parametrize(("share", "name"), [(share, name) for share in OPTIONS for name in NAMES])
 formats = pytest.mark.parametrize("response_format", ["parquet", "delta"])
 long_only = pytest.mark.skipif(not LONG, reason="needs LAKEPORT_FAULTS=long")
-
-
-class TlsBalancer(Balancer):
-    def __init__(self, home, node, authority):
-        super().__init__(home, "haproxy", node)
-        self.endpoint, self.authority = f"https://127.0.0.1:{self.port}", authority
-        authority.issue(home)
-        (home / "both.pem").write_text((home / "public.crt").read_text() + (home / "private.key").read_text())
-
-    def configuration(self):
-        text = self.node.cli("admin", "lb-config", "haproxy", "it", "--certificate", str(self.home / "both.pem")).stdout
-        # Ports 80 and 443 need privileges.
-        return re.sub(r" +bind :80\n", "", text).replace("bind :443 ", f"bind 127.0.0.1:{self.port} ")
-
-    def get(self, path):
-        try:
-            answer = requests.get(f"{self.endpoint}{path}", verify=self.authority.file, timeout=5)
-        except requests.RequestException:
-            return 0, ""
-        return answer.status_code, answer.text
 
 
 class World:

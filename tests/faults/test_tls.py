@@ -9,35 +9,10 @@ import urllib.request
 
 import pyarrow as pa
 import pytest
-from harness.balancer import Balancer
+from harness.balancer import Authority, Balancer
 from botocore.exceptions import SSLError
 from deltalake import write_deltalake
 from harness.store import BINARY, ROOT, wait_for
-
-
-class Authority:
-    def __init__(self, home):
-        self.home, self.file, self.n = home, home / "ca.crt", 0
-        home.mkdir()
-        self.openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "ca.key",
-                     "-out", "ca.crt", "-days", "2", "-subj", "/CN=test authority",
-                     "-addext", "basicConstraints=critical,CA:TRUE")
-
-    def openssl(self, *args):
-        subprocess.run(["openssl", *args], cwd=self.home, check=True, capture_output=True)
-
-    def issue(self, certs):
-        """Puts a new pair into `certs` as an operator's tool would: by renaming."""
-        self.n += 1
-        (self.home / "ext").write_text("subjectAltName=DNS:localhost,IP:127.0.0.1\nbasicConstraints=CA:FALSE\n")
-        self.openssl("req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "new.key",
-                     "-out", "new.csr", "-subj", f"/CN=server {self.n}")
-        self.openssl("x509", "-req", "-in", "new.csr", "-CA", "ca.crt", "-CAkey", "ca.key", "-set_serial", str(self.n),
-                     "-days", "2", "-extfile", "ext", "-out", "new.crt")
-        certs.mkdir(exist_ok=True)
-        (self.home / "new.key").rename(certs / "private.key")
-        (self.home / "new.crt").rename(certs / "public.crt")
-        return self.n
 
 
 def served_serial(store, authority):

@@ -6,6 +6,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import requests
+
 from harness.store import Store
 
 BALANCERS = Path.home() / ".cache/lakeport-balancers/usr/sbin"
@@ -60,3 +62,48 @@ class Balancer(Store):
         # Both end their workers when asked, and leave them behind when killed.
         if self.process and self.process.poll() is None:
             self.terminate()
+
+
+class Authority:
+    def __init__(self, home):
+        self.home, self.file, self.n = home, home / "ca.crt", 0
+        home.mkdir()
+        self.openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "ca.key",
+                     "-out", "ca.crt", "-days", "2", "-subj", "/CN=test authority",
+                     "-addext", "basicConstraints=critical,CA:TRUE")
+
+    def openssl(self, *args):
+        subprocess.run(["openssl", *args], cwd=self.home, check=True, capture_output=True)
+
+    def issue(self, certs):
+        """Puts a new pair into `certs` as an operator's tool would: by renaming."""
+        self.n += 1
+        (self.home / "ext").write_text("subjectAltName=DNS:localhost,IP:127.0.0.1\nbasicConstraints=CA:FALSE\n")
+        self.openssl("req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "new.key",
+                     "-out", "new.csr", "-subj", f"/CN=server {self.n}")
+        self.openssl("x509", "-req", "-in", "new.csr", "-CA", "ca.crt", "-CAkey", "ca.key", "-set_serial", str(self.n),
+                     "-days", "2", "-extfile", "ext", "-out", "new.crt")
+        certs.mkdir(exist_ok=True)
+        (self.home / "new.key").rename(certs / "private.key")
+        (self.home / "new.crt").rename(certs / "public.crt")
+        return self.n
+
+
+class TlsBalancer(Balancer):
+    def __init__(self, home, node, authority):
+        super().__init__(home, "haproxy", node)
+        self.endpoint, self.authority = f"https://127.0.0.1:{self.port}", authority
+        authority.issue(home)
+        (home / "both.pem").write_text((home / "public.crt").read_text() + (home / "private.key").read_text())
+
+    def configuration(self):
+        text = self.node.cli("admin", "lb-config", "haproxy", "it", "--certificate", str(self.home / "both.pem")).stdout
+        # Ports 80 and 443 need privileges.
+        return re.sub(r" +bind :80\n", "", text).replace("bind :443 ", f"bind 127.0.0.1:{self.port} ")
+
+    def get(self, path):
+        try:
+            answer = requests.get(f"{self.endpoint}{path}", verify=self.authority.file, timeout=5)
+        except requests.RequestException:
+            return 0, ""
+        return answer.status_code, answer.text

@@ -1,5 +1,6 @@
 """A server of one seed: a process with a clock that can be wrong, and a client for all of its APIs."""
 
+import datetime as dt
 import hashlib
 import hmac
 import itertools
@@ -53,7 +54,57 @@ def eventually(condition: Callable[[], object], within: float = 30) -> bool:
     return True
 
 
-class Server(Store):
+class Client:
+    """Requests to all APIs at one address."""
+
+    pool: urllib3.HTTPConnectionPool
+    root: Credentials
+
+    def now(self) -> dt.datetime:
+        return dt.datetime.now(dt.UTC)
+
+    def any_node(self) -> "Client":
+        return self
+
+    def holder_of(self, url: str) -> "Client":
+        return self
+
+    def send(self, method: str, url: str, body: Any = None, headers: dict[str, str] | None = None) -> Any:
+        """A body other than bytes is sent as JSON. Only this server can be reached: it also gets the URLs of a former primary."""
+        if body is not None and not isinstance(body, bytes):
+            body, headers = json.dumps(body).encode(), {"content-type": "application/json"} | (headers or {})
+        if host := urlsplit(url).netloc:
+            url, headers = url.partition(host)[2], {"host": host} | (headers or {})
+        return self.pool.urlopen(method, url, body=body, headers=headers, redirect=False)
+
+    def signed(self, method: str, path: str, body: Any = None, query: dict[str, str] | None = None,
+               headers: dict[str, str] | None = None, credentials: Credentials | None = None, service: str = "s3") -> Any:
+        """Signature Version 4 by the server's clock, which botocore can't be told. It also costs a tenth of a boto3 call."""
+        who, stamp = credentials or self.root, self.now().strftime("%Y%m%dT%H%M%SZ")
+        headers = dict(headers or {})
+        if body is not None and not isinstance(body, bytes):
+            body, headers["content-type"] = json.dumps(body).encode(), "application/json"
+        digest = hashlib.sha256(body or b"").hexdigest()
+        headers |= {"host": f"{self.pool.host}:{self.pool.port}", "x-amz-date": stamp, "x-amz-content-sha256": digest}
+        if who.token:
+            headers["x-amz-security-token"] = who.token
+        path, names, scope = quote(path), sorted(headers), f"{stamp[:8]}/us-east-1/{service}/aws4_request"
+        parameters = "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted((query or {}).items()))
+        canonical = "\n".join([method, path, parameters, *(f"{name}:{headers[name]}" for name in names), "", ";".join(names), digest])
+        key = f"AWS4{who.secret}".encode()
+        for part in *scope.split("/"), f"AWS4-HMAC-SHA256\n{stamp}\n{scope}\n{hashlib.sha256(canonical.encode()).hexdigest()}":
+            key = hmac.digest(key, part.encode(), "sha256")
+        headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={who.key}/{scope}, SignedHeaders={';'.join(names)}, Signature={key.hex()}"
+        return self.send(method, f"{path}?{parameters}" if parameters else path, body, headers)
+
+    def admin(self, method: str, path: str, body: Any = None, **how: Any) -> Any:
+        return self.signed(method, f"/_lakeport/admin/v1{path}", body, **how)
+
+    def catalog(self, method: str, path: str, body: Any = None, query: dict[str, str] | None = None) -> Any:
+        return self.signed(method, f"/_iceberg/v1{path}", body, query)
+
+
+class Server(Store, Client):
     """It has one drive, so that no marker is split between shards. In a cluster, it starts and stops its `peers` too."""
 
     def __init__(self, home: Path, preload: Path, n_nodes: int = 1) -> None:
@@ -83,6 +134,9 @@ class Server(Store):
 
     def command(self) -> list[str]:
         return ["server", *self.layout, "--address", f"{self.address}:{self.port}", *self.args]
+
+    def now(self) -> dt.datetime:
+        return self.clock.now()
 
     def any_node(self) -> "Server":
         return next(node for node in self.turns if node is self or node.is_running)
@@ -124,34 +178,6 @@ class Server(Store):
             raise TimeoutError("the server neither became ready nor ended")
         return self.process.poll() is None
 
-    def send(self, method: str, url: str, body: Any = None, headers: dict[str, str] | None = None) -> Any:
-        """A body other than bytes is sent as JSON. Only this server can be reached: it also gets the URLs of a former primary."""
-        if body is not None and not isinstance(body, bytes):
-            body, headers = json.dumps(body).encode(), {"content-type": "application/json"} | (headers or {})
-        if host := urlsplit(url).netloc:
-            url, headers = url.partition(host)[2], {"host": host} | (headers or {})
-        return self.pool.urlopen(method, url, body=body, headers=headers, redirect=False)
-
-    def signed(self, method: str, path: str, body: Any = None, query: dict[str, str] | None = None,
-               headers: dict[str, str] | None = None, credentials: Credentials | None = None, service: str = "s3") -> Any:
-        """Signature Version 4 by the server's clock, which botocore can't be told. It also costs a tenth of a boto3 call."""
-        who, stamp = credentials or self.root, self.clock.now().strftime("%Y%m%dT%H%M%SZ")
-        headers = dict(headers or {})
-        if body is not None and not isinstance(body, bytes):
-            body, headers["content-type"] = json.dumps(body).encode(), "application/json"
-        digest = hashlib.sha256(body or b"").hexdigest()
-        headers |= {"host": f"127.0.0.1:{self.port}", "x-amz-date": stamp, "x-amz-content-sha256": digest}
-        if who.token:
-            headers["x-amz-security-token"] = who.token
-        path, names, scope = quote(path), sorted(headers), f"{stamp[:8]}/us-east-1/{service}/aws4_request"
-        parameters = "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted((query or {}).items()))
-        canonical = "\n".join([method, path, parameters, *(f"{name}:{headers[name]}" for name in names), "", ";".join(names), digest])
-        key = f"AWS4{who.secret}".encode()
-        for part in *scope.split("/"), f"AWS4-HMAC-SHA256\n{stamp}\n{scope}\n{hashlib.sha256(canonical.encode()).hexdigest()}":
-            key = hmac.digest(key, part.encode(), "sha256")
-        headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={who.key}/{scope}, SignedHeaders={';'.join(names)}, Signature={key.hex()}"
-        return self.send(method, f"{path}?{parameters}" if parameters else path, body, headers)
-
     def import_in_console(self, file: Path, options: dict[str, str]) -> None:
         with requests.Session() as session:
             session.trust_env, api = False, f"http://{self.console}/api"
@@ -159,12 +185,6 @@ class Server(Store):
             session.headers["x-csrf-token"] = session.get(f"{api}/session").json()["csrfToken"]
             if "error" in (result := session.post(f"{api}/import", file.read_bytes(), params=options).json()):
                 raise RuntimeError(result)
-
-    def admin(self, method: str, path: str, body: Any = None, **how: Any) -> Any:
-        return self.signed(method, f"/_lakeport/admin/v1{path}", body, **how)
-
-    def catalog(self, method: str, path: str, body: Any = None, query: dict[str, str] | None = None) -> Any:
-        return self.signed(method, f"/_iceberg/v1{path}", body, query)
 
 
 def succeeded(response: Any) -> bool:

@@ -18,9 +18,13 @@ def element(xml: str, name: str) -> str:
 
 def listing(server: Server, bucket: str, prefix: str = "") -> dict[str, str]:
     """ETags by key."""
-    page = checked(server.signed("GET", f"/{bucket}", query={"list-type": "2", "prefix": prefix})).data.decode()
-    assert element(page, "IsTruncated") == "false"
-    return {element(entry, "Key"): element(entry, "ETag") for entry in ENTRY.findall(page)}
+    found, query = dict[str, str](), {"list-type": "2", "prefix": prefix}
+    while True:
+        page = checked(server.signed("GET", f"/{bucket}", query=query)).data.decode()
+        found |= {element(entry, "Key"): element(entry, "ETag") for entry in ENTRY.findall(page)}
+        if element(page, "IsTruncated") == "false":
+            return found
+        query["continuation-token"] = element(page, "NextContinuationToken")
 
 
 def fetch(server: Server, document: Document, method: str = "GET") -> Any:

@@ -37,8 +37,8 @@ def records_in(data: bytes) -> list[Record]:
 
 
 class Consumer:
-    def __init__(self, world: World, kind: str, table: str, token: str) -> None:
-        self.world, self.kind, self.table, self.token = world, kind, table, token
+    def __init__(self, world: World, kind: str, table: str, token: str, share: str = SHARE) -> None:
+        self.world, self.kind, self.table, self.token, self.share = world, kind, table, token, share
 
     def run(self, batches: int | None, files: int, crashes: bool) -> Iterator[Record]:
         """Starts, commits that many batches of that many files, or all, and stops. If it `crashes`, it has planned one more."""
@@ -64,7 +64,7 @@ class SharingClient(Consumer):
     def call(self, tail: str, body: Any = None) -> Any:
         headers = {"authorization": f"Bearer {self.token}", "user-agent": self.agent,
                    "delta-sharing-capabilities": DELTA_FORMAT if self.kind == "delta" else PARQUET_FORMAT}
-        path = f"/_delta-sharing/v1/shares/{SHARE}/schemas/{SCHEMA}/tables/{self.table}/{tail}"
+        path = f"/_delta-sharing/v1/shares/{self.share}/schemas/{SCHEMA}/tables/{self.table}/{tail}"
         response = self.world.server.any_node().send("GET" if body is None else "POST", path, body, headers)
         body_of(response, f"{tail} {body or ''}")
         return response
@@ -247,7 +247,7 @@ class IcebergStream(Consumer):
     def ancestors(self) -> dict[int, Any]:
         """Loads the table. The oldest comes first."""
         headers = {"authorization": f"Bearer {self.token}", "x-iceberg-access-delegation": "vended-credentials"}
-        path = f"/_iceberg-sharing/v1/shares/{SHARE}/namespaces/{SCHEMA}/tables/{self.table}"
+        path = f"/_iceberg-sharing/v1/shares/{self.share}/namespaces/{SCHEMA}/tables/{self.table}"
         loaded = json.loads(body_of(self.world.server.any_node().send("GET", path, None, headers), "load"))
         self.credentials = Credentials.vended(loaded)
         snapshots, chain = {one["snapshot-id"]: one for one in loaded["metadata"]["snapshots"]}, []

@@ -21,7 +21,8 @@ from ..engines import identifier
 from ..server import Credentials, Server, checked
 from ..world import SHARE_HISTORY, Standby
 from .consumers import SCHEMA, SHARE, SharingStream, Stopped
-from .pipeline import COLUMNS, CONDITIONS, DELAY, Cause, Pipeline, today
+from .pipeline import DELAY, Cause, Pipeline
+from .terms import COLUMNS, CONDITIONS, today
 
 # It takes the pipeline, and may have optional parameters.
 Event = Callable[..., None]

@@ -1,7 +1,7 @@
 """The model of one share with a table of each format, and of the rows that each consumer is owed."""
 
 import datetime as dt
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -12,21 +12,10 @@ from ..engines import arrow
 from ..server import checked
 from ..world import SHARE_HISTORY, World
 from .consumers import SCHEMA, SHARE, Consumer, Record, Stopped
+from .terms import COLUMNS, OWN_ROWS, Terms, today
 
 # A day passes only in the step `midnight`, which therefore publishes all that was delayed.
 DELAY = "delay:6h"
-COLUMNS = ["id", "tenant", "day", "region", "note", "ssn"]
-OWN_ROWS, WINDOW = "tenant = current_recipient('tenant')", "day >= current_date - 3"
-# The conditions of filters, as functions of a row's cells, its age in days and the recipient's tenant.
-CONDITIONS: dict[str, Callable[[dict[str, str], int, str], bool]] = {
-    OWN_ROWS: lambda cells, age, tenant: cells["tenant"] == tenant,
-    "tenant = 'acme'": lambda cells, age, tenant: cells["tenant"] == "acme",
-    WINDOW: lambda cells, age, tenant: age <= 3,
-    "day >= current_date - 90": lambda cells, age, tenant: age <= 90,
-    "day < current_date": lambda cells, age, tenant: age > 0,
-    "region <> 'r0'": lambda cells, age, tenant: cells["region"] != "r0",
-    "region <> 'r1'": lambda cells, age, tenant: cells["region"] != "r1",
-}
 
 
 class Cause(StrEnum):
@@ -42,10 +31,6 @@ class Cause(StrEnum):
     PROMOTION = "promotion without a handover"
     # This one ends a stream only at the Iceberg endpoint.
     SELECTION = "other rows or columns selected"
-
-
-def today() -> dt.date:
-    return dt.datetime.now(dt.UTC).date()
 
 
 @dataclass
@@ -65,16 +50,15 @@ class Job:
         return f"the {self.consumer.kind} consumer of the {self.consumer.table} table"
 
 
-class Pipeline:
+class Pipeline(Terms):
     def __init__(self, world: World, partitioned_by: str) -> None:
-        self.world, self.partitioned_by = world, partitioned_by
+        super().__init__({}, TENANTS[0], partitioned_by)
+        self.world = world
         # By format, which is also the shared name.
         self.tables: dict[str, Table] = {}
         self.jobs: list[Job] = []
         self.recipients: list[str] = []
-        # As the admin API names them.
-        self.options: dict[str, Any] = {}
-        self.mode, self.tenant = "immediate", TENANTS[0]
+        self.mode = "immediate"
         self.rows: dict[str, Row] = {}
         # The rows that are not published yet, with the day of their commit; and those that a promotion or a restore has undone.
         self.pending: dict[Row, dt.date] = {}
@@ -163,15 +147,6 @@ class Pipeline:
             if job.consumer.kind == "iceberg" and job.has_started:
                 job.cause = job.cause or cause
 
-    def passes(self, row: Row, days_ago: int = 0) -> bool:
-        age = (today() - dt.date.fromisoformat(row.cells["day"])).days - days_ago
-        conditions = [one for name in ("rowFilter", "partitionFilter") for one in self.options.get(name, "").split(" AND ") if one]
-        return all(CONDITIONS[condition](row.cells, age, self.tenant) for condition in conditions)
-
-    def shows(self, column: str) -> bool:
-        is_listed = column in (self.options.get("columns") or [column]) and column not in self.options.get("excludeColumns", [])
-        return is_listed and self.options.get("masks", {}).get(column, "off") == "off"
-
     def withheld(self) -> set[Row]:
         return {row for row in self.rows.values() if row.removed_at is not None or not self.passes(row)}
 
@@ -184,22 +159,11 @@ class Pipeline:
             job.excused = job.excused | withheld if job.has_started else withheld
 
     def receive(self, job: Job, record: Record) -> None:
-        world, row = self.world, self.rows[record["id"]]
-        world.counts["rows streamed"] += 1
-        what = f"{job} got the row {record['id']} ({row.cells['tenant']}, {row.cells['day']}, {row.cells['region']})"
-        if row in job.received:
-            world.report("stream-repeated-rows", f"{what} again")
+        row = self.rows[record["id"]]
+        self.world.counts["rows streamed"] += 1
+        for kind, detail in self.violations(row, record, row in job.received, row in self.pending):
+            self.world.report(kind, f"{job} {detail}")
         job.received.add(row)
-        # A read may keep the date on which it began past one midnight.
-        if row in self.pending or not (self.passes(row) or self.passes(row, days_ago=1)):
-            world.report("withheld-row", what + " before its publication" * (row in self.pending))
-        for column, value in row.cells.items():
-            if not self.shows(column):
-                if value in record.values():
-                    world.report("withheld-column", f"{what} with `{column}`")
-            elif column in record or (column in COLUMNS and column != self.partitioned_by):
-                if str(record.get(column)) != value:
-                    world.report("share-differs", f"{what} with {record.get(column)} in `{column}`")
 
     def run(self, job: Job, batches: int | None = None, files: int = 1000, crashes: bool = False) -> None:
         """Within a step."""

@@ -13,7 +13,8 @@ from ..data import DELTA, ICEBERG, SSE_S3
 from ..world import World
 from . import events
 from .consumers import SCHEMA, SHARE, Consumer, Record, Stopped
-from .pipeline import COLUMNS, DELAY, OWN_ROWS, WINDOW, Job, Pipeline
+from .pipeline import DELAY, Job, Pipeline
+from .terms import COLUMNS, OWN_ROWS, WINDOW
 
 PACKAGES = ["io.delta:delta-sharing-spark_2.12:3.3.2", "org.apache.iceberg:iceberg-spark-runtime-3.5_2.12:1.12.0",
             "org.apache.iceberg:iceberg-aws-bundle:1.12.0"]
