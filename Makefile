@@ -28,7 +28,7 @@ endif
 PACKAGES := ccache clang g++ iproute2 libclang-dev jq openssl python3 rclone
 say = @printf '\n\033[1m== %s\033[0m\n' "$(1)"
 
-.PHONY: help test-build release-check demo-check one-drive releases model-tests advisories dist test-packages test-chart test-image test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams spark4 spark-delta spark-variant spark-venv flink go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos sim model
+.PHONY: help test-build release-check demo-check one-drive releases model-tests advisories dist test-packages test-chart test-image test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams spark4 spark-delta spark-variant spark-venv flink kafka go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos sim model
 
 help: ## List the commands
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -259,6 +259,9 @@ sharing-matrix: build venv spark-venv balancers ## Table features by sharing cli
 flink: build spark-venv ## Flink upserts during maintenance, and Spark streams the share: CHECKPOINTS=1000 FORMAT_VERSION=2 (Java 17 and Maven)
 	@LAKEPORT_BIN="$(BIN)" PYTHONDONTWRITEBYTECODE=1 "$(SPARK_VENV)/bin/python" tests/flink/checkpoints.py --jars "$(SPARK_JARS)" \
 	  $(if $(CHECKPOINTS),--checkpoints $(CHECKPOINTS)) $(if $(FORMAT_VERSION),--format-version $(FORMAT_VERSION)) $(FLINK)
+
+kafka: build venv clients ## Events reach a real Kafka, through restarts and a failover, and match MinIO's (Java 17 and Maven)
+	@$(PYTEST) tests/kafka
 
 spark-venv:
 	@deploy/venv.sh "$(SPARK_VENV)" tests/requirements-spark.txt

@@ -76,6 +76,7 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("clients/one-drive", ("one-drive",)),
         Suite("clients/go", ("go-sharing",), ("go",)),
         Suite("clients/opentofu", ("opentofu",), ("micromamba",)),
+        Suite("clients/kafka", ("kafka",), ("java", "mvn")),
         Suite("clients/trino", ("trino-iceberg",), ("java", "mvn")),
         *(Suite(f"faults/{name[5:-3]}", ("last-release", "faults", f"FAULTS={name}")) for name in faults),
         Suite("kill", ("kill",)),
