@@ -90,16 +90,18 @@ fn table_of(key: &str) -> Option<&str> {
     }
 }
 
-/// The table of a request, if the caller may read all of it.
+/// The table of a request, if the caller may read all of it. For a view that is its base table.
 async fn readable(
     admin: &Admin,
     caller: &Caller,
     given: &TableView,
 ) -> Result<(Source, TableOptions), AdminError> {
-    let table = requested(&given.source)?;
+    let mut table = requested(&given.source)?;
     let is_delta = matches!(table, TableSource::Delta { .. });
-    let options = Terms::new(&given.options, true, is_delta)?.options;
+    let mut terms = Terms::new(&given.options, true, is_delta)?;
     let view = admin.control(Freshness::Linearizable).await?;
+    Box::pin(admin.resolve_view((caller, &view), &mut table, &mut terms)).await?;
+    let options = terms.options;
     // Only who could read any table of the warehouse is told that one does not exist.
     if let TableSource::Uniform(source) = &table
         && view.shared_entry(source)?.is_none()

@@ -125,7 +125,9 @@ pub(super) fn table_access(view: &ControlView, table: &SharedTable) -> Result<Ac
         source: Some(source.name),
         source_id: source.id,
         bucket_id: bucket.map(|bucket| bucket.bucket_id),
-        closed: source.location.is_none() || view.lost_bucket(table)?.is_some(),
+        closed: source.location.is_none()
+            || view.lost_bucket(table)?.is_some()
+            || view.view_state(table)?.is_closed(),
         // The description of its share has the publishing mode.
         publish: None,
         ..Access::from(table.restrictions())

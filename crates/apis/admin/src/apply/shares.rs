@@ -209,7 +209,9 @@ impl SchemaPlan<'_, '_> {
             return Ok(());
         };
         let mut names = withheld_names(self.edit.view, &whole, table)?;
-        names.extend(source::name_in(self.edit.view, &whole, &table.source)?);
+        if table.options.view.is_none() {
+            names.extend(source::name_in(self.edit.view, &whole, &table.source)?);
+        }
         names.retain(|name| !source::is_excluded(&whole, name));
         for name in names {
             self.diff.warnings.push(format!(

@@ -10,6 +10,7 @@ use lakeport_metadata::control::{SchemaSource, SharedTable, fold_name};
 use lakeport_settings::SHARING_DEFAULT_HISTORY;
 use lakeport_types::ErrorClass;
 use std::collections::{BTreeMap, BTreeSet};
+use uuid::Uuid;
 
 /// Alterations in one request. Each is compared with every table of the share.
 const ALTERATIONS_MAX: usize = 1_000;
@@ -44,10 +45,12 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
         edit.add_volume((&volume.schema, &volume.name), &volume.bucket, &volume.location).await?;
         edit.need_schema(&volume.schema)?;
     }
+    let approved = Box::pin(approve_views(edit, &change.approve_views, &mut alterations)).await?;
     if !change.alter.is_empty() || edit.changes_rule() {
         for table in alterations.tables(edit)? {
             let (schema, name) = (table.schema.as_str(), table.name.as_str());
             if edit.is_removed(schema, name)
+                || approved.contains(&table.id)
                 || (table.discovered && !alterations.names(schema, name))
             {
                 continue;
@@ -61,6 +64,27 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
     change_sources(edit, change, &mut alterations, &exclusions).await?;
     alterations.finish()?;
     edit.warn_of_missing_properties().await
+}
+
+/// Approves views together with their alterations, and returns their ids.
+async fn approve_views(
+    edit: &mut Edit<'_>,
+    names: &[String],
+    alterations: &mut Alterations<'_>,
+) -> Result<BTreeSet<Uuid>, AdminError> {
+    let mut approved = BTreeSet::new();
+    for text in names {
+        let (schema, name) = text.split_once('/').unwrap_or_default();
+        let table = edit.view.table(edit.id, schema, name)?.ok_or_else(|| {
+            AdminError::no_such("NoSuchTable", "view", text)
+                .with_remedy("write SCHEMA/VIEW, as `lakeport share info ALIAS/SHARE` lists it")
+                .with_code(Code::TableNotInShare)
+        })?;
+        if !edit.is_removed(schema, name) && approved.insert(table.id) {
+            edit.approve_view(&table, &alterations.of_table(schema, name)).await?;
+        }
+    }
+    Ok(approved)
 }
 
 /// Removes tables and volumes. A table of the schema's source must also be excluded, or it would be discovered again.
@@ -85,7 +109,7 @@ fn remove(edit: &mut Edit<'_>, names: &[String]) -> Result<Exclusions, AdminErro
         };
         for (schema, source) in &sources {
             let excluded = exclusions.entry(schema.clone()).or_default();
-            if *schema == fold_name(&table.schema) {
+            if *schema == fold_name(&table.schema) && table.options.view.is_none() {
                 excluded.extend(name_in(view, source, &table.source)?);
             }
             for name in withheld_names(view, source, &table)? {

@@ -5,6 +5,7 @@
 //! from. A failed listing changes nothing.
 
 mod successors;
+mod views;
 
 use super::exposure;
 use super::lineage::{self, Withheld};
@@ -14,6 +15,7 @@ use crate::access::Difference;
 use crate::error::AdminError;
 use crate::table_check::Source;
 use bytes::Bytes;
+use lakeport_catalog::MetadataReader;
 use lakeport_gateway::Gateway;
 use lakeport_gateway::audit::{Api, AuditLog, Changes, Event};
 use lakeport_iam::Action;
@@ -73,6 +75,7 @@ pub struct ShareDiscovery {
     rewriter: Arc<Rewriter>,
     engine: Engine,
     audit: Arc<dyn AuditLog>,
+    pub(super) metadata: MetadataReader,
 }
 
 /// Tables of a source by name, or why they can't be shared.
@@ -95,15 +98,17 @@ impl ShareDiscovery {
         engine: Engine,
         audit: Arc<dyn AuditLog>,
     ) -> Arc<Self> {
-        Arc::new(Self { gateway, rewriter, engine, audit })
+        let metadata = MetadataReader::new(engine.clone());
+        Arc::new(Self { gateway, rewriter, engine, audit, metadata })
     }
 
-    /// Starts the job that polls all sources whenever `is_leader` holds.
+    /// Starts the jobs that poll all sources and shared views whenever `is_leader` holds.
     pub fn start(
         self: &Arc<Self>,
         jobs: &mut JobSet,
         is_leader: Arc<dyn Fn() -> bool + Send + Sync>,
     ) {
+        self.start_following_views(jobs, Arc::clone(&is_leader));
         let state = (Arc::clone(self), is_leader);
         jobs.spawn("share-discovery", &state, |(discovery, is_leader), job| async move {
             job.allow_long_rounds();
@@ -213,6 +218,9 @@ impl ShareDiscovery {
         }
         let added: Vec<String> = update.add_tables.iter().map(|t| t.name.clone()).collect();
         let removed: Vec<String> = update.remove_tables.iter().map(|t| t.table.clone()).collect();
+        let is_view = |table: &&AlterTable| table.options.iter().any(|o| o.view.is_some());
+        let followed = update.alter_tables.iter().find(is_view);
+        let followed = followed.map(|table| format!("schema={schema:?} view={:?}", table.table));
         update.share_id = Bytes::copy_from_slice(share.id.as_bytes());
         update.based_on = basis_revision(share.revision);
         let command = command::Kind::UpdateShare(update);
@@ -233,13 +241,10 @@ impl ShareDiscovery {
                     ?removed,
                     "updated a shared schema from its source"
                 );
-                if !added.is_empty() || !removed.is_empty() {
-                    self.record(
-                        share,
-                        format!("schema={schema:?} added={added:?} removed={removed:?}"),
-                        difference.map(|difference| difference.recorded()),
-                    )
-                    .await;
+                let detail = (!added.is_empty() || !removed.is_empty())
+                    .then(|| format!("schema={schema:?} added={added:?} removed={removed:?}"));
+                if let Some(detail) = detail.or(followed) {
+                    self.record(share, detail, difference.map(|found| found.recorded())).await;
                 }
                 Ok(true)
             }
@@ -275,7 +280,7 @@ impl ShareDiscovery {
         let mut former = BTreeMap::new();
         if !new.is_empty() {
             // A table that was added by name, dropped and registered again can be discovered too.
-            let named = round.tables.iter().filter(|table| !table.discovered);
+            let named = round.tables.iter().filter(|table| lineage::restricts_discovery(table));
             let named = named.map(|table| table.options.schema_binding.clone());
             former = lineage::bindings(&[round.former.clone(), named.collect()].concat());
         }
@@ -596,6 +601,10 @@ impl Round<'_> {
         tables.sort_by_key(|table| table.discovered);
         let mut leaving = Vec::new();
         for table in tables {
+            if table.options.view.is_some() {
+                taken.insert(fold_name(&table.name));
+                continue;
+            }
             let name = name_in(view, self.source, &table.source)?;
             if let TableSource::Uniform(dropped) = &table.source
                 && !table.discovered

@@ -1,12 +1,14 @@
 //! Builds one command that creates or changes a share. Each step checks permissions and reads the tables that it
 //! concerns; nothing changes before [`Edit::commit`].
 
+mod approval;
 mod estimate;
 mod freeze;
 mod published;
 mod rebinding;
 mod rules;
 
+use super::iceberg_views::report;
 use super::source::{self, is_excluded, name_in, source_location};
 use super::terms::{Terms, check_folder, refuse_empty, sets_filters};
 use super::view::{lost_bucket_message, some_of};
@@ -215,13 +217,15 @@ impl<'a> Edit<'a> {
         check_name(schema)?;
         check_name(name)?;
         let full_name = format!("{schema}.{name}");
-        let table = requested(table)?;
+        let mut table = requested(table)?;
         let replaced = self.view.table(self.id, schema, name)?;
         let replaced = replaced.as_ref().map(Terms::of_table).unwrap_or_default();
-        let terms = refuse_empty(options)
+        let about = |error: AdminError| error.about(&format!("table '{schema}.{name}'"));
+        let mut terms = refuse_empty(options)
             .and_then(|()| Terms::new(options, default_history, is_delta(&table)))
-            .and_then(|terms| self.impose_rule(&replaced, terms, is_delta(&table)));
-        let mut terms = terms.map_err(|error| error.about(&format!("table '{full_name}'")))?;
+            .map_err(about)?;
+        Box::pin(self.admin.resolve_view((self.caller, self.view), &mut table, &mut terms)).await?;
+        let mut terms = self.impose_rule(&replaced, terms, is_delta(&table)).map_err(about)?;
         let source = Source::find(self.view, schema, name, table)?;
         self.authorize(&full_name, &source.table, &Terms::default(), &terms).await?;
         may_list(self.caller, &source.table_ref.bucket, &source.table_ref.prefix).await?;
@@ -230,7 +234,7 @@ impl<'a> Edit<'a> {
         self.estimate(&full_name, &source.table, &terms.options).await;
         self.checks.push(check);
         if let Some(old) = self.view.table(self.id, schema, name)?
-            && !old.discovered
+            && lineage::restricts_discovery(&old)
             && !terms.shares_everything()
             && lineage::is_stored(self.view)?
         {
@@ -245,6 +249,7 @@ impl<'a> Edit<'a> {
         }
         self.displace(schema, name)?;
         if let Some(whole) = self.view.schema(self.id, schema)?.and_then(|schema| schema.source)
+            && terms.options.view.is_none()
             && let Some(discovered_as) = name_in(self.view, &whole, &source.table)?
         {
             self.displace(schema, &discovered_as)?;
@@ -583,6 +588,12 @@ impl<'a> Edit<'a> {
     }
 
     fn expose(&mut self, name: String, terms: &Terms) {
+        if let Some(view) = terms.options.view.as_ref().map(report::definition) {
+            let (columns, namespace, table) = (view.columns.join(", "), view.namespace, view.table);
+            let filter = view.row_filter.map(|text| format!(" where {text}")).unwrap_or_default();
+            let note = format!("the view selects {columns} from {namespace}.{table}{filter}");
+            self.exposed.entry(note).or_default().push(name.clone());
+        }
         self.exposed.entry(terms.exposure()).or_default().push(name);
     }
 

@@ -230,6 +230,7 @@ pub(super) fn warnings(
             all.push(format!("{schema}.{name}: {message}"));
         }
     }
+    all.extend(super::iceberg_views::report::warnings(view, &tables, diagnostics)?);
     all.extend(super::rule::warnings(view, share, &tables)?);
     if let more @ 1.. = all.len().saturating_sub(WARNINGS_MAX) {
         all.truncate(WARNINGS_MAX);

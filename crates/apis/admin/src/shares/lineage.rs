@@ -127,6 +127,9 @@ pub(super) fn known_id(source: &TableSource, options: &TableOptions) -> Option<S
 
 /// A table that leaves a source as a known table, if anything of it was withheld.
 pub(super) fn to_remember(table: &SharedTable) -> Option<String> {
+    if table.options.view.is_some() {
+        return None;
+    }
     if !table.options.schema_binding.is_empty() {
         return Some(table.options.schema_binding.clone());
     }
@@ -182,10 +185,17 @@ pub(super) fn inherited(view: &ControlView, table: &SharedTable) -> Result<Linea
     Ok(Lineage { names: lineage.names, relatives: lineage.relatives, ..Lineage::default() })
 }
 
+/// Whether the restriction of a table keeps its source from being discovered. A view is an object of its own, so it does
+/// that only if it has replaced such a table in the share.
+pub(super) fn restricts_discovery(table: &SharedTable) -> bool {
+    let TableOptions { view, lineage, .. } = &table.options;
+    !table.discovered && (view.is_none() || lineage.iter().any(|own| !own.names.is_empty()))
+}
+
 /// Whether a table was added by name with a restriction that the tables of a source in its bucket don't get.
 pub(super) fn withholds_more(table: &SharedTable, source: &SchemaSource) -> bool {
     let is_same_format = matches!(table.source, TableSource::Delta { .. }) == is_delta(source);
-    if table.discovered || !is_same_format || table.source.bucket() != source.bucket {
+    if !restricts_discovery(table) || !is_same_format || table.source.bucket() != source.bucket {
         return false;
     }
     Restrictions::of_source(source).bypasses(&table.restrictions())

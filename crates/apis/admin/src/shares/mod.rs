@@ -6,6 +6,7 @@ pub(crate) mod discovery;
 pub(crate) mod edit;
 mod exposure;
 mod history;
+mod iceberg_views;
 pub(crate) mod lineage;
 mod owner;
 mod preview;
@@ -31,7 +32,7 @@ use lakeport_admin_api::{self as api, ShareChange, ShareList, ShareView};
 use lakeport_diagnostics::Code;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, Share, SharedTable, fold_name};
+use lakeport_metadata::control::{ControlView, Share, SharedTable, ViewState, fold_name};
 use lakeport_proto::control::{RemoveShare, command};
 use lakeport_settings::SHARING_DEFAULT_HISTORY;
 use std::collections::BTreeSet;
@@ -57,6 +58,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 pub(crate) const ATTEMPTS_MAX: usize = 8;
 /// How long a request starts further rounds of discovery. The rest is done in the background.
 const DISCOVERING_MAX: Duration = Duration::from_secs(5);
+/// How long a request waits for a share to follow its views: a few rounds of the job that does so.
+const SETTLING_MAX: Duration = Duration::from_secs(3);
+const SETTLING_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 async fn create(
     State(admin): State<Admin>,
@@ -114,8 +118,7 @@ async fn get(
     Path(name): Path<String>,
 ) -> Result<Json<ShareView>, AdminError> {
     authorize_on_share(&caller, &name).await?;
-    let view = admin.control(Freshness::Linearizable).await?;
-    let share = find(&view, &name)?;
+    let (view, share) = admin.settled_share(&name).await?;
     let mut response = share_view(&view, &share)?;
     response.warnings = exposure::warnings(&view, share.id, &mut response.diagnostics)?;
     let of_history = history::warnings(&admin.rewriter, &view, share.id).await?;
@@ -123,6 +126,7 @@ async fn get(
     response.warnings.extend(owner::warning(&caller, &view, &share).await?);
     preview::warn_of_missing_properties(&caller, &view, &share, &mut response).await?;
     admin.describe_published(&view, &share, &mut response).await?;
+    iceberg_views::report::list_omitted(&view, share.id, &mut response)?;
     mark_closed(&admin.rewriter, &view, &share, &mut response).await?;
     view::add_diagnostics(&mut response);
     Ok(Json(response))
@@ -149,6 +153,7 @@ async fn update(
             || change.publish.is_some()
             || share.publishing.text().is_some()
             || !change.alter.is_empty()
+            || !change.approve_views.is_empty()
             || !change.add_sources.is_empty();
         let revision = depends_on_share.then_some(share.revision);
         let report = edit.commit(revision).await?;
@@ -206,6 +211,23 @@ impl Admin {
         find(&self.control(Freshness::Linearizable).await?, name)
     }
 
+    /// A share, after it has had a moment to follow those of its views that have just changed.
+    async fn settled_share(&self, name: &str) -> Result<(ControlView, Share), AdminError> {
+        let began = Instant::now();
+        loop {
+            let view = self.control(Freshness::Linearizable).await?;
+            let (share, mut is_settled) = (find(&view, name)?, true);
+            for table in view.tables(share.id, None, usize::MAX)? {
+                is_settled &= view.view_state(&table)? != ViewState::Outdated;
+            }
+            if is_settled || began.elapsed() > SETTLING_MAX {
+                return Ok((view, share));
+            }
+            drop(view);
+            tokio::time::sleep(SETTLING_CHECK_EVERY).await;
+        }
+    }
+
     pub(crate) async fn remove_share(&self, share: &Share) -> Result<(), AdminError> {
         let command = command::Kind::RemoveShare(RemoveShare {
             share_id: bytes_of(share.id),
@@ -214,9 +236,12 @@ impl Admin {
         self.propose(command, &share.name).await.map(drop)
     }
 
-    /// Takes over successors and new tables of sources now.
+    /// Takes over successors, changes of views and new tables of sources now.
     async fn sync_share(&self, view: &ControlView, share: &Share) -> Result<Report, AdminError> {
         let mut report = Report::default();
+        if let Err(error) = Box::pin(self.discovery.follow_views(share.id)).await {
+            report.warnings.push(error.body().message.clone());
+        }
         for _ in 0..ATTEMPTS_MAX {
             match Box::pin(self.discovery.follow(share.id)).await {
                 Ok(false) => continue,
@@ -263,6 +288,9 @@ impl Admin {
             ..share_view(&view, &share)?
         };
         response.warnings.extend(exposure::warnings(&view, share.id, &mut response.diagnostics)?);
+        if !is_brief {
+            iceberg_views::report::list_omitted(&view, share.id, &mut response)?;
+        }
         self.describe_published(&view, &share, &mut response).await?;
         view::add_diagnostics(&mut response);
         Ok(Json(response))

@@ -1,7 +1,8 @@
 //! A share as its recipients get it.
 
+use super::find_table;
+use super::iceberg_views::report;
 use super::view::some_of;
-use super::{find, find_table};
 use crate::error::{AdminError, of_storage};
 use crate::json::Body;
 use crate::recipients;
@@ -14,8 +15,7 @@ use lakeport_admin_api::{PreviewRequest, ShareView, TablePreview};
 use lakeport_diagnostics::{Code, Diagnostic, shell_word};
 use lakeport_gateway::{Attributes, Caller, Resource, audit};
 use lakeport_iam::Action;
-use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, Share};
+use lakeport_metadata::control::{ControlView, Share, ViewState};
 use lakeport_table_read::Error as TableError;
 use std::collections::BTreeMap;
 
@@ -37,8 +37,7 @@ pub(super) async fn preview(
         "preview={full_name} recipient={}",
         request.recipient.as_deref().unwrap_or("-")
     ));
-    let view = admin.control(Freshness::Linearizable).await?;
-    let share = find(&view, &share)?;
+    let (view, share) = admin.settled_share(&share).await?;
     let table = find_table(&view, &share, &schema, &name)?;
     may_read_table(&caller, &view, &full_name, &table.source).await?;
     may_read_allowed(&caller, &full_name, &table.options).await?;
@@ -47,6 +46,12 @@ pub(super) async fn preview(
             &bucket,
             (&schema, &name),
         )));
+    }
+    if let Some(why) = report::closure(&view, &table)? {
+        return Err(AdminError::invalid(why));
+    }
+    if view.view_state(&table)? == ViewState::Outdated {
+        return Err(AdminError::unavailable("the view's new definition has not been read yet"));
     }
     let attributes = attributes_of(&caller, &view, &share, request).await?;
     let read = async {

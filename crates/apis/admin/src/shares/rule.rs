@@ -3,6 +3,7 @@
 //! Readers therefore need only a table's options. Those record what the rule has added, so that
 //! another rule can take its place.
 
+use super::iceberg_views;
 use super::terms::Terms;
 use super::view::some_of;
 use crate::error::AdminError;
@@ -51,7 +52,7 @@ pub(super) fn changed(old: &ShareRule, change: &ShareRuleView) -> Result<ShareRu
     Ok(ShareRule { row_filter, partition_filter, masks, excluded_columns, absent_columns })
 }
 
-fn check_syntax(filter: &str) -> Result<(), AdminError> {
+pub(super) fn check_syntax(filter: &str) -> Result<(), AdminError> {
     let invalid = |why| AdminError::invalid(format!("invalid filter: {why}"));
     parse_filter(filter).map(drop).map_err(invalid)
 }
@@ -80,8 +81,9 @@ fn add_filter(filter: &mut String, of_rule: &str) -> Result<String, AdminError> 
     Ok(of_rule.to_owned())
 }
 
-/// Takes away what a rule has added, as far as it is still there.
+/// Takes away what a rule and a view have added, as far as it is still there.
 pub(super) fn lift(options: &mut TableOptions) {
+    iceberg_views::options::lift(options);
     let Some(added) = options.inherited.take() else {
         return;
     };
@@ -97,11 +99,11 @@ pub(super) fn lift(options: &mut TableOptions) {
     options.excluded_columns.retain(|column| !added.excluded_columns.contains(column));
 }
 
-/// Merges a rule into options, in place of any earlier one.
+/// Merges a rule and their view into options, in place of any earlier one.
 pub(super) fn impose(rule: &ShareRule, options: &mut TableOptions) -> Result<(), AdminError> {
     lift(options);
     if options.exempt {
-        return Ok(());
+        return iceberg_views::options::impose(options);
     }
     let ShareRule { row_filter, partition_filter, masks, excluded_columns, absent_columns } = rule;
     let mut added = ShareRule {
@@ -127,7 +129,7 @@ pub(super) fn impose(rule: &ShareRule, options: &mut TableOptions) -> Result<(),
     options.masks.extend(added.masks.clone());
     options.excluded_columns.extend(added.excluded_columns.clone());
     options.inherited = (added != ShareRule::default()).then_some(added);
-    Ok(())
+    iceberg_views::options::impose(options)
 }
 
 /// The masked or excluded columns that the rule allows a table to lack.

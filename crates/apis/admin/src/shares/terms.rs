@@ -1,5 +1,6 @@
 //! The terms on which a table is shared: parses, validates and describes its options.
 
+use super::iceberg_views;
 use crate::error::AdminError;
 use lakeport_admin_api::{StartVersion, TableOptionsView};
 use lakeport_diagnostics::Code;
@@ -42,7 +43,7 @@ impl Terms {
         }
     }
 
-    /// Without what the share's rule has added.
+    /// Without what the share's rule and a view have added.
     pub(crate) fn own(mut self) -> Self {
         super::rule::lift(&mut self.options);
         self
@@ -102,6 +103,9 @@ impl Terms {
         options.delete_protection = change.delete_protection.unwrap_or(options.delete_protection);
         if let Some(columns) = &change.columns {
             options.columns = column_list(columns)?;
+            if options.view.is_some() {
+                iceberg_views::options::refuse_column_list(options)?;
+            }
         }
         if let Some(columns) = &change.exclude_columns {
             options.excluded_columns = column_list(columns)?;
@@ -133,6 +137,7 @@ impl Terms {
     /// Refuses options that contradict each other or the table's format.
     pub(crate) fn validate(&self, is_delta: bool) -> Result<(), AdminError> {
         let options = &self.options;
+        iceberg_views::options::validate(options)?;
         let delta_only = [
             (
                 !options.allowed_locations.is_empty(),
@@ -188,9 +193,9 @@ impl Terms {
             .is_restricted()
     }
 
-    /// Every option, including those that are off.
+    /// Every option, including those that are off. A view's columns and filter are not options.
     pub(crate) fn all(&self) -> TableOptionsView {
-        let options = self.options.clone();
+        let options = iceberg_views::options::without_view(&self.options);
         TableOptionsView {
             history: Some(self.history),
             start_version: Some(StartVersion::Number(self.start_version)),

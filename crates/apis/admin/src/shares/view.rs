@@ -1,5 +1,6 @@
 //! Shares as the API shows them.
 
+use super::iceberg_views::report;
 use super::terms::Terms;
 use super::{rule, source};
 use crate::error::AdminError;
@@ -91,6 +92,11 @@ pub(crate) fn table_view(view: &ControlView, table: &SharedTable) -> Result<Tabl
                 Some((_, entry)) => (source.namespace, source.table) = (entry.levels, entry.name),
                 None => removed = true,
             }
+            if let Some(shared) = &table.options.view {
+                (source.namespace, source.table) = (shared.namespace.clone(), shared.name.clone());
+                // It is reported as closed, with the remedy for views.
+                removed = false;
+            }
             TableRef::Uniform {
                 warehouse: source.warehouse,
                 namespace: source.namespace.join("."),
@@ -100,8 +106,10 @@ pub(crate) fn table_view(view: &ControlView, table: &SharedTable) -> Result<Tabl
         }
     };
     let lost = view.lost_bucket(table)?.filter(|_| !removed);
+    let lost = lost.map(|bucket| lost_bucket_message(&bucket, (&table.schema, &table.name)));
     Ok(TableView {
-        closed: lost.map(|bucket| lost_bucket_message(&bucket, (&table.schema, &table.name))),
+        closed: lost.or(report::closure(view, table)?),
+        view: table.options.view.as_ref().map(report::definition).map(Box::new),
         id: table.id.to_string(),
         removed,
         options: Terms::of_table(table).view(),
@@ -167,7 +175,13 @@ pub(super) async fn mark_closed(
             };
             match tokio::time::timeout_at(deadline, check).await {
                 Ok(Err(error)) if error.class() == ErrorClass::InvalidInput => {
-                    table_view.closed = Some(error.to_string())
+                    let mut why = error.to_string();
+                    if table.options.view.is_some() {
+                        let approval = report::approval(&table);
+                        why = format!("{}. {}", report::cause_of(&why), approval.advice());
+                        response.diagnostics.push(Diagnostic::inline(approval));
+                    }
+                    table_view.closed = Some(why);
                 }
                 Ok(_) => {}
                 Err(_) => return Ok(()),

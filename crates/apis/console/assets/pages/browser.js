@@ -24,7 +24,8 @@ export const folderCrumbs = (folder) => ["Tables", ...folder].map((name, n) => l
 export async function sharesByTable() {
   const { shares } = mayOpen("shares") ? await admin("GET", "/shares") : { shares: [] };
   const uses = shares.flatMap((share) => (share.schemas ?? []).flatMap((schema) => (schema.tables ?? []).map((table) => ({ share: share.name, details: share, schema: schema.name, table }))));
-  return Map.groupBy(uses, ({ table }) => keyOf(table));
+  // A shared view counts as a use of its base table.
+  return Map.groupBy(uses, ({ table }) => keyOf({ ...table, ...table.view }));
 }
 
 export const shareNames = (uses = []) => [...new Set(uses.map(({ share }) => share))];

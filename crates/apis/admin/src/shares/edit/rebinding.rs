@@ -2,6 +2,7 @@
 
 use super::Edit;
 use crate::error::AdminError;
+use crate::shares::iceberg_views::report;
 use crate::shares::lineage;
 use crate::shares::terms::{Terms, kept_filters, sets_filters};
 use crate::table_check::Source;
@@ -54,6 +55,10 @@ impl Edit<'_> {
             Err(error) if error.class() == ErrorClass::InvalidInput => error,
             other => return other.map(|_| false),
         };
+        if addressed == Addressed::Itself && old.options.view.is_some() {
+            return Err(AdminError::invalid(report::cause_of(&closed.body().message))
+                .with_remedy("to open a view, name it with --approve-view instead of --table"));
+        }
         let kept = kept_filters(&old.options, change);
         if addressed == Addressed::Itself && !kept.is_empty() {
             return Err(closed.with_remedy(format!(

@@ -4,6 +4,7 @@ use super::Edit;
 use super::published::is_reference;
 use crate::error::AdminError;
 use crate::share_access::{may_read_share, may_retain};
+use crate::shares::iceberg_views::options::{NAMES_REMEDY, without_view};
 use crate::shares::terms::{Terms, folder_url, refuse_empty};
 use crate::shares::{owner, preview, rule};
 use lakeport_admin_api::{ShareRuleView, ShareView, TableOptionsView};
@@ -16,10 +17,11 @@ use lakeport_proto::control::{PutSealedSecret, UpdateShare, command};
 use lakeport_share_rewrite::{has_hash_mask, parameters};
 use lakeport_types::{ErrorClass, HasClass};
 
-/// Adds the remedy for a table that a column of its share's rule does not fit.
+/// Adds the remedy for a table that a column of its share's rule does not fit, or for a view.
 pub(super) fn explain_rule(error: AdminError, terms: &Terms) -> AdminError {
-    match error.class() == ErrorClass::InvalidInput && terms.options.inherited.is_some() {
-        true if error.body().remedy.is_empty() => error.with_remedy(rule::REMEDY),
+    match error.class() == ErrorClass::InvalidInput && error.body().remedy.is_empty() {
+        true if terms.options.inherited.is_some() => error.with_remedy(rule::REMEDY),
+        true if terms.options.view.is_some() => error.with_remedy(NAMES_REMEDY),
         _ => error,
     }
 }
@@ -86,7 +88,7 @@ impl Edit<'_> {
         let new = old.clone().own().changed(change, is_delta);
         let new = new.and_then(|new| self.impose_rule(old, new, is_delta));
         let new = new.map_err(|error| error.about(&format!("table '{name}'")))?;
-        if !self.states_rule && rule::overrides(change, &new.options) {
+        if !self.states_rule && rule::overrides(change, &without_view(&new.options)) {
             self.overridden.push(name.to_owned());
         }
         Ok(new)

@@ -1,0 +1,134 @@
+//! Iceberg views of one table. Such a view is shared as its base table, with the view's columns and
+//! row filter merged into the options (ADR 34).
+
+pub(super) mod compare;
+pub(super) mod options;
+pub(super) mod report;
+
+use super::lineage::named;
+use super::terms::Terms;
+use crate::error::AdminError;
+use crate::router::Admin;
+use lakeport_catalog::MetadataReader;
+use lakeport_gateway::{Caller, Context, Resource};
+use lakeport_iam::Action;
+use lakeport_metadata::control::{ControlView, IcebergSource, SharedView, TableSource};
+use lakeport_proto::control::{EntryRow, WarehouseRow};
+use lakeport_table_read::ViewQuery;
+use lakeport_types::{ErrorClass, HasClass};
+use uuid::Uuid;
+
+const REMEDY: &str = "a shared view may only select, rename and filter columns of one table of its warehouse. \
+                      Simplify it, or write its result to a table (CREATE TABLE ... AS SELECT) and share that";
+
+/// The current definition of a view.
+pub(super) struct Definition {
+    pub(super) view: SharedView,
+    pub(super) base: EntryRow,
+}
+
+impl Definition {
+    /// Fails with [`ErrorClass::InvalidInput`] only if the view can't be shared as it is defined.
+    pub(super) async fn read(
+        reader: &MetadataReader,
+        control: &ControlView,
+        (warehouse, entry): &(WarehouseRow, EntryRow),
+    ) -> Result<Self, AdminError> {
+        let metadata = reader.view(warehouse, entry).await.map_err(unreadable)?;
+        let query =
+            ViewQuery::parse(&metadata.metadata, &warehouse.name).map_err(AdminError::invalid)?;
+        let base = base_table(control, &warehouse.name, &query.tables())?;
+        let table = reader.table(warehouse, &base).await.map_err(unreadable)?;
+        let selection = query.bind(table.metadata.current_schema()).map_err(AdminError::invalid)?;
+        let view = SharedView {
+            uuid: entry.uuid.clone(),
+            namespace: entry.levels.clone(),
+            name: entry.name.clone(),
+            table_namespace: base.levels.clone(),
+            table: base.name.clone(),
+            columns: selection.columns,
+            row_filter: selection.row_filter,
+            metadata_location: metadata_location(entry).to_owned(),
+            pending: String::new(),
+            closed: false,
+        };
+        Ok(Self { view, base })
+    }
+}
+
+pub(super) fn metadata_location(entry: &EntryRow) -> &str {
+    entry.facts.as_ref().map_or("", |facts| facts.metadata_location.as_str())
+}
+
+fn unreadable(error: impl std::fmt::Display) -> AdminError {
+    AdminError::unavailable(format!("the metadata of the view or its table can't be read: {error}"))
+}
+
+/// The one table among those that the name in a view's query may mean.
+fn base_table(
+    control: &ControlView,
+    warehouse: &str,
+    candidates: &[(Vec<String>, String)],
+) -> Result<EntryRow, AdminError> {
+    let (mut names, mut found) = (Vec::new(), Vec::new());
+    for (namespace, name) in candidates {
+        let table = named(warehouse, namespace, name);
+        if control.iceberg_view(warehouse, namespace, name)?.is_some() {
+            return Err(AdminError::invalid(format!("it reads another view, {table}")));
+        }
+        found.extend(control.shared_entry(&table)?.map(|(_, entry)| entry));
+        names.push(table.to_string());
+    }
+    let names = names.join(" or ");
+    match found.pop() {
+        Some(entry) if found.is_empty() => Ok(entry),
+        Some(_) => Err(AdminError::invalid(format!("the name of its table may mean {names}"))),
+        None => Err(AdminError::invalid(format!("its table, {names}, does not exist"))),
+    }
+}
+
+impl Admin {
+    /// If a requested table is a view, replaces it by its base table and adds the view to the terms.
+    /// The caller must be allowed to load the view; its access to the base table is not checked.
+    pub(crate) async fn resolve_view(
+        &self,
+        (caller, control): (&Caller, &ControlView),
+        table: &mut TableSource,
+        terms: &mut Terms,
+    ) -> Result<(), AdminError> {
+        let TableSource::Uniform(source) = table else {
+            return Ok(());
+        };
+        let found = control.iceberg_view(&source.warehouse, &source.namespace, &source.table)?;
+        let Some(found) = found else {
+            return Ok(());
+        };
+        may_load(caller, source, &found.1).await?;
+        let about = format!("view {source} can't be shared");
+        let definition = Box::pin(Definition::read(&self.discovery.metadata, control, &found));
+        let Definition { view, base } = definition.await.map_err(|error| match error.class() {
+            ErrorClass::InvalidInput => error.about(&about).with_remedy(REMEDY),
+            _ => error,
+        })?;
+        options::refuse_column_list(&terms.options)?;
+        (source.namespace, source.table) = (base.levels, base.name);
+        terms.options.view = Some(view);
+        options::impose(&mut terms.options)?;
+        terms.validate(false)
+    }
+}
+
+async fn may_load(
+    caller: &Caller,
+    source: &IcebergSource,
+    entry: &EntryRow,
+) -> Result<(), AdminError> {
+    let uuid = Uuid::from_slice(&entry.uuid).unwrap_or_default();
+    let view = Resource::View { warehouse: source.warehouse.clone(), uuid };
+    let context = Context {
+        namespace: Some(entry.levels.clone()),
+        view_name: Some(entry.name.clone()),
+        ..caller.context()
+    };
+    Ok(caller.authorize_in(Action::GetView, &view, &context).await?)
+}

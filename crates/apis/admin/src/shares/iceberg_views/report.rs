@@ -1,0 +1,139 @@
+//! What the owner of a share is told of its views.
+
+use crate::error::AdminError;
+use crate::shares::lineage::own_id;
+use crate::shares::source::is_excluded;
+use lakeport_admin_api::{ShareView, SkippedTableView, ViewDefinition};
+use lakeport_diagnostics::{Code, Diagnostic, shell_word};
+use lakeport_metadata::control::{ControlView, SharedTable, SharedView, ViewState};
+use lakeport_proto::control::EntryKind;
+use std::collections::{BTreeMap, BTreeSet};
+use uuid::Uuid;
+
+/// Omitted views that are listed for one namespace.
+const OMITTED_MAX: usize = 100;
+
+pub(crate) fn definition(view: &SharedView) -> ViewDefinition {
+    let columns = view.columns.iter().map(|column| match column.source == column.name {
+        true => column.name.clone(),
+        false => format!("{} AS {}", column.source, column.name),
+    });
+    ViewDefinition {
+        namespace: view.table_namespace.join("."),
+        table: view.table.clone(),
+        columns: columns.collect(),
+        row_filter: Some(view.row_filter.clone()).filter(|text| !text.is_empty()),
+        pending: Some(view.pending.clone()).filter(|text| !text.is_empty()),
+    }
+}
+
+pub(crate) fn approval(table: &SharedTable) -> Code<'_> {
+    Code::ViewChanged { schema: &table.schema, table: &table.name }
+}
+
+/// The message about a table that a schema change has closed, without the remedy for tables.
+pub(crate) fn cause_of(message: &str) -> &str {
+    message.split(". To open it").next().unwrap_or_default()
+}
+
+/// Why a shared view is closed, with the remedy.
+pub(crate) fn closure(
+    control: &ControlView,
+    table: &SharedTable,
+) -> Result<Option<String>, AdminError> {
+    let Some(view) = &table.options.view else {
+        return Ok(None);
+    };
+    let why = match control.view_state(table)? {
+        ViewState::Open | ViewState::Outdated => return Ok(None),
+        ViewState::Unapproved => format!("it has changed: {}", view.pending),
+        ViewState::ViewGone => "it was dropped, renamed or created again".to_owned(),
+        ViewState::TableGone => format!(
+            "its table {}.{} was dropped, renamed or created again",
+            view.table_namespace.join("."),
+            view.table
+        ),
+    };
+    Ok(Some(format!("the view is closed, because {why}. {}", approval(table).advice())))
+}
+
+/// About the views that wait or are closed, and those whose base table a namespace shares.
+pub(crate) fn warnings(
+    control: &ControlView,
+    tables: &[SharedTable],
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Result<Vec<String>, AdminError> {
+    let discovered = tables.iter().filter(|table| table.discovered);
+    let discovered: BTreeMap<_, _> = discovered.map(|table| (own_id(table), table)).collect();
+    let mut all = Vec::new();
+    for table in tables {
+        let Some(view) = &table.options.view else {
+            continue;
+        };
+        let name = format!("{}.{}", table.schema, table.name);
+        let waiting = (!view.pending.is_empty()).then(|| {
+            let advice = approval(table).advice();
+            format!("a change of the view waits for approval: {}. {advice}", view.pending)
+        });
+        if control.view_state(table)? == ViewState::Outdated {
+            all.push(format!(
+                "{name}: queries wait until the view's new definition has been read. If that takes \
+                 more than a moment, `lakeport share sync` shows why"
+            ));
+        } else if let Some(message) = closure(control, table)?.or(waiting) {
+            all.push(format!("{name}: {message}"));
+            diagnostics.push(Diagnostic::inline(approval(table)));
+        }
+        if let Some(base) = discovered.get(&own_id(table)) {
+            let (schema, table) = (base.schema.as_str(), base.name.as_str());
+            let code = Code::UnrestrictedCopy { schema, table };
+            all.push(format!(
+                "{name}: its base table is also shared, as {schema}.{table}. To withhold that, {}",
+                code.advice()
+            ));
+            diagnostics.push(Diagnostic::inline(code));
+        }
+    }
+    Ok(all)
+}
+
+/// Lists the views of each shared namespace that the share neither has nor excludes.
+pub(crate) fn list_omitted(
+    control: &ControlView,
+    share: Uuid,
+    response: &mut ShareView,
+) -> Result<(), AdminError> {
+    let mut shared: Option<BTreeSet<bytes::Bytes>> = None;
+    for schema in &mut response.schemas {
+        let source = control.schema(share, &schema.name)?.and_then(|schema| schema.source);
+        let Some(source) = source.filter(|source| !source.namespace.is_empty()) else {
+            continue;
+        };
+        let warehouse = control.warehouse(&source.bucket)?;
+        let Some(warehouse) = warehouse.filter(|found| found.bucket_id == source.bucket_id) else {
+            continue;
+        };
+        let id = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
+        let max = crate::shares::discovery::CANDIDATES_MAX;
+        let mut views = control.entries(id, &source.namespace, EntryKind::EntryView, None, max)?;
+        if shared.is_none() && !views.is_empty() {
+            let tables = control.tables(share, None, usize::MAX)?.into_iter();
+            let uuids = tables.filter_map(|table| Some(table.options.view?.uuid));
+            shared = Some(uuids.collect());
+        }
+        views.retain(|view| {
+            !is_excluded(&source, &view.name) && !shared.iter().any(|all| all.contains(&view.uuid))
+        });
+        for view in views.into_iter().take(OMITTED_MAX) {
+            let (name, namespace) = (view.name, view.levels.join("."));
+            let spec =
+                format!("{}:{name}:iceberg:{}:{namespace}:{name}", schema.name, source.bucket);
+            let reason = format!(
+                "it is a view, and a shared namespace includes only tables: pass `--add {}` to `lakeport share update`",
+                shell_word(&spec)
+            );
+            schema.skipped.push(SkippedTableView { name, reason });
+        }
+    }
+    Ok(())
+}
