@@ -75,7 +75,7 @@ class Writer(threading.Thread):
                 time.sleep(0.05)
 
 
-def append(catalog, node, name):
+def append(catalog, node, name, work_s=0):
     """A snapshot on top of the one that is there now, as engines make it."""
     status, table = catalog.ask(node, "GET", f"{TABLES}/chain")
     if status != 200:
@@ -90,6 +90,7 @@ def append(catalog, node, name):
     body = {"requirements": [{"type": "assert-ref-snapshot-id", "ref": "main", "snapshot-id": parent}],
             "updates": [{"action": "add-snapshot", "snapshot": snapshot},
                         {"action": "set-snapshot-ref", "ref-name": "main", "type": "branch", "snapshot-id": name}]}
+    time.sleep(work_s)
     return catalog.ask(node, "POST", f"{TABLES}/chain", body)[0]
 
 
@@ -174,13 +175,23 @@ def test_nodes_take_turns_at_a_table(make_cluster):
     assert sum(map(int, lost)) * 10 < sum(counts), (lost, counts)
 
 
-def test_competing_appends_starve_nobody(make_cluster):
-    """Each retry goes to another node, as behind a balancer."""
+def append_with_backoff(catalog, node, name):
+    """The default retries of Iceberg's libraries, by a client that takes a while to write its manifest list."""
+    for pause_s in 0, 0.1, 0.2, 0.4, 0.8:
+        time.sleep(pause_s)
+        if (status := append(catalog, node, name, work_s=0.2)) != 409:
+            break
+    return status
+
+
+@pytest.mark.parametrize(("once", "n_writers", "refusals_max"), [(append, 16, 4), (append_with_backoff, 4, 0)])
+def test_competing_appends_starve_nobody(make_cluster, once, n_writers, refusals_max):
+    """Each new snapshot goes to another node, as behind a balancer."""
     catalog = Catalog(make_cluster(n_nodes=3, n_drives=1).start())
     catalog.need("POST", "/warehouses", {"name": "lake"})
     catalog.need("POST", "/lake/namespaces", {"namespace": ["n"]})
     catalog.need("POST", TABLES, {"name": "chain", "schema": {"type": "struct", "fields": []}})
-    writers = [Writer(catalog, n, append) for n in range(1, 17)]
+    writers = [Writer(catalog, n, once) for n in range(1, n_writers + 1)]
     [writer.start() for writer in writers]
     try:
         wait_for(lambda: all(len(writer.made) >= 8 for writer in writers), "everybody commits", 120)
@@ -190,4 +201,4 @@ def test_competing_appends_starve_nobody(make_cluster):
     made, n_refused = set().union(*(writer.made for writer in writers)), sum(len(writer.refused) for writer in writers)
     assert not any(writer.unknown for writer in writers)
     assert {snapshot["snapshot-id"] for snapshot in catalog.metadata(catalog.cluster.nodes[0], "chain")["snapshots"]} == made
-    assert n_refused < 4 * len(made), (n_refused, [len(writer.made) for writer in writers])
+    assert n_refused <= refusals_max * len(made), (n_refused, [len(writer.made) for writer in writers])

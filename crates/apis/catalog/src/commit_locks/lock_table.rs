@@ -1,7 +1,7 @@
 //! The cluster-wide lock table on the control leader, and the RPCs by which other nodes use it.
 
 use super::Locks;
-use super::retries::{DELAY_MAX, RetryQueues};
+use super::retries::{Attempt, DELAY_MAX, Due, RetryQueues};
 use async_trait::async_trait;
 use lakeport_rpc::{Caller, Frame, Lane, Peers, Refusal, Service};
 use lakeport_types::NodeId;
@@ -109,8 +109,13 @@ pub(super) async fn ask(peers: &Arc<Peers>, leader: NodeId, tables: &[u64]) -> O
 }
 
 /// Waits until the leader lets this node report a conflict, or the call fails.
-pub(super) async fn ask_to_report(peers: &Peers, leader: NodeId, table: u64) {
-    let (method, request) = ((SERVICE, CONFLICT), Frame::of(table.to_be_bytes().to_vec()));
+pub(super) async fn ask_to_report(
+    peers: &Peers,
+    leader: NodeId,
+    table: u64,
+    attempt: Option<Attempt>,
+) {
+    let (method, request) = ((SERVICE, CONFLICT), with_attempt(&[table], attempt));
     let _ = peers.call(leader, Lane::Calls, method, request, DELAY_MAX + END_TIMEOUT).await;
 }
 
@@ -142,22 +147,39 @@ impl LockTable {
     }
 
     /// Releases the lock of a successful commit, and waits until its response is due.
-    pub(super) async fn succeed(&self, mut lock: ClusterLock, table: u64) {
+    /// Unless it `may_wait_long`, that is after [`END_TIMEOUT`] at the latest.
+    pub(super) async fn succeed(
+        &self,
+        mut lock: ClusterLock,
+        table: u64,
+        attempt: Option<Attempt>,
+        may_wait_long: bool,
+    ) {
+        let limit = if may_wait_long { DELAY_MAX + END_TIMEOUT } else { END_TIMEOUT };
         if let ClusterLock::By { peers, leader, number, renewal, is_released } = &mut lock {
             renewal.abort();
-            let request = Frame::of([*number, table].map(u64::to_be_bytes).concat());
-            let call = peers.call(*leader, Lane::Calls, (SERVICE, SUCCEED), request, END_TIMEOUT);
+            let request = with_attempt(&[*number, table], attempt);
+            let call = peers.call(*leader, Lane::Calls, (SERVICE, SUCCEED), request, limit);
             *is_released = call.await.is_ok();
             return;
         }
-        let due = self.retries.succeed(table);
+        let due = self.retries.succeed(table, attempt);
         drop(lock);
-        due.await;
+        let _ = timeout(limit, self.wait(table, due)).await;
+    }
+
+    async fn wait(&self, table: u64, due: Option<Due>) {
+        self.retries.wait(table, due, move || self.tables.is_locked(table)).await;
     }
 
     /// Waits until a conflict is to be reported. `node` is `None` for this one.
-    pub(super) async fn conflict(&self, table: u64, node: Option<NodeId>) {
-        self.retries.conflict(table, node, move || self.tables.is_locked(table)).await;
+    pub(super) async fn conflict(
+        &self,
+        table: u64,
+        node: Option<NodeId>,
+        attempt: Option<Attempt>,
+    ) {
+        self.retries.conflict(table, node, attempt, move || self.tables.is_locked(table)).await;
     }
 
     /// Takes a lock for a request of this node.
@@ -237,14 +259,14 @@ impl Service for CommitLockService {
                 self.0.renew(*number);
                 Ok(Frame::default())
             }
-            (SUCCEED, [number, table]) => {
-                let due = self.0.retries.succeed(*table);
+            (SUCCEED, [number, table, attempt @ ..]) => {
+                let due = self.0.retries.succeed(*table, attempt.first_chunk().copied());
                 self.0.end(*number);
-                due.await;
+                self.0.wait(*table, due).await;
                 Ok(Frame::default())
             }
-            (CONFLICT, [table]) => {
-                self.0.conflict(*table, Some(node)).await;
+            (CONFLICT, [table, attempt @ ..]) => {
+                self.0.conflict(*table, Some(node), attempt.first_chunk().copied()).await;
                 Ok(Frame::default())
             }
             (END, [number]) => {
@@ -254,6 +276,11 @@ impl Service for CommitLockService {
             _ => Err(Refusal::NotUnderstood(format!("{method} with {} arguments", numbers.len()))),
         }
     }
+}
+
+fn with_attempt(numbers: &[u64], attempt: Option<Attempt>) -> Frame {
+    let numbers = numbers.iter().copied().chain(attempt.into_iter().flatten());
+    Frame::of(numbers.flat_map(u64::to_be_bytes).collect::<Vec<u8>>())
 }
 
 fn numbers(request: &Frame) -> Result<Vec<u64>, Refusal> {

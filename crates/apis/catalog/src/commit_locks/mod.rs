@@ -12,6 +12,7 @@ mod retries;
 
 pub use lock_table::CommitLockService;
 pub(crate) use locks::Locks;
+pub(crate) use retries::Attempt;
 
 use lakeport_env::Mutant;
 use lakeport_rpc::Peers;
@@ -22,7 +23,7 @@ use std::sync::Arc;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
 use uuid::Uuid;
 
-/// Conflicts that a node delays, of all tables. Further ones are reported at once. Each holds a slot of
+/// Responses that a node delays for long, of all tables. Further conflicts are reported at once. Each holds a slot of
 /// admission control, which has twice as many by default, and one of the calls to the leader.
 const DELAYED_PER_CPU: usize = 8;
 const DELAYED_MAX: usize = 512;
@@ -96,24 +97,30 @@ impl CommitLocks {
     }
 
     /// Releases the lock of a client's successful commit, and waits until its response is due.
-    pub(crate) async fn succeed(&self, commit_lock: CommitLock) {
+    pub(crate) async fn succeed(&self, commit_lock: CommitLock, attempt: Option<Attempt>) {
         let CommitLock { tables, cluster_lock, here } = commit_lock;
         drop(here);
         if let Some((lock, table)) = cluster_lock.into_inner().zip(tables.into_iter().min()) {
-            self.lock_table.succeed(lock, table).await;
+            let permit = self.delayed.try_acquire();
+            self.lock_table.succeed(lock, table, attempt, permit.is_ok()).await;
         }
     }
 
     /// Waits until it is the turn of a client whose commit has conflicted. Call it without the lock.
-    pub(crate) async fn conflict(&self, warehouse: Uuid, names: &[(&[String], &str)]) {
+    pub(crate) async fn conflict(
+        &self,
+        warehouse: Uuid,
+        names: &[(&[String], &str)],
+        attempt: Option<Attempt>,
+    ) {
         let Ok(_permit) = self.delayed.try_acquire() else {
             return;
         };
         let table = names.iter().map(|name| digest(warehouse, *name)).min();
         match self.leader().zip(table) {
-            Some((Leader::Here, table)) => self.lock_table.conflict(table, None).await,
+            Some((Leader::Here, table)) => self.lock_table.conflict(table, None, attempt).await,
             Some((Leader::Peer(peers, leader), table)) => {
-                lock_table::ask_to_report(peers, leader, table).await;
+                lock_table::ask_to_report(peers, leader, table, attempt).await;
             }
             None => {}
         }

@@ -5,6 +5,7 @@ use super::relocate::{Relocation, check_not_added};
 use super::validated::{Validated, create, facts, file_of, location_of, next_file, swap};
 use crate::api::{CatalogApi, Warehouse};
 use crate::change::{Changed, Plan, Request, answered};
+use crate::commit_locks::Attempt;
 use crate::error::{Error, Kind};
 use crate::files::{Loaded, NewFile};
 use crate::location::Location;
@@ -79,6 +80,15 @@ impl Named {
             .requirements
             .iter()
             .any(|one| matches!(one, TableRequirement::RefSnapshotId(..)))
+    }
+
+    fn attempt(&self) -> Option<Attempt> {
+        self.commit.updates.iter().find_map(|update| match update {
+            TableUpdate::AddSnapshot(new) => {
+                Some([new.id, new.parent_id.unwrap_or(-1)].map(i64::cast_unsigned))
+            }
+            _ => None,
+        })
     }
 
     /// Authorises the commit and returns the table's row, or `None` if the commit creates the
@@ -165,6 +175,7 @@ async fn execute(
     let once = req.once.as_ref();
     let principal = req.principal();
     let changed = api.change(warehouse, &principal, once, &request).await;
+    let attempt = commits.iter().find_map(Named::attempt);
     match &changed {
         Ok(Changed::Now(tables, rows)) => {
             for (table, row) in tables.iter().zip(rows) {
@@ -173,7 +184,7 @@ async fn execute(
             }
             let release = async move {
                 if let Some(commit_lock) = commit_lock {
-                    api.commit_locks.succeed(commit_lock).await;
+                    api.commit_locks.succeed(commit_lock, attempt).await;
                 }
             };
             let expired = tables.iter().flat_map(|t| t.expired.clone()).collect();
@@ -181,7 +192,7 @@ async fn execute(
         }
         Err(error) if error.kind == Kind::CommitFailed => {
             drop(commit_lock);
-            api.commit_locks.conflict(warehouse.id, &names).await;
+            api.commit_locks.conflict(warehouse.id, &names, attempt).await;
         }
         _ => {}
     }
