@@ -11,6 +11,7 @@
 mod bounds;
 mod columnar;
 mod eval;
+mod implication;
 mod json;
 mod literal;
 mod sql;
@@ -18,8 +19,9 @@ mod value;
 
 pub(crate) use columnar::ColumnBounds;
 pub use eval::Pruning;
+pub use implication::{filter_columns, filter_implies};
 pub use literal::{Literal, LiteralType};
-pub use sql::parse_filter;
+pub use sql::{ViewQuery, ViewSelection, parse_filter};
 pub use value::{Kind, Value};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

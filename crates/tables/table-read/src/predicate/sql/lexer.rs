@@ -1,4 +1,5 @@
-//! Splits SQL into tokens. Text whose structure differs between engines (escapes, comments, `||`) is an error.
+//! Splits SQL into tokens. Text whose structure differs between engines (escapes, comments, `||`) is an error,
+//! unless the dialect says which engine reads it.
 
 use super::Dialect;
 use crate::limits::COMPARISONS_MAX;
@@ -26,6 +27,8 @@ pub(super) struct Token<'a> {
 pub(super) enum TokenKind {
     /// A keyword, or the levels of a column's name.
     Name(Vec<String>),
+    /// `t.*` in a view, with the levels before the star.
+    QualifiedStar(Vec<String>),
     String(String),
     Number(Literal),
     Compare(Comparison),
@@ -41,7 +44,7 @@ impl Token<'_> {
 }
 
 pub(super) fn tokens(text: &str, dialect: Dialect) -> Result<Vec<Token<'_>>, String> {
-    let (mut tokens, mut rest) = (Vec::new(), text.trim_start());
+    let (mut tokens, mut rest) = (Vec::new(), skip_space(text, dialect)?);
     while let Some(first) = rest.chars().next() {
         if dialect == Dialect::Hint && tokens.len() == HINT_TOKENS_MAX {
             return Err(format!("it has more than {HINT_TOKENS_MAX} tokens"));
@@ -49,9 +52,31 @@ pub(super) fn tokens(text: &str, dialect: Dialect) -> Result<Vec<Token<'_>>, Str
         let (kind, after) = token(rest, first, dialect)?;
         let text = &rest[..rest.len() - after.len()];
         tokens.push(Token { text, kind });
-        rest = after.trim_start();
+        rest = skip_space(after, dialect)?;
     }
     Ok(tokens)
+}
+
+/// Skips white space, and in a view also comments.
+fn skip_space(mut text: &str, dialect: Dialect) -> Result<&str, String> {
+    text = text.trim_start();
+    while dialect.is_of_view() && (text.starts_with("--") || text.starts_with("/*")) {
+        let body = &text[2..];
+        let (end, is_plain) = if text.starts_with("--") {
+            let end = body.find(['\n', '\r']).unwrap_or(body.len());
+            (end, !body[..end].ends_with('\\'))
+        } else {
+            let end = body.find("*/").ok_or("a closing */ is missing")? + 2;
+            (end, !body.starts_with('+') && !body[..end].contains("/*"))
+        };
+        if dialect == Dialect::Spark && !is_plain {
+            return Err(
+                "it has a query hint, or a nested or continued comment; remove it".to_owned()
+            );
+        }
+        text = body[end..].trim_start();
+    }
+    Ok(text)
 }
 
 /// The token that the text begins with, and the text after it.
@@ -59,7 +84,8 @@ fn token(text: &str, first: char, dialect: Dialect) -> Result<(TokenKind, &str),
     if let Some(found) = ["--", "/*", "->"].iter().find(|s| text.starts_with(**s)) {
         return Err(format!("unexpected {found}"));
     }
-    if let Some(rest) = text.strip_prefix("<=>") {
+    let concatenation = text.strip_prefix("||").filter(|_| dialect.is_of_view());
+    if let Some(rest) = text.strip_prefix("<=>").or(concatenation) {
         return Ok((TokenKind::Other, rest));
     }
     if let Some((written, comparison)) = OPERATORS.iter().find(|(op, _)| text.starts_with(op)) {
@@ -69,8 +95,11 @@ fn token(text: &str, first: char, dialect: Dialect) -> Result<(TokenKind, &str),
     match first {
         _ if starts_with_digit(unsigned.strip_prefix('.').unwrap_or(unsigned)) => number(text),
         '(' | ')' | ',' | '+' | '-' | '*' | '/' | '%' => Ok((TokenKind::Other, &text[1..])),
+        '\'' | '"' if dialect == Dialect::Spark => spark_string(text, first),
         '\'' => quoted(text, first, dialect).map(|(value, rest)| (TokenKind::String(value), rest)),
         _ if first == '`' || first == '"' || is_in_word(first) => name(text, dialect),
+        // The parser can name the construct.
+        _ if dialect.is_of_view() => Ok((TokenKind::Other, &text[first.len_utf8()..])),
         _ => Err(format!("unexpected character {first:?}")),
     }
 }
@@ -116,6 +145,26 @@ fn quoted(text: &str, quote: char, dialect: Dialect) -> Result<(String, &str), S
     Err(format!("a closing {quote} is missing"))
 }
 
+/// A string in which a backslash escapes only quotes.
+fn spark_string(text: &str, quote: char) -> Result<(TokenKind, &str), String> {
+    let (mut value, mut chars) = (String::new(), text[1..].chars());
+    while let Some(c) = chars.next() {
+        match c {
+            '\\' => value.push(chars.next().filter(|next| matches!(next, '\'' | '"')).ok_or(
+                "a string has a backslash before another character than a quote; write the character itself",
+            )?),
+            _ if c != quote => value.push(c),
+            _ if chars.as_str().starts_with(quote) => {
+                return Err(format!(
+                    "a string has a doubled quote, which versions of Spark read differently; write \\{quote}"
+                ));
+            }
+            _ => return Ok((TokenKind::String(value), chars.as_str())),
+        }
+    }
+    Err(format!("a closing {quote} is missing"))
+}
+
 /// Words and quoted names, with dots between them.
 fn name(mut text: &str, dialect: Dialect) -> Result<(TokenKind, &str), String> {
     let (mut parts, mut may_be_string) = (Vec::new(), false);
@@ -128,6 +177,9 @@ fn name(mut text: &str, dialect: Dialect) -> Result<(TokenKind, &str), String> {
             Some(first) if is_in_word(first) => {
                 let len = text.find(|c| !is_in_word(c)).unwrap_or(text.len());
                 (text[..len].to_owned(), &text[len..])
+            }
+            Some('*') if dialect.is_of_view() => {
+                return Ok((TokenKind::QualifiedStar(parts), &text[1..]));
             }
             _ => return Err("a name is missing after a dot".to_owned()),
         };

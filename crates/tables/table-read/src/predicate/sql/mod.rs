@@ -1,12 +1,16 @@
-//! SQL predicates: a recipient's `predicateHints`, and the row and partition filters of a table's owner.
+//! SQL predicates: a recipient's `predicateHints`, the row and partition filters of a table's owner, and the queries of views.
 //!
-//! Both have one grammar. A filter decides what is withheld, so anything outside the grammar is an error. In a hint,
+//! All have one grammar. A filter decides what is withheld, so anything outside the grammar is an error. In a hint,
 //! such an operand of `AND`, `OR` or `NOT` becomes [`Predicate::Unknown`], and the other operands stay in effect.
 
 mod lexer;
 mod parser;
+mod select;
 #[cfg(test)]
 mod tests;
+mod view;
+
+pub use view::{ViewQuery, ViewSelection};
 
 use super::Predicate;
 
@@ -21,6 +25,16 @@ enum Dialect {
     Hint,
     /// Standard SQL, with backticks too.
     Filter,
+    /// A view in Spark SQL with its default settings: double quotes make a string, and a backslash escapes.
+    Spark,
+    /// A view in Trino's SQL.
+    Trino,
+}
+
+impl Dialect {
+    fn is_of_view(self) -> bool {
+        matches!(self, Self::Spark | Self::Trino)
+    }
 }
 
 /// What is not understood is [`Predicate::Unknown`].

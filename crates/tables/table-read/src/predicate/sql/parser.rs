@@ -1,6 +1,7 @@
 //! The grammar of SQL predicates, by recursive descent.
 
 use super::lexer::{Token, TokenKind, is_in_word, tokens};
+use super::view::check_timestamp_keyword;
 use super::{Dialect, GRAMMAR};
 use crate::limits::{COMPARISONS_MAX, PREDICATE_DEPTH_MAX};
 use crate::predicate::{ColumnRef, Comparison, Literal, LiteralType, Predicate};
@@ -28,15 +29,30 @@ const RESERVED_IN_FILTERS: [&str; 13] = [
     "session_user",
 ];
 
-type Parsed<T = Predicate> = Result<T, String>;
+/// Functions without parentheses, whose values depend on the session that reads a view.
+pub(super) const SESSION_VALUES: [&str; 11] = [
+    "current_date",
+    "current_time",
+    "current_timestamp",
+    "localtime",
+    "localtimestamp",
+    "current_user",
+    "session_user",
+    "current_role",
+    "current_catalog",
+    "current_schema",
+    "current_path",
+];
+
+pub(super) type Parsed<T = Predicate> = Result<T, String>;
 
 enum Operand {
     Column(ColumnRef),
     Literal(Literal),
 }
 
-struct Parser<'a> {
-    rest: &'a [Token<'a>],
+pub(super) struct Parser<'a> {
+    pub(super) rest: &'a [Token<'a>],
     dialect: Dialect,
     /// An `IN` list counts as one.
     n_conditions: usize,
@@ -44,7 +60,7 @@ struct Parser<'a> {
 
 pub(super) fn parse(text: &str, dialect: Dialect) -> Parsed {
     let tokens = tokens(text, dialect).map_err(|problem| format!("{problem}; {GRAMMAR}"))?;
-    let mut parser = Parser { rest: &tokens, dialect, n_conditions: 0 };
+    let mut parser = Parser::new(&tokens, dialect);
     let predicate = parser.or(0)?;
     match parser.rest {
         [] => Ok(predicate),
@@ -86,8 +102,12 @@ fn compare(left: Operand, comparison: Comparison, right: Operand) -> Parsed {
     }
 }
 
-impl Parser<'_> {
-    fn unexpected(&self) -> String {
+impl<'a> Parser<'a> {
+    pub(super) fn new(tokens: &'a [Token<'a>], dialect: Dialect) -> Self {
+        Self { rest: tokens, dialect, n_conditions: 0 }
+    }
+
+    pub(super) fn unexpected(&self) -> String {
         match self.rest.first() {
             Some(token) => format!("unexpected {}; {GRAMMAR}", token.text),
             None => format!("it ends too early; {GRAMMAR}"),
@@ -95,18 +115,18 @@ impl Parser<'_> {
     }
 
     /// Takes a keyword or punctuation, if it is next.
-    fn take(&mut self, text: &str) -> bool {
+    pub(super) fn take(&mut self, text: &str) -> bool {
         let is_next = self.rest.first().is_some_and(|token| token.is(text));
         self.rest = &self.rest[usize::from(is_next)..];
         is_next
     }
 
-    fn expect(&mut self, text: &str) -> Parsed<()> {
+    pub(super) fn expect(&mut self, text: &str) -> Parsed<()> {
         if self.take(text) { Ok(()) } else { Err(self.unexpected()) }
     }
 
     /// One item or more, with a separator between them.
-    fn list<T>(
+    pub(super) fn list<T>(
         &mut self,
         separator: &str,
         item: impl Fn(&mut Self) -> Parsed<T>,
@@ -118,7 +138,7 @@ impl Parser<'_> {
         Ok(all)
     }
 
-    fn or(&mut self, depth: usize) -> Parsed {
+    pub(super) fn or(&mut self, depth: usize) -> Parsed {
         let joined =
             |mut all: Vec<Predicate>, join: fn(Vec<Predicate>) -> Predicate| match all.len() {
                 1 => all.remove(0),
@@ -151,7 +171,7 @@ impl Parser<'_> {
     fn not(&mut self, depth: usize) -> Parsed {
         let depth_max = match self.dialect {
             Dialect::Hint => PREDICATE_DEPTH_MAX,
-            Dialect::Filter => FILTER_DEPTH_MAX,
+            Dialect::Filter | Dialect::Spark | Dialect::Trino => FILTER_DEPTH_MAX,
         };
         if depth > depth_max {
             return Err(format!("it is nested more than {depth_max} levels deep"));
@@ -254,7 +274,15 @@ impl Parser<'_> {
                 (literal(text, LiteralType::Date), &rest[1..])
             }
             (_, Some(TokenKind::String(text))) if is_timestamp => {
+                if self.dialect == Dialect::Spark {
+                    check_timestamp_keyword(text, token.is("timestamp"))?;
+                }
                 (literal(text, LiteralType::Timestamp), &rest[1..])
+            }
+            (_, Some(TokenKind::String(text)))
+                if self.dialect == Dialect::Trino && token.is("decimal") =>
+            {
+                (literal(text, LiteralType::Number), &rest[1..])
             }
             _ if token.is("null") => (literal("", LiteralType::Null), rest),
             _ if token.is("true") => (literal("true", LiteralType::Bool), rest),
@@ -318,12 +346,13 @@ impl Parser<'_> {
         (!is_interval || self.take("day") || self.take("days")).then_some(sign * i64::from(days))
     }
 
-    fn is_reserved(&self, name: &Token<'_>) -> bool {
+    pub(super) fn is_reserved(&self, name: &Token<'_>) -> bool {
         if self.dialect == Dialect::Hint {
             return RESERVED.iter().any(|word| name.is(word));
         }
         let first = name.text.split(|c| !is_in_word(c)).next().unwrap_or("");
         let mut reserved = RESERVED.iter().chain(&RESERVED_IN_FILTERS);
         reserved.any(|word| word.eq_ignore_ascii_case(first))
+            || (self.dialect.is_of_view() && SESSION_VALUES.iter().any(|word| name.is(word)))
     }
 }
