@@ -226,7 +226,7 @@ fn begin<W: Write + Send>(
     schema: &SchemaRef,
     sink: W,
 ) -> Result<FileWriter<W>, Error> {
-    let descriptor = source.plan.descriptor(schema, &source.plan.projection.fields)?;
+    let descriptor = source.plan.descriptor(schema, &source.plan.projection.shared_fields())?;
     FileWriter::new(&source.plan.spec, schema, Some(&descriptor), sink).map_err(internal)
 }
 

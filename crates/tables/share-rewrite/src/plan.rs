@@ -164,6 +164,7 @@ impl Plan {
                 &fields,
                 facts,
                 options.arguments.write_properties.as_ref(),
+                &projection.renamed,
             ),
             read: Vec::new(),
             source_metadata: metadata.clone(),
@@ -262,7 +263,13 @@ impl Plan {
         {
             let unpartitioned =
                 TableMetadata { partition_columns: Vec::new(), ..self.source_metadata.clone() };
-            self.spec = WriteSpec::shared_copy(&unpartitioned, &self.fields, facts);
+            self.spec = WriteSpec::shared_copy_with(
+                &unpartitioned,
+                &self.fields,
+                facts,
+                None,
+                &self.projection.renamed,
+            );
         }
         if rules.is_for_iceberg {
             self.layout = Some(CopyLayout::new(&self.metadata(rules)?, &self.spec)?);
@@ -283,6 +290,11 @@ impl Plan {
                 hasher.update(json!(excluded_columns).to_string().as_bytes());
             }
             self.fingerprint = hasher.finalize();
+        }
+        if !self.projection.renamed.is_empty() {
+            let names = json!(self.projection.renamed).to_string();
+            self.fingerprint = blake3::keyed_hash(self.fingerprint.as_bytes(), names.as_bytes());
+            self.rewrites_all = true;
         }
         Ok(())
     }
@@ -472,7 +484,8 @@ impl Plan {
         let (schema_string, partition_columns) = match self.is_plain {
             true => {
                 let shared = self.projection.shared.iter().map(|at| &self.projection.fields[*at]);
-                let partitions = self.listed_partitions().map(|field| field.name.clone());
+                let partitions =
+                    self.listed_partitions().map(|field| self.projection.shared_name(&field.name));
                 (schema::to_json(shared, self.times).to_string(), partitions.collect())
             }
             false => {

@@ -194,7 +194,11 @@ impl Rewriter {
         let rows = self.fill(context, snapshot, &plan, rows).await?;
         Ok(Preview {
             version: plan.version,
-            columns: plan.written.iter().map(|at| plan.fields[*at].name.clone()).collect(),
+            columns: plan
+                .written
+                .iter()
+                .map(|at| plan.projection.fields[*at].name.clone())
+                .collect(),
             types: plan
                 .written
                 .iter()

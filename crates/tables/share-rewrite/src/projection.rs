@@ -1,4 +1,5 @@
 //! The column list, exclusions and masks: which columns and nested fields recipients get, and with which values.
+//! All of them name the source's columns. The names and the order of a shared view apply last.
 
 use crate::filter::{ColumnPath, fields_on};
 use crate::mask::Mask;
@@ -6,11 +7,12 @@ use arrow::array::ArrayRef;
 use arrow::datatypes::Field as ArrowField;
 use arrow::error::ArrowError;
 use lakeport_metadata::control::TableOptions;
+use lakeport_proto::control::ViewColumn;
 use lakeport_table_read::delta_schema::{Field, Kind, find};
 use lakeport_table_read::matching::children;
 use lakeport_table_read::variant;
 use lakeport_table_write::arrays::{child_arrays, with_children};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
@@ -27,6 +29,8 @@ pub(crate) struct Projection {
     /// Of each top-level column of the source: its shape, and itself as recipients get it.
     pub(crate) shapes: Vec<Shape>,
     pub(crate) fields: Vec<Field>,
+    /// The new names of shared columns, by their names in the source.
+    pub(crate) renamed: BTreeMap<String, String>,
     /// The columns of the column list.
     pub(crate) listed: Vec<ColumnPath>,
     /// The masked and the excluded columns, by their names in the options; `None` if the schema lacks one.
@@ -222,13 +226,47 @@ impl Projection {
         }
         let mut fields = source.to_vec();
         let shapes = fields.iter_mut().enumerate().map(|(at, field)| named.project(field, &[at]));
-        Ok(Self {
+        let mut projection = Self {
+            renamed: BTreeMap::new(),
             shapes: shapes.collect::<Result<_, _>>()?,
             shared,
             listed: named.listed,
             hidden: named.hidden,
             fields,
-        })
+        };
+        if let Some(view) = &options.view {
+            projection.apply_view(source, &view.columns)?;
+        }
+        Ok(projection)
+    }
+
+    /// Keeps the shared columns that a view selects, with its names and in its order.
+    fn apply_view(&mut self, source: &[Field], columns: &[ViewColumn]) -> Result<(), String> {
+        let mut allowed = BTreeSet::from_iter(std::mem::take(&mut self.shared));
+        for column in columns {
+            let Some(at) = find(source, &column.source).filter(|at| allowed.remove(at)) else {
+                continue;
+            };
+            self.shared.push(at);
+            if source[at].name != column.name {
+                self.fields[at].name.clone_from(&column.name);
+                self.renamed.insert(source[at].name.clone(), column.name.clone());
+            }
+        }
+        match self.shared.is_empty() {
+            true => Err("no column of the view is shared; share at least one".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    /// The columns as recipients get them. Only among these is a name unique: one may have that of a withheld column.
+    pub(crate) fn shared_fields(&self) -> Vec<Field> {
+        self.shared.iter().map(|at| self.fields[*at].clone()).collect()
+    }
+
+    /// The name under which recipients get a top-level column of the source.
+    pub(crate) fn shared_name(&self, in_source: &str) -> String {
+        self.renamed.get(in_source).map_or(in_source, String::as_str).to_owned()
     }
 
     /// The masked and the excluded columns that the schema lacks.

@@ -151,7 +151,8 @@ impl Located<'_> {
         };
         let fields = plan.written.iter().map(|at| plan.projection.fields[*at].to_arrow(plan.times));
         let schema = Schema::new(fields.collect::<Result<Fields, _>>()?);
-        let splice = reader.splice(&plan.descriptor(&schema, &plan.projection.fields)?, &columns);
+        let splice =
+            reader.splice(&plan.descriptor(&schema, &plan.projection.shared_fields())?, &columns);
         Ok(splice
             .filter(|own| origin.is_none_or(|o| o.n_records == own.stats.n_rows.unsigned_abs())))
     }

@@ -455,7 +455,9 @@ impl TableMapping {
         let partitions = plan.listed_partitions();
         let listed = ViewFile {
             modified: row.modification_time(),
-            partition_values: partitions.map(|f| (f.name.clone(), value(f))).collect(),
+            partition_values: partitions
+                .map(|f| (plan.projection.shared_name(&f.name), value(f)))
+                .collect(),
             ..ViewFile::default()
         };
         let mut mapped = Mapped { file: listed, ..Mapped::default() };
@@ -552,6 +554,10 @@ impl TableMapping {
                 && (uses_stats || column.is_partition)
                 && !is_retyped
         });
+        // Hints have the recipient's names, and statistics are found by the physical ones.
+        for column in &mut schema.columns {
+            column.path[0] = plan.projection.shared_name(&column.path[0]);
+        }
         Pruning::new(&schema, sql_hints, json_hints)
     }
 

@@ -261,7 +261,7 @@ impl SnapshotChain {
         };
         let rules = &table.rules;
         // The key keeps recipients from testing guesses of the filters against snapshot ids.
-        let identity = hash_of(&json!([
+        let mut identity = json!([
             [history.order_key_low, history.order_key_high],
             [history.fork_revision, table.timeline.epoch],
             [table.id.to_string(), source_id],
@@ -269,7 +269,12 @@ impl SnapshotChain {
             [&rules.columns, &rules.excluded_columns],
             [&rules.partition_filter, &rules.row_filter],
             rules.arguments.properties,
-        ]));
+        ]);
+        if let Some(view) = &rules.view {
+            let names = Vec::from_iter(view.columns.iter().map(|c| [&c.source, &c.name]));
+            identity = json!([identity, names]);
+        }
+        let identity = hash_of(&identity);
         let is_named = view.recipient(recipient)?.is_some_and(|found| found.name.is_some());
         let reader = Reader { share, recipient, is_named };
         let row = reader.of_streams().row(view, &table)?;

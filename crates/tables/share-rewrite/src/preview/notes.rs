@@ -47,8 +47,7 @@ impl Rewriter {
                 self.open_source((&table.source, &table.rules), At::Version(version)).await?;
             let plan = context.plan(&snapshot).await?;
             let projection = &plan.projection;
-            let fields = projection.shared.iter().map(|at| projection.fields[*at].clone());
-            let shared = leaves(&fields.collect::<Vec<_>>());
+            let shared = leaves(&projection.shared_fields());
             let known: HashSet<&str> = shared.iter().flat_map(|leaf| leaf.1.split('.')).collect();
             let all = leaves(&plan.fields);
             let names = all.iter().map(|leaf| &leaf.1).chain(projection.hidden.keys());
@@ -58,9 +57,11 @@ impl Rewriter {
             let description = description.filter(|text| !withheld.any(|name| mentions(text, name)));
             let masks = table.options.masks.iter().filter_map(|(name, mask)| {
                 let path = projection.hidden.get(name)?.as_ref()?;
-                let field = name_of(&plan.fields, path);
-                let is_shared = shared.iter().any(|leaf| is_within(&leaf.1, &field));
-                let column = plan.fields[path[0]].name.clone();
+                let column = projection.fields[path[0]].name.clone();
+                let field =
+                    name_of(&plan.fields, path).replacen(&plan.fields[path[0]].name, &column, 1);
+                let is_shared = projection.shared.contains(&path[0])
+                    && shared.iter().any(|leaf| is_within(&leaf.1, &field));
                 is_shared.then(|| MaskedField { column, field, mask: mask.clone() })
             });
             Ok(TableNotes { description, masks: masks.collect() })

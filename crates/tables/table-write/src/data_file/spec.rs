@@ -13,7 +13,7 @@ use lakeport_table_read::low_level::IcebergFacts;
 use lakeport_table_read::{TableMetadata as DeltaMetadata, TableSchema};
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPropertiesBuilder};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 
 /// The default size of an Iceberg row group, and the largest: a row group is held in memory until it is complete.
@@ -185,17 +185,19 @@ impl WriteSpec {
         fields: &[Field],
         iceberg: Option<&IcebergFacts>,
     ) -> Self {
-        Self::shared_copy_with(table, fields, iceberg, None)
+        Self::shared_copy_with(table, fields, iceberg, None, &BTreeMap::new())
     }
 
-    /// The same with the [properties](Self::properties) that an Iceberg table had `earlier`.
+    /// The same with the [properties](Self::properties) that an Iceberg table had `earlier`, and with new
+    /// names for the top-level columns in `renamed`.
     pub fn shared_copy_with(
         table: &DeltaMetadata,
         fields: &[Field],
         iceberg: Option<&IcebergFacts>,
         earlier: Option<&BTreeMap<String, String>>,
+        renamed: &BTreeMap<String, String>,
     ) -> Self {
-        let (properties, columns) = match iceberg {
+        let (properties, mut columns) = match iceberg {
             None => (
                 with_prefix(&table.configuration, DELTA_PREFIXES),
                 delta_columns(table, fields, |field| &field.name),
@@ -211,6 +213,16 @@ impl WriteSpec {
                 )
             }
         };
+        if let Ok(columns) = &mut columns {
+            let taken: BTreeSet<&String> = renamed.values().collect();
+            columns.retain_mut(|column| match renamed.get(&column.path[0]) {
+                Some(name) => {
+                    column.path[0].clone_from(name);
+                    true
+                }
+                None => !taken.contains(&column.path[0]),
+            });
+        }
         // Every client reads Snappy. URLs name the ETag of a copy, so its bytes must not depend on a library's version.
         let parquet = defaults(COPY_ROW_GROUP_BYTES)
             .set_compression(Compression::SNAPPY)
