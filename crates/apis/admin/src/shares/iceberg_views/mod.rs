@@ -12,7 +12,7 @@ use crate::router::Admin;
 use lakeport_catalog::MetadataReader;
 use lakeport_gateway::{Caller, Context, Resource};
 use lakeport_iam::Action;
-use lakeport_metadata::control::{ControlView, IcebergSource, SharedView, TableSource};
+use lakeport_metadata::control::{ControlView, IcebergSource, SharedView, TableSource, ViewColumn};
 use lakeport_proto::control::{EntryRow, WarehouseRow};
 use lakeport_table_read::ViewQuery;
 use lakeport_types::{ErrorClass, HasClass};
@@ -37,16 +37,20 @@ impl Definition {
         let metadata = reader.view(warehouse, entry).await.map_err(unreadable)?;
         let query =
             ViewQuery::parse(&metadata.metadata, &warehouse.name).map_err(AdminError::invalid)?;
-        let base = base_table(control, &warehouse.name, &query.tables())?;
+        let base = base_table(control, &warehouse.name, &query)?;
         let table = reader.table(warehouse, &base).await.map_err(unreadable)?;
         let selection = query.bind(table.metadata.current_schema()).map_err(AdminError::invalid)?;
+        let columns = selection.columns.iter().map(|source| ViewColumn {
+            source: source.clone(),
+            name: selection.renamed_columns.get(source).unwrap_or(source).clone(),
+        });
         let view = SharedView {
             uuid: entry.uuid.clone(),
             namespace: entry.levels.clone(),
             name: entry.name.clone(),
             table_namespace: base.levels.clone(),
             table: base.name.clone(),
-            columns: selection.columns,
+            columns: columns.collect(),
             row_filter: selection.row_filter,
             metadata_location: metadata_location(entry).to_owned(),
             pending: String::new(),
@@ -68,10 +72,10 @@ fn unreadable(error: impl std::fmt::Display) -> AdminError {
 fn base_table(
     control: &ControlView,
     warehouse: &str,
-    candidates: &[(Vec<String>, String)],
+    query: &ViewQuery,
 ) -> Result<EntryRow, AdminError> {
     let (mut names, mut found) = (Vec::new(), Vec::new());
-    for (namespace, name) in candidates {
+    for (namespace, name) in &query.tables() {
         let table = named(warehouse, namespace, name);
         if control.iceberg_view(warehouse, namespace, name)?.is_some() {
             return Err(AdminError::invalid(format!("it reads another view, {table}")));
@@ -83,7 +87,7 @@ fn base_table(
     match found.pop() {
         Some(entry) if found.is_empty() => Ok(entry),
         Some(_) => Err(AdminError::invalid(format!("the name of its table may mean {names}"))),
-        None => Err(AdminError::invalid(format!("its table, {names}, does not exist"))),
+        None => Err(AdminError::invalid(query.missing_table())),
     }
 }
 
