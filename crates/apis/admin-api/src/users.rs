@@ -53,6 +53,9 @@ pub struct User {
     /// The groups that the user is in.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
+    /// Of a directory user: `active`, `disabled` or `missing` at the last check, or `unchecked`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ldap_state: Option<String>,
     /// For the `If-Match` header of an update.
     pub revision: u64,
 }

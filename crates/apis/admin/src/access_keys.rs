@@ -9,12 +9,12 @@ use axum::extract::{Path, State};
 use http::StatusCode;
 use lakeport_admin_api as api;
 use lakeport_gateway::{
-    Caller, FILE_KEY_PREFIX, Resource, TEMPORARY_KEY_PREFIX, access_key_purpose,
+    Caller, FILE_KEY_PREFIX, Principal, Resource, TEMPORARY_KEY_PREFIX, access_key_purpose,
 };
 use lakeport_iam::{Action, Policy};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{
-    AccessKey, ControlView, basis_absent, basis_revision, check_access_key_id,
+    AccessKey, ControlView, basis_absent, basis_revision, check_access_key_id, ldap_dn,
 };
 use lakeport_proto::control::{
     AccessKeyRow, Basis, DeleteAccessKey, PutAccessKey, SetKeyStatus, command,
@@ -53,6 +53,7 @@ async fn create(
     let spec = body.parse_or_default()?;
     let ttl = crate::tokens::lifetime(&admin, "expires", spec.expires.as_deref())?;
     let expires = ttl.map(|ttl| admin.gateway.clock().wall().plus(ttl));
+    let user = registered(&admin, user).await?;
     let has_policy = spec.policy.is_some();
     let (mut row, issued) = new_key(&admin, user, spec, expires)?;
     if has_policy {
@@ -64,13 +65,55 @@ async fn create(
     Ok((StatusCode::CREATED, Json(issued)))
 }
 
+/// The stored name of a new key's owner. `ldap:NAME` and `ldap:DN` are looked up in the directory.
+pub(crate) async fn registered(admin: &Admin, owner: String) -> Result<String, AdminError> {
+    match ldap_dn(&owner) {
+        Some(user) => crate::ldap::register_user(admin, user).await,
+        None => Ok(owner),
+    }
+}
+
+/// Authorises an action on the keys of `owner`. Directory users manage their own unless a policy denies it. To create or
+/// change one they must have signed in with their password, so that a stolen key can't outlive its own removal.
+pub(crate) async fn authorize_for(
+    caller: &Caller,
+    action: Action,
+    owner: &str,
+) -> Result<(), AdminError> {
+    let principal = &caller.principal;
+    let is_own = ldap_dn(owner).is_some() && principal.name() == owner;
+    let grants_nothing = matches!(action, Action::ListAccessKeys | Action::RemoveAccessKey);
+    if is_own
+        && (principal.is_ldap_sign_in()
+            || (grants_nothing && matches!(principal, Principal::User { .. })))
+    {
+        return Ok(caller.refuse_if_denied(action, &Resource::Server, &caller.context()).await?);
+    }
+    Ok(caller.authorize_also(action, &Resource::Server).await?)
+}
+
+/// Authorises the route's action on a key. If that depends on its owner, returns the basis for a change to it.
+pub(crate) async fn authorize_key(
+    admin: &Admin,
+    caller: &Caller,
+    id: &str,
+) -> Result<Option<Basis>, AdminError> {
+    let key = match ldap_dn(&caller.principal.name()).is_some() {
+        true => admin.control(Freshness::Linearizable).await?.access_key(id)?,
+        false => None,
+    };
+    let owner = key.as_ref().and_then(|key| key.user.as_deref()).unwrap_or_default();
+    authorize_for(caller, caller.action(), owner).await?;
+    Ok(key.and_then(|key| basis_revision(key.revision)))
+}
+
 /// A secret of somebody else puts all that they may do into the caller's hands.
 pub(crate) async fn authorize_issuing(
     caller: &Caller,
     action: Action,
     user: &str,
 ) -> Result<(), AdminError> {
-    caller.authorize_also(action, &Resource::Server).await?;
+    authorize_for(caller, action, user).await?;
     if user == AccessKey::ROOT && !caller.principal.acts_for_root() {
         let message = "only the root can create or change an access key of the root";
         let error = AdminError::new(ErrorClass::Forbidden, "AccessDenied", message);
@@ -180,7 +223,7 @@ async fn list(
     caller: Caller,
     Path(user): Path<String>,
 ) -> Result<Json<api::AccessKeyList>, AdminError> {
-    caller.authorize(&Resource::Server).await?;
+    authorize_for(&caller, caller.action(), &user).await?;
     let keys = owned_by(&admin.control(Freshness::Linearizable).await?, &user)?;
     let keys = keys.into_iter().map(to_api).collect();
     Ok(Json(api::AccessKeyList { keys }))
@@ -191,7 +234,7 @@ async fn get(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<Json<api::AccessKey>, AdminError> {
-    caller.authorize(&Resource::Server).await?;
+    authorize_key(&admin, &caller, &id).await?;
     let (key, _) = find(&admin.control(Freshness::Linearizable).await?, &id)?;
     Ok(Json(to_api(key)))
 }
@@ -202,7 +245,7 @@ async fn put_policy(
     Path(id): Path<String>,
     body: Body<api::PolicyDocument>,
 ) -> Result<StatusCode, AdminError> {
-    caller.authorize(&Resource::Server).await?;
+    authorize_key(&admin, &caller, &id).await?;
     let policy = checked_policy(std::str::from_utf8(body.bytes()).map_err(invalid_policy)?)?;
     set_policy(&admin, &caller, &id, Some(policy)).await
 }
@@ -212,7 +255,7 @@ async fn delete_policy(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<StatusCode, AdminError> {
-    caller.authorize(&Resource::Server).await?;
+    authorize_key(&admin, &caller, &id).await?;
     set_policy(&admin, &caller, &id, None).await
 }
 
@@ -236,12 +279,12 @@ async fn set_status(
     Path(id): Path<String>,
     body: Body<api::AccessKeyStatus>,
 ) -> Result<StatusCode, AdminError> {
-    caller.authorize(&Resource::Server).await?;
+    let based_on = authorize_key(&admin, &caller, &id).await?;
     let status = body.parse()?;
     let command = command::Kind::SetKeyStatus(SetKeyStatus {
         access_key_id: id.clone(),
         enabled: status.enabled,
-        based_on: None,
+        based_on,
     });
     admin.propose(command, &id).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -252,11 +295,9 @@ pub(crate) async fn remove(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<StatusCode, AdminError> {
-    caller.authorize(&Resource::Server).await?;
-    let command = command::Kind::DeleteAccessKey(DeleteAccessKey {
-        access_key_id: id.clone(),
-        based_on: None,
-    });
+    let based_on = authorize_key(&admin, &caller, &id).await?;
+    let command =
+        command::Kind::DeleteAccessKey(DeleteAccessKey { access_key_id: id.clone(), based_on });
     admin.propose(command, &id).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -14,7 +14,7 @@ use lakeport_gateway::{Caller, required_revision};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::edits::Object;
 use lakeport_metadata::control::replicated::EVENT_TARGET_PREFIX;
-use lakeport_metadata::control::{ControlView, basis_absent, basis_revision};
+use lakeport_metadata::control::{ControlView, LDAP_CONFIG, basis_absent, basis_revision};
 use lakeport_proto::control::{Basis, Reason, Refused, command::Kind};
 use lakeport_types::ErrorClass;
 use uuid::Uuid;
@@ -40,6 +40,7 @@ impl Target {
             ["keys", _, ..] => Object::AccessKey(name),
             ["policies", _] => Object::Policy(name),
             ["identity-providers", _] => Object::IdentityProvider(name),
+            ["ldap"] => Object::Secret(LDAP_CONFIG.to_owned()),
             ["config", _] => Object::Setting(name),
             ["buckets", _, "policy"] => Object::BucketAccess(name),
             ["webhooks", _] => Object::Secret(format!("{EVENT_TARGET_PREFIX}{name}")),

@@ -29,6 +29,7 @@ mod info;
 mod jobs;
 mod json;
 mod kms;
+mod ldap;
 mod links;
 mod minio;
 mod nodes;

@@ -23,6 +23,8 @@ pub(crate) const ROUTES: &[&str] = &[
     "/keys/{id}",
     "/keys/{id}/policy",
     "/keys/{id}/status",
+    "/ldap",
+    "/ldap/policies",
     "/policies/{name}",
     "/recipients",
     "/recipients/{recipient}",
@@ -49,12 +51,27 @@ pub(crate) fn is_planning() -> bool {
     with_context(|context| Some(context.rehearsal.is_some())) == Some(true)
 }
 
+/// Adds a line to the plan, if one is being made, for a sealed configuration that only its handler can compare.
+pub(crate) fn widens(line: String) {
+    with_context(|context| {
+        context.rehearsal.as_mut().map(|rehearsal| rehearsal.stated.widens.push(line))
+    });
+}
+
+/// The counterpart of [`widens`].
+pub(crate) fn narrows(line: String) {
+    with_context(|context| {
+        context.rehearsal.as_mut().map(|rehearsal| rehearsal.stated.narrows.push(line))
+    });
+}
+
 /// The commands of one plan so far.
 pub(crate) struct Rehearsal {
     before: ControlView,
     scratch: Scratch,
     changed: Vec<Object>,
     n_commands: usize,
+    stated: Plan,
 }
 
 /// All that a plan takes from the handler's response, which may hold a secret.
@@ -74,7 +91,13 @@ struct Remarks {
 
 impl Rehearsal {
     pub(crate) fn new(before: ControlView) -> Self {
-        Self { scratch: Scratch::new(&before), before, changed: Vec::new(), n_commands: 0 }
+        Self {
+            scratch: Scratch::new(&before),
+            before,
+            changed: Vec::new(),
+            n_commands: 0,
+            stated: Plan::default(),
+        }
     }
 
     pub(crate) fn view(&self) -> ControlView {
@@ -111,7 +134,7 @@ impl Rehearsal {
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap_or_default();
         let Remarks { dry_run, mut widens, warnings, notes, diagnostics, schemas, checks } =
             serde_json::from_slice(&body).unwrap_or_default();
-        let mut plan = Plan { warnings, notes, diagnostics, ..Plan::default() };
+        let mut plan = Plan { warnings, notes, diagnostics, ..self.stated.clone() };
         for schema in schemas {
             for table in &schema.skipped {
                 plan.warnings.push(format!(

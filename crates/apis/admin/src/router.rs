@@ -134,6 +134,7 @@ pub fn router(settings: AdminSettings) -> Router {
         .with(shares::routes)
         .with(signing_key::routes)
         .with(crate::tables::routes)
+        .with(crate::ldap::routes)
         .with(crate::links::routes)
         .with(tokens::routes)
         .with(heal::routes)

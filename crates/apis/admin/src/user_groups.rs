@@ -13,7 +13,7 @@ use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource, audit};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, Group, check_identity_name};
+use lakeport_metadata::control::{ControlView, Group, check_holder_name, ldap_dn};
 use lakeport_proto::control::{DeleteGroup, GroupRow, PutGroup, UserRow, command};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -79,7 +79,7 @@ async fn put(
 }
 
 /// A group as it is, or as a new one starts.
-fn row_of(name: &str, group: Option<Group>) -> GroupRow {
+pub(crate) fn row_of(name: &str, group: Option<Group>) -> GroupRow {
     let (enabled, policies, description) = group
         .map_or((true, Vec::new(), String::new()), |group| {
             (group.enabled, group.policies, group.description)
@@ -95,8 +95,13 @@ pub(crate) async fn change(
     headers: &HeaderMap,
     change: api::UserGroupChange,
 ) -> Result<(), AdminError> {
-    check_identity_name(name).map_err(|e| AdminError::invalid(format!("group '{name}': {e}")))?;
+    check_holder_name(name).map_err(|e| AdminError::invalid(format!("group '{name}': {e}")))?;
     let (added, removed) = (&change.add_members, &change.remove_members);
+    if ldap_dn(name).is_some() && added.len() + removed.len() > 0 {
+        let error =
+            AdminError::invalid(format!("group '{name}' gets its members from the directory"));
+        return Err(error.with_remedy("change them there"));
+    }
     if added.len() + removed.len() > CHANGED_MEMBERS_MAX {
         return Err(AdminError::invalid(format!(
             "one request can add and remove at most {CHANGED_MEMBERS_MAX} members"

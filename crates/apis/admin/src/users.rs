@@ -12,8 +12,8 @@ use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, User, basis_revision, check_identity_name};
-use lakeport_proto::control::{DeleteUser, PutUser, UserRow, command};
+use lakeport_metadata::control::{ControlView, User, basis_revision, check_holder_name};
+use lakeport_proto::control::{DeleteUser, LdapState, PutUser, UserRow, command};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
@@ -34,7 +34,7 @@ async fn put(
     body: Body<api::UserSpec>,
 ) -> Result<Json<api::User>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    check_identity_name(&name).map_err(|e| AdminError::invalid(format!("user '{name}': {e}")))?;
+    check_holder_name(&name).map_err(|e| AdminError::invalid(format!("user '{name}': {e}")))?;
     let spec = body.parse()?;
     let there = admin.control(Freshness::Linearizable).await?.user(&name)?;
     for action in further_rights(there.as_ref(), &spec) {
@@ -123,7 +123,14 @@ pub(crate) fn find(view: &ControlView, name: &str) -> Result<User, AdminError> {
 fn to_api(view: &ControlView, user: User) -> Result<api::User, AdminError> {
     let access_keys = view.access_keys_of(&user.name)?;
     let disabled = access_keys.iter().filter(|key| !key.enabled);
+    let ldap_state = user.ldap.as_ref().map(|account| match account.state() {
+        LdapState::LdapUnchecked => "unchecked",
+        LdapState::LdapActive => "active",
+        LdapState::LdapDisabled => "disabled",
+        LdapState::LdapMissing => "missing",
+    });
     Ok(api::User {
+        ldap_state: ldap_state.map(str::to_owned),
         disabled_keys: disabled.map(|key| key.id.clone()).collect(),
         access_keys: access_keys.into_iter().map(|key| key.id).collect(),
         name: user.name,

@@ -3,20 +3,22 @@
 use super::encrypted::{self, Password};
 use super::{Error, Query, is_enabled};
 use crate::access_keys::{
-    self, authorize_issuing, checked_policy, find, new_key, owned_by, store_key,
+    self, authorize_for, authorize_issuing, authorize_key, checked_policy, find, new_key, owned_by,
+    store_key,
 };
 use crate::error::AdminError;
 use crate::json::print_time;
 use crate::router::Admin;
-use crate::users;
+use crate::{ldap, users};
 use axum::extract::State;
 use bytes::Bytes;
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, StatusCode, Uri};
 use lakeport_admin_api::AccessKeySpec;
+use lakeport_gateway::sigv4::verify::parse_header;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{AccessKey, ControlView, basis_absent, basis_revision};
+use lakeport_metadata::control::{AccessKey, ControlView, basis_absent, basis_revision, ldap_dn};
 use lakeport_proto::control::{AccessKeyRow, PutAccessKey, SetKeyStatus, command};
 use lakeport_types::TimestampMs;
 use serde::Deserialize;
@@ -78,14 +80,23 @@ impl Wanted {
 pub(super) async fn add(
     State(admin): State<Admin>,
     caller: Caller,
+    uri: Uri,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Vec<u8>, Error> {
-    caller.authorize(&Resource::Server).await?;
+    authorize_for(&caller, caller.action(), &caller.principal.name()).await?;
     let password = Password::of(&admin, &caller, &headers).await?;
-    let wanted: Wanted = password.read(body).await?;
-    let user = user_or_caller(&admin, &caller, wanted.target_user.clone());
+    let mut wanted: Wanted = password.read(body).await?;
+    // `create-with-login` names the caller by a temporary access key.
+    if wanted.target_user == parse_header(&headers)?.access_key {
+        wanted.target_user.clear();
+    }
+    let user = match uri.path().contains("/idp/ldap/") {
+        true => super::ldap::owner(&admin, &caller, &wanted.target_user).await?,
+        false => user_or_caller(&admin, &caller, wanted.target_user.clone()),
+    };
     authorize_issuing(&caller, Action::CreateAccessKey, &user).await?;
+    let user = access_keys::registered(&admin, user).await?;
     let expires = wanted.expires_ms()?.filter(|at| *at > 0).map(TimestampMs);
     let policy = wanted.policy()?.unwrap_or_default();
     let spec = AccessKeySpec {
@@ -122,11 +133,12 @@ pub(super) async fn update(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<StatusCode, Error> {
-    caller.authorize(&Resource::Server).await?;
+    authorize_key(&admin, &caller, &query.one("accessKey")).await?;
     let password = Password::of(&admin, &caller, &headers).await?;
     let wanted: Wanted = password.read(body).await?;
     let (key, user) =
         find(&admin.control(Freshness::Linearizable).await?, &query.subject("accessKey").0)?;
+    authorize_for(&caller, caller.action(), &user).await?;
     let enabled = wanted.new_status.as_deref().map(is_enabled).transpose()?.unwrap_or(key.enabled);
     let (description, expires_ms, based_on) =
         (wanted.description(), wanted.expires_ms()?, basis_revision(key.revision));
@@ -176,16 +188,17 @@ fn expiration(at: Option<TimestampMs>) -> String {
     print_time(at.unwrap_or(TimestampMs(0)))
 }
 
-fn to_json(key: &AccessKey) -> Value {
+pub(super) fn to_json(key: &AccessKey) -> Value {
+    let owner = key.user.as_deref();
     json!({
         "accessKey": key.id,
-        "parentUser": key.user,
+        "parentUser": owner.map(ldap::bare),
         "accountStatus": if key.enabled { "on" } else { "off" },
         "impliedPolicy": key.policy.is_none(),
         "description": key.description,
         "expiration": expiration(key.expires),
         "userType": "Service Account",
-        "userProvider": "builtin",
+        "userProvider": if owner.and_then(ldap_dn).is_some() { "ldap" } else { "builtin" },
     })
 }
 
@@ -204,9 +217,13 @@ pub(super) async fn get(
     query: Query,
     headers: HeaderMap,
 ) -> Result<Vec<u8>, Error> {
-    caller.authorize(&Resource::Server).await?;
-    let (key, _) = find(&admin.control(Freshness::Linearizable).await?, &query.one("accessKey"))?;
+    authorize_key(&admin, &caller, &query.one("accessKey")).await?;
+    let view = admin.control(Freshness::Linearizable).await?;
+    let (key, user) = find(&view, &query.one("accessKey"))?;
     let mut info = to_json(&key);
+    if let Some(account) = view.user(&user)?.and_then(|user| user.ldap) {
+        info["ldapSpecificInfo"] = json!({ "username": account.username });
+    }
     info["policy"] = key.policy.into();
     encrypted::response(&admin, &caller, &headers, &info).await
 }
@@ -217,8 +234,8 @@ pub(super) async fn list(
     query: Query,
     headers: HeaderMap,
 ) -> Result<Vec<u8>, Error> {
-    caller.authorize(&Resource::Server).await?;
     let user = user_or_caller(&admin, &caller, query.one("user"));
+    authorize_for(&caller, caller.action(), &user).await?;
     let accounts = keys_of(&admin.control(Freshness::Linearizable).await?, &user)?;
     encrypted::response(&admin, &caller, &headers, &json!({ "accounts": accounts })).await
 }

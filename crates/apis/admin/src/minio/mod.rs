@@ -1,4 +1,4 @@
-//! The part of MinIO's admin API that `mc admin info|user|group|policy|accesskey` and `mc quota` use.
+//! The part of MinIO's admin API that `mc admin info|user|group|policy|accesskey`, `mc idp ldap` and `mc quota` use.
 //!
 //! It changes the same state with the same permissions as Lakeport's own API. Every other call gets an error that names the
 //! `lakeport` command for it.
@@ -7,6 +7,7 @@ mod access_keys;
 mod encrypted;
 mod groups;
 mod info;
+mod ldap;
 mod policies;
 mod users;
 
@@ -30,7 +31,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 /// Words in the path of a call that is not implemented, with what to use instead.
-const REPLACEMENTS: [(&str, &str); 16] = [
+const REPLACEMENTS: [(&str, &str); 17] = [
+    ("revoke-tokens", "lakeport admin user update --disable"),
     ("/kms/", "lakeport admin kms"),
     ("idp", "lakeport admin idp"),
     ("heal", "lakeport admin heal"),
@@ -84,6 +86,17 @@ pub(crate) fn router(admin: Admin) -> Router {
     .on(M::GET, &at("list-access-keys-bulk"), A::ListAccessKeys, access_keys::list_bulk)
     .on(M::GET, &at("info-service-account"), A::ListAccessKeys, access_keys::get)
     .on(M::GET, &at("info-access-key"), A::ListAccessKeys, access_keys::get)
+    .on(M::GET, &at("idp-config/ldap"), A::ConfigGet, ldap::list_configs)
+    .on(M::GET, &at("idp-config/ldap/_"), A::ConfigGet, ldap::get_config)
+    .on(M::PUT, &at("idp-config/ldap/_"), A::ConfigUpdate, ldap::set_config)
+    .on(M::POST, &at("idp-config/ldap/_"), A::ConfigUpdate, ldap::set_config)
+    .on(M::DELETE, &at("idp-config/ldap/_"), A::ConfigUpdate, ldap::remove_config)
+    .on(M::POST, &at("idp/ldap/policy/attach"), A::AttachPolicy, ldap::associate)
+    .on(M::POST, &at("idp/ldap/policy/detach"), A::AttachPolicy, ldap::associate)
+    .on(M::GET, &at("idp/ldap/policy-entities"), A::ListUsers, ldap::entities)
+    .on(M::PUT, &at("idp/ldap/add-service-account"), A::CreateAccessKey, access_keys::add)
+    .on(M::GET, &at("idp/ldap/list-access-keys"), A::ListAccessKeys, ldap::list_keys)
+    .on(M::GET, &at("idp/ldap/list-access-keys-bulk"), A::ListAccessKeys, ldap::list_keys_bulk)
     .with_state(admin)
     .route("/minio/admin/{*call}", any(not_implemented))
     .route("/minio/kms/{*call}", any(not_implemented))

@@ -14,6 +14,7 @@ use lakeport_admin_api::{PolicyDocument, UserGroupChange};
 use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{ControlView, ldap_dn};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -58,13 +59,18 @@ pub(super) async fn list(admin: State<Admin>, caller: Caller) -> Result<Json<Val
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Association {
-    policies: Vec<String>,
-    user: String,
-    group: String,
+pub(super) struct Association {
+    pub(super) policies: Vec<String>,
+    pub(super) user: String,
+    pub(super) group: String,
 }
 
 impl Association {
+    pub(super) fn response(&self, admin: &Admin, attaches: bool) -> Value {
+        let field = if attaches { "policiesAttached" } else { "policiesDetached" };
+        json!({ field: self.policies, "updatedAt": print_time(admin.gateway.clock().wall()) })
+    }
+
     /// Changes the policies of its user or group.
     async fn edit(
         &self,
@@ -136,10 +142,7 @@ async fn associate(
         }
     };
     wanted.edit(admin, caller, &change).await?;
-    let field = if attaches { "policiesAttached" } else { "policiesDetached" };
-    let response =
-        json!({ field: wanted.policies, "updatedAt": print_time(admin.gateway.clock().wall()) });
-    Ok(password.write(admin, &response).await?)
+    Ok(password.write(admin, &wanted.response(admin, attaches)).await?)
 }
 
 /// The call of older clients, which names all policies.
@@ -174,33 +177,72 @@ pub(super) async fn entities(
     caller.authorize(&Resource::Server).await?;
     caller.authorize_also(Action::ListGroups, &Resource::Server).await?;
     let view = admin.control(Freshness::Linearizable).await?;
-    let (users, groups) = (view.users(None, usize::MAX)?, view.groups(None, usize::MAX)?);
-    let [named_users, named_groups, named_policies] =
-        ["user", "group", "policy"].map(|name| query.all(name));
+    let holders = Holder::all(&view, |name| ldap_dn(name).is_none().then_some(name))?;
+    let named = ["user", "group", "policy"].map(|name| query.all(name));
+    encrypted::response(&admin, &caller, &headers, &mappings(&admin, &holders, &named)).await
+}
+
+/// A user or group.
+#[derive(Default)]
+pub(super) struct Holder {
+    policies: Vec<String>,
+    pub(super) groups: Vec<String>,
+}
+
+/// Users and groups, by the names that mc shows.
+type Holders = [BTreeMap<String, Holder>; 2];
+
+impl Holder {
+    /// Those for whose stored name `shown` returns a name.
+    pub(super) fn all(
+        view: &ControlView,
+        shown: fn(&str) -> Option<&str>,
+    ) -> Result<Holders, AdminError> {
+        let entry = |name: &str, policies: Vec<String>, groups: &[String]| {
+            let groups =
+                groups.iter().filter_map(|group| shown(group)).map(str::to_owned).collect();
+            Some((shown(name)?.to_owned(), Self { policies, groups }))
+        };
+        let (users, groups) = (view.users(None, usize::MAX)?, view.groups(None, usize::MAX)?);
+        Ok([
+            users
+                .into_iter()
+                .filter_map(|user| entry(&user.name, user.policies, &user.groups))
+                .collect(),
+            groups
+                .into_iter()
+                .filter_map(|group| entry(&group.name, group.policies, &[]))
+                .collect(),
+        ])
+    }
+}
+
+/// The policies of the named users and groups, and the holders of the named policies.
+pub(super) fn mappings(admin: &Admin, all: &Holders, named: &[Vec<String>; 3]) -> Value {
+    let ([users, groups], [named_users, named_groups, named_policies]) = (all, named);
     let of_groups = |names: &[String]| -> Value {
-        let named =
-            groups.iter().filter(|group| names.contains(&group.name) && !group.policies.is_empty());
-        named.map(|group| json!({ "group": group.name, "policies": group.policies })).collect()
+        let named = groups
+            .iter()
+            .filter(|(name, group)| names.contains(name) && !group.policies.is_empty());
+        named.map(|(name, group)| json!({ "group": name, "policies": group.policies })).collect()
     };
-    let of_users = users.iter().filter(|user| named_users.contains(&user.name));
-    let of_users: Value = of_users.map(|user| json!({ "user": user.name, "policies": user.policies, "memberOfMappings": of_groups(&user.groups) })).collect();
+    let of_users = users.iter().filter(|(name, _)| named_users.contains(name));
+    let of_users: Value = of_users.map(|(name, user)| json!({ "user": name, "policies": user.policies, "memberOfMappings": of_groups(&user.groups) })).collect();
     let mut holders: BTreeMap<&String, [Vec<&String>; 2]> = BTreeMap::new();
-    let held = users.iter().map(|user| (0, &user.name, &user.policies));
-    for (kind, name, policies) in
-        held.chain(groups.iter().map(|group| (1, &group.name, &group.policies)))
-    {
-        for policy in policies {
-            holders.entry(policy).or_default()[kind].push(name);
+    for (kind, of_kind) in all.iter().enumerate() {
+        for (name, holder) in of_kind {
+            for policy in &holder.policies {
+                holders.entry(policy).or_default()[kind].push(name);
+            }
         }
     }
-    let wants_all = named_users.is_empty() && named_groups.is_empty() && named_policies.is_empty();
+    let wants_all = named.iter().all(Vec::is_empty);
     holders.retain(|policy, _| wants_all || named_policies.contains(policy));
     let of_policies: Value = holders.iter().map(|(policy, [users, groups])| json!({ "policy": policy, "users": users, "groups": groups })).collect();
-    let response = json!({
+    json!({
         "timestamp": print_time(admin.gateway.clock().wall()),
         "userMappings": of_users,
-        "groupMappings": of_groups(&named_groups),
+        "groupMappings": of_groups(named_groups),
         "policyMappings": of_policies,
-    });
-    encrypted::response(&admin, &caller, &headers, &response).await
+    })
 }

@@ -332,9 +332,9 @@ async fn bodies_are_as_the_document_says() {
             }
         }
     }
-    // None is described and never sent, apart from those that need a second store or the leader's jobs: client tests send these.
+    // None is described and never sent, apart from those that need a second store, a directory or the leader's jobs: client tests send these.
     let mut local = document.clone();
-    let elsewhere = ["/replication/", "/restores"];
+    let elsewhere = ["/replication/", "/restores", "/ldap"];
     let paths = local["paths"].as_object_mut().unwrap();
     paths.retain(|path, _| !elsewhere.iter().any(|part| path.contains(part)));
     let described = local.to_string().matches("application/json").count();
