@@ -5,7 +5,7 @@ import { forgetInventory } from "./catalog.js";
 import { takeWarnings } from "./changes.js";
 import { button } from "./dialog.js";
 import { empty, errorNotice, fill, go, h, heading, link, notice, parseRoute, restrictLinks, row, svg } from "./dom.js";
-import { accessPage } from "./pages/access.js";
+import { accessPage, ownKeysPage } from "./pages/access.js";
 import { activityPage } from "./pages/activity.js";
 import { auditPage } from "./pages/audit.js";
 import { bucketsPage } from "./pages/buckets.js";
@@ -35,6 +35,7 @@ const PAGES = [
   { name: "cluster", title: "Cluster", group: "Administration", render: clusterPage, icon: "M4 4h16v6H4zM4 14h16v6H4zM8 7h.01M8 17h.01" },
   { name: "protection", title: "Data protection", group: "Administration", render: protectionPage, icon: "M9 9h11v11H9zM15 6V4H4v11h2" },
   { name: "settings", title: "Settings", group: "Administration", render: settingsPage, icon: "M4 7h16M4 17h16M9 4v6M15 14v6" },
+  { name: "keys", title: "My access keys", group: "Account", render: ownKeysPage, icon: "M7 8a4 4 0 100 8 4 4 0 000-8M11 12h10v4M17 12v3" },
 ];
 
 const app = document.getElementById("app");
@@ -102,7 +103,7 @@ async function signOut() {
 
 function shell() {
   const account = h("div.account.stack.tight", null,
-    h("div", null, h("strong", null, session.user), h("br"), h("small", null, `Lakeport ${session.version}`)),
+    h("div", null, h("strong", { title: session.user }, session.ldapUsername || session.user), h("br"), h("small", null, `Lakeport ${session.version}`)),
     row(button("Theme", toggleTheme, { style: "small" }), button("Sign out", signOut, { style: "small" })));
   const skip = button("Skip to content", () => content.querySelector("h1")?.focus(), { style: "skip" });
   const menu = button("Menu", () => (menu.ariaExpanded = menu.ariaExpanded !== "true"), { style: "menu" });

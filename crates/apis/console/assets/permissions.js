@@ -1,6 +1,6 @@
 // What the user may do, as the server says. It only decides what is shown: the server authorises every request.
 
-import { json, query } from "./api.js";
+import { json, query, session } from "./api.js";
 
 let anywhere = () => false;
 
@@ -32,6 +32,7 @@ const PAGES = {
   import: () => may("s3tables:CreateTable", "s3tables:UpdateTable") || (may("s3:PutObject") && may("s3:ListBucket")),
   buckets: (isDetail) => may("s3:ListBucket") || (!isDetail && may("s3:ListAllMyBuckets", "s3:CreateBucket")),
   access: (isDetail) => (isDetail ? may("admin:GetUser") : may("admin:ListUsers", "admin:ListGroups", "admin:ListUserPolicies", "admin:ListServiceAccounts")),
+  keys: () => Boolean(session.ldapUsername),
   audit: () => may("admin:AuditRead"),
   cluster: () => may("admin:ServerInfo"),
   protection: () => may("admin:ServerInfo", "admin:Backup"),

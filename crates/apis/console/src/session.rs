@@ -14,15 +14,18 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header::{COOKIE, ORIGIN, SET_COOKIE};
 use http::{HeaderValue, Request, StatusCode};
-use lakeport_gateway::{AuthError, BODY_TIME_MAX, Principal, RequestInfo, audit, request_host};
+use lakeport_gateway::{
+    AuthError, BODY_TIME_MAX, LdapError, Principal, RequestInfo, audit, request_host,
+};
 use lakeport_metadata::Freshness;
+use lakeport_types::{ErrorClass, HasClass};
 use serde::Deserialize;
 use serde_json::json;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 const CSRF_HEADER: &str = "x-csrf-token";
-/// An access key and a secret.
+/// An access key and a secret, or a user name and a password.
 const SIGN_IN_BYTES_MAX: usize = 4_096;
 /// What browsers keep of a cookie.
 const COOKIE_BYTES_MAX: usize = 4_000;
@@ -152,21 +155,26 @@ pub(crate) async fn describe(
     console: &Console,
     request: &Request<()>,
 ) -> Result<Response, Refusal> {
-    let session = match console.principal(request).await {
+    let principal = console.principal(request).await;
+    let view = console.gateway.metadata().control(Freshness::Confirmed).await.ok();
+    let session = match principal {
         Ok(principal) => json!({
             "user": principal.name(),
+            "ldapUsername": view
+                .filter(|_| principal.is_ldap_sign_in())
+                .and_then(|view| Some(view.user(&principal.name()).ok()??.ldap?.username)),
             "csrfToken": console.cookie(request, Cookie::Session).map(|session| console.csrf_token(session)),
             "version": env!("CARGO_PKG_VERSION"),
         }),
         Err(refusal) if refusal.status == StatusCode::UNAUTHORIZED => {
-            let view = console.gateway.metadata().control(Freshness::Confirmed).await;
+            let ldap = view.as_ref().and_then(|view| console.gateway.ldap_config(view).ok()?);
             let providers =
-                view.ok().and_then(|view| view.identity_providers().ok()).unwrap_or_default();
+                view.and_then(|view| view.identity_providers().ok()).unwrap_or_default();
             let names = providers
                 .into_iter()
                 .filter(|provider| provider.enabled)
                 .map(|provider| provider.name);
-            json!({ "identityProviders": names.collect::<Vec<_>>() })
+            json!({ "identityProviders": names.collect::<Vec<_>>(), "ldap": ldap.is_some_and(|config| config.enabled) })
         }
         Err(refusal) => return Err(refusal),
     };
@@ -174,10 +182,22 @@ pub(crate) async fn describe(
 }
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct AccessKey {
-    access_key: String,
-    secret_key: String,
+#[serde(untagged, rename_all_fields = "camelCase")]
+enum Credentials {
+    AccessKey { access_key: String, secret_key: String },
+    Ldap { username: String, password: String },
+}
+
+fn refusal_of(error: &LdapError) -> Refusal {
+    const WRONG: &str = "the user name or the password is wrong";
+    match error {
+        LdapError::Auth(error) => Refusal::of_credentials(error, WRONG),
+        LdapError::InvalidCredentials => {
+            Refusal::new(StatusCode::UNAUTHORIZED, "NotSignedIn", WRONG, "")
+        }
+        _ if error.class() == ErrorClass::Unavailable => Refusal::unavailable(error),
+        _ => Refusal::new(StatusCode::FORBIDDEN, "SignInRefused", error.to_string(), ""),
+    }
 }
 
 pub(crate) async fn sign_in(
@@ -188,29 +208,37 @@ pub(crate) async fn sign_in(
         return Refusal::not_found().into_response();
     }
     audit::login("console:SignIn");
-    with_access_key(&console, request).await.unwrap_or_else(|refusal| {
+    check_credentials(&console, request).await.unwrap_or_else(|refusal| {
         audit::reason(&refusal.message);
         refusal.into_response()
     })
 }
 
-async fn with_access_key(console: &Console, request: Request<Body>) -> Result<Response, Refusal> {
+async fn check_credentials(console: &Console, request: Request<Body>) -> Result<Response, Refusal> {
     let (address, is_secure) = (address_of(&request)?, is_secure(&request));
     let body = axum::body::to_bytes(request.into_body(), SIGN_IN_BYTES_MAX);
     let body = tokio::time::timeout(BODY_TIME_MAX, body).await.ok().and_then(Result::ok);
-    let key: AccessKey =
+    let credentials: Credentials =
         body.and_then(|body| serde_json::from_slice(&body).ok()).ok_or_else(|| {
             Refusal::new(
                 StatusCode::BAD_REQUEST,
                 "InvalidArgument",
-                "expected JSON with accessKey and secretKey",
+                "expected JSON with accessKey and secretKey, or with username and password",
                 "",
             )
         })?;
-    let principal = console.gateway.check_secret(&key.access_key, &key.secret_key, address).await;
-    let principal = principal.map_err(|error| {
-        Refusal::of_credentials(&error, "the access key or the secret key is wrong")
-    })?;
+    let principal = match credentials {
+        Credentials::AccessKey { access_key, secret_key } => {
+            let checked = console.gateway.check_secret(&access_key, &secret_key, address).await;
+            checked.map_err(|error| {
+                Refusal::of_credentials(&error, "the access key or the secret key is wrong")
+            })?
+        }
+        Credentials::Ldap { username, password } => {
+            let checked = console.gateway.ldap_sign_in(&username, &password, address).await;
+            checked.map_err(|error| refusal_of(&error))?
+        }
+    };
     let mut response = StatusCode::NO_CONTENT.into_response();
     console.start_session(&principal, &mut response, is_secure).await?;
     Ok(response)

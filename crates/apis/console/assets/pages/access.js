@@ -20,7 +20,11 @@ const policyBasis = (policy) => basisOf(policy, path`/policies/${policy.name}`);
 /** A user who may not list keys was shown no revision. */
 const keyBasis = (key) => (key.revision ? basisOf(key, path`/keys/${key.accessKey}`) : undefined);
 const specOf = ({ description = "", policies = [], enabled } = {}) => ({ description, policies, enabled });
-const status = (user) => (user.enabled ? badge("enabled", "good") : badge("disabled", "warn"));
+
+function status({ enabled, ldapState = "active" }) {
+  if (ldapState !== "active") return badge(`LDAP: ${ldapState}`, "warn");
+  return enabled ? badge("enabled", "good") : badge("disabled", "warn");
+}
 
 async function editUser(user) {
   const { policies } = await unlessDenied(admin("GET", "/policies"), { policies: [] });
@@ -68,7 +72,7 @@ function editKeyPolicy(key) {
 function createKey(owner, user) {
   form("Create access key", [input("Description", "description"), expirySelect(""), keyPolicyField()], "Create", async (data) => {
     const spec = { description: data.get("description"), expires: data.get("expires") || undefined, policy: keyPolicyOf(data) };
-    const key = await change("POST", path`/users/${owner}/keys`, spec, user && userBasis(user));
+    const key = await change("POST", path`/users/${owner}/keys`, spec, user?.revision && userBasis(user));
     show("Access key created", [notice("warn", "Copy the secret key now. It is not shown again."), copyable("Access key", key.accessKey), copyable("Secret key", key.secretKey)]);
     go();
   });
@@ -79,8 +83,9 @@ const listKeys = async (owner) => (await admin("GET", path`/users/${owner}/keys`
 /** Without a `user`, the keys are those of the root. Without `hasDetails`, only the ID and status of each key are known. */
 function keysCard(user, keys, hasDetails = true) {
   const owner = user?.name ?? "root";
-  const mayIssue = may("admin:CreateServiceAccount") && (owner === session.user || (owner !== "root" && may("admin:AttachUserOrGroupPolicy")));
-  const mayUpdate = may("admin:UpdateServiceAccount");
+  const mayManage = (action) => may(action) || (owner === session.user && Boolean(session.ldapUsername));
+  const mayIssue = mayManage("admin:CreateServiceAccount") && (owner === session.user || (owner !== "root" && may("admin:AttachUserOrGroupPolicy")));
+  const mayUpdate = mayManage("admin:UpdateServiceAccount");
   const create = (style) => mayIssue && button("Create access key", () => createKey(owner, user), { style });
   const setStatus = (key, enabled) => async () => {
     await change("PUT", path`/keys/${key.accessKey}/status`, { enabled }, keyBasis(key));
@@ -103,12 +108,15 @@ function keysCard(user, keys, hasDetails = true) {
     actionColumn((key) => [
       hasDetails && mayUpdate && mayIssue && button("Policy", () => editKeyPolicy(key), { subject: key.accessKey }),
       mayUpdate && button(key.enabled ? "Disable" : "Enable", setStatus(key, !key.enabled), { subject: key.accessKey }),
-      may("admin:RemoveServiceAccount") && button("Delete", deleteKey(key), { style: "danger", subject: key.accessKey }),
+      mayManage("admin:RemoveServiceAccount") && button("Delete", deleteKey(key), { style: "danger", subject: key.accessKey }),
     ]),
   ], keys, { ifEmpty: empty("No access keys", "A key signs in to this console, S3, the catalog and the command line.", create()) }), create("primary"));
 }
 
 const rootKeys = async () => keysCard(undefined, await listKeys("root"));
+
+export const ownKeysPage = async () =>
+  [heading("My access keys", { subtitle: session.user }), keysCard({ name: session.user }, await listKeys(session.user))];
 
 async function userPage(name) {
   const [user, keys] = await Promise.all([admin("GET", path`/users/${name}`), unlessDenied(listKeys(name), null)]);

@@ -1,10 +1,11 @@
 import { json, query, session } from "../api.js";
-import { input, whileBusy } from "../dialog.js";
+import { button, input, whileBusy } from "../dialog.js";
 import { errorNotice, fill, h, notice } from "../dom.js";
 
 export const brand = () => h("div.brand", null, h("img", { src: "/icon.svg", alt: "", width: 30, height: 30 }), "Lakeport");
 
-export function signInPage(note, onSignedIn) {
+/** The two ways are separate, so that a secret key is never sent to the directory. */
+export function signInPage(note, onSignedIn, isLdap = session.ldap) {
   const problem = h("div", { hidden: !note }, note && notice("", note));
   const submit = h("button.primary", { type: "submit" }, "Sign in");
   const onsubmit = (event) => {
@@ -16,12 +17,19 @@ export function signInPage(note, onSignedIn) {
     whileBusy(submit, signIn).catch((error) => (fill(problem, errorNotice(error)).hidden = false));
   };
   document.title = "Sign in · Lakeport";
+  const [name, secret] = isLdap ? [["User name", "username"], ["Password", "password"]] : [["Access key", "accessKey"], ["Secret key", "secretKey"]];
+  const toggle = () => {
+    const other = signInPage(undefined, onSignedIn, !isLdap);
+    submit.closest("main").replaceWith(other);
+    other.querySelector("input").focus();
+  };
   return h("main.sign-in", null, brand(),
     h("form.card.stack", { onsubmit },
       h("h1", null, "Sign in"),
       problem,
-      input("Access key", "accessKey", { required: true, autocomplete: "username" }),
-      input("Secret key", "secretKey", { required: true, type: "password", autocomplete: "current-password" }),
+      input(...name, { required: true, autocomplete: "username" }),
+      input(...secret, { required: true, type: "password", autocomplete: "current-password" }),
       submit,
+      session.ldap && button(isLdap ? "Use an access key" : "Use a directory account", toggle),
       session.identityProviders.map((provider) => h("a.button", { href: `/oidc/start?${query({ provider })}` }, `Sign in with ${provider}`))));
 }
