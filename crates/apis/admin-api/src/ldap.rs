@@ -85,6 +85,15 @@ impl LdapSpec {
     /// The one parameter that is secret.
     pub const PASSWORD: &str = "lookup_bind_password";
 
+    /// Parses the value of a parameter that is on or off.
+    pub fn switch(value: &str) -> Option<bool> {
+        match value.to_ascii_lowercase().as_str() {
+            "on" | "true" | "enabled" | "1" => Some(true),
+            "off" | "false" | "disabled" | "0" => Some(false),
+            _ => None,
+        }
+    }
+
     /// Parses `KEY=VALUE KEY=VALUE` as mc and MinIO write it. A value may contain spaces and `=` without being quoted,
     /// so it ends only before the next key. Returns `None` if the text does not begin with a key.
     pub fn from_minio(text: &str) -> Option<Self> {

@@ -86,6 +86,18 @@ impl Api {
         self.call_raw(route, params, body, basis).await
     }
 
+    /// Asks the server what a change would do, without making it.
+    pub(crate) async fn plan<Q: Payload, R: Payload>(
+        &self,
+        route: &Route<Q, R, 0>,
+        request: &Q,
+    ) -> Result<api::Plan, ClientError> {
+        let response = self
+            .send(route.method, route.plan_path_with([]), json_body(request)?, Basis::Any)
+            .await;
+        self.store.json(response.map_err(harmless)?).await.map_err(harmless)
+    }
+
     /// Sends a body as the user wrote it, for the server to validate.
     pub(crate) async fn call_raw<Q: Payload, R: Payload, const N: usize>(
         &self,

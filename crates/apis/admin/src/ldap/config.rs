@@ -42,11 +42,10 @@ fn parse(spec: LdapSpec, stored: Option<&LdapConfig>) -> Result<LdapConfig, Admi
     let mut given = spec.parameters;
     let password = given.remove(LdapSpec::PASSWORD);
     let mut take = |key: &str| given.remove(key).unwrap_or_default();
-    let mut switch = |key: &str, default: bool| match take(key).to_ascii_lowercase().as_str() {
+    let mut switch = |key: &str, default: bool| match take(key).as_str() {
         "" => Ok(default),
-        "on" | "true" | "enabled" | "1" => Ok(true),
-        "off" | "false" | "disabled" | "0" => Ok(false),
-        _ => Err(AdminError::invalid(format!("{key} must be on or off"))),
+        value => LdapSpec::switch(value)
+            .ok_or_else(|| AdminError::invalid(format!("{key} must be on or off"))),
     };
     let list = |text: String, separator: char| -> Vec<String> {
         text.split(separator)

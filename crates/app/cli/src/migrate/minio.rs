@@ -6,6 +6,7 @@ use crate::s3::{Element, Request, S3};
 use crate::store::{ANSWER_MAX_BYTES, Ask, Service, Store, harmless};
 use crate::{ClientError, Trust};
 use bytes::Bytes;
+use lakeport_admin_api::minio_body;
 use reqwest::Method;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -61,6 +62,10 @@ pub(super) struct ServiceAccount {
     #[serde(default)]
     pub(super) description: String,
     pub(super) expiration: Option<String>,
+    /// Of its LDAP user, as DNs.
+    pub(super) groups: Option<Vec<String>>,
+    #[serde(default)]
+    pub(super) claims: Value,
 }
 
 #[derive(Deserialize)]
@@ -85,6 +90,15 @@ impl Minio {
             _ => store,
         };
         Ok(Self { s3: S3::new(store), deployment, iam })
+    }
+
+    /// A response that MinIO encrypts with the caller's secret key.
+    pub(super) async fn decrypted(&self, route: &str) -> Result<Vec<u8>, ClientError> {
+        let body =
+            self.s3.fetch(&Request::new(Method::GET, &format!("{ADMIN_PATH}/{route}"))).await?;
+        minio_body::open(&self.s3.store().alias().secret_key, &body).ok_or_else(|| {
+            ClientError::job_failed(format!("MinIO's {route}"), "the response can't be decrypted")
+        })
     }
 
     /// In bytes; 0 for none.

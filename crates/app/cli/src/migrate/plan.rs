@@ -1,7 +1,7 @@
 //! Reads both stores, and says what a run will do. Nothing is changed.
 
 use super::Migration;
-use super::identities::Identities;
+use super::identities::{Directory, Identities};
 use super::objects::{self, Inventory, Listing};
 use super::settings::Settings;
 use super::target::{Claim, bucket_names};
@@ -37,7 +37,7 @@ impl Plan {
         }
         let mut plan = Self {
             claim: contents.claim(),
-            identities: Identities::plan(run, &contents),
+            identities: Identities::plan(run, &contents, Directory::plan(run).await?),
             buckets: Vec::new(),
             removed: Vec::new(),
             master_keys: BTreeSet::new(),
@@ -117,7 +117,7 @@ impl Plan {
             }
         }
         if self.claim.is_none() {
-            run.report.note("configuration", "MinIO's server configuration is not carried over: identity providers, event targets, tiers, automatic encryption and allowed origins (s3.cors_origins)");
+            run.report.note("configuration", "MinIO's server configuration is not carried over: OpenID Connect providers, event targets, tiers, automatic encryption and allowed origins (s3.cors_origins)");
         }
         Ok(())
     }

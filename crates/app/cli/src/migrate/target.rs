@@ -7,7 +7,7 @@ use crate::s3::S3;
 use crate::store::Store;
 use crate::{ClientError, Trust};
 use lakeport_admin_api as api;
-use lakeport_metadata::control::{RECOVERY_WINDOW, REPLICATION};
+use lakeport_metadata::control::{RECOVERY_WINDOW, REPLICATION, ldap_dn};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A disabled group without members, whose description holds the [`Claim`].
@@ -57,7 +57,7 @@ impl Target {
     }
 
     pub(super) async fn contents(&self) -> Result<Contents, ClientError> {
-        let users = self.api.get(&api::LIST_USERS, []).await?.users;
+        let mut users = self.api.get(&api::LIST_USERS, []).await?.users;
         let store = self.s3.store();
         let root_keys = self.api.get(&api::LIST_ACCESS_KEYS, ["root"]).await?.keys;
         let root_keys: BTreeSet<String> = root_keys.into_iter().map(|key| key.access_key).collect();
@@ -65,7 +65,19 @@ impl Target {
         if issued.any(|id| *id == store.alias().access_key) {
             return Err(needs_root(store));
         }
-        let groups = self.api.get(&api::LIST_USER_GROUPS, []).await?.groups;
+        let mut groups = self.api.get(&api::LIST_USER_GROUPS, []).await?.groups;
+        // What the server has only recorded from the directory is no configuration of the target.
+        users.retain(|user| {
+            let is_blank = user.enabled
+                && user.description.is_empty()
+                && user.policies.is_empty()
+                && user.access_keys.is_empty();
+            ldap_dn(&user.name).is_none() || !is_blank
+        });
+        groups.retain(|group| ldap_dn(&group.name).is_none() || !group.policies.is_empty());
+        for group in groups.iter_mut().filter(|group| ldap_dn(&group.name).is_some()) {
+            group.members.clear();
+        }
         let policies = self.api.get(&api::LIST_POLICIES, []).await?.policies;
         Ok(Contents {
             root_keys,

@@ -1,8 +1,10 @@
 //! Policies, users, groups and access keys: what the target is to have ([`plan`]), and how it gets there ([`sync`]).
 
+mod directory;
 mod plan;
 mod sync;
 
+pub(super) use directory::Directory;
 pub(super) use sync::{apply, compare};
 
 use super::report::Report;
@@ -13,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The description of migrated users and groups. A later run changes and removes only those.
 const DESCRIPTION: &str = "Migrated from MinIO";
 const ROOT: &str = "root";
+/// The item for all users and groups of LDAP and OpenID Connect.
+const EXTERNAL: &str = "external-identities";
 /// The item that accepts [`minio::Translation::restricts_version_listing`].
 pub(super) const VERSION_LISTING: &str = "version-listing";
 
@@ -25,6 +29,7 @@ pub(super) struct Identities {
     pub(super) keys: BTreeMap<String, Key>,
     /// Skipped policies, for which the target may have a replacement.
     replaced: BTreeSet<String>,
+    directory: Directory,
 }
 
 /// A user or group.

@@ -1,6 +1,8 @@
 //! Turns MinIO's IAM export into Lakeport's identities, and blocks what the target would refuse.
 
-use super::{DESCRIPTION, Holder, Identities, Key, ROOT, is_migrated, translate};
+use super::{
+    DESCRIPTION, Directory, EXTERNAL, Holder, Identities, Key, ROOT, is_migrated, translate,
+};
 use crate::migrate::Migration;
 use crate::migrate::minio::{Iam, Mapping, ServiceAccount};
 use crate::migrate::report::Report;
@@ -10,8 +12,10 @@ use lakeport_iam::{built_in_policy, minio};
 use lakeport_metadata::control::limits::{
     ACCESS_KEYS_PER_USER_MAX, ATTACHED_POLICIES_MAX, GROUPS_PER_USER_MAX, IDENTITY_NAME_CHARS_MAX,
 };
-use lakeport_metadata::control::{check_access_key_id, check_identity_name};
-use std::collections::BTreeMap;
+use lakeport_metadata::control::{
+    check_access_key_id, check_holder_name, check_identity_name, ldap_dn, ldap_name, normalize_dn,
+};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The admin API lists no more users, groups or policies.
 const LISTED_MAX: usize = 10_000;
@@ -27,25 +31,34 @@ struct Planner<'a> {
 }
 
 impl Identities {
-    pub(in crate::migrate) fn plan(run: &Migration, target: &Contents) -> Self {
+    pub(in crate::migrate) fn plan(
+        run: &Migration,
+        target: &Contents,
+        directory: Directory,
+    ) -> Self {
         let (iam, report) = (&run.source.iam, &run.report);
-        let mut planner =
-            Planner { run, iam, report, target, names: BTreeMap::new(), planned: Self::default() };
+        let mut planner = Planner {
+            run,
+            iam,
+            report,
+            target,
+            names: BTreeMap::new(),
+            planned: Self { directory, ..Self::default() },
+        };
         planner.policies();
         planner.users();
         planner.groups();
+        let n_external = planner.directory_mappings();
         planner.keys();
-        let groups = iam.group_policies.keys().filter(|name| !iam.groups.contains_key(*name));
-        let users = iam.user_policies.keys().chain(iam.external_policies.keys());
-        let n_external =
-            groups.count() + users.filter(|name| !iam.users.contains_key(*name)).count();
         if n_external > 0 {
             let why = format!(
-                "{n_external} users and groups of LDAP or OpenID Connect have policies, and are not carried over"
+                "{n_external} users and groups of OpenID Connect or of a disabled directory have policies, and are not carried over"
             );
-            report.block("external-identities", why);
+            report.block(EXTERNAL, why);
         }
-        if iam.users.len().max(iam.groups.len()).max(iam.policies.len()) >= LISTED_MAX {
+        if planner.planned.users.len().max(planner.planned.groups.len()).max(iam.policies.len())
+            >= LISTED_MAX
+        {
             report.block_always(
                 "identities",
                 format!("there must be fewer than {LISTED_MAX} users, groups and policies each"),
@@ -187,6 +200,90 @@ impl Planner<'_> {
         self.check_counts(&n_groups, GROUPS_PER_USER_MAX, "groups");
     }
 
+    /// The name in Lakeport of a user or group of the directory.
+    fn directory_name(&self, dn: &str) -> Option<String> {
+        let dn = normalize_dn(dn).filter(|_| self.planned.directory.is_used)?;
+        Some(ldap_name(&dn)).filter(|name| check_holder_name(name).is_ok())
+    }
+
+    /// Plans the policies of DNs, and the owners of keys. Returns the number of other mappings without a local holder.
+    fn directory_mappings(&mut self) -> usize {
+        let iam = self.iam;
+        let users = iam.external_policies.iter().chain(&iam.user_policies);
+        let owners = iam.service_accounts.values().map(|account| (&account.parent, None));
+        let users = users.map(|(dn, mapping)| (dn, Some(mapping))).chain(owners);
+        let mut n_others = 0;
+        for (dn, mapping) in users.filter(|(name, _)| !iam.users.contains_key(*name)) {
+            match self.directory_name(dn) {
+                Some(name) => self.directory_holder(false, dn, name, mapping),
+                None => n_others += usize::from(mapping.is_some()),
+            }
+        }
+        for (dn, mapping) in
+            iam.group_policies.iter().filter(|(name, _)| !iam.groups.contains_key(*name))
+        {
+            match self.directory_name(dn) {
+                Some(name) => self.directory_holder(true, dn, name, Some(mapping)),
+                None => n_others += 1,
+            }
+        }
+        n_others
+    }
+
+    fn directory_holder(
+        &mut self,
+        is_group: bool,
+        dn: &str,
+        name: String,
+        mapping: Option<&Mapping>,
+    ) {
+        let (item, there) = match is_group {
+            true => (
+                format!("group:{dn}"),
+                self.target.groups.get(&name).map(|group| &group.description),
+            ),
+            false => {
+                (format!("user:{dn}"), self.target.users.get(&name).map(|user| &user.description))
+            }
+        };
+        if self.report.skips(&item) {
+            return;
+        }
+        let holder = self.holder(&item, "enabled", mapping);
+        if mapping.is_some() && holder.policies.is_empty() {
+            return;
+        }
+        if self.is_foreign(there) {
+            self.report.block(&item, "Lakeport has its own policies, keys or settings for this DN");
+        }
+        let planned = if is_group { &mut self.planned.groups } else { &mut self.planned.users };
+        if mapping.is_some()
+            && planned.get(&name).is_some_and(|other| other.policies != holder.policies)
+        {
+            self.report.block(&item, "MinIO has other policies for another spelling of this DN");
+        }
+        planned.entry(name).or_insert(holder);
+    }
+
+    /// What a key's own policy names, and for a directory user also their policies, with the variables filled in.
+    fn paths_of(&self, user: &str, account: &ServiceAccount) -> BTreeSet<String> {
+        let own = minio::named_paths(&account.session_policy);
+        let Some(dn) = ldap_dn(user) else {
+            return own;
+        };
+        let groups = account
+            .groups
+            .iter()
+            .flatten()
+            .filter_map(|group| self.planned.groups.get(&self.directory_name(group)?));
+        let paths = groups.chain(self.planned.users.get(user)).flat_map(|holder| &holder.paths);
+        let username = account.claims["ldapUsername"].as_str().unwrap_or_default();
+        paths
+            .chain(&own)
+            .map(|path| path.replace("${ldap:username}", username).replace("${ldap:user}", dn))
+            .collect()
+    }
+
     fn check_counts(&self, counts: &BTreeMap<&str, usize>, max: usize, what: &str) {
         for (user, n) in counts.iter().filter(|(_, n)| **n > max) {
             self.report.block_always(
@@ -260,13 +357,15 @@ impl Planner<'_> {
             self.report.note(item, "expired, and not carried over");
             return None;
         }
-        let user = match &account.parent {
-            parent if *parent == source.alias().access_key => ROOT,
-            parent if self.iam.users.contains_key(parent) => parent,
-            parent => {
+        let of_directory = self.directory_name(&account.parent);
+        let user = match (&account.parent, &of_directory) {
+            (parent, _) if *parent == source.alias().access_key => ROOT,
+            (parent, _) if self.iam.users.contains_key(parent) => parent,
+            (_, Some(name)) => name,
+            (parent, None) => {
                 self.report.block(
                     item,
-                    format!("it belongs to '{parent}', who is not a local user of MinIO"),
+                    format!("it belongs to '{parent}', who is neither a local user nor a migrated LDAP user"),
                 );
                 return None;
             }
@@ -287,7 +386,7 @@ impl Planner<'_> {
                 .join(": "),
             expires_ms: (expires_ms > 0).then_some(expires_ms),
             policy,
-            paths: minio::named_paths(own),
+            paths: self.paths_of(user, account),
             ..Key::default()
         })
     }

@@ -7,6 +7,7 @@ use crate::migrate::target::Contents;
 use crate::migrate::{Migration, optional};
 use crate::s3::{S3, parse_time_ms};
 use lakeport_admin_api as api;
+use lakeport_metadata::control::ldap_dn;
 use std::collections::BTreeSet;
 
 /// An expiry is set as a lifetime, so it moves by as much as the clock of a signer may be off.
@@ -94,6 +95,11 @@ pub(in crate::migrate) async fn apply(
     for name in changes.policies.into_iter().filter(|name| !plan.policies.contains_key(*name)) {
         api.call(&api::DELETE_POLICY, [name], &()).await?;
     }
+    if let Some(spec) = &plan.directory.missing {
+        api.call(&api::PUT_LDAP, [], spec).await?;
+    } else if plan.directory.is_used {
+        api.call(&api::SYNC_LDAP, [], &()).await?;
+    }
     for (done, (id, key)) in (0..).zip(&plan.keys) {
         run.report.progress("copying access keys", done, Some(plan.keys.len() as u64));
         if !(plan.is_enabled(key)
@@ -112,7 +118,9 @@ async fn put_group(
     wanted: Option<&Holder>,
     found: Option<&api::UserGroup>,
 ) -> Result<(), ClientError> {
-    let empty = Holder::default();
+    // The server removes a directory group that has no policies.
+    let is_local = ldap_dn(name).is_none();
+    let empty = Holder { enabled: !is_local, ..Holder::default() };
     let group = wanted.unwrap_or(&empty);
     let members: BTreeSet<String> = found.iter().flat_map(|group| group.members.clone()).collect();
     let change = api::UserGroupChange {
@@ -123,7 +131,7 @@ async fn put_group(
         remove_members: members.difference(&group.members).cloned().collect(),
     };
     run.target.api.call(&api::PUT_USER_GROUP, [name], &change).await?;
-    if wanted.is_none() {
+    if wanted.is_none() && is_local {
         run.target.api.call(&api::DELETE_USER_GROUP, [name], &()).await?;
     }
     Ok(())
@@ -170,6 +178,9 @@ pub(in crate::migrate) async fn compare(
 ) -> Result<(), ClientError> {
     let target = run.target.contents().await?;
     let changes = Changes::between(plan, &target);
+    if run.args.verify_only && plan.directory.missing.is_some() {
+        run.report.difference("ldap", "only MinIO has an LDAP configuration");
+    }
     let mut keys: BTreeSet<&String> = changes.stale_keys.iter().collect();
     for (id, key) in &plan.keys {
         keys.extend((!has_key(run, id, key).await?).then_some(id));
