@@ -69,6 +69,15 @@ def test_a_hung_broker_holds_up_neither_writes_nor_a_webhook(store, broker):
     assert sizes_by_key(broker.records) == dict.fromkeys(KEYS, [1, 2]) and len(broker.records) > 2 * len(KEYS)
 
 
+def test_a_throttled_batch_is_not_repeated_at_once(store, broker):
+    broker.throttle_ms = 1
+    write(store.s3(), ["k"], 1)
+    wait_error(store, "quota")
+    broker.throttle_ms = 0
+    wait_delivered(store)
+    assert 2 <= len(broker.records) < 10
+
+
 def test_a_hung_bootstrap_broker_is_passed_over(store, broker):
     with closing(FakeKafka()) as hung:
         hung.hangs = True

@@ -45,7 +45,7 @@ class FakeKafka(ThreadingTCPServer):
         self.records: list[Any] = []
         self.batch_sizes: list[int] = []
         self.batch_bytes_max = 1 << 20
-        self.hangs = False
+        self.hangs, self.throttle_ms = False, 0
         # So many of the next batches are stored, and then the connection closes without a response.
         self.responses_to_lose = 0
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
@@ -78,7 +78,7 @@ class FakeKafka(ThreadingTCPServer):
                 key, value = record.read(record.varint()).decode(), json.loads(record.read(record.varint()))
                 assert key == value["Key"]
                 self.records.extend(value["Records"])
-        return array(string(TOPIC) + array(struct.pack(">ihqq", partition, error, 0, -1))) + bytes(4)
+        return array(string(TOPIC) + array(struct.pack(">ihqq", partition, error, 0, -1))) + struct.pack(">i", self.throttle_ms)
 
 
 class Handler(StreamRequestHandler):

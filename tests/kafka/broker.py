@@ -71,7 +71,8 @@ class Broker:
             settings[f"listener.name.{name}.sasl.jaas.config"] = f"org.apache.kafka.common.security.{module};"
         self.config.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
         users = [f"--add-scram=SCRAM-SHA-{bits}=[name=lake,password={PASSWORD}]" for bits in (256, 512)]
-        subprocess.run([*java(), "kafka.tools.StorageTool", "format", "-t", "lakeportlakeportlakepQ", "-c", self.config, *users], check=True)
+        command = [*java(), "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "kafka.tools.StorageTool", "format"]
+        subprocess.run([*command, "-t", "lakeportlakeportlakepQ", "-c", self.config, *users], check=True)
 
     def start(self) -> None:
         with self.log.open("wb") as log:

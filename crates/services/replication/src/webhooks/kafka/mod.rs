@@ -6,6 +6,7 @@
 
 mod config;
 mod errors;
+mod throttle;
 
 pub(super) use config::{describe, validate};
 
@@ -24,6 +25,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use throttle::unless_throttled;
 use tokio::sync::{Mutex as AsyncMutex, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -37,6 +39,9 @@ const SESSION_AGE_MAX: Duration = Duration::from_secs(180);
 const RECONNECT_AFTER: Duration = Duration::from_secs(2);
 /// How long a broker gets to create a missing topic, before that is reported.
 const AUTO_CREATE_WAIT: Duration = Duration::from_secs(1);
+/// By default a broker measures a client's rate over 11 seconds, so the whole quota is available after this.
+const THROTTLE_PAUSE: Duration = Duration::from_secs(12);
+const THROTTLED: &str = "the broker throttles this client (raise its quota in Kafka)";
 
 type Result<T> = std::result::Result<T, String>;
 type Waiting = (Record, oneshot::Sender<Result<()>>);
@@ -49,6 +54,7 @@ pub(super) struct Producer<'a> {
     session: AsyncMutex<Option<(Instant, Result<Session>)>>,
     /// The error in `session`, which is readable during the next attempt.
     error: Mutex<Option<String>>,
+    throttled_at: Mutex<Option<Instant>>,
 }
 
 /// The topic as the brokers described it at one time.
@@ -72,12 +78,23 @@ struct Partition {
 
 impl<'a> Producer<'a> {
     pub(super) fn new(spec: &'a KafkaSpec, ca_file: Option<&'a Path>, timeout: Duration) -> Self {
-        Self { spec, ca_file, timeout, session: AsyncMutex::default(), error: Mutex::default() }
+        Self {
+            spec,
+            ca_file,
+            timeout,
+            session: AsyncMutex::default(),
+            error: Mutex::default(),
+            throttled_at: Mutex::default(),
+        }
     }
 
-    /// Why the last attempt to connect failed.
+    /// Why the last attempt to connect failed, or why sending pauses.
     pub(super) fn error(&self) -> Option<String> {
-        self.error.lock().clone()
+        self.pause_left().map(|_| self.about_topic(THROTTLED)).or_else(|| self.error.lock().clone())
+    }
+
+    fn pause_left(&self) -> Option<Duration> {
+        self.throttled_at.lock().and_then(|at| THROTTLE_PAUSE.checked_sub(at.elapsed()))
     }
 
     /// Connects if that is due, and produces nothing.
@@ -230,13 +247,21 @@ impl<'a> Producer<'a> {
         *connection = Some(client);
     }
 
-    /// Returns why the broker refused these records, if it did. An error is one of the partition or the connection.
+    /// Returns why the broker refused or throttled these records, if it did. An error is one of the partition or the connection.
     async fn produce(&self, client: &PartitionClient, batch: &[Waiting]) -> Result<Option<String>> {
+        while let Some(pause) = self.pause_left() {
+            sleep(pause).await;
+        }
         let records = batch.iter().map(|(record, _)| record.clone()).collect();
-        match self.in_time(Box::pin(client.produce(records, Compression::NoCompression))).await? {
-            Ok(_) => Ok(None),
-            Err(error) if is_about_records(&error) => Ok(Some(explain(&error))),
-            Err(error) => Err(explain(&error)),
+        let request = unless_throttled(client.produce(records, Compression::NoCompression));
+        match self.in_time(request).await? {
+            Some(Ok(_)) => Ok(None),
+            Some(Err(error)) if is_about_records(&error) => Ok(Some(explain(&error))),
+            Some(Err(error)) => Err(explain(&error)),
+            None => {
+                *self.throttled_at.lock() = Some(Instant::now());
+                Ok(Some(THROTTLED.to_owned()))
+            }
         }
     }
 
