@@ -93,7 +93,8 @@ def test_every_dry_run_changes_nothing_and_every_precondition_holds(own_store, t
                                                         "admin config delete it/s3.block_public_access"],
     }  # fmt: skip
     tried = {re.split(r" it\b", line)[0] for lines in steps.values() for line in lines}
-    assert tried == set(commands_with(store, "Print how this would change access"))
+    # test_ldap_admin.py tries those that need a directory.
+    assert tried == {command for command in commands_with(store, "Print how this would change access") if " ldap " not in command}
 
     def state(info):
         reports = [f"{noun} list it" for noun in LISTS] + [f"share token list {share}", info or f"table location list {share}/n/i"]

@@ -21,6 +21,8 @@ const PLANNED: Commands = &[
     ("admin key", "create update delete"),
     ("admin policy", "create update delete"),
     ("admin idp openid", "add update enable disable delete"),
+    ("admin idp ldap", "add update enable disable remove"),
+    ("admin idp ldap policy", "attach detach"),
     ("admin config", "update delete"),
     ("admin prometheus", "generate"),
     ("table location", "add remove"),
@@ -37,6 +39,7 @@ const CONDITIONAL: &[(&str, Commands)] = &[
     ("key", &[("admin key", "update delete")]),
     ("policy", &[("admin policy", "update delete")]),
     ("provider", &[("admin idp openid", "update enable disable delete")]),
+    ("configuration", &[("admin idp ldap", "update enable disable remove")]),
     ("setting", &[("admin config", "update delete")]),
     ("webhook", &[("admin webhook", "add add-kafka remove")]),
     ("quota", &[("admin quota", "set clear")]),
@@ -79,7 +82,7 @@ mod tests {
     use super::*;
 
     const READING_VERBS: &str =
-        "list info get show describe status preview verify exists search explain watch";
+        "list info get show describe status preview verify exists search explain watch lookup";
 
     /// The commands that change no permission, credential or share: they read, or work on data or on the cluster.
     const OTHERS: Commands = &[

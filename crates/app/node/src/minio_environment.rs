@@ -10,7 +10,7 @@ const HONOURED: [&str; 6] = [
 ];
 
 /// The beginnings of names, with what to use instead.
-const REPLACEMENTS: [(&str, &str); 12] = [
+const REPLACEMENTS: [(&str, &str); 13] = [
     ("MINIO_ACCESS_KEY", "set MINIO_ROOT_USER"),
     ("MINIO_SECRET_KEY", "set MINIO_ROOT_PASSWORD"),
     ("MINIO_ADDRESS", "set LAKEPORT_ADDRESS"),
@@ -20,6 +20,7 @@ const REPLACEMENTS: [(&str, &str); 12] = [
     ("MINIO_REGION", "set LAKEPORT_REGION"),
     ("MINIO_SITE_REGION", "set LAKEPORT_REGION"),
     ("MINIO_OPTS", "pass the options on the command line"),
+    ("MINIO_IDENTITY_LDAP", "use `lakeport admin idp ldap add`"),
     ("MINIO_IDENTITY_OPENID", "use `lakeport admin idp openid add`"),
     ("MINIO_PROMETHEUS", "use `lakeport admin prometheus generate`"),
     (

@@ -1,5 +1,6 @@
 //! `lakeport admin idp`: identity providers, whose tokens give temporary credentials.
 
+mod ldap;
 mod params;
 
 use self::params::wanted;
@@ -24,6 +25,8 @@ pub(crate) struct IdpArgs {
 enum Kind {
     /// Manage OpenID Connect providers, such as Keycloak, Entra ID, Okta or Kubernetes
     Openid(OpenidArgs),
+    /// Manage sign-in with LDAP or Active Directory
+    Ldap(ldap::LdapArgs),
 }
 
 /// OpenID Connect providers
@@ -85,7 +88,7 @@ struct ChangeArgs {
     alias: String,
     /// Provider name
     name: String,
-    /// config_url: issuer URL. client_id: accepted audiences. claim_name: claim that names policies (default:
+    /// config_url: URL of the issuer or of its discovery document. client_id: accepted audiences. claim_name: claim that names policies (default:
     /// policy), with allowed_policies: policies it may name, or with group_policy=GROUP=POLICIES (repeatable): what a
     /// value of it grants. Or role_policy: policies granted to every token, with subjects: accepted `sub` values.
     /// jwks_file: the provider's public keys, instead of fetching them. comment: free text. Lists are comma-separated; allowed_policies and
@@ -95,7 +98,10 @@ struct ChangeArgs {
 }
 
 pub(super) async fn run(args: IdpArgs, context: &Context) -> Result<(), ClientError> {
-    let Kind::Openid(OpenidArgs { verb }) = args.kind;
+    let verb = match args.kind {
+        Kind::Openid(OpenidArgs { verb }) => verb,
+        Kind::Ldap(args) => return Box::pin(ldap::run(args, context)).await,
+    };
     match verb {
         Verb::List(AliasArg { alias }) => list(&context.api(&alias)?, context).await,
         Verb::Get(args) => {

@@ -79,7 +79,7 @@ enum Verb {
 struct CreateArgs {
     /// Alias of the store
     alias: String,
-    /// User who owns the key, or root
+    /// User who owns the key, ldap:NAME for a directory user, or root
     user: String,
     /// Access key ID (default: generated)
     #[arg(long, value_name = "ID")]

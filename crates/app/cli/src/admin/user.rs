@@ -84,7 +84,7 @@ pub(super) async fn run(args: UserArgs, context: &Context) -> Result<(), ClientE
             context.out.list("User", &list.users, &headings, |user| {
                 vec![
                     user.name.clone(),
-                    yes_no(user.enabled),
+                    enabled_text(user),
                     list_text(&user.policies),
                     user.access_keys.len().to_string(),
                     user.description.clone(),
@@ -134,10 +134,17 @@ fn wanted(args: &ChangeArgs, now: Option<&User>) -> UserSpec {
     }
 }
 
+fn enabled_text(user: &User) -> String {
+    match user.ldap_state.as_deref() {
+        Some(state) if state != "active" => format!("no (LDAP: {state})"),
+        _ => yes_no(user.enabled),
+    }
+}
+
 fn user_text(user: &User) -> String {
     [
         format!("User: {}", user.name),
-        format!("Enabled: {}", yes_no(user.enabled)),
+        format!("Enabled: {}", enabled_text(user)),
         format!("Policies: {}", list_text(&user.policies)),
         format!("Groups: {}", list_text(&user.groups)),
         format!("Access keys: {}", list_text(&user.access_keys)),
