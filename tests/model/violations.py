@@ -42,7 +42,7 @@ KINDS = {
     "standby-differs": "a standby that is current has other data than the primary, or shares other data",
     "standby-unreadable": "a recipient can't read on a current standby what is shared",
     "standby-writable": "a standby or a former primary takes writes",
-    "event-missing": "the last event of a key at a webhook is not its last change",
+    "event-missing": "the last event of a key at a webhook or in Kafka is not its last change",
     "secret-in-event": "an event has the contents of a table or object, or a token",
     "command-refused": "a valid command or write failed",
     "aborted": "the server, a client or this test failed in a way that has no name",

@@ -7,6 +7,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Any
 
+from harness.fake_kafka import FakeKafka
 from harness.receiver import Receiver
 
 from .access import Share
@@ -28,6 +29,7 @@ SHARE_HISTORY = 14
 PLANS = 15
 # The one that brought recovery windows, and restores as of a time.
 RECOVERY_WINDOW = 16
+KAFKA_TARGETS = 18
 
 
 @dataclass(frozen=True)
@@ -64,6 +66,7 @@ class World:
         self.sites = [server]
         self.standby: Standby | None = None
         self.webhook: Receiver | None = None
+        self.kafka: FakeKafka | None = None
         self.buckets = {name: Bucket(name) for name in (WAREHOUSE, DATA, VAULT)}
         self.tables: list[Table] = []
         self.documents: list[Document] = []

@@ -1,8 +1,9 @@
-"""The operator keeps a standby and a webhook, disturbs replication, and fails over. Clients then follow the new primary."""
+"""The operator keeps a standby and event targets, disturbs replication, and fails over. Clients then follow the new primary."""
 
 import time
 from typing import Any
 
+from harness.fake_kafka import TOPIC, FakeKafka
 from harness.receiver import Receiver
 
 from ..data import KMS_KEYS, SSE_S3
@@ -10,7 +11,7 @@ from ..invariants.standby import check_listings, check_reads
 from ..invariants.storage import listing
 from ..server import Server, checked, eventually
 from ..violations import Violated
-from ..world import REPLICATION, Standby, World
+from ..world import KAFKA_TARGETS, REPLICATION, Standby, World
 from .keys import new_session
 from .operator import keys_in_use
 from .registry import action
@@ -189,14 +190,34 @@ def promote(world: World) -> None:
 
 @action(6, is_basic=True, level=REPLICATION, is_recent=True)
 def add_webhook(world: World) -> None:
-    """Subscribes it to all buckets; later, to those that were created again."""
+    """Subscribes it and a Kafka target to all buckets; later, to those that were created again."""
     world.require(buckets := [bucket for bucket in world.buckets.values() if not bucket.sends_events])
     with world.step(f"send the events of {', '.join(bucket.name for bucket in buckets)} to a webhook"):
         if not world.webhook:
             world.webhook = Receiver()
             world.cleanup.callback(world.webhook.close)
+        if not world.kafka and world.feature_level >= KAFKA_TARGETS:
+            world.kafka = FakeKafka()
+            world.cleanup.callback(world.kafka.close)
+            put_kafka_target(world, world.kafka, "minio")
         added = checked(world.server.admin("PUT", "/webhooks/model", {"url": world.webhook.url, "tables": True, "shares": True})).json()
-        rule = {"QueueArn": added["webhooks"][0]["arn"], "Events": ["s3:ObjectCreated:*", "s3:ObjectRemoved:*", "s3:LifecycleExpiration:*"]}
+        events = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*", "s3:LifecycleExpiration:*"]
+        rules = [{"QueueArn": target["arn"], "Events": events} for target in added["webhooks"]]
         for bucket in buckets:
-            world.s3.put_bucket_notification_configuration(Bucket=bucket.name, NotificationConfiguration={"QueueConfigurations": [rule]})
+            world.s3.put_bucket_notification_configuration(Bucket=bucket.name, NotificationConfiguration={"QueueConfigurations": rules})
             bucket.sends_events = True
+
+
+def put_kafka_target(world: World, broker: FakeKafka, record_format: str) -> None:
+    spec = {"kafka": {"brokers": [broker.address], "topic": TOPIC}, "tables": True, "shares": True, "format": record_format}
+    checked(world.server.admin("PUT", "/webhooks/stream", spec))
+
+
+@action(1.5, is_basic=True, level=KAFKA_TARGETS, is_recent=True)
+def disturb_kafka(world: World) -> None:
+    world.require(world.kafka)
+    assert world.kafka
+    record_format = world.pick(["s3", "minio"])
+    with world.step(f"set the Kafka target's format to {record_format}, and lose the broker's next response"):
+        put_kafka_target(world, world.kafka, record_format)
+        world.kafka.responses_to_lose = 1

@@ -1,6 +1,7 @@
-"""A webhook learns of every object that appears or goes, and of no secret."""
+"""Each event target learns of every object that appears or goes, and of no secret."""
 
 import json
+from typing import Any
 from urllib.parse import unquote_plus
 
 from ..data import Bucket
@@ -22,7 +23,7 @@ class Events:
         for bucket in world.buckets.values():
             if bucket.sends_events:
                 self.check_bucket(bucket)
-        text = json.dumps(list(world.webhook.records))
+        text = json.dumps([list(target.records) for target in (world.webhook, world.kafka) if target])
         if found := search(text.encode()):
             world.report("secret-in-event", world.explain(found))
         if any(share.token in text for share in world.shares):
@@ -33,15 +34,19 @@ class Events:
         now = {key: one.etag.strip('"') for (name, key), one in world.objects.items() if name == bucket.name and ".lakeport" not in key}
         before, self.listings[bucket] = self.listings.get(bucket, now), now
         changes = {(key, now.get(key)) for key, _ in before.items() ^ now.items()}
-        world.counts["events awaited"] += len(changes)
-        if not eventually(lambda: changes <= self.announced(bucket).items()):
-            for key, etag in sorted(changes - self.announced(bucket).items()):
-                world.report("event-missing", f"{bucket.name}/{key} was {'written' if etag else 'deleted'}")
+        for name, target in ("events", world.webhook), ("Kafka events", world.kafka):
+            if target:
+                self.await_changes(name, target.records, bucket, changes)
 
-    def announced(self, bucket: Bucket) -> dict[str, str | None]:
+    def await_changes(self, name: str, records: list[Any], bucket: Bucket, changes: set[tuple[str, str | None]]) -> None:
+        self.world.counts[f"{name} awaited"] += len(changes)
+        if not eventually(lambda: changes <= self.announced(records, bucket).items()):
+            for key, etag in sorted(changes - self.announced(records, bucket).items()):
+                self.world.report("event-missing", f"{name}: {bucket.name}/{key} was {'written' if etag else 'deleted'}")
+
+    def announced(self, records: list[Any], bucket: Bucket) -> dict[str, str | None]:
         """The ETag of each key by the event with its highest sequencer; None after a delete."""
-        assert self.world.webhook
-        events = [(record["s3"]["object"], record["eventName"]) for record in list(self.world.webhook.records)
+        events = [(record["s3"]["object"], record["eventName"]) for record in list(records)
                   if "s3" in record and record["s3"]["bucket"]["name"] == bucket.name]
         events.sort(key=lambda event: int(event[0]["sequencer"], 16))
-        return {unquote_plus(one["key"]): one["eTag"] if name.startswith("ObjectCreated") else None for one, name in events}
+        return {unquote_plus(one["key"]): one["eTag"] if "ObjectCreated" in name else None for one, name in events}
