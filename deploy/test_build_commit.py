@@ -76,7 +76,8 @@ def test_an_archive_and_a_plain_copy_inside_another_repository(clone, tmp_path, 
 
 def test_cargo_install_without_the_git_program(clone, tmp_path):
     (tmp_path / "git").symlink_to(shutil.which("false"))
+    cargo = ["env", f"PATH={tmp_path}:{os.environ['PATH']}", "cargo"]
     for _ in range(2):
         expected = commit(clone)
-        run(tmp_path, "env", f"PATH={tmp_path}:{os.environ['PATH']}", "cargo", "install", "--debug", "--git", clone.as_uri(), "--root", ".", "probe")
+        run(tmp_path, *cargo, "install", "--debug", "--git", clone.as_uri(), "--root", ".", "probe")
         assert run(tmp_path, "bin/probe") == expected

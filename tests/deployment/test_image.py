@@ -49,7 +49,8 @@ def folder():
             base=$(buildah from scratch); root=$(buildah mount $base); cp -a {DEBIAN}/. $root
             for file in {shlex.join(libraries)}; do install -D $file $root$file; chmod 755 $root/root; done
             buildah commit --rm $base debian:12-slim
-            buildah build --pull=never {LIMITS} --format docker --file {CONTAINER}/Containerfile --build-arg COMMIT=0123abcd --tag lakeport dist""")
+            buildah build --pull=never {LIMITS} --format docker --file {CONTAINER}/Containerfile \
+              --build-arg COMMIT=0123abcd --tag lakeport dist""")
         yield Path(folder)
 
 
