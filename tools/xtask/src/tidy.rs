@@ -29,7 +29,7 @@ const SPAWNS: &[(&str, usize)] = &[
     ("cluster", 10),
     ("console", 2),
     ("drive", 8),
-    ("gateway", 4),
+    ("gateway", 5),
     ("heal", 5),
     ("kv", 7),
     ("node", 9),

@@ -3,6 +3,7 @@
 use crate::authn::credentials::RootCredentials;
 use crate::authn::error::AuthError;
 use crate::authn::issue_rate::IssueRate;
+use crate::authn::ldap::LdapClient;
 use crate::authn::openid::{Federations, ProviderKeys};
 use crate::authn::principal::Principal;
 use crate::authn::recipients::TokenUses;
@@ -71,6 +72,7 @@ pub struct Gateway {
     pub(crate) token_rate: IssueRate,
     pub(crate) limiter: Limiter,
     pub(crate) openid: ProviderKeys,
+    pub(crate) ldap: LdapClient,
     pub(crate) federations: Federations,
     pub(crate) token_uses: TokenUses,
     pub(crate) share_labels: ShareLabels,
@@ -109,6 +111,7 @@ impl Gateway {
             token_rate: IssueRate::new(Arc::clone(&deps.clock)),
             limiter: Limiter::default(),
             openid: ProviderKeys::new(&settings, Arc::clone(&deps.clock)),
+            ldap: LdapClient::new(),
             federations: Federations::new(),
             token_uses: TokenUses::default(),
             share_labels: ShareLabels::default(),

@@ -33,6 +33,9 @@ pub use authn::console::ConsoleCaller;
 pub use authn::credentials::{Credential, RootCredentials, access_key_purpose};
 pub use authn::error::{AuthError, Restriction};
 pub use authn::issue_rate::IssueRate;
+pub use authn::ldap::{
+    LdapConfig, LdapError, LdapIdentity, LdapTransport, LdapUser, suspend_ldap_user,
+};
 pub use authn::oauth::{OauthError, OauthToken};
 pub use authn::openid::{
     ProviderFound, SignIn, WebIdentity, WebIdentityError, check_jwks, role_arn,

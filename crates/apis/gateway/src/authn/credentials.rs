@@ -1,6 +1,7 @@
 //! Access keys: one store for the S3 API, the admin API and everything else that is signed.
 
 use crate::authn::error::AuthError;
+use crate::authn::ldap::LdapIdentity;
 use crate::authn::principal::{Principal, ServiceAccount};
 use crate::authn::sessions::SessionId;
 use crate::authz::decision::Policies;
@@ -128,7 +129,8 @@ impl Gateway {
             return Ok(None);
         };
         let owner = match view.user(user)? {
-            Some(user) if user.enabled => Principal::User {
+            Some(user) if self.admits_user(view, &user)? => Principal::User {
+                ldap: LdapIdentity::of(&user, None),
                 policies: self.policies_of(view, &user)?,
                 user: user.name,
                 access_key: access_key_id.to_owned(),
@@ -165,7 +167,11 @@ impl Gateway {
     }
 
     /// Policies of a user and of the enabled groups they are in, parsed.
-    fn policies_of(&self, view: &ControlView, user: &User) -> Result<Policies, AuthError> {
+    pub(crate) fn policies_of(
+        &self,
+        view: &ControlView,
+        user: &User,
+    ) -> Result<Policies, AuthError> {
         let documents = view.policies_of(user)?;
         Ok(documents.iter().map(|document| self.parsed(document)).collect())
     }

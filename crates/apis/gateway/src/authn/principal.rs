@@ -1,5 +1,6 @@
 //! Who is asking.
 
+use crate::authn::ldap::{LdapIdentity, LdapSession};
 use crate::authn::openid::WebIdentity;
 use crate::authn::recipients::Attributes;
 use crate::authz::decision::{Policies, StagedTable};
@@ -15,12 +16,14 @@ use uuid::Uuid;
 pub enum Principal {
     /// The holder of the root credentials: everything is allowed but what no one may do.
     Root,
-    /// A user, through one of their access keys, with the policies attached to the user.
+    /// A user, through one of their access keys or their LDAP password, with their policies.
     User {
         user: String,
-        /// The access key the request was signed with.
+        /// The access key the request was signed with; empty after a sign-in with a password.
         access_key: String,
         policies: Policies,
+        /// `None` for a local user.
+        ldap: Option<Box<LdapIdentity>>,
     },
     /// An access key that has its own policy, or belongs to the root.
     ServiceAccount(ServiceAccount),
@@ -83,7 +86,7 @@ impl Principal {
     /// The access key of a user that what they do hangs on: for a session the one it was made with.
     pub fn access_key(&self) -> Option<&str> {
         match self {
-            Self::User { access_key, .. } => Some(access_key),
+            Self::User { access_key, .. } => Some(access_key.as_str()).filter(|id| !id.is_empty()),
             Self::ServiceAccount(account) => Some(&account.access_key),
             Self::Session(session) => session.holder.access_key(),
             Self::Root
@@ -102,11 +105,8 @@ impl Principal {
             Self::Session(session) if session.is_renewable => session.holder.ends(),
             Self::Session(session) => Some(session.expires),
             Self::Recipient(recipient) => recipient.expires,
-            Self::Root
-            | Self::User { .. }
-            | Self::ServiceAccount(_)
-            | Self::TableReader(_)
-            | Self::Anonymous => None,
+            Self::User { .. } => self.ldap_session().map(|session| session.expires),
+            Self::Root | Self::ServiceAccount(_) | Self::TableReader(_) | Self::Anonymous => None,
         }
     }
 
@@ -117,6 +117,26 @@ impl Principal {
             Self::Session(session) => session.holder.web_identity(),
             _ => None,
         }
+    }
+
+    /// Who it is in the LDAP directory, be it through a session or an access key.
+    pub(crate) fn ldap_identity(&self) -> Option<&LdapIdentity> {
+        match self {
+            Self::User { ldap, .. } => ldap.as_deref(),
+            Self::ServiceAccount(account) => account.owner.ldap_identity(),
+            Self::Session(session) => session.holder.ldap_identity(),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn ldap_session(&self) -> Option<LdapSession> {
+        self.ldap_identity()?.session
+    }
+
+    /// Whether it comes from an LDAP user's password, and no session policy limits it.
+    pub fn is_ldap_sign_in(&self) -> bool {
+        self.ldap_session().is_some()
+            && !matches!(self, Self::Session(session) if session.policy.is_some())
     }
 
     /// Whether it acts for the root: with the root credentials, an access key of the root, or a session of either.

@@ -215,6 +215,11 @@ impl Context {
                 eval.set("aws:username", principal.name());
             }
         }
+        if let Some(identity) = principal.ldap_identity() {
+            let dn = lakeport_metadata::control::ldap_dn(&principal.name()).map(str::to_owned);
+            eval.set_all("ldap:user", dn);
+            eval.set("ldap:username", identity.username.clone());
+        }
         for (tag, value) in &self.object_tags {
             eval.set_tag(EXISTING_OBJECT_TAG, tag, value);
         }

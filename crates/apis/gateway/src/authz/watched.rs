@@ -230,6 +230,9 @@ impl Gateway {
     }
 
     async fn holder_now(&self, holder: &Principal) -> Result<Principal, AuthError> {
+        if let Some(session) = holder.ldap_session() {
+            return self.ldap_principal_now(&holder.name(), session).await;
+        }
         Ok(match holder {
             Principal::User { access_key, .. } => {
                 self.lasting_credential(access_key).await?.principal

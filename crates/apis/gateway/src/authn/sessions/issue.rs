@@ -128,8 +128,13 @@ impl Gateway {
             parent_check: [0; CHECK_LEN],
             staged,
             identity: None,
+            ldap_user: None,
             policy: policy.to_owned(),
         };
+        if let Some(session) = principal.ldap_session() {
+            (claims.ldap_user, claims.parent_check) = (Some(principal.name()), session.id);
+            return self.sealed(&claims);
+        }
         if let Some(identity) = principal.web_identity() {
             let kept = self.kept_identity(&identity.claimed).await?;
             if sealed_identity(&kept).is_none() {
@@ -164,6 +169,7 @@ impl Gateway {
             parent_check: [0; CHECK_LEN],
             staged: None,
             identity: None,
+            ldap_user: None,
             policy: String::new(),
         })
     }

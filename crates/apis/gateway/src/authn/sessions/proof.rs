@@ -3,6 +3,7 @@
 use super::{Opened, SessionId, Use};
 use crate::authn::credentials::Credential;
 use crate::authn::error::AuthError;
+use crate::authn::ldap::LdapSession;
 use crate::authn::principal::{Principal, Session};
 use crate::files::grant::Grant;
 use crate::gateway::Gateway;
@@ -89,6 +90,13 @@ impl Gateway {
             if let Some(identity) = &claims.identity {
                 match self.identity_in(&view, identity, claims.expires)? {
                     Some(identity) => return Ok(session(Principal::WebIdentity(identity))),
+                    None => continue,
+                }
+            }
+            if let Some(name) = &claims.ldap_user {
+                let sign_in = LdapSession { id: claims.parent_check, expires: claims.expires };
+                match self.ldap_principal_in(&view, name, sign_in)? {
+                    Some(user) => return Ok(session(user)),
                     None => continue,
                 }
             }

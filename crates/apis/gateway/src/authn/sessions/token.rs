@@ -35,6 +35,9 @@
 //! Whom an identity provider knows has no access key, so `a` is 0 and the check is zeros. The first byte is 4
 //! with signatures and 5 alone, and the provider's claim set precedes the session policy, as JSON
 //! with its length in two bytes.
+//!
+//! After a sign-in with an LDAP password, the first byte is 6 with signatures and 7 alone. The user's name takes the
+//! place of the claim set, and the check is the session id in the user's row.
 
 use crate::authn::openid::ClaimedIdentity;
 use crate::authz::decision::StagedTable;
@@ -59,6 +62,8 @@ const VERSION: u8 = 1;
 /// What a token is for, when it hangs on an identity provider.
 const OF_IDENTITY: u8 = 4;
 const ALONE_OF_IDENTITY: u8 = 5;
+const OF_LDAP_USER: u8 = 6;
+const ALONE_OF_LDAP_USER: u8 = 7;
 const ID_LEN: usize = 16;
 const HEAD_LEN: usize = 1 + ID_LEN;
 pub(super) const CHECK_LEN: usize = 16;
@@ -117,6 +122,8 @@ pub(crate) struct Claims {
     pub(crate) staged: Option<StagedTable>,
     /// On what it hangs where there is no access key.
     pub(crate) identity: Option<ClaimedIdentity>,
+    /// The name of the user who signed in with an LDAP password.
+    pub(crate) ldap_user: Option<String>,
     /// JSON; empty: none.
     pub(crate) policy: String,
 }
@@ -162,6 +169,8 @@ impl SessionKeys {
         let parent = claims.parent.as_bytes();
         let parent_len = u8::try_from(parent.len()).expect("ids of access keys are short");
         let usage = match (claims.usage, &claims.identity) {
+            (Use::Signatures, None) if claims.ldap_user.is_some() => OF_LDAP_USER,
+            (Use::Alone, None) if claims.ldap_user.is_some() => ALONE_OF_LDAP_USER,
             (Use::Signatures, None) => 1,
             (Use::Alone, None) => 2,
             (Use::SharedTable, None) => 3,
@@ -177,8 +186,11 @@ impl SessionKeys {
         let staged = claims.staged()?;
         body.extend_from_slice(&u16::try_from(staged.len()).ok()?.to_be_bytes());
         body.extend_from_slice(&staged);
-        if let Some(identity) = &claims.identity {
-            let identity = sealed_identity(identity)?;
+        let identity = match &claims.identity {
+            Some(identity) => Some(sealed_identity(identity)?),
+            None => claims.ldap_user.clone().map(String::into_bytes),
+        };
+        if let Some(identity) = identity {
             body.extend_from_slice(&u16::try_from(identity.len()).ok()?.to_be_bytes());
             body.extend_from_slice(&identity);
         }
@@ -208,18 +220,22 @@ impl SessionKeys {
         let (parent_len, rest) = rest.split_first()?;
         let (parent, rest) = rest.split_at_checked(usize::from(*parent_len))?;
         let (staged, rest) = split_long(rest)?;
-        let (identity, policy) = match *usage {
+        let (identity, ldap_user, policy) = match *usage {
             OF_IDENTITY | ALONE_OF_IDENTITY => {
                 let (identity, policy) = split_long(rest)?;
-                (Some(serde_json::from_slice(identity).ok()?), policy)
+                (Some(serde_json::from_slice(identity).ok()?), None, policy)
             }
-            _ => (None, rest),
+            OF_LDAP_USER | ALONE_OF_LDAP_USER => {
+                let (name, policy) = split_long(rest)?;
+                (None, Some(std::str::from_utf8(name).ok()?.to_owned()), policy)
+            }
+            _ => (None, None, rest),
         };
         Some(Claims {
             id,
             usage: match *usage {
-                1 | OF_IDENTITY => Use::Signatures,
-                2 | ALONE_OF_IDENTITY => Use::Alone,
+                1 | OF_IDENTITY | OF_LDAP_USER => Use::Signatures,
+                2 | ALONE_OF_IDENTITY | ALONE_OF_LDAP_USER => Use::Alone,
                 3 => Use::SharedTable,
                 _ => return None,
             },
@@ -231,6 +247,7 @@ impl SessionKeys {
                 json => Some(serde_json::from_slice(json).ok()?),
             },
             identity,
+            ldap_user,
             policy: std::str::from_utf8(policy).ok()?.to_owned(),
         })
     }
@@ -301,6 +318,8 @@ mod tests {
                         name: Some(name),
                         arn: None,
                     }),
+                    ldap_user: (subject.is_none() && usage != Use::SharedTable && expires % 2 == 1)
+                        .then(|| "ldap:cn=jörg".to_owned()),
                     identity: subject.filter(|_| usage != Use::SharedTable).map(identity),
                     policy,
                 },
@@ -350,6 +369,7 @@ mod tests {
             parent_check: [9; CHECK_LEN],
             staged: Some(named(longest)),
             identity: Some(known(IDENTITY_MAX)),
+            ldap_user: None,
             policy: "p".repeat(SESSION_POLICY_MAX),
         };
         let token = keys(1).seal(&claims).unwrap();

@@ -77,15 +77,17 @@ impl BucketAccess {
             own.0.iter().chain(self.policy.about(user)).cloned().collect()
         };
         match principal {
-            Principal::User { user, access_key, policies } => Principal::User {
+            Principal::User { user, access_key, policies, ldap } => Principal::User {
                 policies: joined(policies, Some(user)),
                 user: user.clone(),
                 access_key: access_key.clone(),
+                ldap: ldap.clone(),
             },
             Principal::Anonymous if self.admits_anonymous() => Principal::User {
                 policies: self.policy.about(None).cloned().collect(),
                 user: principal.name(),
                 access_key: String::new(),
+                ldap: None,
             },
             Principal::WebIdentity(identity) => {
                 let mut identity: WebIdentity = identity.clone();

@@ -118,7 +118,7 @@ impl Gateway {
                 }
                 _ => denial,
             };
-            let is_disabled = requester.user().is_some_and(|user| !user.enabled);
+            let is_disabled = requester.user().is_some_and(|user| !user.is_active());
             Ok(Explanation {
                 denial: is_disabled.then(|| "the user is disabled".to_owned()).or(denial),
                 statements: statements.collect(),
@@ -153,6 +153,7 @@ impl Gateway {
         let principal = Principal::User {
             user: user.name.clone(),
             access_key: String::new(),
+            ldap: crate::LdapIdentity::of(user, None),
             policies: named.iter().map(|(_, policy)| Arc::clone(policy)).collect(),
         };
         Ok((principal, named))

@@ -204,6 +204,7 @@ mod tests {
                 user: "anna".to_owned(),
                 access_key: "anna".to_owned(),
                 policies: [Arc::clone(policy)].into_iter().collect(),
+                ldap: None,
             };
             let (action, resource) = request;
             let table = HoldingTable::for_test("lake", TABLE);
@@ -233,6 +234,7 @@ mod tests {
                 user: "anna".to_owned(),
                 access_key: "anna".to_owned(),
                 policies: [own].into_iter().collect(),
+                ldap: None,
             };
             let (action, resource) = request;
             let table = HoldingTable::for_test("lake", TABLE);
