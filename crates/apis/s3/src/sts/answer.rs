@@ -1,12 +1,13 @@
 //! Answers of the security token service, in AWS's form.
 
 use super::escape;
-use super::form::WEB_IDENTITY;
+use super::form::{LDAP_IDENTITY, WEB_IDENTITY};
 use axum::body::Body;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, Response, StatusCode};
 use lakeport_gateway::{
-    AuthError, Denied, Principal, SessionError, TemporaryCredentials, WebIdentity, WebIdentityError,
+    AuthError, Denied, LdapError, Principal, SessionError, TemporaryCredentials, WebIdentity,
+    WebIdentityError,
 };
 use lakeport_iam::ACCOUNT;
 use lakeport_types::{ErrorClass, HasClass};
@@ -21,16 +22,18 @@ const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
 pub(super) struct Issued {
     pub(super) made: TemporaryCredentials,
     pub(super) identity: Option<WebIdentity>,
+    pub(super) is_ldap: bool,
 }
 
 /// The credentials, for the client's eyes only.
 pub(super) fn credentials(issued: &Issued, id: &str) -> Response<Body> {
-    let Issued { made, identity } = issued;
+    let Issued { made, identity, is_ldap } = issued;
     let secs = i64::try_from(made.expires.secs()).unwrap_or(i64::MAX);
     let expires = OffsetDateTime::from_unix_timestamp(secs).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let expires = expires.format(&Rfc3339).unwrap_or_default();
     let (action, holder) = match identity {
         Some(identity) => (WEB_IDENTITY, identity_xml(identity)),
+        None if *is_ldap => (LDAP_IDENTITY, String::new()),
         None => ("AssumeRole", String::new()),
     };
     let text = format!(
@@ -200,6 +203,25 @@ impl From<SessionError> for StsError {
             }
             SessionError::Policy(_) => (StatusCode::BAD_REQUEST, "MalformedPolicyDocument"),
             SessionError::NotYet => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
+        };
+        Self::new(status, code, message)
+    }
+}
+
+impl From<LdapError> for StsError {
+    fn from(error: LdapError) -> Self {
+        let message = error.to_string();
+        let (status, code) = match error {
+            LdapError::NotConfigured => (StatusCode::BAD_REQUEST, "InvalidAction"),
+            // As for OpenID providers. After a 503, a load balancer would take this node for failed.
+            LdapError::Config(_) | LdapError::Unavailable(_) => {
+                (StatusCode::BAD_REQUEST, "IDPCommunicationError")
+            }
+            LdapError::InvalidCredentials | LdapError::Refused(_) => {
+                (StatusCode::FORBIDDEN, "AccessDenied")
+            }
+            LdapError::NotRecorded(_) => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
+            LdapError::Auth(error) => return error.into(),
         };
         Self::new(status, code, message)
     }

@@ -12,6 +12,8 @@ const VERSION: &str = "2011-06-15";
 
 /// Asks for credentials for whom a token names.
 pub(super) const WEB_IDENTITY: &str = "AssumeRoleWithWebIdentity";
+/// MinIO's action for users of an LDAP directory.
+pub(super) const LDAP_IDENTITY: &str = "AssumeRoleWithLDAPIdentity";
 
 /// Parameters of AssumeRole that say nothing here: there are no roles, nobody else's trust is asked
 /// for, and the name of a session is for the caller's own records.
@@ -24,6 +26,8 @@ pub(super) enum Holder {
     Caller,
     /// Whom an identity provider names. Nobody signs.
     WebIdentity { token: Secret<String>, role_arn: Option<String> },
+    /// Whoever knows the password. The name is secret too, since people mix the two up.
+    Ldap { username: Secret<String>, password: Secret<String> },
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -60,6 +64,7 @@ impl AssumeRole {
         let holder = match action.as_ref() {
             "AssumeRole" => Holder::Caller,
             WEB_IDENTITY => web_identity(&mut fields)?,
+            LDAP_IDENTITY => ldap_identity(&mut fields)?,
             _ => return Err(StsError::unknown_action(&action)),
         };
         let mut requested = Self { holder, ttl: None, policy: None };
@@ -69,6 +74,12 @@ impl AssumeRole {
                 "Policy" if value.is_empty() => {}
                 "Policy" => requested.policy = Some(Cow::into_owned(value)),
                 name if WITHOUT_MEANING.contains(&name) => {}
+                // The name may be the rest of a password with an ampersand.
+                _ if action == LDAP_IDENTITY => {
+                    let message =
+                        "a parameter is not supported, or LDAPPassword is not URL-encoded";
+                    return Err(StsError::invalid(message));
+                }
                 name => return Err(StsError::not_offered(name)),
             }
         }
@@ -88,6 +99,18 @@ fn web_identity(fields: &mut BTreeMap<Cow<'_, str>, Cow<'_, str>>) -> Result<Hol
     let token = take("WebIdentityToken");
     let token = token.ok_or_else(|| StsError::invalid("WebIdentityToken is missing"))?;
     Ok(Holder::WebIdentity { token: Secret::new(token), role_arn: take("RoleArn") })
+}
+
+fn ldap_identity(fields: &mut BTreeMap<Cow<'_, str>, Cow<'_, str>>) -> Result<Holder, StsError> {
+    // It only labels a session for a call of MinIO's that Lakeport does not have.
+    fields.remove("TokenRevokeType");
+    let mut take = |name: &str| {
+        let value = fields.remove(name).map(Cow::into_owned).filter(|value| !value.is_empty());
+        value
+            .map(Secret::new)
+            .ok_or_else(|| StsError::invalid(&format!("{name} is missing or empty")))
+    };
+    Ok(Holder::Ldap { username: take("LDAPUsername")?, password: take("LDAPPassword")? })
 }
 
 fn ttl(text: &str) -> Result<Duration, StsError> {

@@ -1,7 +1,8 @@
 //! Temporary credentials over AWS's security token service: a form that is posted to `/`.
 //!
 //! `AssumeRole` is offered to whoever has an access key, `AssumeRoleWithWebIdentity` to whoever has a token
-//! of an identity provider that operators have added. There are no roles here: the credentials act for the
+//! of an identity provider that operators have added, and `AssumeRoleWithLDAPIdentity` to users of the LDAP
+//! directory. There are no roles here: the credentials act for the
 //! caller, within the session policy that they ask for. `GetCallerIdentity` needs a valid signature and no
 //! permission. Everything else is refused by name.
 
@@ -12,7 +13,7 @@ use crate::answers::escape;
 use answer::{Issued, StsError, caller_identity, credentials};
 use axum::body::Body;
 use bytes::Bytes;
-use form::{AssumeRole, Holder, WEB_IDENTITY, asks_for_identity};
+use form::{AssumeRole, Holder, LDAP_IDENTITY, WEB_IDENTITY, asks_for_identity};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{Method, Request, Response};
@@ -110,6 +111,12 @@ impl Sts {
                 let signer = self.signer(info, &parts, &body).await?;
                 (signer, Action::AssumeRole)
             }
+            Holder::Ldap { username, password } => {
+                audit::login("sts:AssumeRoleWithLDAPIdentity");
+                let user =
+                    self.gateway.ldap_sign_in(username.expose(), password.expose(), info.remote);
+                (user.await?, Action::AssumeRole)
+            }
             Holder::WebIdentity { token, role_arn } => {
                 audit::login("sts:AssumeRoleWithWebIdentity");
                 let (token, role_arn) = (token.expose(), role_arn.as_deref());
@@ -125,6 +132,7 @@ impl Sts {
         Ok(Outcome::Issued(Box::new(Issued {
             made: made.await?,
             identity: principal.web_identity().cloned(),
+            is_ldap: principal.is_ldap_sign_in(),
         })))
     }
 
@@ -146,8 +154,10 @@ impl Sts {
     }
 }
 
-/// MinIO's client for Python sends the form in the query, but only this one.
+/// MinIO's client for Python sends the form in the query, but only for these actions.
 fn is_requested_by_query(query: &str) -> bool {
     let mut parameters = query.split('&');
-    parameters.any(|parameter| parameter.strip_prefix("Action=") == Some(WEB_IDENTITY))
+    parameters.any(|parameter| {
+        matches!(parameter.strip_prefix("Action="), Some(WEB_IDENTITY | LDAP_IDENTITY))
+    })
 }
