@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use lakeport_admin_api::{ErrorBody, ErrorResponse};
 use lakeport_diagnostics::{Code, Diagnostic};
-use lakeport_gateway::{AuthError, Denied, RequestInfo};
+use lakeport_gateway::{AuthError, Denied, LdapError, RequestInfo};
 use lakeport_metadata::MetadataError;
 use lakeport_metadata::control::ReadError;
 use lakeport_proto::control::{Reason, Refused};
@@ -235,6 +235,19 @@ impl From<ReadError> for AdminError {
 impl From<AuthError> for AdminError {
     fn from(error: AuthError) -> Self {
         of_auth(&error)
+    }
+}
+
+impl From<LdapError> for AdminError {
+    fn from(error: LdapError) -> Self {
+        let code = match &error {
+            LdapError::Auth(error) => return of_auth(error),
+            LdapError::Config(_) => return Self::invalid(error.to_string()),
+            LdapError::NotConfigured => "LdapNotConfigured",
+            LdapError::Unavailable(_) | LdapError::NotRecorded(_) => "LdapUnavailable",
+            LdapError::InvalidCredentials | LdapError::Refused(_) => "AccessDenied",
+        };
+        Self::new(error.class(), code, error.to_string())
     }
 }
 

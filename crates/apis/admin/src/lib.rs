@@ -30,6 +30,7 @@ mod jobs;
 mod json;
 mod kms;
 mod ldap;
+mod ldap_sync;
 mod links;
 mod minio;
 mod nodes;
@@ -66,6 +67,7 @@ pub use cluster::{
 pub use error::AdminError;
 pub use jobs::JobBoard;
 pub use lakeport_admin_api::ErrorBody;
+pub use ldap_sync::LdapSync;
 pub use nodes::{Build, NodeBuilds};
 pub use router::{
     Admin, AdminSettings, ControlVoters, DriveReplacer, DriveSpaces, Suspicion, router,

@@ -19,7 +19,7 @@ use crate::setup::{Setup, Store, first_view};
 use anyhow::{Context, Result};
 use futures::FutureExt;
 use lakeport_admin::{
-    AdminSettings, AuthorityRotation, DriveReplacer, DriveSpace, JobBoard, ShareDiscovery,
+    AdminSettings, AuthorityRotation, DriveReplacer, DriveSpace, JobBoard, LdapSync, ShareDiscovery,
 };
 use lakeport_audit::{Audit, TableAccess};
 use lakeport_cluster::NodeIdentity;
@@ -307,6 +307,8 @@ impl Service {
         self.maintenance.start(&mut jobs);
         self.key_rotation.start_job(&mut jobs);
         self.discovery.start(&mut jobs, is_leader.clone());
+        let ldap = LdapSync::new(Arc::clone(&self.gateway), Arc::new(self.audit.clone()));
+        ldap.start(&mut jobs, is_leader.clone());
         jobs.spawn("backups", &self.backups, Backups::run);
         sweep_after_restore(&mut jobs, &self.store);
         let duties = self.duties;

@@ -9,8 +9,8 @@ use crate::shares::source::source_location;
 use lakeport_admin_api::{Access, AccessObject as Object, RecipientSpec, digest_of};
 use lakeport_audit::Source;
 use lakeport_metadata::control::{
-    AccessKey, ControlView, Properties, Publishing, Restrictions, SchemaSource, SharedTable, Token,
-    Volume, fold_name,
+    AccessKey, ControlView, LDAP_CONFIG, Properties, Publishing, Restrictions, SchemaSource,
+    SharedTable, Token, Volume, fold_name, ldap_name,
 };
 use lakeport_proto::control::{IssueToken, command::Kind};
 use std::collections::BTreeMap;
@@ -66,6 +66,9 @@ impl Scope {
                 Self::IdentityProvider(c.provider.as_ref()?.name.clone())
             }
             Kind::DeleteIdentityProvider(c) => Self::IdentityProvider(c.name.clone()),
+            Kind::PutSealedSecret(c) if c.name == LDAP_CONFIG => {
+                Self::IdentityProvider(ldap_name(""))
+            }
             Kind::PutBucketAccess(c) => Self::BucketPolicy(c.name.clone(), Some(c.bucket_id)),
             _ => return None,
         })
@@ -307,8 +310,8 @@ impl Description {
                     self.add_key(key);
                 }
                 let access = view.user(name)?.map(|user| Access {
-                    groups: user.groups,
-                    ..holder(user.enabled, user.policies)
+                    groups: user.groups.clone(),
+                    ..holder(user.is_active(), user.policies)
                 });
                 (Object::User, name, access)
             }
@@ -323,6 +326,14 @@ impl Description {
                     ..Access::default()
                 });
                 (Object::Policy, name, access)
+            }
+            // No OpenID provider can have this name.
+            Scope::IdentityProvider(name) if *name == ldap_name("") => {
+                let access = view.sealed_secret(LDAP_CONFIG)?.map(|row| Access {
+                    document: digest_of(&row.sealed_secret),
+                    ..Access::default()
+                });
+                (Object::IdentityProvider, name, access)
             }
             Scope::IdentityProvider(name) => {
                 let access = view.identity_provider(name)?.map(|provider| Access {

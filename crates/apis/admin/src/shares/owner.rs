@@ -23,7 +23,7 @@ pub(super) async fn warning(
     }
     let what = match view.user(owner)? {
         None => "was removed",
-        Some(user) if !user.enabled => "is disabled",
+        Some(user) if !user.is_active() => "is disabled",
         Some(user) => {
             match may_read_share(&caller.simulating(view, &Requester::User(user))?, view, share)
                 .await
