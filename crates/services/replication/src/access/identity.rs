@@ -5,10 +5,10 @@ use super::{Merge, Side, common, common_limit, covers, earlier, key_of, name_in}
 use crate::error::{Error, Result};
 use bytes::Bytes;
 use lakeport_iam::{BucketPolicy, built_in_policy};
-use lakeport_metadata::control::IdentityProvider;
 use lakeport_metadata::control::replicated::{holder_keys, tag};
+use lakeport_metadata::control::{IdentityProvider, ldap_dn};
 use lakeport_proto::control::{
-    AccessKeyRow, BucketAccessRow, GroupRow, IdentityProviderRow, PolicyRow, UserRow,
+    AccessKeyRow, BucketAccessRow, GroupRow, IdentityProviderRow, LdapState, PolicyRow, UserRow,
 };
 use lakeport_settings::BLOCK_PUBLIC_ACCESS;
 use serde_json::Value;
@@ -121,7 +121,16 @@ impl Merge<'_> {
         let (old, Some(mut row)) = self.both::<UserRow>(key)? else {
             return Ok(());
         };
-        let old = old.unwrap_or_default();
+        let mut old = old.unwrap_or(UserRow { enabled: row.ldap.is_some(), ..UserRow::default() });
+        // What the directory reported needs no operator after a promotion: the directory is asked again.
+        if (&old.ldap, &old.groups) != (&row.ldap, &row.groups)
+            && let Some(account) = &mut row.ldap
+        {
+            if account.state() == LdapState::LdapActive {
+                account.set_state(LdapState::LdapUnchecked);
+            }
+            old.groups.clone_from(&row.groups);
+        }
         row.enabled &= old.enabled;
         if row.enabled {
             let new = Attached::of(&row.policies, &row.groups);
@@ -132,9 +141,13 @@ impl Merge<'_> {
         self.put_named(key, &row, !row.enabled)
     }
 
-    /// A new group permits nothing until it gets members, which their own rows decide.
+    /// A new group permits nothing until it gets members, which their own rows decide. An LDAP group would get them
+    /// from the directory after a promotion, so its policies wait.
     pub(super) fn group(&mut self, key: &[u8]) -> Result<()> {
-        let (Some(old), Some(mut row)) = self.both::<GroupRow>(key)? else {
+        let (old, new) = self.both::<GroupRow>(key)?;
+        let unmapped =
+            ldap_dn(&name_in(key)).map(|_| GroupRow { enabled: true, ..GroupRow::default() });
+        let (Some(old), Some(mut row)) = (old.or(unmapped), new) else {
             return Ok(());
         };
         let counted =

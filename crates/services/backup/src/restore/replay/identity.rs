@@ -5,12 +5,12 @@ use super::{Step, Subject, Work, digest_of, earlier_end, except};
 use crate::manifest::print_time;
 use lakeport_admin_api::{Access, AccessObject as Object};
 use lakeport_metadata::ApplyError;
-use lakeport_metadata::control::ControlView;
+use lakeport_metadata::control::{ControlView, LDAP_CONFIG, ldap_dn};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
     AccessKeyRow, DeleteAccessKey, DeleteIdentityProvider, DeleteUser, GroupRow,
     IdentityProviderRow, PutAccessKey, PutBucketAccess, PutGroup, PutIdentityProvider, PutPolicy,
-    PutUser, UserRow,
+    PutSealedSecret, PutUser, UserRow,
 };
 
 const MIXED: &str = "it both gives and takes access, or can't be compared: put it again";
@@ -117,6 +117,9 @@ impl Work<'_> {
         all: &[Subject],
     ) -> Step {
         let view = self.view()?;
+        // The directory would give an LDAP group its members back.
+        let emptied = ldap_dn(&subject.name).map(|_| Access::default());
+        let last = last.or(emptied.as_ref());
         let (Some(mut group), Some(last)) = (view.group(&subject.name)?, last) else {
             return Ok(());
         };
@@ -181,7 +184,24 @@ impl Work<'_> {
         self.apply_all(subject, &done, put)
     }
 
+    /// The configuration is sealed, so a record can't tell whether a change restricted it.
+    fn ldap_directory(&mut self, subject: &Subject, last: Option<&Access>) -> Step {
+        let Some(old) = self.view()?.sealed_secret(LDAP_CONFIG)? else {
+            return Ok(());
+        };
+        let change = match last {
+            Some(last) if last.document == digest_of(&old.sealed_secret) => return Ok(()),
+            Some(_) => "removed, because its configuration was changed: configure it again",
+            None => "removed",
+        };
+        let delete = PutSealedSecret { name: old.name, secret: None, based_on: None };
+        self.apply(&subject.object, &subject.name, change, Kind::PutSealedSecret(delete))
+    }
+
     pub(super) fn provider(&mut self, subject: &Subject, last: Option<&Access>) -> Step {
+        if ldap_dn(&subject.name).is_some() {
+            return self.ldap_directory(subject, last);
+        }
         let Some(old) = self.view()?.identity_provider(&subject.name)? else {
             return Ok(());
         };
