@@ -22,6 +22,8 @@ from .world import PLANS, REPLICATION, NotApplicable, World
 REPLICATED_EVERY = 4
 # The multiples of this get shares with a rule for each recipient, and the seeds after those get the actions of `tenants`.
 RULES_EVERY = 3
+# The remaining seeds end with this many rounds of changes to a shared view, each followed by another action.
+VIEW_ROUNDS = 4
 # The multiples of this get recovery windows and restores.
 RECOVERY_EVERY = 2
 
@@ -117,6 +119,8 @@ def run_actions(world: World, counts: Counter[str], n_steps: int) -> None:
     actions = [action for action in actions if world.seed % RULES_EVERY == 0 or not action.name.startswith("rules.")]
     actions = [action for action in actions if world.seed % RULES_EVERY == 1 or not action.name.startswith("tenants.")]
     actions = [action for action in actions if world.seed % RECOVERY_EVERY == 0 or not action.name.startswith("recovery.")]
+    of_views = [action for action in actions if action.name.startswith("views.") and world.seed % RULES_EVERY == 2]
+    actions = [action for action in actions if not action.name.startswith("views.")]
     weights = draw_weights(world, actions)
     named = {action.name: action for action in ACTIONS}
     opening = ["writer.create_table", *["writer.create_table"] * world.chance(0.7), "owner.create_share",
@@ -133,15 +137,24 @@ def run_actions(world: World, counts: Counter[str], n_steps: int) -> None:
     for action in actions:
         if action.name.startswith(("tenants.", "recovery.restore")) and not counts[action.name]:
             perform(world, action, counts)
+    for _ in range(VIEW_ROUNDS if of_views else 0):
+        change_view(world, of_views, counts)
+        perform(world, world.rng.choices(actions, weights)[0], counts)
     if is_replicated:
         for name in "add_standby", "verify", world.pick(["switchover", "promote"]):
             perform(world, named[f"replication.{name}"], counts)
             if name == "add_standby":
                 perform(world, named["recovery.restore_object"], counts)
+    change_view(world, of_views, counts)
     with world.step("read everything again"):
         world.epoch += 1
         logs = b"".join(server.log_file.read_bytes() for server in world.sites)
         world.counts["comparisons of listings"] += logs.count(b"comparing listings")
+
+
+def change_view(world: World, actions: list[Action], counts: Counter[str]) -> None:
+    for action in world.rng.choices(actions, [action.weight for action in actions], k=2) if actions else []:
+        perform(world, action, counts)
 
 
 def perform(world: World, action: Action, counts: Counter[str]) -> None:
