@@ -3,7 +3,9 @@
 use crate::invariants;
 use crate::lake::raise_level_to;
 use crate::world::{World, id, uuid};
-use lakeport_metadata::control::{SHARING_OPTIONS, SharedTable, TableOptions};
+use lakeport_metadata::control::{
+    SHARED_VIEWS, SHARING_OPTIONS, SharedTable, SharedView, TableOptions, ViewColumn,
+};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
     AlterTable, Command, Reason, RemoveShare, SetSchemaSource, TableName, UpdateShare, VolumeRow,
@@ -34,6 +36,32 @@ fn update(update: UpdateShare) -> Kind {
 
 fn table(world: &World) -> SharedTable {
     world.view().table(uuid(1), "s", "t").unwrap().unwrap()
+}
+
+#[test]
+fn a_view_needs_its_level_and_revokes_urls_only_if_it_gives_something_else() {
+    let alter = |view: &SharedView| {
+        let options = Some(TableOptions { view: Some(view.clone()), ..TableOptions::default() });
+        let table =
+            AlterTable { schema: "s".into(), table: "t".into(), options, ..AlterTable::default() };
+        update(UpdateShare { alter_tables: vec![table], ..UpdateShare::default() })
+    };
+    let (mut world, mut view) = (world(), SharedView::default());
+    world.refused(alter(&view), Reason::WrongState);
+    for command in raise_level_to(SHARED_VIEWS) {
+        world.done(command);
+    }
+    world.done(alter(&view));
+    let mut revokes = |change: fn(&mut SharedView)| {
+        let before = table(&world).generation;
+        change(&mut view);
+        world.done(alter(&view));
+        table(&world).generation != before
+    };
+    assert!(!revokes(|view| view.metadata_location = "s3://lake/next".into()));
+    assert!(!revokes(|view| view.pending = "it also selects b".into()));
+    assert!(revokes(|view| view.columns.push(ViewColumn::default())));
+    assert!(revokes(|view| view.closed = true));
 }
 
 #[test]
