@@ -97,6 +97,7 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("spark/streams", ("spark-streams",), ("java",)),
         Suite("spark/delta", ("spark-delta",), ("java",)),
         Suite("spark/variant", ("spark-variant",), ("java",)),
+        Suite("spark/views", ("spark-views",), ("java",)),
         Suite("spark/matrix", ("sharing-matrix",), ("java",)),
         Suite("flink/v2", ("flink",), ("java", "mvn")),
         Suite("flink/v3", ("flink", "FORMAT_VERSION=3", "FLINK=--sink IcebergSink"), ("java", "mvn")),
