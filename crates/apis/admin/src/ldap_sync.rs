@@ -83,7 +83,7 @@ impl LdapSync {
 
     async fn poll(&self, schedule: &mut Schedule, is_leader: bool) -> Result<Round, Failure> {
         let view = self.gateway.metadata().control(Freshness::Confirmed).await?;
-        if !is_leader || view.is_read_only() {
+        if !is_leader || view.is_read_only() || is_unused(&view)? {
             schedule.began = None;
             return Ok(Round::Done);
         }
@@ -167,6 +167,7 @@ impl LdapSync {
         if has_state(user, LdapState::LdapMissing)
             && user.enabled
             && user.policies.is_empty()
+            && user.description.is_empty()
             && user.updated.plus(UNUSED_RETENTION) < view.now(self.gateway.clock().wall())
             && view.access_keys_of(&user.name)?.is_empty()
         {
@@ -241,6 +242,11 @@ impl LdapSync {
         self.audit.end_change(event).await;
         Ok(true)
     }
+}
+
+fn is_unused(view: &ControlView) -> Result<bool, AdminError> {
+    let first = view.users(Some(ldap_name("").as_str()), 1)?;
+    Ok(view.sealed_secret(LDAP_CONFIG)?.is_none() && first.iter().all(|user| user.ldap.is_none()))
 }
 
 fn has_state(user: &User, state: LdapState) -> bool {

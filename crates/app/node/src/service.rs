@@ -307,7 +307,7 @@ impl Service {
         self.maintenance.start(&mut jobs);
         self.key_rotation.start_job(&mut jobs);
         self.discovery.start(&mut jobs, is_leader.clone());
-        let ldap = LdapSync::new(Arc::clone(&self.gateway), Arc::new(self.audit.clone()));
+        let ldap = LdapSync::new(Arc::clone(&self.gateway), Arc::new(self.audit.0.clone()));
         ldap.start(&mut jobs, is_leader.clone());
         jobs.spawn("backups", &self.backups, Backups::run);
         sweep_after_restore(&mut jobs, &self.store);

@@ -35,7 +35,8 @@ pub(super) fn check_stored_name(name: &str) -> Result<(), NameProblem> {
 }
 
 /// The one spelling of a distinguished name (RFC 4514): lower case, no spaces around separators, sorted
-/// multi-valued RDNs, and hexadecimal escapes, so that every comma separates two RDNs.
+/// multi-valued RDNs, and hexadecimal escapes, so that every comma separates two RDNs. A slash is
+/// escaped too, because names appear in paths.
 /// Returns `None` if `text` is not a DN, or is too long.
 pub fn normalize_dn(text: &str) -> Option<String> {
     let mut rdns = Vec::new();
@@ -68,7 +69,7 @@ fn normalize_pair(pair: &str) -> Option<String> {
     let (value, mut text) = (unescape(value)?, attribute.to_ascii_lowercase() + "=");
     for (at, c) in value.char_indices() {
         let is_edge = (at == 0 && " #".contains(c)) || (at + 1 == value.len() && c == ' ');
-        if is_edge || c.is_ascii_control() || "\"+,;<=>\\".contains(c) {
+        if is_edge || c.is_ascii_control() || "\"+,/;<=>\\".contains(c) {
             text.push_str(&format!("\\{:02x}", u32::from(c)));
         } else {
             text.push(lower_case(c));
@@ -116,6 +117,7 @@ mod tests {
             (r"cn=a\\,dc=x", r"cn=a\5c,dc=x"),
             (r"cn=a\,dc=x", r"cn=a\2cdc\3dx"),
             (r"cn=J\C3\96rg", "cn=jörg"),
+            ("cn=a/b", r"cn=a\2fb"),
             ("uid=b+cn=a,dc=x", "cn=a+uid=b,dc=x"),
             (r"cn=\#a\  ,dc=x", r"cn=\23a\20,dc=x"),
             (r"cn=a\00", r"cn=a\00"),

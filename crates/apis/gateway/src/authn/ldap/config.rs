@@ -70,14 +70,14 @@ impl LdapConfig {
         let fits = self.to_json().len() <= JSON_BYTES_MAX;
         require(fits, format!("it exceeds {JSON_BYTES_MAX} bytes: give only the root CA"))?;
         let has_servers = (1..=SERVERS_MAX).contains(&self.servers.len());
-        require(has_servers, format!("give 1 to {SERVERS_MAX} server addresses"))?;
+        require(has_servers, format!("server_addr must have 1 to {SERVERS_MAX} addresses"))?;
         for server in &self.servers {
             self.url(server)?;
         }
         // Servers treat a DN without a password as an anonymous bind.
         let is_complete = self.bind_dn.is_empty() == self.bind_password.is_empty();
-        require(is_complete, "give the lookup account's DN and its password together")?;
-        require(!self.user_base_dns.is_empty(), "the users' base DN is missing")?;
+        require(is_complete, "give lookup_bind_dn and lookup_bind_password together")?;
+        require(!self.user_base_dns.is_empty(), "user_dn_search_base_dn is missing")?;
         for bases in [&self.user_base_dns, &self.group_base_dns] {
             require(bases.len() <= BASES_MAX, format!("give at most {BASES_MAX} base DNs"))?;
             for base in bases {
@@ -88,15 +88,15 @@ impl LdapConfig {
             !self.name_attributes().is_empty()
                 && !self.user_filter.contains("%d")
                 && is_filter(&self.any_user_filter()),
-            "the user filter must be an LDAP filter that compares an attribute with %s, such as (uid=%s)",
+            "user_dn_search_filter must be an LDAP filter that compares an attribute with %s, such as (uid=%s)",
         )?;
         let filter = &self.group_filter;
         let is_complete = filter.is_empty() == self.group_base_dns.is_empty();
-        require(is_complete, "give the group filter and the groups' base DN together")?;
+        require(is_complete, "give group_search_filter and group_search_base_dn together")?;
         let names_user = filter.contains("%d") || filter.contains("%s");
         require(
             filter.is_empty() || (names_user && is_filter(filter)),
-            "the group filter must be an LDAP filter with %d or %s, such as (member=%d)",
+            "group_search_filter must be an LDAP filter with %d or %s, such as (member=%d)",
         )
     }
 
@@ -118,9 +118,7 @@ impl LdapConfig {
             return Ok(url);
         }
         // It is not quoted, because a URL may contain a password.
-        Err(LdapError::Config(
-            "a server address must be HOST or HOST:PORT, without a scheme".into(),
-        ))
+        Err(LdapError::Config("server_addr must be HOST or HOST:PORT, without a scheme".into()))
     }
 
     /// Matches everybody who can sign in.
