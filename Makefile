@@ -28,7 +28,7 @@ endif
 PACKAGES := ccache clang g++ iproute2 libclang-dev jq openssl python3 rclone
 say = @printf '\n\033[1m== %s\033[0m\n' "$(1)"
 
-.PHONY: help test-build release-check demo-check one-drive releases model-tests advisories dist test-packages test-chart test-image test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams spark4 spark-delta spark-variant spark-views spark-venv flink kafka go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos sim model
+.PHONY: help test-build release-check demo-check one-drive releases model-tests advisories dist test-packages test-chart test-image test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers slapd clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams spark4 spark-delta spark-variant spark-views spark-venv flink kafka go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos sim model
 
 help: ## List the commands
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -45,7 +45,10 @@ venv: ## Make the Python environment with the foreign clients
 balancers: ## Fetch Debian's HAProxy and nginx without installing them
 	@deploy/balancers.sh "$(BALANCERS)"
 
-clients: ## Install mc, MinIO, Vault, an OpenID Connect provider, Prometheus and Chromium for the tests
+slapd: ## Fetch Debian's OpenLDAP server without installing it
+	@deploy/slapd.sh "$(HOME)/.cache/lakeport-slapd"
+
+clients: slapd ## Install mc, MinIO, Vault, an OpenID Connect provider, Prometheus and Chromium for the tests
 	@deploy/setup.sh chromium curl
 	@deploy/clients.sh "$(CLIENTS)"
 
@@ -169,7 +172,7 @@ one-drive: build venv
 releases: build venv ## The release binary opens the store of each earlier release, and has its interface
 	@$(PYTEST) tests/compat
 
-model-tests: build venv
+model-tests: build venv slapd
 	@$(PYTEST) tests/model
 
 advisories: ## Look up our dependencies in the RustSec database (needs the internet)
@@ -327,7 +330,7 @@ bench-checks: build venv ## How verify, heal and scrub grow with nodes and throt
 sim: ## The cluster core on one thread, under faults chosen by SEED, or by SEEDS=1..1000
 	@cargo run --release --locked --package lakeport-sim -- $(if $(SEEDS),--seeds $(SEEDS),--seed $(SEED)) $(SIM)
 
-model: build venv ## Random sequences of actions, checked against a model of what is protected: SEEDS=1..500; MODEL=--streams for streams
+model: build venv slapd ## Random sequences of actions, checked against a model of what is protected: SEEDS=1..500; MODEL=--streams for streams
 	@$(PYTHON) -m model --seeds $(or $(SEEDS),1..20) $(MODEL)
 
 TARGETS ?= avro extent footer hints jwt sigv4
