@@ -37,8 +37,8 @@ def main():
     parser.add_argument("--rounds", type=int, help="repetitions, where a part has them")
     parser.add_argument("--sections", metavar="WORD,...", help="of the part `catalog`: commits, tables, share, compaction; "
                         "of the part `minio`: one, four, one-tls, four-tls; of `encryption`: one, four; of `saturation`: cpu, link, lakeport, minio; "
-                        "of `targets`: disk, read, seek, idle, commits, columns, filter, tenants, read-tls, put; "
-                        "of `patterns`: spark-two-columns and the like; of `older`: get, listing")
+                        "of `targets`: disk, read, seek, idle, commits, columns, filter, tenants, read-tls, put, large; "
+                        "of `patterns`: spark-two-columns and the like; of `older`: get, listing, writers")
     parser.add_argument("--old-binary", type=Path, help="an older lakeport, for the parts `older` and `selective` to compare with")
     parser.add_argument("--label", help="appended to the names of the results")
     parser.add_argument("--quick", action="store_true")

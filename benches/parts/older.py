@@ -1,4 +1,4 @@
-"""Small requests and a full listing, beside an older binary on the same machine."""
+"""Small requests, a full listing and competing writers, beside an older binary on the same machine."""
 
 import contextlib
 import shutil
@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
+from catalog import appends
 from runner import results, usage
 from runner.context import Context, Server
 from targets import sections
@@ -13,7 +14,7 @@ from targets.figures import Figure, Report, alternate, compare, round_seconds
 
 from parts.selective import Shared, delta_table
 
-SAYS = "hot GETs of 4 KiB and a shared table's full listing, beside --old-binary (about 90 seconds)"
+SAYS = "hot GETs of 4 KiB, a shared table's full listing and competing PyIceberg writers, beside --old-binary (about 4 minutes)"
 SIDES = "new", "old"
 OBJECTS = {"size": 4 << 10, "keys": 400, "clients": 32}
 FILES = 200_000
@@ -57,8 +58,21 @@ def listing(context: Context, servers: list[Server]) -> Iterator[Figure]:
     yield Figure("cores of the load generator", [usage.cores(new, "client") for new, _ in rounds])
 
 
+def writers(context: Context, servers: list[Server]) -> Iterator[Figure]:
+    for server in servers:
+        context.load("catalog namespace", server.address, [server.process.pid], namespace="n")
+    for n in 2, 8:
+        rounds = alternate(context, *(partial(appends.compete, server.address, n, 2 * round_seconds(context)) for server in servers))
+        yield from compare(f"{n} writers, appends/s", SIDES, rounds, lambda of: sum(of["appends"]) / of["seconds"], raw=rounds)
+        for side, reports in zip(SIDES, zip(*rounds, strict=True), strict=True):
+            yield Figure(f"{n} writers, appends that ran out of retries, {side}", [of["failed"] for of in reports])
+            yield Figure(f"{n} writers, fewest appends of one, {side}", [min(of["appends"]) for of in reports])
+
+
 def run(context: Context) -> dict[str, Any] | None:
     if not context.options.old_binary:
         context.say("skipped: it needs --old-binary")
         return None
-    return sections.run(context, {"get": (start, get), "listing": (start, listing)}) | {"old": results.version(context.options.old_binary)}
+    # The warehouse has the name of the other sections' bucket, so it gets new servers.
+    outcome = sections.run(context, {"get": (start, get), "listing": (start, listing), "writers": (partial(start), writers)})
+    return outcome | {"old": results.version(context.options.old_binary)}

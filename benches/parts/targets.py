@@ -9,7 +9,7 @@ from runner import peers
 from runner.context import Context
 from targets import cluster, reads, restricted, sections
 
-SAYS = "shared reads, seeks and PUTs beside MinIO, restricted tables beside DuckDB, idle CPU and competing commits (about 7 minutes)"
+SAYS = "shared reads, seeks and PUTs beside MinIO, restricted tables beside DuckDB, idle CPU and competing commits (about 9 minutes)"
 PLAIN, TLS = partial(cluster.start, tls=False), partial(cluster.start, tls=True)
 SECTIONS: dict[str, sections.Section] = {
     "disk": (nullcontext, reads.disk),
@@ -22,6 +22,7 @@ SECTIONS: dict[str, sections.Section] = {
     "tenants": (restricted.start, restricted.tenants),
     "read-tls": (TLS, reads.read),
     "put": (TLS, cluster.put),
+    "large": (partial(PLAIN, block_cache="64MiB"), reads.large),
 }
 
 

@@ -17,10 +17,10 @@ Stores = tuple[peers.Store, peers.Store]
 
 
 @contextlib.contextmanager
-def start(context: Context, tls: bool) -> Iterator[Stores]:
+def start(context: Context, tls: bool, block_cache: str = "off") -> Iterator[Stores]:
     """Lakeport always encrypts between nodes. MinIO does so only if clients use TLS too."""
     settings, env = context.overrides()
-    with peers.own_network(), peers.both_stores(context, 4, tls, {"LAKEPORT_BLOCK_CACHE": "off"} | env) as stores:
+    with peers.own_network(), peers.both_stores(context, 4, tls, {"LAKEPORT_BLOCK_CACHE": block_cache} | env) as stores:
         stores[0].spread_leaders(context)
         for name, value in settings.items():
             stores[0].cli(context, "admin", "config", "set", "it", name, value)

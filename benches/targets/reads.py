@@ -22,6 +22,7 @@ from targets.figures import Figure, Report, alternate, compare, round_seconds
 
 MIB = 1 << 20
 FILES, READERS = 16, 4
+LARGE_FILES = 96
 SEEKS_PER_FILE, SEEK_BYTES = 8, 64 << 10
 # A client that decodes before it disconnects lets the server fill the socket's buffers.
 SEEK_PAUSE_S = 0.05
@@ -61,6 +62,10 @@ def upload(context: Context, store: peers.Store, name: str, n_files: int) -> lis
 def cold_pass(store: peers.Store, files: list[File], read: Callable[[File], Report] = File.discard) -> Report:
     """Drops the page cache, and then measures one read of each file."""
     store.drop_page_cache()
+    return one_pass(store, files, read)
+
+
+def one_pass(store: peers.Store, files: list[File], read: Callable[[File], Report] = File.discard) -> Report:
     with ThreadPoolExecutor(READERS) as pool:
         return usage.during(store.pids, lambda: usage.total(pool.map(read, files)))
 
@@ -96,6 +101,28 @@ def read(context: Context, stores: Stores) -> Iterator[Figure]:
         yield Figure(f"drive bytes ÷ bytes served, {side}", [of["drive_read_bytes"] / of["bytes"] for of in reports])
         yield Figure(f"cores of the nodes, {side}", [usage.cores(of) for of in reports])
         yield Figure(f"cores of the load generator, {side}", [usage.cores(of, "client") for of in reports])
+
+
+def large(context: Context, stores: Stores) -> Iterator[Figure]:
+    """A table far larger than the memory that the nodes use. No cache is dropped: the drives' bytes show whether one helps."""
+    ours = stores[0]
+    files = upload(context, ours, "large", 2 if context.quick else LARGE_FILES)
+    base, once = idle_cores(context, stores)[ours.name], partial(one_pass, ours, files)
+    first = once()
+    yield Figure("first read, GB/s", [gb_per_second(first)], raw=first)
+    usage.settle(ours.pids)
+    for pid in ours.pids:
+        # Resets the peak of its resident memory.
+        Path(f"/proc/{pid}/clear_refs").write_text("5")
+    rounds = [of | {"idle_cores": base} for (of,) in alternate(context, partial(usage.repeat, round_seconds(context), once))]
+    memory = sum(int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) << 10 for pid in ours.pids)
+    for file in files[::FILES]:
+        file.verify(source(context).read_bytes())
+    yield Figure("table ÷ peak resident memory of all nodes in later reads", [first["bytes"] / memory], raw=memory)
+    yield Figure("GB/s", [gb_per_second(of) for of in rounds], raw=rounds)
+    yield Figure("CPU s/GB net of idle", [net_cpu_per_gb(of) for of in rounds])
+    yield Figure("bytes between nodes ÷ bytes served", [between_nodes(of) for of in rounds], at_most=0.05)
+    yield Figure("drive bytes ÷ bytes served", [of["drive_read_bytes"] / of["bytes"] for of in rounds])
 
 
 def disk(context: Context, _: object) -> Iterator[Figure]:
