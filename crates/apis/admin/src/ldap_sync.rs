@@ -50,15 +50,30 @@ struct Schedule {
 impl Admin {
     /// Applies a new configuration or group mapping to the users who are already known.
     pub(crate) async fn sync_ldap(&self) {
-        if crate::plan::is_planning() {
-            return;
-        }
-        let sync = LdapSync::new(Arc::clone(&self.gateway), Arc::new(self.audit.clone()));
-        if let Err(error) = Box::pin(sync.round(REQUEST_WAIT)).await {
+        if let Err(error) = self.try_sync_ldap().await {
             tracing::warn!(%error, "failed to apply an LDAP change at once");
         }
-        // So that this node's next request sees the result. Otherwise older views expire by themselves.
-        let _ = self.control(Freshness::Linearizable).await;
+    }
+
+    /// Fails unless every user was checked.
+    pub(crate) async fn try_sync_ldap(&self) -> Result<(), AdminError> {
+        if crate::plan::is_planning() {
+            return Ok(());
+        }
+        let sync = LdapSync::new(Arc::clone(&self.gateway), Arc::new(self.audit.clone()));
+        let (began, mut result) = (Instant::now(), Ok(false));
+        while result == Ok(false)
+            && let Some(left) = REQUEST_WAIT.checked_sub(began.elapsed())
+        {
+            result = Box::pin(sync.round(left)).await;
+        }
+        // So that this node's next request sees the result.
+        self.control(Freshness::Linearizable).await?;
+        match result? {
+            true => Ok(()),
+            false => Err(AdminError::unavailable("not all LDAP users could be checked in time")
+                .with_remedy("wait for the next round of the job ldap-sync")),
+        }
     }
 }
 

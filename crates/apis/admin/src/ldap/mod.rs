@@ -106,7 +106,7 @@ async fn get_user(
 
 async fn sync(State(admin): State<Admin>, caller: Caller) -> Result<StatusCode, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    admin.sync_ldap().await;
+    admin.try_sync_ldap().await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
