@@ -21,14 +21,12 @@ include {root}/etc/ldap/schema/core.schema
 include {root}/etc/ldap/schema/cosine.schema
 include {root}/etc/ldap/schema/inetorgperson.schema
 include {root}/etc/ldap/schema/nis.schema
-include {root}/etc/ldap/schema/dyngroup.schema
 attributetype ( 1.2.840.113556.1.4.8 NAME 'userAccountControl' EQUALITY integerMatch SYNTAX 1.3.6.1.4.1.1466.115.121.1.27 )
 attributetype ( 1.2.840.113556.1.4.159 NAME 'accountExpires' EQUALITY integerMatch SYNTAX 1.3.6.1.4.1.1466.115.121.1.27 )
 attributetype ( 1.2.840.113556.1.4.221 NAME 'sAMAccountName' SUP name )
 modulepath {root}/usr/lib/ldap
 moduleload back_mdb.so
 moduleload ppolicy.so
-moduleload dynlist.so
 TLSCertificateFile {home}/server.pem
 TLSCertificateKeyFile {home}/server.key
 allow bind_anon_dn
@@ -39,14 +37,12 @@ rootdn cn=manager,{suffix}
 rootpw manager
 directory {home}
 dbnosync
+sizelimit 50
 access to attrs=userPassword by * auth
 access to * by dn.exact=cn=lookup,{suffix} read by * auth
 overlay ppolicy
 ppolicy_default cn=passwords,{suffix}
-{more}
 """
-# Makes `(member=DN)` also find the groups that contain a group of the user.
-NESTED_GROUPS = "overlay dynlist\ndynlist-attrset groupOfURLs memberURL member+memberOf@groupOfNames*"
 
 
 def user_dn(name: str) -> str:
@@ -69,13 +65,13 @@ def ldif(name: str, values: str | list[str]) -> str:
 class Slapd:
     """`with Slapd(folder) as directory` starts it, without users and groups. Its certificate is for 127.0.0.1 only."""
 
-    def __init__(self, home: Path, more: str = "") -> None:
+    def __init__(self, home: Path) -> None:
         assert INSTALLED.exists(), "slapd is not there: run `make slapd` first"
         home.mkdir(parents=True)
         self.home, self.ca_file = home, home / "ca.pem"
         self.port, self.tls_port = free_port(), free_port()
         self.env = os.environ | {"LD_LIBRARY_PATH": str(next(INSTALLED.glob("usr/lib/*-linux-gnu"))), "LDAPNOINIT": "1"}
-        (home / "slapd.conf").write_text(CONFIGURATION.format(root=INSTALLED, home=home, suffix=SUFFIX, more=more))
+        (home / "slapd.conf").write_text(CONFIGURATION.format(root=INSTALLED, home=home, suffix=SUFFIX))
         signed = "-CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
         for name, options in ("ca", ""), ("server", signed):
             command = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN={name} {options}"

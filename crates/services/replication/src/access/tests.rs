@@ -503,6 +503,29 @@ fn a_grant_interrupts_nothing_and_a_revocation_takes_only_its_part() {
 }
 
 #[test]
+fn a_new_ldap_mapping_is_withheld_and_its_member_is_checked_again() {
+    let (mut primary, user, group) = (World::default(), "ldap:uid=a", "ldap:cn=g");
+    let (policies, groups) = (vec!["readonly".to_owned()], vec![group.to_owned()]);
+    let ldap =
+        Some(row::LdapAccount { state: row::LdapState::LdapActive.into(), ..Default::default() });
+    primary.put(
+        tag::GROUP,
+        group,
+        &row::GroupRow { enabled: true, policies, ..Default::default() },
+    );
+    primary.put(
+        tag::USER,
+        user,
+        &row::UserRow { enabled: true, groups, ldap, ..Default::default() },
+    );
+    let replica = World::default().narrowed(&primary).0;
+    assert!(replica.get::<row::GroupRow>(tag::GROUP, group).policies.is_empty());
+    let member: row::UserRow = replica.get(tag::USER, user);
+    assert!(member.enabled && member.policies.is_empty());
+    assert_eq!(member.ldap.unwrap().state(), row::LdapState::LdapUnchecked);
+}
+
+#[test]
 fn too_many_denies_for_one_document_deny_everything() {
     let [old, new] = ["x", "y"].map(|stem| {
         let denies = (0..200).map(|n| statement("Deny", &format!("{stem}{n}"))).collect();
