@@ -18,7 +18,7 @@ from .server import Server, checked
 from .violations import Violated, Violation
 from .world import PLANS, REPLICATION, NotApplicable, World
 
-# The multiples of this get the actions of replication, which take several times as long as the others.
+# The multiples of this get the actions of replication and of LDAP, which take several times as long as the others.
 REPLICATED_EVERY = 4
 # The multiples of this get shares with a rule for each recipient, and the seeds after those get the actions of `tenants`.
 RULES_EVERY = 3
@@ -115,7 +115,7 @@ def run_actions(world: World, counts: Counter[str], n_steps: int) -> None:
         create_owners(world)
     actions = [action for action in ACTIONS if not action.is_recent or world.feature_level >= action.level]
     is_replicated = world.seed % REPLICATED_EVERY == 0 and world.feature_level >= REPLICATION
-    actions = [action for action in actions if is_replicated or not action.name.startswith("replication.")]
+    actions = [action for action in actions if is_replicated or not action.name.startswith(("replication.", "directory."))]
     actions = [action for action in actions if world.seed % RULES_EVERY == 0 or not action.name.startswith("rules.")]
     actions = [action for action in actions if world.seed % RULES_EVERY == 1 or not action.name.startswith("tenants.")]
     actions = [action for action in actions if world.seed % RECOVERY_EVERY == 0 or not action.name.startswith("recovery.")]
@@ -135,7 +135,7 @@ def run_actions(world: World, counts: Counter[str], n_steps: int) -> None:
     if world.seed % RULES_EVERY == 0:
         perform(world, named["rules.share_by_rule"], counts)
     for action in actions:
-        if action.name.startswith(("tenants.", "recovery.restore")) and not counts[action.name]:
+        if action.name.startswith(("directory.", "tenants.", "recovery.restore")) and not counts[action.name]:
             perform(world, action, counts)
     for _ in range(VIEW_ROUNDS if of_views else 0):
         change_view(world, of_views, counts)
@@ -146,6 +146,7 @@ def run_actions(world: World, counts: Counter[str], n_steps: int) -> None:
             if name == "add_standby":
                 perform(world, named["recovery.restore_object"], counts)
     change_view(world, of_views, counts)
+        perform(world, named["directory.sign_in"], counts)
     with world.step("read everything again"):
         world.epoch += 1
         logs = b"".join(server.log_file.read_bytes() for server in world.sites)

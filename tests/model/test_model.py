@@ -28,7 +28,8 @@ def test_seeds_pass_and_the_checks_see_data():
     done = run("--seeds", "1..8")
     assert done.returncode == 0, done.stdout + done.stderr
     for check in ("recipient reads", "old URLs tried", "stream polls", "tables read", "unencrypted markers found on the drive",
-                  "versions verified on the standby", "failovers", "events awaited", "reads under a rule", "samples in the portal",
+                  "versions verified on the standby", "failovers", "requests of directory users",
+                  "events awaited", "reads under a rule", "samples in the portal",
                   "reads of a view",
                   "conflicts that list the changes", "dry runs that must widen", "reads of a tenant", "corrections", "objects restored"):
         assert re.search(rf"\b[1-9]\d* {check}", done.stdout), done.stdout

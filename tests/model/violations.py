@@ -29,6 +29,7 @@ KINDS = {
     "plaintext-temporary-file": "data of an encrypted object was readable in the temporary folder",
     "key-policy-bypassed": "an access key, or a session of it, read an object that the key's policy withholds",
     "key-refused": "an access key can't read what its policy and its owner allow",
+    "directory-differs": "an LDAP user's sign-in, session or access key does not follow the directory",
     "policy-bypassed": "a write or delete got past a bucket policy",
     "table-damaged": "a live table can't be read, or has other rows",
     "history-lost": "snapshots expired before their time",
