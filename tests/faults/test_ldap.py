@@ -43,12 +43,17 @@ def ldap(store, verb, *words):
     return store.cli("admin", "idp", "ldap", *verb.split(), "it", *words)
 
 
+def check_users(store):
+    """A change of the configuration returns when all users have been looked up."""
+    ldap(store, "update", "comment=changed")
+
+
 def attach(store, *words):
     ldap(store, "policy attach", *words)
 
 
 def document(effect, action, key):
-    return json.dumps({"Version": "2012-10-17", "Statement": [{"Effect": effect, "Action": action, "Resource": f"arn:aws:s3:::lake/{key}"}]})
+    return json.dumps({"Statement": [{"Effect": effect, "Action": action, "Resource": f"arn:aws:s3:::lake/{key}"}]})
 
 
 def put_policy(store, name, *statement):
@@ -98,7 +103,7 @@ def wait_refused(store, *all_credentials):
 
 
 def sync_failures(store):
-    jobs = json.loads(store.get("/_lakeport/health/cluster?jobs=true")[1])["jobs"]
+    jobs = store.cli_json("admin", "cluster", "health", "it", check=False)[0]["background_jobs"][0]["jobs"]
     return next(job["failures"] for job in jobs if job["name"] == "ldap-sync")
 
 
@@ -135,7 +140,7 @@ def test_a_lockout_after_wrong_passwords_stops_no_key(store, directory):
     key = new_key(store, "ana")
     directory.replace(f"cn=passwords,{SUFFIX}", pwdMaxFailure="2")
     assert [ask(store, "ana", password).status_code for password in ("a", "b", None)] == [403] * 3
-    ldap(store, "sync")
+    check_users(store)
     assert reads(store, key)
 
 
@@ -188,7 +193,7 @@ def test_a_directory_shaped_like_active_directory(make_store, directory):
                     user_dn_search_filter="(&(sAMAccountName=%s)(!(userAccountControl:1.2.840.113556.1.4.803:=2)))",
                     group_search_filter="(member:2.5.13.1:=%d)")
     session = sign_in(store, "j(o)*")
-    ldap(store, "sync")
+    check_users(store)
     assert reads(store, session) and f'base="{zones}"' not in directory.log()
     directory.replace(dn, userAccountControl="514")
     wait_refused(store, session)
@@ -237,12 +242,8 @@ def test_an_outage_denies_sign_ins_and_revokes_nothing(store, directory):
         (lambda: directory.change(PEOPLE, "modrdn", "newrdn: ou=Moved\ndeleteoldrdn: 1\n"),
          lambda: directory.change(f"ou=Moved,{SUFFIX}", "modrdn", "newrdn: ou=People\ndeleteoldrdn: 1\n")),
     ]:
-        # With a round in progress, a base could move between its check and the search for a user.
-        store.cli("admin", "config", "set", "it", "ldap.sync_interval", "1d")
-        ldap(store, "sync")
         n_failures = sync_failures(store)
         fail()
-        store.cli("admin", "config", "set", "it", "ldap.sync_interval", "1s")
         response = ask(store, "ana")
         assert "IDPCommunicationError" in response.text and "directory is unavailable" in response.text
         wait_for(lambda n=n_failures: sync_failures(store) > n, "the job fails")

@@ -145,8 +145,8 @@ def run_actions(world: World, counts: Counter[str], n_steps: int) -> None:
             perform(world, named[f"replication.{name}"], counts)
             if name == "add_standby":
                 perform(world, named["recovery.restore_object"], counts)
-    change_view(world, of_views, counts)
         perform(world, named["directory.sign_in"], counts)
+    change_view(world, of_views, counts)
     with world.step("read everything again"):
         world.epoch += 1
         logs = b"".join(server.log_file.read_bytes() for server in world.sites)

@@ -139,13 +139,14 @@ impl Gateway {
     ) -> BoxFuture<'a, Result<Vec<Lookup>, LdapError>> {
         Box::pin(async move {
             let connection = self.connect_to_ldap(view).await?;
-            // Otherwise a lookup account that lost its rights would make every user look removed.
+            // Before and after, or a lookup account that lost its rights would make every user look removed.
             connection.check_user_bases().await?;
             let mut found = Vec::with_capacity(dns.len());
             for dns in dns.chunks(SEARCHES_MAX) {
                 let lookups = join_all(dns.iter().map(|dn| connection.user_at(dn)));
                 found.extend(lookups.await);
             }
+            connection.check_user_bases().await?;
             Ok(found)
         })
     }
