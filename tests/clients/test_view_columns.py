@@ -89,8 +89,8 @@ def test_views_that_differ_only_in_names_or_order_have_their_own_files(own_store
 
 def test_masks_exclusions_and_filters_name_the_columns_of_the_table(own_store: Any) -> None:
     owner = Owner(own_store(n_drives=1), rows(0)).share()
-    share_view(owner, "v", {"note": "secret", "secret": "part", "id": "other", "place": "home"}, "WHERE id < 2 OR id = 7")
+    share_view(owner, "v", {"note": "secret", "region": "part", "id": "other", "place": "home"}, "WHERE id < 2 OR id = 7")
     owner.update("--table", "s/v", "--mask", "secret=constant:x", "--exclude-columns", "home", "--row-filter", "id > 5")
     reader = owner.recipient()
-    assert reader.rows("v") == [{"note": "x", "secret": "p1", "id": 993}] and not reader.markers("v")
+    assert reader.rows("v") == [{"note": "x", "region": "p1", "id": 993}] and not reader.markers("v")
     assert [mask["column"] for mask in reader.ask("v", "details").json()["masks"]] == ["note"]

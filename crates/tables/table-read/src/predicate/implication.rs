@@ -17,28 +17,6 @@ pub fn filter_implies(narrow: &str, wide: &str) -> bool {
     }
 }
 
-/// The top-level columns that a valid filter reads, sorted.
-pub fn filter_columns(filter: &str) -> Vec<String> {
-    let (mut pending, mut columns) = (Vec::from_iter(parse_filter(filter)), Vec::new());
-    while let Some(predicate) = pending.pop() {
-        match predicate {
-            Predicate::And(all) | Predicate::Or(all) => pending.extend(all),
-            Predicate::Not(inner) => pending.push(*inner),
-            Predicate::Compare { column, .. }
-            | Predicate::In(column, _)
-            | Predicate::Like(column, _)
-            | Predicate::IsNull(column) => columns.push(column),
-            Predicate::CompareColumns(left, _, right) => columns.extend([left, right]),
-            Predicate::Constant(_) | Predicate::Unknown => {}
-        }
-    }
-    let names = columns.into_iter().filter_map(|column| match column {
-        ColumnRef::Sql(levels) => levels.into_iter().next(),
-        ColumnRef::Json(name, _) => Some(name),
-    });
-    Vec::from_iter(std::collections::BTreeSet::from_iter(names))
-}
-
 struct Proof {
     n_steps: usize,
 }
@@ -144,13 +122,5 @@ mod tests {
         ] {
             assert!(!filter_implies(a, b) && !filter_implies(b, a), "{a}");
         }
-    }
-
-    #[test]
-    fn columns_are_found_at_any_depth() {
-        assert_eq!(
-            filter_columns("NOT (s.x = b OR `a.b` IS NULL) AND b IN (1)"),
-            ["a.b", "b", "s"]
-        );
     }
 }
