@@ -28,7 +28,7 @@ endif
 PACKAGES := ccache clang g++ iproute2 libclang-dev jq openssl python3 rclone
 say = @printf '\n\033[1m== %s\033[0m\n' "$(1)"
 
-.PHONY: help test-build release-check demo-check one-drive releases model-tests advisories dist test-packages test-chart test-image test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers slapd clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams spark4 spark-delta spark-variant spark-views spark-venv flink kafka go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos sim model
+.PHONY: help test-build release-check demo-check one-drive releases model-tests advisories dist test-packages test-chart test-image test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers slapd clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams spark4 spark-delta spark-variant spark-views spark-venv flink kafka go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos day sim model
 
 help: ## List the commands
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -301,14 +301,20 @@ PAUSE ?= 0
 SECONDS ?= 60
 SEED ?= 1
 SCENARIO ?= mixed
-chaos: build venv ## A topology, a load, and faults chosen by SEED for SECONDS (as root; docs/testing.md)
+DAY_NEEDS := balancers $(if $(LAKEPORT_OLD_BIN),,last-release)
+chaos: build venv $(if $(filter day,$(SCENARIO)),$(DAY_NEEDS)) ## A topology, a load, and faults chosen by SEED for SECONDS (as root; docs/testing.md)
 	@deploy/setup.sh iproute2 e2fsprogs iptables
 	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/run.py --seconds "$(SECONDS)" --seed "$(SEED)" --scenario "$(SCENARIO)" $(if $(ENCRYPT),--encrypt) $(if $(TOPOLOGY),--topology "$(TOPOLOGY)") --pause "$(PAUSE)"
+
+MINUTES ?= 240
+day: build venv $(DAY_NEEDS) ## The production day, one seed after another for MINUTES in all; resumes (as root; four hours)
+	@deploy/setup.sh iproute2 e2fsprogs iptables
+	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/seeds.py --minutes "$(MINUTES)" --scenario day --seconds 420 $(DAY)
 
 soak: build venv ## The mixed load without faults for 30 minutes: memory and descriptors must stay flat
 	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/soak.py --pause "$(PAUSE)" $(if $(TOPOLOGY),--topology "$(TOPOLOGY)")
 
-mutants: build venv ## Deliberate faults, each of which the chaos checks must find (as root; half an hour)
+mutants: build venv balancers ## Deliberate faults, each of which the chaos checks must find (as root; over half an hour)
 	@deploy/setup.sh iproute2 e2fsprogs iptables
 	@cargo build --release --locked --bin lakeport --features lakeport/mutants
 	@cp "$(BIN)" "$(BIN)-mutants"

@@ -65,7 +65,7 @@ class Row:
 
 def all_suites(root: Path) -> list[Suite]:
     faults = sorted(path.name for path in (root / "tests/faults").glob("test_*.py"))
-    scenarios = sorted(path.stem for path in (root / "tests/chaos/scenarios").glob("*.toml"))
+    scenarios = sorted(path.stem for path in (root / "tests/chaos/scenarios").glob("*.toml") if path.stem != "day")
     return [
         Suite("ci", ("test",)),
         Suite("rust-long", ("unit", "CRATE=kv-rocksdb", "LAKEPORT_LONG_TESTS=1")),
@@ -88,6 +88,7 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("fuzz", ("fuzz",)),
         *(Suite(f"chaos/{name}", ("chaos", f"SCENARIO={name}", "SECONDS=120"), ("root",)) for name in scenarios),
         Suite("chaos/witness-restore", ("chaos", "SCENARIO=backups", "TOPOLOGY=4x2z2w", "ENCRYPT=1", "SECONDS=120"), ("root",)),
+        Suite("day", ("day",), ("root",)),
         Suite("mutants", ("mutants",), ("root",)),
         Suite("soak", ("soak",)),
         Suite("spark/iceberg", ("spark-iceberg",), ("java",)),

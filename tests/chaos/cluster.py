@@ -65,7 +65,7 @@ class Node(Store):
         place = network.inside(self.space) if self.space else []
         with open(self.log_file, "ab") as log:
             self.log_from = log.tell()
-            self.process = subprocess.Popen([*place, BINARY, *self.command()], env=self.env, stdin=subprocess.DEVNULL,
+            self.process = subprocess.Popen([*place, self.binary, *self.command()], env=self.env, stdin=subprocess.DEVNULL,
                                             stdout=log, stderr=log)
 
     def command(self):
@@ -177,6 +177,8 @@ class Cluster:
         self.log_entries = log_entries
         self.secret, self.jumps, self.metadata_apart, self.volatile = secrets.token_hex(32), jumps, metadata_apart, volatile
         self.topology, n_nodes, n_drives = topology, topology.nodes + topology.witness, topology.drives
+        # The store at the second site, if the scenario has one.
+        self.standby = None
         # Held by who takes a drive out of the store, or puts another one in its place.
         self.renewal = threading.Lock()
         # Held by who gives power back.

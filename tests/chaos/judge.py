@@ -4,12 +4,12 @@ import json
 import sys
 
 import history
-from checks import (available, backups, calm, catalog, census, delta, endings, guard, heal, kept, lists, names, overload, refusals, register,
-                    revocation, sharing, torn, witness)
+from checks import (available, backups, calm, catalog, census, delta, endings, guard, heal, invariants, kept, lists, names, overload,
+                    pipelines, refusals, register, revocation, sharing, torn, witness)
 
 # What says most about a mistake comes first.
-CHECKS = [torn, refusals, register, lists, catalog, names, delta, sharing, revocation, kept, census, heal, guard, endings, backups, witness,
-          overload, calm, available]
+CHECKS = [torn, refusals, register, lists, catalog, names, delta, sharing, pipelines, invariants, revocation, kept, census, heal, guard,
+          endings, backups, witness, overload, calm, available]
 
 
 def findings(operations):

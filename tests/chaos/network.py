@@ -12,6 +12,8 @@ import subprocess
 import sys
 
 RUN = "/run"
+# The address of the clients, and of all else that is no node.
+BRIDGE = "10.77.0.254"
 # Of sched.h and prctl.h.
 NEW_MOUNTS, NEW_PROCESSES, NEW_NETWORK = 0x00020000, 0x20000000, 0x40000000
 ENDS_WITH_PARENT = 1
@@ -52,7 +54,7 @@ def build(n_nodes):
     run("mount", "-t", "tmpfs", "-o", "size=64m", "tmpfs", RUN)
     run("ip", "link", "set", "lo", "up")
     run("ip", "link", "add", "br0", "type", "bridge")
-    run("ip", "addr", "add", "10.77.0.254/24", "dev", "br0")
+    run("ip", "addr", "add", f"{BRIDGE}/24", "dev", "br0")
     run("ip", "link", "set", "br0", "up")
     for n in range(1, n_nodes + 1):
         space = f"chaos-{n}"

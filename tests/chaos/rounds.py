@@ -17,6 +17,7 @@ from bars.stalls import Stalls
 from checks import witness
 from cluster import Cluster, trim, wait_for
 from faults import throttles
+from harness import last_release
 from history import History
 from load.archive import SHELVES, Archive
 from load.backup_client import Backups, drill
@@ -30,6 +31,7 @@ from load.operator import Operator
 from load.registers import Registers
 from load.tables import Tables
 from load.tokens import Tokens
+from production import Production
 from together import together
 
 PROVERS = 8
@@ -55,16 +57,21 @@ MAY_LOSE = 'lakeport_cluster_failures_tolerated{kind="drive",mode="read"}'
 class Run:
     def __init__(self, args, home):
         scenario = schedule.read(args.scenario)
-        self.home, self.seconds, self.pause, self.began = home, args.seconds, args.pause, time.monotonic()
+        self.home, self.seconds, self.pause, self.began = home, args.seconds, args.pause or scenario.pause_s, time.monotonic()
         shape = topology.choose(args.seed, [args.topology] if args.topology else scenario.topologies)
-        self.schedule = schedule.Schedule(scenario, args.seed, args.loopback, shape)
+        upgrades, encrypts = scenario.upgrade and not args.no_upgrade, scenario.encrypt or getattr(args, "encrypt", False)
+        self.schedule = schedule.Schedule(scenario, args.seed, args.loopback, shape, upgrades)
         self.cluster = Cluster(home, shape, loopback=args.loopback, jumps="clock" in self.schedule.weights,
                                metadata_apart=scenario.metadata_apart, volatile=scenario.volatile, log_entries=LOG_ENTRIES)
         for node in self.cluster.nodes:
             # Clients don't retry, so closing an idle connection just as one reuses it would count as a failure.
             node.env["LAKEPORT_HEADER_TIMEOUT"] = "1d"
-        for node in self.cluster.nodes if getattr(args, "index_groups", None) else ():
-            node.env["LAKEPORT_INDEX_GROUPS"] = str(args.index_groups)
+            if index_groups := getattr(args, "index_groups", None) or scenario.index_groups:
+                node.env["LAKEPORT_INDEX_GROUPS"] = str(index_groups)
+            if encrypts:
+                node.env["LAKEPORT_LIFECYCLE_DAY"] = "3s"
+            if upgrades:
+                node.binary = last_release.OLD
         self.history = History(home / "history.jsonl")
         self.clients, self.load = Clients(self.cluster, random.Random(args.seed)), Load()
         self.registers, self.archive, self.tables = (kind(self.clients, self.history, args.seed) for kind in (Registers, Archive, Tables))
@@ -74,7 +81,8 @@ class Run:
         self.downloads = Downloads(self.clients, self.history, args.seed) if scenario.local_copies else None
         # Drives can be taken out only where they are disks.
         self.operator = None if args.loopback else Operator(self.cluster, self.clients, self.history, args.seed, scenario.drains_s)
-        self.expiry = Expiry(self.clients, args.seed) if getattr(args, "encrypt", False) else None
+        self.expiry = Expiry(self.clients, args.seed) if encrypts else None
+        self.production = Production(self.cluster, self.history, home, args.seed) if scenario.production else None
         # Rounds that are over, and the one that is under way.
         self.n_rounds, self.number = 0, 0
         self.slowest, self.faults, self.findings = 0, Counter(), []
@@ -89,12 +97,13 @@ class Run:
         self.prepare()
         threading.Thread(target=self.say, daemon=True).start()
         until = time.monotonic() + self.seconds
-        while time.monotonic() < until and not self.findings:
+        while (time.monotonic() < until or self.number <= max(self.schedule.upgrades, default=0)) and not self.findings:
             self.round()
         if not self.findings:
             self.finish()
 
     def prepare(self):
+        assert self.cluster.nodes[0].binary, "the last release is missing: run `make last-release`, set LAKEPORT_OLD_BIN, or pass --no-upgrade"
         self.cluster.start()
         self.settle()
         # What is overwritten, or was never committed, is collected while the run lasts.
@@ -102,8 +111,12 @@ class Run:
         self.cluster.nodes[0].cli("admin", "config", "set", "it", "orphans.every", "1m")
         for name, value in self.schedule.scenario.settings.items():
             self.cluster.nodes[0].cli("admin", "config", "set", "it", name, value)
+        if self.production:
+            self.production.connect()
         if self.expiry:
             self.expiry.prepare()
+        if self.production:
+            self.production.prepare()
         for bucket in BUCKETS:
             self.clients.s3["n1"].create_bucket(Bucket=bucket)
         self.copies.prepare()
@@ -123,12 +136,14 @@ class Run:
             self.backups.start(self.load)
         if self.downloads:
             self.downloads.start(self.load, self.pause)
+        if self.production:
+            self.production.start(self.load, self.pause)
         self.load.start("init", self.supervise, pause=1)
 
     def begin(self):
         """The next round: with new keys, tables and tokens, and a new history."""
         self.number += 1
-        self.history.begin(self.archive.begin(self.number))
+        self.history.begin(self.archive.begin(self.number) + (self.production.carried() if self.production else []))
         self.note("calm")
         self.registers.begin(self.number)
         self.tables.begin()
@@ -165,6 +180,8 @@ class Run:
         found = list(self.expiry.findings()) if self.expiry else []
         if self.downloads:
             found += [{"check": "local_copies", "text": text, "shown": []} for text in self.downloads.problems()]
+        if self.production:
+            self.production.finish()
         self.prove(SHELVES)
         self.heal()
         self.heal(again=True)
@@ -182,7 +199,8 @@ class Run:
 
     def idle(self):
         """What no client has ever done says nothing of the store."""
-        for work in WORK + (("backup",) if self.backups else ()) if self.n_rounds >= ALL_WORK_IN else ():
+        expected = WORK + (("backup",) if self.backups else ()) + (Production.WORK if self.production else ())
+        for work in expected if self.n_rounds >= ALL_WORK_IN else ():
             if not self.history.done[work]:
                 yield {"check": "idle", "text": f"in all the run no {work} was done", "shown": []}
 
@@ -193,6 +211,8 @@ class Run:
             raise self.load.faults[0]
 
     def close(self):
+        if self.production:
+            self.production.close()
         self.cluster.close()
         throttles.clear(self.home)
 
@@ -236,6 +256,8 @@ class Run:
         together(lambda it: self.archive.objects.get(*it, proof=True), registers + archived, PROVERS)
         self.tables.read_everywhere()
         self.catalog.read_everywhere()
+        if self.production:
+            self.production.prove()
 
     def inspect_witness(self):
         for node in (node for node in self.cluster.nodes if node.is_witness):

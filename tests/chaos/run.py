@@ -83,12 +83,11 @@ def main():
     parser.add_argument("--index-groups", type=int, help="fewer than a store's default leave more of a small machine to the clients")
     parser.add_argument("--loopback", action="store_true", help="no namespaces: faults of the network and of drives are left out")
     parser.add_argument("--encrypt", action="store_true", help="encrypt every object, rotate the master key, and apply lifecycle rules")
+    parser.add_argument("--no-upgrade", action="store_true", help="start on the present binary, although the scenario has an upgrade")
     parser.add_argument("--record", type=Path, help="a file to which the run is added, a row of a table")
     parser.add_argument("--sweep", action="store_true", help="keep nothing, whatever was found")
     parser.add_argument("--keep", action="store_true", help="keep history, logs and drives although nothing was found")
     args = parser.parse_args()
-    if args.encrypt:
-        os.environ["LAKEPORT_LIFECYCLE_DAY"] = "3s"
     if not args.loopback:
         network.enter()
     for ending in network.ENDING:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import outages
-from faults import clocks, drive_sets, drives, network, nodes, process, racks, ranges, rebuilds, saturation, segments, starts, throttles
+from faults import clocks, drive_sets, drives, network, nodes, process, racks, ranges, rebuilds, saturation, segments, sites, starts, throttles
 from together import together
 from topology import TOPOLOGIES
 
@@ -20,7 +20,8 @@ FAULTS = {fault.__name__: fault for fault in (
     drives.flips, segments.segments_lost, nodes.wiped, nodes.rewound,
     drive_sets.set_failed, drive_sets.set_full, drive_sets.set_stuck, drive_sets.set_lost,
     racks.rack_cut_off, racks.rack_killed,
-    ranges.range_moves,
+    ranges.range_moves, ranges.warehouse_moves,
+    sites.link_cut, sites.standby_killed, sites.upgrade_half, sites.upgrade,
     starts.start_failed, starts.start_stuck, starts.snapshot,
     rebuilds.abandoned,
     saturation.flood, saturation.throttled_links,
@@ -37,6 +38,8 @@ OF_CACHES = {"start_stuck", "worn", "stuck", "set_stuck"}
 NEED_PEERS = {"snapshot"} | {name for name, fault in FAULTS.items() if fault.__module__ in (network.__name__, nodes.__name__, racks.__name__)}
 # Of the other modules, those that need no namespaces.
 ON_LOOPBACK = {"rack_killed", "flood"}
+# They stop no node, so the rolling restart can go on.
+DURING_UPGRADE = ("link_cut", "warehouse_moves")
 # A round: some quiet, then faults that begin within a few seconds of each other and overlap.
 QUIET_S = 4
 BEGINS_WITHIN_S = 8
@@ -68,6 +71,14 @@ class Scenario:
     restore: bool = False
     # Whether recipients download large shared files, whose local copies are damaged throughout the run.
     local_copies: bool = False
+    # Whether there are a balancer, a standby, and streams of restricted tables; see production.py.
+    production: bool = False
+    # Whether the store starts on the last release, and is upgraded in the first rounds.
+    upgrade: bool = False
+    # Defaults of --encrypt, --index-groups and --pause.
+    encrypt: bool = False
+    index_groups: int | None = None
+    pause_s: float = 0
     # Runtime settings of the store.
     settings: dict = field(default_factory=dict)
 
@@ -87,7 +98,7 @@ class Planned:
 
 
 class Schedule:
-    def __init__(self, scenario, seed, loopback=False, topology=TOPOLOGIES["4x2"]):
+    def __init__(self, scenario, seed, loopback=False, topology=TOPOLOGIES["4x2"], upgrades=False):
         # Without namespaces there is nothing to be done to the network, and drives are folders.
         possible = {process.__name__, clocks.__name__, ranges.__name__} if loopback else {fault.__module__ for fault in FAULTS.values()}
         if not throttles.possible():
@@ -97,10 +108,14 @@ class Schedule:
             self.weights = {name: weight for name, weight in self.weights.items() if name not in NEED_PEERS}
         self.tolerated = {name: weight for name, weight in self.weights.items() if name in outages.tolerated(topology.can_lose_nodes)}
         self.scenario, self.seed = scenario, seed
+        # By round. Even seeds have a round of ordinary faults while the versions are mixed.
+        self.upgrades = {} if not upgrades else {1: "upgrade"} if seed % 2 else {1: "upgrade_half", 3: "upgrade"}
 
     def round(self, number):
         """The faults of a round: the same for the same seed."""
         chance = random.Random(f"{self.seed}/{number}")
+        if number in self.upgrades:
+            return self.plan([self.upgrades[number], *(name for name in DURING_UPGRADE if name in self.weights)], number, chance)
         if self.tolerated and self.scenario.outages and chance.random() < self.scenario.outages:
             [name] = chance.choices(list(self.tolerated), self.tolerated.values())
             # Short ones are more frequent: each doubling of the length is as likely.
@@ -113,7 +128,9 @@ class Schedule:
                 weights = {name: weight for name, weight in weights.items() if name not in DAMAGE}
             if not weights:
                 break
-        names = [name for name in names if name in ALONE][:1] or names
+        return self.plan([name for name in names if name in ALONE][:1] or names, number, chance)
+
+    def plan(self, names, number, chance):
         return [Planned(QUIET_S + chance.uniform(0, BEGINS_WITHIN_S), chance.uniform(*self.scenario.lasts_s), name, f"{self.seed}/{number}/{n}")
                 for n, name in enumerate(names)]
 

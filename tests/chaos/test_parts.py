@@ -9,6 +9,7 @@ import cluster
 import mutants
 import pytest
 import schedule
+import seeds
 from cluster import wait_for
 from faults import volatile
 from load.clients import Load
@@ -40,6 +41,29 @@ def test_a_seed_chooses_the_topology_and_faults_that_fit_it(name):
         for planned in (plan.round(n) for n in range(50)):
             assert topology.nodes > 1 or not {fault.fault for fault in planned} & schedule.NEED_PEERS
             assert not planned[0].is_outage or len(planned) == 1 and planned[0].lasts >= scenario.outage_s[0]
+
+
+def test_an_upgrade_comes_first_and_even_seeds_have_faults_in_its_middle():
+    def steps(seed, upgrades):
+        plan = schedule.Schedule(schedule.read("day"), seed, upgrades=upgrades)
+        return {n: one.fault for n in range(1, 50) for one in plan.round(n) if one.fault.startswith("upgrade")}
+    assert [steps(1, True), steps(2, True), steps(2, False)] == [{1: "upgrade"}, {1: "upgrade_half", 3: "upgrade"}, {}]
+
+
+def test_a_series_of_seeds_resumes_and_remembers_failures(tmp_path):
+    file, ran = tmp_path / "results.jsonl", []
+
+    def run(seed):
+        ran.append(seed)
+        if len(ran) == 3:
+            raise KeyboardInterrupt
+        return seeds.Result(seed, 100, seed != 2, "")
+    with pytest.raises(KeyboardInterrupt):
+        seeds.run_series(file, 350, run)
+    for _ in range(2):
+        assert [result.passed for result in seeds.run_series(file, 350, run)] == [True, False, True, True]
+    assert ran == [1, 2, 3, 3, 4]
+    assert len(seeds.run_series(file, 10_000, lambda seed: seeds.Result(seed, 1, False, ""))) == 4 + seeds.FAILURES_MAX
 
 
 def test_a_load_that_is_held_does_nothing():
@@ -91,10 +115,10 @@ def test_rows_are_added_by_several_at_once(tmp_path):
 
 def test_a_node_that_stands_still_while_it_stops_can_be_killed(tmp_path, monkeypatch):
     """As when the power goes during a restart."""
-    monkeypatch.setattr(cluster, "BINARY", "/bin/sleep")
     monkeypatch.setattr(cluster, "STOPS_WITHIN_S", 10)
     monkeypatch.setattr(cluster.Node, "command", lambda _: ["60"])
     node = cluster.Cluster(tmp_path, TOPOLOGIES["1x12"], loopback=True).nodes[0]
+    node.binary = "/bin/sleep"
     node.spawn()
     node.pause()
     # Another fault has it stand still again before it has ended.

@@ -10,7 +10,7 @@ RECOVERS_WITHIN_S = 10
 WINDOW_MIN_S = 10
 # No connection, or a response that says "not now".
 REFUSED = (0, 429, 503, 507)
-READS = {"get", "list", "log", "query", "fetch", "use", "load", "find"}
+READS = {"get", "list", "log", "query", "fetch", "use", "load", "find", "stream", "scan", "visit"}
 # They need metadata only, so no write quorum of drives.
 REMOVALS = {"delete", "revoke"}
 # The operator's commands are rightly refused while redundancy is reduced.

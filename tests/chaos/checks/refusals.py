@@ -4,6 +4,8 @@ An answer between 400 and 499 says that nothing was done and never will be. So t
 """
 
 NEVER = float("inf")
+# The `node` of a request that any node may have served.
+BALANCER = "haproxy"
 # Between the moment that a URL says it was signed at, and the one that the history has.
 SIGNS_WITHIN_S = 1
 
@@ -30,6 +32,9 @@ ALLOWED = {
     # Of the catalog: the snapshot below is no longer the newest, or others were always faster.
     "append": {409, *NOT_NOW},
     "commit": {409, *NOT_NOW},
+    "ingest": {409},
+    # The scheduler is running a job.
+    "maintain": {409},
     # Others have the name, or had it first.
     "make": {409, *NOT_NOW},
     "drop": {404, 409, *NOT_NOW},
@@ -43,6 +48,12 @@ def check(history):
         status, kind = operation.get("status", 0), "conditional put" if operation.get("if_match") else operation["op"]
         if operation["result"] != "fail" or not status or status in ALLOWED.get(kind, ()):
             continue
+        # S3's response to the vended credentials of a revoked token.
+        if kind == "use" and "<Code>InvalidToken<" in operation.get("error", ""):
+            continue
+        # An upgrade may end the URLs and credentials of generated files.
+        if operation.get("before_upgrade_ended") and status in (403, 404):
+            continue
         if not is_told_wrong_time(operation, history):
             yield f"{operation.get('key')}: {operation['op']} was refused with {status} {operation.get('error')}", [operation]
 
@@ -50,6 +61,9 @@ def check(history):
 def is_told_wrong_time(operation, history):
     """Whether the node that answered, or the one that had signed a URL, had a wrong clock: then a good signature looks old."""
     signed = operation.get("signed", operation["start"])
+    if operation.get("node") == BALANCER:
+        jumps = (o for o in history if o["op"] == "fault" and o["fault"] == "clock")
+        return operation["status"] in (400, 401, 403) and any(o["start"] <= operation["end"] and signed <= o["end"] + SIGNS_WITHIN_S for o in jumps)
     moments = {operation.get("node"): (operation["start"], operation["end"]), operation.get("of"): (signed, signed)}
     # To such a node a snapshot that was made now may be one of the future.
     is_about_time = operation["status"] == 403 or operation.get("error") == "NotAuthorizedException" or operation["op"] == "append"

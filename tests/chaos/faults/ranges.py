@@ -3,19 +3,20 @@
 import random
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from http.client import HTTPException
 from typing import Any
 
 from load.objects import BUCKETS
+from model.data import DATA, WAREHOUSE
 
 PAUSE_S = 0.3
 # The share of moves that are cancelled, at a random moment of about the time that one takes.
 CANCELLED, CANCELLED_WITHIN_S = 0.2, 1.5
 
 
-def range_moves(cluster: Any, chance: random.Random) -> Iterator[str]:
+def range_moves(cluster: Any, chance: random.Random, buckets: Sequence[str] = BUCKETS) -> Iterator[str]:
     """Moves begin for as long as the fault lasts, so that other faults hit every step of the protocol."""
     is_over = threading.Event()
 
@@ -23,7 +24,7 @@ def range_moves(cluster: Any, chance: random.Random) -> Iterator[str]:
         while not is_over.is_set():
             # Other faults may be in the way, and the bucket may still be moving.
             with suppress(OSError, HTTPException):
-                move(chance.choice(cluster.nodes), chance.choice(BUCKETS), chance)
+                move(chance.choice(cluster.nodes), chance.choice(buckets), chance)
             is_over.wait(PAUSE_S)
 
     mover = threading.Thread(target=keep_moving, daemon=True)
@@ -31,6 +32,11 @@ def range_moves(cluster: Any, chance: random.Random) -> Iterator[str]:
     yield "buckets"
     is_over.set()
     mover.join()
+
+
+def warehouse_moves(cluster: Any, chance: random.Random) -> Iterator[str]:
+    """The same in the buckets of the tables that recipients stream."""
+    return range_moves(cluster, chance, [WAREHOUSE, DATA])
 
 
 def move(node: Any, bucket: str, chance: random.Random) -> None:
