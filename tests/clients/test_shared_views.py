@@ -61,6 +61,7 @@ def test_narrowing_applies_at_once_and_widening_waits(owner):
 @pytest.mark.parametrize(("query", "reason", "table"), [
     ("SELECT id FROM i WHERE id < 5", "its filter is now", "i"),
     ("SELECT id FROM other WHERE id > 1", "another table, n.other", "other"),
+    ("SELECT id FROM i WHERE id > 1 AND salary > 'MKsalary00005'", "withheld values of salary", "i"),
     ("SELECT DISTINCT id FROM i", "DISTINCT", None),
 ])
 def test_another_result_closes_the_view(owner, query, reason, table):

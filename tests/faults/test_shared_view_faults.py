@@ -52,7 +52,7 @@ def test_a_failover_approves_nothing_and_keeps_a_narrower_definition(make_store,
     served = above(2)
     if is_paused:
         replication(primary, "pause", "other")
-        owner.define(served := "SELECT id FROM i WHERE id > 2")
+        owner.define(served := "SELECT id FROM i WHERE id > 3")
         assert reader.rows("v") == owner.result(served)
         wait_for(lambda: "contact" not in remote.ask("v", "metadata").text, "the standby withholds the column")
     primary.kill()
@@ -71,7 +71,7 @@ def test_a_failover_approves_nothing_and_keeps_a_narrower_definition(make_store,
 def test_an_upgrade_shares_no_view_and_must_be_complete_first(make_store):
     store = make_store(n_drives=1)
     store.binary = OLD
-    level = store.start().cli_json("admin", "info", "it")[0]["featureLevel"]
+    level = store.start().cli_json("admin", "cluster", "info", "it")[0]["featureLevel"]
     store.cli("admin", "config", "set", "it", "feature_level.hold", str(level))
     owner = ViewOwner(store, above(2))
     store.cli("share", "create", owner.path, "s", f"*:iceberg:{owner.name}:n")

@@ -71,11 +71,15 @@ fn rule_of(options: &TableOptions) -> ShareRule {
 fn are_options_within(a: Option<&TableOptions>, b: Option<&TableOptions>) -> bool {
     let none = TableOptions::default();
     let (a, b) = (a.unwrap_or(&none), b.unwrap_or(&none));
-    let rules = (rule_of(a), rule_of(b));
+    let mut rules = (rule_of(a), rule_of(b));
     // The same names may mean other columns now.
     let is_rebound = a.schema_binding != b.schema_binding
         && (&rules.0, &a.columns) == (&rules.1, &b.columns)
         && (rules.0 != ShareRule::default() || !a.columns.is_empty());
+    if a.view.is_some() && lakeport_table_read::filter_implies(&a.row_filter, &b.row_filter) {
+        // The primary follows a stricter view on the same proof.
+        rules.1.row_filter.clear();
+    }
     let is_closed = |options: &TableOptions| options.view.as_ref().is_some_and(|view| view.closed);
     is_rule_within(&rules.0, &rules.1)
         && is_closed(a) >= is_closed(b)

@@ -17,6 +17,51 @@ pub fn filter_implies(narrow: &str, wide: &str) -> bool {
     }
 }
 
+/// The conditions of a valid filter, without the `AND`, `OR` and `NOT` that join them.
+fn conditions(filter: &str) -> Vec<Predicate> {
+    let (mut pending, mut found) = (Vec::from_iter(parse_filter(filter)), Vec::new());
+    while let Some(predicate) = pending.pop() {
+        match predicate {
+            Predicate::And(all) | Predicate::Or(all) => pending.extend(all),
+            Predicate::Not(inner) => pending.push(*inner),
+            condition => found.push(condition),
+        }
+    }
+    found
+}
+
+/// The top-level columns that a valid filter tests in a way that an `old` one does not, sorted. A part of one of its `IN`
+/// lists is no new test.
+pub fn newly_tested_columns(filter: &str, old: &str) -> Vec<String> {
+    let (old, mut proof, mut columns) = (conditions(old), Proof { n_steps: 0 }, Vec::new());
+    for condition in conditions(filter) {
+        let covers = |known: &Predicate| {
+            *known == condition
+                || (matches!(known, Predicate::In(..)) && proof.implies(&condition, known))
+        };
+        if old.iter().any(covers) {
+            continue;
+        }
+        match condition {
+            Predicate::Compare { column, .. }
+            | Predicate::In(column, _)
+            | Predicate::Like(column, _)
+            | Predicate::IsNull(column) => columns.push(column),
+            Predicate::CompareColumns(left, _, right) => columns.extend([left, right]),
+            Predicate::And(_)
+            | Predicate::Or(_)
+            | Predicate::Not(_)
+            | Predicate::Constant(_)
+            | Predicate::Unknown => {}
+        }
+    }
+    let names = columns.into_iter().filter_map(|column| match column {
+        ColumnRef::Sql(levels) => levels.into_iter().next(),
+        ColumnRef::Json(name, _) => Some(name),
+    });
+    Vec::from_iter(std::collections::BTreeSet::from_iter(names))
+}
+
 struct Proof {
     n_steps: usize,
 }

@@ -19,7 +19,7 @@ mod value;
 
 pub(crate) use columnar::ColumnBounds;
 pub use eval::Pruning;
-pub use implication::filter_implies;
+pub use implication::{filter_implies, newly_tested_columns};
 pub use literal::{Literal, LiteralType};
 pub use sql::{ViewQuery, ViewSelection, parse_filter};
 pub use value::{Kind, Value};

@@ -209,6 +209,8 @@ impl ShareDiscovery {
             return Err(AdminError::invalid(format!("it reads another table, {namespace}.{name}")));
         }
         let mut view = compare::narrowed(old, view).map_err(AdminError::invalid)?;
+        compare::refuse_probing(old, &table.options, &view.row_filter)
+            .map_err(AdminError::invalid)?;
         view.pending = shortened(&view.pending);
         let is_same = view.columns == old.columns && view.row_filter == old.row_filter;
         let mut new = TableOptions { view: Some(view), ..options::without_view(&table.options) };

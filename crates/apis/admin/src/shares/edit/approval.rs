@@ -37,7 +37,9 @@ impl Edit<'_> {
                     "create it again, or pass `--remove {word}`, and `--add` for a view that has another name"
                 )));
         }
-        if self.entry_id(&base)? != self.entry_id(&table.source)? {
+        if self.view.is_ahead_of_data(table.generation)
+            || self.entry_id(&base)? != self.entry_id(&table.source)?
+        {
             let mut options = new.view();
             // The number of a version means nothing in another table.
             let current = options.start_version.map(|_| StartVersion::Current);

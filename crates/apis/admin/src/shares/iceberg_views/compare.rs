@@ -3,8 +3,8 @@
 //! **Invariant:** recipients get no column and no row that either definition withholds.
 
 use crate::shares::view::some_of;
-use lakeport_metadata::control::{SharedView, ViewColumn};
-use lakeport_table_read::filter_implies;
+use lakeport_metadata::control::{SharedView, TableOptions, ViewColumn};
+use lakeport_table_read::{filter_implies, newly_tested_columns};
 
 /// The part of a new definition that was shared already, with a description of the rest. Both are
 /// of the same table. The error describes a change that closes the view.
@@ -31,6 +31,29 @@ pub(crate) fn narrowed(old: &SharedView, mut new: SharedView) -> Result<SharedVi
     if is_open { Ok(new) } else { Err(new.pending) }
 }
 
+/// Refuses a filter with a new condition on a column that recipients don't get in full. The rows that
+/// remain would tell them its values.
+pub(crate) fn refuse_probing(
+    old: &SharedView,
+    options: &TableOptions,
+    filter: &str,
+) -> Result<(), String> {
+    let mut tested = newly_tested_columns(filter, &old.row_filter);
+    tested.retain(|name| {
+        let prefix = format!("{name}.").to_lowercase();
+        let mut hidden = options.masks.keys().chain(&options.excluded_columns);
+        !old.columns.iter().any(|column| column.source == *name)
+            || hidden.any(|one| format!("{one}.").to_lowercase().starts_with(&prefix))
+    });
+    match tested.is_empty() {
+        true => Ok(()),
+        false => Err(format!(
+            "its filter is now {filter}, which would tell recipients about withheld values of {}",
+            some_of(&tested)
+        )),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -45,6 +68,20 @@ mod tests {
     }
 
     const OLD: (&str, &str) = ("a b", "a > 1");
+
+    #[test]
+    fn a_new_condition_may_test_only_what_recipients_read() {
+        let old = view(("a s", "c > 1 AND d IN (1, 2)"));
+        let options = TableOptions { excluded_columns: vec!["S.x".into()], ..Default::default() };
+        for (filter, is_followed) in [
+            ("c > 1 AND d = 2 AND a = 1", true),
+            ("c > 2 AND d = 2", false),
+            ("c > 1 AND d = 2 AND a < e", false),
+            ("c > 1 AND d = 2 AND s.x = 1", false),
+        ] {
+            assert_eq!(refuse_probing(&old, &options, filter).is_ok(), is_followed, "{filter}");
+        }
+    }
 
     #[test]
     fn what_gives_no_more_is_followed() {

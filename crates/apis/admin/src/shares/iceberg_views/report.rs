@@ -46,6 +46,7 @@ pub(crate) fn closure(
     };
     let why = match control.view_state(table)? {
         ViewState::Open | ViewState::Outdated => return Ok(None),
+        ViewState::Unapproved if !view.closed => "it reached this site before its data".to_owned(),
         ViewState::Unapproved => format!("it has changed: {}", view.pending),
         ViewState::ViewGone => "it was dropped, renamed or created again".to_owned(),
         ViewState::TableGone => format!(

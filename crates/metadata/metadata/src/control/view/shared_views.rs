@@ -3,6 +3,7 @@
 use super::ControlView;
 use crate::control::model::{SharedTable, TableSource};
 use crate::control::read_error::ReadError;
+use crate::control::replicated::WITHHELD_GENERATION;
 use lakeport_proto::control::{EntryKind, EntryRow, WarehouseRow};
 use uuid::Uuid;
 
@@ -56,6 +57,10 @@ impl ControlView {
         let Some((_, entry)) = found.filter(|(_, entry)| entry.uuid == shared.uuid) else {
             return Ok(ViewState::ViewGone);
         };
+        // A replica got it before its data. Following the view would give it a generation that is served.
+        if table.generation == WITHHELD_GENERATION {
+            return Ok(ViewState::Unapproved);
+        }
         if entry.facts.is_none_or(|facts| facts.metadata_location != shared.metadata_location) {
             return Ok(ViewState::Outdated);
         }
