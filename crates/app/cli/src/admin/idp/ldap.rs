@@ -158,14 +158,7 @@ fn parameters(params: &[String]) -> Result<BTreeMap<String, String>, ClientError
 
 async fn add(args: &ChangeArgs, context: &Context) -> Result<(), ClientError> {
     let (api, parameters) = (context.api(&args.store)?, parameters(&args.params)?);
-    match api.get(&api::GET_LDAP, []).await {
-        Err(error) if error.code() == "NoSuchIdentityProvider" => {
-            put(&api, &LdapSpec { parameters }, Basis::Any, "added", context).await
-        }
-        Err(error) => Err(error),
-        Ok(_) => Err(ClientError::refused(409, "AlreadyExists", "LDAP is already configured")
-            .with_remedy("use `lakeport admin idp ldap update`")),
-    }
+    put(&api, &LdapSpec { parameters }, Basis::Absent, "added", context).await
 }
 
 async fn update(args: &ChangeArgs, done: &str, context: &Context) -> Result<(), ClientError> {
