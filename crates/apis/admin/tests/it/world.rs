@@ -226,8 +226,8 @@ impl World {
             drives: Arc::new(Replaced),
             drive_space: Arc::new(move || spaces(n_nodes, n_drives)),
             groups: Arc::new(Led(Arc::clone(&index_voters))),
-            // Of nine nodes the last one says nothing.
             builds: Arc::new(|_| Box::pin(async { Some(build()) })),
+            // Of nine nodes the last one says nothing.
             is_suspect: Arc::new(|node| node == NodeId(9)),
             control_voters: Arc::new(move || (1..=n_nodes.min(3)).map(NodeId).collect()),
             authority: Some(Arc::new(Rotated)),
