@@ -24,6 +24,8 @@ use tokio::time::{Instant, timeout};
 
 /// How often the job checks whether a round is due.
 const TICK: Duration = Duration::from_secs(1);
+/// A failed round is repeated once after this time, so that a lost connection does not double the time to a revocation.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// Users that are looked up over one connection, and then recorded.
 const PAGE: usize = 64;
 /// How long an administrator's request waits for its change to reach the users. The job does the rest.
@@ -45,6 +47,8 @@ struct Schedule {
     began: Option<Instant>,
     /// The revision up to which changes have been examined for the need of a round.
     revision: u64,
+    /// Failed rounds in a row.
+    n_failures: u64,
 }
 
 impl Admin {
@@ -103,6 +107,7 @@ impl LdapSync {
             return Ok(Round::Done);
         }
         let interval = LDAP_SYNC_INTERVAL.get(&view);
+        let interval = if schedule.n_failures == 1 { interval.min(RETRY_AFTER) } else { interval };
         let is_due = schedule.began.is_none_or(|began| began.elapsed() >= interval)
             || has_changes(&view, schedule.revision)?;
         schedule.revision = view.revision();
@@ -113,6 +118,7 @@ impl LdapSync {
         let began = Instant::now();
         let result = self.round(Duration::MAX).await;
         schedule.began = (!matches!(result, Ok(false))).then_some(began);
+        schedule.n_failures = if result.is_ok() { 0 } else { schedule.n_failures + 1 };
         Ok(Round::of(result.map(drop)))
     }
 
