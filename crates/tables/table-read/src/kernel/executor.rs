@@ -1,9 +1,10 @@
 use delta_kernel::{KernelError, KernelResult};
 use delta_kernel_default_engine::executor::TaskExecutor;
-use futures::TryFutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
 use std::future::Future;
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
 use std::sync::mpsc;
 use tokio::runtime::{EnterGuard, Handle};
@@ -15,27 +16,31 @@ use tokio::runtime::{EnterGuard, Handle};
 #[derive(Debug)]
 pub(crate) struct Executor(Handle);
 
+/// The payload with which the kernel is unwound when the runtime has shut down. Its interface has no error for that.
+pub(super) struct ShutDown;
+
 impl Executor {
     /// Waiting on the only thread of a single-threaded runtime panics.
     pub(crate) fn new(handle: Handle) -> Self {
         Self(handle)
     }
 
-    /// Waits on this thread until a task has ended, well or not.
+    /// Waits on this thread for a task. Unwinds if it has panicked or was dropped, which the pool turns into an error.
     fn run(&self, task: BoxFuture<'static, ()>) {
-        let (running, ended) = mpsc::channel::<()>();
+        let (running, ended) = mpsc::channel();
         self.0.spawn(async move {
-            task.await;
-            drop(running);
+            let outcome = AssertUnwindSafe(task).catch_unwind().await;
+            let _ = running.send(outcome);
         });
-        let wait = || {
-            // Nothing is ever sent: this returns when the other end is dropped.
-            let _ = ended.recv();
-        };
-        match Handle::try_current().is_ok() {
+        let outcome = match Handle::try_current().is_ok() {
             // The other tasks of this thread go to others meanwhile.
-            true => tokio::task::block_in_place(wait),
-            false => wait(),
+            true => tokio::task::block_in_place(|| ended.recv()),
+            false => ended.recv(),
+        };
+        match outcome {
+            Ok(Ok(())) => {}
+            Ok(Err(panic)) => resume_unwind(panic),
+            Err(mpsc::RecvError) => resume_unwind(Box::new(ShutDown)),
         }
     }
 }
@@ -55,8 +60,7 @@ impl TaskExecutor for Executor {
             *filled.lock() = Some(output);
         }));
         let output = slot.lock().take();
-        // The pool turns a panic into an error of the query.
-        output.expect("what the kernel waits for does not panic, and ends before the runtime")
+        output.expect("the task has completed")
     }
 
     fn spawn<F>(&self, task: F)

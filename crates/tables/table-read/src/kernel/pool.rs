@@ -1,7 +1,9 @@
 use super::cancel::{Cancel, CancelOnDrop};
+use super::executor::ShutDown;
 use crate::error::Error;
 use crate::limits::KERNEL_WAITERS_MAX;
 use crate::scan_limits::{Slot, Slots};
+use crate::store::StoreError;
 use parking_lot::Mutex;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -105,6 +107,10 @@ impl KernelPool {
 /// A panic in the kernel is the end of one query, not of a thread.
 pub(crate) fn guarded<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
+        if panic.is::<ShutDown>() {
+            let what = "the node is shutting down".to_owned();
+            return Err(Error::Store(StoreError::Unavailable { what }));
+        }
         let text = panic
             .downcast_ref::<String>()
             .map(String::as_str)
@@ -119,12 +125,27 @@ pub(crate) fn guarded<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, E
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kernel::Executor;
+    use delta_kernel_default_engine::executor::TaskExecutor;
     use std::sync::Barrier;
 
     const SOON: Duration = Duration::from_secs(20);
 
     fn name() -> String {
         std::thread::current().name().unwrap_or_default().to_owned()
+    }
+
+    #[test]
+    fn a_shutdown_is_told_apart_from_a_panic() {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let executor = Executor::new(runtime.handle().clone());
+        let parse = |text: &'static str| {
+            guarded(|| Ok(executor.block_on(async move { text.parse::<u8>().unwrap() })))
+        };
+        assert_eq!(parse("5"), Ok(5));
+        assert!(matches!(parse("broken"), Err(Error::InvalidLog { .. })));
+        drop(runtime);
+        assert!(matches!(parse("5"), Err(Error::Store(StoreError::Unavailable { .. }))));
     }
 
     /// Six queries of a million files, one after the other, ran on six threads of sixteen, and the
