@@ -290,6 +290,8 @@ def test_a_migration_carries_the_directory(directory, store, start_minio, source
     assert LdapIdentityProvider(store.endpoint, "ana", password_of("ana")).retrieve().session_token
     migrate(store, "--verify-only")
 
+    minio.mc("admin policy create old home", minio.policy_file(rule("Deny", "s3:GetObject", "home/${aws:username}/*")))
+    assert items(migrate(store, code=7), "Blocker") == {"ldap-variables"}
     minio.mc("idp ldap policy attach old readonly --user", ANA)
     minio.mc("idp ldap accesskey create old ana", *named("ana"))
     minio.mc("idp ldap policy detach old home --group", TEAM)

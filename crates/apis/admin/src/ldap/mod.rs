@@ -66,6 +66,14 @@ pub(crate) async fn resolve_user(admin: &Admin, user: &str) -> Result<String, Ad
     }
 }
 
+/// A row that another request has just created is a reason to try again.
+async fn propose(admin: &Admin, put: command::Kind, name: &str) -> Result<(), AdminError> {
+    match admin.propose(put, name).await {
+        Err(error) if error.body().code == "AlreadyExists" => Err(AdminError::stale(name)),
+        result => result.map(drop),
+    }
+}
+
 /// Creates or refreshes a user's row from the directory, and returns its name. A stored user may be missing there.
 pub(crate) async fn register_user(admin: &Admin, user: &str) -> Result<String, AdminError> {
     let attempt = || async move {
@@ -75,7 +83,7 @@ pub(crate) async fn register_user(admin: &Admin, user: &str) -> Result<String, A
             return stored_user(admin, user).await?.ok_or_else(|| no_such_user(user));
         };
         if let Some(update) = admin.gateway.ldap_user_update(&view, &found)? {
-            admin.propose(update, user).await?;
+            propose(admin, update, user).await?;
         }
         Ok(ldap_name(&found.dn))
     };
@@ -172,8 +180,7 @@ async fn change_group(
     apply(change, &mut row.policies);
     let policies = row.policies.clone();
     if policies != before {
-        admin
-            .propose(command::Kind::PutGroup(PutGroup { group: Some(row), based_on }), &name)
+        propose(admin, command::Kind::PutGroup(PutGroup { group: Some(row), based_on }), &name)
             .await?;
     }
     // Membership is recorded only for groups that have policies.

@@ -253,6 +253,9 @@ impl Planner<'_> {
         if mapping.is_some() && holder.policies.is_empty() {
             return;
         }
+        for policy in holder.policies.iter().filter_map(|name| self.planned.policies.get(name)) {
+            self.check_variables(&item, policy);
+        }
         if self.is_foreign(there) {
             self.report.block(&item, "Lakeport has its own policies, keys or settings for this DN");
         }
@@ -265,12 +268,24 @@ impl Planner<'_> {
         planned.entry(name).or_insert(holder);
     }
 
+    /// The comparison of rights would miss this for directory users without keys.
+    fn check_variables(&self, item: &str, policy: &serde_json::Value) {
+        let text = policy.to_string().to_ascii_lowercase();
+        if text.contains("aws:username") || text.contains("${ldap:user}") {
+            let why = format!(
+                "{item} has a policy with aws:username or ${{ldap:user}}, whose values are spelt differently in Lakeport; use ldap:username"
+            );
+            self.report.block("ldap-variables", why);
+        }
+    }
+
     /// What a key's own policy names, and for a directory user also their policies, with the variables filled in.
     fn paths_of(&self, user: &str, account: &ServiceAccount) -> BTreeSet<String> {
         let own = minio::named_paths(&account.session_policy);
         let Some(dn) = ldap_dn(user) else {
             return own;
         };
+        self.check_variables(&format!("a key of {dn}"), &account.session_policy);
         let groups = account
             .groups
             .iter()

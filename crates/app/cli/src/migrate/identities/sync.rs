@@ -97,8 +97,10 @@ pub(in crate::migrate) async fn apply(
     }
     if let Some(spec) = &plan.directory.missing {
         api.call(&api::PUT_LDAP, [], spec).await?;
-    } else if plan.directory.is_used {
-        api.call(&api::SYNC_LDAP, [], &()).await?;
+    } else if plan.directory.is_used
+        && let Err(error) = api.call(&api::SYNC_LDAP, [], &()).await
+    {
+        run.report.note("ldap", format!("the groups of some users may be out of date: {error}"));
     }
     for (done, (id, key)) in (0..).zip(&plan.keys) {
         run.report.progress("copying access keys", done, Some(plan.keys.len() as u64));
