@@ -150,9 +150,9 @@ fn described(table: &TableView) -> (&str, Vec<(&'static str, &str)>) {
         TableRef::Delta { bucket, location } => {
             ("Delta", vec![("Bucket", bucket), ("Location", location)])
         }
-        TableRef::Uniform { warehouse, namespace, table, leave_out_columns } => {
+        TableRef::Uniform { warehouse, namespace, table: name, leave_out_columns } => {
             let mut facts =
-                vec![("Warehouse", warehouse.as_str()), ("Namespace", namespace), ("Table", table)];
+                vec![("Warehouse", warehouse.as_str()), ("Namespace", namespace), ("Table", name)];
             if *leave_out_columns {
                 facts.push(("Columns", "only those that recipients can read"));
             }
