@@ -91,7 +91,7 @@ def test_admin_info_shows_which_nodes_are_upgraded(make_cluster):
     cluster.switch(last, BINARY)
     cluster.switch(second, OLD)
     expect(new, old, new)
-    last.stop()
+    last.kill()
     expect(new, old, "unknown")
 
 
