@@ -9,6 +9,7 @@ from harness.rule_readers import data_files, status_of, vended
 from harness.sites import add_user
 from harness.store import Store
 from harness.view_owner import ViewOwner, is_closed, staff
+from test_iceberg_streams import expire
 
 QUERY = "SELECT mail AS contact, id, region FROM i WHERE id > 1"
 NARROWER = "SELECT id, mail AS address FROM i WHERE id > 3 AND region <> 'apac'"
@@ -144,12 +145,11 @@ def test_apply_creates_a_view_and_approves_nothing(owner, tmp_path):
     assert reader.rows("v") == owner.result(f"{WIDER} WHERE id < 4")
 
 
-def test_a_pinned_view_keeps_its_version_and_its_files(owner):
+def test_a_pinned_view_keeps_its_version_through_snapshot_expiry(owner):
     reader = owner.share_view("--publish", "manual")
-    expected, files = owner.result(NARROWER), data_files(owner.iceberg())
+    expected = owner.result(NARROWER)
     owner.iceberg().overwrite(staff(20))
-    for file in files:
-        owner.store.s3().delete_object(Bucket=owner.name, Key=file.split("/", 3)[3])
+    expire(owner)
     owner.define(NARROWER)
     assert reader.rows("v") == expected
     owner.store.cli("share", "publish", owner.path)
