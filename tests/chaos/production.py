@@ -3,7 +3,7 @@
 import os
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import network
 import urllib3
@@ -14,12 +14,12 @@ from harness.store import BINARY, ROOT, Store
 from history import History
 from load.clients import READ_TIMEOUT_S, Load
 from load.objects import BUCKETS
-from load.pipelines import TENANT_SHARE, Pipelines
+from load.streaming import TENANT_SHARE, Pipelines
 from model.actions import replication
 from model.data import DATA, VAULT, WAREHOUSE, Bucket
 from model.invariants.plaintext import Plaintext, files_below
 from model.invariants.standby import StandbyGuards
-from model.server import Client, Credentials, checked, eventually
+from model.server import Client, Credentials, Server, checked, eventually
 from model.violations import Violated
 from model.world import Standby, World
 
@@ -77,8 +77,10 @@ class Production:
         # For deltalake and PyIceberg.
         authority = os.environ["SSL_CERT_FILE"] = os.environ["REQUESTS_CA_BUNDLE"] = str(self.balancer.authority.file)
         os.environ.pop("SSL_CERT_DIR", None)
-        self.world = world = RecordedWorld(self.seed, Site(self.balancer, self.node, ca_certs=authority), frozenset(), ExitStack())
-        world.history, world.standby = self.history, Standby(Site(self.standby, self.standby))
+        # The parts of the model that run here never start or stop a server.
+        primary = cast(Server, Site(self.balancer, self.node, ca_certs=authority))
+        self.world = world = RecordedWorld(self.seed, primary, frozenset(), ExitStack())
+        world.history, world.standby = self.history, Standby(cast(Server, Site(self.standby, self.standby)))
         world.engines.catalog._session.verify = authority
         world.buckets |= {name: Bucket(name) for name in BUCKETS}
         self.plain = world.marker("the unencrypted object", None)

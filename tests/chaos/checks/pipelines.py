@@ -41,6 +41,7 @@ class Commits:
 
     def __init__(self, history: list[Operation], reads: list[Operation]) -> None:
         self.jumps = [o for o in history if o["op"] == "fault" and o["fault"] == "clock"]
+        commits: list[Operation]
         commits = [o | {"certain": o["end"] if o["result"] == "ok" else math.inf}
                    for o in history if o["op"] == "ingest" and o["result"] != "fail"]
         self.rows = {cells["id"]: Row(cells) for commit in commits for cells in commit["cells"]}
@@ -103,7 +104,7 @@ def check_scan(read: Operation, terms: Terms, commits: Commits) -> Violations:
         elif marker not in markers_of([commits.rows[id]], columns):
             yield "withheld-column", f"got a withheld value of the row {id}"
     if read["result"] == "ok" and read["is_complete"]:
-        times = Counter(read["rows"])
+        times = Counter[str](read["rows"])
         expected = markers_of((commits.rows[id] for id in commits.owed(read, terms, commits.ids_in(read))), columns)
         if wrong := {commits.id_of[marker]: times[marker] for marker in expected if times[marker] != 1}:
             yield "share-differs" if read["options"] else "table-damaged", f"has these rows not once, but so often: {wrong}"

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import judge
 import pytest
 from history import History
-from load.pipelines import OPTIONS, TENANT_SHARE, outcome
+from load.streaming import OPTIONS, TENANT_SHARE, outcome
 from model.data import SSE_S3, Origin
 from model.invariants.plaintext import Plaintext
 from model.streams.consumers import Stopped

@@ -16,11 +16,12 @@ from checks.revocation import ENDS_WITHIN_S
 from history import NO_ANSWER, History
 from load.clients import Load, numbers
 from model.actions.jobs import run_job
+from model.actions.replication import standby_of
 from model.data import DATA, DELTA, ICEBERG, NAMESPACE, PREFIX, SSE_S3, TENANTS, WAREHOUSE, Row, Table
 from model.engines import arrow
 from model.invariants.routes import Recipient
 from model.server import checked
-from model.streams.consumers import CONSUMERS, SCHEMA, Consumer, Stopped
+from model.streams.consumers import CONSUMERS, SCHEMA, Consumer, IcebergStream, SharingClient, Stopped
 from model.streams.pipeline import Pipeline
 from model.streams.terms import COLUMNS, OWN_ROWS
 from model.world import World
@@ -95,6 +96,7 @@ class Pipelines:
         for table in 2 * list(self.tables.values()):
             assert self.ingest(table), self.history.operations()[-1]
         for share, options in OPTIONS.items():
+            entries: list[dict[str, Any]]
             entries = [table.place() | {"name": name, "options": options | {"history": True}} for name, table in self.tables.items()]
             entries[0]["options"]["maintenance"] = "1m"
             self.line.admin("POST", "/shares", {"name": share, "schemas": [{"name": SCHEMA, "tables": entries}]})
@@ -179,7 +181,7 @@ class Pipelines:
                     **self.terms(reader), **more)
 
     def scan(self, reader: Reader, table: str, route: str, node: str = BALANCER, **more: Any) -> None:
-        recipient = Recipient(self.world.server if node == BALANCER else self.world.standby.server, reader.share, reader.token)
+        recipient = Recipient(self.world.server if node == BALANCER else standby_of(self.world).server, reader.share, reader.token)
         rows, markers = list[str](), list[str]()
 
         def run() -> None:
@@ -203,7 +205,8 @@ class Pipelines:
         table, made, uses = self.chance.choice(list(self.tables)), dict[str, str](), list[Callable[[], Any]]()
 
         def collect() -> None:
-            sharing, catalog = (CONSUMERS[route](self.world, route, table, made["token"], TENANT_SHARE) for route in ("parquet", "iceberg"))
+            sharing = SharingClient(self.world, "parquet", table, made["token"], TENANT_SHARE)
+            catalog = IcebergStream(self.world, "iceberg", table, made["token"], TENANT_SHARE)
             uses.append(sharing.latest)
             uses.append(partial(sharing.read, sharing.ask("query", {})[1][0]))
             uses.append(partial(catalog.get, catalog.ancestors().popitem()[1]["manifest-list"]))
