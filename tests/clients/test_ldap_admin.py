@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 
 import pytest
@@ -191,12 +192,12 @@ def test_users_manage_only_their_own_keys(directory, store, mc, tmp_path):
     for command in ("create session ben", "list session ben", "list session nobody", "list session --all", "info session bens",
                     "disable session bens", "remove session bens", "create limited", "remove limited anas", "create key",
                     "edit key anas --expiry-duration 24h"):
-        assert "denied" in refusal(mc, f"accesskey {command}").lower(), command
+        assert re.search("not allowed|Access Denied", refusal(mc, f"accesskey {command}")), command
     assert "exists" in refusal(mc, "accesskey create session", *named("bens"))
     (tmp_path / "deny.json").write_text(policy("Deny", "admin:CreateServiceAccount"))
     mc("admin", "policy", "create", "x", "no-keys", tmp_path / "deny.json")
     ldap(mc, "policy attach x no-keys --user ana")
-    assert "denies" in refusal(mc, "accesskey create session")
+    assert "not allowed" in refusal(mc, "accesskey create session")
     ldap(mc, "accesskey remove key anas")
     assert (reads(store, "anas"), reads(store, "bens")) == (False, True)
 

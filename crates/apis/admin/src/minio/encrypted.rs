@@ -27,7 +27,7 @@ impl Password {
         headers: &HeaderMap,
     ) -> Result<Self, AdminError> {
         let claim = parse_header(headers)?;
-        let token = claim.session_token.as_ref().map(|token| token.expose().as_str());
+        let token = headers.get("x-amz-security-token").and_then(|token| token.to_str().ok());
         let credential = admin.gateway.credential(&claim.access_key, token).await?;
         // A request of the console is authenticated by its session, and may name any key.
         let is_own = (credential.principal.name(), credential.principal.access_key())
