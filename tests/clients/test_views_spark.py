@@ -12,6 +12,7 @@ import pytest
 import requests
 from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY, Cli
 from harness.rule_readers import Reader
+from harness.store import wait_for
 from test_variant_spark import add_catalog, typed_rows
 
 pytestmark = pytest.mark.release_only("needs Spark with Iceberg and the sharing connector")
@@ -86,6 +87,7 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
         "spark.sql.catalog.spark_catalog": "org.apache.spark.sql.delta.catalog.DeltaCatalog",
         "spark.databricks.delta.snapshotPartitions": "1",
         "spark.delta.sharing.network.never.use.https": "true",
+        "spark.delta.sharing.streaming.queryTableVersionIntervalSeconds": "10s",
     }).getOrCreate()
     session.sparkContext.setLogLevel("FATAL")
     yield session
@@ -184,3 +186,23 @@ def test_spark_reads_swapped_columns_as_a_recipient(spark: Any, lake: Lake) -> N
     expected = typed_rows(spark.table(view).where(condition))
     for frame in *frames, spark.table(f"shared.s.{view}"):
         assert typed_rows(frame.where(condition)) == expected and expected[1]
+
+
+@pytest.mark.parametrize("form", ["parquet", "delta"])
+def test_a_running_stream_stops_at_a_rename_instead_of_reading_nulls(spark: Any, lake: Lake, tmp_path: Any, form: str) -> None:
+    table = f"streamed_{form}"
+    # In the delta format, the connector fails on a table whose only version is 0.
+    lake.run(f"CREATE TABLE {table} (a INT, b INT)", f"INSERT INTO {table} VALUES (1, 2)")
+    view = lake.view(f"AS SELECT b AS a, a AS b FROM {table} WHERE a > 0")
+    assert lake.share(view).returncode == 0
+    seen: list[tuple[int, ...]] = []
+    frame = spark.readStream.format("deltaSharing").option("responseFormat", form).load(lake.reader.url(view))
+    writer = frame.writeStream.foreachBatch(lambda batch, _: seen.extend(map(tuple, batch.collect())))
+    stream = writer.option("checkpointLocation", str(tmp_path)).trigger(processingTime="1 second").start()
+    try:
+        stream.processAllAvailable()
+        lake.run(f"CREATE OR REPLACE VIEW {view} AS SELECT b AS a, a AS c FROM {table} WHERE a > 0", f"INSERT INTO {table} VALUES (3, 4)")
+        wait_for(lambda: len(seen) > 1 or not stream.isActive, "the stream has reached the commit", 180)
+        assert seen == [(2, 1)] and "schema" in str(stream.exception()).lower()
+    finally:
+        stream.stop()
