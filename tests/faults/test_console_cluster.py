@@ -1,4 +1,4 @@
-"""Imports in the console on four nodes, beside locks, renames and failures."""
+"""Imports and directory users in the console on four nodes, beside locks, renames and failures."""
 
 import socket
 
@@ -8,19 +8,46 @@ import requests
 from deltalake import DeltaTable
 from harness.browser import signed_in
 from harness.rule_owner import Owner
+from harness.slapd import Slapd, password_of
 from harness.store import free_port, wait_for
 
 pytestmark = pytest.mark.release_only("clients/test_console_data.py covers the feature")
 
 
-def test_one_session_imports_through_any_node(make_cluster):
+def start(make_cluster):
     cluster = make_cluster(n_nodes=4, n_drives=1)
     for node in cluster.nodes:
         node.port_of_console = free_port()
         node.console = f"http://127.0.0.1:{node.port_of_console}"
         node.args = ["--console-address", f":{node.port_of_console}", "--index-groups", "1"]
         node.env["TMPDIR"] = str(node.home)
-    first, second, third, last = cluster.start().nodes
+    return cluster.start()
+
+
+def test_a_directory_user_works_through_any_node(make_cluster, tmp_path):
+    first, second, third, last = start(make_cluster).nodes
+    first.s3().create_bucket(Bucket="lake")
+    first.s3().put_object(Bucket="lake", Key="k", Body=b"x")
+    with Slapd(tmp_path / "slapd") as directory, requests.Session() as session:
+        dn = directory.add_user("ana")
+        directory.configure(first)
+        second.cli("admin", "idp", "ldap", "policy", "attach", "it", "readwrite", "--user", "ana")
+        assert session.post(f"{third.console}/api/session", json={"username": "ana", "password": password_of("ana")}).ok
+        own = session.get(f"{last.console}/api/session").json()
+        session.headers["x-csrf-token"] = own["csrfToken"]
+        assert session.post(f"{first.console}/api/import", "id\n1\n", params={"table": "lake/t", "format": "delta"}).json()["rows"] == 1
+        key = session.post(f"{second.console}/api/admin/users/{own['user']}/keys", json={}).json()
+        links = [first.s3((key["accessKey"], key["secretKey"])).generate_presigned_url("get_object", {"Bucket": "lake", "Key": "k"}),
+                 session.post(f"{last.console}/api/admin/buckets/lake/links", json={"key": "k", "expires": "1h"}).json()["url"]]
+        assert [requests.get(link).content for link in links] == [b"x", b"x"]
+        directory.delete(dn)
+        wait_for(lambda: all(requests.get(link).status_code == 403 for link in links), "the links end")
+        wait_for(lambda: "user" not in session.get(f"{third.console}/api/session").json(), "the session ends")
+
+
+def test_one_session_imports_through_any_node(make_cluster):
+    cluster = start(make_cluster)
+    first, second, third, last = cluster.nodes
     owner, session, s3 = Owner(first, pa.table({"id": [0]})).share("--row-filter", "id <> 2"), signed_in(first), first.s3()
     s3.create_bucket(Bucket="vault", ObjectLockEnabledForBucket=True)
     s3.put_object_lock_configuration(Bucket="vault", ObjectLockConfiguration={
