@@ -6,14 +6,16 @@ import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pyarrow as pa
 import pytest
 import requests
 from harness.balancer import Balancer
-from harness.sites import add_standby, replication, wait_current
+from harness.sites import add_standby, catalog, replication, wait_current
 from harness.slapd import GROUPS, LOOKUP, LOOKUP_PASSWORD, PEOPLE, SUFFIX, Slapd, group_dn, password_of, user_dn
 from harness.store import free_port, wait_for
 from minio import Minio, S3Error
 from minio.credentials import Credentials, LdapIdentityProvider
+from pyiceberg.catalog.rest import RestCatalog
 from test_backup import backup, key_file, lose_metadata
 
 ANA, BOB = user_dn("ana"), user_dn("bob")
@@ -152,6 +154,27 @@ def test_an_open_download_ends(store, directory):
     with pytest.raises(requests.RequestException):
         for _ in download.iter_content(1 << 20):
             time.sleep(0.3)
+
+
+def test_credentials_that_the_catalog_vends_end_too(store, directory):
+    store.cli("table", "warehouse", "create", "it", "tables")
+    owner, rows = catalog(store, "tables"), pa.table({"id": [1]})
+    owner.create_namespace("n")
+    owner.create_table("n.t", rows.schema).append(rows)
+    attach(store, "consoleAdmin", "--user", "ana")
+    session = sign_in(store, "ana")
+    signing = {"rest.sigv4-enabled": "true", "rest.signing-name": "s3tables", "rest.signing-region": "us-east-1",
+               "client.access-key-id": session.access_key, "client.secret-access-key": session.secret_key,
+               "client.session-token": session.session_token, "client.region": "us-east-1", "s3.endpoint": store.endpoint}
+    table = RestCatalog("tables", uri=f"{store.endpoint}/_iceberg", warehouse="tables", **signing).load_table("n.t")
+    vended = Credentials(*(table.io.properties[f"s3.{name}"] for name in ("access-key-id", "secret-access-key", "session-token")))
+
+    def reads_table():
+        return is_allowed(lambda: client(store, vended).get_object(*table.metadata_location.split("/", 3)[2:]).data)
+
+    assert reads_table() and not reads(store, vended)
+    directory.delete(ANA)
+    wait_for(lambda: not reads_table(), "the vended credentials are refused")
 
 
 def test_policies_follow_groups(store, directory):
