@@ -197,7 +197,7 @@ def test_four_nodes_lose_the_broker_then_their_leader_then_the_site(broker, tool
         write(standby.s3(), KEYS, 13)
         (tmp_path / "t.csv").write_text("id\n1\n")
         standby.s3().create_bucket(Bucket="tables")
-        standby.cli("table", "import", str(tmp_path / "t.csv"), "it/tables/t")
+        standby.cli("table", "import", str(tmp_path / "t.csv"), "s3://tables/t")
         wait_delivered(standby)
     assert sizes_by_key(tool.records(topic)) == dict.fromkeys(KEYS, list(range(1, 14)))
     assert "s3://tables/t" in {key for _, key, _ in tool("read", topic)}

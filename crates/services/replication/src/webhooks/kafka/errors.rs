@@ -3,7 +3,7 @@
 use rskafka::client::error::{Error, ProtocolError};
 
 /// By a part of the library's message. It wraps the errors of a connection in private types, so only their text is left.
-const EXPLANATIONS: [(&str, &str); 12] = [
+const EXPLANATIONS: [(&str, &str); 14] = [
     (
         "SaslAuthenticationFailed",
         "SASL authentication failed (check the user name, password and mechanism)",
@@ -26,11 +26,13 @@ const EXPLANATIONS: [(&str, &str); 12] = [
     ("NotEnoughReplicas", "the partition has fewer in-sync replicas than min.insync.replicas"),
     ("LeaderNotAvailable", "the partition has no leader"),
     ("NotLeaderOrFollower", "the partition's leader has changed"),
-    ("CertificateRequired", CLIENT_CERTIFICATE),
+    ("certificate expired", "the broker's certificate has expired"),
+    ("alert: Certificate", CLIENT_CERTIFICATE),
+    ("alert: UnknownCA", CLIENT_CERTIFICATE),
     ("BadCertificate", CLIENT_CERTIFICATE),
 ];
 const CLIENT_CERTIFICATE: &str =
-    "the broker requires a client certificate that it trusts (pass --tls-cert and --tls-key)";
+    "the broker requires a valid client certificate that it trusts (pass --tls-cert and --tls-key)";
 /// How a closed connection shows. A broker gives no reason when a client speaks the wrong protocol for its port.
 const CLOSED: [&str; 5] = [" eof", "end of file", "close_notify", "reset by peer", "Broken pipe"];
 
