@@ -33,10 +33,9 @@ def built(folder):
 
 @pytest.fixture
 def clone(tmp_path, monkeypatch):
-    for name in ("CARGO_TARGET_DIR", "CARGO_BUILD_BUILD_DIR"):
-        monkeypatch.setenv(name, str(tmp_path / "target"))
+    monkeypatch.setenv("CARGO_TARGET_DIR", str(tmp_path / "target"))
     monkeypatch.setenv("CARGO_HOME", str(tmp_path / "cargo"))
-    for name in ("LAKEPORT_COMMIT", *(name for name in os.environ if name.startswith("GIT_"))):
+    for name in ("LAKEPORT_COMMIT", "CARGO_BUILD_BUILD_DIR", *(name for name in os.environ if name.startswith("GIT_"))):
         monkeypatch.delenv(name, raising=False)
     folder = tmp_path / "clone"
     copied = {name: (ROOT / name).read_text() for name in (".cargo/config.toml", ".gitattributes", f"{CRATE}/build.rs")}
@@ -75,9 +74,15 @@ def test_an_archive_and_a_plain_copy_inside_another_repository(clone, tmp_path, 
 
 
 def test_cargo_install_without_the_git_program(clone, tmp_path):
+    """With a lasting target folder, Cargo may install the binary of an earlier commit again. That must not claim the new one."""
     (tmp_path / "git").symlink_to(shutil.which("false"))
     cargo = ["env", f"PATH={tmp_path}:{os.environ['PATH']}", "cargo"]
-    for _ in range(2):
-        expected = commit(clone)
-        run(tmp_path, *cargo, "install", "--debug", "--git", clone.as_uri(), "--root", ".", "probe")
-        assert run(tmp_path, "bin/probe") == expected
+    commits = {}
+    for source, folder in ("first", "shared"), ("second", "shared"), ("third", "fresh"):
+        (clone / CRATE / "src/main.rs").write_text(f'fn main() {{ print!("{source} {{}}", env!("LAKEPORT_BUILD_COMMIT")); }}')
+        run(clone, "git", "add", ".")
+        commits[source] = commit(clone)
+        run(tmp_path, *cargo, "install", "--debug", "--git", clone.as_uri(), "--root", ".", "--target-dir", folder, "probe")
+        compiled, reported = run(tmp_path, "bin/probe").split()
+        assert reported == commits[compiled]
+    assert compiled == "third"
