@@ -7,7 +7,7 @@ import requests
 from harness.browser import expect
 from harness.rule_readers import data_files, status_of, vended
 from harness.sites import add_user
-from harness.store import Store
+from harness.store import Store, wait_for
 from harness.view_owner import ViewOwner, is_closed, staff
 from test_iceberg_streams import expire
 
@@ -154,6 +154,19 @@ def test_a_pinned_view_keeps_its_version_through_snapshot_expiry(owner):
     assert reader.rows("v") == expected
     owner.store.cli("share", "publish", owner.path)
     assert reader.rows("v") == owner.result(NARROWER)
+
+
+def test_a_delay_holds_back_no_restriction_and_a_restart_approves_nothing(owner):
+    reader = owner.share_view("--publish", "delay:1s")
+    wait_for(lambda: reader.ask("v", version=1).ok, "the rows are published")
+    owner.update("--publish", "delay:1h")
+    expected = owner.result(NARROWER)
+    owner.append(staff(20))
+    owner.define(NARROWER)
+    assert reader.rows("v") == reader.pandas("v", version=1) == expected
+    owner.define("SELECT id, mail AS address, salary FROM i")
+    owner.store.restart()
+    assert reader.rows("v") == expected
 
 
 def test_a_namespace_lists_the_views_that_it_omits(owner):
