@@ -334,7 +334,10 @@ impl Scope<'_> {
                 }
                 [at] => path.push(*at),
                 [] => {
-                    return Err(format!("its table has no column '{}'; {RECREATE}", name.join(".")));
+                    return Err(format!(
+                        "its table has no column '{}'; {RECREATE}",
+                        name.join(".")
+                    ));
                 }
                 _ => {
                     return Err(format!(
