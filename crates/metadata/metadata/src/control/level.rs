@@ -161,13 +161,12 @@ fn level_without_options(command: &Kind) -> u32 {
             RECOVERY_WINDOW
         }
         Kind::Site(_) => REPLICATION,
-        Kind::ChangeRanges(_) => PROTECTION,
+        Kind::ChangeRanges(_) | Kind::SetNodeZone(_) => PROTECTION,
         Kind::BeginCreateBucket(begin)
             if begin.name == lakeport_types::BucketName::AUDIT_ARCHIVE =>
         {
             PROTECTION
         }
-        Kind::SetNodeZone(_) => PROTECTION,
         _ if is_about_ldap(command) => LDAP_SIGN_IN,
         Kind::ResealSecrets(_) => SEALING_KEY_ROTATED,
         Kind::PutBucketAccess(_) => BUCKET_GOVERNANCE,
