@@ -22,7 +22,10 @@ pub(crate) fn trusting(ca_file: &str) -> io::Result<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
     let certificate = CertificateDer::from_pem_file(ca_file).map_err(io::Error::other)?;
     roots.add(certificate).map_err(io::Error::other)?;
-    let config = ClientConfig::builder().with_root_certificates(roots);
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let builder =
+        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let config = builder.map_err(io::Error::other)?.with_root_certificates(roots);
     Ok(Arc::new(config.with_no_client_auth()))
 }
 
