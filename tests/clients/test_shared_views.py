@@ -219,3 +219,15 @@ def test_the_console_shares_and_approves_a_view(console_store, tab):
     ui.give_access()
     expect(ui.page.locator("dialog, [aria-busy]")).to_have_count(0)
     assert reader.rows("v") == owner.result(WIDER)
+
+
+def test_a_view_of_encrypted_files(owner):
+    owner.store.cli("admin", "kms", "create", owner.path)
+    owner.store.cli("table", "encrypt", "set", "SSE-KMS", "--sse-kms-key-id", owner.name, f"{owner.path}/n/i")
+    owner.iceberg().overwrite(staff(70))
+    (task,) = owner.iceberg().scan().plan_files()
+    assert owner.store.s3().head_object(Bucket=owner.name, Key=task.file.file_path.split("/", 3)[3])["SSEKMSKeyId"] == owner.name
+    reader = owner.share_view()
+    for query in QUERY, NARROWER:
+        owner.define(query)
+        assert reader.pandas("v") == reader.rows("v") == owner.result(query) != []
