@@ -306,10 +306,8 @@ chaos: build venv $(if $(filter day,$(SCENARIO)),$(DAY_NEEDS)) ## A topology, a 
 	@deploy/setup.sh iproute2 e2fsprogs iptables
 	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/run.py --seconds "$(SECONDS)" --seed "$(SEED)" --scenario "$(SCENARIO)" $(if $(ENCRYPT),--encrypt) $(if $(TOPOLOGY),--topology "$(TOPOLOGY)") --pause "$(PAUSE)"
 
-MINUTES ?= 240
-day: build venv $(DAY_NEEDS) ## The production day, one seed after another for MINUTES in all; resumes (as root; four hours)
-	@deploy/setup.sh iproute2 e2fsprogs iptables
-	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/seeds.py --minutes "$(MINUTES)" --scenario day --seconds 420 $(DAY)
+day: ## The production day: 24 seeds, four hours in all; resumes (as root)
+	@$(MAKE) --no-print-directory release-check PARTS=day
 
 soak: build venv ## The mixed load without faults for 30 minutes: memory and descriptors must stay flat
 	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/soak.py --pause "$(PAUSE)" $(if $(TOPOLOGY),--topology "$(TOPOLOGY)")

@@ -31,6 +31,8 @@ The last result of each suite, and the commit on which it ran. The manual calls 
 # What pytest and cargo print at the end of a run, and what pytest and the Makefile print for a skipped test.
 TOTALS = re.compile(r"^(?:=* ?\d+ (?:passed|failed|skipped|error).* in \d.*|test result: .*)$", re.MULTILINE)
 SKIP_REASON = re.compile(r"^(?:SKIPPED \[\d+\] \S+|skipped:) (.*)$", re.MULTILINE)
+# Four hours of faults.
+DAY_SEEDS, DAY_SEED_S = range(1, 25), 600
 
 
 @dataclass(frozen=True)
@@ -88,7 +90,7 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("fuzz", ("fuzz",)),
         *(Suite(f"chaos/{name}", ("chaos", f"SCENARIO={name}", "SECONDS=120"), ("root",)) for name in scenarios),
         Suite("chaos/witness-restore", ("chaos", "SCENARIO=backups", "TOPOLOGY=4x2z2w", "ENCRYPT=1", "SECONDS=120"), ("root",)),
-        Suite("day", ("day",), ("root",)),
+        *(Suite(f"day/{seed}", ("chaos", "SCENARIO=day", f"SEED={seed}", f"SECONDS={DAY_SEED_S}"), ("root",)) for seed in DAY_SEEDS),
         Suite("mutants", ("mutants",), ("root",)),
         Suite("soak", ("soak",)),
         Suite("spark/iceberg", ("spark-iceberg",), ("java",)),

@@ -9,7 +9,6 @@ import cluster
 import mutants
 import pytest
 import schedule
-import seeds
 from cluster import wait_for
 from faults import volatile
 from load.clients import Load
@@ -48,22 +47,6 @@ def test_an_upgrade_comes_first_and_even_seeds_have_faults_in_its_middle():
         plan = schedule.Schedule(schedule.read("day"), seed, upgrades=upgrades)
         return {n: one.fault for n in range(1, 50) for one in plan.round(n) if one.fault.startswith("upgrade")}
     assert [steps(1, True), steps(2, True), steps(2, False)] == [{1: "upgrade"}, {1: "upgrade_half", 3: "upgrade"}, {}]
-
-
-def test_a_series_of_seeds_resumes_and_remembers_failures(tmp_path):
-    file, ran = tmp_path / "results.jsonl", []
-
-    def run(seed):
-        ran.append(seed)
-        if len(ran) == 3:
-            raise KeyboardInterrupt
-        return seeds.Result(seed, 100, seed != 2, "")
-    with pytest.raises(KeyboardInterrupt):
-        seeds.run_series(file, 350, run)
-    for _ in range(2):
-        assert [result.passed for result in seeds.run_series(file, 350, run)] == [True, False, True, True]
-    assert ran == [1, 2, 3, 3, 4]
-    assert len(seeds.run_series(file, 10_000, lambda seed: seeds.Result(seed, 1, False, ""))) == 4 + seeds.FAILURES_MAX
 
 
 def test_a_load_that_is_held_does_nothing():
