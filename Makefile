@@ -155,7 +155,7 @@ ci-tools:
 	@$(PYTEST) tests/chaos tests/test_release_check.py deploy/test_source_times.py deploy/test_build_commit.py
 
 release-check: ## Every suite, against the release binary; resumes, and writes docs/test-results.md. PARTS="faults spark" runs some
-	@env -u MAKEFLAGS python3 tests/release_check.py $(PARTS) $(if $(AGAIN),--again)
+	@env -u MAKEFLAGS python3 tests/release_check.py $(PARTS) $(if $(AGAIN),--again) $(if $(BINARY),--binary "$(BINARY)")
 
 # The demo as a new user sees it, and a share read through HAProxy while one of four nodes is killed.
 DEMOS = "$(VENV)/bin/python" deploy/demo/demo.py --binary "$(BIN)" --exit && \

@@ -4,6 +4,7 @@ A suite that has passed on this commit is not run again, so an interrupted run r
 """
 
 import argparse
+import fcntl
 import os
 import re
 import shutil
@@ -11,7 +12,8 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -31,6 +33,8 @@ The last result of each suite, and the commit on which it ran. The manual calls 
 # What pytest and cargo print at the end of a run, and what pytest and the Makefile print for a skipped test.
 TOTALS = re.compile(r"^(?:=* ?\d+ (?:passed|failed|skipped|error).* in \d.*|test result: .*)$", re.MULTILINE)
 SKIP_REASON = re.compile(r"^(?:SKIPPED \[\d+\] \S+|skipped:) (.*)$", re.MULTILINE)
+# What the binary is compiled from.
+SOURCES = ("crates", "Cargo.toml", "Cargo.lock", "docs/operations/metrics.md")
 # Four hours of faults.
 DAY_SEEDS, DAY_SEED_S = range(1, 25), 600
 
@@ -41,6 +45,8 @@ class Suite:
     make: tuple[str, ...]
     # Programs on the PATH, `root`, or `$VARIABLE`.
     needs: tuple[str, ...] = ()
+    # Whether it needs a build of its own, so that `--binary` does not apply.
+    builds: bool = False
 
     def is_in(self, part: str) -> bool:
         return self.name == part or self.name.startswith(f"{part}/")
@@ -69,7 +75,7 @@ def all_suites(root: Path) -> list[Suite]:
     faults = sorted(path.name for path in (root / "tests/faults").glob("test_*.py"))
     scenarios = sorted(path.stem for path in (root / "tests/chaos/scenarios").glob("*.toml") if path.stem != "day")
     return [
-        Suite("ci", ("test",)),
+        Suite("ci", ("test",), builds=True),
         Suite("rust-long", ("unit", "CRATE=kv-rocksdb", "LAKEPORT_LONG_TESTS=1")),
         Suite("demo", ("demo-check",)),
         Suite("releases/build-4fed1f5", ("last-release", "RELEASE=4fed1f5")),
@@ -91,7 +97,7 @@ def all_suites(root: Path) -> list[Suite]:
         *(Suite(f"chaos/{name}", ("chaos", f"SCENARIO={name}", "SECONDS=120"), ("root",)) for name in scenarios),
         Suite("chaos/witness-restore", ("chaos", "SCENARIO=backups", "TOPOLOGY=4x2z2w", "ENCRYPT=1", "SECONDS=120"), ("root",)),
         *(Suite(f"day/{seed}", ("chaos", "SCENARIO=day", f"SEED={seed}", f"SECONDS={DAY_SEED_S}"), ("root",)) for seed in DAY_SEEDS),
-        Suite("mutants", ("mutants",), ("root",)),
+        Suite("mutants", ("mutants",), ("root",), builds=True),
         Suite("soak", ("soak",)),
         Suite("spark/iceberg", ("spark-iceberg",), ("java",)),
         Suite("spark/pyiceberg", ("spark-pyiceberg",), ("java",)),
@@ -112,7 +118,7 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("deployment/chart", ("test-chart",), ("micromamba",)),
         Suite("deployment/image", ("test-image",), ("root", "micromamba")),
         # Last, because it replaces the release binary with one that has RocksDB compiled in.
-        Suite("packages", ("test-packages",), ("root",)),
+        Suite("packages", ("test-packages",), ("root",), builds=True),
     ]
 
 
@@ -124,6 +130,20 @@ def tested_commit(root: Path) -> str:
         return subprocess.run(command, cwd=root, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
 
     return git("log", "-1", "--format=%H")[:8] + ("+" if git("status", "--porcelain") else "")
+
+
+def is_built_from(binary: Path, root: Path) -> bool:
+    """Whether the commit that the binary names has the same sources as the checkout."""
+    named = re.search(r"\(([0-9a-f]{8})\)", subprocess.check_output([binary, "--version"], text=True))
+    return named is not None and subprocess.run(["git", "diff", "--quiet", named[1], "--", *SOURCES], cwd=root).returncode == 0
+
+
+@contextmanager
+def locked_table(root: Path) -> Iterator[dict[str, Row]]:
+    """Runs of different parts may share a checkout."""
+    with (root / TABLE).open("a") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        yield read_table(root / TABLE)
 
 
 def read_table(path: Path) -> dict[str, Row]:
@@ -153,28 +173,32 @@ def result_of(status: int, output: str) -> str:
     return f"{verdict}: {details.strip()}" if details else verdict
 
 
-def run(suite: Suite, root: Path, commit: str, logs: Path) -> Row:
+def run(suite: Suite, root: Path, commit: str, logs: Path, binary: Path | None) -> Row:
     if unmet := suite.unmet_needs():
         return Row(commit, f"skipped: needs {', '.join(need.lstrip('$') for need in unmet)}")
     log, started = logs / f"{suite.name.replace('/', '-')}.log", time.monotonic()
     with log.open("wb") as output:
-        command = ["make", "--no-print-directory", *suite.make]
+        prebuilt = ["--old-file=build", f"BIN={binary.resolve()}"] if binary and not suite.builds else []
+        command = ["make", "--no-print-directory", *prebuilt, *suite.make]
         status = subprocess.run(command, cwd=root, stdin=subprocess.DEVNULL, stdout=output, stderr=output).returncode
     minutes, seconds = divmod(round(time.monotonic() - started), 60)
     return Row(commit, result_of(status, log.read_text(errors="replace")), f"{minutes}:{seconds:02}")
 
 
-def check(root: Path, suites: list[Suite], chosen: list[Suite], logs: Path, again: bool = False) -> bool:
+def check(root: Path, suites: list[Suite], chosen: list[Suite], logs: Path, again: bool = False, binary: Path | None = None) -> bool:
     """Returns whether none of the chosen suites failed."""
-    commit, rows = tested_commit(root), read_table(root / TABLE)
+    commit, outcomes = tested_commit(root), Counter[str]()
     logs.mkdir(parents=True, exist_ok=True)
     for suite in chosen:
         print(f"{suite.name:32}", end="", flush=True)
-        if again or not rows.get(suite.name, Row()).is_complete(commit):
-            rows[suite.name] = run(suite, root, commit, logs)
-            write_table(root / TABLE, suites, rows)
-        print(f"{rows[suite.name].duration:>7}  {rows[suite.name].result}")
-    outcomes = Counter(rows[suite.name].result.partition(":")[0] for suite in chosen)
+        with locked_table(root) as rows:
+            row = rows.get(suite.name, Row())
+        if again or not row.is_complete(commit):
+            row = run(suite, root, commit, logs, binary)
+            with locked_table(root) as rows:
+                write_table(root / TABLE, suites, rows | {suite.name: row})
+        print(f"{row.duration:>7}  {row.result}")
+        outcomes[row.result.partition(":")[0]] += 1
     print(f"Suites on {commit}: {outcomes['passed']} passed, {outcomes['FAILED']} failed, {outcomes['skipped']} skipped. Logs: {logs}")
     return not outcomes["FAILED"]
 
@@ -186,11 +210,14 @@ def main() -> None:
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"a suite, or one of: {' '.join(parts)} (default: all)")
     parser.add_argument("--again", action="store_true", help="also run the suites that have passed on this commit")
     parser.add_argument("--logs", type=Path, default=Path.home() / ".cache/lakeport-release-check", help="folder for each suite's output")
+    parser.add_argument("--binary", type=Path, help="test this release binary instead of building one")
     options = parser.parse_args()
+    if options.binary and not (options.binary.is_file() and is_built_from(options.binary, ROOT)):
+        parser.error(f"{options.binary} is not a build of this checkout's sources; check out the commit in its --version, or omit it")
     if unknown := [part for part in options.parts if not any(suite.is_in(part) for suite in suites)]:
         parser.error(f"there is no part {unknown[0]}; choose a suite of {TABLE}, or one of: {' '.join(parts)}")
     chosen = [suite for suite in suites if not options.parts or any(map(suite.is_in, options.parts))]
-    sys.exit(0 if check(ROOT, suites, chosen, options.logs, options.again) else 1)
+    sys.exit(0 if check(ROOT, suites, chosen, options.logs, options.again, options.binary) else 1)
 
 
 if __name__ == "__main__":

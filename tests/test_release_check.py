@@ -16,6 +16,13 @@ nothing:
 \t@echo '2 skipped, 4 deselected in 0.10s'
 bad:
 \t@echo bad >> ../runs; echo '1 failed, 1 passed, 1 error in 61.00s (0:01:01)'; exit 1
+BIN := built
+build:
+\t@echo build >> ../runs
+tests: build
+\t@echo $(BIN) >> ../runs
+beside:
+\t@echo '| `bad` | 01234567 | FAILED | 0:01 |' >> docs/test-results.md
 """
 SUITES = [*(Suite(name, (name,)) for name in ("bad", "good", "partly", "nothing")), Suite("absent", ("good",), ("no-such-program",))]
 
@@ -65,6 +72,28 @@ def test_only_a_complete_pass_on_this_commit_is_not_repeated(root):
     assert (runs_of(root, good), runs_of(root, good)) == (["good"], [])
     rows = read_table(root / TABLE)
     assert rows["good"].commit != rows["bad"].commit
+
+
+def test_a_row_that_another_run_wrote_meanwhile_is_kept(root):
+    runs_of(root, [Suite("good", ("beside",))])
+    rows = read_table(root / TABLE)
+    assert (rows["good"].result, rows["bad"].result) == ("passed", "FAILED")
+
+
+def test_a_given_binary_replaces_the_build_unless_the_suite_needs_its_own(root):
+    binary = root.parent / "lakeport"
+    suites = [Suite("good", ("tests",)), Suite("bad", ("tests",), builds=True)]
+    assert runs_of(root, suites, binary=binary) == [str(binary), "build", "built"]
+
+
+def test_a_binary_of_other_sources_is_recognised(root):
+    binary = root.parent / "lakeport"
+    binary.write_text(f"#!/bin/sh\necho 'lakeport 0.2.0 ({release_check.tested_commit(root)})'")
+    binary.chmod(0o755)
+    for changed, is_same in ("docs/guide.md", True), ("Cargo.lock", False):
+        (root / changed).write_text("changed")
+        commit(root)
+        assert release_check.is_built_from(binary, root) == is_same
 
 
 def test_every_suite_has_a_make_target():
