@@ -188,7 +188,7 @@ dist: ## A stripped tarball, a Debian package and an RPM, with checksums, in dis
 	@rm -rf dist && deploy/package/build.sh "$(BIN)" dist
 
 PACKAGES_VENV ?= $(HOME)/.cache/lakeport-venv-packages
-test-packages: dist $(if $(LAKEPORT_OLD_BIN),,last-release) ## Install the packages in a namespace; run the notebooks, the Ansible role and, with Helm or conda, the chart (as root)
+test-packages: dist last-release ## Install the packages in a namespace; run the notebooks, the Ansible role and, with Helm or conda, the chart (as root)
 	@deploy/setup.sh curl iproute2 man-db
 	@deploy/venv.sh "$(PACKAGES_VENV)" tests/packages/requirements.txt
 	@$(if $(CONDA),test -x "$(CLIENTS)/helm/bin/helm" || "$(CONDA)" create -q -y -p "$(CLIENTS)/helm" --override-channels -c conda-forge kubernetes-helm=4.2.0)
@@ -218,12 +218,14 @@ test-aarch64: setup ## Run the erasure coding tests for aarch64 under QEMU (need
 check-aarch64: test-aarch64 ## The same, and type-check the whole binary for aarch64
 	@$(AARCH64) check $(AARCH64_FLAGS) --bin lakeport
 
-RELEASE ?= $(file < tests/compat/last-release)
+LAST_RELEASE := $(file < tests/compat/last-release)
+RELEASE ?= $(LAST_RELEASE)
 last-release: ## Build the last release, or RELEASE=COMMIT, from git history, for the upgrade tests (as long as a first build)
-	@deploy/build-release.sh "$(RELEASE)" "$(HOME)/.cache/lakeport-releases"
+	@if [ "$(RELEASE)" = "$(LAST_RELEASE)" ] && [ -n "$(LAKEPORT_OLD_BIN)" ]; then echo "$(LAKEPORT_OLD_BIN)"; \
+	  else deploy/build-release.sh "$(RELEASE)" "$(HOME)/.cache/lakeport-releases"; fi
 
 UPGRADE_TESTS := test_upgrade.py test_snapshots.py
-upgrade: build venv $(if $(OLD)$(LAKEPORT_OLD_BIN),,last-release) ## Upgrades under load and rollbacks, from the last release or from the binary OLD=…
+upgrade: build venv $(if $(OLD),,last-release) ## Upgrades under load and rollbacks, from the last release or from the binary OLD=…
 	@$(if $(OLD),LAKEPORT_OLD_BIN="$(abspath $(OLD))") LAKEPORT_FAULTS=long $(PYTEST) $(UPGRADE_TESTS:%=tests/faults/%)
 
 SPARK_VENV ?= $(HOME)/.cache/lakeport-venv-spark
@@ -301,8 +303,7 @@ PAUSE ?= 0
 SECONDS ?= 60
 SEED ?= 1
 SCENARIO ?= mixed
-DAY_NEEDS := balancers $(if $(LAKEPORT_OLD_BIN),,last-release)
-chaos: build venv $(if $(filter day,$(SCENARIO)),$(DAY_NEEDS)) ## A topology, a load, and faults chosen by SEED for SECONDS (as root; docs/testing.md)
+chaos: build venv $(if $(filter day,$(SCENARIO)),balancers last-release) ## A topology, a load, and faults chosen by SEED for SECONDS (as root; docs/testing.md)
 	@deploy/setup.sh iproute2 e2fsprogs iptables
 	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/run.py --seconds "$(SECONDS)" --seed "$(SEED)" --scenario "$(SCENARIO)" $(if $(ENCRYPT),--encrypt) $(if $(TOPOLOGY),--topology "$(TOPOLOGY)") --pause "$(PAUSE)"
 
