@@ -35,6 +35,8 @@ TOTALS = re.compile(r"^(?:=* ?\d+ (?:passed|failed|skipped|error).* in \d.*|test
 SKIP_REASON = re.compile(r"^(?:SKIPPED \[\d+\] \S+|skipped:) (.*)$", re.MULTILINE)
 # What the binary is compiled from.
 SOURCES = ("crates", "Cargo.toml", "Cargo.lock", "docs/operations/metrics.md")
+# By the first letters of their names, so that a failure does not repeat them all.
+CLIENT_MODULES = ("a-b", "c", "d", "e-h", "i", "j-o", "p-q", "r", "s", "t-z")
 # Four hours of faults.
 DAY_SEEDS, DAY_SEED_S = range(1, 25), 600
 
@@ -80,7 +82,8 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("demo", ("demo-check",)),
         Suite("releases/build-4fed1f5", ("last-release", "RELEASE=4fed1f5")),
         Suite("releases/stores", ("releases",)),
-        Suite("clients/four-drives", ("last-release", "interop")),
+        *(Suite(f"clients/four-drives/{initials}", ("last-release", "interop", f"SUITES=tests/clients/test_[{initials}]*.py"))
+          for initials in CLIENT_MODULES),
         Suite("clients/one-drive", ("one-drive",)),
         Suite("clients/go", ("go-sharing",), ("go",)),
         Suite("clients/opentofu", ("opentofu",), ("micromamba",)),

@@ -101,3 +101,10 @@ def test_every_suite_has_a_make_target():
     targets = set(re.findall(r"^([a-z0-9-]+):", makefile, re.MULTILINE))
     words = {word for suite in release_check.all_suites(release_check.ROOT) for word in suite.make}
     assert {word for word in words if "=" not in word} <= targets
+
+
+def test_every_client_module_is_in_one_suite():
+    root = release_check.ROOT
+    words = [word for suite in release_check.all_suites(root) for word in suite.make if word.startswith("SUITES=")]
+    modules = [path for word in words for path in root.glob(word.removeprefix("SUITES="))]
+    assert sorted(modules) == sorted((root / "tests/clients").rglob("test_*.py"))
