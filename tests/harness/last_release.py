@@ -7,14 +7,17 @@ import pytest
 
 from harness.store import BINARY
 
+COMMIT = (Path(__file__).parents[1] / "compat/last-release").read_text().strip()
+
 
 def built(commit: str) -> str | None:
+    if commit == COMMIT and (given := os.environ.get("LAKEPORT_OLD_BIN")):
+        return given
     binary = Path.home() / ".cache/lakeport-releases" / commit / "lakeport"
     return str(binary) if binary.exists() else None
 
 
-COMMIT = (Path(__file__).parents[1] / "compat/last-release").read_text().strip()
-OLD = os.environ.get("LAKEPORT_OLD_BIN") or built(COMMIT)
+OLD = built(COMMIT)
 # For the tests that always run.
 OLD_OR_PRESENT = OLD or BINARY
 # For the tests of what that release lacked or did wrong.
