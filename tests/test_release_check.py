@@ -33,7 +33,10 @@ def commit(root):
 
 
 @pytest.fixture
-def root(tmp_path):
+def root(tmp_path, monkeypatch):
+    # `make test` passes its own BIN down in these.
+    for name in "MAKEFLAGS", "MAKEOVERRIDES":
+        monkeypatch.delenv(name, raising=False)
     root = tmp_path / "checkout"
     (root / "docs").mkdir(parents=True)
     (root / "Makefile").write_text(MAKEFILE)
