@@ -92,6 +92,9 @@ class Production:
         # Each table's metadata and data files are in different index groups.
         for bucket, key in (WAREHOUSE, "table/metadata"), (DATA, "t/a/region"):
             self.node.cli("admin", "range", "split", f"it/{bucket}", "--at", key, "--wait")
+        # Not for the whole store: the checks of the other warehouses expect one file and one snapshot for each commit.
+        for job in "icebergCompaction", "icebergSnapshotManagement":
+            checked(self.world.server.catalog("PUT", f"/warehouses/{WAREHOUSE}/maintenance/{job}", {"value": {"status": "enabled"}}))
         # The rule must spare the table.
         rule = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}
         self.world.s3.put_bucket_lifecycle_configuration(Bucket=DATA, LifecycleConfiguration={"Rules": [rule]})
