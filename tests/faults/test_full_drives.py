@@ -340,9 +340,18 @@ def test_large_uploads_skip_a_hung_drive_of_another_node_before_its_deadline(mak
     [bucket], s3, body = make_buckets(first, 1), first.s3(signature_version="s3v4"), os.urandom(24 * MIB)
     # Their shards on the hung drive are more than the connections to its node can buffer.
     urls = [s3.generate_presigned_url("put_object", {"Bucket": bucket, "Key": str(n)}) for n in range(24)]
+
+    def upload_all():
+        with ThreadPoolExecutor(len(urls)) as pool:
+            responses = list(pool.map(lambda url: requests.put(url, data=body, timeout=120), urls))
+        assert {response.status_code for response in responses} == {200}
+        return max(response.elapsed.total_seconds() for response in responses)
+
     disks.freeze(hung.drives[1])
-    with ThreadPoolExecutor(len(urls)) as pool:
-        assert set(pool.map(lambda url: requests.put(url, data=body, timeout=120).status_code, urls)) == {200}
+    upload_all()
     assert metric(first, "lakeport_degraded_writes_total") > 0
-    assert metric(first, 'lakeport_object_shards_left_out_total{reason="failed"}') == 0, "an upload waited for the deadline"
     assert s3.get_object(Bucket=bucket, Key="0")["Body"].read() == body
+    if metric(first, 'lakeport_object_shards_left_out_total{reason="failed"}'):
+        disks.thaw()
+        assert upload_all() > 5, "an upload waited for the deadline"
+        pytest.skip("the machine is so busy that the uploads take half of a drive's deadline even if none hangs")
