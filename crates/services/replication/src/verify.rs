@@ -7,7 +7,7 @@ use crate::roles::CATCH_UP_MAX;
 use crate::rows::SiteRows;
 use crate::sender::{CLASSES, Link, changed_keys, differing_keys, source_of};
 use crate::versions::{UNREADABLE_DIGEST, bucket_digest, buckets_of, find_bucket};
-use crate::wire::{BucketRef, Call, Comparison, Item, Probe, Scan};
+use crate::wire::{BucketRef, Call, Comparison, Item, Pass, Probe, Scan};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_admin_api as api;
@@ -127,6 +127,7 @@ impl Replication {
                 });
             };
             let at = hex::decode(cursor).ok().and_then(|bytes| Comparison::decode(&bytes[..]).ok());
+            let at = at.filter(|at| Pass::is_valid(at.pass));
             let mut at = at.ok_or_else(|| Error::invalid("the cursor is not valid"))?;
             let is_left = |bucket: &BucketRef| {
                 bucket.name >= at.bucket && link.config.value.includes(&bucket.name)
@@ -146,8 +147,10 @@ impl Replication {
             at.cursor = self
                 .verify_page(&link, scan, (step.is_multiple_of(2), check.data), &mut page)
                 .await?;
+            // The next page may be requested from a node of the previous release, which lacks the last class.
+            let n_classes = CLASSES.len() - usize::from(!self.deps.engine.can_retain().await?);
             match at.cursor.is_empty() {
-                true if step + 1 == 2 * CLASSES.len() => at.bucket.push('\0'),
+                true if step + 1 >= 2 * n_classes => at.bucket.push('\0'),
                 true => at.pass = at.pass.saturating_add(1),
                 false => {}
             }

@@ -42,10 +42,12 @@ impl Pass {
         }
     }
 
-    fn next(self) -> Option<Self> {
+    /// Until the store can retain versions, a node of the previous release may resume the comparison. It treats a pass
+    /// that it does not know as the last one.
+    pub(crate) fn next(self, can_retain: bool) -> Option<Self> {
         Some(match self {
-            Self::CopyData => Self::CopyRetained,
-            Self::CopyRetained => Self::CopyPointers,
+            Self::CopyData if can_retain => Self::CopyRetained,
+            Self::CopyData | Self::CopyRetained => Self::CopyPointers,
             Self::CopyPointers => Self::PrunePointers,
             Self::PrunePointers => Self::PruneMarkers,
             Self::PruneMarkers => Self::CopyMarkers,
@@ -259,7 +261,8 @@ impl Session<'_> {
         drop(view);
         if let Some(mut early) = self.checkpoint.ledger.pruning.clone() {
             let is_done = Box::pin(self.compare_slice(&buckets, &mut early)).await?;
-            self.checkpoint.ledger.pruning = if is_done { next_pass(early) } else { Some(early) };
+            self.checkpoint.ledger.pruning =
+                if is_done { self.next_pass(early).await? } else { Some(early) };
         } else if Box::pin(self.compare_slice(&buckets, &mut at)).await? {
             return Box::pin(self.end_pass(at)).await;
         }
@@ -311,6 +314,11 @@ impl Session<'_> {
         run_all(n_scans, work).await
     }
 
+    async fn next_pass(&self, at: Comparison) -> Result<Option<Comparison>> {
+        let next = at.pass().next(self.node.deps.engine.can_retain().await?).map(i32::from);
+        Ok(next.map(|pass| Comparison { pass, bucket: String::new(), cursor: Bytes::new(), ..at }))
+    }
+
     async fn end_pass(&mut self, at: Comparison) -> Result<()> {
         let pass = at.pass();
         // A round that is interrupted does not repeat the pass.
@@ -335,7 +343,7 @@ impl Session<'_> {
             }
             _ => {}
         }
-        self.checkpoint.comparison = next_pass(at);
+        self.checkpoint.comparison = self.next_pass(at).await?;
         match pass {
             // The first makes the replica complete, and the second releases what has waited for its removals.
             Pass::CopyMarkers | Pass::PruneRetained => Box::pin(self.round()).await,
@@ -401,9 +409,4 @@ impl Session<'_> {
         self.send_as(Action::Remove, extra).await?;
         Ok(page.next)
     }
-}
-
-fn next_pass(at: Comparison) -> Option<Comparison> {
-    let pass = at.pass().next()?.into();
-    Some(Comparison { pass, bucket: String::new(), cursor: Bytes::new(), ..at })
 }
