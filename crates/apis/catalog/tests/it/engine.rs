@@ -66,7 +66,10 @@ impl State {
 impl Table {
     /// Makes it.
     pub(crate) async fn new(format_version: &str) -> Self {
-        let world = World::new().await;
+        Self::in_world(World::new().await, format_version).await
+    }
+
+    pub(crate) async fn in_world(world: World, format_version: &str) -> Self {
         let mut table = new_table("t");
         table["properties"] = json!({"format-version": format_version});
         world.post("/lake/namespaces/n/tables", table).await.ok();

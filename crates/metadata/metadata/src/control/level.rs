@@ -58,6 +58,9 @@ pub const SHARING_RULES: u32 = 13;
 /// Shared tables record their publications and reads, deleted objects can be retained, and columns
 /// can be excluded.
 pub const SHARE_HISTORY: u32 = 14;
+/// Compaction converts equality deletes. Older nodes accept an engine's rewrite that would then
+/// bring the deleted rows back.
+pub const DELETES_CONVERTED: u32 = 14;
 /// A share can have a rule for all its tables, and pinning a share keeps the versions that its
 /// recipients have.
 pub const SHARE_RULE: u32 = 15;
