@@ -305,6 +305,25 @@ def test_the_primary_fetches_its_keys_back(site, add, forgets):
     primary.cli("admin", "backup", "check", "it")
 
 
+@needs_old
+@pytest.mark.parametrize("binary", [OLD, BINARY], ids=["old", "held"])
+def test_a_standby_refuses_a_key_that_it_cannot_wrap_until_its_primary_is_upgraded(site, binary, tmp_path, request):
+    primary, standby = Store(tmp_path, n_drives=1), site()
+    request.addfinalizer(primary.close)
+    primary.binary = OLD
+    primary.start().cli("admin", "config", "set", "it", "feature_level.hold", "13")
+    primary.binary = binary
+    primary.restart()
+    add_standby(with_sealed(primary), standby)
+    wait_current(primary)
+    lost = lose_keys(standby)
+    primary.s3().create_bucket(Bucket="later")
+    put_sealed(primary, "old", "later")
+    wait_for(lambda: "finance" in status(primary)["replicas"][0].get("error", ""), "the status names the master key")
+    lost.rename(lost.with_suffix(".keys"))
+    wait_for(lambda: can_read(standby, bucket="later"), "the key has arrived")
+
+
 def test_a_key_that_was_missing_at_either_site_follows_later(site):
     primary, standby = with_files(with_sealed(site())), site()
     lost = lose_keys(primary)

@@ -135,7 +135,7 @@ impl Replication {
             settings: Some(settings),
             ..index::BucketRow::default()
         };
-        Ok(Some(Bucket { row, keys, listed_ms: bucket.created.0 }))
+        Ok(Some(Bucket { row, keys, listed_ms: bucket.created.0, resends_keys: false }))
     }
 
     /// A page of versions, without their records.

@@ -166,6 +166,9 @@ pub(crate) struct Bucket {
     /// Its creation time in control state.
     #[prost(uint64, tag = "3")]
     pub(crate) listed_ms: u64,
+    /// The sender checks later whether the standby could wrap the keys, and sends them again if not.
+    #[prost(bool, tag = "4")]
+    pub(crate) resends_keys: bool,
 }
 
 /// The steps of a comparison of listings. [`Pass::next`] has their order.

@@ -380,7 +380,7 @@ impl Replication {
                 Err(_) => Bytes::new(),
             });
         }
-        Ok(Bucket { row, keys, listed_ms: listed.created.0 })
+        Ok(Bucket { row, keys, listed_ms: listed.created.0, resends_keys: false })
     }
 }
 

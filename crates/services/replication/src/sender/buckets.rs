@@ -98,9 +98,7 @@ impl Session<'_> {
             self.node.export_bucket(bucket).await.map_err(|error| error.about(&bucket.name))?;
         if let Some(found) = found {
             self.note_keys(&found)?;
-            self.call(Call::PutBucket(Box::new(found)))
-                .await
-                .map_err(|error| error.about(&bucket.name))?;
+            self.put_bucket(found).await.map_err(|error| error.about(&bucket.name))?;
         }
         Ok(())
     }

@@ -50,6 +50,13 @@ impl Session<'_> {
         Ok(())
     }
 
+    pub(super) async fn put_bucket(&self, bucket: Bucket) -> Result<()> {
+        // A copy in S3 wraps no keys, and stores the message as it is.
+        let resends_keys =
+            self.link.access.is_upgraded.load(Relaxed) && self.config().location.is_none();
+        self.call(Call::PutBucket(Box::new(Bucket { resends_keys, ..bucket }))).await.map(drop)
+    }
+
     pub(super) async fn resend_keys(&self) -> Result<()> {
         let (checks, now) = (&self.link.keys.0, Instant::now());
         if !checks.lock().has_started {
@@ -92,7 +99,7 @@ impl Session<'_> {
         }
         let mut lacking = self.link.lacking_keys(&bucket).await?;
         if lacking.iter().any(|(_, is_here)| *is_here) {
-            self.call(Call::PutBucket(Box::new(bucket.clone()))).await?;
+            self.put_bucket(bucket.clone()).await?;
             lacking = self.link.lacking_keys(&bucket).await?;
         }
         Ok(match lacking.iter().find(|(key, is_here)| *is_here || !key.is_forgotten) {

@@ -1,7 +1,6 @@
 //! Creates and updates a standby's buckets.
 
 use super::Standby;
-use crate::config::REBUILD;
 use crate::error::{Error, Result};
 use crate::versions::find_bucket;
 use crate::wire::{Bucket, BucketRef};
@@ -56,7 +55,7 @@ impl Standby<'_> {
         let known =
             node.bucket_row(&own).await?.and_then(|row| row.settings).unwrap_or_default().keys;
         let settings = row.settings.get_or_insert_default();
-        self.wrap_keys(&mut settings.keys, &bucket.keys, known).await?;
+        self.wrap_keys(&mut settings.keys, &bucket.keys, known, bucket.resends_keys).await?;
         let command =
             command::Kind::ReplicateBucket(ReplicateBucket { session, bucket: Some(row) });
         if let outcome::Kind::Refused(refused) =
@@ -85,9 +84,8 @@ impl Standby<'_> {
         keys: &mut Vec<BucketKey>,
         plain: &[Bytes],
         mut known: Vec<BucketKey>,
+        is_resent: bool,
     ) -> Result<()> {
-        // Nobody would send the key again to a store that is rebuilt.
-        let is_rebuild = self.node.view().await?.sealed_secret(REBUILD)?.is_some();
         for (key, plain) in keys.iter_mut().zip(plain) {
             if let Some(at) = known.iter().position(|known| known.id == key.id) {
                 let own = known.remove(at);
@@ -100,7 +98,8 @@ impl Standby<'_> {
             }
             match self.node.wrap_key(&key.master_key, plain).await {
                 Ok(wrapped) => key.wrapped = wrapped,
-                Err(error) if is_rebuild && !plain.is_empty() => return Err(error),
+                // Neither a rebuild nor a primary below feature level 16 sends the key again.
+                Err(error) if !is_resent && !plain.is_empty() => return Err(error),
                 // Otherwise it would count as missing, and no other bucket could get a master key. The sender retries.
                 Err(_) => key.is_forgotten = true,
             }
