@@ -72,6 +72,14 @@ def test_a_replica_is_verified(versions, make_store):
     assert paged(versions, read_page) == ["verified"] * 3
 
 
+def test_a_check_without_its_tables_warns(versions):
+    old, new = versions
+    new.cli("alias", "set", "old", old.endpoint, old.user, old.password)
+    assert "before all tables were checked" in new.cli("admin", "backup", "check", "old").stderr
+    assert "before all tables were checked" not in new.cli("admin", "backup", "check", "it").stderr
+    assert [new.cli_json("admin", "backup", "check", alias)[-1]["tablesComplete"] for alias in ("old", "it")] == [False, True]
+
+
 def test_objects_are_uploaded_in_parts_and_listed(versions):
     old, new = (node.s3() for node in versions)
     old.create_bucket(Bucket="parts")

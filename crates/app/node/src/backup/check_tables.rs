@@ -87,7 +87,9 @@ impl Backups {
             };
             if !has_more {
                 let next = self.view().await?.buckets("", cursor.bucket.as_deref(), 1)?.pop();
-                let Some(next) = next else { return Ok(page) };
+                let Some(next) = next else {
+                    return Ok(ObjectCheckPage { tables_complete: true, ..page });
+                };
                 cursor = Cursor { bucket: Some(next.name), ..Cursor::default() };
             }
         }

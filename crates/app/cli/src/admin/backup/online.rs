@@ -154,7 +154,7 @@ pub(super) async fn check(api: &Api, context: &Context) -> Result<(), ClientErro
     let (mut checked, mut degraded, mut lost, mut unavailable) = (0, 0, 0u64, 0u64);
     let (mut without_key, mut tables, mut invalid, mut unchecked) = (0u64, 0, 0, 0);
     let mut request = api::ObjectCheck::default();
-    loop {
+    let tables_complete = loop {
         let page = api.call(&api::CHECK_OBJECTS, [], &request).await?;
         checked += page.checked;
         degraded += page.degraded;
@@ -187,11 +187,17 @@ pub(super) async fn check(api: &Api, context: &Context) -> Result<(), ClientErro
         }
         request.cursor = page.cursor;
         if request.cursor.is_none() {
-            break;
+            break page.tables_complete;
         }
+    };
+    if !tables_complete {
+        context.out.warning(
+            "a node of version 0.1.0 ended the check before all tables were checked: \
+             repeat it with the address of an upgraded node",
+        );
     }
     let totals = json!({ "checked": checked, "lost": lost, "unavailable": unavailable, "degraded": degraded, "withoutKey": without_key,
-        "tables": tables, "invalidTables": invalid, "uncheckedTables": unchecked });
+        "tables": tables, "invalidTables": invalid, "uncheckedTables": unchecked, "tablesComplete": tables_complete });
     context.out.result("ObjectCheck", &totals, || {
         format!("{checked} object versions: {lost} lost, {without_key} without their master key, {unavailable} on drives that are down, {degraded} with reduced redundancy.\n\
             {tables} tables: {invalid} invalid, {unchecked} not checked.")
