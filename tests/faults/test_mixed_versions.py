@@ -4,6 +4,7 @@ import hashlib
 import itertools
 import json
 from contextlib import closing
+from datetime import UTC, datetime, timedelta
 
 import pyarrow as pa
 import pytest
@@ -13,6 +14,7 @@ from harness.cluster import Cluster
 from harness.last_release import OLD, needs_old
 from harness.rule_owner import TABLES, Owner
 from harness.sites import add_standby, wait_current
+from harness.store import wait_for
 from model.server import Client, Credentials, checked
 
 pytestmark = [needs_old, pytest.mark.release_only("it needs the binary of the last release")]
@@ -110,6 +112,32 @@ def test_the_catalog_is_listed(versions):
         return [item["name"] for item in page["identifiers"]], page.get("next-page-token")
 
     assert paged(versions, read_page) == list("abci")
+
+
+@pytest.mark.parametrize("publish", ["delay:3s", "manual"])
+def test_a_job_that_polls_by_time_gets_each_version_once(versions, publish):
+    owner = Owner(versions[0], ROWS).share()
+    owner.update("--history", "on", "--publish", publish)
+    token = owner.store.cli_json("share", "token", "create", owner.path)[0]["profile"]["bearerToken"]
+    for _ in range(2):
+        owner.append(ROWS)
+    if publish == "manual":
+        owner.store.cli("share", "publish", owner.path)
+
+    def get(node, route, **query):
+        url = f"{node.endpoint}/_delta-sharing/v1/shares/{owner.name}/schemas/s/tables/i/{route}"
+        return requests.get(url, params=query, headers={"Authorization": f"Bearer {token}"}, timeout=90)
+
+    def added(node, **query):
+        response = get(node, "changes", **query)
+        assert response.ok, f"{node.binary}: {response.text}"
+        return [line["add"] for line in map(json.loads, response.text.splitlines()) if "add" in line]
+
+    wait_for(lambda: {get(node, "version").headers.get("delta-table-version") for node in versions} == {"3"}, "all is published")
+    for first, second in versions, versions[::-1]:
+        [file] = added(first, startingVersion=2, endingVersion=2)
+        after = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=file["timestamp"] + 1)
+        assert [file["version"] for file in added(second, startingTimestamp=after.isoformat().replace("+00:00", "Z"))] == [3]
 
 
 @pytest.fixture(scope="module", params=[(), ("--row-filter", "id <> 5"), ("--columns", "id,part")], ids=["whole", "filter", "columns"])

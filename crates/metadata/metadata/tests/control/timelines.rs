@@ -6,7 +6,7 @@ use crate::lake::{change, commit, lake, new, raise_level_to, table};
 use crate::publishing::{publish, set};
 use crate::world::{T0, World, create_share, create_token, delta_table, id, uuid};
 use lakeport_metadata::control::limits::{DELTA_VERSIONS_PER_TABLE_MAX, PROMISES_MAX};
-use lakeport_metadata::control::{ControlMachine, SHARE_HISTORY};
+use lakeport_metadata::control::{ControlMachine, SHARE_HISTORY, SHARING_RULES};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::history_command::Kind as History;
 use lakeport_proto::control::{
@@ -19,8 +19,12 @@ const WINDOW: u64 = 720 * HOUR;
 
 /// With the Iceberg table `t` and the Delta table `d` in a share that nobody can read.
 fn unread() -> World {
+    unread_at(SHARE_HISTORY)
+}
+
+fn unread_at(level: u32) -> World {
     let mut world = lake();
-    for command in raise_level_to(SHARE_HISTORY) {
+    for command in raise_level_to(level) {
         world.done(command);
     }
     world.entries(vec![table("a.t", new(1, "t"))]);
@@ -84,6 +88,26 @@ fn versions_have_the_times_of_their_publications() {
         (times.time_of(version, (T0 + committed * HOUR).cast_signed()).unsigned_abs() - T0) / HOUR
     };
     assert_eq!([(2, 0), (3, 1), (4, 1), (5, 2), (7, 2), (8, 4)].map(hour_of), [0, 2, 2, 3, 5, 6]);
+}
+
+#[test]
+fn versions_have_their_commit_times_while_older_nodes_may_serve_them() {
+    let time_of = |world: &World| {
+        let times = world.view().publications(&row(world, "d"), 0..=9).unwrap();
+        times.time_of(2, T0.cast_signed()).unsigned_abs()
+    };
+    for changes in [vec![set("delay:1h")], vec![set("manual"), publish(2)]] {
+        let mut world = unread_at(SHARING_RULES);
+        world.stamp_ms = T0 + HOUR;
+        for change in changes {
+            world.share(change);
+        }
+        assert_eq!(time_of(&world), T0);
+        for command in raise_level_to(SHARE_HISTORY) {
+            world.done(command);
+        }
+        assert_eq!(time_of(&world), T0 + HOUR);
+    }
 }
 
 #[test]

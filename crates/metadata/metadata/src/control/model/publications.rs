@@ -28,7 +28,12 @@ pub(crate) fn unrecorded(published: &PublishedVersion) -> Vec<PublicationRow> {
 }
 
 impl Publications {
-    pub(crate) fn new(table: &SharedTable, mut rows: Vec<PublicationRow>) -> Self {
+    /// Until the store keeps a history, nodes of 0.1.0 may serve the table too, and they know only commit times.
+    pub(crate) fn new(
+        table: &SharedTable,
+        mut rows: Vec<PublicationRow>,
+        has_history: bool,
+    ) -> Self {
         let ongoing = |delay_ms| PublicationRow {
             first_version: table.timeline.next_version,
             last_version: u64::MAX,
@@ -37,15 +42,16 @@ impl Publications {
             delay_ms,
         };
         match &table.publishing {
-            Publishing::Immediate => rows.push(ongoing(0)),
-            Publishing::Delayed(delay) => rows.push(ongoing(delay.as_secs() * 1_000)),
+            // Its versions have other numbers.
+            Publishing::Reference(_) => rows.clear(),
             Publishing::Manual if table.serves_reference() => rows.clear(),
+            Publishing::Immediate => rows.push(ongoing(0)),
+            _ if !has_history => rows.push(ongoing(0)),
+            Publishing::Delayed(delay) => rows.push(ongoing(delay.as_secs() * 1_000)),
             Publishing::Manual if table.timeline.next_version == 0 => {
                 rows.extend(table.published.iter().flat_map(unrecorded));
             }
             Publishing::Manual => {}
-            // Its versions have other numbers.
-            Publishing::Reference(_) => rows.clear(),
         }
         Self(rows)
     }

@@ -107,7 +107,7 @@ impl ControlView {
             next = page.last().map_or(end, |row| row.last_version + 1);
             rows.extend(page.into_iter().filter(|row| row.first_version < end));
         }
-        Ok(Publications::new(table, rows))
+        Ok(Publications::new(table, rows, self.share_history().is_some()))
     }
 
     /// What the streams of a recipient were told about the table with this name. The tokens of a share count as one
