@@ -122,6 +122,9 @@ class Schedule:
             shortest, longest = self.scenario.outage_s
             return [Planned(QUIET_S, shortest * (longest / shortest) ** chance.random(), name, f"{self.seed}/{number}/0", is_outage=True)]
         weights, names = dict(self.weights), []
+        if number < max(self.upgrades, default=0):
+            # A commit with a time in the future would keep the delayed share's streams from catching up after the upgrade.
+            weights.pop("clock", None)
         for _ in range(chance.randint(*self.scenario.at_once)):
             names += chance.choices(list(weights), weights.values())
             if names[-1] in DAMAGE:

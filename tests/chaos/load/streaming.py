@@ -37,6 +37,8 @@ REGIONS = 2
 # One row in so many makes its file large enough to be erasure coded.
 LARGE_EVERY, PAYLOAD_BYTES = 15, 20_000
 WRITERS_PAUSE_S, SCANS_PAUSE_S, GUESTS_PAUSE_S, MAINTENANCE_PAUSE_S = 3, 2, 5, 15
+# A commit can conflict with the store's compaction.
+COMMIT_ATTEMPTS = 3
 ROUTES = ["parquet", "delta", "iceberg"]
 FAILURES = (*NO_ANSWER, Stopped, RuntimeError, urllib3.exceptions.HTTPError, iceberg.RESTError)
 # Where the model's clients name the status of a response.
@@ -222,13 +224,27 @@ class Pipelines:
             for use in uses:
                 self.record("use", TENANT_SHARE, use, token=made["tokenId"], before_upgrade_ended=not self.is_upgraded)
 
+    def pass_upgrade(self) -> None:
+        """The changelog's step for streams, without which `end_delay` would stop them. The caller runs them once more."""
+        time.sleep(DELAY_S + CLOCKS_AGREE_S)
+        self.catch_up()
+        for table in self.tables.values():
+            assert any(self.ingest(table) for _ in range(COMMIT_ATTEMPTS)), self.history.operations()[-1]
+        time.sleep(DELAY_S + CLOCKS_AGREE_S)
+        self.catch_up()
+
+    def catch_up(self) -> None:
+        for reader, consumer in self.streams:
+            self.stream(reader, consumer, None, 1000, False, proof=True)
+
     def read_all(self, is_upgraded: bool) -> None:
         """Every stream must reach the end from its checkpoint, and the writers' engines must find every row."""
         if is_upgraded and not self.is_upgraded:
+            if self.history.done["stream"]:
+                self.pass_upgrade()
             self.is_upgraded = True
             self.subscribe("iceberg", self.readers[0], self.delayed)
-        for reader, consumer in self.streams:
-            self.stream(reader, consumer, None, 1000, False, proof=True)
+        self.catch_up()
         for table in self.tables:
             self.scan(Reader("the owner"), table, "engine", proof=True)
 
