@@ -273,7 +273,8 @@ def test_a_warning_precedes_the_limit_and_its_remedy_works_at_the_limit(store):
     assert refusal.status_code == 400 and limit["remedy"] in refusal.text
     for command in re.findall("`lakeport (.+?)`", limit["remedy"]):
         store.cli(*command.replace("TABLE", f"{owner.path}/n/i").replace("HOURS", "5").split())
-    assert n_near() == 0 and commits.add()
+    # The metric follows the last status, and one that the CLI requested during the run may describe the table before it.
+    assert not maintenance(owner, "status", "snapshots")["nearLimits"] and n_near() == 0 and commits.add()
 
     assert commits.add(**{"total-delete-files": "250000"})
     assert [near["name"] for near in maintenance(owner, "status", "compaction")["nearLimits"]] == ["deleteFiles"]
