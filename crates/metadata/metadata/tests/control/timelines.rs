@@ -96,7 +96,7 @@ fn versions_have_their_commit_times_while_older_nodes_may_serve_them() {
         let times = world.view().publications(&row(world, "d"), 0..=9).unwrap();
         times.time_of(2, T0.cast_signed()).unsigned_abs()
     };
-    for changes in [vec![set("delay:1h")], vec![set("manual"), publish(2)]] {
+    for changes in [vec![set("delay:1h")], vec![set("manual"), publish(1), publish(2)]] {
         let mut world = unread_at(SHARING_RULES);
         world.stamp_ms = T0 + HOUR;
         for change in changes {
