@@ -18,7 +18,14 @@ def join(cluster, home, n_drives=2):
     home.mkdir()
     node = Node(home, cluster, n_drives)
     cluster.nodes.append(node)
-    return node.start()
+    node.start()
+
+    def usable():
+        return {path for path, row in cluster.nodes[0].drive_rows().items() if row["state"] == "ok"}
+
+    # As the manual says: a new node is ready a moment before the others know its drives.
+    wait_for(lambda: set(map(str, node.drives)) <= usable(), "the new node's drives are listed")
+    return node
 
 
 def rows(node):
@@ -137,8 +144,6 @@ def test_old_objects_are_laid_out_as_new_ones(make_cluster, tmp_path):
     content = Content(cluster.nodes[0], n_small=20).fill()
     join(cluster, tmp_path / "new", n_drives=1)
     first = cluster.nodes[0]
-    # As the manual says: a new node is ready a moment before the others count it as up.
-    wait_for(lambda: rows(first)[4]["state"] == "ok", "the new node is up")
 
     def restriped():
         return [job for job in first.cli_json("admin", "job", "list", "it") if job["work"] == "restripe"]
