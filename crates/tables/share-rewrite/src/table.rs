@@ -10,9 +10,8 @@ use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{TableOptions, TableSource};
 use lakeport_table_read::{
     At, CatalogTable, Changed, ChangesOf, Commits, Error, FileAction, IcebergState, ListingId,
-    Position, StoreError, Subject, TableReader, TableRef, TableSnapshot,
+    Position, StoreError, Subject, TableReader, TableRef, TableSnapshot, UndoContext,
 };
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -300,6 +299,8 @@ impl SourceTable {
             return reader.commits_for(&source, start..=end, wanted, client).await;
         }
         let find = |found: CatalogTable<'_>| {
+            let last_legacy_version =
+                if table.timeline.epoch == 0 { found.last_before_history()? } else { None };
             let found = table.rules.catalog(found);
             let (described_by, states) =
                 found.range(latest.version, start.saturating_sub(1)..=end)?;
@@ -307,8 +308,9 @@ impl SourceTable {
             let before = if start > 0 { states.next() } else { None };
             let first = start.saturating_sub(TableReader::UNDONE_MAX).max(table.start_version);
             let snapshot_of = |n| Some((n, found.row_to_pin(n).ok()?.snapshot_id?));
-            let readable: BTreeMap<_, _> = (first..end).filter_map(snapshot_of).collect();
-            Ok((described_by, ((before, readable), states.collect::<Vec<_>>())))
+            let readable = (first..end).filter_map(snapshot_of).collect();
+            let undo = UndoContext { readable, last_legacy_version };
+            Ok((described_by, ((before, undo), states.collect::<Vec<_>>())))
         };
         let read = |latest, (before, versions)| {
             reader.iceberg_commits_for(latest, before, versions, wanted, client)

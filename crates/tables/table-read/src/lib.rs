@@ -58,7 +58,7 @@ pub use features::Feature;
 pub use file_stream::FileStream;
 pub use geospatial::GeoType;
 pub use iceberg::{
-    CatalogTable, GatheredFor, IcebergState, IcebergUse, VectorObject, VirtualVector,
+    CatalogTable, GatheredFor, IcebergState, IcebergUse, UndoContext, VectorObject, VirtualVector,
 };
 pub use kernel::{DeletionVector, FileAction, FileBatch, FileRow};
 pub use lakeport_object::{EncryptionConflict, EncryptionTarget, SourceEncryption, Sse};

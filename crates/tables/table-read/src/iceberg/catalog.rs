@@ -206,6 +206,14 @@ impl<'a> CatalogTable<'a> {
         Ok((later > self.entry.first_delta_version).then(|| later - 1))
     }
 
+    /// The last version that was committed before the store kept a history of shared tables.
+    pub fn last_before_history(&self) -> Result<Option<u64>, Error> {
+        match self.view.share_history() {
+            Some(history) => self.committed_by(history.since_ms.cast_signed()),
+            None => Ok(Some(self.latest())),
+        }
+    }
+
     /// The snapshots and schemas of the retained versions from one on.
     pub fn versions_from(&self, version: u64) -> Result<Vec<DeltaVersionRow>, Error> {
         let versions = version.max(self.entry.first_delta_version)..=self.latest();

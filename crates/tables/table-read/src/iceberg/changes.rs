@@ -41,6 +41,15 @@ pub(crate) struct IcebergChanges {
     affected: Vec<Affected>,
 }
 
+/// What decides whether a rollback or a branch swap is listed without the compactions that it undoes.
+#[derive(Default)]
+pub struct UndoContext {
+    /// The snapshot ids of the shared versions, from [`TableReader::UNDONE_MAX`] before the listed ones.
+    pub readable: BTreeMap<u64, i64>,
+    /// Versions up to this one list the compacted files too, as in 0.1.0: a stream may have a position in that list.
+    pub last_legacy_version: Option<u64>,
+}
+
 /// Two snapshots whose difference is a change. `None` is the empty table.
 struct Step {
     version: u64,
@@ -72,11 +81,10 @@ impl TableReader {
     /// the version that precedes them, unless they begin with 0. [`Commits::first`] has the schema
     /// of `latest` if that can read them. Fails with [`Error::Expired`] or
     /// [`Error::ChangesUnavailable`] for a version whose changes can't be known.
-    /// `readable` has the snapshot ids of the shared versions, from [`Self::UNDONE_MAX`] before these.
     pub fn iceberg_commits_for(
         &self,
         latest: IcebergState,
-        (before, readable): (Option<IcebergState>, BTreeMap<u64, i64>),
+        (before, undo): (Option<IcebergState>, UndoContext),
         versions: Vec<IcebergState>,
         wanted: ChangesOf,
         client: Uuid,
@@ -90,7 +98,7 @@ impl TableReader {
                 let files = files.until(cancel);
                 let table = latest.read_metadata(&files)?;
                 let mut changes =
-                    IcebergChanges::plan((&table, &readable), before.as_ref(), &versions)?;
+                    IcebergChanges::plan((&table, &undo), before.as_ref(), &versions)?;
                 let earlier = versions.iter().rev().chain(&before);
                 let candidates = (&latest, earlier.collect());
                 let (described_by, other) = changes.survey(&files, &table, candidates)?;
@@ -123,7 +131,7 @@ impl TableReader {
                     has_snapshot
                         && add_steps(
                             &mut Vec::new(),
-                            (&table, &BTreeMap::new()),
+                            (&table, &UndoContext::default()),
                             Some(&pair[0]),
                             &pair[1],
                         )
@@ -155,7 +163,7 @@ fn has_deletes(snapshot: &Snapshot) -> bool {
 /// Adds the steps from one snapshot to that of a version.
 fn add_steps(
     steps: &mut Vec<Step>,
-    (table, readable): (&IcebergMetadata, &BTreeMap<u64, i64>),
+    (table, undo): (&IcebergMetadata, &UndoContext),
     previous: Option<&IcebergState>,
     state: &IcebergState,
 ) -> Result<(), Error> {
@@ -166,10 +174,12 @@ fn add_steps(
     };
     // One commit may hold several snapshots: an overwrite is often a delete and an append.
     let path = table.snapshots_between(before, state.snapshot_id);
+    let path = path.filter(|(base, _)| *base == before || Some(version) > undo.last_legacy_version);
     // The vectors of removed files are served by version, and the previous one lacks those of a
     // snapshot that it has compacted.
     let version_of = |id: i64| {
-        let mut recent = readable.range(version.saturating_sub(TableReader::UNDONE_MAX)..version);
+        let mut recent =
+            undo.readable.range(version.saturating_sub(TableReader::UNDONE_MAX)..version);
         recent.rfind(|(_, own)| **own == id).map(|(version, _)| *version)
     };
     let path = path.filter(|(base, chain)| {
@@ -344,13 +354,13 @@ impl Step {
 
 impl IcebergChanges {
     fn plan<'a>(
-        (table, readable): (&IcebergMetadata, &BTreeMap<u64, i64>),
+        (table, undo): (&IcebergMetadata, &UndoContext),
         mut before: Option<&'a IcebergState>,
         versions: &'a [IcebergState],
     ) -> Result<Self, Error> {
         let mut steps = Vec::new();
         for state in versions {
-            add_steps(&mut steps, (table, readable), before, state)?;
+            add_steps(&mut steps, (table, undo), before, state)?;
             before = Some(state);
         }
         let global_specs = without_partitions(table);

@@ -38,6 +38,7 @@ mod virtual_vector;
 
 pub use catalog::CatalogTable;
 pub(crate) use changes::IcebergChanges;
+pub use changes::UndoContext;
 pub(crate) use file_schema::{Digest, digest};
 pub use for_view::IcebergUse;
 pub(crate) use gather::DeleteCaches;

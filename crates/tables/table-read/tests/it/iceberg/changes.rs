@@ -37,7 +37,7 @@ async fn changes(
     let (reader, states) = (&lake.reader, versions.map(state).collect());
     let commits = reader.iceberg_commits_for(
         story.last(),
-        (before, [].into()),
+        (before, Default::default()),
         states,
         ChangesOf::Rows,
         Uuid::nil(),
