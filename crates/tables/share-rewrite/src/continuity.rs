@@ -222,6 +222,15 @@ impl Rewriter {
                        with a new checkpoint";
             return Err(Error::ChangesUnavailable { version: first, why: why.to_owned() });
         }
+        // Only a listing shows that a table is rewritten automatically, so that its order depended on the sealing key.
+        if let Some(history) = view.share_history().filter(|_| !view.is_read_only())
+            && stream.has_former_order
+            && needs_reset(table, &row, has_former_order((view, history), table, (reader, &row))?)
+        {
+            let why = "the order of the table's files has changed since the provider's store was upgraded: start the \
+                       stream again with a new checkpoint";
+            return Err(Error::ChangesUnavailable { version: first, why: why.to_owned() });
+        }
         Ok(row)
     }
 
