@@ -33,6 +33,9 @@ The last result of each suite, and the commit on which it ran. The manual calls 
 # What pytest and cargo print at the end of a run, and what pytest and the Makefile print for a skipped test.
 TOTALS = re.compile(r"^(?:=* ?\d+ (?:passed|failed|skipped|error).* in \d.*|test result: .*)$", re.MULTILINE)
 SKIP_REASON = re.compile(r"^(?:SKIPPED \[\d+\] \S+|skipped:) (.*)$", re.MULTILINE)
+# What pytest, the model and a chaos run print for a failure. The table keeps the first few, since it outlives the logs.
+FAILURE = re.compile(r"^(?:FAILED|ERROR) \S*?(test_\w+\.py\S*)|^(seed \d+) FAILED|^in all: .*; ([\w, ]+) \(\d+ findings\)$", re.MULTILINE)
+FAILURES_MAX = 5
 # What the binary is compiled from.
 SOURCES = ("crates", "Cargo.toml", "Cargo.lock", "docs/operations/metrics.md")
 # By the first letters of their names, so that a failure does not repeat them all.
@@ -172,6 +175,8 @@ def result_of(status: int, output: str) -> str:
     details = ", ".join(f"{counts[outcome]} {outcome}" for outcome in ("passed", "failed", "skipped") if counts[outcome])
     if reasons:
         details += f" ({'' if counts['skipped'] else 'skipped: '}{'; '.join(reasons)})"
+    if status and (failures := ["".join(groups).replace("|", "/").replace("`", "") for groups in FAILURE.findall(output)]):
+        details += f" (first failures: {', '.join(f'`{name}`' for name in failures[:FAILURES_MAX])})"
     verdict = "FAILED" if status else "skipped" if counts["skipped"] and not counts["passed"] else "passed"
     return f"{verdict}: {details.strip()}" if details else verdict
 

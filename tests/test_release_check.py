@@ -63,6 +63,16 @@ def test_each_outcome_is_recorded_and_a_failure_stops_no_other_suite(root):
     }
 
 
+@pytest.mark.parametrize(("output", "named"), [
+    ("FAILED tests/test_a.py::test_b[x|y] - assert 1\nERROR tests/test_c.py\nERROR a log line", "`test_a.py::test_b[x/y]`, `test_c.py`"),
+    ("seed 7 passed\nseed 8 FAILED on 4 nodes", "`seed 8`"),
+    ("in all: day; 2; 6x2z3; 885; 9000; kill in 3 rounds; 9 s; calm, kept (4 findings)", "`calm, kept`"),
+])
+def test_the_table_names_what_failed(output, named):
+    assert release_check.result_of(1, output) == f"FAILED: (first failures: {named})"
+    assert release_check.result_of(0, output) == "passed"
+
+
 def test_only_a_complete_pass_on_this_commit_is_not_repeated(root):
     good = SUITES[1:2]
     assert runs_of(root, SUITES) == ["bad", "good", "partly"]
