@@ -274,7 +274,14 @@ impl Listed {
     async fn job_at(&self, at: At) -> Result<Arc<Job>, Error> {
         let mut options = self.rules().await?;
         let table = (&self.granted.table.source, &options);
-        let (context, snapshot) = self.rewriter.open_source(table, at).await?;
+        let (mut context, snapshot) = self.rewriter.open_source(table, at).await?;
+        // Changes are listed with the plan of the latest version, which is opened without the retained files of earlier
+        // ones. The id covers the source's commit order, so no other object can take its place.
+        let retains = self.granted.view.share_history().is_some() && !options.promised.is_empty();
+        if retains && snapshot.table.files_view == ReadView::Live {
+            let retained = snapshot.table.with_views(ReadView::Live, ReadView::WITH_RETAINED);
+            context = self.rewriter.context(table, &snapshot.with_files_of(&retained));
+        }
         // Some clients get self-contained files without the option. Both forms share the same columns and rows.
         for is_self_contained in [options.self_contained, true] {
             options.options.self_contained = is_self_contained;
