@@ -12,6 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 import requests
 from harness import iceberg_tables
+from harness.gauges import metric
 from harness.last_release import OLD, needs_old
 from harness.movable_clock import DAY_S, MovableClock
 from harness.rule_owner import TABLES, Owner
@@ -152,6 +153,46 @@ def test_urls_are_renewed_past_midnight_and_a_position_survives_it(unstarted, op
         clock.move(seconds=midnight + DAY_S // 2)
 
     assert_resumes(reader, event, range(18), range(16))
+
+
+@pytest.mark.ci
+def test_a_filter_that_is_set_after_midnight_gets_the_new_date(unstarted):
+    clock = MovableClock(unstarted)
+    owner = Owner(unstarted.start(), rows(ALL)).share("--row-filter", "day >= current_date - 8")
+    reader, midnight = owner.recipient(), DAY_S - int(time.time()) % DAY_S
+
+    def read():
+        return [ids(files(ask(reader, table, version=FIRST[table]))) for table in TABLES]
+
+    for seconds in midnight - 120, midnight + 120:
+        clock.move(seconds=seconds)
+        assert read() == [list(range(18))] * 2
+    owner.update("--row-filter", "day < current_date AND day >= current_date - 3")
+    assert read() == [list(range(6))] * 2
+
+
+@pytest.mark.parametrize("table", TABLES)
+@pytest.mark.parametrize("options", [pytest.param(["--exclude-columns", "card"], marks=pytest.mark.ci), ["--mask", "card=redact"]])
+def test_changes_are_generated_from_files_that_a_vacuum_has_deleted(unstarted, table, options):
+    """A column list's footers are generated at the download, and so are evicted copies."""
+    owner = Owner(unstarted.start(), rows([0]))
+    owner.delta().alter.set_table_properties({"delta.enableChangeDataFeed": "true"})
+    owner.append(rows([1]))
+    reader = owner.share(*options).recipient()
+    assert ids(files(ask(reader, table, "changes", agent=BATCH, startingVersion=2))) == [1]
+    owner.append(rows(added := range(2, 60_000)))
+    replaced = [task.file.file_path for task in owner.iceberg().scan().plan_files()]
+    owner.delta().optimize.compact()
+    assert owner.delta().vacuum(retention_hours=0, enforce_retention_duration=False, dry_run=False)
+    unstarted.cli("table", "maintenance", "run", f"{owner.path}/n/i", "--rewrite-all")
+    iceberg_tables.remove_history(owner.iceberg())
+    for path in replaced:
+        owner.iceberg().io.delete(path)
+    listed = files(ask(reader, table, "changes", agent=BATCH, startingVersion=3))
+    assert listed[0]["size"] > 64 << 10
+    unstarted.cli("admin", "config", "set", "it", "delta_sharing.rewrite_cache_size", "64KiB")
+    wait_for(lambda: metric(unstarted, "lakeport_sharing_rewrite_cache_bytes") <= 64 << 10, "the copies are evicted")
+    assert ids(listed) == list(added)
 
 
 @pytest.mark.ci
@@ -298,7 +339,7 @@ def test_a_stream_that_is_inside_a_version_at_the_upgrade(unstarted):
 
 
 @needs_old
-@pytest.mark.parametrize("options", [[], ["--row-filter", "id > 0"]])
+@pytest.mark.parametrize("options", [[], ["--mask", "card=redact"]])
 def test_a_branch_swap_keeps_its_files_through_the_upgrade(unstarted, options):
     unstarted.binary = OLD
     owner = Owner(unstarted.start(), rows([1, 2])).share(*options)

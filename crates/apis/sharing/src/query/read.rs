@@ -8,7 +8,7 @@ use super::refresh::Pinned;
 use super::request::QueryRequest;
 use super::selection::Selection;
 use super::streaming::{FILES_OF_FIRST_CHUNK, History, Streaming};
-use super::tokens::{QUERY_TTL_MS, Signer, are_understood, digest};
+use super::tokens::{QUERY_TTL_MS, Signer, are_understood, digest, scope_of};
 use crate::api::{FoundTable, SharingApi};
 use crate::capabilities::{Capabilities, Format};
 use crate::error::Error;
@@ -360,8 +360,11 @@ impl<'a> Read<'a> {
             return Ok(Cow::Owned(found));
         }
         found.table.list_from(if let At::Version(first) = self.start() { first } else { 0 });
+        // New options or properties end the URLs, so a later query is no renewal and must not keep their date.
+        let scope = scope_of(&found, self.client);
+        let request = digest(&[&scope[..], &self.digest().to_be_bytes()].concat());
         let table = (&mut found.table, found.reader);
-        self.api.tables.keep_day(&found.view, table, self.digest()).await?;
+        self.api.tables.keep_day(&found.view, table, request).await?;
         Ok(Cow::Owned(found))
     }
 
