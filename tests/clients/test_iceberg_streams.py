@@ -409,6 +409,28 @@ def test_concurrent_streams_of_one_recipient_share_a_chain(store):
         assert list(pool.map(follow, streams)) == [list(range(1, 9))] * 6
 
 
+@pytest.mark.parametrize("name", TABLES)
+def test_a_new_stream_can_start_after_the_first_version_was_erased(store, name):
+    owner = Owner(store, rows(1))
+    owner.append(rows(2))
+    reader = owner.share(*KINDS["filtered"]).recipient()
+    assert Stream(reader, name).read() == [1, 2]
+    compact_and_clean(owner)
+    owner.delta().create_checkpoint()
+    for version in 0, 1:
+        store.s3().delete_object(Bucket=owner.name, Key=f"d/_delta_log/{version:020}.json")
+    table = owner.iceberg()
+    for entry in table.metadata.metadata_log:
+        table.io.delete(entry.metadata_file)
+    owner.append(rows(3))
+    assert Stream(reader, name).read() == [1, 2, 3]
+    store.cli("share", "erase-copies", owner.path, "--table", f"s/{name}")
+    store.restart()
+    with pytest.raises(OSError):
+        Stream(reader, name).read()
+    assert Stream(reader, name).read() == [1, 2, 3]
+
+
 def stream_past_midnight(folder):
     store, today = Store(folder, n_drives=1), dt.datetime.now(dt.UTC).date()
     try:

@@ -408,7 +408,15 @@ impl Rewriter {
                 || (SnapshotChain::exists(view, table) && version >= table.start_version);
             let version = if is_shared { version } else { pinned };
             if name.starts_with(chain::PREFIX) {
-                let chain = open(version).await?.chain(view, grant.share_id).await?;
+                let is_lost = |error: &Error| {
+                    !chain::is_transient(error) && !matches!(error, Error::InvalidView { .. })
+                };
+                let copies = match open(version).await {
+                    // The chain must see this failure too, or every new stream would begin at the lost version.
+                    Err(error) if version < pinned && is_lost(&error) => open(pinned).await?,
+                    opened => opened?,
+                };
+                let chain = copies.chain(view, grant.share_id).await?;
                 let chain = chain.ok_or_else(|| gone(key))?;
                 return Ok(Some(GeneratedFile::Metadata(chain.file(name).await?)));
             }
