@@ -1,6 +1,7 @@
 """Grants wait for their data, revocations don't, and replicas keep their keys."""
 
 import json
+import re
 import secrets
 
 import pyarrow as pa
@@ -273,6 +274,16 @@ def lose_keys(store):
     return lost
 
 
+def test_a_recovered_bucket_counts_when_its_key_is_lost_again(site):
+    primary = with_sealed(site())
+    add_standby(primary, site())
+    wait_current(primary)
+    lose_keys(primary)
+    kms(primary, "recover", "--from", "other")
+    lose_keys(primary)
+    assert "may be unreadable: 1" in kms(primary, "forget", "finance", "--yes").stdout
+
+
 @pytest.mark.parametrize("forgets", [False, True])
 @pytest.mark.parametrize("add", [add_standby, add_copy])
 def test_the_primary_fetches_its_keys_back(site, add, forgets):
@@ -297,6 +308,7 @@ def test_the_primary_fetches_its_keys_back(site, add, forgets):
     assert "sealed" in kms(primary, "recover", "--from", "other").stdout
     assert can_read(primary) and can_read(primary, "later") == forgets
     assert "No bucket key is missing" in kms(primary, "recover", "--from", "other").stdout
+    assert re.findall(r'"buckets": ?(\d+)', kms(primary, "list", "--json").stdout) == ["1"]
     put_sealed(primary, "last")
     kms(primary, "rotate", "finance")
     primary.restart()

@@ -30,7 +30,7 @@ pub struct Version {
 
 impl Version {
     /// The version that made `file:NUMBER:FINGERPRINT:…` or `vault:vNUMBER:…`.
-    fn of(name: &str, wrapped: &str) -> Self {
+    pub fn of(name: &str, wrapped: &str) -> Self {
         let mut fields = wrapped.split(':').skip(1);
         let number = fields.next().unwrap_or_default().trim_start_matches('v');
         let is_in_file = wrapped.starts_with(key_file::PREFIX);
@@ -47,6 +47,8 @@ impl Version {
 pub struct Uses {
     /// One key that the version has wrapped, and the number of its buckets.
     samples: BTreeMap<Version, (String, u64)>,
+    /// The same for the keys of buckets that encrypt no new object. Those that were recovered still protect old ones.
+    forgotten: BTreeMap<Version, (String, u64)>,
     /// By name, including forgotten versions.
     highest: BTreeMap<String, u64>,
     /// Why some could not be read.
@@ -59,10 +61,11 @@ impl Uses {
         let version = Version::of(name, wrapped);
         let highest = self.highest.entry(name.to_owned()).or_default();
         *highest = version.number.max(*highest);
-        if is_forgotten {
+        if is_forgotten && !is_of_bucket {
             return;
         }
-        let (sample, n_buckets) = self.samples.entry(version).or_default();
+        let samples = if is_forgotten { &mut self.forgotten } else { &mut self.samples };
+        let (sample, n_buckets) = samples.entry(version).or_default();
         if *n_buckets == 0 {
             wrapped.clone_into(sample);
         }
@@ -199,7 +202,7 @@ impl Kms {
     /// The caller holds `changing`.
     pub(crate) async fn take_inventory(&self, ledger: &dyn Ledger) -> Inventory {
         let started = Instant::now();
-        let uses = ledger.uses().await;
+        let mut uses = ledger.uses().await;
         let mut inventory = Inventory {
             needed: Vec::new(),
             failure: uses.failure,
@@ -207,6 +210,22 @@ impl Kms {
             highest: uses.highest,
         };
         let (mut admitted, mut outage) = (BTreeMap::new(), None);
+        for (version, (sample, n_buckets)) in uses.forgotten {
+            let is_needed = match version.fingerprint {
+                Some(_) if uses.samples.contains_key(&version) => true,
+                None if outage.is_some() => false,
+                _ => match self.presence(&version.name, &sample).await {
+                    unknown @ Presence::Unknown(_) if version.fingerprint.is_none() => {
+                        outage = Some(unknown);
+                        false
+                    }
+                    presence => presence == Presence::Present,
+                },
+            };
+            if is_needed {
+                uses.samples.entry(version).or_insert((sample, 0)).1 += n_buckets;
+            }
+        }
         for (version, (sample, n_buckets)) in uses.samples {
             let is_remote = version.fingerprint.is_none();
             // One timeout is enough.

@@ -155,6 +155,23 @@ async fn the_successor_of_a_forgotten_version_has_a_higher_number() {
     assert_eq!(kms.list().await.unwrap()[0].version, 4);
 }
 
+#[tokio::test]
+async fn a_recovered_bucket_key_counts_for_its_version() {
+    let store = Store::new();
+    store.add_bucket(&store.start(&line("k", 1, "1")), "k").await.unwrap();
+    let recovered = std::mem::take(&mut store.rows.lock().buckets);
+    store.rows.lock().forgotten = recovered;
+    let counts = async |file: &str| -> Vec<u64> {
+        let needed = store.start(file).inventory(&store).await.needed;
+        needed.iter().map(|version| version.n_buckets).collect()
+    };
+    assert_eq!(counts(&line("k", 1, "1")).await, [1]);
+    assert_eq!(counts(&line("k", 2, "2")).await, [1], "its successor does not retire it");
+    store.rows.lock().records.clear();
+    assert_eq!(counts(&line("k", 1, "1")).await, [1]);
+    assert!(counts("").await.is_empty(), "it was given up");
+}
+
 #[test]
 fn key_ids_of_all_clients_name_the_same_key() {
     for id in ["pii", "alias/pii", "arn:aws:kms:pii", "arn:aws:kms:us-east-1:123456789012:key/pii"]

@@ -5,7 +5,7 @@ use crate::engine::Engine;
 use crate::error::Error;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
-use lakeport_kms::{Error as KmsError, Ledger, Presence, Uses};
+use lakeport_kms::{Error as KmsError, Ledger, Presence, Uses, Version};
 use lakeport_metadata::control::{Bucket, ControlView, PROTECTION};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::control::{self, MasterKeyRow};
@@ -59,21 +59,24 @@ impl Engine {
                     what: "this needs feature level 11: upgrade all nodes, and reset the setting feature_level.hold",
                 });
             }
-            let (mut forgotten, mut after) = (None, None);
+            let (mut has_changed, mut n_buckets, mut after) = (false, 0, None);
             loop {
                 let page = self.page_of_keys(&view, &mut after).await?;
                 if page.is_empty() {
                     break;
                 }
                 for (bucket, keys) in page {
-                    let mut keys = keys.into_iter();
-                    let key = keys.find(|key| key.master_key == name && !key.is_forgotten);
-                    if let Some(key) = key
-                        && self.is_missing(name, &key.wrapped).await?
-                    {
-                        self.forget_bucket_key(&bucket, key).await?;
-                        *forgotten.get_or_insert(0) += 1;
+                    let mut is_affected = false;
+                    for key in keys.into_iter().filter(|key| key.master_key == name) {
+                        // A key that was recovered keeps its mark, and can be lost again.
+                        let is_missing = self.is_missing(name, &key.wrapped).await?;
+                        is_affected |= is_missing;
+                        if is_missing && !key.is_forgotten {
+                            self.forget_bucket_key(&bucket, key).await?;
+                            has_changed = true;
+                        }
                     }
+                    n_buckets += u64::from(is_affected);
                 }
             }
             let rows = view.master_keys().map_err(MetadataError::from)?;
@@ -83,10 +86,10 @@ impl Engine {
             {
                 row.is_forgotten = true;
                 self.put_master_key(row).await?;
-                forgotten.get_or_insert(0);
+                has_changed = true;
             }
             self.kms()?.inventory(self).await;
-            Ok(forgotten)
+            Ok(has_changed.then_some(n_buckets))
         })
     }
 
@@ -120,8 +123,15 @@ impl Engine {
             if page.is_empty() {
                 return Ok(());
             }
-            for key in page.iter().flat_map(|(_, keys)| keys) {
-                uses.add(&key.master_key, &key.wrapped, true, key.is_forgotten);
+            for (_, mut keys) in page {
+                // One version can wrap both a recovered key and its successor. The bucket counts once.
+                keys.sort_by_key(|key| {
+                    (Version::of(&key.master_key, &key.wrapped), key.is_forgotten)
+                });
+                keys.dedup_by_key(|key| Version::of(&key.master_key, &key.wrapped));
+                for key in keys {
+                    uses.add(&key.master_key, &key.wrapped, true, key.is_forgotten);
+                }
             }
         }
     }
