@@ -25,7 +25,7 @@ export CXXFLAGS_x86_64_unknown_linux_gnu := -msse4.2
 else
 $(error ROCKSDB must be conda or source)
 endif
-PACKAGES := ccache clang g++ iproute2 libclang-dev jq openssl python3 rclone
+PACKAGES := ccache clang g++ iproute2 libclang-dev jq openssl python3 rclone xz-utils
 say = @printf '\n\033[1m== %s\033[0m\n' "$(1)"
 
 .PHONY: help test-build release-check demo-check one-drive releases model-tests advisories dist test-packages test-chart test-image test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers slapd clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams spark4 spark-delta spark-variant spark-views spark-venv flink kafka go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos day sim model
