@@ -52,6 +52,12 @@ impl AdminError {
         self
     }
 
+    /// Sets the remedy unless there is a more specific one already.
+    #[must_use]
+    pub(crate) fn or_remedy(self, remedy: &str) -> Self {
+        if self.body.remedy.is_empty() { self.with_remedy(remedy) } else { self }
+    }
+
     /// Adds the cause, for programs that word the remedy themselves.
     #[must_use]
     pub(crate) fn with_code(mut self, code: Code<'_>) -> Self {

@@ -206,7 +206,10 @@ impl ClientError {
                 "check that the URL of the alias names a Lakeport server and its S3 port: `lakeport alias list`"
                     .to_owned()
             }
-            Self::Refused { code, remedy, .. } if remedy.is_empty() => remedy_of_code(code).to_owned(),
+            Self::Refused { status, code, message, remedy, .. } if remedy.is_empty() => {
+                let of_protection = remedy_of_protection(message).filter(|_| *status == 403);
+                of_protection.unwrap_or_else(|| remedy_of_code(code)).to_owned()
+            }
             Self::Refused { remedy, .. } => remedy.clone(),
             Self::Import { error, .. } => error.remedy(),
             Self::Malformed { .. } => "correct the file and run the command again".to_owned(),
@@ -305,6 +308,18 @@ fn remedy_of_certificate(cause: &str) -> &'static str {
     } else {
         "pass the CA that signed the server's certificate with --ca-file FILE, or skip verification with --insecure"
     }
+}
+
+/// The remedy for a denial that no policy lifts. S3 has one code for all denials, and in the response
+/// to a bulk delete only the message distinguishes them.
+fn remedy_of_protection(message: &str) -> Option<&'static str> {
+    let by_share = "ask the share's owner to run that command";
+    let remedies = [
+        ("its share has delete protection", by_share),
+        (lakeport_table_read::KEPT_FOR_PUBLISHING, by_share),
+        ("this store is a read-only standby", "repeat the command with the alias of the primary"),
+    ];
+    remedies.into_iter().find(|(cause, _)| message.contains(cause)).map(|(_, remedy)| remedy)
 }
 
 /// What to do about refusals that come without a remedy.

@@ -10,7 +10,7 @@ use super::maintenance_status::status;
 use super::names::parse_warehouse;
 use super::{Catalog, EntryRoute};
 use crate::admin::text;
-use crate::table_path::iceberg_table;
+use crate::table_path::{existing_delta, iceberg_table, is_not_in_catalog};
 use crate::{ClientError, Context};
 use reqwest::Method;
 use serde_json::{Map, Value, json};
@@ -18,7 +18,33 @@ use serde_json::{Map, Value, json};
 const EITHER: &str = "ALIAS/WAREHOUSE or ALIAS/WAREHOUSE/NAMESPACE/TABLE";
 
 pub(crate) async fn run(args: MaintenanceArgs, context: &Context) -> Result<(), ClientError> {
-    match args.verb {
+    let words = args.verb.words().to_vec();
+    match (Box::pin(run_verb(args.verb, context)).await, &words[..]) {
+        (Err(error), [path]) if is_not_in_catalog(&error) => {
+            Err(Box::pin(explain_delta(error, path, context)).await)
+        }
+        (result, _) => result,
+    }
+}
+
+/// Rewords the error if the path is that of a Delta table. Its code stays the same.
+async fn explain_delta(mut error: ClientError, path: &str, context: &Context) -> ClientError {
+    if let ClientError::Usage { message, remedy } | ClientError::Refused { message, remedy, .. } =
+        &mut error
+        && existing_delta(path, context).await.is_some()
+    {
+        let word = lakeport_diagnostics::shell_word(path);
+        *message = format!("'{path}' is a Delta table, and this command is for Iceberg tables");
+        *remedy = format!(
+            "run `lakeport table optimize {word}` or `lakeport table vacuum {word}`; `lakeport share maintenance \
+             ALIAS/SHARE` shows the scheduled runs of a shared table"
+        );
+    }
+    error
+}
+
+async fn run_verb(verb: Verb, context: &Context) -> Result<(), ClientError> {
+    match verb {
         Verb::Info(args) => info(&args, context).await,
         Verb::Set(SetArgs { of, numbers }) => {
             let job = of.job.name();

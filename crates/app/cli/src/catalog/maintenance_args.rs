@@ -172,6 +172,19 @@ impl Job {
     }
 }
 
+impl Verb {
+    /// The arguments that name the warehouse, namespace or table.
+    pub(super) fn words(&self) -> &[String] {
+        match self {
+            Self::Info(args) | Self::Status(args) => &args.words,
+            Self::Set(SetArgs { of, .. })
+            | Self::Update(UpdateArgs { of, .. })
+            | Self::Remove(of) => &of.words,
+            Self::Run(args) => &args.words,
+        }
+    }
+}
+
 impl LookArgs {
     pub(super) fn jobs(&self) -> Vec<&'static str> {
         let jobs = self.job.map_or_else(|| Job::ALL.to_vec(), |job| vec![job]);

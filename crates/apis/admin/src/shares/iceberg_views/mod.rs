@@ -20,6 +20,7 @@ use uuid::Uuid;
 
 const REMEDY: &str = "a shared view may only select, rename and filter columns of one table of its warehouse. \
                       Simplify it, or write its result to a table (CREATE TABLE ... AS SELECT) and share that";
+const SCHEMA_REMEDY: &str = "remove the view, and create it again with `lakeport table view create --schema`, Spark or Trino";
 
 /// The current definition of a view.
 pub(super) struct Definition {
@@ -37,6 +38,9 @@ impl Definition {
         let metadata = reader.view(warehouse, entry).await.map_err(unreadable)?;
         let query =
             ViewQuery::parse(&metadata.metadata, &warehouse.name).map_err(AdminError::invalid)?;
+        if metadata.metadata.schemas().iter().all(|schema| schema.columns().is_empty()) {
+            return Err(AdminError::invalid("it has no columns").with_remedy(SCHEMA_REMEDY));
+        }
         let base = base_table(control, &warehouse.name, &query)?;
         let table = reader.table(warehouse, &base).await.map_err(unreadable)?;
         let selection = query.bind(table.metadata.current_schema()).map_err(AdminError::invalid)?;
@@ -111,7 +115,7 @@ impl Admin {
         let about = format!("view {source} can't be shared");
         let definition = Box::pin(Definition::read(&self.discovery.metadata, control, &found));
         let Definition { view, base } = definition.await.map_err(|error| match error.class() {
-            ErrorClass::InvalidInput => error.about(&about).with_remedy(REMEDY),
+            ErrorClass::InvalidInput => error.about(&about).or_remedy(REMEDY),
             _ => error,
         })?;
         options::refuse_column_list(&terms.options)?;
