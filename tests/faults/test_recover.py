@@ -46,6 +46,9 @@ def test_half_of_the_nodes_are_lost_at_once(make_cluster, tmp_path, until):
 
     for number in (1, 2):
         wait_for(lambda: rows(left[0])[number]["state"] == "down", f"node {number} is seen", 60)
+    for node in left:
+        wait_for(lambda: not reports_lost_quorum(node), "health counts only the remaining voters", 60)
+    for number in (1, 2):
         left[0].cli("admin", "node", "lost", "it", str(number), "--yes", "--force")
     for node in lost:
         node.args = ["--found-new"]
@@ -85,6 +88,12 @@ def test_recipients_reload_after_a_recovery(make_cluster, tmp_path):
     assert query().ok
     last.restart()
     assert "reload" not in query(startingVersion=2).text
+
+
+def reports_lost_quorum(node):
+    """Also true until the node has noticed both losses."""
+    reasons = " ".join(requests.get(f"{node.endpoint}/_lakeport/health/cluster").json()["reasons"])
+    return "most voters" in reasons or not all(f"node {number} " in reasons for number in (1, 2))
 
 
 def rows(node):

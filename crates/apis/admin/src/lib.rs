@@ -62,7 +62,7 @@ pub use backups::{BACKUP_CONFIG, BackupService, SealingKeyRotation};
 pub use cluster::rebuild;
 pub use cluster::{
     Behind, Disks, DriveSpace, GroupBoard, GroupStatus, GroupStatuses, HealBacklog, HealthSummary,
-    Redundancy, against_stopping, against_stopping_zone,
+    RecoveredVoters, Redundancy, against_stopping, against_stopping_zone,
 };
 pub use error::AdminError;
 pub use jobs::JobBoard;

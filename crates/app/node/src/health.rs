@@ -8,8 +8,8 @@ use crate::job_health::JobHealth;
 use async_trait::async_trait;
 use futures::FutureExt;
 use lakeport_admin::{
-    Behind, Disks, GroupStatuses, HealBacklog, HealthSummary, Suspicion, against_stopping,
-    against_stopping_zone,
+    Behind, Disks, GroupStatuses, HealBacklog, HealthSummary, RecoveredVoters, Suspicion,
+    against_stopping, against_stopping_zone,
 };
 use lakeport_cluster::{ClusterNode, Readiness};
 use lakeport_drive::DriveState;
@@ -51,6 +51,7 @@ pub(crate) struct NodeHealth {
     leaders: Arc<Leaders>,
     /// Votes that don't count now.
     behind: RwLock<Held<Behind>>,
+    recovered_voters: RwLock<RecoveredVoters>,
     health_cache: HealthCache,
     draining: AtomicBool,
     pub(crate) jobs: JobHealth,
@@ -88,6 +89,7 @@ impl NodeHealth {
             backlog: RwLock::default(),
             leaders,
             behind: RwLock::default(),
+            recovered_voters: RwLock::default(),
             health_cache: HealthCache::default(),
             draining: AtomicBool::new(false),
         })
@@ -180,6 +182,7 @@ impl NodeHealth {
                 let unknown = statuses.unknown(&map, &self.node.control_voters());
                 let behind = unknown.is_empty().then(|| statuses.behind());
                 self.behind.write().learn(behind);
+                *self.recovered_voters.write() = statuses.recovered_voters(&map);
                 Ok(())
             })
             .await;
@@ -227,6 +230,7 @@ impl NodeHealth {
         let known = Known {
             control_voters: self.node.control_voters(),
             behind: self.behind.read().get().cloned(),
+            recovered_voters: self.recovered_voters.read().clone(),
             usable: usable(drives, map),
             backlog: backlog.map(|backlog| backlog.with_unchecked(unchecked(drives))),
             disks: disks(drives, map),

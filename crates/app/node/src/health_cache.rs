@@ -1,10 +1,11 @@
 //! Caches the health summary until its inputs change. Computing it visits every placement group, of
 //! which a large cluster has tens of thousands, and probes ask for it every second.
 
-use lakeport_admin::{Behind, Disks, HealBacklog, HealthSummary, Redundancy};
+use lakeport_admin::{Behind, Disks, HealBacklog, HealthSummary, RecoveredVoters, Redundancy};
 use lakeport_metadata::control::ClusterMap;
 use lakeport_types::{DriveId, NodeId};
 use parking_lot::Mutex;
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 /// What a node has observed of the cluster, in addition to the map.
@@ -14,6 +15,7 @@ pub(crate) struct Known {
     pub(crate) control_voters: Vec<NodeId>,
     /// Votes that don't count now; `None` while that is not known.
     pub(crate) behind: Option<Behind>,
+    pub(crate) recovered_voters: RecoveredVoters,
     /// Drives that answer.
     pub(crate) usable: BTreeSet<DriveId>,
     /// Writes that lack shards; `None` while that is not known.
@@ -24,8 +26,14 @@ pub(crate) struct Known {
 
 impl Known {
     fn summary(&self, map: &ClusterMap) -> HealthSummary {
+        let mut map = Cow::Borrowed(map);
+        for (id, voters) in &self.recovered_voters {
+            if let Some(group) = map.to_mut().index_groups.get_mut(id) {
+                group.voters.clone_from(voters);
+            }
+        }
         let store = Redundancy {
-            map,
+            map: &map,
             control_voters: &self.control_voters,
             behind: self.behind.clone().unwrap_or_default(),
             usable: self.usable.clone(),

@@ -1,16 +1,19 @@
 //! The status of the metadata groups, as reported by their leaders.
 
-use super::redundancy::{is_up, metadata_groups};
+use super::redundancy::{is_up, majority, metadata_groups};
 use async_trait::async_trait;
 use futures::future::join_all;
 use lakeport_metadata::Plane;
 use lakeport_metadata::control::ClusterMap;
-use lakeport_types::NodeId;
+use lakeport_types::{IndexGroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// The voters that lag behind their group's leader, and so do not count towards its quorum.
 pub type Behind = HashSet<(Plane, NodeId)>;
+
+/// The actual voters of the index groups that run on a minority of the voters in the map.
+pub type RecoveredVoters = BTreeMap<IndexGroupId, Vec<NodeId>>;
 
 /// The feature level from which a node reports the status of the groups that it leads.
 const STATUS_FEATURE_LEVEL: u32 = 5;
@@ -103,6 +106,17 @@ impl GroupStatuses {
         unknown.map(|(group, _)| group).collect()
     }
 
+    /// `lakeport recover` removes lost voters from a Raft group, but the map lists them until they
+    /// rejoin or are declared lost.
+    pub fn recovered_voters(&self, map: &ClusterMap) -> RecoveredVoters {
+        let recovered = map.index_groups.values().filter_map(|group| {
+            let actual = self.get(Plane::Index(group.id))?.voters.iter();
+            let actual: Vec<NodeId> = actual.copied().map(NodeId).collect();
+            (actual.len() < majority(&group.voters)).then_some((group.id, actual))
+        });
+        recovered.collect()
+    }
+
     pub fn behind(&self) -> Behind {
         let behind = self.0.values().flat_map(|group| {
             let (plane, nodes) = (Plane::of_number(group.index_group), group.behind.iter());
@@ -115,7 +129,6 @@ impl GroupStatuses {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lakeport_types::IndexGroupId;
 
     fn status(index_group: Option<u32>, leader: u64, term: u64, behind: &[u64]) -> GroupStatus {
         GroupStatus { index_group, leader, term, voters: vec![1, 2, 3], behind: behind.to_vec() }

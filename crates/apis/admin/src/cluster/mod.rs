@@ -26,7 +26,7 @@ pub(crate) use decommission::{find_drive, find_node};
 pub use decommission_plan::DriveSpace;
 pub(crate) use decommission_plan::positions_by;
 pub use disks::Disks;
-pub use group_status::{Behind, GroupBoard, GroupStatus, GroupStatuses};
+pub use group_status::{Behind, GroupBoard, GroupStatus, GroupStatuses, RecoveredVoters};
 pub use health_summary::HealthSummary;
 pub use redundancy::Redundancy;
 pub use stop_checks::{against_stopping, against_stopping_zone};
