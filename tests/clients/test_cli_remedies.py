@@ -30,7 +30,7 @@ def test_delete_protection_is_not_blamed_on_a_policy(cli, bucket, rows):
         assert "share's owner" in remedy
     cli(*re.search(r"lakeport (.* off)", message)[1].replace("ALIAS", "it").split())
     cli("rm", *words)
-    cli("share", "remove", f"it/{bucket}", "--yes")
+    cli("share", "remove", f"it/{bucket}")
 
 
 @pytest.mark.parametrize("folder, verb, exit_code", [("t", "status", 5), ("a/t", "info", 5), ("t", "run", 2)])
@@ -56,4 +56,4 @@ def test_a_view_without_a_schema_is_shared_once_it_has_one(cli, bucket, warehous
     cli("table", "view", "remove", f"{namespace}/v")
     cli(*create, "--schema", json.dumps({"type": "struct", "fields": [{"id": 1, "name": "id", "type": "long", "required": False}]}))
     cli(*share)
-    cli("share", "remove", f"it/{bucket}", "--yes")
+    cli("share", "remove", f"it/{bucket}")
