@@ -39,6 +39,7 @@ LARGE_EVERY, PAYLOAD_BYTES = 15, 20_000
 WRITERS_PAUSE_S, SCANS_PAUSE_S, GUESTS_PAUSE_S, MAINTENANCE_PAUSE_S = 3, 2, 5, 15
 # A commit can conflict with the store's compaction.
 COMMIT_ATTEMPTS = 3
+READS_DURING_DELAY = "reads during the delay of a commit"
 ROUTES = ["parquet", "delta", "iceberg"]
 FAILURES = (*NO_ANSWER, Stopped, RuntimeError, urllib3.exceptions.HTTPError, iceberg.RESTError)
 # Where the model's clients name the status of a response.
@@ -237,6 +238,16 @@ class Pipelines:
         for reader, consumer in self.streams:
             self.stream(reader, consumer, None, 1000, False, proof=True)
 
+    def read_during_delay(self) -> None:
+        """Commits, and runs the delayed streams at once. Under load, a commit and a read often take longer than the delay."""
+        for name, table in self.tables.items():
+            consumers = [consumer for reader, consumer in self.streams if reader is self.delayed and consumer.table == name]
+            deadline = time.monotonic() + DELAY_S - CLOCKS_AGREE_S
+            if self.ingest(table):
+                for consumer in self.chance.sample(consumers, len(consumers)):
+                    self.stream(self.delayed, consumer, None, 1000, False, proof=True)
+                    self.world.counts[READS_DURING_DELAY] += time.monotonic() < deadline
+
     def read_all(self, is_upgraded: bool) -> None:
         """Every stream must reach the end from its checkpoint, and the writers' engines must find every row."""
         if is_upgraded and not self.is_upgraded:
@@ -245,6 +256,8 @@ class Pipelines:
             self.is_upgraded = True
             self.subscribe("iceberg", self.readers[0], self.delayed)
         self.catch_up()
+        if self.is_upgraded and self.delayed.delay_s:
+            self.read_during_delay()
         for table in self.tables:
             self.scan(Reader("the owner"), table, "engine", proof=True)
 
@@ -255,6 +268,7 @@ class Pipelines:
 
     def end_delay(self) -> None:
         """From then on the delayed share's streams are owed every row, whatever the clocks did."""
+        assert self.world.counts[READS_DURING_DELAY], "the machine was too slow to read a delayed share before a commit was published"
         self.line.admin("PATCH", f"/shares/{DELAYED_SHARE}", {"publish": "immediate"})
         self.delayed.delay_s = 0
         time.sleep(ENDS_WITHIN_S)
