@@ -6,6 +6,7 @@ import json
 import re
 import shlex
 import subprocess
+import zipfile
 
 import openpyxl
 import pandas as pd
@@ -80,6 +81,41 @@ def test_an_ordinary_workbook_has_its_values_and_no_warning(plan, write):
     parse = {"string": str, "boolean": json.loads, "double": float, "timestamptz": lambda at: datetime.datetime.fromisoformat(at[:-1])}
     read = [tuple(parse[kind](value) for kind, value in zip(found["types"].values(), row, strict=True)) for row in found["preview"]]
     assert (read, found["warnings"]) == (list(openpyxl.load_workbook(io.BytesIO(content)).active.values)[1:], [])
+
+
+def replaced(content, old, new):
+    """The workbook with a text replaced in its parts and their names."""
+    with zipfile.ZipFile(io.BytesIO(content)) as source, zipfile.ZipFile(out := io.BytesIO(), "w") as copy:
+        parts = {name: source.read(name).decode() for name in source.namelist()}
+        assert any(old in part for part in parts.values())
+        for name, part in parts.items():
+            copy.writestr(name.replace(old, new), part.replace(old, new))
+    return out.getvalue()
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("markup, value", [
+    ('t="b"><v>false</v>', "false"),
+    ('t="n"><v><![CDATA[12]]></v>', "12"),
+    ('t="str"><v>a<![CDATA[<b]]></v>', "a<b"),
+    ('t="str"><f>X1</f><v>a_x0009_b</v>', "a\tb"),
+    ('t="inlineStr"><is><t>_x20AC__xD83D__xDE00_</t></is>', "€😀"),
+    ('t="inlineStr"><is><t xml:space="preserve"> a </t></is>', " a "),
+    ('t="inlineStr"><is><t>\n  a\n</t></is>', "a"),
+    ('t="e"><v>#SPILL!</v>', None),
+])
+def test_a_cell_with_less_common_markup_has_its_value(plan, markup, value):
+    found = plan(replaced(by_openpyxl(column(77)), 't="n"><v>77</v>', markup))
+    assert values(found) == [value]
+    assert value or "B2" in "".join(found["warnings"])
+
+
+@pytest.mark.ci
+def test_a_sheet_at_an_unusual_path_is_not_read_without_its_formats(plan):
+    content = replaced(by_openpyxl(column((45356, "yyyy-mm-dd"))), "xl/worksheets/", "worksheets/")
+    assert "not where Excel stores it" in plan(content)["message"]
+    openpyxl.load_workbook(io.BytesIO(content)).save(saved := io.BytesIO())
+    assert values(plan(saved.getvalue())) == ["2024-03-05"]
 
 
 def hide_by_openpyxl(sheet):

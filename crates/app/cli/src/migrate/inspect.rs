@@ -56,15 +56,14 @@ fn open(mut body: Vec<u8>) -> Option<Vec<u8>> {
 /// A name begins with its host and drive. If anything matched, the archive also has each drive's `format.json`.
 fn files_in(archive: Vec<u8>, bucket: &str) -> Option<BTreeSet<String>> {
     let archive = ZipArchive::new(Cursor::new(archive)).ok()?;
-    if archive.file_names().any(|name| name == "GetRawData-err.txt") {
+    let names = archive.file_names().collect::<Result<Vec<_>, _>>().ok()?;
+    if names.iter().any(|name| name == "GetRawData-err.txt") {
         return None;
     }
-    let drives =
-        archive.file_names().filter_map(|name| name.strip_suffix(".minio.sys/format.json"));
+    let drives = names.iter().filter_map(|name| name.strip_suffix(".minio.sys/format.json"));
     let folders: Vec<String> = drives.map(|drive| format!("{drive}{bucket}/")).collect();
-    let found = archive
-        .file_names()
-        .filter(|name| name.contains('/') && !name.ends_with(".minio.sys/format.json"));
+    let found =
+        names.iter().filter(|name| name.contains('/') && !name.ends_with(".minio.sys/format.json"));
     found
         .map(|name| folders.iter().find_map(|folder| name.strip_prefix(folder)).map(str::to_owned))
         .collect()

@@ -105,16 +105,6 @@ fn column_name(column: u32) -> String {
     name
 }
 
-fn unreadable(error: XlsxError) -> Problem {
-    match error {
-        XlsxError::CellError(value) => Problem::new(
-            format!("a cell has the error value {}", printable(&value)),
-            "correct or clear the cell",
-        ),
-        other => Problem::damaged(other),
-    }
-}
-
 fn open(input: &Input) -> Result<Workbook, Problem> {
     if input.size > FILE_BYTES_MAX {
         let message = "the workbook is larger than 256 MiB";
@@ -241,9 +231,8 @@ fn number(value: &DataRef<'_>) -> Option<f64> {
 }
 
 fn merged_rows(workbook: &mut Workbook, sheet: &str) -> Result<Cells, Problem> {
-    let ranges = workbook.worksheet_merge_cells(sheet).transpose();
     let mut merged = Cells::default();
-    for range in ranges.map_err(unreadable)?.unwrap_or_default() {
+    for range in workbook.merge_cells_by_sheet_name(sheet).map_err(Problem::damaged)? {
         if range.end.0 > range.start.0 {
             merged.add(range.start);
         }
@@ -259,7 +248,7 @@ fn copy(
     file: &LocalFile,
 ) -> Result<(), Problem> {
     let (is_1904, last) = (markup.is_1904, survey.columns.len() - 1);
-    let mut cells = workbook.worksheet_cells_reader(sheet).map_err(unreadable)?;
+    let mut cells = workbook.worksheet_cells_reader(sheet).map_err(Problem::damaged)?;
     let mut reader = markup.reader()?;
     let mut units = vec![None::<&str>; survey.columns.len()];
     let (mut out, mut previous) = (BufWriter::new(file.clone()), None::<(u32, usize)>);
@@ -267,7 +256,7 @@ fn copy(
         let written = (0..times).try_for_each(|_| out.write_all(text.as_bytes()));
         written.map_err(unwritable)
     };
-    while let Some(cell) = cells.next_cell().map_err(unreadable)? {
+    while let Some(cell) = cells.next_cell().map_err(Problem::damaged)? {
         let (position @ (row, column), value) = (cell.get_position(), cell.get_value());
         let marks = reader.read(position)?;
         let Ok(at) = survey.columns.binary_search(&column) else { continue };

@@ -54,11 +54,9 @@ struct Part<'a> {
 impl<'a> Part<'a> {
     /// A missing part is empty.
     fn open(archive: &'a mut ZipArchive<FileReader>, path: &str) -> Result<Self, Problem> {
-        let is_it = |name: &&str| name.replace('\\', "/").eq_ignore_ascii_case(path);
-        let name = archive.file_names().filter(is_it).last().map(str::to_owned);
-        let input: Box<dyn BufRead + 'a> = match name {
-            Some(name) => {
-                Box::new(BufReader::new(archive.by_name(&name).map_err(Problem::damaged)?))
+        let input: Box<dyn BufRead + 'a> = match index_of(archive, path) {
+            Some(index) => {
+                Box::new(BufReader::new(archive.by_index(index).map_err(Problem::damaged)?))
             }
             None => Box::new(std::io::empty()),
         };
@@ -89,6 +87,17 @@ impl<'a> Part<'a> {
             }
         }
     }
+}
+
+/// Finds the same part as calamine: the last with this path, in any case and with either separator.
+fn index_of(archive: &ZipArchive<FileReader>, path: &str) -> Option<usize> {
+    let matches =
+        |name: &[u8]| String::from_utf8_lossy(name).replace('\\', "/").eq_ignore_ascii_case(path);
+    archive
+        .file_names_raw()
+        .enumerate()
+        .filter_map(|(index, name)| matches(name).then_some(index))
+        .last()
 }
 
 fn attribute<T: FromStr>(tag: &BytesStart<'_>, name: &str) -> Option<T> {
@@ -142,8 +151,16 @@ impl Markup {
                 }
             },
         )?;
-        let target = target.ok_or_else(|| Problem::damaged("the sheet is missing"))?;
-        let sheet_path = format!("xl/{}", target.trim_start_matches('/').trim_start_matches("xl/"));
+        // calamine also finds parts at unusual paths. Without their markup, dates would become numbers.
+        let sheet_path = target
+            .map(|path| format!("xl/{}", path.trim_start_matches('/').trim_start_matches("xl/")))
+            .filter(|path| index_of(&archive, path).is_some())
+            .ok_or_else(|| {
+                Problem::new(
+                    "the sheet is missing, or is not where Excel stores it",
+                    "save the workbook again in Excel, or save the sheet as CSV",
+                )
+            })?;
         let formats = read_formats(&mut archive)?;
         Ok(Self { archive, sheet_path, formats, asks_for_calculation, is_1904 })
     }

@@ -4,7 +4,6 @@ use super::formats::Format;
 use super::markup::{Marks, Markup};
 use super::{
     CellPosition, Cells, Hidden, SHEET_SIZE, Workbook, column_name, is_empty, number, reference,
-    unreadable,
 };
 use crate::import::problem::{Problem, counted, printable};
 use calamine::DataRef;
@@ -57,12 +56,12 @@ impl Survey {
         sheet: &str,
         hidden: Option<Hidden>,
     ) -> Result<Self, Problem> {
-        let mut cells = workbook.worksheet_cells_reader(sheet).map_err(unreadable)?;
+        let mut cells = workbook.worksheet_cells_reader(sheet).map_err(Problem::damaged)?;
         let asks_for_calculation = markup.asks_for_calculation;
         let mut reader = markup.reader()?;
         let (mut survey, mut previous) = (Self { hidden, ..Self::default() }, None::<CellPosition>);
         let (mut first, mut last, mut n_rows) = (u32::MAX, 0_u32, 0_u64);
-        while let Some(cell) = cells.next_cell().map_err(unreadable)? {
+        while let Some(cell) = cells.next_cell().map_err(Problem::damaged)? {
             let (position @ (row, column), value) = (cell.get_position(), cell.get_value());
             let marks = reader.read(position)?;
             let is_new_row = survey.hidden_rows.last() < Some(&row);
