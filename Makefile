@@ -332,8 +332,9 @@ bench-checks: build venv ## How verify, heal and scrub grow with nodes and throt
 	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/check_rates.py $(SHAPES)
 
 # `make sim SEED=7` runs one seed, `make sim SEEDS=1..1000` many (docs/testing.md).
-sim: ## The cluster core on one thread, under faults chosen by SEED, or by SEEDS=1..1000
-	@cargo run --release --locked --package lakeport-sim -- $(if $(SEEDS),--seeds $(SEEDS),--seed $(SEED)) $(SIM)
+sim: setup ## The cluster core on one thread, under faults chosen by SEED, or by SEEDS=1..1000
+	@cargo build --release --locked $(BINARIES) --package lakeport-sim --bin lakeport-sim
+	@"$(CARGO_TARGET_DIR)/release/lakeport-sim" $(if $(SEEDS),--seeds $(SEEDS),--seed $(SEED)) $(SIM)
 
 model: build venv slapd ## Random sequences of actions, checked against a model of what is protected: SEEDS=1..500; MODEL=--streams for streams
 	@$(PYTHON) -m model --seeds $(or $(SEEDS),1..20) $(MODEL)
@@ -371,7 +372,7 @@ $(BENCH_PARTS:%=bench-%): bench-%: bench-tools
 bench-tools: build venv
 	$(call say,building the load generator and the micro-benchmarks)
 	@cargo build --release --locked --manifest-path benches/Cargo.toml
-	@cargo build --release --locked -p lakeport-cluster --example commits -p lakeport-kv-rocksdb --example writes -p lakeport-rpc --example streams -p lakeport-drive --example sparse_segments
+	@cargo build --release --locked $(BINARIES) -p lakeport-cluster --example commits -p lakeport-kv-rocksdb --example writes -p lakeport-rpc --example streams -p lakeport-drive --example sparse_segments
 	@benches/get-nginx.sh "$(BENCH_NGINX)" || echo "no nginx here: GET is measured without one beside"
 	@deploy/setup.sh curl iproute2
 	@benches/get-peers.sh "$(BENCH_PEERS)" || echo "MinIO, SeaweedFS and Garage could not be installed: comparisons with missing ones are skipped"
