@@ -155,6 +155,7 @@ def workbook(**sheets):
     return out.getvalue()
 
 
+@pytest.mark.ci
 def test_a_sheet_gets_the_checks_of_a_csv_file(plan):
     day = datetime.datetime(2024, 3, 5)
     rows = [

@@ -6,6 +6,7 @@
 
 mod formats;
 mod markup;
+mod package;
 mod survey;
 
 use super::TextOptions;
@@ -116,7 +117,13 @@ fn open(input: &Input) -> Result<Workbook, Problem> {
             "extract it, or save the sheet as xlsx or CSV",
         )
     };
-    let workbook: Workbook = Xlsx::new(input.file.reader(0)).map_err(|error| other(&error))?;
+    let opened = match Workbook::new(input.file.reader(0)) {
+        Err(XlsxError::FileNotFound(part)) if part == package::RELATIONSHIPS_PATH => {
+            Workbook::new(package::with_relationships(&input.file)?.reader(0))
+        }
+        opened => opened,
+    };
+    let workbook = opened.map_err(|error| other(&error))?;
     match workbook.sheets_metadata().is_empty() {
         true => Err(other(&"it has no sheets")),
         false => Ok(workbook),
