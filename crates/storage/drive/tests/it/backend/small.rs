@@ -5,6 +5,7 @@ use crate::rig::{contents, expect, hashes, id, identity, place, put_bytes, trail
 use lakeport_checksum::BLOCK;
 use lakeport_drive::{Drive, DriveState, Error, FAMILIES, Purpose, Settings};
 use lakeport_env::{AlignedBuf, SeededRandom};
+use lakeport_kv::Kv;
 use lakeport_kv_rocksdb::{RocksKv, RocksMemory, RocksOptions};
 use lakeport_types::{ErrorClass, HasClass, ShardId};
 use lakeport_uring::{Choice, open_drive_io};
@@ -13,6 +14,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// Enough for RocksDB's logs beside eight segments and the reserve.
@@ -46,7 +48,7 @@ impl Drop for Mounted {
     }
 }
 
-async fn formatted(mount: &Path, choice: Choice) -> Arc<Drive> {
+async fn formatted(mount: &Path, choice: Choice) -> (Arc<Drive>, Arc<RocksKv>) {
     std::fs::create_dir(mount.join("data")).unwrap();
     let opened = open_drive_io(&mount.join("data"), choice).unwrap();
     let options =
@@ -56,9 +58,18 @@ async fn formatted(mount: &Path, choice: Choice) -> Arc<Drive> {
     let settings = Settings { maintenance_every: None, ..Settings::default() };
     let random = SeededRandom::new(7);
     Drive::format(io.clone(), kv.clone(), identity(), &settings, &random).await.unwrap();
-    let drive = Drive::open(io, kv, expect(), settings).await.unwrap();
+    let drive = Drive::open(io, kv.clone(), expect(), settings).await.unwrap();
     drive.ready().await.unwrap();
-    drive
+    (drive, kv)
+}
+
+async fn wait_until(what: &str, condition: impl Fn() -> bool) {
+    let poll = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(120), poll).await.expect(what);
 }
 
 async fn put(drive: &Arc<Drive>, shard: ShardId) -> Result<(), Error> {
@@ -80,14 +91,14 @@ async fn maintenance(drive: &Arc<Drive>) {
 /// Takes everything that is left, as another program on the same file system may.
 fn fill_up(mount: &Path) -> std::path::PathBuf {
     let path = mount.join("of-somebody-else");
-    let mut file = File::create(&path).unwrap();
+    let mut file = File::options().create(true).append(true).open(&path).unwrap();
     let piece = vec![1; 1 << 20];
     while file.write_all(&piece).is_ok() {}
     path
 }
 
 async fn full_and_back(mount: &Path, choice: Choice) {
-    let drive = formatted(mount, choice).await;
+    let (drive, map) = formatted(mount, choice).await;
     let mut n = 0;
     let refused = loop {
         match put(&drive, id(n)).await {
@@ -121,14 +132,17 @@ async fn full_and_back(mount: &Path, choice: Choice) {
     assert_eq!(refused.class(), ErrorClass::OutOfSpace, "{refused}");
     let _ = drive.maintenance_once().await;
     assert_eq!(drive.state(), DriveState::Full);
+    // The map measures its free space once a second, independently of the drive.
+    wait_until("the map is out of space", || {
+        fill_up(mount);
+        map.check_space().is_err()
+    })
+    .await;
     for k in (n / 2..n).chain([1000, 2000]) {
         drive.verify(id(k)).await.unwrap();
     }
     std::fs::remove_file(filler).unwrap();
-    // The map looks for space now and then, not each time.
-    while drive.maintenance_once().await.is_err() {
-        tokio::task::yield_now().await;
-    }
+    wait_until("the map has space again", || map.check_space().is_ok()).await;
     maintenance(&drive).await;
     drive.maintenance_once().await.unwrap();
     assert_eq!(drive.state(), DriveState::Ok);
