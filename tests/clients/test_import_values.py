@@ -176,6 +176,38 @@ def test_a_sheet_gets_the_checks_of_a_csv_file(plan):
     assert [part in warning for part, warning in zip(expected, found["warnings"], strict=True)] == [True] * 6, found["warnings"]
 
 
+def repackaged(mistake):
+    """A workbook with the single value 1234, and one mistake in its archive."""
+    out, sheet = io.BytesIO(), "xl/worksheets/A.xml"
+    kind = "http://schemas.openxmlformats.org/officeDocument/2006/relationships/officeDocument"
+    with zipfile.ZipFile(io.BytesIO(workbook(A=[["id"], [1234]]))) as source, zipfile.ZipFile(out, "w") as archive:
+        archive.writestr("_rels/.rels", f'<Relationships><Relationship Id="a" Type="{kind}" Target="xl/workbook.xml"/></Relationships>')
+        if mistake == "duplicate":
+            archive.writestr(sheet, source.read(sheet).replace(b"1234", b"5678"))
+        for name in source.namelist():
+            archive.writestr(name, source.read(name).replace(b'Target="', b'Target="xl/' if mistake == "path" else b'Target="'))
+        header = archive.getinfo(sheet).header_offset
+    data = bytearray(out.getvalue())
+    if field := {"checksum": range(14, 18), "sizes": range(18, 26)}.get(mistake):
+        data[header + field.start : header + field.stop] = bytes(len(field))
+    return bytes(data)
+
+
+@pytest.mark.ci
+@pytest.mark.filterwarnings("ignore:Duplicate name")
+@pytest.mark.parametrize("mistake", ["none", "checksum", "sizes", "path", "duplicate"])
+def test_packaging_mistakes_of_a_workbook_are_tolerated(plan, mistake):
+    assert plan(repackaged(mistake), name="a.xlsx")["preview"] == [["1234"]]
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("mistake", ["none", "checksum"])
+def test_a_workbook_with_a_damaged_value_is_refused(delta, tmp_path, mistake):
+    path = tmp_path / "a.xlsx"
+    path.write_bytes(repackaged(mistake).replace(b"<v>1234", b"<v>1235"))
+    assert "checksum" in delta.refuses(1, path)
+
+
 def test_sheets_are_chosen_and_appended(table, tmp_path):
     path = tmp_path / "a.xlsx"
     path.write_bytes(workbook(A=[["id", "n"], [1, 1.125]], B=[["n", "id"], [2.125, 2]], C=[["id", "n"], [3, "007"]]))

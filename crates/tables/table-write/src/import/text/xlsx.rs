@@ -117,13 +117,8 @@ fn open(input: &Input) -> Result<Workbook, Problem> {
             "extract it, or save the sheet as xlsx or CSV",
         )
     };
-    let opened = match Workbook::new(input.file.reader(0)) {
-        Err(XlsxError::FileNotFound(part)) if part == package::RELATIONSHIPS_PATH => {
-            Workbook::new(package::with_relationships(&input.file)?.reader(0))
-        }
-        opened => opened,
-    };
-    let workbook = opened.map_err(|error| other(&error))?;
+    let file = package::repaired(&input.file)?.unwrap_or_else(|| input.file.clone());
+    let workbook = Workbook::new(file.reader(0)).map_err(|error| other(&error))?;
     match workbook.sheets_metadata().is_empty() {
         true => Err(other(&"it has no sheets")),
         false => Ok(workbook),

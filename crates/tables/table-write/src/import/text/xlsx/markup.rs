@@ -12,6 +12,8 @@ use std::rc::Rc;
 use std::str::FromStr;
 use zip::ZipArchive;
 
+pub(super) const WORKBOOK_PATH: &str = "xl/workbook.xml";
+pub(super) const WORKBOOK_RELATIONSHIPS_PATH: &str = "xl/_rels/workbook.xml.rels";
 /// Most cell styles, and most number formats. Excel allows 65,490 styles.
 const STYLES_MAX: usize = 1 << 18;
 /// Largest tag or text. A cell has at most 32,767 characters.
@@ -46,14 +48,17 @@ pub(super) struct MarkReader<'a> {
 }
 
 /// One XML file of the archive.
-struct Part<'a> {
+pub(super) struct Part<'a> {
     reader: quick_xml::Reader<Take<Box<dyn BufRead + 'a>>>,
     buffer: Vec<u8>,
 }
 
 impl<'a> Part<'a> {
     /// A missing part is empty.
-    fn open(archive: &'a mut ZipArchive<FileReader>, path: &str) -> Result<Self, Problem> {
+    pub(super) fn open(
+        archive: &'a mut ZipArchive<FileReader>,
+        path: &str,
+    ) -> Result<Self, Problem> {
         let input: Box<dyn BufRead + 'a> = match index_of(archive, path) {
             Some(index) => {
                 Box::new(BufReader::new(archive.by_index(index).map_err(Problem::damaged)?))
@@ -67,7 +72,7 @@ impl<'a> Part<'a> {
     }
 
     /// Visits each start tag with its name, until an element named `last` or the part ends.
-    fn read_through(
+    pub(super) fn read_through(
         &mut self,
         last: &str,
         mut visit: impl FnMut(&str, &BytesStart<'_>),
@@ -90,7 +95,7 @@ impl<'a> Part<'a> {
 }
 
 /// Finds the same part as calamine: the last with this path, in any case and with either separator.
-fn index_of(archive: &ZipArchive<FileReader>, path: &str) -> Option<usize> {
+pub(super) fn index_of(archive: &ZipArchive<FileReader>, path: &str) -> Option<usize> {
     let matches =
         |name: &[u8]| String::from_utf8_lossy(name).replace('\\', "/").eq_ignore_ascii_case(path);
     archive
@@ -100,7 +105,7 @@ fn index_of(archive: &ZipArchive<FileReader>, path: &str) -> Option<usize> {
         .last()
 }
 
-fn attribute<T: FromStr>(tag: &BytesStart<'_>, name: &str) -> Option<T> {
+pub(super) fn attribute<T: FromStr>(tag: &BytesStart<'_>, name: &str) -> Option<T> {
     let mut all = tag.attributes();
     let found =
         all.with_checks(false).flatten().find(|one| one.key.local_name().into_inner() == name)?;
@@ -130,8 +135,9 @@ impl Markup {
         let mut archive = ZipArchive::new(file.reader(0)).map_err(Problem::damaged)?;
         let (mut id, mut target) = (None::<String>, None::<String>);
         let (mut asks_for_calculation, mut is_1904) = (false, false);
-        Part::open(&mut archive, "xl/workbook.xml")?.read_through("workbook", |name, tag| {
-            match name {
+        Part::open(&mut archive, WORKBOOK_PATH)?.read_through(
+            "workbook",
+            |name, tag| match name {
                 "sheet"
                     if id.is_none()
                         && attribute::<String>(tag, "name").as_deref() == Some(sheet) =>
@@ -141,9 +147,9 @@ impl Markup {
                 "calcPr" => asks_for_calculation = is_set(tag, "fullCalcOnLoad"),
                 "workbookPr" => is_1904 |= is_set(tag, "date1904"),
                 _ => {}
-            }
-        })?;
-        Part::open(&mut archive, "xl/_rels/workbook.xml.rels")?.read_through(
+            },
+        )?;
+        Part::open(&mut archive, WORKBOOK_RELATIONSHIPS_PATH)?.read_through(
             "Relationships",
             |_, tag| {
                 if attribute::<String>(tag, "Id") == id {
