@@ -208,6 +208,18 @@ def test_a_workbook_with_a_damaged_value_is_refused(delta, tmp_path, mistake):
     assert "checksum" in delta.refuses(1, path)
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize("damage", [(b"Oslo", b"Oslp"), (b"<v>1234", b"<v>1235"), (b'numFmtId="0"', b'numFmtId="1"')])
+def test_damage_is_found_in_parts_that_are_not_parsed_to_their_end(delta, tmp_path, damage):
+    path, original = tmp_path / "a.xlsx", workbook(A=[["id", "city"], [1234, b't="s"><v>0</v>']])
+    with zipfile.ZipFile(io.BytesIO(original)) as source, zipfile.ZipFile(path, "w") as archive:
+        archive.writestr("xl/sharedStrings.xml", "<sst><si><t>Oslo</t></si></sst>")
+        for name in source.namelist():
+            archive.writestr(name, source.read(name).replace(b"</sheetData>", b"</sheetData><mergeCells></mergeCells>"))
+    path.write_bytes(path.read_bytes().replace(*damage))
+    assert "checksum" in delta.refuses(1, path)
+
+
 def test_sheets_are_chosen_and_appended(table, tmp_path):
     path = tmp_path / "a.xlsx"
     path.write_bytes(workbook(A=[["id", "n"], [1, 1.125]], B=[["n", "id"], [2.125, 2]], C=[["id", "n"], [3, "007"]]))

@@ -136,6 +136,7 @@ pub(super) fn to_csv(
     let sheet = choose_sheet(&mut workbook, options, warn)?;
     let mut markup = Markup::open(&input.file, &sheet)?;
     let survey = Survey::of(&mut workbook, &mut markup, &sheet, options.hidden)?;
+    markup.verify_checksums()?;
     let merged = merged_rows(&mut workbook, &sheet)?.warning(
         "merged range",
         "only the first row of each has the value, and the others are null",

@@ -14,6 +14,8 @@ use zip::ZipArchive;
 
 pub(super) const WORKBOOK_PATH: &str = "xl/workbook.xml";
 pub(super) const WORKBOOK_RELATIONSHIPS_PATH: &str = "xl/_rels/workbook.xml.rels";
+const STYLES_PATH: &str = "xl/styles.xml";
+const STRINGS_PATH: &str = "xl/sharedStrings.xml";
 /// Most cell styles, and most number formats. Excel allows 65,490 styles.
 const STYLES_MAX: usize = 1 << 18;
 /// Largest tag or text. A cell has at most 32,767 characters.
@@ -171,6 +173,18 @@ impl Markup {
         Ok(Self { archive, sheet_path, formats, asks_for_calculation, is_1904 })
     }
 
+    /// Validates the parts that determine the values. A checksum is compared at the end of its part, which parsers don't reach.
+    pub(super) fn verify_checksums(&mut self) -> Result<(), Problem> {
+        let shared = [WORKBOOK_PATH, WORKBOOK_RELATIONSHIPS_PATH, STYLES_PATH, STRINGS_PATH];
+        for path in shared.into_iter().chain([self.sheet_path.as_str()]) {
+            if let Some(index) = index_of(&self.archive, path) {
+                let mut part = self.archive.by_index(index).map_err(Problem::damaged)?;
+                std::io::copy(&mut part, &mut std::io::sink()).map_err(Problem::damaged)?;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn reader(&mut self) -> Result<MarkReader<'_>, Problem> {
         Ok(MarkReader {
             part: Part::open(&mut self.archive, &self.sheet_path)?,
@@ -185,7 +199,7 @@ impl Markup {
 fn read_formats(archive: &mut ZipArchive<FileReader>) -> Result<Vec<Rc<Format>>, Problem> {
     let (mut by_id, mut formats) = (HashMap::<u32, Rc<Format>>::new(), Vec::new());
     let (mut is_in_cell_styles, mut is_full) = (false, false);
-    Part::open(archive, "xl/styles.xml")?.read_through("cellXfs", |name, tag| {
+    Part::open(archive, STYLES_PATH)?.read_through("cellXfs", |name, tag| {
         let id = attribute::<u32>(tag, "numFmtId").unwrap_or(0);
         match name {
             _ if by_id.len().max(formats.len()) > STYLES_MAX => is_full = true,
