@@ -28,7 +28,7 @@ endif
 PACKAGES := ccache clang g++ iproute2 libclang-dev jq openssl python3 rclone xz-utils
 say = @printf '\n\033[1m== %s\033[0m\n' "$(1)"
 
-.PHONY: help test-build release-check demo-check one-drive releases model-tests advisories dist test-packages test-chart test-image test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers slapd clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams spark4 spark-delta spark-variant spark-views spark-venv flink kafka go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos day sim model
+.PHONY: help test-build release-check demo-check one-drive releases model-tests advisories dist test-packages test-chart test-image test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants mutants-build bars bench-checks upgrade last-release s3-tests setup venv balancers slapd clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams spark4 spark-delta spark-variant spark-views spark-venv flink kafka go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos day sim model
 
 help: ## List the commands
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -313,12 +313,15 @@ day: ## The production day: 24 seeds, four hours in all; resumes (as root)
 soak: build venv ## The mixed load without faults for 30 minutes: memory and descriptors must stay flat
 	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/soak.py --pause "$(PAUSE)" $(if $(TOPOLOGY),--topology "$(TOPOLOGY)")
 
-mutants: build venv balancers ## Deliberate faults, each of which the chaos checks must find (as root; over half an hour)
+# In a folder of its own, so that a binary with deliberate bugs never replaces another.
+MUTANTS_DIR := $(CARGO_TARGET_DIR)/mutants
+mutants-build: FAST_DIR := $(MUTANTS_DIR)
+mutants-build: setup
+	@$(call FAST,build) --bin lakeport --features lakeport/mutants
+
+mutants: $(if $(MUTANTS_BIN),,mutants-build) venv balancers ## Deliberate bugs that the chaos checks must find: all, or MUTANTS="StaleReads …" (as root; over an hour)
 	@deploy/setup.sh iproute2 e2fsprogs iptables
-	@cargo build --release --locked --bin lakeport --features lakeport/mutants
-	@cp "$(BIN)" "$(BIN)-mutants"
-	@cargo build --release --locked --bin lakeport
-	@LAKEPORT_BIN="$(BIN)-mutants" "$(VENV)/bin/python" tests/chaos/mutants.py
+	@LAKEPORT_BIN="$(or $(MUTANTS_BIN),$(MUTANTS_DIR)/release/lakeport)" "$(VENV)/bin/python" tests/chaos/mutants.py $(MUTANTS)
 
 bars bench-checks: PYTHONPATH := $(PYTHONPATH):$(CURDIR)/benches
 bars: bench-tools balancers ## What clients feel when nodes and drives fail (as root; an hour, or TRIALS=5 to try it)

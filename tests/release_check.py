@@ -79,6 +79,7 @@ class Row:
 def all_suites(root: Path) -> list[Suite]:
     faults = sorted(path.name for path in (root / "tests/faults").glob("test_*.py"))
     scenarios = sorted(path.stem for path in (root / "tests/chaos/scenarios").glob("*.toml") if path.stem != "day")
+    mutants = re.findall(r"^    (\w+),$", (root / "crates/base/env/src/mutant.rs").read_text(), re.MULTILINE)
     return [
         Suite("ci", ("test",), builds=True),
         Suite("rust-long", ("unit", "CRATE=kv-rocksdb", "LAKEPORT_LONG_TESTS=1")),
@@ -103,7 +104,7 @@ def all_suites(root: Path) -> list[Suite]:
         *(Suite(f"chaos/{name}", ("chaos", f"SCENARIO={name}", "SECONDS=120"), ("root",)) for name in scenarios),
         Suite("chaos/witness-restore", ("chaos", "SCENARIO=backups", "TOPOLOGY=4x2z2w", "ENCRYPT=1", "SECONDS=120"), ("root",)),
         *(Suite(f"day/{seed}", ("chaos", "SCENARIO=day", f"SEED={seed}", f"SECONDS={DAY_SEED_S}"), ("root",)) for seed in DAY_SEEDS),
-        Suite("mutants", ("mutants",), ("root",), builds=True),
+        *(Suite(f"mutants/{name}", ("mutants", f"MUTANTS={name}"), ("root",), builds=True) for name in mutants),
         Suite("soak", ("soak",)),
         Suite("spark/iceberg", ("spark-iceberg",), ("java",)),
         Suite("spark/pyiceberg", ("spark-pyiceberg",), ("java",)),
