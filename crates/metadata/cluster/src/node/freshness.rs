@@ -155,7 +155,10 @@ impl ControlFreshness {
         let at = self.clock.monotonic();
         self.group.confirm(allowed).await?;
         let view = self.view_now()?;
-        self.keep(at, &view);
+        // Under load, these reads would otherwise keep the view fresh and hide the mutant.
+        if !Mutant::RareConfirmation.is_on() {
+            self.keep(at, &view);
+        }
         Ok(view)
     }
 
