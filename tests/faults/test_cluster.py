@@ -1,5 +1,6 @@
 """Four nodes of two drives each are one store, and stay one while nodes die and return."""
 
+import signal
 import time
 
 import pytest
@@ -102,6 +103,34 @@ def test_operators_say_who_leads(make_cluster):
         leaves = next(voter for voter in now["voters"] if voter != other)
         node.cli("admin", "cluster", "move-vote", "it", name, str(leaves), str(outside))
         wait_for(lambda: outside in group(name)["voters"] and not group(name)["formerVoters"], "the vote has moved", 30)
+
+
+def test_a_deposed_leader_does_not_mark_healthy_nodes_as_down(make_cluster):
+    """The leader loses its quorum just before it finds two nodes silent, and wakes up after the others have replaced it."""
+    cluster = make_cluster(n_drives=1).start()
+    nodes = {node.number(): node for node in cluster.nodes}
+
+    def admin(*words):
+        return cluster.nodes[0].cli_json("admin", *words, "it")
+
+    def send(number, members, pause_s):
+        for member in members:
+            nodes[member].process.send_signal(number)
+        time.sleep(pause_s)
+
+    # Silence is detected after 1.5 s, and the leader acts without a quorum for up to 0.8 s.
+    for gap_s in (1.3, 1.5, 1.4):
+        control = next(row for row in admin("cluster", "groups") if row["group"] == "control")
+        leader = {control["leader"]}
+        last_voter, followers = {min(set(control["voters"]) - leader)}, set(nodes) - leader
+        try:
+            send(signal.SIGSTOP, followers - last_voter, gap_s)
+            send(signal.SIGSTOP, last_voter, 2)
+            send(signal.SIGSTOP, leader, 0)
+            send(signal.SIGCONT, followers, 5)
+        finally:
+            send(signal.SIGCONT, nodes, 4)
+        wait_for(lambda: {row["state"] for row in admin("node", "list")} == {"ok"}, "every node is up again")
 
 
 def test_all_nodes_are_killed_at_once_and_return(make_cluster):

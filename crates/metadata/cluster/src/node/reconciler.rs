@@ -10,9 +10,10 @@ use super::members::Members;
 use super::shutdown_notice::{Observation, ShutdownNotices};
 use super::slow_nodes::SlowNodes;
 use crate::group::{MemberAck, RaftGroup};
+use bytes::Bytes;
 use lakeport_jobs::Job;
-use lakeport_metadata::control::{ClusterMap, basis_revision};
-use lakeport_metadata::{Freshness, MetadataClient, Plane};
+use lakeport_metadata::control::{ClusterMap, ControlMachine, basis_revision};
+use lakeport_metadata::{Freshness, MetadataClient, MetadataError, Plane};
 use lakeport_proto::control::{
     NodeState, RaiseFeatureLevel, SetNodeState, command::Kind as Command,
 };
@@ -141,10 +142,20 @@ async fn update_node_states(
             state: state.into(),
             based_on: basis_revision(known.revision),
         });
-        if let Err(error) = groups.propose_control(command).await {
+        if let Err(error) = propose_as_leader(control, command).await {
             tracing::warn!(%node, %error, "failed to record a node's state");
+            // The proposal may have waited for seconds, so the remaining observations are stale.
+            return;
         }
     }
+}
+
+/// Never forwards the command. A deposed leader finds healthy nodes silent, and its successor would
+/// mistake their change of state for a shutdown notice and leave them down.
+async fn propose_as_leader(control: &RaftGroup, command: Command) -> Result<(), MetadataError> {
+    let command = Bytes::from(ControlMachine::encode(command));
+    control.admit(&command)?;
+    control.propose(command).await.map(drop)
 }
 
 /// Whether any open placement group has enough drives for a write. If none has, a slow node is
