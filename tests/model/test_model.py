@@ -69,10 +69,14 @@ def test_other_tenants_dictionaries_are_found_in_an_earlier_release():
 
 @needs_4fed1f5
 def test_faults_of_an_earlier_release_are_found():
-    faults = {7: "withheld-row", 10: "plaintext-object", 14: "table-damaged", 17: "stale-url", 29: "lock-broken"}
-    done = run("--seeds", ",".join(map(str, faults)), binary=RELEASE_4FED1F5)
-    for seed, kind in faults.items():
-        assert re.search(rf"^{kind} .*: seeds .*\b{seed}\b", done.stdout, re.MULTILINE), done.stdout + done.stderr
+    """Which seed finds a fault depends on the model's actions, so seeds are tried until each is found."""
+    missing = {"withheld-row", "plaintext-object", "table-damaged", "stale-url", "lock-broken"}
+    for first in range(1, 150, 10):
+        done = run("--seeds", f"{first}..{first + 9}", binary=RELEASE_4FED1F5)
+        missing -= set(re.findall(r"^([a-z-]+) \(.*: seeds ", done.stdout, re.MULTILINE))
+        if not missing:
+            break
+    assert not missing, done.stdout + done.stderr
 
 
 @pytest.mark.parametrize("seeds", [pytest.param("1..3", marks=pytest.mark.ci), "4..13"])
