@@ -248,6 +248,13 @@ class Pipelines:
                     self.stream(self.delayed, consumer, None, 1000, False, proof=True)
                     self.world.counts[READS_DURING_DELAY] += time.monotonic() < deadline
 
+    def resume_inside_version(self) -> None:
+        """The tenants' streams read one file of the newest commit, and then resume. On a slow machine, `advance` seldom does that."""
+        for reader, consumer in self.streams:
+            if reader is not self.delayed:
+                self.stream(reader, consumer, 1, 1, False, proof=True)
+                self.stream(reader, consumer, None, 1000, False, proof=True)
+
     def read_all(self, is_upgraded: bool) -> None:
         """Every stream must reach the end from its checkpoint, and the writers' engines must find every row."""
         if is_upgraded and not self.is_upgraded:
@@ -258,6 +265,7 @@ class Pipelines:
         self.catch_up()
         if self.is_upgraded and self.delayed.delay_s:
             self.read_during_delay()
+            self.resume_inside_version()
         for table in self.tables:
             self.scan(Reader("the owner"), table, "engine", proof=True)
 
