@@ -39,8 +39,10 @@ def test_half_of_the_nodes_are_lost_at_once(make_cluster, tmp_path, until):
     assert any("Done: 0" not in said for said in done), done
     for node in left:
         node.spawn()
+    # Either can be ready alone, but a read needs the shards of both.
     for node in left:
         node.wait_ready()
+    for node in left:
         content.store = node
         content.check()
 
