@@ -311,6 +311,8 @@ def test_a_standby_that_rejoins_keeps_its_recovery_window(pair, how):
         put(standby, "drill")
     else:
         replication(primary, "remove", "other")
+        # The sender may finish one more round after the removal, and the standby would then have every change of that time.
+        primary.restart()
     during = datetime.datetime.now(datetime.UTC).isoformat()
     if how == "drill":
         replication(primary, "resync", "other", "--discard-changes")
