@@ -81,7 +81,9 @@ def outcome(error):
         return {"result": "fail" if error.code < 500 else "unknown", "status": error.code}
     if isinstance(getattr(error, "reason", None), ConnectionRefusedError):
         return {"result": "fail", "status": 0}
-    return {"result": "unknown", "error": f"{type(error).__name__}: {error}"[:200]}
+    # botocore reports a reset, an early close and its own send timeout with the same message.
+    cause = {"cause": repr(error.__context__)[:200]} if error.__context__ else {}
+    return {"result": "unknown", "error": f"{type(error).__name__}: {error}"[:200]} | cause
 
 
 def read(path):

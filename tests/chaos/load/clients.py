@@ -5,6 +5,8 @@ import threading
 import time
 from contextlib import contextmanager
 
+from load.connections import set_send_timeout
+
 # An answer that takes longer is as good as none; above what a request waits for an election.
 READ_TIMEOUT_S = 15
 # For so long a node that gave no answer is left alone by most requests, as a balancer would do.
@@ -20,6 +22,8 @@ class Clients:
     def __init__(self, cluster, chance):
         self.nodes, self.chance = [node for node in cluster.nodes if not node.is_witness], chance
         self.s3 = {node.name: node.s3(connect_timeout=1, read_timeout=READ_TIMEOUT_S, max_pool_connections=40) for node in self.nodes}
+        for s3 in self.s3.values():
+            set_send_timeout(s3, READ_TIMEOUT_S)
         self.silent_until = dict.fromkeys(self.s3, 0)
 
     def pick(self):
