@@ -265,7 +265,9 @@ def test_budgets_follow_the_memory_and_the_process_is_measured(make_store):
 @pytest.mark.long(255)
 def test_memory_stays_flat_without_scrapes(make_store):
     """Unless they are folded into their histograms, the samples of 100,000 GETs take about 12 MB."""
-    store = make_store()
+    # The allocator's caches for a hundred threads fill slowly, by about as much. The idle store shows what grows with time alone.
+    store, idle = (make_store(env={"MALLOC_CONF": "tcache:false"}) for _ in range(2))
+    with_bucket(idle)
     s3 = with_bucket(store)
     s3.put_object(Bucket=BUCKET, Key="k", Body=bytes(20_000))
     url = urlsplit(presigned(s3, "get_object", "k"))
@@ -277,9 +279,9 @@ def test_memory_stays_flat_without_scrapes(make_store):
                 assert len(client.getresponse().read()) == 20_000
 
     get(20_000)
-    before = heap_bytes(store)
+    before = heap_bytes(store) - heap_bytes(idle)
     get(100_000)
-    wait_for(lambda: heap_bytes(store) - before < 4 * MIB, "memory is as before", 20)
+    wait_for(lambda: heap_bytes(store) - heap_bytes(idle) - before < 4 * MIB, "memory is as before", 20)
 
 
 def abort_rule(**more):
