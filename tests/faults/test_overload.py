@@ -6,6 +6,7 @@ import json
 import random
 import select
 import threading
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -62,8 +63,16 @@ def flood(nodes: list[Any], n_connections: int, credentials: tuple[str, str] | N
 
     def upload(node: Any, path: str) -> None:
         with connect(node) as connection:
+            status, sent_at = None, time.monotonic()
             while not is_over.is_set():
-                connection.request("PUT", path, BODY)
+                began_at = time.monotonic()
+                try:
+                    connection.request("PUT", path, BODY)
+                except OSError as error:
+                    # The server rightly disconnects a client that pauses for 30 s between requests, or for 10 s in a refused body.
+                    raise AssertionError(f"sending failed after {time.monotonic() - began_at:.1f} s; the previous request "
+                                         f"was sent {began_at - sent_at:.1f} s before, and got {status}") from error
+                sent_at = time.monotonic()
                 statuses.append(status := read_status(connection))
                 if status != 200:
                     is_over.wait(1)

@@ -67,7 +67,11 @@ def switch(cluster: Cluster, nodes: list[Node]) -> str:
 
 
 def switch_node(node: Node) -> None:
-    wait_for(lambda: node.get("/_lakeport/health/cluster?maintenance=true")[0] == 200, f"{node.name} may be stopped", CLEAN_WITHIN_S)
+    probe = "/_lakeport/health/cluster?maintenance=true"
+    try:
+        wait_for(lambda: node.get(probe)[0] == 200, f"{node.name} may be stopped", CLEAN_WITHIN_S)
+    except AssertionError as error:
+        raise AssertionError(f"{error}; it responds with {node.get(probe)}") from None
     node.stop()
     assert node.process.returncode == 0, node.log()[-3000:]
     # Release 566f0a91 panics after its shutdown if it was reading a table. That can't be fixed there, and does no harm.
