@@ -187,8 +187,10 @@ def test_the_schema_accepts_released_values_and_no_unknown_ones(user, released):
         "drives": {"storageClass": "other"}, "state": {"useDefaultStorageClass": True, "storageClass": None}, "global": {"a": 1},
         "service": {"type": "NodePort", "annotations": {"a": "b"}}, "nodeSelector": {"a": "b"}, "extraEnv": [{"name": "A", "value": "b"}],
         "serviceMonitor": {"enabled": True, "existingSecret": "a", "labels": {"a": "b"}, "tlsConfig": {"serverName": "a"}}}
+    old, new = (yaml.safe_load(user.run(f"helm show chart {chart}").stdout)["appVersion"] for chart in (released, CHART))
     for one in values, others:
-        assert user.helm("template", **one).stdout == user.helm("template", released, **one).stdout
+        expected = user.helm("template", released, **one).stdout.replace(f"lakeport:{old}", f"lakeport:{new}")
+        assert user.helm("template", **one).stdout == expected
     user.run(f"helm lint --strict {CHART} --set existingSecret=root")
     for wrong in "replicaCount=3", "drives.class=a", "drives.count=0", "replicas=many", "zones[0].name=a", "ingress.hosts=a":
         assert "schema" in user.helm(f"install --set '{wrong}'", check=False).stderr, wrong
