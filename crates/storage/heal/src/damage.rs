@@ -15,6 +15,11 @@ use std::time::Duration;
 
 /// Writes that are compared with a drive's listing at a time.
 const PAGE: u32 = 500;
+/// Concurrent index scans of one drive's check. It needs a scan for each pair of a placement group
+/// and an index group, so on a drive with little data its duration is all round trips.
+const SCANS_PER_DRIVE: usize = 16;
+/// Concurrent index scans of the checks of all drives of a node.
+pub(crate) const SCANS_PER_NODE: usize = 64;
 /// Writes of one class that are healed at a time.
 const HEALED_AT_ONCE: usize = 8;
 /// How long one node heals the least redundant writes before all nodes take over, which is faster
@@ -63,19 +68,26 @@ impl Shared {
         let groups = map.placement_groups.values();
         let mut groups: Vec<_> = groups.filter(|g| positions_on(g, drive) != 0).collect();
         groups.sort_by_cached_key(|group| map.margin(group));
+        let groups: Vec<(Placed, u32)> = groups
+            .into_iter()
+            .filter_map(|group| Some((Placed::of(&map, group.id)?, positions_on(group, drive))))
+            .collect();
+        let mut scans = Vec::new();
+        for at in 0..groups.len() {
+            scans.extend(map.index_groups.keys().map(|home| (at, *home)));
+        }
+        // Below this level a scan also rebuilds shards, which takes far more memory.
+        let at_once = if map.cluster.feature_level < PROTECTION { 1 } else { SCANS_PER_DRIVE };
+        let mut scans = futures::stream::iter(scans)
+            .map(|(at, home)| self.check_positions(home, &groups[at].0, groups[at].1))
+            .buffer_unordered(at_once);
         let (mut n_missing, mut failure) = (0, None);
-        for group in groups {
-            let Some(placed) = Placed::of(&map, group.id) else {
-                continue;
-            };
-            for home in map.index_groups.keys() {
-                let shards = positions_on(group, drive);
-                match self.check_positions(*home, &placed, shards).await {
-                    Ok(n) => n_missing += n,
-                    // An unrecoverable write must not prevent the repair of the others.
-                    Err(error @ Error::Corrupt { .. }) => failure = Some(error),
-                    Err(error) => return Err(error),
-                }
+        while let Some(scanned) = scans.next().await {
+            match scanned {
+                Ok(n) => n_missing += n,
+                // An unrecoverable write must not prevent the repair of the others.
+                Err(error @ Error::Corrupt { .. }) => failure = Some(error),
+                Err(error) => return Err(error),
             }
         }
         if n_missing > 0 {
@@ -91,6 +103,7 @@ impl Shared {
         placed: &Placed,
         shards: u32,
     ) -> Result<u64, Error> {
+        let _permit = self.drive_scans.acquire().await;
         let engine = &self.engine;
         let (mut after, mut n_missing, mut failure) = (None, 0, None);
         loop {

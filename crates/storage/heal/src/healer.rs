@@ -1,6 +1,7 @@
 //! The state that the background jobs share, and the handle that starts and controls them.
 
 use crate::batch::{Batch, BatchReport};
+use crate::damage::SCANS_PER_NODE;
 use crate::duties::Duties;
 use crate::job::{JobId, JobView, Jobs, NotStopped};
 use crate::moves::DriveLocks;
@@ -16,7 +17,7 @@ use lakeport_types::NodeId;
 use lakeport_types::{DriveId, PlacementGroupId, ShardId};
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 pub(crate) struct Shared {
     pub(crate) engine: Engine,
@@ -34,6 +35,8 @@ pub(crate) struct Shared {
     pub(crate) recorded_notes: HealNotes,
     /// Starts a round of the heal backlog early.
     pub(crate) backlog_due: Notify,
+    /// Bounds the index scans of all drive checks. It is never closed.
+    pub(crate) drive_scans: Semaphore,
     pub(crate) census: Mutex<Option<JobId>>,
     /// Orders the removal of leftovers from a drive with the filling of that drive.
     pub(crate) drive_locks: DriveLocks,
@@ -85,6 +88,7 @@ impl Healer {
                 slot: Mutex::default(),
                 recorded_notes: HealNotes::default(),
                 backlog_due: Notify::new(),
+                drive_scans: Semaphore::new(SCANS_PER_NODE),
                 census: Mutex::default(),
                 drive_locks: DriveLocks::default(),
                 filling: Slots::default(),

@@ -1,14 +1,17 @@
 //! Whoever finds damage records it in the heal backlog, and it is repaired without an operator.
 
+use crate::hooked::Hooked;
 use crate::whole::{assert_whole, body, fill, writes};
 use crate::world::World;
-use lakeport_heal::{Everything, Settings};
+use lakeport_heal::{Everything, Healer, Settings};
 use lakeport_object::maintenance::{AtRisk, WriteRef};
+use lakeport_object::{Deps, Engine};
 use lakeport_shard::ShardStore;
 use lakeport_shard::testing::WriteFault;
 use lakeport_types::WriteId;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -73,6 +76,38 @@ async fn the_check_of_a_drive_records_exactly_what_it_lacks() {
     world.shards.remove(damaged);
     assert!(world.healer.check_drive(damaged).await.is_err());
     assert_eq!(n_backlogged(&world).await, 0, "silence is not loss");
+}
+
+/// The clock is paused and a query takes one second, so elapsed seconds count round trips.
+#[tokio::test(start_paused = true)]
+async fn drive_checks_scan_the_index_concurrently_within_bounds() {
+    let world = World::with_groups(Settings::default(), Arc::new(Everything), 64).await;
+    fill(&world).await;
+    let slow = Hooked::with_query_delay(world.metadata.clone(), Some(Duration::from_secs(1)));
+    let deps = Deps {
+        metadata: slow.clone(),
+        shards: Arc::new(world.watched.clone()),
+        write_ids: world.write_ids.clone(),
+        clock: world.clock.clone(),
+        random: Arc::new(lakeport_env::SeededRandom::new(3)),
+    };
+    let engine = Engine::new(lakeport_object::Settings::default(), deps);
+    let healer =
+        Healer::new(Settings::default(), engine, slow, world.clock.clone(), Arc::new(Everything));
+    let n_scans = 64 * world.map().await.index_groups.len() as u64;
+
+    let began = Instant::now();
+    let checks = world.drives.iter().cycle().take(24).map(|drive| healer.check_drive(*drive));
+    assert_eq!(futures::future::try_join_all(checks).await.unwrap(), [0; 24]);
+    assert_eq!(began.elapsed().as_secs(), 24 * n_scans / 64);
+
+    let mut lost = world.shards.all_shards();
+    lost.retain(|(drive, shard)| *drive == world.drives[1] && world.shards.lose(*drive, *shard));
+    assert!(lost.len() > 1);
+    let began = Instant::now();
+    assert_eq!(healer.check_drive(world.drives[1]).await.unwrap(), lost.len() as u64);
+    assert_eq!(began.elapsed().as_secs(), n_scans / 16);
+    assert_eq!(n_backlogged(&world).await, lost.len());
 }
 
 #[tokio::test(start_paused = true)]

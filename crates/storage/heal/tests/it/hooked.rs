@@ -19,12 +19,22 @@ pub(crate) struct Hooked {
     index: Mutex<Option<Hook<index::command::Kind>>>,
     /// What was confirmed last, and until when it may be used.
     confirmed: Mutex<Option<(ControlView, Instant)>>,
+    query_delay: Option<Duration>,
 }
 
 impl Hooked {
     pub(crate) fn new(inner: Arc<MemoryMetadata>) -> Arc<Self> {
+        Self::with_query_delay(inner, None)
+    }
+
+    /// Metadata in which every index query takes this long.
+    pub(crate) fn with_query_delay(
+        inner: Arc<MemoryMetadata>,
+        query_delay: Option<Duration>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             inner,
+            query_delay,
             control: Mutex::default(),
             index: Mutex::default(),
             confirmed: Mutex::default(),
@@ -87,6 +97,9 @@ impl MetadataClient for Hooked {
         group: IndexGroupId,
         query: index::query::Kind,
     ) -> Result<index::answer::Kind, MetadataError> {
+        if let Some(delay) = self.query_delay {
+            tokio::time::sleep(delay).await;
+        }
         self.inner.query_index(group, query).await
     }
 
