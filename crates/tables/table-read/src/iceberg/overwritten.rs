@@ -9,6 +9,8 @@ use crate::store::{ObjectFacts, StoreError};
 use futures::{StreamExt, TryStreamExt, stream};
 use lakeport_iceberg_format::{Entry, ManifestFile, TableMetadata};
 use std::collections::HashSet;
+use uuid::Uuid;
+use uuid::fmt::Hyphenated;
 
 /// Files of one request that are looked up. Beyond them, only those that one step both removes and adds.
 const LOOKUPS_MAX: usize = 10_000;
@@ -21,6 +23,22 @@ pub(super) struct OverwriteCheck<'a> {
     files: &'a Files,
     table: &'a TableMetadata,
     n_lookups: usize,
+}
+
+/// A data file that a step adds or removes, as its manifest lists it.
+struct ListedFile {
+    key: String,
+    size: u64,
+    /// Whether an engine generated its name, and the step does not use that name twice.
+    has_unique_name: bool,
+}
+
+/// Whether a file is in the table's location and has a UUID in its name, as the files that engines write do.
+fn is_generated_name(path: &str, location: &str) -> bool {
+    let inside = path.strip_prefix(location.trim_end_matches('/'));
+    let name = inside.filter(|rest| rest.starts_with('/')).and_then(|rest| rest.rsplit('/').next());
+    let mut parts = name.unwrap_or_default().as_bytes().windows(Hyphenated::LENGTH);
+    parts.any(|part| Uuid::try_parse_ascii(part).is_ok())
 }
 
 /// Equal for the entries of a file that stayed in the table while its manifest was rewritten.
@@ -65,9 +83,15 @@ impl<'a> OverwriteCheck<'a> {
                     if is_later && !sides[0].is_empty() {
                         added.insert(path);
                     }
-                    if self.n_lookups < LOOKUPS_MAX || (!is_later && added.contains(&path)) {
+                    let is_added_again = !is_later && added.contains(&path);
+                    if self.n_lookups < LOOKUPS_MAX || is_added_again {
                         self.n_lookups += 1;
-                        changed.push((files.key(entry.file.path)?.to_owned(), entry.file.size));
+                        changed.push(ListedFile {
+                            key: files.key(entry.file.path)?.to_owned(),
+                            size: entry.file.size,
+                            has_unique_name: !is_added_again
+                                && is_generated_name(entry.file.path, self.table.location()),
+                        });
                     }
                     Ok(())
                 })?;
@@ -84,12 +108,13 @@ impl<'a> OverwriteCheck<'a> {
         Ok(oldest)
     }
 
-    /// Whether one of these keys, each with its size in the manifest, was written after the manifest. In a table that was
-    /// copied here the order of writes means nothing, and only another size tells.
+    /// Whether one of these files was written after the manifest. Its size must differ too where that order is
+    /// unreliable: in a table that was copied here, and for unique names in a split bucket, where a wrong clock would
+    /// otherwise end every stream.
     fn has_overwritten(
         &self,
         manifest: &ManifestFile,
-        listed: &[(String, u64)],
+        listed: &[ListedFile],
     ) -> Result<bool, Error> {
         let files = self.files;
         let own = files.wait(head(files, files.key(&manifest.path)?));
@@ -101,14 +126,15 @@ impl<'a> OverwriteCheck<'a> {
         let added_ms =
             added_ms.map(|snapshot| snapshot.timestamp_ms.saturating_add(COPIED_AFTER_MS));
         let is_original = added_ms.is_some_and(|ms| own.modified.0.cast_signed() <= ms);
-        let heads = stream::iter(listed).map(|(key, _)| head(files, key));
+        let heads = stream::iter(listed).map(|file| head(files, &file.key));
         let found: Result<Vec<_>, _> = files.wait(heads.buffered(LOOKUPS_AT_ONCE).try_collect());
         let found = found.map_err(explain_store)?;
         let is_ordered = files.wait(files.store.has_write_order(&files.table.bucket));
         let is_ordered = is_ordered.map_err(explain_store)?;
-        Ok(found.iter().zip(listed).any(|(object, (_, size))| {
+        Ok(found.iter().zip(listed).any(|(object, file)| {
+            let order_suffices = is_original && (is_ordered || !file.has_unique_name);
             object.as_ref().is_some_and(|object| {
-                is_later(object, &own, is_ordered) && (is_original || object.size != *size)
+                is_later(object, &own, is_ordered) && (order_suffices || object.size != file.size)
             })
         }))
     }
@@ -136,6 +162,23 @@ async fn head(files: &Files, key: &str) -> Result<Option<ObjectFacts>, StoreErro
 mod tests {
     use super::*;
     use lakeport_types::TimestampMs;
+
+    #[test]
+    fn generated_names_have_a_uuid_and_are_in_the_location() {
+        let id = "3f2b8c1e-7a4d-4e59-9b60-0c5d1e2f3a4b";
+        for (path, expected) in [
+            (format!("t/data/day=1/00000-0-{id}.parquet"), true),
+            (format!("t/{id}-00001.parquet"), true),
+            (format!("t/data/device={id}/größe.parquet"), false),
+            (format!("t-landing/{id}.parquet"), false),
+            ("t/data/orders-of-2026-01-01-until-2026-01-31.parquet".to_owned(), false),
+        ] {
+            for location in ["s3://lake/t", "s3://lake/t/"] {
+                let found = is_generated_name(&format!("s3://lake/{path}"), location);
+                assert_eq!(found, expected, "{path}");
+            }
+        }
+    }
 
     #[test]
     fn times_order_the_objects_of_different_key_ranges() {
