@@ -1,6 +1,7 @@
 """The model of one share with a table of each format, and of the rows that each consumer is owed."""
 
 import datetime as dt
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -16,6 +17,8 @@ from .terms import COLUMNS, OWN_ROWS, Terms, today
 
 # A day passes only in the step `midnight`, which therefore publishes all that was delayed.
 DELAY = "delay:6h"
+# Other nodes may serve the previous rules of a share for this long, as the manual states.
+PROPAGATION_S = 1
 
 
 class Cause(StrEnum):
@@ -128,6 +131,8 @@ class Pipeline(Terms):
             request = {"alter": [{"schema": SCHEMA, "name": name, "options": options} for name in self.tables]}
             if self.world.accepted(self.world.server.admin("PATCH", f"/shares/{SHARE}", request)):
                 self.options |= change | {"masks": self.options.get("masks", {}) | change.get("masks", {})}
+            if self.world.server.peers:
+                time.sleep(PROPAGATION_S)
             if self.selection() != before:
                 self.end_iceberg_streams(Cause.SELECTION)
 
