@@ -1,13 +1,15 @@
 // Runs node-oidc-provider on loopback, and prints its issuer. Usage: node oidc_provider.mjs NPM_PREFIX CLIENT_ID…
 // A client's secret is its ID with "-secret". The scope "sharing" gives a JWT for the audience "lakeport"; "other" for another.
 // CLIENT_ID=REDIRECT_URI is a client for browsers, which sign in with any name and password. The client "public" has no secret.
-import { generateKeyPairSync } from "node:crypto";
+import { createPrivateKey, generateKeyPairSync } from "node:crypto";
 import { createServer } from "node:http";
 import { pathToFileURL } from "node:url";
 
 const [prefix, ...clients] = process.argv.slice(2);
 const { default: Provider } = await import(pathToFileURL(`${prefix}/node_modules/oidc-provider/lib/index.js`));
-const key = generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey.export({ format: "jwk" });
+// Through PEM, because Node.js can deadlock when it exports a newly generated key object as a JWK.
+const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048, privateKeyEncoding: { type: "pkcs8", format: "pem" } });
+const key = createPrivateKey(privateKey).export({ format: "jwk" });
 const server = createServer();
 
 function client(word) {
