@@ -217,6 +217,24 @@ def test_a_pinned_table_outlives_its_rebuild(store, rule, is_versioned):
         assert reader.ids("d") == [8, 9]
 
 
+def test_a_rebuild_that_is_dated_before_the_pin_stays_unpublished(tmp_path):
+    store = Store(tmp_path, n_drives=1)
+    clock = MovableClock(store)
+    try:
+        owner = Owner(store.start(), rows(1))
+        clock.move(seconds=60)
+        reader = owner.share("--publish", "manual").recipient()
+        clock.move()
+        delete(owner, keys(owner, "d/"))
+        write_deltalake(owner.location, rows(7), storage_options=store.storage_options())
+        await_release(owner)
+        assert reader.ids("d") == [1]
+        store.cli("share", "publish", owner.path)
+        assert reader.ids("d") == [7]
+    finally:
+        store.close()
+
+
 def test_a_pinned_table_is_readable_during_its_rebuild(store):
     # Only a folder's first rebuild after the publication can overtake a request.
     for _ in range(8):
