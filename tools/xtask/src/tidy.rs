@@ -1,6 +1,7 @@
 //! The house rules that a program can check.
 //!
 //! - A crate depends on crates of a lower layer only (the layer stands in its manifest).
+//! - A crate depends only on its own folder and on those before it in [`FOLDERS`].
 //! - Every crate is listed in the build configuration for tests.
 //! - Every source file begins with a module doc, and none is longer than [`MAX_LINES`].
 //! - `unsafe` stands only in the crates that may have it.
@@ -18,6 +19,9 @@ use std::path::{Path, PathBuf};
 const MAX_LINES: usize = 900;
 /// Both are layer 0: the APIs to the world speak of moments and ids.
 const BESIDE: (&str, &str) = ("lakeport-env", "lakeport-types");
+/// The folders that contain crates, lowest first.
+const FOLDERS: [&str; 9] =
+    ["base", "metadata", "storage", "access", "tables", "apis", "services", "app", "tools"];
 const FAST_BUILD: &str = ".cargo/fast.toml";
 const UNSAFE_CRATES: [&str; 3] = ["uring", "erasure", "checksum"];
 /// The places where each crate spawns a task without `lakeport_jobs`. Each such task ends with a request, a connection
@@ -70,6 +74,8 @@ pub(crate) fn run() -> Result<()> {
 struct Manifest {
     name: String,
     layer: i64,
+    /// An index into [`FOLDERS`].
+    folder: usize,
     ours: Vec<String>,
 }
 
@@ -94,8 +100,8 @@ fn folder_name(folder: &Path) -> String {
 fn check_layers(root: &Path, crates: &[PathBuf]) -> Result<Vec<String>> {
     let manifests = crates.iter().map(|folder| read_manifest(&folder.join("Cargo.toml")));
     let manifests = manifests.collect::<Result<Vec<_>>>()?;
-    let layers: BTreeMap<&str, i64> =
-        manifests.iter().map(|m| (m.name.as_str(), m.layer)).collect();
+    let by_name: BTreeMap<&str, &Manifest> =
+        manifests.iter().map(|m| (m.name.as_str(), m)).collect();
     let mut faults = Vec::new();
     let fast = std::fs::read_to_string(root.join(FAST_BUILD))?;
     for m in &manifests {
@@ -103,12 +109,16 @@ fn check_layers(root: &Path, crates: &[PathBuf]) -> Result<Vec<String>> {
             faults.push(format!("{FAST_BUILD} lacks {}", m.name));
         }
         for dep in &m.ours {
-            match layers.get(dep.as_str()) {
-                Some(layer) if *layer < m.layer => {}
+            match by_name.get(dep.as_str()) {
+                Some(used) if used.folder > m.folder => faults.push(format!(
+                    "{} (in {}) depends on {dep} (in {}): move one, so that folders point downward",
+                    m.name, FOLDERS[m.folder], FOLDERS[used.folder]
+                )),
+                Some(used) if used.layer < m.layer => {}
                 Some(_) if (m.name.as_str(), dep.as_str()) == BESIDE => {}
-                Some(layer) => faults.push(format!(
-                    "{} (layer {}) depends on {dep} (layer {layer}): crates point downward",
-                    m.name, m.layer
+                Some(used) => faults.push(format!(
+                    "{} (layer {}) depends on {dep} (layer {}): crates point downward",
+                    m.name, m.layer, used.layer
                 )),
                 None => faults.push(format!("{} depends on {dep}, which is not here", m.name)),
             }
@@ -133,7 +143,12 @@ fn read_manifest(path: &Path) -> Result<Manifest> {
         .and_then(|d| d.as_table())
         .map(|d| d.keys().filter(|k| k.starts_with("lakeport-")).cloned().collect())
         .unwrap_or_default();
-    Ok(Manifest { name: name.to_owned(), layer, ours })
+    let parent = path.ancestors().nth(2).map(folder_name).unwrap_or_default();
+    let folder = FOLDERS
+        .iter()
+        .position(|known| *known == parent)
+        .with_context(|| format!("{name} is in {parent}, which is not one of {FOLDERS:?}"))?;
+    Ok(Manifest { name: name.to_owned(), layer, folder, ours })
 }
 
 fn sources(dir: &Path) -> Result<Vec<PathBuf>> {
