@@ -53,15 +53,6 @@ pub struct Timing {
     pub election_max_ms: u64,
 }
 
-impl Timing {
-    /// How long a heartbeat may take. A later reply is ignored, and without replies no read is confirmed and nodes are
-    /// marked as down, so it must exceed the round trip between busy nodes. openraft requires it to be shorter than
-    /// the election time-out, and checks that every fifth of it.
-    pub(crate) fn heartbeat_timeout_ms(self) -> u64 {
-        (self.heartbeat_ms * 5 / 2).min(self.election_min_ms.saturating_sub(1))
-    }
-}
-
 impl Default for Timing {
     /// Writes have to go on within three seconds after a node is lost. The longest way there, with
     /// what each step takes at most:
@@ -73,14 +64,14 @@ impl Default for Timing {
     ///
     /// | a machine is gone without a word | |
     /// | --- | --: |
-    /// | a lease and an election time-out, each `election_max_ms`, and a tick | 2.1 s |
+    /// | a lease and an election time-out, each `election_max_ms` | 2.0 s |
     /// | votes, first entry and confirmation, as above | 0.2 s |
     ///
     /// Meanwhile whoever had asked that machine is told after 1.5 s of silence (`SILENT_AFTER` in `lakeport-rpc`), and
     /// nobody else asks it. Where a node has several shards of an object, writes also wait until it is recorded as
     /// down: 0.25 s until the leader of the control plane looks, and 0.25 s until all nodes know.
     ///
-    /// So 0.4 s are left for a busy machine. The minimum is ten times what an append takes on a slow drive, and
+    /// So 0.5 s are left for a busy machine. The minimum is ten times what an append takes on a slow drive, and
     /// nobody stands for election before a lease and that have passed.
     fn default() -> Self {
         Self { heartbeat_ms: 200, election_min_ms: 600, election_max_ms: 1_000 }

@@ -6,11 +6,11 @@
 
 use super::membership::{decode_membership, encode_membership};
 use super::{Decoder, Encoder, FormatError, decode_entry, encode_entry};
-use crate::types::{Entry, SnapshotMeta, StoredMembership, TypeConfig, Vote};
+use crate::types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote};
 use bytes::{BufMut, Bytes, BytesMut};
 use lakeport_metadata::Plane;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
@@ -28,7 +28,7 @@ const INSTALLED: [u8; 4] = *b"LKMI";
 const ENTRIES_MAX: usize = 4_096;
 
 type Append = AppendEntriesRequest<TypeConfig>;
-type Appended = AppendEntriesResponse<TypeConfig>;
+type Appended = AppendResult<TypeConfig>;
 
 fn put_vote(out: &mut Encoder, vote: &Vote) {
     out.u8(u8::from(vote.committed)).leader(vote.leader_id);
@@ -98,16 +98,15 @@ fn split_record(rest: &mut Bytes) -> Option<Bytes> {
 pub(crate) fn encode_appended(response: &Appended) -> Vec<u8> {
     let mut out = Encoder::new(APPENDED, VERSION, 32);
     match response {
-        Appended::Success => {
+        // A follower accepts all entries of a request, or none.
+        Ok(_) => {
             out.u8(0);
         }
-        Appended::PartialSuccess(upto) => {
-            out.u8(1).optional_log_id(upto.as_ref());
-        }
-        Appended::Conflict => {
+        // Without the hint, the leader finds the last common entry by binary search.
+        Err(AppendError::Conflict { log_id: _, hint: _ }) => {
             out.u8(2);
         }
-        Appended::HigherVote(vote) => {
+        Err(AppendError::HigherVote(vote)) => {
             out.u8(3);
             put_vote(&mut out, vote);
         }
@@ -115,13 +114,22 @@ pub(crate) fn encode_appended(response: &Appended) -> Vec<u8> {
     out.seal()
 }
 
-pub(crate) fn decode_appended(record: &[u8]) -> Result<Appended, FormatError> {
+/// The response omits the log ids that the leader knows from its request: `previous`, which the
+/// entries follow, and `last`, at which they end.
+pub(crate) fn decode_appended(
+    record: &[u8],
+    previous: Option<LogId>,
+    last: Option<LogId>,
+) -> Result<Appended, FormatError> {
     let mut from = Decoder::open("append response", APPENDED, VERSION, record)?;
     let response = match from.u8("kind")? {
-        0 => Appended::Success,
-        1 => Appended::PartialSuccess(from.optional_log_id("log id")?),
-        2 => Appended::Conflict,
-        3 => Appended::HigherVote(take_vote(&mut from)?),
+        0 => Ok(last),
+        1 => Ok(from.optional_log_id("log id")?),
+        2 => {
+            let log_id = previous.ok_or_else(|| from.malformed("conflict"))?;
+            Err(AppendError::Conflict { log_id, hint: None })
+        }
+        3 => Err(AppendError::HigherVote(take_vote(&mut from)?)),
         _ => return Err(from.malformed("kind")),
     };
     from.finish()?;
@@ -133,22 +141,41 @@ pub(crate) fn encode_vote_request(plane: Plane, request: &VoteRequest<TypeConfig
     out.plane(plane);
     put_vote(&mut out, &request.vote);
     out.optional_log_id(request.last_log_id.as_ref());
-    out.u8(u8::from(request.leadership_transfer));
+    out.u8(u8::from(request.leadership_transfer_from.is_some()));
     out.seal()
 }
 
-pub(crate) fn decode_vote_request(
-    record: &[u8],
-) -> Result<(Plane, VoteRequest<TypeConfig>), FormatError> {
+/// A vote request as it arrives. It says that leadership is being transferred, but not by whom.
+pub(crate) struct VoteMessage {
+    pub(crate) plane: Plane,
+    vote: Vote,
+    last_log_id: Option<LogId>,
+    is_transfer: bool,
+}
+
+impl VoteMessage {
+    /// The request for a voter whose vote is `own`. A transfer's target campaigns in the term after
+    /// its source's, so a transfer overrides only the lease of a leader of that previous term.
+    pub(crate) fn for_voter(&self, own: Vote) -> VoteRequest<TypeConfig> {
+        let is_next_term = own.leader_id.term + 1 == self.vote.leader_id.term;
+        VoteRequest {
+            vote: self.vote,
+            last_log_id: self.last_log_id,
+            leadership_transfer_from: (self.is_transfer && is_next_term).then_some(own),
+        }
+    }
+}
+
+pub(crate) fn decode_vote_request(record: &[u8]) -> Result<VoteMessage, FormatError> {
     let mut from = Decoder::open("vote request", VOTE, VERSION, record)?;
-    let plane = from.plane()?;
-    let request = VoteRequest {
+    let message = VoteMessage {
+        plane: from.plane()?,
         vote: take_vote(&mut from)?,
         last_log_id: from.optional_log_id("last log id")?,
-        leadership_transfer: from.flag("leadership transfer")?,
+        is_transfer: from.flag("leadership transfer")?,
     };
     from.finish()?;
-    Ok((plane, request))
+    Ok(message)
 }
 
 pub(crate) fn encode_vote_response(response: &VoteResponse<TypeConfig>) -> Vec<u8> {
@@ -277,7 +304,7 @@ pub(crate) fn decode_installed(record: &[u8]) -> Result<Vote, FormatError> {
 mod tests {
     use super::*;
     use crate::format::golden;
-    use crate::types::{CommandBatch, LeaderId, LogId, Membership, Payload, PeerNode};
+    use crate::types::{CommandBatch, LeaderId, Membership, Payload, PeerNode};
     use lakeport_types::{IndexGroupId, TimestampMs};
     use std::collections::{BTreeMap, BTreeSet};
 
@@ -325,17 +352,40 @@ mod tests {
     }
 
     #[test]
-    fn answers_come_back() {
-        for response in [
-            Appended::Success,
-            Appended::PartialSuccess(Some(id(1, 2))),
-            Appended::PartialSuccess(None),
-            Appended::Conflict,
-            Appended::HigherVote(vote()),
-        ] {
+    fn append_responses_keep_the_released_encoding() {
+        let (previous, last) = (Some(id(4, 10)), Some(id(5, 12)));
+        let conflict = || Err(AppendError::Conflict { log_id: id(4, 10), hint: None });
+        for (response, kind, fields) in
+            [(Ok(last), 0, 0), (conflict(), 2, 0), (Err(AppendError::HigherVote(vote())), 3, 17)]
+        {
             let record = encode_appended(&response);
-            assert_eq!(decode_appended(&record).unwrap(), response);
+            assert_eq!(record[..6], [b'L', b'K', b'M', b'B', 1, kind]);
+            assert_eq!(record.len(), 6 + fields + 16);
+            assert_eq!(decode_appended(&record, previous, last).unwrap(), response);
         }
+        assert!(decode_appended(&encode_appended(&conflict()), None, last).is_err());
+    }
+
+    #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_previous_term() {
+        for (term, sent, received) in [
+            (6, Some(vote()), Some(vote())),
+            (6, None, None),
+            (5, Some(vote()), None),
+            (7, Some(vote()), None),
+        ] {
+            let request = |leadership_transfer_from| VoteRequest {
+                vote: Vote::new(term, 3),
+                last_log_id: Some(id(4, 10)),
+                leadership_transfer_from,
+            };
+            let message = decode_vote_request(&encode_vote_request(PLANE, &request(sent))).unwrap();
+            assert_eq!((message.plane, message.for_voter(vote())), (PLANE, request(received)));
+        }
+    }
+
+    #[test]
+    fn answers_come_back() {
         let changed = TransferLeaderError::VoteChanged { expected: vote(), actual: vote() };
         let behind = TransferLeaderError::LogNotFlushed { expected: Some(id(3, 4)), actual: None };
         for response in [Ok(()), Err(changed), Err(behind)] {
@@ -347,10 +397,6 @@ mod tests {
 
     #[test]
     fn questions_come_back() {
-        let request =
-            VoteRequest { vote: vote(), last_log_id: Some(id(4, 10)), leadership_transfer: true };
-        let record = encode_vote_request(PLANE, &request);
-        assert_eq!(decode_vote_request(&record).unwrap(), (PLANE, request));
         let response = VoteResponse::new(vote(), Some(id(4, 10)), true);
         let record = encode_vote_response(&response);
         assert_eq!(decode_vote_response(&record).unwrap(), response);

@@ -5,11 +5,13 @@ use crate::group::ReadIndex;
 use crate::network::PeerTransport;
 use crate::propose::Stamper;
 use crate::state::GroupState;
-use crate::types::{LeaderId, Vote};
+use crate::types::{LeaderId, TypeConfig, Vote};
 use lakeport_env::Clock;
 use lakeport_metadata::ClockGuard;
 use lakeport_types::NodeId;
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
 use openraft::raft::TransferLeaderRequest;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -50,6 +52,29 @@ impl Leadership {
     }
 }
 
+/// The part of a replica's server metrics that a heartbeat does not change.
+#[derive(Clone, Copy, PartialEq)]
+struct Role {
+    leads: bool,
+    vote: Vote,
+    leader: Option<u64>,
+    is_voter: bool,
+}
+
+impl Role {
+    fn of(metrics: &RaftServerMetrics<TypeConfig>) -> Self {
+        let vote = metrics.vote;
+        Self {
+            leads: metrics.state.is_leader()
+                && vote.committed
+                && vote.leader_id.node_id == metrics.id,
+            vote,
+            leader: metrics.current_leader,
+            is_voter: metrics.state != ServerState::Learner,
+        }
+    }
+}
+
 /// Watches one group: tells who leads it, and that it has ended.
 pub(crate) struct Steward {
     pub(crate) raft: RaftHandle,
@@ -71,19 +96,15 @@ impl Steward {
         let mut metrics = self.raft.server_metrics();
         let plane = self.state.plane();
         loop {
-            let (leads, vote, leader) = {
-                let m = metrics.borrow_and_update();
-                let led = m.state.is_leader() && m.vote.committed;
-                let me = m.vote.leader_id.node_id == m.id;
-                (led && me, m.vote, m.current_leader)
-            };
+            let role = Role::of(&metrics.borrow_and_update());
+            let Role { leads, vote, leader, .. } = role;
             let mut followed = None;
             let settled = match leader {
                 _ if leads => self.lead(vote.leader_id).await,
                 Some(other) if other != *self.raft.node_id() => {
                     let leader = NodeId(other);
                     self.publish(Leadership::Following { leader });
-                    followed = Some(leader);
+                    followed = Some(leader).filter(|_| role.is_voter);
                     true
                 }
                 _ => {
@@ -92,7 +113,7 @@ impl Steward {
                 }
             };
             tokio::select! {
-                changed = metrics.changed() => if changed.is_err() { break },
+                changed = metrics.wait_until(|m| Role::of(m) != role) => if changed.is_err() { break },
                 () = tokio::time::sleep(RETRY), if !settled => {}
                 () = self.outlive(followed, vote) => {}
             }
@@ -131,8 +152,7 @@ impl Steward {
     /// keeps to the lease of a leader that it knows to be gone; who has not heard of that refuses, and the leader
     /// stays. So it takes a majority that can't reach it, and one broken line changes nothing.
     async fn outlive(&self, leader: Option<NodeId>, vote: Vote) {
-        let may_lead = self.raft.voter_ids().any(|id| id == *self.raft.node_id());
-        let Some(leader) = leader.filter(|_| may_lead) else {
+        let Some(leader) = leader else {
             return std::future::pending().await;
         };
         for attempt in 0u32.. {

@@ -3,7 +3,7 @@ use super::clocks;
 use super::leadership::{Leadership, Steward};
 use super::read_index::{ROUND_TIMEOUT, until_applied};
 use super::retention::Retention;
-use super::timers::{LastHeard, Timers};
+use super::timers::Timers;
 use super::{RaftHandle, ReadIndex, ReadIndexError, Witnesses, metrics_of};
 use crate::blocking::blocking;
 use crate::error::Error;
@@ -21,7 +21,6 @@ use lakeport_kv::Rows;
 use lakeport_metadata::{ApplyError, ClockGuard, MetadataError, Plane};
 use lakeport_types::{NodeId, TimestampMs};
 use openraft::errors::{InitializeError, RaftError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use openraft::{Config, LinearizerOption, RaftMetrics, SnapshotPolicy};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,7 +64,6 @@ pub(crate) struct RaftGroup {
     leadership: watch::Receiver<Leadership>,
     fatal: Arc<FatalHook>,
     stopping: Arc<AtomicBool>,
-    last_heard: LastHeard,
     tasks: Vec<JoinHandle<()>>,
     clock: Arc<dyn Clock>,
     propose_seconds: metrics::Histogram,
@@ -123,11 +121,12 @@ impl RaftGroup {
                 kept: deps.settings.kept_log,
                 holds,
             };
-            let last_heard = LastHeard::default();
-            let timers = Timers::new(plane, raft.clone(), last_heard.clone(), deps);
-            let tasks: [BoxFuture<'static, ()>; 4] = [
-                Box::pin(timers.run()),
-                Box::pin(steward.run()),
+            let timers = Timers::new(plane, raft.clone(), deps);
+            let tasks: [BoxFuture<'static, ()>; 3] = [
+                // Every request of a leader wakes both, so they share a task.
+                Box::pin(async move {
+                    tokio::join!(timers.run(), steward.run());
+                }),
                 Box::pin(batcher.run()),
                 Box::pin(retention.run()),
             ];
@@ -143,7 +142,6 @@ impl RaftGroup {
                 leadership,
                 fatal: deps.fatal.clone(),
                 stopping,
-                last_heard,
                 tasks: tasks.into_iter().map(tokio::spawn).collect(),
                 clock: deps.clock.clone(),
                 pace: deps.writer.pace(),
@@ -170,35 +168,6 @@ impl RaftGroup {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(e) => Err(self.failed(&e)),
         }
-    }
-
-    /// Stands for election at once where nobody else could be elected: waiting for a time-out helps
-    /// nobody then.
-    pub(crate) async fn elect_if_alone(&self) -> Result<(), Error> {
-        let me = *self.raft.node_id();
-        let alone = self.raft.with_raft_state(move |state| {
-            let voters = state.membership_state.effective().voter_ids();
-            voters.eq([me])
-        });
-        if alone.await.map_err(|e| self.failed(&e))? {
-            let elected = self.raft.trigger().elect(false).await;
-            elected.map_err(|e| self.failed(&e))?;
-        }
-        Ok(())
-    }
-
-    /// Handles a leader's entries or heartbeat.
-    pub(crate) async fn append_entries(
-        &self,
-        request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
-        let arrived = Instant::now();
-        let response = self.raft.append_entries(request).await?;
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            let mut last = self.last_heard.lock();
-            *last = (*last).max(Some(arrived));
-        }
-        Ok(response)
     }
 
     /// Whether this node leads the group and holds everything acknowledged before.
@@ -479,13 +448,13 @@ fn config(plane: Plane, settings: &Settings) -> Result<Config, openraft::ConfigE
     let timing = settings.timing;
     let config = Config {
         cluster_name: plane.to_string(),
-        // `Timers` sends the heartbeats. To openraft this value is also their time-out.
-        heartbeat_interval: timing.heartbeat_timeout_ms(),
+        heartbeat_interval: timing.heartbeat_ms,
+        // `Timers` sends the heartbeats, so that those of all groups coincide.
+        enable_tick: false,
         election_timeout_min: timing.election_min_ms,
         election_timeout_max: timing.election_max_ms,
         max_payload_entries: ENTRIES_PER_REQUEST,
-        // A restarted leader must be elected again, and so commit an entry of this incarnation, before it
-        // answers: see `docs/internals/adr/0001-raft-library.md`.
+        // Otherwise a restarted leader campaigns without a pre-vote, and can unseat its successor.
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
         allow_log_reversion: Some(false),

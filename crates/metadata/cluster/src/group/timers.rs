@@ -1,50 +1,41 @@
-//! Runs a group's timers with as few wake-ups as possible.
+//! Schedules a group's heartbeats, and pauses its election timer while the leader is in contact.
 //!
-//! openraft wakes every replica five times per heartbeat to check two timers: a leader's heartbeat, and a follower's
-//! election timeout. That was half of an idle cluster's CPU time. So its ticks run only while an election could be due.
-//! Timers affect liveness only, never safety.
+//! openraft's own timers would wake an idle node separately for each group, and would let a witness
+//! campaign as early as any other voter. Timers affect liveness only, never safety.
 
 use super::{GroupDeps, RaftHandle, Witnesses, seen};
 use crate::settings::Timing;
 use lakeport_metadata::Plane;
 use lakeport_types::NodeId;
+use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
-use parking_lot::Mutex;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
-
-/// When a replica last accepted a request of its leader.
-pub(super) type LastHeard = Arc<Mutex<Option<Instant>>>;
 
 pub(super) struct Timers {
     plane: Plane,
     raft: RaftHandle,
     timing: Timing,
-    last_heard: LastHeard,
     /// The same for all groups of a node, so that their heartbeats share wake-ups and network writes.
     origin: Instant,
     witnesses: Witnesses,
 }
 
 impl Timers {
-    pub(super) fn new(
-        plane: Plane,
-        raft: RaftHandle,
-        last_heard: LastHeard,
-        deps: &GroupDeps,
-    ) -> Self {
+    pub(super) fn new(plane: Plane, raft: RaftHandle, deps: &GroupDeps) -> Self {
         let (timing, witnesses) = (deps.settings.timing, deps.witnesses.clone());
-        Self { plane, raft, timing, last_heard, origin: deps.started, witnesses }
+        Self { plane, raft, timing, origin: deps.started, witnesses }
     }
 
     /// How long after the leader's last request this replica starts no election. A witness waits
     /// until the lease and the election timeout of every other voter have expired.
     fn election_delay(&self) -> Duration {
-        Duration::from_millis(match self.witnesses.contains(NodeId(*self.raft.node_id())) {
-            true => 2 * self.timing.election_max_ms + self.timing.heartbeat_ms,
-            false => self.timing.election_min_ms,
-        })
+        let Timing { heartbeat_ms, election_min_ms, election_max_ms } = self.timing;
+        if self.witnesses.contains(NodeId(*self.raft.node_id())) {
+            Duration::from_millis(2 * election_max_ms + heartbeat_ms)
+        } else {
+            Duration::from_millis(election_min_ms)
+        }
     }
 
     /// Whether a leader can omit the heartbeat that is due `at`. An index group omits every second one if all members
@@ -61,7 +52,7 @@ impl Timers {
         let recently = Duration::from_millis(heartbeat_ms * 3 / 2);
         let acknowledged = seen(&self.raft.data_metrics()).heartbeat.unwrap_or_default();
         acknowledged.iter().all(|(id, sent)| {
-            let age = sent.as_ref().map(|sent| openraft::Instant::elapsed(&sent.into_inner()));
+            let age = sent.as_ref().map(|sent| sent.into_inner().elapsed());
             id == self.raft.node_id() || age.is_some_and(|age| age < recently)
         })
     }
@@ -70,23 +61,24 @@ impl Timers {
     pub(super) async fn run(self) {
         let mut metrics = self.raft.server_metrics();
         let heartbeat = Duration::from_millis(self.timing.heartbeat_ms);
-        let mut is_ticking = None;
+        let mut last_contact = None;
         loop {
-            let leads = metrics.borrow_and_update().state.is_leader();
-            let now = Instant::now();
-            let quiet_until = match leads {
-                true => Some(next_beat(self.origin, heartbeat, now)),
-                false => self.last_heard.lock().map(|at| at + self.election_delay()),
+            let (leads, contact) = {
+                let current = metrics.borrow_and_update();
+                (current.state.is_leader(), current.last_leader_contact)
             };
-            let quiet_until = quiet_until.filter(|until| *until > now);
-            let must_tick = quiet_until.is_none();
-            if is_ticking.replace(must_tick) != Some(must_tick) {
-                self.raft.runtime_config().tick(must_tick);
+            // openraft forgets the contact when this replica grants a vote.
+            last_contact = last_contact.max(contact);
+            let now = Instant::now();
+            // A leader needs its election timer to recover from a transfer that fails.
+            let paused_until = last_contact
+                .map(|at| now + self.election_delay().saturating_sub(at.into_inner().elapsed()))
+                .filter(|until| !leads && *until > now);
+            let switches = self.raft.runtime_config();
+            if switches.is_elect_enabled() != paused_until.is_none() {
+                switches.elect(paused_until.is_none());
             }
-            let due = quiet_until.unwrap_or(now + heartbeat);
-            // The node is awake at the beat before that anyway, and has usually heard from the leader by then.
-            let beat = next_beat(self.origin, heartbeat, due) - heartbeat;
-            let wake = if beat > now { beat } else { due };
+            let wake = paused_until.unwrap_or_else(|| next_beat(self.origin, heartbeat, now));
             let has_ended = tokio::select! {
                 biased;
                 () = sleep_until(wake) => {

@@ -9,13 +9,18 @@ use openraft::OptionalSend;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// How long a heartbeat may take. It must exceed the round trip between busy nodes, because reads
+/// and failure detection depend on the replies. It must be shorter than a leader's lease, because
+/// the next heartbeat to that peer waits for this one.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long an append with entries may take: the 6 MiB of the largest one take 5 s at 10 Mbit/s.
 const ENTRIES_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,15 +68,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        // openraft allows what a heartbeat may take, and sends the same entries again when that is over.
-        // Heartbeats have a worker of their own, so that entries may take as long as they need.
-        let allowed = match rpc.entries.is_empty() {
-            // The transport must time out just before openraft drops the call.
-            true => option.hard_ttl() * 19 / 20,
-            false => option.soft_ttl().max(ENTRIES_TIMEOUT),
-        };
+        _: RPCOption,
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        // openraft suggests one heartbeat interval, but accepts later replies.
+        let allowed = if rpc.entries.is_empty() { HEARTBEAT_TIMEOUT } else { ENTRIES_TIMEOUT };
         let answer = self.transport.append_entries(&self.peer, rpc, allowed);
         answer.await.map_err(|e| unreachable(&e))
     }

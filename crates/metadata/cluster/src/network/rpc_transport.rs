@@ -17,7 +17,7 @@ use futures::stream::{self, BoxStream};
 use lakeport_rpc::{Frame, Lane, Peers};
 use lakeport_types::NodeId;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
@@ -104,12 +104,13 @@ impl<C: Calls> PeerTransport for RpcTransport<C> {
         to: &Peer,
         request: AppendEntriesRequest<TypeConfig>,
         allowed: Duration,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, PeerError> {
+    ) -> Result<AppendResult<TypeConfig>, PeerError> {
         let (head, body) = encode_append(to.plane, &request);
         let head = Bytes::from(head);
+        let (previous, last) = (request.prev_log_id, request.last_log_id());
         let request = Frame { head, body };
         let answer = self.call(to, (Lane::Raft, "append"), request, allowed);
-        decode_appended(&answer.await?.head).map_err(|e| garbled(to, &e))
+        decode_appended(&answer.await?.head, previous, last).map_err(|e| garbled(to, &e))
     }
 
     async fn vote(

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use lakeport_metadata::{MetadataError, Plane};
 use lakeport_rpc::{Caller, Frame, Frames, Refusal, Service};
 use lakeport_types::NodeId;
+use openraft::raft::VoteRequest;
 use openraft::type_config::alias::SnapshotOf;
 use parking_lot::RwLock;
 use std::collections::HashMap;
@@ -81,15 +82,17 @@ impl PeerService {
         Ok(self.replica(plane)?.raft().clone())
     }
 
-    /// The copy of a group that is asked for its vote. An empty one has none: it knows nothing of what was acknowledged, so by its
-    /// word an old member could be elected that knows as little. It was just opened, and will be filled.
-    fn voter(&self, plane: Plane) -> Result<RaftHandle, Refusal> {
+    /// Decodes a vote request for the replica that it addresses. An empty replica must not vote: it
+    /// has none of the acknowledged entries, so it could elect a candidate that lacks them too.
+    fn voter(&self, request: &Frame) -> Result<(RaftHandle, VoteRequest<TypeConfig>), Refusal> {
+        let message = decode_vote_request(&request.head).map_err(unread)?;
+        let plane = message.plane;
         let raft = self.raft(plane)?;
-        let is_empty = metrics_of(&raft).last_log_index.is_none();
-        match is_empty {
-            true => Err(Refusal::NotNow(format!("this node's replica of {plane} is empty"))),
-            false => Ok(raft),
+        let metrics = metrics_of(&raft);
+        if metrics.last_log_index.is_none() {
+            return Err(Refusal::NotNow(format!("this node's replica of {plane} is empty")));
         }
+        Ok((raft, message.for_voter(metrics.vote)))
     }
 
     async fn ask(&self, request: Frame, allowed: Duration) -> Result<Frame, Refusal> {
@@ -161,17 +164,17 @@ impl Service for PeerService {
                 if !group.accepts(&request) {
                     return Err(Refusal::NotNow("the metadata drives are full".into()));
                 }
-                let answer = group.append_entries(request).await;
+                let answer = group.raft().append_entries(request).await;
                 encode_appended(&answer.map_err(|e| stopped(&e))?)
             }
             "vote" => {
-                let (plane, request) = decode_vote_request(&request.head).map_err(unread)?;
-                let answer = self.voter(plane)?.vote(request).await;
+                let (raft, request) = self.voter(&request)?;
+                let answer = raft.vote(request).await;
                 encode_vote_response(&answer.map_err(|e| stopped(&e))?)
             }
             "pre_vote" => {
-                let (plane, request) = decode_vote_request(&request.head).map_err(unread)?;
-                let answer = self.voter(plane)?.pre_vote(request).await;
+                let (raft, request) = self.voter(&request)?;
+                let answer = raft.pre_vote(request).await;
                 encode_vote_response(&answer.map_err(|e| stopped(&e))?)
             }
             "transfer_leader" => {

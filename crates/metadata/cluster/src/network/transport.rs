@@ -6,7 +6,7 @@ use bytes::Bytes;
 use lakeport_metadata::{MetadataError, Plane};
 use lakeport_types::{NodeId, TimestampMs};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
@@ -73,7 +73,7 @@ pub trait PeerTransport: Send + Sync + 'static {
         to: &Peer,
         request: AppendEntriesRequest<TypeConfig>,
         allowed: Duration,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, PeerError>;
+    ) -> Result<AppendResult<TypeConfig>, PeerError>;
 
     async fn vote(
         &self,
@@ -156,7 +156,7 @@ impl PeerTransport for NoPeers {
         to: &Peer,
         _: AppendEntriesRequest<TypeConfig>,
         _: Duration,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, PeerError> {
+    ) -> Result<AppendResult<TypeConfig>, PeerError> {
         Self::unreachable(to)
     }
 

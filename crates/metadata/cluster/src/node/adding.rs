@@ -63,7 +63,6 @@ async fn begin(
         return Ok(());
     };
     group.initialize(members).await?;
-    group.elect_if_alone().await?;
     if group.leads() {
         set_state(groups, row, IndexGroupState::IndexGroupOpen).await;
     }

@@ -78,7 +78,6 @@ impl Groups {
                 group.initialize(members).await?;
             }
         }
-        self.elect().await?;
         let outcome =
             self.propose_with_retry(settings, || Command::Initialize(command.clone())).await?;
         match outcome {

@@ -207,11 +207,8 @@ impl ClusterNode {
                 service: deps.service.clone(),
                 fatal,
             });
-            match beginning {
-                Some(bootstrap) if is_bootstrapper => {
-                    groups.finish_bootstrap(&row, bootstrap, &settings).await?;
-                }
-                _ => groups.elect().await?,
+            if let Some(bootstrap) = beginning.filter(|_| is_bootstrapper) {
+                groups.finish_bootstrap(&row, bootstrap, &settings).await?;
             }
             let level = map.map(|map| map.cluster.feature_level);
             let incarnation = groups.begin_incarnation(level, &settings).await?;

@@ -5,7 +5,6 @@ use super::clock_watch::ClockError;
 use super::freshness::ControlFreshness;
 use super::readiness::{GroupReadiness, Readiness};
 use super::routing::Hints;
-use crate::error::Error;
 use crate::fatal::FatalHook;
 use crate::group::{GroupDeps, RaftGroup};
 use crate::network::{PeerService, PeerTransport};
@@ -69,13 +68,6 @@ impl Groups {
             .collect();
         groups.sort();
         groups
-    }
-
-    pub(super) async fn elect(&self) -> Result<(), Error> {
-        for group in self.all() {
-            group.elect_if_alone().await?;
-        }
-        Ok(())
     }
 
     pub(super) fn readiness(&self) -> Readiness {

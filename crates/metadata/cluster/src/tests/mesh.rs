@@ -15,7 +15,7 @@ use lakeport_env::{Clock, ManualClock};
 use lakeport_kv::{Direction, Kv, MemKv};
 use lakeport_types::{NodeId, TimestampMs};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
@@ -70,7 +70,7 @@ impl PeerTransport for Mesh {
         to: &Peer,
         request: AppendEntriesRequest<TypeConfig>,
         _: Duration,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, PeerError> {
+    ) -> Result<AppendResult<TypeConfig>, PeerError> {
         Self::answer(to, self.reach(to)?.append_entries(request).await)
     }
 
@@ -151,7 +151,8 @@ pub(super) struct Cluster {
 }
 
 /// Elections come quickly.
-const QUICK: Timing = Timing { heartbeat_ms: 50, election_min_ms: 200, election_max_ms: 400 };
+pub(super) const QUICK: Timing =
+    Timing { heartbeat_ms: 50, election_min_ms: 200, election_max_ms: 400 };
 
 /// Nobody stands for election because time has passed.
 const LONG_TIMEOUTS: Timing =

@@ -1,6 +1,6 @@
 //! That our log, state and snapshots do what openraft asks of them when leaders change and followers fall behind.
 
-use super::mesh::{Cluster, Mesh, Net, cluster, cluster_over, long_timeout_cluster, member};
+use super::mesh::{Cluster, Mesh, Net, QUICK, cluster, cluster_over, long_timeout_cluster, member};
 use super::support::{PLANE, Room, TightKv};
 use crate::LedGroup;
 use crate::recovery::go_on_alone;
@@ -331,7 +331,6 @@ async fn a_lost_majority_is_given_up() {
 
     let net = Arc::new(Net::default());
     let mut members = vec![member(3, &net, kv).await];
-    members[0].group.elect_if_alone().await.unwrap();
     let mut cluster = Cluster { net, members };
     // `leader` and `cut` count from node 1: nobody is cut off here.
     cluster.write("after".into()).await;
@@ -378,6 +377,36 @@ async fn a_witness_with_the_newest_log_is_elected_and_runs_no_jobs() {
     };
     tokio::time::timeout(Duration::from_secs(30), taken_over).await.unwrap();
     assert_eq!(cluster.rows(1), acknowledged);
+}
+
+/// Any other voter campaigns within a lease and an election timeout, each `election_max_ms` at most.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_witness_campaigns_later_than_other_voters() {
+    let cluster = cluster().await;
+    for member in &cluster.members {
+        member.group.witnesses.set((1..=3).map(NodeId).collect());
+    }
+    cluster.write("elected".into()).await;
+    let before_last_contact = tokio::time::Instant::now();
+    cluster.write("last contact".into()).await;
+    cluster.settle(2).await;
+    cluster.cut(cluster.leader().await);
+    cluster.leader().await;
+    assert!(before_last_contact.elapsed() > Duration::from_millis(2 * QUICK.election_max_ms));
+    cluster.check_alive();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_recovers_from_a_transfer_to_an_unreachable_voter() {
+    let cluster = cluster().await;
+    cluster.write("before".into()).await;
+    let leader = cluster.leader().await;
+    let target = (leader + 1) % 3;
+    cluster.cut(target);
+    assert!(!cluster.members[leader].group.hand_over_to(NodeId(target as u64 + 1)).await);
+    let written = tokio::time::timeout(Duration::from_secs(60), cluster.write("after".into()));
+    written.await.unwrap();
+    cluster.check_alive();
 }
 
 /// Revocation depends on this. The leader's lease lasts for hours here.

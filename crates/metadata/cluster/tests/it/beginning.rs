@@ -12,7 +12,7 @@ use lakeport_proto::control::{
 };
 use lakeport_types::NodeId;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
@@ -33,7 +33,7 @@ impl PeerTransport for Busy {
         to: &Peer,
         request: AppendEntriesRequest<TypeConfig>,
         allowed: Duration,
-    ) -> Answered<AppendEntriesResponse<TypeConfig>> {
+    ) -> Answered<AppendResult<TypeConfig>> {
         NoPeers.append_entries(to, request, allowed).await
     }
 
