@@ -12,7 +12,7 @@ use lakeport_metadata::Plane;
 use lakeport_object::Engine;
 use lakeport_share_rewrite::Rewriter;
 use lakeport_sharing::SharingApi;
-use lakeport_table_maintenance::{MaintainedCatalog, Maintenance, MaintenanceService};
+use lakeport_table_maintenance::{MaintainedCatalog, Maintenance};
 use lakeport_table_read::{EngineTableStore, TableReader};
 use lakeport_types::NodeId;
 use std::sync::Arc;
@@ -62,8 +62,7 @@ pub(crate) fn catalog(
     if let Some(links) = links {
         let turns = Arc::new(catalog.api().commit_lock_service());
         links.services.add(CommitLockService::NAME, turns);
-        let runs = Arc::new(catalog.service());
-        links.services.add(MaintenanceService::NAME, runs);
+        catalog.serve_peers(&links.services);
     }
     let maintenance = catalog.scheduler(move || duties.tends_cluster());
     let api = Arc::clone(catalog.api());

@@ -2,7 +2,7 @@
 
 use crate::cluster::Links;
 use crate::setup::{Setup, Store};
-use lakeport_audit::{Audit, AuditService, Deps};
+use lakeport_audit::{Audit, Deps};
 use lakeport_gateway::Gateway;
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(crate) fn audit(
         ca_file: setup.args.ca_file.clone(),
     });
     if let Some(links) = links {
-        links.services.add(AuditService::NAME, Arc::new(AuditService(audit.clone())));
+        audit.serve_peers(&links.services);
     }
     audit
 }

@@ -13,14 +13,14 @@ use lakeport_kms::{AppRole, Credential, KeyFile, Kms, Vault, VaultSettings};
 use lakeport_metadata::{Freshness, MetadataClient};
 use lakeport_object::Engine;
 use lakeport_proto::control::NodeState;
-use lakeport_rpc::{Caller, Frame, Lane, Peers, Refusal, Service};
+use lakeport_rpc::{Frame, Method, Peers, Refusal, Router};
 use lakeport_types::{NodeId, Secret};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-const SERVICE: &str = "master_keys";
-const MERGE: &str = "merge";
+/// Sends the text of a key file, and returns the peer's after the merge.
+const MERGE: Method<Frame, Result<String, String>> = Method::new("master_keys", "merge");
 const MERGE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How often a node checks that it has all keys, and how often while it does not.
@@ -94,7 +94,7 @@ pub(crate) fn open(setup: &Setup<'_>, store: &Store, links: Option<&Links>) -> R
     let vault = args.vault_url.clone().map(|url| vault(setup, url)).transpose()?;
     let kms = Arc::new(Kms::new(file, vault, args.cache_ttl));
     if let Some(links) = links {
-        links.services.add(SERVICE, Arc::new(Merging(Arc::downgrade(&kms))));
+        Router::new(Arc::downgrade(&kms)).on(MERGE, merge).register(&links.services);
     }
     Ok(kms)
 }
@@ -216,44 +216,21 @@ impl lakeport_kms::Peers for Others {
         });
         let merges = others.map(|node| async move {
             let request = Frame::of(keys.expose().clone().into_bytes());
-            let response = self
-                .peers
-                .call(node.id, Lane::Calls, (SERVICE, MERGE), request, MERGE_TIMEOUT)
-                .await;
-            let merged = response.map_err(|error| error.to_string()).and_then(|response| {
-                serde_json::from_slice::<Result<String, String>>(&response.head)
-                    .unwrap_or_else(|_| Err("invalid response".to_owned()))
-            });
+            let response = MERGE.call(&self.peers, node.id, &request, MERGE_TIMEOUT).await;
+            let merged = response.map_err(|error| error.to_string()).flatten();
             merged.map(Secret::new).map_err(|why| format!("node {}: {why}", node.id))
         });
         Ok(join_all(merges).await)
     }
 }
 
-struct Merging(Weak<Kms>);
-
-#[async_trait]
-impl Service for Merging {
-    async fn call(
-        &self,
-        caller: Caller,
-        method: &str,
-        request: Frame,
-        _: Duration,
-    ) -> Result<Frame, Refusal> {
-        if caller == Caller::Joining {
-            return Err(Refusal::NotAllowed("only cluster members may call this"));
-        }
-        let (MERGE, Some(kms)) = (method, self.0.upgrade()) else {
-            return Err(Refusal::NotUnderstood(format!("no method {method}")));
-        };
-        let merged = kms
-            .key_file()
-            .merge(&Secret::new(String::from_utf8_lossy(&request.head).into_owned()))
-            .await;
-        let merged = merged.as_ref().map(Secret::expose).map_err(ToString::to_string);
-        serde_json::to_vec(&merged)
-            .map(Frame::of)
-            .map_err(|error| Refusal::NotUnderstood(error.to_string()))
-    }
+async fn merge(
+    kms: Weak<Kms>,
+    _: NodeId,
+    request: Frame,
+) -> Result<Result<String, String>, Refusal> {
+    let kms = kms.upgrade().ok_or_else(|| Refusal::NotNow("the node is stopping".to_owned()))?;
+    let keys = Secret::new(String::from_utf8_lossy(&request.head).into_owned());
+    let merged = kms.key_file().merge(&keys).await;
+    Ok(merged.map(|keys| keys.expose().clone()).map_err(|error| error.to_string()))
 }

@@ -10,14 +10,13 @@ use lakeport_gateway::Health;
 use lakeport_lifecycle::{
     DAY, ImportedFiles, Imports, Lifecycle, Slice, SlicePeers, SliceResult, Worker,
 };
-use lakeport_rpc::{Caller, Frame, Lane, Peers, Refusal, Service};
+use lakeport_rpc::{Method, Peers, Refusal, Router};
 use lakeport_types::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-const SERVICE: &str = "lifecycle";
-const RUN_SLICE: &str = "run_slice";
+const RUN_SLICE: Method<Slice, SliceResult> = Method::new("lifecycle", "run_slice");
 /// A slice takes up to 20 seconds, and may have to read the manifests of tables first. A call to a silent node ends sooner.
 const SLICE_TIMEOUT: Duration = Duration::from_mins(2);
 
@@ -46,7 +45,7 @@ pub(crate) fn join_cluster(
     lifecycle.worker.join_cluster(node, Arc::new(SliceClient(Arc::clone(&links.peers))));
     let (lifecycle, health) = (Arc::clone(lifecycle), Arc::clone(health));
     let service = SliceService { lifecycle, health, runtime: Handle::current() };
-    links.services.add(SERVICE, Arc::new(service));
+    Router::new(service).on(RUN_SLICE, SliceService::run).register(&links.services);
 }
 
 struct SliceClient(Arc<Peers>);
@@ -54,13 +53,11 @@ struct SliceClient(Arc<Peers>);
 #[async_trait]
 impl SlicePeers for SliceClient {
     async fn run(&self, node: NodeId, slice: &Slice) -> Result<SliceResult, String> {
-        let request = Frame::of(serde_json::to_vec(slice).map_err(|e| e.to_string())?);
-        let call = self.0.call(node, Lane::Calls, (SERVICE, RUN_SLICE), request, SLICE_TIMEOUT);
-        let response = call.await.map_err(|e| e.to_string())?;
-        serde_json::from_slice(&response.head).map_err(|e| e.to_string())
+        RUN_SLICE.call(&self.0, node, slice, SLICE_TIMEOUT).await.map_err(|e| e.to_string())
     }
 }
 
+#[derive(Clone)]
 struct SliceService {
     lifecycle: Arc<Lifecycle>,
     health: Arc<NodeHealth>,
@@ -68,32 +65,15 @@ struct SliceService {
     runtime: Handle,
 }
 
-#[async_trait]
-impl Service for SliceService {
-    async fn call(
-        &self,
-        caller: Caller,
-        method: &str,
-        request: Frame,
-        _: Duration,
-    ) -> Result<Frame, Refusal> {
-        if caller == Caller::Joining {
-            return Err(Refusal::NotAllowed("only cluster members may call this"));
-        }
-        if method != RUN_SLICE {
-            return Err(Refusal::NotUnderstood(format!("no method {method}")));
-        }
+impl SliceService {
+    async fn run(self, _: NodeId, slice: Slice) -> Result<SliceResult, Refusal> {
         if !self.health.report().ready {
             return Err(Refusal::NotNow("the node is not ready".to_owned()));
         }
-        let slice: Slice = serde_json::from_slice(&request.head)
-            .map_err(|e| Refusal::NotUnderstood(e.to_string()))?;
-        let lifecycle = Arc::clone(&self.lifecycle);
+        let lifecycle = self.lifecycle;
         // The slice outlives a caller that goes away, so that its deletions reach the audit log.
         let work = Priority::Background.scope(async move { lifecycle.run_slice(slice).await });
-        let result = self.runtime.spawn(work).await;
-        let result = result.map_err(|e| Refusal::NotNow(e.to_string()))?;
-        Ok(Frame::of(serde_json::to_vec(&result).unwrap_or_default()))
+        self.runtime.spawn(work).await.map_err(|e| Refusal::NotNow(e.to_string()))
     }
 }
 

@@ -521,7 +521,7 @@ fn replication(
         region: setup.args.region.clone().unwrap_or_else(|| "us-east-1".to_owned()),
     });
     if let Some(links) = links {
-        links.services.add(Replication::SERVICE, replication.service());
+        replication.serve_peers(&links.services);
     }
     replication
 }
@@ -595,7 +595,7 @@ fn serve_peers(
         healer: healer.clone(),
         leaders: Arc::clone(health.leaders()),
     };
-    links.services.add(NodeService::NAME, Arc::new(node));
+    node.register(&links.services);
 }
 
 struct Signals {

@@ -47,6 +47,12 @@ pub enum Refusal {
     NotNow(String),
 }
 
+impl Refusal {
+    pub fn unknown_method(method: &str) -> Self {
+        Self::NotUnderstood(format!("unknown method {method}"))
+    }
+}
+
 impl From<Refusal> for Status {
     fn from(refusal: Refusal) -> Self {
         let text = refusal.to_string();

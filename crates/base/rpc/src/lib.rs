@@ -4,7 +4,7 @@
 //! Both ends prove who they are by certificates of the cluster's own authority, which name cluster
 //! and node; who knows only the join secret gets as far as the service that takes in new nodes. What
 //! travels are [`Frame`]s in gRPC messages (tonic) over HTTP/2; what they mean is for the crates above,
-//! which register a [`Service`] each. The time a caller allows travels with the call. Shard reads and writes
+//! which declare [`Method`]s or implement a [`Service`]. The time a caller allows travels with the call. Shard reads and writes
 //! bypass HTTP/2 where they can ([`Route::SHARD_READ`]). Shard data is flow-controlled ([`Peers::fetch`], [`Outflow`]).
 //! Raft and small calls use a lighter protocol (`mux`) with peers that support it.
 //!
@@ -17,6 +17,7 @@ mod error;
 mod flow;
 mod frame;
 mod framed;
+mod method;
 mod mux;
 mod server;
 mod service;
@@ -29,6 +30,7 @@ pub use error::{Error, Refusal};
 pub use flow::{QueueDelay, Stopwatch};
 pub use frame::{AlignedFrame, FRAME_BYTES_MAX, Frame};
 pub use framed::FRAMED_CONNECTIONS_MAX;
+pub use method::{Method, Payload, Router};
 pub use server::{Admit, Server, ServerSettings};
 pub use service::{Caller, Frames, Service, Services};
 pub use tls::{Authority, JoinSecret, JoinSecretError, Tls, TlsError};

@@ -17,11 +17,26 @@ pub enum Caller {
     Joining,
 }
 
-/// What a crate above does for other nodes.
+impl Caller {
+    /// The calling node, if it is a member of the cluster.
+    pub fn member(self) -> Result<NodeId, Refusal> {
+        match self {
+            Self::Node(node) => Ok(node),
+            Self::Joining => Err(Refusal::NotAllowed("only cluster members may call this")),
+        }
+    }
+}
+
+/// A service with streams or a binary encoding of its own. Others use a [`Router`](crate::Router).
 ///
 /// A call whose caller has gone away, or whose time is over, is dropped at its next await.
 #[async_trait]
 pub trait Service: Send + Sync + 'static {
+    /// Whether the join secret is enough to call it. Otherwise the listener admits only members.
+    fn admits_joining(&self) -> bool {
+        false
+    }
+
     /// Answers a call. `allowed` is what is left of the caller's time.
     async fn call(
         &self,

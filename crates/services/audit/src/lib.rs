@@ -23,6 +23,6 @@ mod times;
 pub use audit::{Audit, Deps, Homes, Running};
 pub use config::{WEBHOOK_SECRET, validate_webhook};
 pub use journal::{JournalChanges, read_changes};
-pub use search::{AuditService, Filter, Page, Period, Summarized};
+pub use search::{Filter, Page, Period, Summarized};
 pub use sinks::TableAccess;
 pub use source::{Source, SourceFilter};

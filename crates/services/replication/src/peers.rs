@@ -3,9 +3,9 @@
 use crate::error::{DIVERGED, Error, IN_DRILL, Result};
 use crate::node::Replication;
 use crate::wire::Transfer;
-use async_trait::async_trait;
 use lakeport_admin_api as api;
-use lakeport_rpc::{Caller, Frame, Lane, Refusal, Service};
+use lakeport_env::Priority;
+use lakeport_rpc::{Frame, Method, Payload, Router, Services};
 use lakeport_types::NodeId;
 use prost::Message;
 use serde::de::DeserializeOwned;
@@ -14,8 +14,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) const TRANSFER: &str = "transfer";
-const PROGRESS: &str = "progress";
+const SERVICE: &str = "replication";
+pub(crate) const TRANSFER: Method<Transfer, Result<()>> = Method::new(SERVICE, "transfer").bulk();
+const PROGRESS: Method<(), Result<BTreeMap<String, Progress>>> =
+    Method::new(SERVICE, "progress").bulk();
 const PROGRESS_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// What only the leader's memory has of a replica, webhook or rebuild.
@@ -47,64 +49,43 @@ impl Progress {
     }
 }
 
-struct PeerService(Arc<Replication>);
+impl Payload for Transfer {
+    fn to_frame(&self) -> Result<Frame, String> {
+        Ok(Frame::of(self.encode_to_vec()))
+    }
 
-#[async_trait]
-impl Service for PeerService {
-    async fn call(
-        &self,
-        caller: Caller,
-        method: &str,
-        request: Frame,
-        _: Duration,
-    ) -> Result<Frame, Refusal> {
-        let not_understood = || Refusal::NotUnderstood(method.to_owned());
-        let response = match (caller, method) {
-            (Caller::Joining, _) => {
-                return Err(Refusal::NotAllowed("only for nodes of the cluster"));
-            }
-            (_, PROGRESS) => serde_json::to_vec(&Ok::<_, Error>(&*self.0.progress.lock())),
-            (_, TRANSFER) => {
-                let transfer = Transfer::decode(request.head).map_err(|_| not_understood())?;
-                let transferring =
-                    lakeport_env::Priority::Background.scope(self.0.transfer(transfer));
-                serde_json::to_vec(&transferring.await)
-            }
-            _ => return Err(not_understood()),
-        };
-        response.map(Frame::of).map_err(|_| not_understood())
+    fn from_frame(frame: Frame) -> Result<Self, String> {
+        Self::decode(frame.head).map_err(|error| error.to_string())
     }
 }
 
 impl Replication {
-    /// The name under which [`Self::service`] is registered.
-    pub const SERVICE: &'static str = "replication";
-
-    pub fn service(self: &Arc<Self>) -> Arc<dyn Service> {
-        Arc::new(PeerService(Arc::clone(self)))
+    /// Answers the calls of the site's other nodes.
+    pub fn serve_peers(self: &Arc<Self>, services: &Services) {
+        Router::new(Arc::clone(self))
+            .on(PROGRESS, |here, _, ()| async move { Ok(Ok(here.progress.lock().clone())) })
+            .on(TRANSFER, |here, _, transfer| async move {
+                Ok(Priority::Background.scope(here.transfer(transfer)).await)
+            })
+            .register(services);
     }
 
-    pub(crate) async fn ask<T: DeserializeOwned>(
+    pub(crate) async fn ask<Request: Payload, T: Serialize + DeserializeOwned>(
         &self,
         node: NodeId,
-        method: &str,
-        request: Vec<u8>,
+        method: Method<Request, Result<T>>,
+        request: &Request,
         allowed: Duration,
     ) -> Result<T> {
         let peers =
             self.deps.peers.as_ref().ok_or_else(|| Error::failed("this node has no peers"))?;
-        let response = peers
-            .call(node, Lane::Bulk, (Self::SERVICE, method), Frame::of(request), allowed)
-            .await
-            .map_err(Error::failed)?;
-        serde_json::from_slice(&response.head)
-            .map_err(|_| Error::malformed("the response of another node"))?
+        method.call(peers, node, request, allowed).await.map_err(Error::failed)?
     }
 
     pub(crate) async fn leader_progress(&self) -> Result<BTreeMap<String, Progress>> {
         match (self.deps.leader)() {
             Some(leader) if leader == self.deps.node => Ok(self.progress.lock().clone()),
-            Some(leader) => self.ask(leader, PROGRESS, Vec::new(), PROGRESS_TIME_MAX).await,
+            Some(leader) => self.ask(leader, PROGRESS, &(), PROGRESS_TIME_MAX).await,
             None => Err(Error::failed("the cluster has no leader")),
         }
     }

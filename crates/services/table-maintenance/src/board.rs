@@ -5,9 +5,8 @@ use crate::health::NearLimit;
 use crate::observe;
 use crate::progress::{Progress, ProgressReport};
 use crate::runs::StartedRun;
-use async_trait::async_trait;
 use lakeport_catalog::Neighbours;
-use lakeport_rpc::{Caller, Frame, Lane, Peers, Refusal, Service};
+use lakeport_rpc::{Frame, Method, Peers, Refusal, Router, Services};
 use lakeport_settings::maintenance::Job;
 use lakeport_types::NodeId;
 use parking_lot::Mutex;
@@ -17,8 +16,8 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
-const SERVICE: &str = "maintenance";
-const LOOK: &str = "look";
+/// Asks for the progress of a run, by the 16 bytes of its id.
+const LOOK: Method<Frame, Option<ProgressReport>> = Method::new("maintenance", "look");
 
 /// The timeout for asking another node for a run's progress. It is short because a caller waits.
 const LOOK_TIME_MAX: Duration = Duration::from_secs(2);
@@ -66,8 +65,8 @@ impl Board {
         }
     }
 
-    pub(crate) fn service(&self) -> MaintenanceService {
-        MaintenanceService(Arc::clone(&self.local))
+    pub(crate) fn serve_peers(&self, services: &Services) {
+        Router::new(Arc::clone(&self.local)).on(LOOK, LocalRuns::look).register(services);
     }
 
     /// This node's id as run records store it: 0 on a single node.
@@ -93,15 +92,10 @@ impl Board {
             return RunState::Finished;
         };
         let request = Frame::of(begun.run.as_bytes().to_vec());
-        let answer = peers.call(node, Lane::Calls, (SERVICE, LOOK), request, LOOK_TIME_MAX);
-        let answer = answer.await.map_err(|error| error.to_string());
-        let reached = answer.and_then(|frame| {
-            serde_json::from_slice(&frame.head).map_err(|error| error.to_string())
-        });
-        match reached {
+        match LOOK.call(peers, node, &request, LOOK_TIME_MAX).await {
             Ok(reached) => RunState::of(reached),
             Err(error) => {
-                tracing::debug!(%node, error, "failed to get the progress of a maintenance job from its node");
+                tracing::debug!(%node, %error, "failed to get the progress of a maintenance job from its node");
                 RunState::Unreachable
             }
         }
@@ -115,6 +109,16 @@ impl RunState {
 }
 
 impl LocalRuns {
+    async fn look(
+        self: Arc<Self>,
+        _: NodeId,
+        request: Frame,
+    ) -> Result<Option<ProgressReport>, Refusal> {
+        let name = Uuid::from_slice(&request.head)
+            .map_err(|error| Refusal::NotUnderstood(error.to_string()))?;
+        Ok(self.query(name))
+    }
+
     fn query(&self, name: Uuid) -> Option<ProgressReport> {
         let progress = self.0.lock().get(&name).cloned();
         progress.map(|progress| progress.reached())
@@ -125,36 +129,6 @@ impl Drop for RunGuard {
     fn drop(&mut self) {
         self.local.0.lock().remove(&self.name);
         observe::running(self.job.name(), -1.0);
-    }
-}
-
-/// The RPC service that reports the progress of this node's runs to other nodes.
-pub struct MaintenanceService(Arc<LocalRuns>);
-
-impl MaintenanceService {
-    pub const NAME: &'static str = SERVICE;
-}
-
-#[async_trait]
-impl Service for MaintenanceService {
-    async fn call(
-        &self,
-        caller: Caller,
-        method: &str,
-        request: Frame,
-        _: Duration,
-    ) -> Result<Frame, Refusal> {
-        let Caller::Node(_) = caller else {
-            return Err(Refusal::NotAllowed("only cluster members may query maintenance jobs"));
-        };
-        let name = Uuid::from_slice(&request.head);
-        let (LOOK, Ok(name)) = (method, name) else {
-            let message = format!("{method} with a request of {} bytes", request.len());
-            return Err(Refusal::NotUnderstood(message));
-        };
-        let reached = serde_json::to_vec(&self.0.query(name));
-        let reached = reached.map_err(|error| Refusal::NotNow(error.to_string()))?;
-        Ok(Frame::of(reached))
     }
 }
 
@@ -177,21 +151,11 @@ mod tests {
         assert_eq!(board.query(begun(0)).await, RunState::Running(nothing));
         assert_eq!(board.query(begun(3)).await, RunState::Finished, "of another store");
 
-        let service = board.service();
-        let ask = async |caller, method: &str, name: &[u8]| {
-            let request = Frame::of(name.to_vec());
-            service.call(caller, method, request, LOOK_TIME_MAX).await
-        };
-        let node = Caller::Node(NodeId(2));
-        let answer = ask(node, LOOK, RUN.as_bytes()).await.unwrap();
-        let reached: Option<ProgressReport> = serde_json::from_slice(&answer.head).unwrap();
-        assert_eq!(reached, Some(nothing));
-        assert!(ask(Caller::Joining, LOOK, RUN.as_bytes()).await.is_err());
-        assert!(ask(node, "x", RUN.as_bytes()).await.is_err());
-        assert!(ask(node, LOOK, b"7").await.is_err());
+        let ask = |name: &[u8]| Arc::clone(&board.local).look(NodeId(2), Frame::of(name.to_vec()));
+        assert_eq!(ask(RUN.as_bytes()).await, Ok(Some(nothing)));
+        assert!(ask(b"7").await.is_err());
         drop(guard);
-        let answer = ask(node, LOOK, RUN.as_bytes()).await.unwrap();
-        assert_eq!(&answer.head[..], b"null");
+        assert_eq!(ask(RUN.as_bytes()).await, Ok(None));
         assert_eq!(board.query(begun(0)).await, RunState::Finished);
     }
 }

@@ -32,7 +32,6 @@ mod undone;
 mod wiring;
 mod work;
 
-pub use board::MaintenanceService;
 pub use rounds::Maintenance;
 pub use wiring::MaintainedCatalog;
 

@@ -1,6 +1,6 @@
 //! Connects a catalog and its maintenance.
 
-use crate::board::{Board, MaintenanceService};
+use crate::board::Board;
 use crate::rounds::Maintenance;
 use crate::router::mount;
 use axum::Router;
@@ -40,9 +40,9 @@ impl MaintainedCatalog {
         lakeport_catalog::routes(&self.api, |mounts| mount(mounts, &self.board))
     }
 
-    /// The service that reports the progress of this node's jobs to other nodes.
-    pub fn service(&self) -> MaintenanceService {
-        self.board.service()
+    /// Reports the progress of this node's jobs to other nodes.
+    pub fn serve_peers(&self, services: &lakeport_rpc::Services) {
+        self.board.serve_peers(services);
     }
 
     /// The scheduler. `is_on_duty` returns whether this node should run scheduled jobs now: one

@@ -7,21 +7,18 @@
 use crate::cache::{Entry, unavailable};
 use crate::internal;
 use crate::rewriter::Rewriter;
-use async_trait::async_trait;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, Holders};
-use lakeport_rpc::{Caller, Frame, Lane, Peers, Refusal, Service, Services};
+use lakeport_rpc::{Method, Peers, Refusal, Router, Services};
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::REWRITE_DEADLINE;
 use lakeport_types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
-const SERVICE: &str = "share-rewrite";
-const METHOD: &str = "rewrite";
+const REWRITE: Method<Request, Entry> = Method::new("share-rewrite", "rewrite").bulk();
 /// For a smaller file, the call and the second plan cost about as much as the rewrite.
 pub(crate) const DELEGATED_BYTES_MIN: u64 = 1 << 20;
 /// Calls that a node has open at once. They share connections with the shards that they wait for.
@@ -52,7 +49,7 @@ pub(crate) fn holders(view: &ControlView) -> Result<Holders, Error> {
 impl Rewriter {
     /// From now on, this node shares rewrites with the others.
     pub fn join(self: &Arc<Self>, node: NodeId, peers: &Arc<Peers>, services: &Services) {
-        services.add(SERVICE, Arc::new(Rewrites(Arc::downgrade(self))));
+        Router::new(Arc::downgrade(self)).on(REWRITE, rewrite).register(services);
         self.cluster.get_or_init(|| Cluster {
             node,
             peers: Arc::clone(peers),
@@ -73,36 +70,18 @@ impl Rewriter {
         let Some((owner, _permit)) = owner.zip(cluster.calls.try_acquire().ok()) else {
             return Ok(None);
         };
-        let request = Frame::of(serde_json::to_vec(&request).map_err(internal)?);
-        let response = cluster
-            .peers
-            .call(owner, Lane::Bulk, (SERVICE, METHOD), request, REWRITE_DEADLINE)
-            .await;
-        serde_json::from_slice(&response.map_err(internal)?.head).map_err(internal)
+        REWRITE
+            .call(&cluster.peers, owner, &request, REWRITE_DEADLINE)
+            .await
+            .map(Some)
+            .map_err(internal)
     }
 }
 
-struct Rewrites(Weak<Rewriter>);
-
-#[async_trait]
-impl Service for Rewrites {
-    async fn call(
-        &self,
-        caller: Caller,
-        method: &str,
-        request: Frame,
-        _: Duration,
-    ) -> Result<Frame, Refusal> {
-        if caller == Caller::Joining {
-            return Err(Refusal::NotAllowed("only for nodes of the cluster"));
-        }
-        let request = serde_json::from_slice(&request.head).ok().filter(|_| method == METHOD);
-        let request = request.ok_or_else(|| Refusal::NotUnderstood(method.to_owned()))?;
-        let entry = match self.0.upgrade() {
-            Some(rewriter) => Box::pin(rewriter.rewrite_for_peer(request)).await,
-            None => Err(Error::Cancelled),
-        };
-        let response = entry.and_then(|entry| serde_json::to_vec(&entry).map_err(internal));
-        response.map(Frame::of).map_err(|error| Refusal::NotNow(error.to_string()))
-    }
+async fn rewrite(rewriter: Weak<Rewriter>, _: NodeId, request: Request) -> Result<Entry, Refusal> {
+    let entry = match rewriter.upgrade() {
+        Some(rewriter) => Box::pin(rewriter.rewrite_for_peer(request)).await,
+        None => Err(Error::Cancelled),
+    };
+    entry.map_err(|error| Refusal::NotNow(error.to_string()))
 }

@@ -239,9 +239,7 @@ impl Service for CommitLockService {
         request: Frame,
         _: Duration,
     ) -> Result<Frame, Refusal> {
-        let Caller::Node(node) = caller else {
-            return Err(Refusal::NotAllowed("only cluster members may take table locks"));
-        };
+        let node = caller.member()?;
         let numbers = numbers(&request)?;
         match (method, &numbers[..]) {
             (TAKE, tables) if (1..=TABLES_MAX).contains(&tables.len()) => {

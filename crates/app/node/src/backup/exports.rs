@@ -161,14 +161,11 @@ impl Frozen {
 impl Service for Exports {
     async fn call(
         &self,
-        caller: Caller,
+        _: Caller,
         _: &str,
         request: Frame,
         _: Duration,
     ) -> Result<Frame, Refusal> {
-        if caller == Caller::Joining {
-            return Err(Refusal::NotAllowed("only members may call this"));
-        }
         let head = serde_json::from_slice(&request.head);
         let (id, requested): (BackupId, Request) =
             head.map_err(|error| Refusal::NotUnderstood(error.to_string()))?;

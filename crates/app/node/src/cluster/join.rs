@@ -145,12 +145,16 @@ pub(super) fn encode(value: &impl Serialize) -> Frame {
     Frame::of(serde_json::to_vec(value).unwrap_or_default())
 }
 
-pub(super) fn decode<T: for<'a> Deserialize<'a>>(frame: &Frame) -> Result<T, Refusal> {
+fn decode<T: for<'a> Deserialize<'a>>(frame: &Frame) -> Result<T, Refusal> {
     serde_json::from_slice(&frame.head).map_err(|e| Refusal::NotUnderstood(e.to_string()))
 }
 
 #[async_trait::async_trait]
 impl Service for JoinService {
+    fn admits_joining(&self) -> bool {
+        true
+    }
+
     async fn call(
         &self,
         caller: Caller,

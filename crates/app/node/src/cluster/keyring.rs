@@ -8,14 +8,13 @@
 use super::links::Links;
 use super::{AUTHORITY, authority_name};
 use anyhow::{Context, Result};
-use async_trait::async_trait;
 use bytes::Bytes;
 use lakeport_cluster::NodeIdentity;
 use lakeport_env::Clock;
 use lakeport_gateway::Sealer;
 use lakeport_jobs::JobSet;
 use lakeport_metadata::{Freshness, MetadataClient};
-use lakeport_rpc::{Authority, Caller, Frame, Refusal, Service};
+use lakeport_rpc::{Authority, Method};
 use lakeport_types::{ClusterId, NodeId, TimestampMs};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,9 +25,8 @@ pub(super) const FORMER: &str = "cluster-authority-former";
 /// Names of their sealed keys, who certifies first.
 pub(super) const AUTHORITIES: [&str; 3] = [AUTHORITY, NEXT, FORMER];
 
-/// Service by which a node says whom it trusts.
-pub(super) const SERVICE: &str = "keyring";
-pub(super) const TELL: &str = "tell";
+/// Asks a node for the names of the authorities that it trusts.
+pub(super) const TRUSTED_AUTHORITIES: Method<(), Vec<String>> = Method::new("keyring", "tell");
 
 /// How often a node looks whether the authorities have changed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -148,27 +146,6 @@ async fn current_keyring(metadata: &dyn MetadataClient) -> Option<Keyring> {
 /// may start with one that is years off.
 fn is_due(made: TimestampMs, now: TimestampMs) -> bool {
     now.0 > made.0 + RENEW_EVERY_MS || now.0 + SET_BACK_MS < made.0
-}
-
-/// Says whom this node trusts.
-pub(super) struct KeyringService(pub(super) Arc<arc_swap::ArcSwap<Keyring>>);
-
-#[async_trait]
-impl Service for KeyringService {
-    async fn call(
-        &self,
-        caller: Caller,
-        method: &str,
-        _: Frame,
-        _: Duration,
-    ) -> Result<Frame, Refusal> {
-        if caller == Caller::Joining || method != TELL {
-            return Err(Refusal::NotAllowed("only cluster members may call this"));
-        }
-        let names = self.0.load().names();
-        let answer = serde_json::to_vec(&names);
-        Ok(Frame::of(answer.map_err(|e| Refusal::NotNow(e.to_string()))?))
-    }
 }
 
 #[cfg(test)]

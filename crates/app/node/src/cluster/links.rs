@@ -1,8 +1,8 @@
 //! The cluster listener of this node and its connections to others.
 
-use super::keyring::{self, Keyring, KeyringService};
+use super::keyring::{Keyring, TRUSTED_AUTHORITIES};
 use super::node_list::Others;
-use super::rollback::{self, EvidenceService};
+use super::rollback::EvidenceService;
 use anyhow::{Context, Result, anyhow};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use lakeport_cluster::{NodeIdentity, PeerService};
@@ -10,7 +10,7 @@ use lakeport_env::Clock;
 use lakeport_jobs::{JobSet, Runner};
 use lakeport_metadata::control::ClusterMap;
 use lakeport_proto::control::NodeState;
-use lakeport_rpc::{Admit, JoinSecret, Peers, Server, ServerSettings, Services, Tls};
+use lakeport_rpc::{Admit, JoinSecret, Peers, Router, Server, ServerSettings, Services, Tls};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
@@ -94,10 +94,11 @@ impl Links {
         };
         let raft = PeerService::default();
         services.add(PeerService::NAME, Arc::new(raft.clone()));
-        services.add(rollback::SERVICE, EvidenceService::new(&raft, &map));
+        EvidenceService::new(&raft, &map).register(&services);
         let keyring: Arc<ArcSwap<Keyring>> = Arc::default();
-        let tells = KeyringService(Arc::clone(&keyring));
-        services.add(keyring::SERVICE, Arc::new(tells));
+        Router::new(Arc::clone(&keyring))
+            .on(TRUSTED_AUTHORITIES, |keyring, _, ()| async move { Ok(keyring.load().names()) })
+            .register(&services);
         let (stop, mut stopped) = watch::channel(false);
         let (mut serving, on_quick) = (runner.job_set(), quick.enter());
         serving.spawn_essential("cluster-listener", |_| {

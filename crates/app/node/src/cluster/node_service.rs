@@ -1,37 +1,35 @@
-//! What one node asks another: to do something on its own machine for an operator, and how it is.
+//! Calls that report a node's status, or perform an operator's command on its machine.
 
-use super::join::{decode, encode};
 use super::leaders::Leaders;
 use crate::health::NodeHealth;
-use async_trait::async_trait;
 use futures::future::{BoxFuture, join_all};
 use lakeport_admin::{AdminError, Build, DriveReplacer, ErrorBody, GroupStatus};
 use lakeport_admin_api::BackgroundJob;
 use lakeport_gateway::Health;
 use lakeport_heal::{Batch, BatchPeers, BatchReport, Healer, JobId, NotStopped};
-use lakeport_rpc::{Caller, Error, Frame, Lane, Peers, Refusal, Service};
+use lakeport_rpc::{Error, Method, Payload, Peers, Refusal, Router, Services};
 use lakeport_types::{DriveId, ErrorClass, NodeId};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
 const SERVICE: &str = "node";
-const REPLACE_DRIVE: &str = "replace_drive";
-const ADD_DRIVE: &str = "add_drive";
-const ATTACH_DRIVE: &str = "attach_drive";
-const IS_READY: &str = "is_ready";
-const BUILD: &str = "build";
-const JOBS: &str = "jobs";
-const BACKGROUND_JOBS: &str = "background_jobs";
-const STOP_JOB: &str = "stop_job";
-const RUN_BATCH: &str = "run_batch";
-const LED_GROUPS: &str = "led_groups";
-const HAND_ON: &str = "hand_on";
-const EXCHANGE_VOTE: &str = "exchange_vote";
-const REACHED: &str = "reached";
-const REBUILD_NOTICES: &str = "rebuild_notices";
+const REPLACE_DRIVE: Method<DriveId, Made> = Method::new(SERVICE, "replace_drive");
+const ADD_DRIVE: Method<String, Made> = Method::new(SERVICE, "add_drive");
+const ATTACH_DRIVE: Method<String, Made> = Method::new(SERVICE, "attach_drive");
+const IS_READY: Method<(), bool> = Method::new(SERVICE, "is_ready");
+const BUILD: Method<(), Build> = Method::new(SERVICE, "build");
+const JOBS: Method<(), Vec<Value>> = Method::new(SERVICE, "jobs");
+const BACKGROUND_JOBS: Method<(), Vec<BackgroundJob>> = Method::new(SERVICE, "background_jobs");
+const STOP_JOB: Method<String, Option<NotStopped>> = Method::new(SERVICE, "stop_job");
+const RUN_BATCH: Method<Batch, BatchReport> = Method::new(SERVICE, "run_batch");
+const LED_GROUPS: Method<(), Vec<GroupStatus>> = Method::new(SERVICE, "led_groups");
+const HAND_ON: Method<(Option<u32>, NodeId), Option<String>> = Method::new(SERVICE, "hand_on");
+const EXCHANGE_VOTE: Method<(NodeId, NodeId), Option<String>> =
+    Method::new(SERVICE, "exchange_vote");
+const REACHED: Method<Vec<NodeId>, Vec<NodeId>> = Method::new(SERVICE, "reached");
+const REBUILD_NOTICES: Method<(), Vec<String>> = Method::new(SERVICE, "rebuild_notices");
 /// Formatting a drive preallocates its first segments.
 const FORMAT_TIMEOUT: Duration = Duration::from_secs(120);
 /// A node that serves knows at once whether it does.
@@ -52,10 +50,6 @@ pub(crate) struct NodeService {
     pub(crate) leaders: Arc<Leaders>,
 }
 
-impl NodeService {
-    pub(crate) const NAME: &'static str = SERVICE;
-}
-
 /// What became of a drive.
 #[derive(Serialize, Deserialize)]
 enum Made {
@@ -72,69 +66,50 @@ impl From<Result<DriveId, AdminError>> for Made {
     }
 }
 
-#[async_trait]
-impl Service for NodeService {
-    async fn call(
-        &self,
-        caller: Caller,
-        method: &str,
-        request: Frame,
-        _: Duration,
-    ) -> Result<Frame, Refusal> {
-        if caller == Caller::Joining {
-            return Err(Refusal::NotAllowed("only cluster members may call this"));
+impl NodeService {
+    pub(crate) fn register(self, services: &Services) {
+        Router::new(Arc::new(self))
+            .on(REPLACE_DRIVE, |here, _, lost| async move {
+                Ok(here.replacer.replace(lost).await.into())
+            })
+            .on(ADD_DRIVE, |here, _, path| async move {
+                Ok(here.replacer.add(here.node, &path).await.into())
+            })
+            .on(ATTACH_DRIVE, |here, _, path| async move {
+                Ok(here.replacer.attach(here.node, &path).await.into())
+            })
+            .on(IS_READY, |here, _, ()| async move { Ok(here.health.report().ready) })
+            .on(REACHED, |here, _, nodes| async move {
+                Ok(reached_from_here(&here.peers, &nodes).await)
+            })
+            .on(REBUILD_NOTICES, |here, _, ()| async move {
+                Ok(here.health.rebuilds.outages.read().clone())
+            })
+            .on(BUILD, |_, _, ()| async { Ok(crate::version::local()) })
+            .on(JOBS, |here, _, ()| async move {
+                Ok(here.healer.jobs().iter().map(|job| json!(job)).collect())
+            })
+            .on(BACKGROUND_JOBS, |here, _, ()| async move { Ok(here.health.jobs.local()) })
+            .on(STOP_JOB, |here, _, job| async move {
+                Ok(here.healer.stop(job.parse().map_err(Refusal::NotUnderstood)?).err())
+            })
+            .on(RUN_BATCH, Self::run_batch)
+            .on(LED_GROUPS, |here, _, ()| async move { Ok(here.leaders.led_here().await) })
+            .on(HAND_ON, |here, _, (group, to)| async move {
+                Ok(here.leaders.hand_on_here(group, to).await.err())
+            })
+            .on(EXCHANGE_VOTE, |here, _, (from, to)| async move {
+                Ok(here.leaders.exchange_vote_here(from, to).await.err())
+            })
+            .register(services);
+    }
+
+    async fn run_batch(self: Arc<Self>, _: NodeId, batch: Batch) -> Result<BatchReport, Refusal> {
+        // A node that is starting, stopping or cut off would report healthy drives as unreachable.
+        if !self.health.report().ready {
+            return Err(Refusal::NotNow("the node is not ready".to_owned()));
         }
-        Ok(match method {
-            REPLACE_DRIVE => {
-                let made = self.replacer.replace(decode(&request)?).await;
-                encode(&Made::from(made))
-            }
-            ADD_DRIVE => {
-                let path: String = decode(&request)?;
-                let made = self.replacer.add(self.node, &path).await;
-                encode(&Made::from(made))
-            }
-            ATTACH_DRIVE => {
-                let path: String = decode(&request)?;
-                let made = self.replacer.attach(self.node, &path).await;
-                encode(&Made::from(made))
-            }
-            IS_READY => encode(&self.health.report().ready),
-            REACHED => {
-                let nodes: Vec<NodeId> = decode(&request)?;
-                encode(&reached_from_here(&self.peers, &nodes).await)
-            }
-            REBUILD_NOTICES => {
-                let notices = self.health.rebuilds.outages.read().clone();
-                encode(&notices)
-            }
-            BUILD => encode(&crate::version::local()),
-            JOBS => encode(&self.healer.jobs()),
-            BACKGROUND_JOBS => encode(&self.health.jobs.local()),
-            STOP_JOB => {
-                let job: String = decode(&request)?;
-                let job: JobId = job.parse().map_err(Refusal::NotUnderstood)?;
-                encode(&self.healer.stop(job).err())
-            }
-            RUN_BATCH => {
-                // A node that is starting, stopping or cut off would report healthy drives as unreachable.
-                if !self.health.report().ready {
-                    return Err(Refusal::NotNow("the node is not ready".to_owned()));
-                }
-                let report = self.healer.run_batch(decode(&request)?).await;
-                encode(&report.map_err(Refusal::NotNow)?)
-            }
-            LED_GROUPS => encode(&self.leaders.led_here().await),
-            HAND_ON => {
-                let (group, to) = decode(&request)?;
-                encode(&self.leaders.hand_on_here(group, to).await.err())
-            }
-            EXCHANGE_VOTE => {
-                let (from, to) = decode(&request)?;
-                encode(&self.leaders.exchange_vote_here(from, to).await.err())
-            }
-            _ => return Err(Refusal::NotUnderstood(format!("no method {method}"))),
-        })
+        self.healer.run_batch(batch).await.map_err(Refusal::NotNow)
     }
 }
 
@@ -161,7 +136,7 @@ pub(crate) async fn replace_on(
 }
 
 pub(crate) async fn add_on(peers: &Peers, node: NodeId, path: &str) -> Result<DriveId, AdminError> {
-    make_on(peers, node, ADD_DRIVE, &path).await
+    make_on(peers, node, ADD_DRIVE, &path.to_owned()).await
 }
 
 /// Has another node take over the drive at one of its paths.
@@ -170,16 +145,16 @@ pub(crate) async fn attach_on(
     node: NodeId,
     path: &str,
 ) -> Result<DriveId, AdminError> {
-    make_on(peers, node, ATTACH_DRIVE, &path).await
+    make_on(peers, node, ATTACH_DRIVE, &path.to_owned()).await
 }
 
-async fn make_on(
+async fn make_on<Request: Payload>(
     peers: &Peers,
     node: NodeId,
-    method: &str,
-    what: &impl Serialize,
+    method: Method<Request, Made>,
+    request: &Request,
 ) -> Result<DriveId, AdminError> {
-    match call(peers, node, method, what, FORMAT_TIMEOUT).await {
+    match call(peers, node, method, request, FORMAT_TIMEOUT).await {
         Ok(Made::By(new)) => Ok(new),
         Ok(Made::Refused(body)) => {
             let error = AdminError::new(ErrorClass::PreconditionFailed, &body.code, body.message);
@@ -220,14 +195,13 @@ pub(crate) async fn reached_by(
     node: NodeId,
     nodes: &[NodeId],
 ) -> Result<Vec<NodeId>, String> {
-    call(peers, node, REACHED, &nodes, REACHED_TIMEOUT).await
+    call(peers, node, REACHED, &nodes.to_vec(), REACHED_TIMEOUT).await
 }
 
 /// Those of `nodes` that respond to this node in any way, even while they start.
 pub(crate) async fn reached_from_here(peers: &Peers, nodes: &[NodeId]) -> Vec<NodeId> {
     let probes = nodes.iter().copied().map(|node| async move {
-        let call = (SERVICE, IS_READY);
-        let answer = peers.call(node, Lane::Calls, call, Frame::default(), READY_TIMEOUT);
+        let answer = IS_READY.call(peers, node, &(), READY_TIMEOUT);
         matches!(answer.await, Ok(_) | Err(Error::Refused { .. })).then_some(node)
     });
     join_all(probes).await.into_iter().flatten().collect()
@@ -239,7 +213,7 @@ pub(super) async fn stop_on(
     node: NodeId,
     job: JobId,
 ) -> Result<Option<NotStopped>, String> {
-    call(peers, node, STOP_JOB, &job, JOBS_TIMEOUT).await
+    call(peers, node, STOP_JOB, &job.to_string(), JOBS_TIMEOUT).await
 }
 
 pub(super) async fn led_by(peers: &Peers, node: NodeId) -> Result<Vec<GroupStatus>, String> {
@@ -266,26 +240,23 @@ pub(super) async fn exchange_vote_at(
     call(peers, leader, EXCHANGE_VOTE, &(from, to), JOBS_TIMEOUT).await
 }
 
-async fn call<T: DeserializeOwned>(
+async fn call<Request: Payload, Response: Payload>(
     peers: &Peers,
     node: NodeId,
-    method: &str,
-    what: &impl Serialize,
+    method: Method<Request, Response>,
+    request: &Request,
     timeout: Duration,
-) -> Result<T, String> {
-    let answer = peers.call(node, Lane::Calls, (SERVICE, method), encode(what), timeout);
-    let answer = answer.await.map_err(|e| e.to_string())?;
-    serde_json::from_slice(&answer.head).map_err(|e| e.to_string())
+) -> Result<Response, String> {
+    method.call(peers, node, request, timeout).await.map_err(|e| e.to_string())
 }
 
 /// Those of these nodes that do not serve now, in an operator's words. The map learns it seconds later.
 pub(crate) async fn not_ready(peers: &Peers, nodes: impl Iterator<Item = NodeId>) -> Vec<String> {
     let requested = nodes.map(|node| async move {
-        let call = (SERVICE, IS_READY);
-        let answer = peers.call(node, Lane::Calls, call, Frame::default(), READY_TIMEOUT);
+        let answer = IS_READY.call(peers, node, &(), READY_TIMEOUT);
         match answer.await {
-            Ok(answer) if answer.head == b"true"[..] => None,
-            Ok(_) => Some(format!("node {node} is not ready")),
+            Ok(true) => None,
+            Ok(false) => Some(format!("node {node} is not ready")),
             // One of an older version, which answers all the same.
             Err(Error::Refused { .. }) => None,
             Err(error) => Some(format!("node {node} does not respond: {error}")),

@@ -5,7 +5,6 @@
 //! they lead, and how many batches its metadata store had flushed when it asked last. It keeps asking while it runs, which
 //! also finds out a machine that is resumed with its memory. A node that is found out stops, and rejoins at its next start.
 
-use super::join::{decode, encode};
 use super::links::Links;
 use crate::drive_set::DriveSet;
 use crate::leave::{BROKEN, leave};
@@ -20,7 +19,7 @@ use lakeport_kv::{Kv, MirrorReport, MirroredKv};
 use lakeport_metadata::Plane;
 use lakeport_metadata::control::{ClusterMap, PROTECTION};
 use lakeport_proto::control::NodeState;
-use lakeport_rpc::{Caller, Error, Frame, Lane, Refusal, Service};
+use lakeport_rpc::{Error, Method, Refusal, Router, Services};
 use lakeport_types::{IndexGroupId, NodeId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -30,8 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-pub(super) const SERVICE: &str = "rollback";
-const EVIDENCE: &str = "evidence";
+const EVIDENCE: Method<Option<Position>, Evidence> = Method::new("rollback", "evidence");
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between two attempts of a start to reach enough nodes.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -101,33 +99,26 @@ impl EvidenceService {
         }
         flushed.get(&node).cloned()
     }
-}
 
-#[async_trait::async_trait]
-impl Service for EvidenceService {
-    async fn call(
-        &self,
-        caller: Caller,
-        method: &str,
-        request: Frame,
-        _: Duration,
-    ) -> Result<Frame, Refusal> {
-        let Caller::Node(node) = caller else {
-            return Err(Refusal::NotAllowed("only cluster members may ask"));
-        };
-        if method != EVIDENCE {
-            return Err(Refusal::NotUnderstood(format!("unknown method {method}")));
-        }
+    pub(super) fn register(self: Arc<Self>, services: &Services) {
+        Router::new(self).on(EVIDENCE, Self::evidence).register(services);
+    }
+
+    async fn evidence(
+        self: Arc<Self>,
+        node: NodeId,
+        reported: Option<Position>,
+    ) -> Result<Evidence, Refusal> {
         let map = self.map.load_full();
         let row = map.as_ref().and_then(|map| map.nodes.get(&node));
         let row = row.filter(|row| row.feature_level >= PROTECTION);
         let acknowledged = self.raft.acknowledged_by(node).into_iter();
-        Ok(encode(&Evidence {
+        Ok(Evidence {
             incarnation: row.map_or(0, |row| row.incarnation),
             acknowledged: acknowledged.map(|(plane, n)| (plane.number(), n)).collect(),
-            flushed: self.note(node, decode(&request)?),
+            flushed: self.note(node, reported),
             has_leader: self.raft.has_leader(Plane::Control),
-        }))
+        })
     }
 }
 
@@ -234,10 +225,8 @@ impl RollbackCheck {
         let peers = &self.links.peers;
         let others = peers.nodes().into_iter().filter(|node| *node != self.node);
         let calls = others.map(|node| async move {
-            let (method, request) = ((SERVICE, EVIDENCE), encode(&flushed));
-            let call = peers.call(node, Lane::Calls, method, request, CALL_TIMEOUT);
-            let evidence = match call.await {
-                Ok(frame) => serde_json::from_slice(&frame.head).unwrap_or_default(),
+            let evidence = match EVIDENCE.call(peers, node, &flushed.cloned(), CALL_TIMEOUT).await {
+                Ok(evidence) => evidence,
                 // A node of an earlier release.
                 Err(Error::Refused { .. }) => Evidence::default(),
                 Err(_) => return None,

@@ -1,6 +1,6 @@
 //! Exchanges the authority of the cluster for a new one, while connections are open.
 
-use super::keyring::{FORMER, Member, NEXT, SERVICE, TELL, name_of};
+use super::keyring::{FORMER, Member, NEXT, TRUSTED_AUTHORITIES, name_of};
 use super::links::Links;
 use super::{AUTHORITY, authority_name};
 use async_trait::async_trait;
@@ -12,7 +12,7 @@ use lakeport_metadata::{Freshness, MetadataClient};
 use lakeport_proto::control::{
     Basis, NodeState, PutSealedSecret, Sealed, command::Kind as Command, outcome::Kind as Outcome,
 };
-use lakeport_rpc::{Authority, Frame, Lane};
+use lakeport_rpc::Authority;
 use lakeport_types::{ErrorClass, NodeId};
 use std::sync::Arc;
 use std::time::Duration;
@@ -162,11 +162,7 @@ impl Rotation {
         if node == self.member.node {
             return Some(self.links.keyring.load().names());
         }
-        let peers = &self.links.peers;
-        let requested =
-            peers.call(node, Lane::Calls, (SERVICE, TELL), Frame::default(), ASK_TIMEOUT);
-        let answer = requested.await.ok()?;
-        serde_json::from_slice(&answer.head).ok()
+        TRUSTED_AUTHORITIES.call(&self.links.peers, node, &(), ASK_TIMEOUT).await.ok()
     }
 }
 

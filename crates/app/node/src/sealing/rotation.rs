@@ -219,14 +219,11 @@ impl SealingKeyRotation for KeyRotation {
 impl Service for KeyRotation {
     async fn call(
         &self,
-        caller: Caller,
+        _: Caller,
         method: &str,
         request: Frame,
         _: Duration,
     ) -> Result<Frame, Refusal> {
-        if caller == Caller::Joining {
-            return Err(Refusal::NotAllowed("only members may call this"));
-        }
         let done = self.handle(method, &String::from_utf8_lossy(&request.head)).await;
         done.map(|()| Frame::default()).map_err(|error| Refusal::NotNow(format!("{error:#}")))
     }

@@ -35,6 +35,11 @@ pub(super) async fn answer(
         return Status::from(Refusal::NotNow(format!("service {name} has not started yet")))
             .into_http();
     };
+    if !service.admits_joining()
+        && let Err(refusal) = caller.member()
+    {
+        return Status::from(refusal).into_http();
+    }
     let method = method.to_owned();
     let zero_copy_body = is_bulk.then(ZeroCopyBody::default);
     let request = request.map(|body| Arriving::over(body, zero_copy_body.as_ref()));

@@ -148,14 +148,11 @@ fn stopped(error: &dyn std::fmt::Display) -> Refusal {
 impl Service for PeerService {
     async fn call(
         &self,
-        caller: Caller,
+        _: Caller,
         method: &str,
         request: Frame,
         allowed: Duration,
     ) -> Result<Frame, Refusal> {
-        if caller == Caller::Joining {
-            return Err(Refusal::NotAllowed("only cluster members may send Raft messages"));
-        }
         let answer = match method {
             "append" => {
                 let (plane, request) =
@@ -184,7 +181,7 @@ impl Service for PeerService {
             }
             snapshot_parts::METHOD => Vec::new(),
             ASK => return self.ask(request, allowed).await,
-            _ => return Err(Refusal::NotUnderstood(format!("unknown method {method}"))),
+            _ => return Err(Refusal::unknown_method(method)),
         };
         Ok(Frame::of(answer))
     }
@@ -192,14 +189,14 @@ impl Service for PeerService {
     /// Takes a part of a snapshot, or a whole one from a node of an earlier release.
     async fn take(
         &self,
-        caller: Caller,
+        _: Caller,
         method: &str,
         mut frames: Frames,
         _: Duration,
     ) -> Result<Frame, Refusal> {
         let is_part = method == snapshot_parts::METHOD;
-        if caller == Caller::Joining || !(is_part || method == "snapshot") {
-            return Err(Refusal::NotAllowed("only cluster members may send snapshots"));
+        if !is_part && method != "snapshot" {
+            return Err(Refusal::unknown_method(method));
         }
         let first = frames.next().await.map_err(Refusal::NotNow)?;
         let first = first.ok_or_else(|| Refusal::NotUnderstood("empty snapshot stream".into()))?;

@@ -13,20 +13,21 @@ use crate::audit::Audit;
 use crate::config::{Config, validate_webhook};
 use crate::times;
 use archived::Rest;
-use async_trait::async_trait;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
 use lakeport_admin_api::{ActivityRow, AuditPage, AuditStatus, AuditWarning, AuditWarningKind};
 use lakeport_metadata::control::{ControlView, Node, ReadError};
 use lakeport_proto::control::NodeState;
-use lakeport_rpc::{Caller, Error, Frame, Lane, Refusal, Service};
+use lakeport_rpc::{Error, Frame, Method, Refusal, Router, Services};
+use lakeport_types::NodeId;
 use local::{Request, Response, SEARCH_TIME_MAX};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use summary::{ROWS_MAX, Summary};
 
-const METHOD: &str = "search";
+/// The response is JSON compressed with zstd, so that the largest summary fits a frame.
+const SEARCH: Method<Request, Frame> = Method::new("audit", "search");
 /// A search, after a flush and a listing of the archive.
 const CALL_TIME_MAX: Duration = SEARCH_TIME_MAX.saturating_add(Duration::from_secs(8));
 /// A node that is known to be down, or that only reports its status, is waited for less.
@@ -182,9 +183,7 @@ impl Audit {
             true => SHORT_CALL_TIME_MAX,
             false => CALL_TIME_MAX,
         };
-        let frame = Frame::of(serde_json::to_vec(&request).map_err(|error| error.to_string())?);
-        let response =
-            peers.call(node, Lane::Calls, (AuditService::NAME, METHOD), frame, limit).await;
+        let response = SEARCH.call(peers, node, &request, limit).await;
         let response = response.map_err(|error| match error {
             Error::Refused { .. } => format!("it may run an earlier release ({error})"),
             _ => error.to_string(),
@@ -198,36 +197,16 @@ impl Audit {
             tokio::task::spawn_blocking(decode).await.map_err(|error| error.to_string())?;
         decoded.map_err(|error| error.to_string())
     }
-}
 
-/// Answers the searches of other nodes.
-pub struct AuditService(pub Audit);
+    /// Answers the searches of other nodes.
+    pub fn serve_peers(&self, services: &Services) {
+        Router::new(self.clone()).on(SEARCH, Self::search_for_peer).register(services);
+    }
 
-impl AuditService {
-    /// Its name among the services of a node.
-    pub const NAME: &'static str = "audit";
-}
-
-#[async_trait]
-impl Service for AuditService {
-    async fn call(
-        &self,
-        caller: Caller,
-        method: &str,
-        request: Frame,
-        _: Duration,
-    ) -> Result<Frame, Refusal> {
-        if caller == Caller::Joining {
-            return Err(Refusal::NotAllowed("only cluster members may call this"));
-        }
-        if method != METHOD {
-            return Err(Refusal::NotUnderstood(format!("no method {method}")));
-        }
-        let failed = |why: String| Refusal::NotUnderstood(why);
-        let request =
-            serde_json::from_slice(&request.head).map_err(|error| failed(error.to_string()))?;
-        let response = self.0.respond(request).await;
-        // Compressed, so that the largest summary fits a frame; and not on the threads that Raft needs.
+    async fn search_for_peer(self, _: NodeId, request: Request) -> Result<Frame, Refusal> {
+        let failed = Refusal::NotUnderstood;
+        let response = self.respond(request).await;
+        // Compression must not run on the threads that Raft needs.
         let encode = move || zstd::bulk::compress(&serde_json::to_vec(&response)?, 1);
         let encoded =
             tokio::task::spawn_blocking(encode).await.map_err(|error| failed(error.to_string()))?;

@@ -190,9 +190,7 @@ impl Session<'_> {
         }
         let result = match node == self.node.deps.node {
             true => self.node.transfer(transfer).await,
-            false => {
-                self.node.ask(node, TRANSFER, transfer.encode_to_vec(), TRANSFER_TIME_MAX).await
-            }
+            false => self.node.ask(node, TRANSFER, &transfer, TRANSFER_TIME_MAX).await,
         };
         result.inspect_err(|error| {
             if error.code == UNREADABLE || !is_about_item(error) {

@@ -204,29 +204,27 @@ async fn next_piece(frames: &mut Frames) -> Result<Option<(piece::Kind, AlignedB
 impl Service for ShardService {
     async fn call(
         &self,
-        caller: Caller,
+        _: Caller,
         method: &str,
         request: Frame,
         _: Duration,
     ) -> Result<Frame, Refusal> {
-        match (caller, method) {
-            (Caller::Node(_), ASK) => self.ask(&request).await,
-            (Caller::Node(_), _) => Err(Refusal::NotUnderstood(format!("unknown method {method}"))),
-            (Caller::Joining, _) => Err(Refusal::NotAllowed("only cluster nodes may read shards")),
+        match method {
+            ASK => self.ask(&request).await,
+            _ => Err(Refusal::unknown_method(method)),
         }
     }
 
     async fn take(
         &self,
-        caller: Caller,
+        _: Caller,
         method: &str,
         frames: Frames,
         _: Duration,
     ) -> Result<Frame, Refusal> {
-        match (caller, method) {
-            (Caller::Node(_), WRITE) => self.write(frames).await.map(reply),
-            (Caller::Node(_), _) => Err(Refusal::NotUnderstood(format!("unknown stream {method}"))),
-            (Caller::Joining, _) => Err(Refusal::NotAllowed("only cluster nodes may write shards")),
+        match method {
+            WRITE => self.write(frames).await.map(reply),
+            _ => Err(Refusal::unknown_method(method)),
         }
     }
 }
