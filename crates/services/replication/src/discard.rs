@@ -8,8 +8,9 @@ use crate::sender::differing_keys;
 use crate::target::Target;
 use crate::timeline::{LANES, swap};
 use crate::versions::{Loaded, bucket_digest, find_bucket};
-use crate::wire::timeline::Timeline;
-use crate::wire::{BucketRef, Call, Checkpoint, Item, Probe, RowPage, Rows, Scan};
+use crate::wire::{
+    BucketRef, Call, Checkpoint, DiscardCursor, Item, Probe, RowPage, Rows, Scan, Timeline,
+};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_admin_api as api;
@@ -49,18 +50,6 @@ pub(crate) struct LaneStatus {
     pub(crate) last_order: u64,
 }
 
-/// Where a listing goes on.
-#[derive(Clone, PartialEq, Message)]
-struct Place {
-    /// The rows of each lane, and then the versions of each class of the bucket.
-    #[prost(uint32, tag = "1")]
-    step: u32,
-    #[prost(string, tag = "2")]
-    bucket: String,
-    #[prost(bytes = "bytes", tag = "3")]
-    cursor: Bytes,
-}
-
 const FIRST_CLASS: u32 = 2;
 
 type Changes = Vec<api::DiscardedChange>;
@@ -78,7 +67,7 @@ impl Replication {
     ) -> BoxFuture<'a, Result<api::DiscardPage>> {
         Box::pin(async move {
             let bytes = hex::decode(query.cursor.unwrap_or_default()).ok();
-            let at = bytes.and_then(|bytes| Place::decode(&bytes[..]).ok());
+            let at = bytes.and_then(|bytes| DiscardCursor::decode(&bytes[..]).ok());
             let at = at.ok_or_else(|| Error::invalid("the cursor is not valid"))?;
             let view = self.upgraded_view().await?;
             let Some(spec) = query.replica else {
@@ -129,7 +118,7 @@ impl Sides<'_> {
         &self,
         both: &[LaneStatus; 2],
     ) -> Result<Option<api::DiscardedChange>> {
-        let (mut at, mut changes) = (Place::default(), Changes::new());
+        let (mut at, mut changes) = (DiscardCursor::default(), Changes::new());
         let buckets = self.buckets().await?;
         while changes.is_empty()
             && Box::pin(self.step(both, &buckets, &mut at, &mut changes)).await?
@@ -137,7 +126,11 @@ impl Sides<'_> {
         Ok(changes.into_iter().next())
     }
 
-    async fn page(&self, both: &[LaneStatus; 2], mut at: Place) -> Result<api::DiscardPage> {
+    async fn page(
+        &self,
+        both: &[LaneStatus; 2],
+        mut at: DiscardCursor,
+    ) -> Result<api::DiscardPage> {
         let buckets = self.buckets().await?;
         let (began, mut changes) = (Instant::now(), Changes::new());
         while Box::pin(self.step(both, &buckets, &mut at, &mut changes)).await? {
@@ -156,7 +149,7 @@ impl Sides<'_> {
         &self,
         both: &[LaneStatus; 2],
         buckets: &[BucketRef],
-        at: &mut Place,
+        at: &mut DiscardCursor,
         out: &mut Changes,
     ) -> Result<bool> {
         if let Some(status) = both.get(at.step as usize) {
@@ -173,7 +166,11 @@ impl Sides<'_> {
             return Ok(false);
         };
         if bucket.name != at.bucket {
-            *at = Place { step: FIRST_CLASS, bucket: bucket.name.clone(), cursor: Bytes::new() };
+            *at = DiscardCursor {
+                step: FIRST_CLASS,
+                bucket: bucket.name.clone(),
+                cursor: Bytes::new(),
+            };
             let effect = self.effect_on(&bucket).await?;
             out.extend(effect.map(|effect| change("bucket", bucket.name.clone(), effect)));
         }

@@ -1,11 +1,9 @@
 //! The stored forms. With `LAKEPORT_WRITE_GOLDEN=1` the file of protocol 2 is written first.
 
 use crate::config::{ReplicaConfig, endpoint};
-use crate::wire::copy::{Conversion, CopyWindow, DeletedBucket};
-use crate::wire::timeline::{self, Mark, Timeline};
 use crate::wire::{
-    Bucket, BucketRef, Checkpoint, Comparison, CopyHead, CopyLane, Gap, Item, Ledger, Pass, Rows,
-    Selection, SetAside,
+    MarkExtent, Bucket, BucketRef, Checkpoint, Comparison, Conversion, CopyHead, CopyLane, CopyWindow,
+    DeletedBucket, Gap, Item, Ledger, Mark, Pass, Rows, Selection, SetAside, Timeline,
 };
 use lakeport_proto::control::ReplicatedRow;
 use lakeport_proto::index::{ObjectVersion, Part};
@@ -100,7 +98,7 @@ fn the_additions_of_protocol_2_are_encoded_as_recorded() {
         ..Checkpoint::default()
     };
     let timeline = with(|line: &mut Timeline| {
-        line.extent = Some(with(|extent: &mut timeline::Extent| {
+        line.extent = Some(with(|extent: &mut MarkExtent| {
             (extent.position, extent.buckets_revision, extent.n_chosen) = (1, 2, 3);
             (extent.heads, extent.orders) = ([(1, 4)].into(), [(1, 5)].into());
         }));

@@ -16,7 +16,7 @@ mod tests;
 pub(crate) use report::{WITHHELD_KEY, has_grants, is_withholding, shares_ahead_of_data, warnings};
 
 use crate::error::{Error, Result};
-use crate::wire::access::Subject;
+use crate::wire::Subject;
 use bytes::Bytes;
 use lakeport_metadata::control::replicated::tag;
 use prost::Message;

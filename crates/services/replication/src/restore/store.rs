@@ -7,9 +7,10 @@ use crate::node::{Replication, run_all};
 use crate::standby::checkpoint_of;
 use crate::target::{Remote, Target};
 use crate::versions::{ITEMS_AT_ONCE, Loaded};
-use crate::wire::Extent;
-use crate::wire::restore::{Ask, PastRequest, PastResponse, Read};
-use crate::wire::{Bucket, BucketRef, Call, Checkpoint, Item, Response};
+use crate::wire::{
+    Ask, Bucket, BucketRef, Call, Checkpoint, Extent, Item, PastRequest, PastResponse, Read,
+    Response,
+};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -33,7 +34,7 @@ pub(super) struct Store {
     pub(super) node: Arc<Replication>,
     /// `None` for this store.
     pub(super) standby: Option<Arc<Remote>>,
-    /// See [`Ask::Bucket`]. An idle primary tells its standby only now and then.
+    /// See [`Ask::FindBucket`]. An idle primary tells its standby only now and then.
     pub(super) current_ms: u64,
 }
 
@@ -90,7 +91,7 @@ fn released() -> Error {
 impl Source for Store {
     async fn bucket(&self, name: &str, at_ms: u64) -> Result<Bucket> {
         let named = BucketRef { id: 0, name: name.to_owned() };
-        let response = self.ask(&named, at_ms, "", Ask::Bucket(self.current_ms)).await?;
+        let response = self.ask(&named, at_ms, "", Ask::FindBucket(self.current_ms)).await?;
         response.bucket.ok_or_else(malformed)
     }
 
@@ -169,7 +170,7 @@ impl Replication {
         let PastRequest { bucket, at_ms, key, ask } = request;
         let mut response = PastResponse::default();
         match ask.ok_or_else(|| Error::malformed("the request"))? {
-            Ask::Bucket(current_ms) => {
+            Ask::FindBucket(current_ms) => {
                 let handle = Box::pin(self.exact_bucket(&bucket.name, at_ms, current_ms)).await?;
                 response.bucket = Some(self.export_past(bucket.name, &handle).await?);
             }

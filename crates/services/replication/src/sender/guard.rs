@@ -6,8 +6,7 @@ use crate::error::{Error, Result};
 use crate::node::Replication;
 use crate::timeline::{LANES, swap, timeline_of};
 use crate::versions::find_bucket;
-use crate::wire::timeline::{Extent, Mark, Timeline};
-use crate::wire::{Call, Checkpoint, Response};
+use crate::wire::{Call, Checkpoint, Mark, MarkExtent, Response, Timeline};
 use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW};
 use lakeport_metadata::ranges::raise_order;
 use lakeport_proto::control::Lane;
@@ -26,7 +25,7 @@ const INDEX_WAIT_MAX: Duration = Duration::from_secs(5);
 pub(super) struct Guard {
     /// `None` while either side is below feature level 16.
     held: Option<Timeline>,
-    pending: VecDeque<(Mark, Extent)>,
+    pending: VecDeque<(Mark, MarkExtent)>,
     complete: Option<Mark>,
 }
 
@@ -155,7 +154,7 @@ impl LaneStatus {
     }
 }
 
-impl Extent {
+impl MarkExtent {
     fn is_reached(&self, checkpoint: &Checkpoint, position: u64) -> bool {
         self.position <= position
             && self.buckets_revision <= checkpoint.buckets_revision
@@ -275,7 +274,7 @@ impl Session<'_> {
             };
         }
         let is_reached =
-            |(_, at): &(Mark, Extent)| at.is_reached(&self.checkpoint, self.state.position);
+            |(_, at): &(Mark, MarkExtent)| at.is_reached(&self.checkpoint, self.state.position);
         let is_due = !is_known || guard.pending.front().is_some_and(is_reached);
         drop(guard);
         if is_due && self.is_whole(&self.checkpoint) { self.save().await } else { Ok(()) }

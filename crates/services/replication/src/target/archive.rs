@@ -18,8 +18,9 @@ use crate::config::ReplicaConfig;
 use crate::error::{Error, Result};
 use crate::node::{Replication, map_of, run_all};
 use crate::versions::{ITEMS_AT_ONCE, bucket_digest};
-use crate::wire::copy::CopyWindow;
-use crate::wire::{Batch, Bucket, BucketRef, CAPABILITIES, Call, Checkpoint, CopyHead, Response};
+use crate::wire::{
+    Batch, Bucket, BucketRef, CAPABILITIES, Call, Checkpoint, CopyHead, CopyWindow, Response,
+};
 use async_trait::async_trait;
 use futures::FutureExt;
 use lakeport_admin_api::CopyStatus;

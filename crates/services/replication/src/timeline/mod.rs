@@ -13,8 +13,7 @@ pub(crate) use replica::{INSPECTION_KEY, inherited_from, swap};
 
 use crate::error::{Error, Result};
 use crate::node::Replication;
-use crate::wire::Checkpoint;
-use crate::wire::timeline::{Extent, Mark, Timeline};
+use crate::wire::{Checkpoint, Mark, MarkExtent, Timeline};
 use futures::future::try_join_all;
 use lakeport_change_log::{Heads, Positions};
 use lakeport_metadata::control::{RECOVERY_WINDOW, RETIRED_LAYOUTS};
@@ -147,7 +146,7 @@ impl Timeline {
     }
 
     /// Adds a mark, and returns the index groups that must store it.
-    fn advance(&mut self, mark: Mark, extent: Extent) -> Vec<u32> {
+    fn advance(&mut self, mark: Mark, extent: MarkExtent) -> Vec<u32> {
         let before = self.extent.take().unwrap_or_default();
         // Creating or deleting a bucket changes its group, but neither the log nor the commit order.
         let has_changed = |group: &u32| {
@@ -277,7 +276,8 @@ impl Replication {
             return Err(Error::failed("this store is no primary any more"));
         }
         let position = view.counters().log.unwrap_or_default().last;
-        let (mut extent, mut heads) = (Extent { position, ..Extent::default() }, Heads::default());
+        let (mut extent, mut heads) =
+            (MarkExtent { position, ..MarkExtent::default() }, Heads::default());
         if lane == Lane::Catalog {
             heads = self.logs.heads(&view).await?;
             extent.buckets_revision = view.buckets_revision();

@@ -5,11 +5,11 @@ fn mark(run: u64, tick: u64) -> Mark {
     Mark { run, tick }
 }
 
-fn extent(first: u64, second: u64) -> Extent {
-    Extent {
+fn extent(first: u64, second: u64) -> MarkExtent {
+    MarkExtent {
         orders: [(0, first), (1, second)].into(),
         heads: [(0, 0), (1, 0)].into(),
-        ..Extent::default()
+        ..MarkExtent::default()
     }
 }
 
@@ -74,7 +74,12 @@ fn the_oldest_runs_are_forgotten() {
 fn the_stored_form_is_stable() {
     let golden = hex::decode(include_str!("../../tests/data/v1/timeline.txt").trim()).unwrap();
     let expected = Timeline {
-        extent: Some(Extent { position: 11, buckets_revision: 12, n_chosen: 13, ..extent(2, 2) }),
+        extent: Some(MarkExtent {
+            position: 11,
+            buckets_revision: 12,
+            n_chosen: 13,
+            ..extent(2, 2)
+        }),
         is_diverged: true,
         discarded_order: Some(14),
         has_all_buckets: true,
@@ -116,7 +121,7 @@ fn a_higher_mark_of_an_abandoned_history_does_not_hide_a_rollback() {
 
 #[test]
 fn a_new_bucket_is_marked_in_its_group() {
-    let with_bucket = Extent { buckets_revision: 1, ..extent(2, 2) };
+    let with_bucket = MarkExtent { buckets_revision: 1, ..extent(2, 2) };
     assert_eq!(timeline().advance(mark(2, 8), with_bucket), [0, 1]);
 }
 

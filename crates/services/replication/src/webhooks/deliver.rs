@@ -2,7 +2,7 @@
 //!
 //! Two loops share a [`Schedule`]: one posts, and the other reads the logs and stores the progress.
 
-use super::event::{Event, FAILING, HELD, SKIPPED, SKIPS, decode};
+use super::event::{FAILING, HELD, SKIPPED, SKIPS, decode};
 use super::kafka::Producer;
 use super::schedule::{Place, Schedule};
 use super::{PAGE_ROWS, SKIPPED_MAX, can_hold, read_all, timeout_of};
@@ -10,6 +10,7 @@ use crate::config::Stored;
 use crate::error::{Error, Result};
 use crate::node::Replication;
 use crate::status::control_position;
+use crate::wire::Event;
 use futures::stream::{FuturesUnordered, StreamExt};
 use http::header::AUTHORIZATION;
 use lakeport_admin_api::WebhookSpec;

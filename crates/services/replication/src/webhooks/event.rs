@@ -1,6 +1,7 @@
 //! An event on its way to a webhook, and the rows that are stored about it.
 
 use crate::error::{Error, Result};
+use crate::wire::{Event, Skip};
 use lakeport_admin_api::EventFormat;
 use lakeport_change_log::s3_event;
 use lakeport_metadata::index::commit_of_file;
@@ -11,55 +12,12 @@ use serde_json::{Value, json};
 
 /// The queue of events that the cursor has passed and that still wait: an [`Event`] by its id.
 pub(super) const HELD: u32 = 1;
-/// A [`Failure`] by its subject.
+/// A `Failure` by its subject.
 pub(super) const FAILING: u32 = 2;
 /// A [`Skip`] by its subject.
 pub(super) const SKIPS: u32 = 3;
-/// The events that were set aside: a [`Failure`] by the time of the skip and the event's id.
+/// The events that were set aside: a `Failure` by the time of the skip and the event's id.
 pub(super) const SKIPPED: u32 = 4;
-
-/// It is rendered when it is sent, so that a change of the webhook's format applies to its backlog.
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct Event {
-    /// Events with the same subject keep their order.
-    #[prost(string, tag = "1")]
-    pub(super) subject: String,
-    #[prost(uint64, tag = "2")]
-    pub(super) sequencer: u64,
-    /// Tells apart the events with one subject and sequencer.
-    #[prost(uint64, tag = "3")]
-    pub(super) index: u64,
-    #[prost(uint64, tag = "4")]
-    pub(super) stamp_ms: u64,
-    /// Of an object, with the one rule that it is sent for.
-    #[prost(message, optional, boxed, tag = "5")]
-    pub(super) change: Option<Box<Change>>,
-    #[prost(string, tag = "6")]
-    pub(super) bucket_owner: String,
-    /// Of a table or share.
-    #[prost(message, optional, tag = "7")]
-    pub(super) other: Option<ControlEvent>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct Failure {
-    #[prost(message, required, tag = "1")]
-    pub(super) event: Event,
-    #[prost(string, tag = "2")]
-    pub(super) error: String,
-}
-
-/// An operator's request to set events of one subject aside.
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct Skip {
-    #[prost(bytes = "vec", tag = "1")]
-    pub(super) event_id: Vec<u8>,
-    #[prost(uint64, tag = "2")]
-    pub(super) at_ms: u64,
-    /// Also the subject's other events up to `at_ms`.
-    #[prost(bool, tag = "3")]
-    pub(super) is_all: bool,
-}
 
 impl Skip {
     pub(super) fn covers(&self, event: &Event) -> bool {
@@ -154,6 +112,7 @@ impl Event {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::Failure;
 
     #[test]
     fn stored_rows_keep_their_meaning() {
@@ -162,7 +121,7 @@ mod tests {
         let (failure, skip) =
             (Failure::decode(&rows[0][..]).unwrap(), Skip::decode(&rows[1][..]).unwrap());
         assert_eq!(rows, [failure.encode_to_vec(), skip.encode_to_vec()]);
-        assert_eq!(skip, Skip { event_id: failure.event.id(), at_ms: 9, is_all: true });
+        assert_eq!(skip, Skip { event_id: failure.event.id().into(), at_ms: 9, is_all: true });
         let record = &failure.event.body(EventFormat::S3, "")["Records"][0];
         assert_eq!(record["requestParameters"]["sourceIPAddress"], "10.0.0.1");
         assert_eq!(record["s3"]["bucket"]["ownerIdentity"]["principalId"], "alice");

@@ -6,7 +6,8 @@
 //! **Invariant:** once [`Schedule::edits`] are stored, each event before [`Schedule::passed`] was accepted, is held, or
 //! was set aside by an operator.
 
-use super::event::{Event, FAILING, Failure, HELD, SKIPPED, SKIPS, Skip};
+use super::event::{FAILING, HELD, SKIPPED, SKIPS};
+use crate::wire::{Event, Failure, Skip};
 use lakeport_change_log::Positions;
 use lakeport_env::Backoff;
 use prost::Message;

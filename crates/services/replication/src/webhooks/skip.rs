@@ -1,9 +1,10 @@
 //! Shows the events that a webhook refuses, and sets them aside.
 
-use super::event::{FAILING, Failure, SKIPPED, SKIPS, Skip, decode};
+use super::event::{FAILING, SKIPPED, SKIPS, decode};
 use super::{no_such_webhook, read_all, require_level};
 use crate::error::{Error, Result};
 use crate::node::Replication;
+use crate::wire::{Failure, Skip};
 use futures::future::BoxFuture;
 use lakeport_admin_api::{FailedEvent, FailedEvents, SkipEvents, WebhookSpec};
 use lakeport_change_log::{Queues, s3_event};
@@ -53,8 +54,11 @@ impl Replication {
             let (mut skips, mut events) = (Vec::new(), Vec::new());
             for row in failing {
                 let failure: Failure = decode(&row)?;
-                let skip =
-                    Skip { event_id: failure.event.id(), at_ms: self.now_ms(), is_all: wanted.all };
+                let skip = Skip {
+                    event_id: failure.event.id().into(),
+                    at_ms: self.now_ms(),
+                    is_all: wanted.all,
+                };
                 skips.push(queues.row(SKIPS, row.key.to_vec(), skip.encode_to_vec()));
                 events.push(describe(failure));
             }

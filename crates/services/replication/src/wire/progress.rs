@@ -1,51 +1,9 @@
 //! What a checkpoint records beside its positions: the history that a replica has missed, and the items that it lacks.
 
-use super::{Action, BucketRef, Checkpoint, Comparison, Item, Pass};
-use prost::{Enumeration, Message};
+use super::{Action, BucketRef, Checkpoint, Extent, Gap, Item, Ledger, Pass, Selection, SetAside};
 
 /// The checkpoint is written in every round, so it stays small. Beyond this, gaps are merged.
 const GAPS_MAX: usize = 64;
-
-/// A span of time, `from_ms..to_ms`, of which the replica may lack versions or the times of their removal.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Gap {
-    /// `None` for all.
-    #[prost(message, optional, tag = "1")]
-    pub(crate) bucket: Option<BucketRef>,
-    #[prost(uint64, tag = "2")]
-    pub(crate) from_ms: u64,
-    #[prost(uint64, tag = "3")]
-    pub(crate) to_ms: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
-pub(crate) enum Extent {
-    Version = 0,
-    /// The replica gets no change of the bucket.
-    Bucket = 1,
-    /// Versions of the bucket for which the list had no room.
-    Unlisted = 2,
-    /// The settings and keys of a bucket that the replica has.
-    Settings = 3,
-}
-
-/// Something that could not be read, or that the replica refused.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct SetAside {
-    #[prost(enumeration = "Extent", tag = "1")]
-    pub(crate) extent: i32,
-    /// Without its record.
-    #[prost(message, required, tag = "2")]
-    pub(crate) item: Item,
-    #[prost(string, tag = "3")]
-    pub(crate) reason: String,
-    /// The replica had everything until then.
-    #[prost(uint64, tag = "4")]
-    pub(crate) since_ms: u64,
-    /// A table on the replica may need it.
-    #[prost(bool, tag = "5")]
-    pub(crate) breaks_tables: bool,
-}
 
 impl SetAside {
     /// Whether only a comparison can tell what the replica has missed.
@@ -64,41 +22,10 @@ impl SetAside {
     }
 }
 
-/// Names of buckets. An empty list means all.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Selection {
-    #[prost(string, repeated, tag = "1")]
-    pub(crate) names: Vec<String>,
-}
-
 impl Selection {
     pub(crate) fn includes(&self, bucket: &str) -> bool {
         self.names.is_empty() || self.names.iter().any(|name| name == bucket)
     }
-}
-
-/// A standby below feature level 16 does not store it.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Ledger {
-    #[prost(message, repeated, tag = "1")]
-    pub(crate) gaps: Vec<Gap>,
-    #[prost(message, repeated, tag = "2")]
-    pub(crate) set_aside: Vec<SetAside>,
-    /// The buckets that the replica gets; `None` if an earlier release wrote the checkpoint.
-    #[prost(message, optional, tag = "3")]
-    pub(crate) selection: Option<Selection>,
-    /// The highest commit order that was not sent. The successor of an older null version may never have replaced it.
-    #[prost(uint64, tag = "4")]
-    pub(crate) unsent_order: u64,
-    /// The unfinished round has left out versions that its earlier pointers may name.
-    #[prost(bool, tag = "5")]
-    pub(crate) has_skipped: bool,
-    /// When the last `resync --data` that has finished was requested.
-    #[prost(uint64, tag = "6")]
-    pub(crate) resynced_data_ms: u64,
-    /// The place of a pass that runs ahead of the comparison, to free space.
-    #[prost(message, optional, tag = "7")]
-    pub(crate) pruning: Option<Comparison>,
 }
 
 impl Ledger {
@@ -183,6 +110,7 @@ impl Checkpoint {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::Comparison;
 
     #[test]
     fn a_reset_checkpoint_claims_no_time_that_was_incomplete() {

@@ -6,7 +6,7 @@ use super::{Archive, CHECKPOINT, MODE_VALID_FOR};
 use crate::error::Result;
 use crate::node::run_all;
 use crate::versions::ITEMS_AT_ONCE;
-use crate::wire::copy::{Conversion, CopyWindow};
+use crate::wire::{Conversion, CopyWindow};
 use futures::FutureExt;
 use lakeport_admin_api::CopyStatus;
 use lakeport_backup::print_time;

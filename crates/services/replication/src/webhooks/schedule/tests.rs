@@ -109,7 +109,7 @@ async fn a_skip_takes_only_the_events_that_it_names() {
     for (is_all, left) in [(false, vec![2, 3, 4]), (true, vec![4])] {
         let mut world = World::of([BAD, BAD, BAD, BAD, "good"].map(String::from).into_iter());
         world.run(3).await;
-        world.schedule.skip(BAD, Skip { event_id: world.log[0].id(), at_ms: 3, is_all });
+        world.schedule.skip(BAD, Skip { event_id: world.log[0].id().into(), at_ms: 3, is_all });
         world.run(3).await;
         world.is_mended = true;
         world.run(20).await;
