@@ -19,10 +19,8 @@ fn run(input: &[u8]) -> bool {
 fn read_manifest(input: &[u8]) -> Result<(), FileError> {
     let mut reader = ManifestReader::open(input, &ManifestFile::without_list("m.avro"))?;
     reader.partition_type().ok();
-    while let Some(entries) = reader.next_block()? {
-        for entry in entries {
-            entry?.file.partition()?.values();
-        }
+    while let Some(entry) = reader.next_entry()? {
+        entry.file.partition()?.values();
     }
     Ok(())
 }

@@ -2,8 +2,8 @@
 
 use crate::config::{ReplicaConfig, endpoint};
 use crate::wire::{
-    MarkExtent, Bucket, BucketRef, Checkpoint, Comparison, Conversion, CopyHead, CopyLane, CopyWindow,
-    DeletedBucket, Gap, Item, Ledger, Mark, Pass, Rows, Selection, SetAside, Timeline,
+    Bucket, BucketRef, Checkpoint, Comparison, Conversion, CopyHead, CopyLane, CopyWindow,
+    DeletedBucket, Gap, Item, Ledger, Mark, MarkExtent, Pass, Rows, Selection, SetAside, Timeline,
 };
 use lakeport_proto::control::ReplicatedRow;
 use lakeport_proto::index::{ObjectVersion, Part};

@@ -52,9 +52,9 @@ pub use growth::TableLimit;
 pub use json::{Json, Object};
 pub use limits::{JSON_DEPTH_MAX, METADATA_BYTES_MAX, REQUEST_BYTES_MAX};
 pub use manifest::{
-    ColumnFacts, DataFile, DeletedAs, Entries, Entry, EntryStatus, FieldSummary, FileContent,
-    IdentityField, ListedManifest, ManifestCopier, ManifestCounts, ManifestFile, ManifestHead,
-    ManifestList, ManifestReader, ManifestWriter, NewDataFile, PartitionKey, count_manifests,
+    ColumnFacts, DataFile, DeletedAs, Entry, EntryStatus, FieldSummary, FileContent, IdentityField,
+    ListedManifest, ManifestCopier, ManifestCounts, ManifestFile, ManifestHead, ManifestList,
+    ManifestReader, ManifestWriter, NewDataFile, PartitionKey, count_manifests,
     read_listed_manifests, read_manifest_list,
 };
 pub use partition::{PartitionField, PartitionSpec};

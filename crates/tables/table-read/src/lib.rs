@@ -64,6 +64,7 @@ pub use kernel::{DeletionVector, FileAction, FileBatch, FileRow};
 pub use lakeport_object::{EncryptionConflict, EncryptionTarget, SourceEncryption, Sse};
 pub use limits::DELETE_FILES_MAX;
 pub use listing::{Listed, ListingCursor, ListingId, Position, Subject};
+pub use log_files::{commit_name, commit_path};
 pub use predicate::{Pruning, ViewQuery, ViewSelection, filter_implies, newly_tested_columns};
 pub use published::{Head, KEPT_FOR_PUBLISHING};
 pub use reader::{At, Settings, TableReader};

@@ -229,6 +229,16 @@ impl Parts {
     }
 }
 
+/// The file name of a version's commit.
+pub fn commit_name(version: u64) -> String {
+    format!("{version:020}.json")
+}
+
+/// The path of a version's commit, relative to its table.
+pub fn commit_path(version: u64) -> String {
+    format!("_delta_log/{}", commit_name(version))
+}
+
 fn parse_name(name: &str) -> Option<(u64, Role)> {
     let number = |digits: &str, len: usize| {
         let is_number = digits.len() == len && digits.bytes().all(|b| b.is_ascii_digit());

@@ -9,6 +9,7 @@ use crate::iceberg::files::{Files, explain, split_uri};
 use crate::iceberg::state::{manifests_of, read_metadata};
 use crate::kernel::Cancel;
 use crate::limits::{SNAPSHOT_DEADLINE, SURVEY_DEADLINE};
+use crate::log_files::commit_path;
 use crate::reader::TableReader;
 use crate::snapshot::TableSnapshot;
 use crate::store::{ObjectFacts, StoreError};
@@ -265,12 +266,9 @@ impl IcebergFiles {
         let explain = |error| explain(&manifest.path, error);
         let mut reader =
             ManifestReader::open(files.open(&manifest.path)?, manifest).map_err(explain)?;
-        while let Some(entries) = reader.next_block().map_err(explain)? {
-            for entry in entries {
-                let entry = entry.map_err(explain)?;
-                if entry.is_live() {
-                    self.add(entry.file.path);
-                }
+        while let Some(entry) = reader.next_entry().map_err(explain)? {
+            if entry.is_live() {
+                self.add(entry.file.path);
             }
             if self.keys.len() > PROMISED_FILES_MAX {
                 let what =
@@ -317,7 +315,7 @@ impl TableReader {
         version: u64,
     ) -> BoxFuture<'a, Result<Option<ObjectFacts>, Error>> {
         Box::pin(async move {
-            let key = table.key(&format!("_delta_log/{version:020}.json"));
+            let key = table.key(&commit_path(version));
             match self.store.with_view(table.log_view).head(&table.bucket, &key).await {
                 Err(StoreError::NotFound { .. }) => Ok(None),
                 found => Ok(Some(found?)),

@@ -1,9 +1,9 @@
 //! The inputs whose encryption the new files of a Delta table take.
 
-use crate::delta_commit::{OldFile, entry_path};
+use crate::delta_commit::OldFile;
 use lakeport_table_read::{
     Error, SourceEncryption, StoreError, TableReader, TableRef, TableSnapshot, TableStore,
-    VectorLocation,
+    VectorLocation, commit_path,
 };
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ pub(crate) async fn of_last_commit(
     store: &dyn TableStore,
     snapshot: &TableSnapshot,
 ) -> Result<SourceEncryption, StoreError> {
-    let key = snapshot.table.key(&entry_path(snapshot.version));
+    let key = snapshot.table.key(&commit_path(snapshot.version));
     store.encryption_of(&snapshot.table.bucket, &[key]).await
 }
 

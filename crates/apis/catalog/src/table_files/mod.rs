@@ -22,7 +22,7 @@ pub(crate) use needed::{FILES_MAX, name_of};
 pub use needed::{MANIFESTS_MAX, Needed, on_own_thread};
 pub use other_tables::OtherTables;
 pub use site::{MARKS, Mark, Site};
-pub(crate) use walk::{fingerprint, if_readable};
+pub(crate) use walk::{fingerprint, if_readable, pick_entries};
 
 use crate::error::Error;
 use crate::location::Location;

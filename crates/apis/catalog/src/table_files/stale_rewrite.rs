@@ -113,10 +113,8 @@ async fn fold(
     let (path, bytes) = (manifest.path.clone(), site.read_manifest(&manifest.path).await?);
     let scan = move || {
         let mut reader = ManifestReader::open(&bytes[..], &manifest)?;
-        while let Some(entries) = reader.next_block()? {
-            for entry in entries {
-                each(&mut rewrite, &entry?);
-            }
+        while let Some(entry) = reader.next_entry()? {
+            each(&mut rewrite, &entry);
         }
         Ok(rewrite)
     };

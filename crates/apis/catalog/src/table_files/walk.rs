@@ -32,23 +32,31 @@ impl Site<'_> {
         manifest: ManifestFile,
         pick: impl Fn(&Entry<'_>) -> Option<T> + Send + 'static,
     ) -> Result<Vec<T>, Error> {
-        let path = manifest.path.clone();
+        let path = &manifest.path;
         if manifest.is_encrypted {
             return Err(Error::invalid(format!("{path} is encrypted")));
         }
-        let bytes = self.read_manifest(&path).await?;
-        let read = move || {
-            let mut reader = ManifestReader::open(&*bytes, &manifest)?;
-            let mut picked = Vec::new();
-            while let Some(entries) = reader.next_block()? {
-                for entry in entries {
-                    picked.extend(pick(&entry?));
-                }
-            }
-            Ok(picked)
-        };
-        on_own_thread(&path, read).await
+        let bytes = self.read_manifest(path).await?;
+        pick_entries(bytes, manifest, pick).await
     }
+}
+
+/// Parses a manifest on a blocking thread, and collects what `pick` returns for its entries.
+pub(crate) async fn pick_entries<T: Send + 'static>(
+    bytes: impl AsRef<[u8]> + Send + 'static,
+    manifest: ManifestFile,
+    pick: impl Fn(&Entry<'_>) -> Option<T> + Send + 'static,
+) -> Result<Vec<T>, Error> {
+    let path = manifest.path.clone();
+    let read = move || {
+        let mut reader = ManifestReader::open(bytes.as_ref(), &manifest)?;
+        let mut picked = Vec::new();
+        while let Some(entry) = reader.next_entry()? {
+            picked.extend(pick(&entry));
+        }
+        Ok(picked)
+    };
+    on_own_thread(&path, read).await
 }
 
 /// Maps the error for a file that is missing, damaged or encrypted with a key that the server lacks

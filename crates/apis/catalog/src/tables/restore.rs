@@ -9,11 +9,13 @@ use crate::error::{Error, Kind};
 use crate::files::{NewFile, gzip};
 use crate::location::{Location, key_in};
 use crate::rights::Name;
-use crate::table_files::{FileStatus, MANIFESTS_MAX, Target, on_own_thread, owned_locations};
+use crate::table_files::{
+    FileStatus, MANIFESTS_MAX, Target, on_own_thread, owned_locations, pick_entries,
+};
 use async_trait::async_trait;
 use lakeport_iceberg_format::{
-    CommitContext, Committed, MAIN, ManifestFile, ManifestReader, TableMetadata, TableUpdate,
-    commit, read_manifest_list,
+    CommitContext, Committed, Entry, MAIN, ManifestFile, TableMetadata, TableUpdate, commit,
+    read_manifest_list,
 };
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::past_catalog::COMMITS_PER_ROW;
@@ -160,19 +162,9 @@ impl Catalog for CatalogApi {
         for manifest in manifests {
             let path = manifest.path.clone();
             let bytes = files.read(key_of(past, &path)?, at_ms).await?;
-            let read = move || {
-                let mut paths = vec![manifest.path.clone()];
-                let mut reader = ManifestReader::open(&*bytes, &manifest)?;
-                while let Some(entries) = reader.next_block()? {
-                    for entry in entries {
-                        let entry = entry?;
-                        paths.extend(entry.is_live().then(|| entry.file.path.to_owned()));
-                    }
-                }
-                Ok(paths)
-            };
-            let mut keys = Vec::new();
-            for path in on_own_thread(&path, read).await? {
+            let live = |entry: &Entry<'_>| entry.is_live().then(|| entry.file.path.to_owned());
+            let mut keys = vec![key_of(past, &path)?.to_owned()];
+            for path in pick_entries(bytes, manifest, live).await? {
                 // The catalog neither serves nor deletes files in other buckets.
                 keys.extend(key_of(past, &path).map(str::to_owned));
             }

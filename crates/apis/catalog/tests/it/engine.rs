@@ -225,8 +225,8 @@ impl Table {
             let manifest = &listed.manifest;
             let bytes = self.read(&manifest.path).await;
             let mut reader = ManifestReader::open(&bytes[..], manifest).unwrap();
-            while let Some(entries) = reader.next_block().unwrap() {
-                for entry in entries.map(Result::unwrap).filter(|e| e.is_live()) {
+            while let Some(entry) = reader.next_entry().unwrap() {
+                if entry.is_live() {
                     files.push(Live {
                         path: entry.file.path.to_owned(),
                         content: entry.file.content,
@@ -359,8 +359,7 @@ fn manifest(
     };
     let mut reader = ManifestReader::open(&bytes[..], &listed.manifest).unwrap();
     let mut writer = ManifestWriter::new(head, SYNC).unwrap();
-    for entry in reader.next_block().unwrap().unwrap() {
-        let mut entry = entry.unwrap();
+    while let Some(mut entry) = reader.next_entry().unwrap() {
         entry.status = EntryStatus::Existing;
         entry.file.content = content;
         if content == FileContent::EqualityDeletes {

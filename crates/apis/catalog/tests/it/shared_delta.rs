@@ -84,12 +84,9 @@ async fn rows(world: &World, answer: &Value) -> Vec<u64> {
     for manifest in read_manifest_list(&list[..], 100).unwrap() {
         let bytes = world.read(&manifest.path).await.unwrap();
         let mut reader = ManifestReader::open(&bytes[..], &manifest).unwrap();
-        while let Some(entries) = reader.next_block().unwrap() {
-            for entry in entries {
-                let entry = entry.unwrap();
-                assert!(entry.file.path.starts_with(&format!("{CONVERTED}/files/")));
-                rows.push(entry.file.n_records);
-            }
+        while let Some(entry) = reader.next_entry().unwrap() {
+            assert!(entry.file.path.starts_with(&format!("{CONVERTED}/files/")));
+            rows.push(entry.file.n_records);
         }
     }
     rows.sort_unstable();

@@ -27,29 +27,26 @@ pub(super) fn touched_since(
     let mut touched = Touched::default();
     let mut reader = ManifestReader::open(bytes, manifest)?;
     let spec_id = reader.spec_id();
-    while let Some(entries) = reader.next_block()? {
-        for entry in entries {
-            let entry = entry?;
-            let file = &entry.file;
-            // A rewritten deletion vector may keep an old data sequence number.
-            let number = entry.sequence_number.max(entry.file_sequence_number);
-            let is_new = number > survey.sequence_number;
-            if !entry.is_live() || !is_new || file.content != FileContent::PositionDeletes {
-                continue;
-            }
-            if let Some(named) = file.referenced_data_file {
-                touched.certainly.extend(inputs.get(named));
-                continue;
-            }
-            let partition = file.partition()?;
-            let named = inputs.values().filter(|at| {
-                let data = &survey.files[**at];
-                may_name(file, &data.uri, data.spec_id == spec_id && data.partition == partition)
-            });
-            match (path_bound(&file.lower_bounds), path_bound(&file.upper_bounds)) {
-                (Some(low), Some(high)) if low == high => touched.certainly.extend(named),
-                _ => touched.possibly.extend(named),
-            }
+    while let Some(entry) = reader.next_entry()? {
+        let file = &entry.file;
+        // A rewritten deletion vector may keep an old data sequence number.
+        let number = entry.sequence_number.max(entry.file_sequence_number);
+        let is_new = number > survey.sequence_number;
+        if !entry.is_live() || !is_new || file.content != FileContent::PositionDeletes {
+            continue;
+        }
+        if let Some(named) = file.referenced_data_file {
+            touched.certainly.extend(inputs.get(named));
+            continue;
+        }
+        let partition = file.partition()?;
+        let named = inputs.values().filter(|at| {
+            let data = &survey.files[**at];
+            may_name(file, &data.uri, data.spec_id == spec_id && data.partition == partition)
+        });
+        match (path_bound(&file.lower_bounds), path_bound(&file.upper_bounds)) {
+            (Some(low), Some(high)) if low == high => touched.certainly.extend(named),
+            _ => touched.possibly.extend(named),
         }
     }
     Ok(touched)
@@ -86,14 +83,11 @@ pub(super) fn old_rows_in(
 ) -> Result<OldRows, FileError> {
     let mut found = OldRows::default();
     let mut reader = ManifestReader::open(bytes, manifest)?;
-    while let Some(entries) = reader.next_block()? {
-        for entry in entries {
-            let entry = entry?;
-            if entry.is_live() && entry.sequence_number <= survey.sequence_number {
-                found.inputs.extend(inputs.get(entry.file.path));
-                found.has_new_files |= entry.file_sequence_number > survey.sequence_number
-                    || entry.snapshot_id.is_none_or(|id| later.contains(&id));
-            }
+    while let Some(entry) = reader.next_entry()? {
+        if entry.is_live() && entry.sequence_number <= survey.sequence_number {
+            found.inputs.extend(inputs.get(entry.file.path));
+            found.has_new_files |= entry.file_sequence_number > survey.sequence_number
+                || entry.snapshot_id.is_none_or(|id| later.contains(&id));
         }
     }
     Ok(found)
@@ -133,8 +127,7 @@ mod tests {
         writer.add(&file, &[], Some(1));
         let (bytes, listed) = writer.finish("m".to_owned(), 1);
         let mut reader = ManifestReader::open(&bytes[..], &listed.manifest).unwrap();
-        let mut entries = reader.next_block().unwrap().unwrap();
-        let entry = entries.next().unwrap().unwrap();
+        let entry = reader.next_entry().unwrap().unwrap();
         assert_eq!(may_name(&entry.file, uri, true), expected, "{bounds:?}");
         assert!(!may_name(&entry.file, uri, false), "of another partition");
     }

@@ -18,6 +18,13 @@ pub(crate) struct Cursor<'a> {
     n_values_left: usize,
 }
 
+/// Where a [`Cursor`] stopped in a block.
+#[derive(Clone, Copy)]
+pub(crate) struct Position {
+    n_bytes_left: usize,
+    n_values_left: usize,
+}
+
 fn truncated() -> FileError {
     FileError::invalid("it is truncated in the middle of a value")
 }
@@ -32,6 +39,19 @@ impl<'a> Cursor<'a> {
             schema,
             rest: bytes,
             n_values_left: VALUES_MIN.saturating_add(bytes.len().saturating_mul(VALUES_PER_BYTE)),
+        }
+    }
+
+    pub(crate) fn position(&self) -> Position {
+        Position { n_bytes_left: self.rest.len(), n_values_left: self.n_values_left }
+    }
+
+    /// Continues at a position in the same `bytes`.
+    pub(crate) fn resume(schema: &'a Schema, bytes: &'a [u8], at: Position) -> Self {
+        Self {
+            schema,
+            rest: &bytes[bytes.len() - at.n_bytes_left..],
+            n_values_left: at.n_values_left,
         }
     }
 

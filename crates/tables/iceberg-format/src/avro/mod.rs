@@ -10,6 +10,6 @@ mod schema;
 mod write;
 
 pub(crate) use container::{Block, Container};
-pub(crate) use cursor::Cursor;
+pub(crate) use cursor::{Cursor, Position};
 pub(crate) use schema::{Field, NodeId, Schema};
 pub(crate) use write::{ContainerWriter, write_bytes, write_items, write_long, write_optional};

@@ -83,21 +83,18 @@ impl ManifestCopier {
                 open
             }
         };
-        while let Some(entries) = reader.next_block()? {
-            for entry in entries {
-                let entry = entry?;
-                let is_added_by =
-                    |id| entry.status == EntryStatus::Added && entry.snapshot_id == Some(id);
-                let is_wanted = match added_by {
-                    Some(id) => is_added_by(id),
-                    None => entry.is_live() && !self.skipped.is_some_and(is_added_by),
-                };
-                match (is_wanted, self.adds_files) {
-                    (true, true) => open.writer.add_again(&entry),
-                    (true, false) => open.writer.keep(&entry),
-                    // Partition summaries also cover the entries that are left out.
-                    (false, _) => open.source.partitions = None,
-                }
+        while let Some(entry) = reader.next_entry()? {
+            let is_added_by =
+                |id| entry.status == EntryStatus::Added && entry.snapshot_id == Some(id);
+            let is_wanted = match added_by {
+                Some(id) => is_added_by(id),
+                None => entry.is_live() && !self.skipped.is_some_and(is_added_by),
+            };
+            match (is_wanted, self.adds_files) {
+                (true, true) => open.writer.add_again(&entry),
+                (true, false) => open.writer.keep(&entry),
+                // Partition summaries also cover the entries that are left out.
+                (false, _) => open.source.partitions = None,
             }
         }
         self.open = Some(open);

@@ -205,8 +205,7 @@ mod tests {
         let (bytes, listed) = writer.finish("m".to_owned(), 1);
         let manifest: &ManifestFile = &listed.manifest;
         let mut reader = ManifestReader::open(&bytes[..], manifest).unwrap();
-        let mut entries = reader.next_block().unwrap().unwrap();
-        let key = entries.next().unwrap().unwrap().file.partition().unwrap();
+        let key = reader.next_entry().unwrap().unwrap().file.partition().unwrap();
         let read = key.values().unwrap();
         assert_eq!(read[0], Some("é".as_bytes()));
         assert_eq!(read[1], Some(&(1_i64 << 40).to_le_bytes()[..]));

@@ -21,6 +21,6 @@ pub use list::{
     read_listed_manifests, read_manifest_list,
 };
 pub use partition_key::PartitionKey;
-pub use reader::{Entries, ManifestReader};
+pub use reader::ManifestReader;
 pub use write::{ColumnFacts, NewDataFile};
 pub use writer::{ManifestHead, ManifestWriter};

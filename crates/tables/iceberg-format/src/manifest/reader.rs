@@ -1,23 +1,18 @@
 use super::entry::{DataFile, Entry, EntryStatus, FileContent};
 use super::list::ManifestFile;
-use crate::avro::{Block, Container, Cursor, Field, Schema};
+use crate::avro::{Block, Container, Cursor, Position};
 use crate::file_error::FileError;
 use crate::json::{Json, Object};
 use std::io::Read;
 
 pub struct ManifestReader<R> {
     file: Container<R>,
+    /// Its `n_values` counts the entries that are left.
     block: Block,
+    /// `None` at the start of the block.
+    position: Option<Position>,
     inherited: Inherited,
     spec_id: i32,
-}
-
-pub struct Entries<'a> {
-    cursor: Cursor<'a>,
-    schema: &'a Schema,
-    fields: &'a [Field],
-    n_left: usize,
-    inherited: &'a mut Inherited,
 }
 
 /// The values that entries inherit from the manifest list.
@@ -46,6 +41,7 @@ impl<R: Read> ManifestReader<R> {
         Ok(Self {
             file,
             block: Block { n_values: 0, bytes: Vec::new() },
+            position: None,
             inherited: Inherited {
                 snapshot_id: manifest.added_snapshot_id,
                 sequence_number: manifest.sequence_number,
@@ -73,23 +69,28 @@ impl<R: Read> ManifestReader<R> {
         }
     }
 
-    /// The next entries; `None` at the end. All of them must be read before the next call, because inherited row ids
-    /// depend on the entries before them.
-    pub fn next_block(&mut self) -> Result<Option<Entries<'_>>, FileError> {
-        let Some(block) = self.file.next_block()? else {
-            return Ok(None);
-        };
-        self.block = block;
+    /// The next entry, or `None` at the end. The reader must not be used after an error.
+    pub fn next_entry(&mut self) -> Result<Option<Entry<'_>>, FileError> {
+        while self.block.n_values == 0 {
+            let Some(block) = self.file.next_block()? else {
+                return Ok(None);
+            };
+            (self.block, self.position) = (block, None);
+        }
         let schema = &self.file.schema;
         let fields = schema.fields(schema.root());
         let fields = fields.ok_or_else(|| FileError::invalid("its Avro schema is not a record"))?;
-        Ok(Some(Entries {
-            cursor: Cursor::new(schema, &self.block.bytes),
-            schema,
-            fields,
-            n_left: self.block.n_values,
-            inherited: &mut self.inherited,
-        }))
+        let mut cursor = match self.position {
+            Some(position) => Cursor::resume(schema, &self.block.bytes, position),
+            None => Cursor::new(schema, &self.block.bytes),
+        };
+        let entry = Entry::read(&mut cursor, schema, fields, &mut self.inherited)?;
+        self.position = Some(cursor.position());
+        self.block.n_values -= 1;
+        if self.block.n_values == 0 {
+            cursor.finish()?;
+        }
+        Ok(Some(entry))
     }
 }
 
@@ -99,23 +100,6 @@ fn type_of_field(record: &Json, id: i32) -> Option<&Json> {
     let mut fields = fields.iter().filter_map(Json::as_object);
     let is_it = |field: &&Object| field.find::<i32>("field-id").ok().flatten() == Some(id);
     fields.find(is_it)?.get("type")
-}
-
-impl<'a> Iterator for Entries<'a> {
-    type Item = Result<Entry<'a>, FileError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.n_left = self.n_left.checked_sub(1)?;
-        let entry = Entry::read(&mut self.cursor, self.schema, self.fields, self.inherited);
-        let entry = entry.and_then(|entry| match self.n_left {
-            0 => self.cursor.finish().map(|()| entry),
-            _ => Ok(entry),
-        });
-        if entry.is_err() {
-            self.n_left = 0;
-        }
-        Some(entry)
-    }
 }
 
 impl Inherited {

@@ -133,26 +133,23 @@ mod tests {
         assert_eq!(listed[0].n_live_files, Some(2_000));
         assert_eq!((listed[0].sequence_number, listed[0].spec_id), (1, Some(0)));
         let mut reader = ManifestReader::open(&manifest[..], &listed[0]).unwrap();
-        let (mut n_files, mut n_blocks) = (0, 0);
-        while let Some(entries) = reader.next_block().unwrap() {
-            n_blocks += 1;
-            for entry in entries {
-                let entry = entry.unwrap();
-                assert_eq!(entry.status, EntryStatus::Added);
-                assert_eq!((entry.snapshot_id, entry.sequence_number), (Some(77), 1));
-                let expected = &files[n_files];
-                assert_eq!(entry.file.path, expected.path);
-                assert_eq!(entry.file.format, "PARQUET");
-                assert_eq!(entry.file.null_counts, [(1, 0)]);
-                let both: [(i32, &[u8]); 2] = [(1, &[1, 2]), (2, &[1, 2])];
-                assert_eq!(entry.file.lower_bounds, both);
-                let one: [(i32, &[u8]); 1] = [(2, &[3])];
-                assert_eq!(entry.file.upper_bounds, one);
-                assert!(entry.file.equality_ids.is_empty());
-                n_files += 1;
-            }
+        let mut n_files = 0;
+        while let Some(entry) = reader.next_entry().unwrap() {
+            assert_eq!(entry.status, EntryStatus::Added);
+            assert_eq!((entry.snapshot_id, entry.sequence_number), (Some(77), 1));
+            let expected = &files[n_files];
+            assert_eq!(entry.file.path, expected.path);
+            assert_eq!(entry.file.format, "PARQUET");
+            assert_eq!(entry.file.null_counts, [(1, 0)]);
+            let both: [(i32, &[u8]); 2] = [(1, &[1, 2]), (2, &[1, 2])];
+            assert_eq!(entry.file.lower_bounds, both);
+            let one: [(i32, &[u8]); 1] = [(2, &[3])];
+            assert_eq!(entry.file.upper_bounds, one);
+            assert!(entry.file.equality_ids.is_empty());
+            n_files += 1;
         }
         assert_eq!(n_files, 2_000);
-        assert!(n_blocks > 1);
+        let mut blocks = crate::avro::Container::open(&manifest[..]).unwrap();
+        assert!(blocks.next_block().unwrap().unwrap().n_values < n_files, "it has only one block");
     }
 }

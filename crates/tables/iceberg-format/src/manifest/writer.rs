@@ -330,16 +330,13 @@ mod tests {
     fn read(bytes: &[u8], listed: &ListedManifest) -> Vec<String> {
         let mut reader = ManifestReader::open(bytes, &listed.manifest).unwrap();
         let mut found = Vec::new();
-        while let Some(entries) = reader.next_block().unwrap() {
-            for entry in entries {
-                let Entry { status, snapshot_id, sequence_number, file_sequence_number, file } =
-                    entry.unwrap();
-                let numbers = (snapshot_id, sequence_number, file_sequence_number);
-                let partition = file.partition().unwrap();
-                let rest = (&file.split_offsets, file.sort_order_id, file.first_row_id);
-                let path = file.path;
-                found.push(format!("{path} {status:?} {numbers:?} {partition:?} {rest:?}"));
-            }
+        while let Some(entry) = reader.next_entry().unwrap() {
+            let Entry { status, snapshot_id, sequence_number, file_sequence_number, file } = entry;
+            let numbers = (snapshot_id, sequence_number, file_sequence_number);
+            let partition = file.partition().unwrap();
+            let rest = (&file.split_offsets, file.sort_order_id, file.first_row_id);
+            let path = file.path;
+            found.push(format!("{path} {status:?} {numbers:?} {partition:?} {rest:?}"));
         }
         found
     }
@@ -362,13 +359,10 @@ mod tests {
         let mut reader = ManifestReader::open(&first[..], &listed.manifest).unwrap();
         assert_eq!(reader.partition_type().unwrap(), PARTITIONS);
         let mut writer = ManifestWriter::new(&second, [2; 16]).unwrap();
-        while let Some(entries) = reader.next_block().unwrap() {
-            for entry in entries {
-                let entry = entry.unwrap();
-                match entry.file.path {
-                    "a" => writer.remove(&entry),
-                    _ => writer.keep(&entry),
-                }
+        while let Some(entry) = reader.next_entry().unwrap() {
+            match entry.file.path {
+                "a" => writer.remove(&entry),
+                _ => writer.keep(&entry),
             }
         }
         writer.add(&new_file("d", 5), &[2, 10], Some(4));

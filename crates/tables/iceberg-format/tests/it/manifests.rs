@@ -82,16 +82,9 @@ fn inherited(
     let bytes = file(&entry_schema(version), "null", &entries);
     let mut reader = ManifestReader::open(&bytes[..], manifest).unwrap();
     let mut found = Vec::new();
-    while let Some(entries) = reader.next_block().unwrap() {
-        for entry in entries {
-            let entry = entry.unwrap();
-            assert_eq!(entry.snapshot_id, Some(5));
-            found.push((
-                entry.file.path.to_owned(),
-                entry.sequence_number,
-                entry.file.first_row_id,
-            ));
-        }
+    while let Some(entry) = reader.next_entry().unwrap() {
+        assert_eq!(entry.snapshot_id, Some(5));
+        found.push((entry.file.path.to_owned(), entry.sequence_number, entry.file.first_row_id));
     }
     found
 }
@@ -131,7 +124,7 @@ fn added_entries_inherit_the_sequence_number_of_their_manifest() {
     // Without a sequence number, it is unknown which deletes apply to an existing file.
     let bytes = file(&entry_schema(2), "null", &[entry(0, V::Null, "old")]);
     let mut reader = ManifestReader::open(&bytes[..], &manifest).unwrap();
-    let first = reader.next_block().unwrap().unwrap().next().unwrap();
+    let first = reader.next_entry();
     assert_eq!(first.unwrap_err().class(), ErrorClass::InvalidInput);
 }
 
@@ -142,8 +135,7 @@ fn entries_without_a_file_sequence_number() {
         V::Record(vec![V::Int(0), V::Null, some(V::Int(3)), V::Null, data_file(2, "old", vec![])]);
     let bytes = file(&entry_schema(2), "null", &[entry]);
     let mut reader = ManifestReader::open(&bytes[..], &manifest()).unwrap();
-    let mut entries = reader.next_block().unwrap().unwrap();
-    let entry = entries.next().unwrap().unwrap();
+    let entry = reader.next_entry().unwrap().unwrap();
     assert_eq!((entry.sequence_number, entry.file_sequence_number), (3, 3));
 }
 
@@ -206,10 +198,9 @@ fn all_that_is_known_of_a_file() {
     for codec in ["null", "deflate", "snappy", "zstandard"] {
         let bytes = file(&entry_schema(3), codec, &entries);
         let mut reader = ManifestReader::open(&bytes[..], &manifest()).unwrap();
-        let mut entries = reader.next_block().unwrap().unwrap();
-        let entry = entries.next().unwrap().unwrap();
+        let entry = reader.next_entry().unwrap().unwrap();
         assert_eq!(entry.status, EntryStatus::Deleted);
-        assert!(!entry.is_live() && entries.next().is_none());
+        assert!(!entry.is_live());
         let file = entry.file;
         assert_eq!(file.content, FileContent::PositionDeletes);
         assert_eq!((file.n_records, file.size, file.first_row_id), (3, 99, None));
@@ -218,6 +209,7 @@ fn all_that_is_known_of_a_file() {
         assert_eq!(file.equality_ids, [1, 4]);
         assert_eq!(file.referenced_data_file, Some("s3://lake/t/a"));
         assert_eq!(file.vector, Some(DeletedAs { offset: 4, len: 50 }));
+        assert!(reader.next_entry().unwrap().is_none());
     }
 }
 
@@ -291,8 +283,7 @@ proptest! {
         bytes[at] = byte;
         let _ = read_manifest_list(&bytes[..], 9);
         if let Ok(mut reader) = ManifestReader::open(&bytes[..], &manifest()) {
-            while let Ok(Some(entries)) = reader.next_block() {
-                entries.for_each(drop);
+            while let Ok(Some(_)) = reader.next_entry() {
             }
         }
     }

@@ -40,11 +40,9 @@ impl Append {
 impl Listing {
     fn add_own_files(&mut self, bytes: &[u8], listed: &ListedManifest) -> Result<(), FileError> {
         let mut reader = ManifestReader::open(bytes, &listed.manifest)?;
-        while let Some(entries) = reader.next_block()? {
-            for entry in entries {
-                let key = split_uri(entry?.file.path).map(|(_, key)| key);
-                self.own_files.extend(key.map(|key| blake3::hash(key.as_bytes())));
-            }
+        while let Some(entry) = reader.next_entry()? {
+            let key = split_uri(entry.file.path).map(|(_, key)| key);
+            self.own_files.extend(key.map(|key| blake3::hash(key.as_bytes())));
         }
         Ok(())
     }

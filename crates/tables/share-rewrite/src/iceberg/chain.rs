@@ -27,7 +27,9 @@ use lakeport_metadata::control::{
     ControlView, PROMISE_RENEWALS, SHARE_RULE, SharedTable, TableSource,
 };
 use lakeport_proto::control::{ChainLink, IcebergChain, ReaderRow};
-use lakeport_table_read::{At, ChangesOf, Error, FileAction, IcebergState, TableSnapshot};
+use lakeport_table_read::{
+    At, ChangesOf, Error, FileAction, IcebergState, TableSnapshot, commit_path,
+};
 use lakeport_table_write::ConvertedTable;
 use lakeport_types::{ErrorClass, HasClass};
 use serde_json::{Value, json};
@@ -521,7 +523,7 @@ impl SnapshotChain {
         if let Some(metadata) = metadata {
             return self.snapshot_of(metadata, version).await.map(drop);
         }
-        let key = self.delta_key(&format!("_delta_log/{version:020}.json"));
+        let key = self.delta_key(&commit_path(version));
         self.rewriter.reader.table_store().head(self.table.source.bucket(), &key).await?;
         Ok(())
     }

@@ -98,13 +98,10 @@ impl DeleteIndex {
             let explain = |error| explain(&manifest.path, error);
             let mut reader = ManifestReader::open(body, manifest).map_err(explain)?;
             let spec_id = reader.spec_id();
-            while let Some(entries) = reader.next_block().map_err(explain)? {
-                for entry in entries {
-                    let entry = entry.map_err(explain)?;
-                    if entry.is_live() {
-                        let partition = entry.file.partition().map_err(explain)?;
-                        this.add(&entry, (spec_id, partition), global_specs)?;
-                    }
+            while let Some(entry) = reader.next_entry().map_err(explain)? {
+                if entry.is_live() {
+                    let partition = entry.file.partition().map_err(explain)?;
+                    this.add(&entry, (spec_id, partition), global_specs)?;
                 }
             }
         }

@@ -217,12 +217,9 @@ pub(super) fn for_each_listed(
     let body = files.open(&manifest.path)?;
     let mut reader = ManifestReader::open(body, manifest).map_err(explain)?;
     let spec_id = reader.spec_id();
-    while let Some(entries) = reader.next_block().map_err(explain)? {
-        for entry in entries {
-            let entry = entry.map_err(explain)?;
-            if is_listed(&entry) {
-                each(spec_id, &entry)?;
-            }
+    while let Some(entry) = reader.next_entry().map_err(explain)? {
+        if is_listed(&entry) {
+            each(spec_id, &entry)?;
         }
     }
     Ok(())
@@ -257,16 +254,13 @@ impl Reader<'_> {
         let spec_id = reader.spec_id();
         let (mut inventory, mut pending) = (Inventory::default(), Vec::new());
         let mut paths = Vec::new();
-        while let Some(entries) = reader.next_block().map_err(explain)? {
-            for entry in entries {
-                let entry = entry.map_err(explain)?;
-                if is_listed(&entry) {
-                    pending.push(self.pending(&entry)?);
-                    paths.push(path_hash(&entry));
-                }
-                if pending.len() == PENDING_MAX {
-                    self.settle(std::mem::take(&mut pending), spec_id, &mut inventory)?;
-                }
+        while let Some(entry) = reader.next_entry().map_err(explain)? {
+            if is_listed(&entry) {
+                pending.push(self.pending(&entry)?);
+                paths.push(path_hash(&entry));
+            }
+            if pending.len() == PENDING_MAX {
+                self.settle(std::mem::take(&mut pending), spec_id, &mut inventory)?;
             }
         }
         self.settle(pending, spec_id, &mut inventory)?;

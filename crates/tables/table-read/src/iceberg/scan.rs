@@ -121,27 +121,24 @@ pub(super) fn scan_part(
         let mut reader = ManifestReader::open(body, manifest).map_err(explain)?;
         let spec_id = reader.spec_id();
         let has_stale_metrics = snapshot.manifests_without_ids.contains(&manifest.path);
-        while let Some(entries) = reader.next_block().map_err(explain)? {
-            for entry in entries {
-                let mut entry = entry.map_err(explain)?;
-                if !is_listed(&entry) || !(part.is_wanted)(manifest, &entry) {
-                    continue;
-                }
-                if has_stale_metrics {
-                    remove_metrics(&mut entry.file, &snapshot.layout.stale_metrics);
-                }
-                if snapshot.facts.is_some() {
-                    let file = &entry.file;
-                    check(file)?;
-                    let partition = file.partition().map_err(explain)?;
-                    let origin = IcebergOrigin::to_tag(spec_id, &partition, file.n_records);
-                    batch.origins.push(origin);
-                }
-                let values = scan.partition_values(&entry.file, spec_id)?;
-                batch.push(scan.file(entry, spec_id)?, values);
-                if batch.is_full() && !give(std::mem::take(&mut batch).finish(snapshot)?) {
-                    return Ok(());
-                }
+        while let Some(mut entry) = reader.next_entry().map_err(explain)? {
+            if !is_listed(&entry) || !(part.is_wanted)(manifest, &entry) {
+                continue;
+            }
+            if has_stale_metrics {
+                remove_metrics(&mut entry.file, &snapshot.layout.stale_metrics);
+            }
+            if snapshot.facts.is_some() {
+                let file = &entry.file;
+                check(file)?;
+                let partition = file.partition().map_err(explain)?;
+                let origin = IcebergOrigin::to_tag(spec_id, &partition, file.n_records);
+                batch.origins.push(origin);
+            }
+            let values = scan.partition_values(&entry.file, spec_id)?;
+            batch.push(scan.file(entry, spec_id)?, values);
+            if batch.is_full() && !give(std::mem::take(&mut batch).finish(snapshot)?) {
+                return Ok(());
             }
         }
     }

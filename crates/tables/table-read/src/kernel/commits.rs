@@ -236,7 +236,7 @@ pub(super) fn read_commits(
 ) -> Result<(), Error> {
     for some in versions.chunks(COMMITS_AT_ONCE) {
         let files = some.iter().map(|version| {
-            let location = in_log(&format!("{version:020}.json"))?;
+            let location = in_log(&crate::commit_name(*version))?;
             Ok(FileMeta::new(location, 0, 0))
         });
         let files = files.collect::<Result<Vec<_>, Error>>()?;

@@ -174,10 +174,8 @@ pub(super) fn see_earlier(
         let is_vague = path.ends_with(VAGUE);
         let broken = |error| explain(path, error);
         let mut reader = ManifestReader::open(files.open(path)?, manifest).map_err(broken)?;
-        while let Some(entries) = reader.next_block().map_err(broken)? {
-            for entry in entries {
-                see(&entry.map_err(broken)?, is_vague)?;
-            }
+        while let Some(entry) = reader.next_entry().map_err(broken)? {
+            see(&entry, is_vague)?;
         }
     }
     Ok(())

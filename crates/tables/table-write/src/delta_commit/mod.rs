@@ -23,7 +23,7 @@ use bytes::Bytes;
 use lakeport_env::Clock;
 use lakeport_table_read::{
     At, DELETE_KEYS_MAX, Error, Payload, SourceEncryption, StoreError, TableReader, TableRef,
-    TableSnapshot, TableStore, WriteMode,
+    TableSnapshot, TableStore, WriteMode, commit_path,
 };
 use row_ids::FreshRowIds;
 use std::collections::{BTreeMap, HashSet};
@@ -263,7 +263,7 @@ async fn write_version(
     entry: Bytes,
     source: &SourceEncryption,
 ) -> Result<bool, CommitError> {
-    let (bucket, key) = (&table.bucket, table.key(&entry_path(version)));
+    let (bucket, key) = (&table.bucket, table.key(&commit_path(version)));
     let unknown = |cause: String| CommitError::Unknown { version, cause };
     for n_sent in 0..RESENDS_MAX {
         let payload = Payload::from(entry.clone()).derived_from(source.clone());
@@ -284,11 +284,6 @@ async fn write_version(
     }
     let cause = "the store reports a conflict, but the log entry does not exist";
     Err(unknown(cause.to_owned()))
-}
-
-/// The path of a version's entry in the table.
-pub(crate) fn entry_path(version: u64) -> String {
-    format!("_delta_log/{version:020}.json")
 }
 
 /// Deletes the added files of changes that no version will have. Vacuum finds what remains.

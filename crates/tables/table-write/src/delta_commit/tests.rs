@@ -113,7 +113,7 @@ async fn an_append_names_its_partitions() {
     let changes = vec![Change::adding(vec![added("c")])];
     let append = Operation::Write { is_overwrite: false, metadata: None };
     committer.commit(&append, changes).await.unwrap();
-    let lines = lines(&lake.get(&entry_path(1)).unwrap());
+    let lines = lines(&lake.get(&commit_path(1)).unwrap());
     let info = &lines[0]["commitInfo"];
     assert_eq!(info["operationParameters"]["partitionBy"], r#"["p"]"#);
     assert_eq!(info["readVersion"], 0);
@@ -126,7 +126,7 @@ async fn an_append_names_its_partitions() {
 async fn a_later_commit_does_not_bring_back_deleted_rows() {
     let lake = Lake::new();
     let base = lake.create("first").await;
-    lake.put(&entry_path(1), r#"{"remove":{"path":"b","dataChange":true}}"#);
+    lake.put(&commit_path(1), r#"{"remove":{"path":"b","dataChange":true}}"#);
     lake.put("new-b", "rows");
     let clock = SystemClock::new();
     let mut committer = Committer::new(&*lake.store, &clock, &lake.reader, &base);
@@ -135,20 +135,20 @@ async fn a_later_commit_does_not_bring_back_deleted_rows() {
     let second = committer.commit(&OPTIMIZE, vec![replacing("b", "new-b")]);
     let second = second.await.unwrap();
     assert_eq!((second.version, second.conflicting.len()), (None, 1));
-    assert_eq!((lake.get(&entry_path(3)), lake.get("new-b")), (None, None));
+    assert_eq!((lake.get(&commit_path(3)), lake.get("new-b")), (None, None));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_committed_to_another_table_at_the_same_location() {
     let lake = Lake::new();
     let base = lake.create("first").await;
-    lake.store.delete("lake", &lake.table.key(&entry_path(0)));
+    lake.store.delete("lake", &lake.table.key(&commit_path(0)));
     lake.create("second").await;
     let clock = SystemClock::new();
     let mut committer = Committer::new(&*lake.store, &clock, &lake.reader, &base);
     let result = committer.commit(&OPTIMIZE, vec![replacing("a", "new-a")]);
     assert!(matches!(result.await, Err(CommitError::Conflict(_))));
-    assert_eq!(lake.get(&entry_path(1)), None);
+    assert_eq!(lake.get(&commit_path(1)), None);
 }
 
 #[test]

@@ -6,10 +6,10 @@ use super::refusals::check_rewritable;
 use super::rewrite::Rewrite;
 use super::{DeltaMaintenance, MaintenanceError, STEP_DEADLINE, new_id, temporary_file};
 use crate::WriteSpec;
-use crate::delta_commit::{AddFile, Change, Committed, Committer, Operation, entry_path};
+use crate::delta_commit::{AddFile, Change, Committed, Committer, Operation};
 use crate::delta_encryption::{of_files, of_last_commit};
 use futures::{StreamExt, TryStreamExt, stream};
-use lakeport_table_read::{At, Content, Error, SourceEncryption, TableSnapshot};
+use lakeport_table_read::{At, Content, Error, SourceEncryption, TableSnapshot, commit_path};
 use std::sync::Arc;
 
 /// Old files that go by one entry of the log, which is held in memory with half a kilobyte for each.
@@ -132,7 +132,7 @@ impl DeltaMaintenance {
         }
         let mut all = of_last_commit(store, snapshot).await?;
         all.merge(of_entry.clone());
-        let key = table.key(&entry_path(snapshot.version + 1));
+        let key = table.key(&commit_path(snapshot.version + 1));
         store.check_write(&table.bucket, &key, &all).await?;
         Ok((sources, of_entry))
     }

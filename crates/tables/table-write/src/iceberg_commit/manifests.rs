@@ -158,31 +158,28 @@ impl SnapshotBuilder {
             kind.partitions.clone_from(&listed.partitions);
         }
         let (mut open, kind) = (self.take_writer(&kind)?, Arc::new(kind));
-        while let Some(entries) = reader.next_block()? {
-            for entry in entries {
-                let entry = entry?;
-                let file = &entry.file;
-                if !entry.is_live() {
-                    continue;
-                }
-                if file.is_encrypted {
-                    let what = "an encrypted file".to_owned();
-                    return Err(FileError::Unsupported { what });
-                }
-                // Writers encode one partition in several ways; its key is always the same.
-                let key = file.partition()?;
-                let writer = open.writer_for(Some(&key));
-                if !is_removed(&entry) {
-                    writer.keep(&entry);
-                    continue;
-                }
-                writer.remove(&entry);
-                self.changes.remove(file);
-                self.changes.partitions.insert((kind.spec_id, key.as_bytes().to_vec()));
-                if !kind.has_deletes {
-                    let tuple = PartitionTuple::of(file, (kind.spec_id, key), &kind.partition_type);
-                    self.vacated.insert(file.path.to_owned(), (Arc::clone(&kind), tuple));
-                }
+        while let Some(entry) = reader.next_entry()? {
+            let file = &entry.file;
+            if !entry.is_live() {
+                continue;
+            }
+            if file.is_encrypted {
+                let what = "an encrypted file".to_owned();
+                return Err(FileError::Unsupported { what });
+            }
+            // Writers encode one partition in several ways; its key is always the same.
+            let key = file.partition()?;
+            let writer = open.writer_for(Some(&key));
+            if !is_removed(&entry) {
+                writer.keep(&entry);
+                continue;
+            }
+            writer.remove(&entry);
+            self.changes.remove(file);
+            self.changes.partitions.insert((kind.spec_id, key.as_bytes().to_vec()));
+            if !kind.has_deletes {
+                let tuple = PartitionTuple::of(file, (kind.spec_id, key), &kind.partition_type);
+                self.vacated.insert(file.path.to_owned(), (Arc::clone(&kind), tuple));
             }
         }
         self.put_back(&kind, open);
@@ -324,12 +321,9 @@ fn has_live(
     is_wanted: &mut dyn FnMut(&Entry<'_>) -> bool,
 ) -> Result<bool, FileError> {
     let mut reader = ManifestReader::open(bytes, &listed.manifest)?;
-    while let Some(entries) = reader.next_block()? {
-        for entry in entries {
-            let entry = entry?;
-            if entry.is_live() && is_wanted(&entry) {
-                return Ok(true);
-            }
+    while let Some(entry) = reader.next_entry()? {
+        if entry.is_live() && is_wanted(&entry) {
+            return Ok(true);
         }
     }
     Ok(false)

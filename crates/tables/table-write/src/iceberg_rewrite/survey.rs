@@ -186,13 +186,10 @@ impl Look<'_> {
         let body = self.files.open(&manifest.path)?;
         let mut reader = ManifestReader::open(body, manifest).map_err(explain)?;
         let spec_id = reader.spec_id();
-        while let Some(entries) = reader.next_block().map_err(explain)? {
-            for entry in entries {
-                let entry = entry.map_err(explain)?;
-                if entry.is_live() {
-                    let partition = entry.file.partition().map_err(explain)?;
-                    self.file(&entry, (spec_id, partition), &path)?;
-                }
+        while let Some(entry) = reader.next_entry().map_err(explain)? {
+            if entry.is_live() {
+                let partition = entry.file.partition().map_err(explain)?;
+                self.file(&entry, (spec_id, partition), &path)?;
             }
         }
         Ok(())

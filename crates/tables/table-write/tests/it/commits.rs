@@ -220,8 +220,8 @@ impl Table {
         for listed in manifests.unwrap() {
             let bytes = self.io.read(&listed.manifest.path).await.unwrap();
             let mut reader = ManifestReader::open(&bytes[..], &listed.manifest).unwrap();
-            while let Some(entries) = reader.next_block().unwrap() {
-                for entry in entries.map(Result::unwrap).filter(|entry| entry.is_live()) {
+            while let Some(entry) = reader.next_entry().unwrap() {
+                if entry.is_live() {
                     assert!(listed.min_sequence_number <= entry.sequence_number);
                     let key = entry.file.partition().unwrap();
                     let values: Vec<&[u8]> = key.values().unwrap().into_iter().flatten().collect();

@@ -109,19 +109,16 @@ fn files_of(lake: &Lake, converted: &ConvertedFiles) -> Vec<Found> {
     for manifest in read_manifest_list(&list[..], 100).unwrap() {
         let bytes = read(&manifest.path);
         let mut reader = ManifestReader::open(&bytes[..], &manifest).unwrap();
-        while let Some(entries) = reader.next_block().unwrap() {
-            for entry in entries {
-                let entry = entry.unwrap();
-                let file = &entry.file;
-                let name = file.path.strip_prefix(LOCATION).unwrap();
-                found.push((
-                    name.strip_prefix("/files/some/table/").unwrap().to_owned(),
-                    entry.status == EntryStatus::Existing,
-                    file.n_records,
-                    bound(&file.lower_bounds),
-                    bound(&file.upper_bounds),
-                ));
-            }
+        while let Some(entry) = reader.next_entry().unwrap() {
+            let file = &entry.file;
+            let name = file.path.strip_prefix(LOCATION).unwrap();
+            found.push((
+                name.strip_prefix("/files/some/table/").unwrap().to_owned(),
+                entry.status == EntryStatus::Existing,
+                file.n_records,
+                bound(&file.lower_bounds),
+                bound(&file.upper_bounds),
+            ));
         }
     }
     found.sort();

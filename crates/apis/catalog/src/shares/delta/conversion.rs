@@ -105,10 +105,8 @@ impl Conversion {
             for listed in &mut all {
                 let (bytes, manifest) = (find(&listed.manifest.path)?, listed.manifest.clone());
                 let mut reader = ManifestReader::open(&*bytes, &manifest)?;
-                while let Some(entries) = reader.next_block()? {
-                    for entry in entries {
-                        data_files.extend(key_in(bucket, entry?.file.path).map(name_of));
-                    }
+                while let Some(entry) = reader.next_entry()? {
+                    data_files.extend(key_in(bucket, entry.file.path).map(name_of));
                 }
                 listed.manifest.path = keep(bytes.clone());
             }

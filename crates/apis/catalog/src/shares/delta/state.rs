@@ -10,7 +10,7 @@ use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{SHARE_HISTORY, SharedTable};
 use lakeport_object::{BucketHandle, ListObjects};
 use lakeport_table_read::{
-    At, EngineTableStore, Error as TableError, StoreError, TableRef, TableSnapshot,
+    At, EngineTableStore, Error as TableError, StoreError, TableRef, TableSnapshot, commit_path,
 };
 use lakeport_table_write::{
     ConvertedTable, FileIo, NameOfFile, ShowOptions, write_iceberg_metadata,
@@ -255,7 +255,7 @@ impl State {
     }
 
     fn commit_key(&self, version: u64) -> String {
-        let key = format!("{}/_delta_log/{version:020}.json", self.table.location);
+        let key = format!("{}/{}", self.table.location, commit_path(version));
         key.trim_start_matches('/').to_owned()
     }
 

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use lakeport_object::ListObjects;
 use lakeport_table_read::{
     DELETE_KEYS_MAX, EngineTableStore, Error as TableError, MemoryTableStore, Payload, Settings,
-    TableReader, TableRef, TableStore, WriteMode,
+    TableReader, TableRef, TableStore, WriteMode, commit_name,
 };
 use lakeport_table_write::restore::{DeltaState, Failure, Rollback, Step};
 use lakeport_types::{ErrorClass, HasClass, TimestampMs};
@@ -34,12 +34,8 @@ fn version_of(name: &str) -> Option<u64> {
     name.split_once('.').filter(|(digits, _)| digits.len() == 20)?.0.parse().ok()
 }
 
-fn commit(version: u64) -> String {
-    format!("{version:020}.json")
-}
-
 pub(super) fn commit_key(root: &str, version: u64) -> String {
-    format!("{root}{LOG}{}", commit(version))
+    format!("{root}{LOG}{}", commit_name(version))
 }
 
 /// Whether adding the missing files to `live` gives `past`.
@@ -146,7 +142,7 @@ impl Tables<'_> {
     pub(super) async fn check_fills_gap(&self, root: &str) -> Result<()> {
         let table = TableRef::new(&self.area.to.bucket, root.trim_end_matches('/'));
         let (past, live) = (self.past_log(root).await?, self.live_log(&table).await?);
-        match past.keys().filter_map(|name| version_of(name)).max().map(commit) {
+        match past.keys().filter_map(|name| version_of(name)).max().map(commit_name) {
             Some(last) if past.get(&last).is_none_or(|etag| live.get(&last) != Some(etag)) => {
                 Err(Error::conflict(
                     "it is a file of a Delta log whose last commit of that time is gone or replaced",
@@ -191,7 +187,7 @@ impl Tables<'_> {
                 .into());
             }
         };
-        let last = commit(then.snapshot.version);
+        let last = commit_name(then.snapshot.version);
         let has_last = past.get(&last).is_some_and(|etag| live.get(&last) == Some(etag));
         Ok(match now.snapshot.version {
             version if has_last && version == then.snapshot.version => (Step::Nothing, None),
@@ -267,7 +263,7 @@ impl Tables<'_> {
         let versions: Vec<_> = names.chunk_by(|a, b| version_of(a) == version_of(b)).collect();
         for files in versions {
             wanted.extend(files);
-            if !files.iter().any(|name| name.contains(".checkpoint.") || **name == commit(0)) {
+            if !files.iter().any(|name| name.contains(".checkpoint.") || **name == commit_name(0)) {
                 continue;
             }
             for name in std::mem::take(&mut wanted) {
@@ -278,7 +274,8 @@ impl Tables<'_> {
                 let bytes = self.run.read(self.area, item, room).await?;
                 room = room.saturating_sub(bytes.len() as u64);
                 // A checksum that seems older than its commit is ignored: it may be left from another table.
-                let time = TimestampMs(version_of(name).is_some_and(|v| *name == commit(v)).into());
+                let time =
+                    TimestampMs(version_of(name).is_some_and(|v| *name == commit_name(v)).into());
                 memory.put(&table.bucket, &table.key(&format!("{LOG}{name}")), bytes, time);
             }
             match DeltaState::open(&reader, table).await {
@@ -383,7 +380,7 @@ mod tests {
     use super::*;
 
     fn log(commits: &[(u64, &str)]) -> Log {
-        commits.iter().map(|(version, etag)| (commit(*version), (*etag).to_owned())).collect()
+        commits.iter().map(|(version, etag)| (commit_name(*version), (*etag).to_owned())).collect()
     }
 
     #[test]
@@ -405,11 +402,11 @@ mod tests {
             groups.iter().map(|g| g.iter().copied().cloned().collect()).collect();
         let expected = [
             vec!["_sidecars/a".to_owned()],
-            vec![commit(3)],
-            vec![commit(2)],
+            vec![commit_name(3)],
+            vec![commit_name(2)],
             vec![checkpoint],
-            vec![commit(1)],
-            vec![commit(0)],
+            vec![commit_name(1)],
+            vec![commit_name(0)],
             vec![HINT.to_owned()],
         ];
         assert_eq!(groups, expected);

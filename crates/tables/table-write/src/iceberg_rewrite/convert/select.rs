@@ -98,36 +98,33 @@ pub(super) fn survey(
         let mut reader = ManifestReader::open(files.open(&path)?, manifest).map_err(explain)?;
         let spec_id = reader.spec_id();
         let avro_type: Arc<str> = reader.partition_type().map_err(explain)?.into();
-        while let Some(entries) = reader.next_block().map_err(explain)? {
-            for entry in entries {
-                let entry = entry.map_err(explain)?;
-                let file = &entry.file;
-                if !entry.is_live() {
-                    continue;
-                }
-                if !paths.insert(hasher.hash_one(file.path)) {
-                    duplicates.insert(Box::from(file.path));
-                }
-                let scope = (spec_id, file.partition().map_err(explain)?);
-                let mut deletes = data.deletes.of(&target(file, entry.sequence_number, &scope))?;
-                deletes.equalities.retain(|values| values.may_match(file, &data.columns));
-                let n_own = data.deletes.by_path.get(file.path).map(Vec::len);
-                let n_shared = data.deletes.by_partition.get(&scope).map(|all| all.positions.len());
-                let has_many = n_own.max(n_shared) >= Some(POSITION_FILES_MIN);
-                let is_first = n_own.is_none() && deletes.vector.is_none();
-                let is_due = (!deletes.equalities.is_empty()
-                    || has_many && !deletes.positions.is_empty())
-                    && !(is_first && n_with_deletes >= FILES_WITH_DELETES_MAX)
-                    && skip_reason(files, file).is_none();
-                if !is_due || data.files.len() == FILES_MAX {
-                    data.has_more |= is_due;
-                    needed.add(&deletes);
-                    continue;
-                }
-                n_with_deletes += usize::from(is_first);
-                partitions.push(PartitionTuple::of(file, scope.clone(), &avro_type));
-                data.files.push(SurveyedFile::of(&entry, scope, &path, true));
+        while let Some(entry) = reader.next_entry().map_err(explain)? {
+            let file = &entry.file;
+            if !entry.is_live() {
+                continue;
             }
+            if !paths.insert(hasher.hash_one(file.path)) {
+                duplicates.insert(Box::from(file.path));
+            }
+            let scope = (spec_id, file.partition().map_err(explain)?);
+            let mut deletes = data.deletes.of(&target(file, entry.sequence_number, &scope))?;
+            deletes.equalities.retain(|values| values.may_match(file, &data.columns));
+            let n_own = data.deletes.by_path.get(file.path).map(Vec::len);
+            let n_shared = data.deletes.by_partition.get(&scope).map(|all| all.positions.len());
+            let has_many = n_own.max(n_shared) >= Some(POSITION_FILES_MIN);
+            let is_first = n_own.is_none() && deletes.vector.is_none();
+            let is_due = (!deletes.equalities.is_empty()
+                || has_many && !deletes.positions.is_empty())
+                && !(is_first && n_with_deletes >= FILES_WITH_DELETES_MAX)
+                && skip_reason(files, file).is_none();
+            if !is_due || data.files.len() == FILES_MAX {
+                data.has_more |= is_due;
+                needed.add(&deletes);
+                continue;
+            }
+            n_with_deletes += usize::from(is_first);
+            partitions.push(PartitionTuple::of(file, scope.clone(), &avro_type));
+            data.files.push(SurveyedFile::of(&entry, scope, &path, true));
         }
     }
     Ok(Some(DeleteSurvey { data: Arc::new(data), partitions, duplicates, needed }))

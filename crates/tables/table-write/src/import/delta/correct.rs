@@ -7,7 +7,7 @@ use super::super::prepare::Preparation;
 use super::super::{ImportError, Outcome, aside, check_version};
 use super::{Table, log, log_reader, table, unreadable, version_of};
 use crate::arrays::repeat;
-use crate::delta_commit::{Change, Committer, OldFile, Operation, entry_path, owned};
+use crate::delta_commit::{Change, Committer, OldFile, Operation, owned};
 use crate::delta_encryption::of_files;
 use crate::delta_features::is_preserved;
 use crate::delta_maintenance::{FileReader, MaintenanceError};
@@ -16,7 +16,7 @@ use arrow::compute::{CastOptions, cast_with_options};
 use lakeport_table_read::low_level::{Cancel, FileShape};
 use lakeport_table_read::{
     At, DELETE_KEYS_MAX, DeletionVector, Error, ListFrom, SourceEncryption, StoreError,
-    TableMetadata, TableReader, TableRef, TableSnapshot, TableStore, VectorLocation,
+    TableMetadata, TableReader, TableRef, TableSnapshot, TableStore, VectorLocation, commit_path,
 };
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -71,7 +71,7 @@ impl Table<'_> {
     ) -> Result<(TableMetadata, Vec<Change>), ImportError> {
         let (version, refused) = (base.version, |why: &str| cannot_undo(self.name, why));
         let gone = || refused("the log no longer has the version before it");
-        let key = self.folder.key(&entry_path(version));
+        let key = self.folder.key(&commit_path(version));
         let entry = match self.store.read_all(&self.folder.bucket, &key, ENTRY_BYTES_MAX).await {
             Err(StoreError::NotFound { .. }) => return Err(gone()),
             entry => entry?,

@@ -15,12 +15,12 @@ use super::schema::Target;
 use super::{ImportError, Imported, Mode, Outcome, Phase, Progress, new_id, prepare};
 use crate::WriteSpec;
 use crate::data_file::Transform;
-use crate::delta_commit::{AddFile, Change, CommitError, Committer, Operation, entry_path};
+use crate::delta_commit::{AddFile, Change, CommitError, Committer, Operation};
 use crate::delta_encryption::{of_log, of_newest_files};
 use lakeport_env::Clock;
 use lakeport_table_read::{
     At, Error, ListFrom, Settings, SourceEncryption, TableMetadata, TableReader, TableRef,
-    TableSnapshot, TableStore,
+    TableSnapshot, TableStore, commit_path,
 };
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -146,7 +146,7 @@ impl Table<'_> {
             // The entry repeats the partition values of all files.
             source.merge(of_log(&*self.store, &base).await.map_err(unreadable)?);
         }
-        let key = self.folder.key(&entry_path(base.version + 1));
+        let key = self.folder.key(&commit_path(base.version + 1));
         self.store.check_write(bucket, &key, &source).await?;
         let (is_dry, reporter) = (preparation.is_dry, Arc::clone(&preparation.reporter));
         let prepared = prepare(preparation).await?;
@@ -232,7 +232,7 @@ impl Table<'_> {
                 remedy: format!(
                     "run the command again only if s3://{}/{} is missing or was written by another writer",
                     self.folder.bucket,
-                    self.folder.key(&entry_path(version))
+                    self.folder.key(&commit_path(version))
                 ),
             },
         }

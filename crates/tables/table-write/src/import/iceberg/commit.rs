@@ -86,12 +86,9 @@ fn evolved(
 /// The URI of the first live file of a manifest.
 fn first_file(manifest: &ManifestFile, bytes: &[u8]) -> Result<Option<String>, FileError> {
     let mut reader = ManifestReader::open(bytes, manifest)?;
-    while let Some(entries) = reader.next_block()? {
-        for entry in entries {
-            let entry = entry?;
-            if entry.is_live() {
-                return Ok(Some(entry.file.path.to_owned()));
-            }
+    while let Some(entry) = reader.next_entry()? {
+        if entry.is_live() {
+            return Ok(Some(entry.file.path.to_owned()));
         }
     }
     Ok(None)
