@@ -49,3 +49,15 @@ def test_the_audit_log_names_what_was_shared_and_with_whom(store):
         f'token={token}; description="Acme"',
     ]:
         assert detail in details, details
+
+
+@pytest.mark.ci
+def test_no_report_passes_control_characters_to_the_terminal(own_store):
+    store, text = own_store(), "a\x1b[2Jb"
+    store.cli("admin", "user", "create", "it", "ann", "--description", text)
+    store.cli("table", "warehouse", "create", "it/escapes")
+    store.cli("table", "namespace", "create", "it/escapes/n", "--attr", f"note={text}")
+    for report in "admin user get it ann", "table namespace info it/escapes/n":
+        printed = store.cli(*report.split()).stdout
+        assert "\x1b" not in printed and r"a\u{1b}[2Jb" in printed, printed
+    assert store.cli_json("admin", "user", "get", "it", "ann")[0]["description"] == text

@@ -81,7 +81,7 @@ pub fn run(args: ApplyArgs, context: &Context) -> Task<'_> {
             let config = store.get(&api::EXPORT_SHARING, []).await?;
             let yaml = serde_norway::to_string(&config)
                 .map_err(|e| ClientError::local("the export", std::io::Error::other(e)))?;
-            return context.out.result("SharingConfig", &config, || {
+            return context.out.verbatim("SharingConfig", &config, || {
                 yaml.strip_suffix('\n').unwrap_or(&yaml).to_owned()
             });
         };

@@ -1,6 +1,7 @@
 //! Asks for a yes before something is done that can't be undone.
 
 use crate::error::ClientError;
+use crate::output::printable;
 use std::io::{IsTerminal, Write};
 
 /// Asks for a yes. Where nobody can answer it must be given in the command, by `flag`.
@@ -13,7 +14,7 @@ pub(crate) async fn confirm(question: &str, flag: &str) -> Result<(), ClientErro
         return unconfirmed("confirmation is required, but standard input is not a terminal");
     }
     // Nowhere is left to ask when stderr is gone; the answer is then no.
-    let _ = write!(std::io::stderr(), "{question} [y/N] ");
+    let _ = write!(std::io::stderr(), "{} [y/N] ", printable(question));
     let (answer, answered) = tokio::sync::oneshot::channel();
     // On a thread of its own, so that Ctrl-C still ends the command.
     std::thread::spawn(move || {

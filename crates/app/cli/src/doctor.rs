@@ -186,7 +186,7 @@ impl Printer {
             return;
         }
         let is_colored = !self.out.no_color && std::io::stdout().is_terminal();
-        let printed = self.out.result("Finding", &finding, || text(&finding, is_colored));
+        let printed = self.out.verbatim("Finding", &finding, || text(&finding, is_colored));
         self.error = self.error.take().or(printed.err());
     }
 
@@ -216,5 +216,6 @@ fn text(finding: &Finding, is_colored: bool) -> String {
     let result = if is_colored { format!("\x1b[{color}m{result}\x1b[0m") } else { result };
     let subject = if subject.is_empty() { String::new() } else { format!("{subject}: ") };
     let remedy = remedy.as_ref().map(|remedy| format!("\n{:INDENT$}fix: {remedy}", ""));
-    format!("{result} {check:<11} {subject}{message}{}", remedy.unwrap_or_default())
+    let details = format!("{check:<11} {subject}{message}{}", remedy.unwrap_or_default());
+    format!("{result} {}", crate::output::printable(&details))
 }

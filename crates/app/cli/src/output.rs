@@ -3,6 +3,8 @@
 //! With `--json` a result is one object per line with `"status":"success"`, and an error is one
 //! object with `"status":"error"` on stdout beside the text on stderr. A reader that went away
 //! (`| head`) ends the output without a complaint.
+//!
+//! Text can contain names and descriptions that other users wrote, so it is escaped here.
 
 use crate::error::ClientError;
 use comfy_table::{ContentArrangement, Table, presets};
@@ -35,6 +37,16 @@ impl Output {
         object: &impl Serialize,
         text: impl FnOnce() -> String,
     ) -> Result<(), ClientError> {
+        self.verbatim(kind, object, || printable(&text()))
+    }
+
+    /// As [`Self::result`], without escaping: for a document or value that users save, and for coloured text.
+    pub(crate) fn verbatim(
+        &self,
+        kind: &str,
+        object: &impl Serialize,
+        text: impl FnOnce() -> String,
+    ) -> Result<(), ClientError> {
         if self.json { self.line(kind, object) } else { print(&text()) }
     }
 
@@ -48,7 +60,7 @@ impl Output {
         match (self.json, self.quiet) {
             (true, _) => self.line(kind, object),
             (false, true) => Ok(()),
-            (false, false) => print(text),
+            (false, false) => print(&printable(text)),
         }
     }
 
@@ -110,7 +122,7 @@ impl Output {
     /// Says something on stderr, unless asked to be quiet.
     pub(crate) fn note(&self, text: &str) {
         if !self.quiet {
-            complain(text);
+            complain(&printable(text));
         }
     }
 
@@ -121,8 +133,11 @@ impl Output {
 
     /// Says on stderr how a command widens access, unless asked to be quiet. JSON has all lines, and text the first.
     pub(crate) fn widens(&self, lines: &[String]) {
+        if self.quiet {
+            return;
+        }
         for line in lines.iter().take(WIDENINGS_MAX) {
-            self.note(&format!("{} {}", self.paint("33", "widens access:"), escaped(line, &[])));
+            complain(&format!("{} {}", self.paint("33", "widens access:"), escaped(line, &[])));
         }
         if lines.len() > WIDENINGS_MAX {
             let more = lines.len() - WIDENINGS_MAX;

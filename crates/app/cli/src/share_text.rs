@@ -33,7 +33,7 @@ pub(crate) fn info_text(share: &ShareView) -> String {
             lines.extend(fields.iter().map(|(k, v)| format!("{trunk}{stem}{k}: {v}")));
         }
     }
-    crate::output::printable(&lines.join("\n"))
+    lines.join("\n")
 }
 
 type Fields = Vec<(&'static str, String)>;

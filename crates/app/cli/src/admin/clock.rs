@@ -1,7 +1,6 @@
 //! `lakeport admin clock`: the cluster time that expiry and cleanup go by.
 
 use crate::confirm::confirm;
-use crate::output::printable;
 use crate::target::AliasArg;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
@@ -73,7 +72,7 @@ fn status_text(clock: &api::Clock) -> String {
             "Compliance retention from before the last jump or downtime ends up to {hours} h late."
         ));
     }
-    printable(&lines.join("\n"))
+    lines.join("\n")
 }
 
 async fn confirm_time(alias: &str, yes: bool, context: &Context) -> Result<(), ClientError> {
@@ -85,7 +84,7 @@ async fn confirm_time(alias: &str, yes: bool, context: &Context) -> Result<(), C
              the node's clock right?",
             before.cluster_time, before.node_time
         );
-        confirm(&printable(&question), "--yes").await?;
+        confirm(&question, "--yes").await?;
     }
     let after = match before.paused {
         true => {
@@ -113,7 +112,7 @@ async fn repair(
         let question = format!(
             "Everything that is dated after {now} will get that date. Is that the right time?"
         );
-        confirm(&printable(&question), "--yes").await?;
+        confirm(&question, "--yes").await?;
     }
     let mut total = api::ClockRepairPage::default();
     loop {

@@ -168,8 +168,8 @@ async fn keep_showing(api: &Api, context: &Context) -> Result<(), ClientError> {
     loop {
         match look(api, context).await {
             Ok(info) => {
-                let text = || format!("{clear}{}\n", info_text(&info));
-                context.out.result("Cluster", &info, text)?;
+                let text = || format!("{clear}{}\n", crate::output::printable(&info_text(&info)));
+                context.out.verbatim("Cluster", &info, text)?;
             }
             // Not now, such as during an election: that is when it is watched.
             Err(error) if error.exit_code() == 3 => context.out.warning(&error.to_string()),

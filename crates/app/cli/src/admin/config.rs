@@ -79,7 +79,7 @@ pub(super) async fn run(args: ConfigArgs, context: &Context) -> Result<(), Clien
             let setting = settings.into_iter().find(|setting| setting.key == key);
             let setting = setting.ok_or(ClientError::NotFound { what: "setting", name: key })?;
             warn_if_overridden(&setting, context);
-            context.out.result("Setting", &setting, || value_text(&setting))
+            context.out.verbatim("Setting", &setting, || value_text(&setting))
         }
         Verb::Update { setting, value } => put(setting, Some(value), context).await,
         Verb::Delete(setting) => put(setting, None, context).await,

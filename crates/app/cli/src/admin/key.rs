@@ -4,7 +4,6 @@ use super::{read_input, read_secret};
 use crate::api::{Basis, json_body};
 use crate::expiry::parse_expiry;
 use crate::local_time::local_or_never;
-use crate::output::printable;
 use crate::target::{check_expires, check_word};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
@@ -173,7 +172,7 @@ fn key_text(key: &api::AccessKey) -> String {
             None => "Policy: none, so it has all permissions of its owner".to_owned(),
         },
     ];
-    printable(&lines.join("\n"))
+    lines.join("\n")
 }
 
 /// A request with its policy as the user wrote it, for the server to validate.

@@ -104,7 +104,7 @@ pub(super) async fn run(args: LbConfigArgs, context: &Context) -> Result<(), Cli
         Balancer::Nginx => nginx(&front, &nodes),
     };
     let object = json!({ "config": config });
-    context.out.result("BalancerConfig", &object, || config)
+    context.out.verbatim("BalancerConfig", &object, || config)
 }
 
 /// Whether a node will go on serving. The process of one that leaves ends as soon as it holds nothing, so no client

@@ -1,7 +1,7 @@
 //! `lakeport admin lifecycle`: what a bucket's rules have deleted, or would. S3 clients set the rules.
 
 use super::{human_bytes, open_bucket};
-use crate::output::{escaped, printable};
+use crate::output::escaped;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
 use lakeport_admin_api as api;
@@ -80,7 +80,7 @@ fn status_text(status: &api::LifecycleStatus) -> String {
         lines.push("No run yet.".to_owned());
     }
     lines.extend(status.error.iter().map(|error| format!("Error: {error}")));
-    printable(&lines.join("\n"))
+    lines.join("\n")
 }
 
 /// Prints each page as it comes: a bucket may have billions of versions.

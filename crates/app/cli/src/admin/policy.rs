@@ -2,7 +2,7 @@
 
 use super::{deleted, read_input, yes_no};
 use crate::api::Basis;
-use crate::output::{printable, table};
+use crate::output::table;
 use crate::target::AliasArg;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
@@ -99,7 +99,7 @@ pub(super) async fn run(args: PolicyArgs, context: &Context) -> Result<(), Clien
         Verb::Get(args) => {
             let api = context.api_for(&args.alias, "policy", &args.name)?;
             let policy = api.get(&api::GET_POLICY, [&args.name]).await?;
-            context.out.result("Policy", &policy, || {
+            context.out.verbatim("Policy", &policy, || {
                 serde_json::to_string_pretty(&policy.document).unwrap_or_default()
             })
         }
@@ -133,12 +133,8 @@ async fn explain(args: ExplainArgs, context: &Context) -> Result<(), ClientError
             vec![policy, matched.statement.clone(), matched.effect.clone()]
         });
         match found.statements.is_empty() {
-            true => printable(&head),
-            false => format!(
-                "{}\n\n{}",
-                printable(&head),
-                table(&["POLICY", "STATEMENT", "EFFECT"], rows)
-            ),
+            true => head,
+            false => format!("{}\n\n{}", head, table(&["POLICY", "STATEMENT", "EFFECT"], rows)),
         }
     })
 }

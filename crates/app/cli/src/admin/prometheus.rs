@@ -97,7 +97,7 @@ pub(super) async fn run(args: PrometheusArgs, context: &Context) -> Result<(), C
     let yaml = serde_norway::to_string(&json!({ "scrape_configs": [job] }));
     let yaml = yaml
         .map_err(|error| ClientError::local("the configuration", std::io::Error::other(error)))?;
-    context.out.result("PrometheusConfig", &object, || yaml.trim_end().to_owned())
+    context.out.verbatim("PrometheusConfig", &object, || yaml.trim_end().to_owned())
 }
 
 /// Creates the user and the policy, or checks that the existing ones allow nothing else.

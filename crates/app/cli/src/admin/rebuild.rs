@@ -1,6 +1,5 @@
 //! `lakeport admin rebuild`: automatic rebuilds and their maintenance holds.
 
-use crate::output::printable;
 use crate::target::AliasArg;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
@@ -89,7 +88,7 @@ fn scope_text(scope: &str) -> String {
 
 fn hold_text(hold: &api::RebuildHold) -> String {
     let scope = scope_text(&hold.scope);
-    printable(&format!("Hold on {scope} until {}.", hold.expires_at))
+    format!("Hold on {scope} until {}.", hold.expires_at)
 }
 
 fn status_text(state: &api::Rebuild) -> String {
@@ -101,6 +100,6 @@ fn status_text(state: &api::Rebuild) -> String {
         Some(seconds) => format!("Automatic rebuilds: after {seconds} s"),
     }];
     lines.extend(state.holds.iter().map(hold_text));
-    lines.extend(state.notices.iter().map(|n| format!("Note: {}", printable(n))));
+    lines.extend(state.notices.iter().map(|n| format!("Note: {n}")));
     lines.join("\n")
 }

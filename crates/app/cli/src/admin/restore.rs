@@ -3,7 +3,6 @@
 use super::replication::AddressArgs;
 use super::{UNREACHED_MAX, human_bytes, yes_no};
 use crate::api::Api;
-use crate::output::printable;
 use crate::target::AliasArg;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
@@ -187,7 +186,7 @@ async fn follow(client: &Api, id: &str, context: &Context) -> Result<api::Restor
         }
         let report = restore.report;
         if pause == POLL_MAX {
-            report.notes.iter().skip(n_notes).for_each(|note| context.out.note(&printable(note)));
+            report.notes.iter().skip(n_notes).for_each(|note| context.out.note(note));
             n_notes = n_notes.max(report.notes.len());
         }
         n_failed = 0;
@@ -240,6 +239,6 @@ fn show(restore: &api::Restore, with_objects: bool, context: &Context) -> Result
         report.deleted,
         report.failed,
     ));
-    let text = || lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n");
+    let text = || lines.join("\n");
     context.out.result("Restore", restore, text)
 }

@@ -2,7 +2,6 @@
 
 use super::{deleted, list_text, yes_no};
 use crate::api::{Api, Basis};
-use crate::output::printable;
 use crate::target::AliasArg;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
@@ -112,7 +111,7 @@ pub(super) async fn run(args: GroupArgs, context: &Context) -> Result<(), Client
                     format!("Description: {}", group.description),
                     format!("Updated: {}", group.updated_at),
                 ];
-                printable(&lines.join("\n"))
+                lines.join("\n")
             })
         }
         Verb::Create(args) => put(args, false, context).await,

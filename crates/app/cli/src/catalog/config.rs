@@ -110,7 +110,7 @@ pub(crate) async fn run(args: &ConfigArgs, context: &Context) -> Result<(), Clie
     let engine = args.engine.chosen();
     let config = config(engine, catalog.store().alias(), &warehouse, vends(&told))?;
     let object = json!({ "engine": engine.name(), "warehouse": warehouse, "config": config });
-    context.out.result("EngineConfig", &object, || config)
+    context.out.verbatim("EngineConfig", &object, || config)
 }
 
 /// Whether the store gives credentials with each table: over a connection that others could listen to it doesn't, and

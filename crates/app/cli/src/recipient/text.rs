@@ -2,7 +2,7 @@
 
 use super::limits::limits_text;
 use crate::local_time::{local, local_or_never};
-use crate::output::{printable, table};
+use crate::output::table;
 use lakeport_admin_api::{RecipientToken, RecipientView, TokenType, TokenView};
 
 pub(super) const HEADINGS: [&str; 6] =
@@ -82,7 +82,7 @@ pub(super) fn info(recipient: &RecipientView) -> String {
             ));
         }
     }
-    printable(&lines.join("\n"))
+    lines.join("\n")
 }
 
 pub(super) fn issued(token: &RecipientToken) -> String {

@@ -2,7 +2,6 @@
 
 use crate::admin::{list_text, read_secret, yes_no};
 use crate::api::{Api, Basis};
-use crate::output::printable;
 use crate::target::AliasArg;
 use crate::{ClientError, Context};
 use clap::{ArgGroup, Args, Subcommand};
@@ -194,12 +193,12 @@ async fn change_policies(verb: PolicyVerb, context: &Context) -> Result<(), Clie
         true => format!("'{}' has no policy.", held.name),
         false => format!("Policies of '{}': {}", held.name, list_text(&held.policies)),
     };
-    context.out.done("LdapPolicies", &held, &printable(&text))
+    context.out.done("LdapPolicies", &held, &text)
 }
 
 fn directory_text(directory: &LdapDirectory) -> String {
     let lines = directory.parameters.iter().map(|(key, value)| format!("{key}={value}"));
-    printable(&lines.collect::<Vec<_>>().join("\n"))
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 fn user_text(user: &api::LdapUser) -> String {
@@ -209,5 +208,5 @@ fn user_text(user: &api::LdapUser) -> String {
         format!("Policies: {}", list_text(&user.policies)),
     ];
     lines.extend(user.groups.iter().map(|group| format!("Group: {group}")));
-    printable(&lines.join("\n"))
+    lines.join("\n")
 }

@@ -3,7 +3,6 @@
 use crate::admin::UNREACHED_MAX;
 use crate::api::Api;
 use crate::local_time::local;
-use crate::output::printable;
 use crate::{ClientError, Context};
 use lakeport_admin_api as api;
 use std::time::Duration;
@@ -43,7 +42,7 @@ pub(super) fn status(status: &api::ReplicationStatus) -> Vec<String> {
                 local(at)
             )
         }));
-        lines.extend(copy.error.iter().map(|error| format!("! {name}: {}", printable(error))));
+        lines.extend(copy.error.iter().map(|error| format!("! {name}: {error}")));
     }
     lines.extend(status.standby.iter().flat_map(|standby| &standby.losses).map(losses));
     lines
@@ -55,7 +54,7 @@ fn losses(report: &api::RebuildReport) -> String {
     let more =
         (n_more > 0).then(|| format!("Left out: {n_more} more, which the server's log names"));
     let tables = report.tables.iter().map(|table| format!("Affected table: {table}"));
-    items.chain(more).chain(tables).map(|line| printable(&line)).collect::<Vec<_>>().join("\n")
+    items.chain(more).chain(tables).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns once the rebuild has ended, or has an error.

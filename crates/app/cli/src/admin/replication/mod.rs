@@ -9,7 +9,6 @@ pub(crate) use args::{AddressArgs, ReplicationArgs};
 use super::read_secret;
 use crate::api::Api;
 use crate::confirm::confirm;
-use crate::output::printable;
 use crate::{ClientError, Context, alias_of, parse_alias};
 use args::{AddArgs, DiscardArgs, Replica, UpdateArgs, Verb};
 use lakeport_admin_api as api;
@@ -221,7 +220,7 @@ async fn verify(replica: &Replica, data: bool, context: &Context) -> Result<(), 
             context.out.result(
                 "ReplicaDifference",
                 &json!({ "difference": difference }),
-                || printable(difference),
+                || difference.clone(),
             )?;
         }
         if check.cursor.is_none() {

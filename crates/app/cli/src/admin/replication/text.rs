@@ -1,7 +1,7 @@
 //! The status of replication, for people.
 
 use crate::local_time::local;
-use crate::output::{printable, table};
+use crate::output::table;
 use indicatif::HumanBytes;
 use lakeport_admin_api as api;
 
@@ -10,10 +10,10 @@ pub(super) const END_DRILL: &str =
 
 pub(super) fn discarded(change: &api::DiscardedChange) -> String {
     let api::DiscardedChange { kind, name, effect } = change;
-    printable(&match kind.as_str() {
+    match kind.as_str() {
         "object" | "bucket" => format!("{effect:8}  {kind} {name}"),
         _ => format!("{effect:8}  {name}"),
-    })
+    }
 }
 
 fn role(status: &api::ReplicationStatus) -> Vec<String> {
@@ -50,11 +50,7 @@ fn role(status: &api::ReplicationStatus) -> Vec<String> {
         (None, _) => {}
     }
     lines.extend(
-        status
-            .standby
-            .iter()
-            .flat_map(|standby| &standby.error)
-            .map(|error| format!("! {}", printable(error))),
+        status.standby.iter().flat_map(|standby| &standby.error).map(|error| format!("! {error}")),
     );
     lines
 }
@@ -62,7 +58,7 @@ fn role(status: &api::ReplicationStatus) -> Vec<String> {
 pub(super) fn status(status: &api::ReplicationStatus) -> String {
     let mut lines = role(status);
     let withheld = status.withheld.iter().filter(|_| status.standby.is_some());
-    lines.extend(withheld.chain(&status.notes).map(|note| format!("! {}", printable(note))));
+    lines.extend(withheld.chain(&status.notes).map(|note| format!("! {note}")));
     if status.retained_bytes > 0 {
         lines.push(format!(
             "Deleted data that waits for replicas: {}",
@@ -80,12 +76,8 @@ pub(super) fn status(status: &api::ReplicationStatus) -> String {
     }
     let mut tables = Vec::new();
     for replica in &status.replicas {
-        lines.extend(
-            replica.error.iter().map(|error| format!("! {}: {}", replica.name, printable(error))),
-        );
-        lines.extend(
-            replica.set_aside.iter().map(|item| format!("  set aside: {}", printable(item))),
-        );
+        lines.extend(replica.error.iter().map(|error| format!("! {}: {error}", replica.name)));
+        lines.extend(replica.set_aside.iter().map(|item| format!("  set aside: {item}")));
         tables.extend(replica.tables.iter().map(|lag| {
             vec![
                 replica.name.clone(),

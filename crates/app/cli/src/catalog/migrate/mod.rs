@@ -9,7 +9,6 @@ mod selection;
 mod source;
 
 use super::names::parse_warehouse;
-use crate::output::printable;
 use crate::{ClientError, Context};
 use clap::Args;
 use connection::SourceArgs;
@@ -111,12 +110,12 @@ fn report(step: &Step, is_applied: bool, context: &Context) -> Result<(), Client
     });
     let mut text = format!("{verb:<14} {item}");
     let Some(error) = &step.error else {
-        return context.out.done("MigrationItem", &object, &printable(&text));
+        return context.out.done("MigrationItem", &object, &text);
     };
     object["status"] = "error".into();
     object["error"] = error.to_json()["error"].take();
     text = format!("{text}: {error}\n{:<14} {}", "", error.remedy());
-    context.out.result("MigrationItem", &object, || printable(text.trim_end()))
+    context.out.result("MigrationItem", &object, || text.trim_end().to_owned())
 }
 
 fn summarize(steps: &[Step], is_applied: bool, context: &Context) -> Result<(), ClientError> {
