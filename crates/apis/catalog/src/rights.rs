@@ -11,7 +11,6 @@ use lakeport_gateway::{Context, Resource};
 use lakeport_iam::Action;
 use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::{EntryKind, EntryRow};
-use std::fmt;
 use uuid::Uuid;
 
 /// The resource that an action is authorised on.
@@ -39,7 +38,8 @@ pub enum On<'a> {
     Missing(&'a str, &'a Name<'a>),
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, derive_more::Display)]
+#[display("{}.{name}", self.levels.join("."))]
 pub struct Name<'a> {
     pub(crate) kind: EntryKind,
     pub(crate) levels: &'a [String],
@@ -102,12 +102,6 @@ impl<'a> Name<'a> {
             EntryKind::EntryView => context.view_name = name,
             _ => context.table_name = name,
         }
-    }
-}
-
-impl fmt::Display for Name<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.levels.join("."), self.name)
     }
 }
 

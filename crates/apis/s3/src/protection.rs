@@ -47,7 +47,8 @@ pub enum Protected {
     Unavailable,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{share}.{schema}.{table}")]
 pub struct SharedAs {
     share: String,
     schema: String,
@@ -72,12 +73,6 @@ impl SharedAs {
             Kept::Latest => Code::DeleteProtected { share, schema, table },
             _ => Code::KeptForPublishing { share, schema, table },
         }
-    }
-}
-
-impl std::fmt::Display for SharedAs {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}.{}.{}", self.share, self.schema, self.table)
     }
 }
 

@@ -1,8 +1,7 @@
-use std::fmt;
-
 /// What a caller may do about an error. Every crate's error maps to one of these, and only the
 /// HTTP APIs turn one into wire form.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, derive_more::Display)]
+#[display("{}", self.as_str())]
 pub enum ErrorClass {
     /// The named thing does not exist: an answer read at its source, never a guess.
     NotFound,
@@ -57,12 +56,6 @@ impl ErrorClass {
             Self::NotImplemented => "not_implemented",
             Self::Internal => "internal",
         }
-    }
-}
-
-impl fmt::Display for ErrorClass {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
     }
 }
 

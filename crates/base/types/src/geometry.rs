@@ -1,12 +1,24 @@
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// Bytes of a shard under one checksum: the unit in which stored bytes are verified. Every cell but
 /// the last of a shard is a multiple of it.
 pub const BLOCK_BYTES: usize = 64 * 1024;
 
 /// Data and parity shards of an object: any `data` of the `data + parity` shards give it back.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Hash,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    derive_more::Display,
+)]
+#[display("{data}+{parity}")]
 pub struct Geometry {
     /// k: at least 1.
     pub data: u8,
@@ -51,12 +63,6 @@ impl Geometry {
         let floor = self.data + self.parity.min(1);
         let healthy = self.data + self.parity.min(most_per_node);
         floor.max(healthy.saturating_sub(known_down))
-    }
-}
-
-impl fmt::Display for Geometry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}+{}", self.data, self.parity)
     }
 }
 

@@ -1,11 +1,11 @@
 use crate::ids::IndexGroupId;
-use std::fmt;
 
 /// Names the bytes of one write attempt, for ever. Never reused: the home index group hands out
 /// epochs, an incarnation is one run of a node process, and the counter rises within it.
 ///
 /// Encoded as 28 bytes, big endian, in field order, so that byte order is field order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display)]
+#[display("{}.{epoch}.{incarnation}.{counter}", self.group.0)]
 pub struct WriteId {
     /// The index group that knows whether this write is referenced.
     pub group: IndexGroupId,
@@ -46,24 +46,13 @@ impl WriteId {
     }
 }
 
-impl fmt::Display for WriteId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}.{}.{}", self.group.0, self.epoch, self.incarnation, self.counter)
-    }
-}
-
 /// One shard of one write: what a drive stores.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display)]
+#[display("{write}#{index}")]
 pub struct ShardId {
     pub write: WriteId,
     /// Position in the placement group: data shards first, then parity.
     pub index: u8,
-}
-
-impl fmt::Display for ShardId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}#{}", self.write, self.index)
-    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,8 @@ use std::str::FromStr;
 const BYTES_MAX: usize = 63;
 
 /// The label of a failure domain above the node, such as a rack. Nodes without a label have [`Zone::NONE`].
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{}", self.as_str())]
 pub struct Zone([u8; BYTES_MAX]);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -44,12 +45,6 @@ impl FromStr for Zone {
         let mut zone = Self::NONE;
         zone.0[..text.len()].copy_from_slice(text.as_bytes());
         Ok(zone)
-    }
-}
-
-impl fmt::Display for Zone {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
     }
 }
 

@@ -80,7 +80,8 @@ pub struct PeerNode {
 /// Commands that share one log entry, with the leader's stamp, in encoded form.
 ///
 /// Cloning is cheap. The encoding is part of the log's format (`docs/internals/formats/raft-log.md`).
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Display)]
+#[display("{} commands, {} bytes", self.len(), self.encoded.len())]
 pub struct CommandBatch {
     encoded: Bytes,
 }
@@ -152,12 +153,6 @@ impl CommandBatch {
 impl fmt::Debug for CommandBatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{self}")
-    }
-}
-
-impl fmt::Display for CommandBatch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} commands, {} bytes", self.len(), self.encoded.len())
     }
 }
 

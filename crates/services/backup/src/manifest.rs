@@ -5,14 +5,15 @@ use crate::key::{BackupKey, Cipher, Slot};
 use lakeport_env::Randomness;
 use lakeport_types::{ClusterId, TimestampMs};
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
 const FORMAT: u32 = 1;
 
 /// Names a backup: `TIME-CLUSTER-RANDOM`, such as `20260301T120000.000Z-1a2b3c4d-9f00`. Names sort by time.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Display,
+)]
 #[serde(try_from = "String")]
 pub struct BackupId(String);
 
@@ -58,12 +59,6 @@ impl TryFrom<String> for BackupId {
 
     fn try_from(text: String) -> Result<Self, Error> {
         Self::parse(&text)
-    }
-}
-
-impl fmt::Display for BackupId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 

@@ -4,7 +4,6 @@ use lakeport_types::TimestampMs;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, Serializer};
 use std::collections::VecDeque;
-use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,18 +18,13 @@ const FINISHED_MAX: usize = 32;
 
 /// A cluster-wide job id. `7-3` is the third job of the node process with incarnation 7, so an id
 /// never matches a job of another node or one from before a restart.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display)]
+#[display("{incarnation}-{number}")]
 pub struct JobId {
     /// The incarnation of the node that runs the job.
     pub incarnation: u64,
     /// Counted from 1 in each incarnation.
     pub number: u64,
-}
-
-impl fmt::Display for JobId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.incarnation, self.number)
-    }
 }
 
 impl FromStr for JobId {

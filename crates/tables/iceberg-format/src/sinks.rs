@@ -11,7 +11,6 @@ use crate::snapshot::Snapshot;
 use crate::table::TableMetadata;
 use crate::update::TableUpdate;
 use std::collections::{HashMap, HashSet};
-use std::fmt;
 
 /// The table property for how long a position is kept after its commit. 0 keeps none.
 pub const SINK_RETENTION_HOURS: &str = "lakeport.sink-retention-hours";
@@ -30,15 +29,15 @@ const RESUME_GAP_MAX: i64 = 32;
 const HOUR_MS: i64 = 3_600_000;
 
 /// The identity by which a sink recognises its commits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, derive_more::Display)]
 pub enum Sink<'a> {
-    Flink {
-        job: &'a str,
-        operator: &'a str,
-    },
+    #[display("Flink job {job}")]
+    Flink { job: &'a str, operator: &'a str },
     /// With the control topic and the consumer group.
+    #[display("Kafka Connect sink {_0}")]
     KafkaConnect(&'a str),
     /// With the id of a Structured Streaming query.
+    #[display("Spark query {_0}")]
     Spark(&'a str),
 }
 
@@ -55,16 +54,6 @@ impl<'a> Sink<'a> {
         let connector = summary.find_map(|(name, _)| name.strip_prefix("kafka.connect.offsets."));
         let query = || snapshot.summary("spark.sql.streaming.queryId").map(Self::Spark);
         connector.map(Self::KafkaConnect).or_else(query)
-    }
-}
-
-impl fmt::Display for Sink<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Flink { job, .. } => write!(f, "Flink job {job}"),
-            Self::KafkaConnect(name) => write!(f, "Kafka Connect sink {name}"),
-            Self::Spark(query) => write!(f, "Spark query {query}"),
-        }
     }
 }
 

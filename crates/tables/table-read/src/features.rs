@@ -3,25 +3,31 @@ use crate::reader::TableReader;
 use crate::schema::{ColumnMapping, TableSchema};
 use crate::snapshot::TableSnapshot;
 use futures::future::BoxFuture;
-use std::fmt;
 use std::sync::Arc;
 
 /// Something that a reader of plain Parquet files gets wrong or can't read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, derive_more::Display)]
 pub enum Feature {
     /// Rows of live files are deleted.
+    #[display("deletionVectors")]
     DeletionVectors,
     /// Columns have other names in the files.
+    #[display("columnMapping")]
     ColumnMapping,
     /// Timestamps without a zone.
+    #[display("timestampNtz")]
     TimestampNtz,
     /// Older files have narrower values.
+    #[display("typeWidening")]
     TypeWidening,
     /// Semi-structured values.
+    #[display("variantType")]
     Variant,
     /// Files may keep parts of variants in typed columns.
+    #[display("variantShredding")]
     VariantShredding,
     /// Geometries or geographies.
+    #[display("geospatial")]
     Geospatial,
 }
 
@@ -48,20 +54,6 @@ impl Feature {
             Self::VariantShredding => &["variantshredding"],
             Self::Geospatial => &["geospatial"],
         }
-    }
-}
-
-impl fmt::Display for Feature {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::DeletionVectors => "deletionVectors",
-            Self::ColumnMapping => "columnMapping",
-            Self::TimestampNtz => "timestampNtz",
-            Self::TypeWidening => "typeWidening",
-            Self::Variant => "variantType",
-            Self::VariantShredding => "variantShredding",
-            Self::Geospatial => "geospatial",
-        })
     }
 }
 

@@ -7,7 +7,6 @@ use lakeport_metadata::control::{Restrictions, TableOptions};
 use lakeport_object::ReadView;
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
-use std::fmt;
 use url::Url;
 
 /// Where the first vector of a Delta file begins, after the version.
@@ -25,7 +24,8 @@ pub fn rewrites_files(options: &TableOptions) -> bool {
     Restrictions::of(options).rewrites_files
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, derive_more::Display)]
+#[display("{bucket}/{prefix}")]
 pub struct TableRef {
     pub bucket: String,
     /// Prefix of its keys, without slashes at the ends; empty for a table that fills its bucket.
@@ -261,12 +261,6 @@ fn split_scheme(path: &str) -> Option<(&str, &str)> {
     let (scheme, rest) = path.split_at(path.bytes().position(|byte| !is_in_scheme(byte))?);
     let is_scheme = scheme.starts_with(|first: char| first.is_ascii_alphabetic());
     is_scheme.then_some((scheme, rest.strip_prefix(':')?))
-}
-
-impl fmt::Display for TableRef {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.bucket, self.prefix)
-    }
 }
 
 #[cfg(test)]

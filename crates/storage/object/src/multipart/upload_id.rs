@@ -1,9 +1,9 @@
 use bytes::Bytes;
-use std::fmt;
 use std::str::FromStr;
 
 /// Names an upload; to clients 32 hexadecimal digits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display)]
+#[display("{}", hex::encode(self.0))]
 pub struct UploadId(pub [u8; 16]);
 
 /// A text that is no upload id. Clients are told that there is no such upload.
@@ -18,12 +18,6 @@ impl UploadId {
 
     pub(crate) fn of(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().map(Self)
-    }
-}
-
-impl fmt::Display for UploadId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex::encode(self.0))
     }
 }
 

@@ -20,7 +20,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 /// The log folder of one table as an `ObjectStore`: nothing else of the store can be named through
 /// it, and nothing can be written. Listings have log files only, and `_last_checkpoint` exists only if it is valid.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Display)]
+#[display("log of {}/{prefix}", self.table.bucket)]
 pub(crate) struct ScopedStore {
     store: ReadOnlyStore,
     table: TableRef,
@@ -165,12 +166,6 @@ fn wrap(error: StoreError) -> object_store::Error {
 fn read_only() -> object_store::Error {
     let source = "the table reader is read-only".into();
     object_store::Error::NotSupported { source }
-}
-
-impl fmt::Display for ScopedStore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "log of {}/{}", self.table.bucket, self.prefix)
-    }
 }
 
 impl fmt::Debug for ScopedStore {

@@ -7,7 +7,6 @@ use crate::{ClientError, Context};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use std::collections::{BTreeSet, HashSet};
-use std::fmt;
 
 /// More than a store can hold. It also ends a listing that would go on for ever.
 const ITEMS_MAX: usize = 2_200_000;
@@ -33,7 +32,8 @@ impl Kind {
 }
 
 /// A namespace, table or view. In their order, a namespace comes before what it holds.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{} {}", self.kind.noun(), self.dotted())]
 pub(super) struct Item {
     pub(super) kind: Kind,
     pub(super) levels: Vec<String>,
@@ -53,12 +53,6 @@ impl Item {
             Kind::Table => &[("snapshots", "refs")],
             Kind::Namespace | Kind::View => &[],
         }
-    }
-}
-
-impl fmt::Display for Item {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.kind.noun(), self.dotted())
     }
 }
 

@@ -17,7 +17,6 @@ use prost::Message;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::fmt;
 
 /// Each is read from the source. If there are more, they count as having removed rows.
 const LATER_COMMITS_MAX: u64 = 1_000;
@@ -28,16 +27,11 @@ impl Replication {
 }
 
 /// The greater one is the later.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{what} only since {}", time(self.at_ms))]
 pub(super) struct Widening {
     pub(super) at_ms: u64,
     what: String,
-}
-
-impl fmt::Display for Widening {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} only since {}", self.what, time(self.at_ms))
-    }
 }
 
 /// The last widenings of one share.
