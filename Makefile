@@ -152,7 +152,7 @@ ci-releases:
 ci-demo:
 	@$(DEMOS)
 ci-tools:
-	@$(PYTEST) tests/chaos tests/test_release_check.py deploy/test_source_times.py deploy/test_build_commit.py
+	@$(PYTEST) chaos tests/test_release_check.py deploy/test_source_times.py deploy/test_build_commit.py
 
 release-check: ## Every suite, against the release binary; resumes, and writes docs/test-results.md. PARTS="faults spark" runs some
 	@env -u MAKEFLAGS python3 tests/release_check.py $(PARTS) $(if $(AGAIN),--again) $(if $(BINARY),--binary "$(BINARY)")
@@ -305,13 +305,13 @@ SEED ?= 1
 SCENARIO ?= mixed
 chaos: build venv $(if $(filter day,$(SCENARIO)),balancers last-release) ## A topology, a load, and faults chosen by SEED for SECONDS (as root; docs/testing.md)
 	@deploy/setup.sh iproute2 e2fsprogs iptables
-	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/run.py --seconds "$(SECONDS)" --seed "$(SEED)" --scenario "$(SCENARIO)" $(if $(ENCRYPT),--encrypt) $(if $(TOPOLOGY),--topology "$(TOPOLOGY)") --pause "$(PAUSE)"
+	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/run.py --seconds "$(SECONDS)" --seed "$(SEED)" --scenario "$(SCENARIO)" $(if $(ENCRYPT),--encrypt) $(if $(TOPOLOGY),--topology "$(TOPOLOGY)") --pause "$(PAUSE)"
 
 day: ## The production day: 24 seeds, four hours in all; resumes (as root)
 	@$(MAKE) --no-print-directory release-check PARTS=day
 
 soak: build venv ## The mixed load without faults for 30 minutes: memory and descriptors must stay flat
-	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/soak.py --pause "$(PAUSE)" $(if $(TOPOLOGY),--topology "$(TOPOLOGY)")
+	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/soak.py --pause "$(PAUSE)" $(if $(TOPOLOGY),--topology "$(TOPOLOGY)")
 
 # In a folder of its own, so that a binary with deliberate bugs never replaces another.
 MUTANTS_DIR := $(CARGO_TARGET_DIR)/mutants
@@ -321,18 +321,18 @@ mutants-build: setup
 
 mutants: $(if $(MUTANTS_BIN),,mutants-build) venv balancers ## Deliberate bugs that the chaos checks must find: all, or MUTANTS="StaleReads …" (as root; over an hour)
 	@deploy/setup.sh iproute2 e2fsprogs iptables
-	@LAKEPORT_BIN="$(or $(MUTANTS_BIN),$(MUTANTS_DIR)/release/lakeport)" "$(VENV)/bin/python" tests/chaos/mutants.py $(MUTANTS)
+	@LAKEPORT_BIN="$(or $(MUTANTS_BIN),$(MUTANTS_DIR)/release/lakeport)" "$(VENV)/bin/python" chaos/mutants.py $(MUTANTS)
 
 bars bench-checks: PYTHONPATH := $(PYTHONPATH):$(CURDIR)/benches
 bars: bench-tools balancers ## What clients feel when nodes and drives fail (as root; an hour, or TRIALS=5 to try it)
 	@deploy/setup.sh iproute2 e2fsprogs iptables
 	@failed=; for part in kill failover revoked slow heal vanish; do \
-	  LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/measure.py $$part $(if $(TRIALS),--trials $(TRIALS)) --tools "$(CARGO_TARGET_DIR)/release" || failed="$$failed $$part"; \
+	  LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/measure.py $$part $(if $(TRIALS),--trials $(TRIALS)) --tools "$(CARGO_TARGET_DIR)/release" || failed="$$failed $$part"; \
 	done; test -z "$$failed" || { echo "failed:$$failed" >&2; exit 1; }
 
 bench-checks: build venv ## How verify, heal and scrub grow with nodes and throttled drives (as root; 3 minutes)
 	@deploy/setup.sh iproute2 e2fsprogs
-	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/check_rates.py $(SHAPES)
+	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/check_rates.py $(SHAPES)
 
 # `make sim SEED=7` runs one seed, `make sim SEEDS=1..1000` many (docs/testing.md).
 sim: setup ## The cluster core on one thread, under faults chosen by SEED, or by SEEDS=1..1000

@@ -78,7 +78,7 @@ class Row:
 
 def all_suites(root: Path) -> list[Suite]:
     faults = sorted(path.name for path in (root / "tests/faults").glob("test_*.py"))
-    scenarios = sorted(path.stem for path in (root / "tests/chaos/scenarios").glob("*.toml") if path.stem != "day")
+    scenarios = sorted(path.stem for path in (root / "chaos/scenarios").glob("*.toml") if path.stem != "day")
     mutants = re.findall(r"^    (\w+),$", (root / "crates/base/env/src/mutant.rs").read_text(), re.MULTILINE)
     return [
         Suite("ci", ("test",), builds=True),

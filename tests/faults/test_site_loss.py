@@ -18,7 +18,7 @@ pytestmark = pytest.mark.release_only("clients/test_replication.py covers the fe
 def test_recipients_outlive_the_primary_site():
     if not shutil.which("ip") or subprocess.run(["unshare", "--net", "--mount", "true"], capture_output=True).returncode:
         pytest.skip("needs iproute2, and permission to create namespaces")
-    done = subprocess.run([sys.executable, Path(__file__).parents[2] / "tests/chaos/site_loss.py"], capture_output=True, text=True)
+    done = subprocess.run([sys.executable, Path(__file__).parents[2] / "chaos/site_loss.py"], capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
     found = json.loads(done.stdout)
     assert found["versionsSeen"] >= 4 and found["sendingNodes"] > 1 and found["lagAtLoss"] > 0, found

@@ -22,7 +22,7 @@ from cluster import BINARY, Cluster, Node, wait_for
 from faults import throttles
 from topology import Topology
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[1]
 SHAPES = ["1x4", "4x2", "4x4"]
 JOBS = ["verify", "heal", "scrub"]
 # Four drives together stay below the scrub's lowest pace of 4 MiB/s per node, so the drives limit it and not its schedule.

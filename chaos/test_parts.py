@@ -77,7 +77,7 @@ def test_only_a_named_check_catches_a_mutant():
 
 
 def test_every_mutant_has_a_scenario():
-    source = (Path(__file__).parents[2] / "crates/base/env/src/mutant.rs").read_text()
+    source = (Path(__file__).parents[1] / "crates/base/env/src/mutant.rs").read_text()
     assert re.findall(r"^    (\w+),$", source, re.MULTILINE) == list(mutants.MUTANTS)
     assert set(mutants.MUTANTS.values()) <= set(SCENARIOS)
 

@@ -20,7 +20,7 @@ from pathlib import Path
 
 import network
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[1]
 # What a distribution takes.
 TRIALS = 100
 
