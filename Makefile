@@ -116,8 +116,8 @@ PYTHON = LAKEPORT_BIN="$(BIN)" LAKEPORT_CLIENTS="$(CLIENTS)" PYTHONDONTWRITEBYTE
 PYTEST = $(PYTHON) -m pytest -q -rsfE -p no:cacheprovider --timeout=600
 SUITES := tests/clients
 # With a single drive, only what passes through the drives: the rest is the same for any number of them.
-ONE_DRIVE := test_quickstart.py test_boto3.py test_deltalake.py test_cli.py::test_life_of_a_share test_pyiceberg.py::test_write_and_read \
-  $(addprefix test_sharing.py::test_,pandas wire deletion_vectors_and_column_mapping revocation_ends_everything)
+ONE_DRIVE := sharing/protocol/test_quickstart.py s3/test_boto3.py s3/test_deltalake.py cli/test_cli.py::test_life_of_a_share catalog/test_pyiceberg.py::test_write_and_read \
+  $(addprefix sharing/protocol/test_sharing.py::test_,pandas wire deletion_vectors_and_column_mapping revocation_ends_everything)
 
 # CI compiles our crates once, as the Rust tests need them, and runs the client tests against that binary too.
 test: check test-build venv balancers clients ## Everything CI runs
@@ -129,18 +129,18 @@ test-build: setup
 	@$(call FAST,build) $(ALL_TARGETS)
 
 # Each starts its own servers, so several run at once. The longest come first, so that all workers end together.
-CI_SUITES := ci-rust ci-faults ci-clients-2 ci-clients-1 ci-releases ci-model ci-demo ci-tools
+CI_SUITES := ci-rust ci-faults ci-clients ci-tables ci-releases ci-model ci-demo ci-tools
 # One per CPU, up to 6. With more than that, servers miss their deadlines for drives and peers.
 CI_JOBS ?= $(shell n=$$(nproc); echo $$((n > 6 ? 6 : n)))
-FIRST_HALF := $(sort $(wildcard $(SUITES)/test_[a-i]*.py))
+CI_TABLES := $(addprefix $(SUITES)/,sharing catalog maintenance imports)
 .PHONY: $(CI_SUITES)
 # The Rust tests use every CPU, so they yield to the servers of the fault tests, which mostly wait.
 ci-rust:
 	@nice -n 5 env $(call FAST,test) $(ALL_TARGETS) --no-fail-fast -- --quiet $(UNIT_SKIP)
-ci-clients-1:
-	@$(PYTEST) --ci $(FIRST_HALF)
-ci-clients-2:
-	@$(PYTEST) --ci $(filter-out $(FIRST_HALF),$(sort $(wildcard $(SUITES)/test_*.py)))
+ci-tables:
+	@$(PYTEST) --ci $(CI_TABLES)
+ci-clients:
+	@$(PYTEST) --ci $(SUITES) $(CI_TABLES:%=--ignore=%)
 ci-faults:
 	@$(PYTEST) --ci tests/faults
 ci-model:
@@ -163,8 +163,8 @@ DEMOS = "$(VENV)/bin/python" deploy/demo/demo.py --binary "$(BIN)" --exit && \
 demo-check: build venv balancers
 	@$(DEMOS)
 
-interop: build venv balancers clients ## All tests with unmodified clients, against the release binary
-	@$(PYTEST) $(SUITES)
+interop: build venv balancers clients ## Tests with unmodified clients: all, or a folder of tests/clients, as in SUBJECT=sharing
+	@$(PYTEST) $(if $(SUBJECT),$(SUBJECT:%=$(SUITES)/%),$(SUITES))
 
 one-drive: build venv
 	@LAKEPORT_DRIVES=1 $(PYTEST) $(ONE_DRIVE:%=$(SUITES)/%)
@@ -241,13 +241,13 @@ spark-sharing: build spark-venv ## Spark reads shares with the Delta Sharing con
 	@"$(SPARK_VENV)/bin/python" tests/clients/spark_reads.py --binary "$(BIN)" $(if $(SPARK_JARS),--jars "$(SPARK_JARS)") $(SPARK)
 
 spark-end-to-end: build spark-venv clients ## Spark reads migrated Hive tables during compaction and URL refresh; SPARK_JARS=… names local connector jars
-	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $(SUITES)/test_end_to_end.py $(SUITES)/test_spark_queries.py $(SUITES)/test_spark_recipients.py $(SUITES)/test_column_lists_spark.py
+	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $(SUITES)/sharing/protocol/test_end_to_end.py $(SUITES)/sharing/protocol/test_spark_queries.py $(SUITES)/sharing/management/test_spark_recipients.py $(SUITES)/sharing/restrictions/test_column_lists_spark.py
 
 spark-streams: build spark-venv ## Spark's streams stop inside a version and resume after each kind of event, on one node and on four
 	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" PYTHONDONTWRITEBYTECODE=1 "$(SPARK_VENV)/bin/python" -m model --spark --seeds $(or $(SEEDS),1) --nodes 1,4 $(MODEL)
 
 spark-views: build spark-venv ## Shared views have the rows that Spark reads from them; SPARK_VIEWS_JARS=… names local connector and Iceberg jars
-	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_VIEWS_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $(SUITES)/test_views_spark.py
+	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_VIEWS_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $(SUITES)/sharing/restrictions/test_views_spark.py
 
 # The same environment, with Spark 4 first on Python's path.
 SPARK4 ?= $(HOME)/.cache/lakeport-pyspark-4.1.2
@@ -256,10 +256,10 @@ spark4: spark-venv
 	@test -d "$(SPARK4)/pyspark" || "$(SPARK_VENV)/bin/python" -m pip install -q --target "$(SPARK4)" pyspark==4.1.2
 
 spark-delta: build spark4 ## Spark 4 writes Delta tables with newer features, and checks their maintenance; SPARK4_JARS=… names local jars
-	@$(SPARK4_PYTEST) $(SUITES)/test_delta_features_spark.py
+	@$(SPARK4_PYTEST) $(SUITES)/maintenance/test_delta_features_spark.py
 
 spark-variant: build spark4 ## Spark 4 reads shared variant and geometry columns; SPARK4_JARS=… names local jars
-	@$(SPARK4_PYTEST) $(SUITES)/test_variant_spark.py
+	@$(SPARK4_PYTEST) $(SUITES)/sharing/formats/test_variant_spark.py
 
 sharing-matrix: build venv spark-venv balancers ## Table features by sharing clients, behind HAProxy; SPARK_JARS=… names local connector jars
 	@LAKEPORT_FAULTS=long LAKEPORT_BIN="$(BIN)" LAKEPORT_CLIENTS="$(CLIENTS)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider tests/faults/test_sharing_matrix.py
@@ -277,7 +277,7 @@ spark-venv:
 go-sharing: build venv ## The Go sharing connector reads a share (Go 1.23)
 	@mkdir -p "$(CLIENTS)/go" "$(CLIENTS)/bin" && cp tests/clients/go/* "$(CLIENTS)/go"
 	@cd "$(CLIENTS)/go" && go build -mod=mod -o ../bin/go-sharing .
-	@$(PYTEST) $(SUITES)/test_go_sharing.py
+	@$(PYTEST) $(SUITES)/sharing/protocol/test_go_sharing.py
 
 TOFU_PREFIX ?= $(CLIENTS)/opentofu
 opentofu: build venv ## OpenTofu with the AWS provider manages buckets and objects (micromamba; fetches 350 MB)

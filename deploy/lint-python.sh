@@ -5,6 +5,6 @@ cd "$(dirname "$0")/.."
 venv=${LINT_VENV:-$HOME/.cache/lakeport-venv-lint}
 deploy/venv.sh "$venv" deploy/lint-python.txt
 "$venv/bin/ruff" check --no-cache
-mapfile -t sources < <("$venv/bin/ruff" check --show-files | grep '\.py$' | grep -vE '/(test_[^/]*|conftest)\.py$')
+mapfile -t sources < <("$venv/bin/ruff" check --show-files | grep '\.py$' | grep -vE '/(test_[^/]*|conftest|clients/.*/__init__)\.py$')
 [ ${#sources[@]} -gt 0 ] || exit 0
 "$venv/bin/mypy" --cache-dir "$venv/mypy-cache" --disallow-untyped-defs --ignore-missing-imports --follow-imports skip "${sources[@]}"

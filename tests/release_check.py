@@ -38,8 +38,6 @@ FAILURE = re.compile(r"^(?:FAILED|ERROR) \S*?(test_\w+\.py\S*)|^(seed \d+) FAILE
 FAILURES_MAX = 5
 # What the binary is compiled from.
 SOURCES = ("crates", "Cargo.toml", "Cargo.lock", "docs/operations/metrics.md")
-# By the first letters of their names, so that a failure does not repeat them all.
-CLIENT_MODULES = ("a-b", "c", "d", "e-h", "i", "j-o", "p-q", "r", "s", "t-z")
 # Four hours of faults.
 DAY_SEEDS, DAY_SEED_S = range(1, 25), 600
 
@@ -78,6 +76,7 @@ class Row:
 
 def all_suites(root: Path) -> list[Suite]:
     faults = sorted(path.name for path in (root / "tests/faults").glob("test_*.py"))
+    subjects = sorted({str(path.parent.relative_to(root / "tests/clients")) for path in (root / "tests/clients").rglob("test_*.py")})
     scenarios = sorted(path.stem for path in (root / "chaos/scenarios").glob("*.toml") if path.stem != "day")
     mutants = re.findall(r"^    (\w+),$", (root / "crates/base/env/src/mutant.rs").read_text(), re.MULTILINE)
     return [
@@ -86,8 +85,7 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("demo", ("demo-check",)),
         Suite("releases/build-4fed1f5", ("last-release", "RELEASE=4fed1f5")),
         Suite("releases/stores", ("releases",)),
-        *(Suite(f"clients/four-drives/{initials}", ("last-release", "interop", f"SUITES=tests/clients/test_[{initials}]*.py"))
-          for initials in CLIENT_MODULES),
+        *(Suite(f"clients/{subject}", ("last-release", "interop", f"SUBJECT={subject}")) for subject in subjects),
         Suite("clients/one-drive", ("one-drive",)),
         Suite("clients/go", ("go-sharing",), ("go",)),
         Suite("clients/opentofu", ("opentofu",), ("micromamba",)),

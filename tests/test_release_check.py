@@ -118,6 +118,6 @@ def test_every_suite_has_a_make_target():
 
 def test_every_client_module_is_in_one_suite():
     root = release_check.ROOT
-    words = [word for suite in release_check.all_suites(root) for word in suite.make if word.startswith("SUITES=")]
-    modules = [path for word in words for path in root.glob(word.removeprefix("SUITES="))]
+    words = [word for suite in release_check.all_suites(root) for word in suite.make if word.startswith("SUBJECT=")]
+    modules = [path for word in words for path in (root / "tests/clients" / word.removeprefix("SUBJECT=")).rglob("test_*.py")]
     assert sorted(modules) == sorted((root / "tests/clients").rglob("test_*.py"))

@@ -14,7 +14,7 @@ from harness.store import wait_for
 from harness.volumes import volumes
 from pyiceberg.catalog import load_catalog
 
-pytestmark = pytest.mark.release_only("clients/test_audit.py covers the feature")
+pytestmark = pytest.mark.release_only("clients/operations/test_audit.py covers the feature")
 
 
 def records(store, *filters):

@@ -9,7 +9,7 @@ import requests
 import pytest
 from harness.store import wait_for
 
-pytestmark = pytest.mark.release_only("clients/test_pyiceberg.py covers the feature")
+pytestmark = pytest.mark.release_only("clients/catalog/test_pyiceberg.py covers the feature")
 
 TABLES = "/lake/namespaces/n/tables"
 # No answer, or one that says that nobody knows. A node that starts answers 503.

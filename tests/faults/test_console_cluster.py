@@ -11,7 +11,7 @@ from harness.rule_owner import Owner
 from harness.slapd import Slapd, password_of
 from harness.store import free_port, wait_for
 
-pytestmark = pytest.mark.release_only("clients/test_console_data.py covers the feature")
+pytestmark = pytest.mark.release_only("clients/console/test_console_data.py covers the feature")
 
 
 def start(make_cluster):

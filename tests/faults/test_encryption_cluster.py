@@ -6,7 +6,7 @@ import shutil
 import pytest
 from harness.store import wait_all_ready, wait_for
 
-pytestmark = pytest.mark.release_only("clients/test_encryption.py covers the feature")
+pytestmark = pytest.mark.release_only("clients/protection/test_encryption.py covers the feature")
 
 SSE_S3 = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
 

@@ -11,7 +11,7 @@ from harness.rule_readers import data_files, oracle, redacted, status_of, vended
 from harness.selection import LONG
 from harness.store import wait_for
 
-pytestmark = pytest.mark.release_only("clients/test_share_rules.py covers the feature")
+pytestmark = pytest.mark.release_only("clients/sharing/restrictions/test_share_rules.py covers the feature")
 
 FILTER = "tenant = current_recipient('tenant') AND zone IN (current_recipient('zones')) AND day >= current_date - 90"
 RULE = f"""SELECT id, note, {redacted("left(card, -4)")} || right(card, 4) card, date_trunc('month', day)::DATE AS day,

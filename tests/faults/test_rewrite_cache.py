@@ -14,7 +14,7 @@ from harness.content import body_of
 from harness.gauges import metric
 from harness.store import wait_for
 
-pytestmark = pytest.mark.release_only("clients/test_share_copies.py covers the feature")
+pytestmark = pytest.mark.release_only("clients/sharing/restrictions/test_share_copies.py covers the feature")
 
 N_FILES, ROWS, SMALL = 8, 400, 64 << 10
 

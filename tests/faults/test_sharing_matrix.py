@@ -26,7 +26,7 @@ from harness.selection import LONG
 from harness.store import wait_for
 from matrix_tables import BUCKET, WAREHOUSE, WRITERS
 
-pytestmark = pytest.mark.release_only("clients/test_sharing.py covers the feature")
+pytestmark = pytest.mark.release_only("clients/sharing/protocol/test_sharing.py covers the feature")
 
 GO = Path(os.environ.get("LAKEPORT_CLIENTS", Path.home() / ".cache/lakeport-clients"), "bin/go-sharing")
 NAMES = list(WRITERS) if LONG else ["partitioned", "vectors", "iceberg_evolved"]

@@ -16,7 +16,7 @@ from harness.sites import add_standby, add_user, contents, replication, status, 
 from harness.store import BINARY, wait_for
 from harness.writers import Load
 
-pytestmark = pytest.mark.release_only("clients/test_diverged_replicas.py covers the feature")
+pytestmark = pytest.mark.release_only("clients/replication/test_diverged_replicas.py covers the feature")
 
 WITHOUT_TIMELINES = built("566f0a91")
 needs_566f0a91 = pytest.mark.skipif(

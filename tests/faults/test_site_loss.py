@@ -12,7 +12,7 @@ from harness.receiver import Receiver
 from harness.sites import add_standby, contents, replication, wait_current
 from harness.store import wait_for
 
-pytestmark = pytest.mark.release_only("clients/test_replication.py covers the feature")
+pytestmark = pytest.mark.release_only("clients/replication/test_replication.py covers the feature")
 
 
 def test_recipients_outlive_the_primary_site():

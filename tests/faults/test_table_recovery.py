@@ -8,7 +8,7 @@ from harness.rule_readers import Reader
 from harness.sites import add_standby, replication, wait_current
 from harness.table_restores import CarelessOwner, assert_reads, rows
 
-pytestmark = pytest.mark.release_only("clients/test_restore_tables.py has the same on single nodes")
+pytestmark = pytest.mark.release_only("clients/protection/test_restore_tables.py has the same on single nodes")
 MINUTE_S = 60
 
 
