@@ -110,7 +110,7 @@ def test_a_binary_of_other_sources_is_recognised(root):
 
 
 def test_every_suite_has_a_make_target():
-    makefile = (release_check.ROOT / "Makefile").read_text()
+    makefile = "".join(path.read_text() for path in (release_check.ROOT / "Makefile", *release_check.ROOT.glob("make/*.mk")))
     targets = set(re.findall(r"^([a-z0-9-]+):", makefile, re.MULTILINE))
     words = {word for suite in release_check.all_suites(release_check.ROOT) for word in suite.make}
     assert {word for word in words if "=" not in word} <= targets

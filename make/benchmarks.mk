@@ -1,0 +1,34 @@
+# The benchmarks of docs/reference/performance.md.
+
+##@ Benchmarks
+
+# What the benchmarks may be told: `make bench-s3 BENCH="--quick"`, `make bench BENCH="--work /mnt/disk"`.
+BENCH ?=
+BENCH_NGINX := $(HOME)/.cache/lakeport-bench/nginx
+BENCH_PEERS := $(HOME)/.cache/lakeport-bench/peers
+BENCH_PARTS := erasure s3 minio encryption tpch one-drive metadata million sharing selective filtered wan paging fairness audit cluster saturation ranges replication transport catalog full-node targets patterns older
+bench: bench-tools ## All benchmarks, with results in benches/results (about 100 minutes; docs/reference/performance.md)
+	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin:$(BENCH_PEERS)/bin" "$(VENV)/bin/python" benches/bench.py --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
+
+# One part, such as `make bench-s3`.
+$(BENCH_PARTS:%=bench-%): bench-%: bench-tools
+	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin:$(BENCH_PEERS)/bin" "$(VENV)/bin/python" benches/bench.py $* --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
+
+bench-tools: build venv
+	$(call say,building the load generator and the micro-benchmarks)
+	@cargo build --release --locked --manifest-path benches/Cargo.toml
+	@cargo build --release --locked $(BINARIES) -p lakeport-cluster --example commits -p lakeport-kv-rocksdb --example writes -p lakeport-rpc --example streams -p lakeport-drive --example sparse_segments
+	@benches/get-nginx.sh "$(BENCH_NGINX)" || echo "no nginx here: GET is measured without one beside"
+	@deploy/setup.sh curl iproute2
+	@benches/get-peers.sh "$(BENCH_PEERS)" || echo "MinIO, SeaweedFS and Garage could not be installed: comparisons with missing ones are skipped"
+
+bars bench-checks: PYTHONPATH := $(PYTHONPATH):$(CURDIR)/benches
+bars: bench-tools balancers ## What clients feel when nodes and drives fail (as root; an hour, or TRIALS=5 to try it)
+	@deploy/setup.sh iproute2 e2fsprogs iptables
+	@failed=; for part in kill failover revoked slow heal vanish; do \
+	  LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/measure.py $$part $(if $(TRIALS),--trials $(TRIALS)) --tools "$(CARGO_TARGET_DIR)/release" || failed="$$failed $$part"; \
+	done; test -z "$$failed" || { echo "failed:$$failed" >&2; exit 1; }
+
+bench-checks: build venv ## How verify, heal and scrub grow with nodes and throttled drives (as root; 3 minutes)
+	@deploy/setup.sh iproute2 e2fsprogs
+	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/check_rates.py $(SHAPES)

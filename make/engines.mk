@@ -1,0 +1,76 @@
+# The suites with query engines and other programs that are large to install.
+
+##@ Spark
+
+SPARK_VENV ?= $(HOME)/.cache/lakeport-venv-spark
+interop-spark: spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams ## Apache Spark against the release binary: the next five (Java 17; fetches 700 MB)
+
+spark-iceberg: build spark-venv ## Spark writes Iceberg tables, and others read them (2 minutes)
+	@"$(SPARK_VENV)/bin/python" tests/clients/spark_iceberg.py --binary "$(BIN)" $(SPARK_ICEBERG)
+
+spark-pyiceberg: build spark-venv ## PyIceberg's own tests in which Spark has a part (10 minutes)
+	@"$(SPARK_VENV)/bin/python" tests/conformance/pyiceberg/run.py --binary "$(BIN)" --spark $(PYICEBERG)
+
+spark-sharing: build spark-venv ## Spark reads shares with the Delta Sharing connector
+	@"$(SPARK_VENV)/bin/python" tests/clients/spark_reads.py --binary "$(BIN)" $(if $(SPARK_JARS),--jars "$(SPARK_JARS)") $(SPARK)
+
+spark-end-to-end: build spark-venv clients ## Spark reads migrated Hive tables during compaction and URL refresh; SPARK_JARS=… names local connector jars
+	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $(SUITES)/sharing/protocol/test_end_to_end.py $(SUITES)/sharing/protocol/test_spark_queries.py $(SUITES)/sharing/management/test_spark_recipients.py $(SUITES)/sharing/restrictions/test_column_lists_spark.py
+
+spark-streams: build spark-venv ## Spark's streams stop inside a version and resume after each kind of event, on one node and on four
+	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" PYTHONDONTWRITEBYTECODE=1 "$(SPARK_VENV)/bin/python" -m model --spark --seeds $(or $(SEEDS),1) --nodes 1,4 $(MODEL)
+
+spark-views: build spark-venv ## Shared views have the rows that Spark reads from them; SPARK_VIEWS_JARS=… names local connector and Iceberg jars
+	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_VIEWS_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $(SUITES)/sharing/restrictions/test_views_spark.py
+
+# The same environment, with Spark 4 first on Python's path.
+SPARK4 ?= $(HOME)/.cache/lakeport-pyspark-4.1.2
+SPARK4_PYTEST = LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK4_JARS)" SPARK_HOME="$(SPARK4)/pyspark" PYTHONPATH="$(SPARK4):$$PYTHONPATH" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider
+spark4: spark-venv
+	@test -d "$(SPARK4)/pyspark" || "$(SPARK_VENV)/bin/python" -m pip install -q --target "$(SPARK4)" pyspark==4.1.2
+
+spark-delta: build spark4 ## Spark 4 writes Delta tables with newer features, and checks their maintenance; SPARK4_JARS=… names local jars
+	@$(SPARK4_PYTEST) $(SUITES)/maintenance/test_delta_features_spark.py
+
+spark-variant: build spark4 ## Spark 4 reads shared variant and geometry columns; SPARK4_JARS=… names local jars
+	@$(SPARK4_PYTEST) $(SUITES)/sharing/formats/test_variant_spark.py
+
+sharing-matrix: build venv spark-venv balancers ## Table features by sharing clients, behind HAProxy; SPARK_JARS=… names local connector jars
+	@LAKEPORT_FAULTS=long LAKEPORT_BIN="$(BIN)" LAKEPORT_CLIENTS="$(CLIENTS)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider tests/faults/test_sharing_matrix.py
+
+spark-venv:
+	@deploy/venv.sh "$(SPARK_VENV)" tests/requirements-spark.txt
+
+##@ Other engines and conformance suites
+
+flink: build spark-venv ## Flink upserts during maintenance, and Spark streams the share: CHECKPOINTS=1000 FORMAT_VERSION=2 (Java 17 and Maven)
+	@LAKEPORT_BIN="$(BIN)" PYTHONDONTWRITEBYTECODE=1 "$(SPARK_VENV)/bin/python" tests/flink/checkpoints.py --jars "$(SPARK_JARS)" \
+	  $(if $(CHECKPOINTS),--checkpoints $(CHECKPOINTS)) $(if $(FORMAT_VERSION),--format-version $(FORMAT_VERSION)) $(FLINK)
+
+kafka: build venv clients ## Events reach a real Kafka, through restarts and a failover, and match MinIO's (Java 17 and Maven)
+	@$(PYTEST) tests/kafka
+
+go-sharing: build venv ## The Go sharing connector reads a share (Go 1.23)
+	@mkdir -p "$(CLIENTS)/go" "$(CLIENTS)/bin" && cp tests/clients/go/* "$(CLIENTS)/go"
+	@cd "$(CLIENTS)/go" && go build -mod=mod -o ../bin/go-sharing .
+	@$(PYTEST) $(SUITES)/sharing/protocol/test_go_sharing.py
+
+TOFU_PREFIX ?= $(CLIENTS)/opentofu
+opentofu: build venv ## OpenTofu with the AWS provider manages buckets and objects (micromamba; fetches 350 MB)
+	@test -x "$(TOFU_PREFIX)/bin/tofu" || micromamba create -y -p "$(TOFU_PREFIX)" -c conda-forge opentofu=1.11.5 terraform-provider-aws=6.46.0
+	@TOFU_PREFIX="$(TOFU_PREFIX)" $(PYTEST) tests/opentofu
+
+trino-iceberg: build venv ## Trino writes Iceberg tables and reads a share (Java 25 and Maven; fetches 500 MB; 3 minutes)
+	@"$(VENV)/bin/python" tests/clients/trino_iceberg.py --binary "$(BIN)" $(TRINO)
+
+rest-kit: build venv ## Apache Iceberg's REST Compatibility Kit against the release binary (Java 17 and Maven)
+	@$(PYTHON) tests/conformance/rest-kit/run_kit.py --binary "$(BIN)"
+
+pyiceberg-tests: build venv ## PyIceberg's own integration tests against the release binary, those without Spark
+	@"$(VENV)/bin/python" tests/conformance/pyiceberg/run.py --binary "$(BIN)" $(PYICEBERG)
+
+S3_TESTS_VENV ?= $(HOME)/.cache/lakeport-s3-tests-venv
+s3-tests: build ## ceph/s3-tests against the release binary; S3_TESTS_DIR=… names your checkout (8 minutes)
+	@test -n "$(S3_TESTS_DIR)" || { echo "make s3-tests S3_TESTS_DIR=… : a checkout of ceph/s3-tests" >&2; exit 2; }
+	@deploy/venv.sh "$(S3_TESTS_VENV)" tests/conformance/s3-tests/requirements.txt
+	@"$(S3_TESTS_VENV)/bin/python" tests/conformance/s3-tests/run.py --binary "$(BIN)" --tests "$(S3_TESTS_DIR)"
