@@ -110,7 +110,7 @@ ci-releases:
 ci-demo:
 	@$(DEMOS)
 ci-tools:
-	@$(PYTEST) chaos tests/test_release_check.py deploy/test_source_times.py deploy/test_build_commit.py
+	@$(PYTEST) chaos tests/test_release_check.py deploy/test_source_times.py deploy/test_build_commit.py deploy/console-lint
 
 check: setup ## Formatting, house rules, lints, stale generated code
 	$(call say,formatting)
@@ -123,6 +123,7 @@ check: setup ## Formatting, house rules, lints, stale generated code
 	@deploy/deny.sh
 	$(call say,lints)
 	@deploy/lint-python.sh
+	@deploy/console-lint/run.sh
 	@$(call FAST,clippy) --workspace --all-targets -- -D warnings
 	@cargo clippy --release --locked --manifest-path benches/Cargo.toml --all-targets -- -D warnings
 
