@@ -60,8 +60,8 @@ help:
 
 ##@ Try and build
 
-demo: build venv ## Start a store, write a Delta table, share it, read it back with real clients
-	@"$(VENV)/bin/python" deploy/demo/demo.py --binary "$(BIN)"
+demo: setup ## Start a store, write a Delta table, share it, read it back with real clients
+	@deploy/demo/run.sh $(DEMO)
 
 cluster: build venv balancers ## Run four nodes with HAProxy in front, to kill and start them (as root, or with CLUSTER=--loopback)
 	@deploy/setup.sh iproute2
@@ -69,7 +69,7 @@ cluster: build venv balancers ## Run four nodes with HAProxy in front, to kill a
 
 build: setup ## Build the release binary; ROCKSDB=source compiles RocksDB even where conda is present
 	$(call say,building lakeport (the first build takes long; later ones do not))
-	@cargo build --release --locked --bin lakeport
+	@started=$$(date +@%s.%N); cargo build --release --locked --bin lakeport; touch --date=$$started "$(CARGO_TARGET_DIR)/release/lakeport.stamp"
 
 dist: ## A stripped tarball, a Debian package and an RPM, with checksums, in dist/ (compiles RocksDB)
 	@$(MAKE) --no-print-directory build ROCKSDB=source
@@ -110,7 +110,7 @@ ci-releases:
 ci-demo:
 	@$(DEMOS)
 ci-tools:
-	@$(PYTEST) chaos tests/test_release_check.py deploy/test_source_times.py deploy/test_build_commit.py deploy/console-lint
+	@$(PYTEST) chaos tests/test_release_check.py deploy/test_source_times.py deploy/test_build_commit.py deploy/console-lint deploy/demo
 
 check: setup ## Formatting, house rules, lints, stale generated code
 	$(call say,formatting)

@@ -12,7 +12,9 @@ import sys
 from pathlib import Path
 
 # What the compiler reads: the help texts of the metrics come from the manual.
-SOURCES = ("crates", "tools", "benches/erasure", "benches/load", "docs", "clippy.toml", "Cargo.toml", "benches/Cargo.toml")
+SOURCES = (
+    "crates", "tools", "benches/erasure", "benches/load", "docs", "clippy.toml", "Cargo.toml", "Cargo.lock", "benches/Cargo.toml",
+)
 
 
 def source_files(checkout: Path) -> list[Path]:

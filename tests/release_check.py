@@ -83,6 +83,7 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("ci", ("test",), builds=True),
         Suite("rust-long", ("unit", "CRATE=kv-rocksdb", "LAKEPORT_LONG_TESTS=1")),
         Suite("demo", ("demo-check",)),
+        Suite("demo/unoptimised", ("demo", "DEMO=--exit", "DEMO_BUILD=always", "ROCKSDB=source"), builds=True),
         Suite("releases/build-4fed1f5", ("last-release", "RELEASE=4fed1f5")),
         Suite("releases/stores", ("releases",)),
         *(Suite(f"clients/{subject}", ("last-release", "interop", f"SUBJECT={subject}")) for subject in subjects),

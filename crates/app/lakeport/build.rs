@@ -1,4 +1,4 @@
-//! Finds the commit that `--version` prints, and sets link options.
+//! Finds the commit and the kind of build that `--version` prints, and sets link options.
 //!
 //! Only this crate knows the commit at compile time, so a new commit recompiles no other crate.
 
@@ -14,7 +14,16 @@ const ROOT: &str = "../../..";
 fn main() {
     rerun_in_another_checkout();
     println!("cargo::rustc-env=LAKEPORT_BUILD_COMMIT={}", commit().as_deref().unwrap_or("unknown"));
+    println!("cargo::rustc-env=LAKEPORT_BUILD_NOTE={}", note());
     link_libstdcxx_compat();
+}
+
+/// Cargo reports every profile that inherits from `dev`, such as `demo`, as `debug`.
+fn note() -> &'static str {
+    match var("PROFILE").as_deref() {
+        Ok("debug") => ", an unoptimised demo build that is not for production or benchmarks",
+        _ => "",
+    }
 }
 
 /// Checkouts that share a target directory also share this script's cached output.

@@ -13,7 +13,14 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 const COMMIT: &str = env!("LAKEPORT_BUILD_COMMIT");
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("LAKEPORT_BUILD_COMMIT"), ")");
+const VERSION: &str = concat!(
+    env!("CARGO_PKG_VERSION"),
+    " (",
+    env!("LAKEPORT_BUILD_COMMIT"),
+    ")",
+    env!("LAKEPORT_BUILD_NOTE")
+);
+const IS_DEMO_BUILD: bool = !env!("LAKEPORT_BUILD_NOTE").is_empty();
 
 /// An object store that shares tables: server and client in one binary
 #[derive(Parser)]
@@ -145,6 +152,10 @@ pub(crate) fn run() -> ExitCode {
         insecure: cli.global.insecure,
         unix_socket: cli.unix_socket,
     };
+    if IS_DEMO_BUILD && matches!(cli.command, Command::Server(_) | Command::Demo(_)) {
+        let _ =
+            writeln!(std::io::stderr(), "warning: this is lakeport {VERSION}; use `make build`");
+    }
     let context = Context { out, trust, change };
     let code = match cli.command {
         Command::Server(args) => {

@@ -1,5 +1,6 @@
 //! One binary: server and client commands.
 
+#[cfg(feature = "jemalloc")]
 mod allocator;
 mod changes;
 mod cli;
