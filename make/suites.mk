@@ -17,7 +17,7 @@ interop: build venv balancers clients ## Tests with unmodified clients: all, or 
 one-drive: build venv
 	@LAKEPORT_DRIVES=1 $(PYTEST) $(ONE_DRIVE:%=$(SUITES)/%)
 
-releases: build venv ## The release binary opens the store of each earlier release, and has its interface
+releases: build venv slapd ## The release binary opens the store of each earlier release, and has its interface
 	@$(PYTEST) tests/compat
 
 LAST_RELEASE := $(file < tests/compat/last-release)

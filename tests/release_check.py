@@ -85,6 +85,7 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("demo", ("demo-check",)),
         Suite("demo/unoptimised", ("demo", "DEMO=--exit", "DEMO_BUILD=always", "ROCKSDB=source"), builds=True),
         Suite("releases/build-4fed1f5", ("last-release", "RELEASE=4fed1f5")),
+        Suite("releases/build-566f0a91", ("last-release", "RELEASE=566f0a91")),
         Suite("releases/stores", ("releases",)),
         *(Suite(f"clients/{subject}", ("last-release", "interop", f"SUBJECT={subject}")) for subject in subjects),
         Suite("clients/one-drive", ("one-drive",)),

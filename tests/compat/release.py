@@ -25,7 +25,7 @@ import requests
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from compat import distributed, governed
+from compat import distributed, governed, retained
 from deltalake import DeltaTable, write_deltalake
 from harness.store import BINARY, Store
 from pyiceberg.catalog import load_catalog
@@ -110,7 +110,7 @@ def write_identities(store: Store) -> None:
 def read_objects(store: Store) -> Iterator[str]:
     s3 = store.s3()
     for bucket in (entry["Name"] for entry in s3.list_buckets()["Buckets"]):
-        if bucket in governed.BUCKETS:
+        if bucket in governed.BUCKETS + retained.BUCKETS:
             continue
         listing = s3.list_object_versions(Bucket=bucket)
         for marker in listing.get("DeleteMarkers", []):
@@ -172,6 +172,9 @@ def contents(store: Store, standby: Store | None) -> Iterator[str]:
                                 governed.read_encrypted(standby), governed.read_shares(standby, known["profiles"]),
                                 distributed.contents(standby, part(store, "distributed")))
         yield from (f"standby {line}" for line in lines)
+    if standby and (known := part(store, "retained")):
+        yield from retained.contents(store, known)
+        yield from (f"standby {line}" for line in retained.read_shares(standby, known["tokens"]))
 
 
 @functools.cache
@@ -207,7 +210,7 @@ def fields(value: Any, path: str = "") -> Iterator[str]:
 def interface(store: Store) -> Iterator[str]:
     """What programs may rely on, one fact a line."""
     yield from commands()
-    later = {"governed": governed.REPORTS, "distributed": distributed.REPORTS}
+    later = {"governed": governed.REPORTS, "distributed": distributed.REPORTS, "retained": retained.REPORTS}
     reports = REPORTS + "".join(text for module, text in later.items() if part(store, module))
     for report in re.split(r" · |\n+", reports.strip()):
         yield from (f"json {report} {field}" for field in fields(store.cli_json(*report.split())))
@@ -236,7 +239,8 @@ def opened(folder: Path, home: Path, env: dict[str, str]) -> Iterator[tuple[Stor
         if not part(store, "distributed"):
             yield store.start(), None
             return
-        with distributed.standby_of(store) as standby:
+        directory = retained.directory(home) if part(store, "retained") else contextlib.nullcontext()
+        with distributed.standby_of(store) as standby, directory:
             standby.env |= env
             standby.start()
             distributed.connect(store.start(), standby)
@@ -245,13 +249,14 @@ def opened(folder: Path, home: Path, env: dict[str, str]) -> Iterator[tuple[Stor
 
 def write(folder: Path, home: Path) -> None:
     store = Store(home)
-    with distributed.standby_of(store) as standby:
+    with distributed.standby_of(store) as standby, retained.directory(home) as slapd:
         write_objects(store.start())
         write_identities(store)
         (home / "token").write_text(write_tables(store))
         # Gives the token a last use.
         list(read_tables(store, (home / "token").read_text()))
         (home / "governed.json").write_text(json.dumps(governed.write(store)))
+        (home / "retained.json").write_text(json.dumps(retained.write(store, slapd)))
         (home / "distributed.json").write_text(json.dumps(distributed.write(store, standby)))
         (folder / "feature-level").write_text(f"{store.cli_json('admin', 'cluster', 'info', 'it')[0]['featureLevel']}\n")
         assert store.terminate() == 0
@@ -260,7 +265,7 @@ def write(folder: Path, home: Path) -> None:
     # With the largest dictionary, what several drives have in common is stored once.
     options += ["--use-compress-program", "xz -9"]
     drives = [drive.relative_to(home) for drive in (*store.drives, *standby.drives)]
-    members = [*drives, "state/lakeport/keys", "standby/state/lakeport/keys", "token", "governed.json", "distributed.json"]
+    members = [*drives, "state/lakeport/keys", "standby/state/lakeport/keys", "token", "governed.json", "distributed.json", "retained.json"]
     subprocess.run(["tar", *options, "--file", folder.resolve() / "store.tar.xz", *members], cwd=home, check=True)
 
 

@@ -6,11 +6,12 @@ from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
-from compat import distributed, governed, release
+from compat import distributed, governed, release, retained
 from harness.rule_owner import counted
 from harness.rule_readers import Reader
-from harness.sites import replication, wait_current
+from harness.sites import catalog, replication, wait_current
 from harness.store import BINARY, wait_for
+from harness.view_owner import staff
 
 
 @pytest.fixture(scope="module", params=sorted(release.RELEASES.iterdir()), ids=lambda folder: folder.name)
@@ -33,6 +34,11 @@ def store(sites):
 @pytest.fixture
 def standby(sites):
     return sites[1] or pytest.skip("this release had no replication and no events")
+
+
+@pytest.fixture
+def known(store):
+    return release.part(store, "retained") or pytest.skip("this release had no rules and no recovery windows")
 
 
 def expected(recorded, events=False):
@@ -145,6 +151,27 @@ def test_the_interface_is_still_there(store, recorded):
         return False
 
     assert [fact for fact in (recorded / "interface.txt").read_text().splitlines() if fact not in present and not holds(fact)] == []
+
+
+def test_the_recovery_window_undoes_earlier_mistakes(store, known):
+    store.cli("admin", "restore", "run", "it/undo", "--at", known["before"])
+    assert {key: store.s3().get_object(Bucket="undo", Key=key)["Body"].read() for key in retained.UNDONE} == retained.UNDONE
+
+
+def test_a_namespace_keeps_its_options_and_exclusions_for_new_tables(store, known):
+    reader = Reader(store.endpoint, "discovered", known["tokens"]["discovered"], store.home)
+    for name in "tmp_later", "later":
+        catalog(store, "layered").create_table(f"found.{name}", staff().schema).append(staff())
+    store.cli("share", "sync", "it/discovered")
+    assert retained.shared_tables(reader) == ["later", "orders", "own_options"]
+    assert reader.rows("later") == reader.rows("orders")
+
+
+def test_a_table_keeps_its_own_options_when_the_rule_goes(store, known):
+    store.cli("share", "update", "it/layered", "--rule", "--row-filter", "", "--mask", "salary=off")
+    rows = Reader(store.endpoint, "layered", known["tokens"]["layered"], store.home).rows("i")
+    assert [row["salary"] for row in rows] == staff()["salary"].to_pylist()[:7]
+    assert not any("mail" in row["mail"] for row in rows)
 
 
 @pytest.mark.usefixtures("standby")

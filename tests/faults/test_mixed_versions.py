@@ -11,7 +11,7 @@ import pytest
 import requests
 import urllib3
 from harness.cluster import Cluster
-from harness.last_release import OLD, needs_old
+from harness.last_release import OLD, RELEASE_566F0A91, needs_566f0a91, needs_old
 from harness.rule_owner import TABLES, Owner
 from harness.sites import add_standby, wait_current
 from harness.store import wait_for
@@ -74,8 +74,11 @@ def test_a_replica_is_verified(versions, make_store):
     assert paged(versions, read_page) == ["verified"] * 3
 
 
-def test_a_check_without_its_tables_warns(versions):
-    old, new = versions
+@needs_566f0a91
+def test_a_check_without_its_tables_warns(make_store, versions):
+    old, new = make_store(n_drives=1), versions[1]
+    old.binary = RELEASE_566F0A91
+    old.start()
     new.cli("alias", "set", "old", old.endpoint, old.user, old.password)
     assert "before all tables were checked" in new.cli("admin", "backup", "check", "old").stderr
     assert "before all tables were checked" not in new.cli("admin", "backup", "check", "it").stderr

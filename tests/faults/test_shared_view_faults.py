@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 from harness.cluster import Cluster
-from harness.last_release import OLD, needs_old
+from harness.last_release import RELEASE_566F0A91, needs_566f0a91
 from harness.rule_readers import Reader
 from harness.sites import add_standby, catalog, replication, wait_current
 from harness.store import BINARY, wait_for
@@ -67,10 +67,10 @@ def test_a_failover_approves_nothing_and_keeps_a_narrower_definition(make_store,
     assert is_closed(remote)
 
 
-@needs_old
+@needs_566f0a91
 def test_an_upgrade_shares_no_view_and_must_be_complete_first(make_store):
     store = make_store(n_drives=1)
-    store.binary = OLD
+    store.binary = RELEASE_566F0A91
     level = store.start().cli_json("admin", "cluster", "info", "it")[0]["featureLevel"]
     store.cli("admin", "config", "set", "it", "feature_level.hold", str(level))
     owner = ViewOwner(store, above(2))

@@ -18,9 +18,9 @@ def counted(store: Any, prefix: str) -> int:
 
 
 class Owner:
-    def __init__(self, store: Any, rows: pa.Table, partition: str | None = None) -> None:
+    def __init__(self, store: Any, rows: pa.Table, partition: str | None = None, name: str | None = None) -> None:
         """The bucket, the warehouse and the share have one new name. The share is created by `share`."""
-        self.store, self.name = store, f"r{uuid.uuid4().hex[:10]}"
+        self.store, self.name = store, name or f"r{uuid.uuid4().hex[:10]}"
         self.path, self.location = f"it/{self.name}", f"s3://{self.name}/d"
         store.cli("table", "warehouse", "create", "it", self.name)
         self.catalog = catalog(store, self.name)

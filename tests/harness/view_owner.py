@@ -40,8 +40,8 @@ def is_closed(reader: Reader) -> bool:
 
 
 class ViewOwner(Owner):
-    def __init__(self, store: Any, query: str) -> None:
-        super().__init__(store, staff())
+    def __init__(self, store: Any, query: str, name: str | None = None) -> None:
+        super().__init__(store, staff(), name=name)
         self.define(query)
 
     def rest(self, method: str, path: str, body: Any = None) -> None:

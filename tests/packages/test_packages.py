@@ -116,6 +116,8 @@ def package_of_the_last_release(folder):
 def test_apt_upgrades_the_last_release_and_keeps_the_data(tmp_path):
     """The steps of the upgrade page, with a rollback. `apt upgrade` installs only what has a higher version."""
     old, [new] = package_of_the_last_release(tmp_path / "old"), DIST.glob("*.deb")
+    if old.name == new.name:
+        pytest.skip("the version has not been raised since the last release")
     # The capability lets the service's user load a RocksDB library from root's home.
     user = "setpriv --reuid lakeport --regid lakeport --clear-groups --inh-caps +dac_override --ambient-caps +dac_override"
     server = f"{user} env HOME=/var/lib/lakeport"

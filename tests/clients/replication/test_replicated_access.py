@@ -8,7 +8,7 @@ import pyarrow as pa
 import pytest
 import requests
 from botocore.exceptions import ClientError
-from harness.last_release import OLD, needs_old
+from harness.last_release import RELEASE_566F0A91, needs_566f0a91
 from harness.rule_owner import TABLES, Owner
 from harness.rule_readers import Reader
 from harness.sites import add_standby, add_user, catalog, replication, status, wait_current
@@ -217,12 +217,12 @@ def test_a_setting_waits_and_a_switchover_leaves_nothing_withheld(site):
     assert public(standby) == "xyz" and not status(standby).get("withheld")
 
 
-@needs_old
+@needs_566f0a91
 def test_grants_wait_once_both_sites_are_upgraded(tmp_path_factory, request):
     primary, standby = (Store(tmp_path_factory.mktemp("old"), n_drives=1) for _ in range(2))
     for store in primary, standby:
         request.addfinalizer(store.close)
-        store.binary = OLD
+        store.binary = RELEASE_566F0A91
         store.start()
     primary.cli("admin", "config", "set", "it", "feature_level.hold", "13")
     primary.binary = BINARY
@@ -317,12 +317,12 @@ def test_the_primary_fetches_its_keys_back(site, add, forgets):
     primary.cli("admin", "backup", "check", "it")
 
 
-@needs_old
-@pytest.mark.parametrize("binary", [OLD, BINARY], ids=["old", "held"])
+@needs_566f0a91
+@pytest.mark.parametrize("binary", [RELEASE_566F0A91, BINARY], ids=["old", "held"])
 def test_a_standby_refuses_a_key_that_it_cannot_wrap_until_its_primary_is_upgraded(site, binary, tmp_path, request):
     primary, standby = Store(tmp_path, n_drives=1), site()
     request.addfinalizer(primary.close)
-    primary.binary = OLD
+    primary.binary = RELEASE_566F0A91
     primary.start().cli("admin", "config", "set", "it", "feature_level.hold", "13")
     primary.binary = binary
     primary.restart()

@@ -15,7 +15,7 @@ import pytest
 import requests
 from deltalake import Schema, convert_to_deltalake
 from harness.delta_fixture import put_commit, put_vector
-from harness.last_release import OLD, needs_old
+from harness.last_release import RELEASE_566F0A91, needs_566f0a91
 from harness.rule_owner import Owner, counted
 from harness.store import BINARY, Store
 
@@ -157,11 +157,11 @@ def test_a_large_file_is_decoded_once(own_store):
     assert counted(store, "lakeport_sharing_checked_bytes_total") == 0
 
 
-@needs_old
+@needs_566f0a91
 @pytest.mark.parametrize("rule", RULES[:2], ids=["partition", "row"])
-def test_copies_keep_the_order_in_which_the_last_release_listed_their_sources(tmp_path, rule):
+def test_copies_keep_the_order_in_which_566f0a91_listed_their_sources(tmp_path, rule):
     store = Store(tmp_path, n_drives=1)
-    store.binary = OLD
+    store.binary = RELEASE_566F0A91
     try:
         tables = [ROWS.set_column(0, "id", [[n, n]]).replace_schema_metadata({"of": "globex"} if n % 2 else None) for n in range(12)]
         reader = shared(store.start(), map(written, tables), *rule)

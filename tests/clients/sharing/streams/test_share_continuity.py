@@ -13,7 +13,7 @@ import pytest
 import requests
 from harness import iceberg_tables
 from harness.gauges import metric
-from harness.last_release import OLD, needs_old
+from harness.last_release import RELEASE_566F0A91, needs_566f0a91
 from harness.movable_clock import DAY_S, MovableClock
 from harness.rule_owner import TABLES, Owner
 from harness.sites import add_standby, replication, wait_current
@@ -322,9 +322,9 @@ def upgrade(store):
     wait_for(lambda: level() > before, "the feature level has risen")
 
 
-@needs_old
+@needs_566f0a91
 def test_a_stream_that_is_inside_a_version_at_the_upgrade(unstarted):
-    unstarted.binary = OLD
+    unstarted.binary = RELEASE_566F0A91
     owner = Owner(unstarted.start(), rows(ALL), "part").share("--row-filter", "id > 4")
     stopped, running = owner.recipient("stopped"), owner.recipient("running")
     assert_resumes(stopped, lambda: upgrade(unstarted), range(5, 24), range(5, 24))
@@ -338,10 +338,10 @@ def test_a_stream_that_is_inside_a_version_at_the_upgrade(unstarted):
     assert_resumes(stopped, lambda: owner.update("--mask", "card=redact"), range(5, 24), range(5, 24))
 
 
-@needs_old
+@needs_566f0a91
 @pytest.mark.parametrize("options", [[], ["--mask", "card=redact"]])
 def test_a_branch_swap_keeps_its_files_through_the_upgrade(unstarted, options):
-    unstarted.binary = OLD
+    unstarted.binary = RELEASE_566F0A91
     owner = Owner(unstarted.start(), rows([1, 2])).share(*options)
     reader, table = owner.recipient(), owner.iceberg()
     table.manage_snapshots().create_branch(table.current_snapshot().snapshot_id, "staging").commit()
@@ -364,10 +364,10 @@ def test_a_branch_swap_keeps_its_files_through_the_upgrade(unstarted, options):
     assert listed(version) == before
 
 
-@needs_old
+@needs_566f0a91
 @pytest.mark.parametrize("rotates_key", [False, True])
 def test_a_stream_of_a_table_that_is_rewritten_automatically_at_the_upgrade(unstarted, rotates_key):
-    unstarted.binary = OLD
+    unstarted.binary = RELEASE_566F0A91
     owner = Owner(unstarted.start(), rows(ALL).append_column("tags", pa.array([[n] for n in ALL], pa.list_(pa.int32()))), "part")
     owner.iceberg().update_schema().update_column(("tags", "element"), LongType()).rename_column("card", "number").commit()
     reader = owner.share().recipient()
