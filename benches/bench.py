@@ -38,7 +38,7 @@ def main():
     parser.add_argument("--sections", metavar="WORD,...", help="of the part `catalog`: commits, tables, share, compaction; "
                         "of the part `minio`: one, four, one-tls, four-tls; of `encryption`: one, four; of `saturation`: cpu, link, lakeport, minio; "
                         "of `targets`: disk, read, seek, idle, commits, columns, filter, tenants, read-tls, put, large; "
-                        "of `patterns`: spark-two-columns and the like; of `older`: get, listing, writers")
+                        "of `patterns`: spark-two-columns and the like; of `older`: get, listing, writers, idle, failover")
     parser.add_argument("--old-binary", type=Path, help="an older lakeport, for the parts `older` and `selective` to compare with")
     parser.add_argument("--label", help="appended to the names of the results")
     parser.add_argument("--quick", action="store_true")

@@ -1,6 +1,7 @@
-"""Small requests, a full listing and competing writers, beside an older binary on the same machine."""
+"""Small requests, a full listing, competing writers, idle CPU and failover, beside an older binary on the same machine."""
 
 import contextlib
+import os
 import shutil
 from collections.abc import Iterator
 from functools import partial
@@ -14,7 +15,7 @@ from targets.figures import Figure, Report, alternate, compare, round_seconds
 
 from parts.selective import Shared, delta_table
 
-SAYS = "hot GETs of 4 KiB, a shared table's full listing and competing PyIceberg writers, beside --old-binary (about 4 minutes)"
+SAYS = "hot GETs of 4 KiB, a shared table's full listing, competing PyIceberg writers, idle CPU and failover, beside --old-binary"
 SIDES = "new", "old"
 OBJECTS = {"size": 4 << 10, "keys": 400, "clients": 32}
 FILES = 200_000
@@ -73,6 +74,11 @@ def run(context: Context) -> dict[str, Any] | None:
     if not context.options.old_binary:
         context.say("skipped: it needs --old-binary")
         return None
+    # The harness reads this when it is imported.
+    os.environ["LAKEPORT_BIN"] = str(context.options.binary)
+    from targets import consensus
+
     # The warehouse has the name of the other sections' bucket, so it gets new servers.
-    outcome = sections.run(context, {"get": (start, get), "listing": (start, listing), "writers": (partial(start), writers)})
+    outcome = sections.run(context, {"get": (start, get), "listing": (start, listing), "writers": (partial(start), writers),
+                                     "idle": (consensus.start, consensus.idle), "failover": (consensus.start, consensus.failover)})
     return outcome | {"old": results.version(context.options.old_binary)}
