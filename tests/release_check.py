@@ -87,7 +87,7 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("releases/build-4fed1f5", ("last-release", "RELEASE=4fed1f5")),
         Suite("releases/build-566f0a91", ("last-release", "RELEASE=566f0a91")),
         Suite("releases/stores", ("releases",)),
-        *(Suite(f"clients/{subject}", ("last-release", "interop", f"SUBJECT={subject}")) for subject in subjects),
+        *(Suite(f"clients/four-drives/{subject}", ("last-release", "interop", f"SUBJECT={subject}")) for subject in subjects),
         Suite("clients/one-drive", ("one-drive",)),
         Suite("clients/go", ("go-sharing",), ("go",)),
         Suite("clients/opentofu", ("opentofu",), ("micromamba",)),
