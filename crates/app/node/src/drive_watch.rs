@@ -28,7 +28,7 @@ use tokio::time::Instant;
 const EVERY: Duration = Duration::from_millis(500);
 /// How often it is looked for drives that are new on the map, of any node. Nobody can write to one, or fill it,
 /// who does not know which node has it.
-const TELL_EVERY: Duration = Duration::from_millis(100);
+const TELL_EVERY: Duration = Duration::from_millis(200);
 /// A look at the paths that takes longer is not waited for: a drive hangs.
 const LOOK_LIMIT: Duration = Duration::from_secs(2);
 /// How often a drive that is being opened is checked for the result.

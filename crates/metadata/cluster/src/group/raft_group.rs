@@ -120,6 +120,7 @@ impl RaftGroup {
                 state: state.clone(),
                 kept: deps.settings.kept_log,
                 holds,
+                origin: deps.started,
             };
             let timers = Timers::new(plane, raft.clone(), deps);
             let tasks: [BoxFuture<'static, ()>; 3] = [

@@ -1,3 +1,4 @@
+use super::timers::next_beat;
 use super::{RaftHandle, metrics_of, seen};
 use crate::blocking::blocking;
 use crate::log::{GroupLog, LogHolds};
@@ -46,6 +47,8 @@ pub(crate) struct Retention {
     pub(crate) state: Arc<GroupState>,
     pub(crate) kept: KeptLog,
     pub(crate) holds: Arc<LogHolds>,
+    /// The origin of the node's heartbeats, so that all groups check their logs in one wake-up.
+    pub(crate) origin: tokio::time::Instant,
 }
 
 impl Retention {
@@ -53,7 +56,9 @@ impl Retention {
         // The applied index at each of the last looks.
         let mut recent = VecDeque::new();
         loop {
-            tokio::time::sleep(if self.is_short() { PAUSE_WHEN_SHORT } else { PAUSE }).await;
+            let pause = if self.is_short() { PAUSE_WHEN_SHORT } else { PAUSE };
+            let now = tokio::time::Instant::now();
+            tokio::time::sleep_until(next_beat(self.origin, pause, now)).await;
             self.report();
             if self.state.has_abandoned_transfer()
                 && let Err(error) = blocking(|| self.state.discard_transfer())

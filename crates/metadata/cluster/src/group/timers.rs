@@ -94,7 +94,7 @@ impl Timers {
 }
 
 /// The first time after `now` that is a whole number of intervals after `origin`.
-fn next_beat(origin: Instant, interval: Duration, now: Instant) -> Instant {
+pub(super) fn next_beat(origin: Instant, interval: Duration, now: Instant) -> Instant {
     let past = (now - origin).as_nanos() % interval.as_nanos().max(1);
     now + interval.saturating_sub(Duration::from_nanos_u128(past))
 }

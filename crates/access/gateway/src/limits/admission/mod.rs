@@ -29,10 +29,10 @@ use parking_lot::Mutex;
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 /// How often settings and links are read, leases end, and a blocked queue sends a probe.
-const TICK: Duration = Duration::from_millis(250);
+const TICK: Duration = Duration::from_millis(200);
 /// The default of `admission.concurrency`, for each CPU. It keeps them busy while most requests wait
 /// for drives or other nodes.
 const CONCURRENCY_PER_CPU: usize = 16;
@@ -216,7 +216,7 @@ impl Gateway {
                     };
                     gateway.limiter.admission.tick(class, config, link_delay);
                 }
-                job.round(sleep(TICK).map(Ok)).await;
+                job.round(job.pause(TICK).map(Ok)).await;
             }
         });
     }

@@ -6,6 +6,7 @@ use futures::future::join_all;
 use futures::{StreamExt, stream};
 use http_body_util::BodyExt;
 use tokio::sync::Semaphore;
+use tokio::time::sleep;
 
 const MIB: usize = 1 << 20;
 const CONFIG: Config =
