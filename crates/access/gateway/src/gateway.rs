@@ -35,6 +35,10 @@ const PARSED_POLICIES: usize = 1_024;
 pub struct GatewaySettings {
     /// `LAKEPORT_DELTA_SHARING_ENDPOINT` or `MINIO_DELTA_SHARING_ENDPOINT`: beats the setting.
     pub sharing_endpoint: Option<String>,
+    /// The public listener's URL, if this node has one. Its host may be the unspecified address.
+    pub public_listener: Option<url::Url>,
+    /// Whether the root credentials are the well-known defaults because none were set.
+    pub has_implicit_root: bool,
     /// Further certificate authorities that identity providers are trusted by, a PEM file.
     pub ca_file: Option<PathBuf>,
     /// The HTTP proxy through which identity providers are reached. Its URL may have a password.
@@ -214,6 +218,7 @@ impl Gateway {
         Context {
             source_ip: Some(info.remote),
             secure: info.secure,
+            ingress: info.ingress,
             now_ms: self.clock.wall().0,
             ..Context::default()
         }

@@ -354,7 +354,12 @@ mod tests {
 
     #[test]
     fn too_many_invalid_tokens_get_retry_after() {
-        let info = RequestInfo { id: RequestId(7), remote: [10, 0, 0, 1].into(), secure: true };
+        let info = RequestInfo {
+            id: RequestId(7),
+            remote: [10, 0, 0, 1].into(),
+            secure: true,
+            ingress: lakeport_gateway::Ingress::Direct,
+        };
         let retry_after = Duration::from_secs(10);
         let response = unauthenticated(&AuthError::TooMany { retry_after }, &info);
         assert_eq!(response.status(), 429);

@@ -216,6 +216,7 @@ pub(crate) async fn sign_in(
 
 async fn check_credentials(console: &Console, request: Request<Body>) -> Result<Response, Refusal> {
     let (address, is_secure) = (address_of(&request)?, is_secure(&request));
+    let ingress = lakeport_gateway::Ingress::of(request.extensions());
     let body = axum::body::to_bytes(request.into_body(), SIGN_IN_BYTES_MAX);
     let body = tokio::time::timeout(BODY_TIME_MAX, body).await.ok().and_then(Result::ok);
     let credentials: Credentials =
@@ -239,6 +240,8 @@ async fn check_credentials(console: &Console, request: Request<Body>) -> Result<
             checked.map_err(|error| refusal_of(&error))?
         }
     };
+    let accepted = console.gateway.check_ingress(&principal, ingress);
+    accepted.map_err(|error| Refusal::of_credentials(&error, &error.to_string()))?;
     let mut response = StatusCode::NO_CONTENT.into_response();
     console.start_session(&principal, &mut response, is_secure).await?;
     Ok(response)

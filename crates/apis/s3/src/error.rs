@@ -35,7 +35,7 @@ pub(crate) fn from_auth(error: AuthError) -> S3Error {
         AuthError::InvalidToken => {
             s3_error!(InvalidToken, "The provided token is malformed or otherwise invalid.")
         }
-        AuthError::Restricted { .. } | AuthError::Rejected(_) => {
+        AuthError::Restricted { .. } | AuthError::Rejected(_) | AuthError::WrongIngress(_) => {
             S3Error::with_message(S3ErrorCode::AccessDenied, error.to_string())
         }
         AuthError::Missing | AuthError::Withdrawn => s3_error!(AccessDenied),

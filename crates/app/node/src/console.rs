@@ -10,7 +10,8 @@ use futures::future::BoxFuture;
 use lakeport_console::{Console, ConsoleSettings};
 use lakeport_env::{Backoff, Randomness, retry};
 use lakeport_gateway::{
-    BucketHosts, Dispatch, Listener, ListenerSettings, Shutdown, TlsReloader, request_host,
+    BucketHosts, Dispatch, Listener, ListenerKind, ListenerSettings, Shutdown, TlsReloader,
+    request_host,
 };
 use lakeport_types::Secret;
 use std::io;
@@ -104,7 +105,7 @@ impl ConsolePort {
             let requests = listen_for_requests(address.port()).ok();
             let settings = ListenerSettings {
                 connections_max: CONNECTIONS_MAX,
-                has_metrics: false,
+                kind: ListenerKind::Console,
                 ..settings
             };
             let listener = Listener::bind(address, settings, tls, random);

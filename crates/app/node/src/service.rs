@@ -490,6 +490,8 @@ fn engine(setup: &Setup<'_>, store: &Store, shards: Arc<dyn ShardStore>, kms: Ar
 fn gateway(setup: &Setup<'_>, store: &Store, root: RootCredentials) -> Result<Arc<Gateway>> {
     let settings = GatewaySettings {
         sharing_endpoint: sharing_endpoint()?,
+        public_listener: None,
+        has_implicit_root: setup.choices.has_implicit_root,
         ca_file: setup.args.ca_file.clone(),
         identity_proxy: setup.args.identity_proxy.clone(),
         metrics_max_shares: setup.args.metrics_max_shares.into(),

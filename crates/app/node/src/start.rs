@@ -127,6 +127,8 @@ pub(crate) fn raise_file_limit() {
 pub(crate) struct Choices {
     address: SocketAddr,
     pub(crate) root: Option<(String, Secret<String>)>,
+    /// Whether `root` has the well-known defaults because none were set.
+    pub(crate) has_implicit_root: bool,
     pub(crate) allow_folders: bool,
     /// Off loopback without credentials: made at the bootstrap.
     pub(crate) makes_root: bool,
@@ -166,6 +168,7 @@ impl Choices {
             );
         }
         let given = root_from_environment()?;
+        let has_implicit_root = given.is_none() && is_loopback;
         let root = match given {
             Some((user, password)) => {
                 if !is_loopback && user == QUICKSTART && password.expose() == QUICKSTART {
@@ -189,6 +192,7 @@ impl Choices {
         Ok(Self {
             address,
             root,
+            has_implicit_root,
             allow_folders: args.allow_folders || is_loopback,
             makes_root,
             trusted_proxies: trusted_proxies
@@ -428,7 +432,11 @@ fn load_tls(args: &ServerArgs, clock: &Arc<dyn Clock>) -> Result<Option<Arc<TlsR
     let Some(dir) = &args.certs_dir else {
         return Ok(None);
     };
-    let files = TlsFiles { certificate: dir.join("public.crt"), key: dir.join("private.key") };
+    let files = TlsFiles {
+        certificate: dir.join("public.crt"),
+        key: dir.join("private.key"),
+        is_public: false,
+    };
     let loaded = TlsReloader::load(files, Arc::clone(clock)).with_context(|| {
         format!("{} must hold public.crt and private.key in PEM form", dir.display())
     })?;

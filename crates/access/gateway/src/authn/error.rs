@@ -30,6 +30,9 @@ pub enum AuthError {
     /// A valid credential of a recipient that may not use it now, or from there.
     #[error("{}", why.message(recipient))]
     Restricted { recipient: Box<RecipientInfo>, why: Restriction },
+    /// This kind of credential is not accepted on the way that the request came.
+    #[error("{0}")]
+    WrongIngress(&'static str),
     #[error("the permission for this request was revoked")]
     Withdrawn,
     #[error("the identity provider that issued the token can't be reached")]
@@ -91,7 +94,10 @@ impl HasClass for AuthError {
             Self::TooMany { .. } => ErrorClass::Throttled,
             Self::Unreadable(error) => error.class(),
             Self::Sealed(_) => ErrorClass::Internal,
-            Self::TimeSkewed | Self::Withdrawn | Self::Restricted { .. } => ErrorClass::Forbidden,
+            Self::TimeSkewed
+            | Self::Withdrawn
+            | Self::WrongIngress(_)
+            | Self::Restricted { .. } => ErrorClass::Forbidden,
             _ => ErrorClass::Unauthenticated,
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::authn::sigv4::{Scope, sign_headers, verify::amz_date};
 use crate::gateway::Gateway;
-use crate::http::request::RequestInfo;
+use crate::http::request::{Ingress, RequestInfo};
 use axum::body::Body;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use http::{Method, Request};
@@ -40,6 +40,7 @@ impl Gateway {
                 id: RequestId(self.random.next_u64()),
                 remote: Ipv4Addr::LOCALHOST.into(),
                 secure: false,
+                ingress: Ingress::Direct,
             })
             .body(Body::from(body))
     }

@@ -83,6 +83,11 @@ pub struct RecipientInfo {
 }
 
 impl Principal {
+    /// Whether it is a recipient of a share, by a token or by vended credentials.
+    pub(crate) fn is_recipient(&self) -> bool {
+        matches!(self, Self::Recipient(_) | Self::TableReader(_))
+    }
+
     /// The access key of a user that what they do hangs on: for a session the one it was made with.
     pub fn access_key(&self) -> Option<&str> {
         match self {

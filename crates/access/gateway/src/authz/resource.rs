@@ -1,6 +1,7 @@
 //! What an action is done to, and under which circumstances.
 
 use crate::authn::principal::Principal;
+use crate::http::request::Ingress;
 use lakeport_iam::{EXISTING_OBJECT_TAG, EvalContext, REQUEST_OBJECT_TAG};
 use lakeport_metadata::control::fold_name;
 use std::net::IpAddr;
@@ -160,6 +161,7 @@ pub struct RequestKeys {
 pub struct Context {
     pub source_ip: Option<IpAddr>,
     pub secure: bool,
+    pub ingress: Ingress,
     /// Whether it asks for the object itself over S3, and not for what rights to objects let somebody do
     /// elsewhere.
     pub over_s3: bool,

@@ -7,6 +7,7 @@ use crate::authz::authorize::is_allowed;
 use crate::authz::decision::{Location, Request, StagedTable};
 use crate::authz::resource::{Context, Resource};
 use crate::gateway::Gateway;
+use crate::http::request::Ingress;
 use futures::future::BoxFuture;
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
@@ -78,7 +79,11 @@ impl HasClass for VendError {
 impl Gateway {
     /// Whether nobody on the way could read credentials.
     pub fn may_vend(&self, context: &Context) -> bool {
-        context.secure || self.is_on_loopback()
+        context.secure
+            || match context.ingress {
+                Ingress::Public => context.source_ip.is_some_and(|client| client.is_loopback()),
+                Ingress::Direct | Ingress::Forwarded => self.is_on_loopback(),
+            }
     }
 
     /// Makes credentials that act for `principal` and are good for an hour and for these files alone:

@@ -11,9 +11,9 @@ use crate::http::compression::{accepts_gzip, gzip};
 use crate::http::health::{Health, answer};
 use crate::http::listener::Dispatch;
 use crate::http::panics::{self, ErrorFormat};
-use crate::http::request::{RequestInfo, host};
-use crate::http::scrape;
+use crate::http::request::{Ingress, RequestInfo, host};
 use crate::http::timeouts::Timeouts;
+use crate::http::{public, scrape};
 use axum::Router;
 use axum::body::Body;
 use axum::response::IntoResponse;
@@ -57,8 +57,18 @@ fn caller_of(request: &Request<Incoming>) -> Option<Caller> {
     Some(Caller::new(info.id, info.remote, agent.map_or(&[][..], |agent| agent.as_bytes())))
 }
 
+/// What a request's host, path and query address.
+#[derive(Clone, Copy)]
+struct Target {
+    api: Api,
+    format: ErrorFormat,
+    is_of_bucket: bool,
+}
+
 impl Apis {
     pub fn into_dispatch(self) -> Dispatch {
+        // The test of the public listener takes the list of all routes from this line.
+        tracing::trace!(routes = ?self.routes, "declared routes");
         let gateway = Arc::clone(&self.gateway);
         let apis = Arc::new(self);
         Arc::new(move |request| {
@@ -66,9 +76,15 @@ impl Apis {
             let path = request.uri().path();
             let is_of_bucket = !is_reserved(path) || apis.names_bucket(&request);
             let format = ErrorFormat::of(request.method(), (!is_of_bucket).then_some(path));
-            let trace = apis.trace(&request, is_of_bucket);
+            let api = match is_of_bucket || is_virtual(path) {
+                true if is_file_url(request.uri().query()) => Api::File,
+                true => Api::S3,
+                false => Api::of_reserved(path),
+            };
+            let trace = apis.trace(&request, api);
             let caller = caller_of(&request);
-            let handler = async move { apis.call(request, is_of_bucket).await };
+            let handler =
+                async move { apis.call(request, Target { api, format, is_of_bucket }).await };
             let handler = on_behalf_of(caller, handler);
             let handler: BoxFuture<'static, _> = Box::pin(panics::catch(format, handler));
             match trace {
@@ -79,14 +95,8 @@ impl Apis {
     }
 
     /// Starts the request's audit event, unless neither the audit log nor the metrics of shares can need it.
-    fn trace(&self, request: &Request<Incoming>, is_of_bucket: bool) -> Option<Arc<Trace>> {
+    fn trace(&self, request: &Request<Incoming>, api: Api) -> Option<Arc<Trace>> {
         let log = self.audit.as_ref()?;
-        let path = request.uri().path();
-        let api = match is_of_bucket || is_virtual(path) {
-            true if is_file_url(request.uri().query()) => Api::File,
-            true => Api::S3,
-            false => Api::of_reserved(path),
-        };
         let may_be_vended = || {
             let in_query = |query: &str| query.contains("X-Amz-Security-Token");
             request.headers().contains_key("x-amz-security-token")
@@ -100,9 +110,19 @@ impl Apis {
         Some(Trace::begin(log, request, api, bucket, now))
     }
 
-    async fn call(&self, request: Request<Incoming>, is_of_bucket: bool) -> Response<Body> {
-        let path = request.uri().path();
-        if is_of_bucket || is_virtual(path) {
+    async fn call(&self, request: Request<Incoming>, target: Target) -> Response<Body> {
+        let Target { api, format, is_of_bucket } = target;
+        let is_public = Ingress::of(request.extensions()) == Ingress::Public;
+        if is_public
+            && let Some(response) = public::intercept(&request, api, format, self.health.as_ref())
+        {
+            return response;
+        }
+        self.route(request, is_of_bucket).await
+    }
+
+    async fn route(&self, request: Request<Incoming>, is_of_bucket: bool) -> Response<Body> {
+        if is_of_bucket || is_virtual(request.uri().path()) {
             let (timeouts, method) = (Timeouts::of(request.extensions()), request.method().clone());
             return timeouts.limit_work(method, Box::pin(self.object(request, is_of_bucket))).await;
         }
@@ -112,10 +132,13 @@ impl Apis {
 
     /// A request for one of the store's own paths.
     async fn reserved(&self, request: Request<Incoming>) -> Response<Body> {
-        let path = request.uri().path();
-        if let Some(response) = answer(self.health.as_ref(), request.uri()).await {
+        let (parts, body) = request.into_parts();
+        let has_details = scrape::may_see_health_details(&self.gateway, &parts);
+        if let Some(response) = answer(self.health.as_ref(), &parts.uri, has_details).await {
             return response;
         }
+        let request = Request::from_parts(parts, body);
+        let path = request.uri().path();
         if path == METRICS {
             return self.metrics(request).await;
         }

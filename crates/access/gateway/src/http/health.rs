@@ -86,39 +86,64 @@ pub trait Health: Send + Sync + 'static {
     }
 }
 
-/// Answers a health path, or `None` when it is not one.
-pub(crate) async fn answer(health: &dyn Health, uri: &Uri) -> Option<Response> {
+/// Replaces reasons that the client may not see.
+fn withhold(reasons: &mut Vec<String>) {
+    if !reasons.is_empty() {
+        *reasons =
+            vec!["the reasons are withheld from anonymous requests through a proxy".to_owned()];
+    }
+}
+
+/// Answers a health path, or `None` when it is not one. Reasons and notices are included only if `has_details`.
+pub(crate) async fn answer(
+    health: &dyn Health,
+    uri: &Uri,
+    has_details: impl Future<Output = bool>,
+) -> Option<Response> {
     let path = uri.path();
     let probe =
         path.strip_prefix("/_lakeport/health/").or_else(|| path.strip_prefix("/minio/health/"))?;
+    let has_details = has_details.await;
+    let report = || {
+        let mut report = health.report();
+        if !has_details {
+            withhold(&mut report.reasons);
+            report.zones.iter_mut().for_each(|zones| withhold(&mut zones.reasons));
+            report.notices.clear();
+        }
+        report
+    };
     let status = |ok: bool| {
         if ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
     };
     Some(match probe {
         "live" => StatusCode::OK.into_response(),
         "ready" => {
-            let report = health.report();
+            let report = report();
             (status(report.ready), Json(report)).into_response()
         }
         "cluster" if has_parameter(uri, "maintenance=true") => {
             let mut parameters = uri.query().unwrap_or_default().split('&');
-            let reasons = match parameters.find_map(|p| p.strip_prefix("zone=")) {
+            let mut reasons = match parameters.find_map(|p| p.strip_prefix("zone=")) {
                 Some(zone) => health.against_stopping_zone(zone).await,
                 None => health.against_stopping().await,
             };
+            if !has_details {
+                withhold(&mut reasons);
+            }
             let status =
                 if reasons.is_empty() { StatusCode::OK } else { StatusCode::PRECONDITION_FAILED };
             let report = json!({ "can_stop": reasons.is_empty(), "reasons": reasons });
             (status, Json(report)).into_response()
         }
         "cluster" if has_parameter(uri, "jobs=true") => {
-            let report = health.report();
+            let report = report();
             let mut body = json!(report);
             body["background_jobs"] = health.background_jobs();
             (status(report.cluster_ok), Json(body)).into_response()
         }
         "cluster" => {
-            let report = health.report();
+            let report = report();
             (status(report.cluster_ok), Json(report)).into_response()
         }
         _ => StatusCode::NOT_FOUND.into_response(),
@@ -149,9 +174,18 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn withheld_reasons_do_not_change_the_status() {
+        let uri = "/_lakeport/health/cluster?maintenance=true".parse().unwrap();
+        let response = answer(&Node(false), &uri, async { false }).await.unwrap();
+        assert_eq!(response.status(), StatusCode::PRECONDITION_FAILED);
+        let body = axum::body::to_bytes(response.into_body(), 1_000).await.unwrap();
+        assert!(!String::from_utf8_lossy(&body).contains("last one"));
+    }
+
+    #[tokio::test]
     async fn probes() {
         let check = async |may_stop, uri: &str, expected: Option<u16>| {
-            let answer = answer(&Node(may_stop), &uri.parse().unwrap()).await;
+            let answer = answer(&Node(may_stop), &uri.parse().unwrap(), async { true }).await;
             assert_eq!(answer.map(|a| a.status().as_u16()), expected, "{uri}");
         };
         check(false, "/_lakeport/health/live", Some(200)).await;

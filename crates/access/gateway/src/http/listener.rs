@@ -8,13 +8,13 @@ use crate::http::drain::Traffic;
 use crate::http::header_timer::{HeaderTimer, within};
 use crate::http::lingering::Lingering;
 use crate::http::proxy_header;
-use crate::http::request::RequestInfo;
+use crate::http::request::{Ingress, RequestInfo};
 use crate::http::request_span::{BodyInSpan, request_span};
 use crate::http::slow_start::{PacedSocket, SlowStart};
 use crate::http::stalled_streams::StreamExecutor;
 use crate::http::timeouts::Timeouts;
 use crate::http::tls::TlsReloader;
-use crate::http::trusted_proxies::{Origin, TrustedProxies, told_by};
+use crate::http::trusted_proxies::{Origin, TrustedProxies, is_forwarded, told_by};
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT};
@@ -54,6 +54,32 @@ const FIRST_REQUEST_GRACE: Duration = Duration::from_secs(1);
 pub type Dispatch =
     Arc<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ListenerKind {
+    /// All APIs, for the internal network.
+    Api,
+    Console,
+    /// Only for recipients of shares.
+    Public,
+}
+
+impl ListenerKind {
+    /// The gauges of its open connections and of their limit.
+    fn gauges(self) -> (metrics::Gauge, metrics::Gauge) {
+        match self {
+            Self::Api => (
+                metrics::gauge!("lakeport_http_connections"),
+                metrics::gauge!("lakeport_http_connections_limit"),
+            ),
+            Self::Public => (
+                metrics::gauge!("lakeport_public_connections"),
+                metrics::gauge!("lakeport_public_connections_limit"),
+            ),
+            Self::Console => (metrics::Gauge::noop(), metrics::Gauge::noop()),
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct ListenerSettings {
     /// Connections at once: each idle one costs about 20 KiB, so ten thousand stay below 200 MiB.
@@ -67,8 +93,7 @@ pub struct ListenerSettings {
     pub drain_idle: Duration,
     /// Who is believed about where a request comes from.
     pub trusted_proxies: TrustedProxies,
-    /// Whether the connection metrics are this listener's.
-    pub has_metrics: bool,
+    pub kind: ListenerKind,
 }
 
 impl Default for ListenerSettings {
@@ -80,7 +105,7 @@ impl Default for ListenerSettings {
             drain: Duration::from_secs(300),
             drain_idle: Duration::from_secs(30),
             trusted_proxies: TrustedProxies::default(),
-            has_metrics: true,
+            kind: ListenerKind::Api,
         }
     }
 }
@@ -140,16 +165,20 @@ impl Listener {
             let slots = Arc::new(Semaphore::new(self.settings.connections_max));
             let large_buffers = Arc::new(Semaphore::new(LARGE_BUFFER_CONNECTIONS));
             let traffic = Traffic::default();
-            let (mut open, limit) = (metrics::Gauge::noop(), self.settings.connections_max);
-            if self.settings.has_metrics {
-                open = metrics::gauge!("lakeport_http_connections");
-                metrics::gauge!("lakeport_http_connections_limit").set(limit as f64);
-            }
+            let ListenerSettings { kind, connections_max: limit, .. } = self.settings;
+            let (open, limit_gauge) = kind.gauges();
+            limit_gauge.set(limit as f64);
+            let flag = if kind == ListenerKind::Public {
+                "--public-max-connections"
+            } else {
+                "--max-connections"
+            };
             let stop = shutdown.clone();
             let start = |stream, remote, slot: OwnedSemaphorePermit| {
                 let large_buffer = Arc::clone(&large_buffers).try_acquire_owned().ok();
                 let connection = Connection {
                     remote,
+                    has_proxy_header: false,
                     buffer_bytes: match large_buffer {
                         Some(_) => LARGE_BUFFER_BYTES,
                         None => BUFFER_BYTES,
@@ -177,7 +206,7 @@ impl Listener {
                     warned = Some(Instant::now());
                     tracing::warn!(
                         limit,
-                        "connection limit reached, new clients wait; raise --max-connections and the open file limit"
+                        "connection limit reached, new clients wait; raise {flag} and the open file limit"
                     );
                 }
                 let slot = tokio::select! {
@@ -230,6 +259,7 @@ fn close(socket: TcpListener) -> Vec<(TcpStream, SocketAddr)> {
 
 struct Connection {
     remote: SocketAddr,
+    has_proxy_header: bool,
     buffer_bytes: u32,
     settings: ListenerSettings,
     tls: Option<Arc<TlsReloader>>,
@@ -240,7 +270,7 @@ struct Connection {
 }
 
 impl Connection {
-    async fn run(self, mut stream: TcpStream) {
+    async fn run(mut self, mut stream: TcpStream) {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "failed to set TCP_NODELAY");
         }
@@ -273,7 +303,7 @@ impl Connection {
 
     /// Where the connection comes from: the other end, or whom a trusted proxy names there before the first
     /// byte. `None` when it is to be closed.
-    async fn peer(&self, stream: &mut TcpStream) -> Option<Origin> {
+    async fn peer(&mut self, stream: &mut TcpStream) -> Option<Origin> {
         let other_end = Origin { address: self.remote.ip().to_canonical(), secure: false };
         if !self.settings.trusted_proxies.trust(other_end.address) {
             return Some(other_end);
@@ -286,6 +316,7 @@ impl Connection {
         };
         match header {
             Some(Ok(Some(client))) => {
+                self.has_proxy_header = true;
                 Some(Origin { address: told_by(other_end.address, client.address), ..client })
             }
             Some(Ok(None)) => Some(other_end),
@@ -297,6 +328,16 @@ impl Connection {
                 tracing::debug!(remote = %self.remote, "connection closed: timed out waiting for the first bytes");
                 None
             }
+        }
+    }
+
+    fn ingress(&self, headers: &http::HeaderMap) -> Ingress {
+        if self.settings.kind == ListenerKind::Public {
+            Ingress::Public
+        } else if self.has_proxy_header || is_forwarded(headers) {
+            Ingress::Forwarded
+        } else {
+            Ingress::Direct
         }
     }
 
@@ -334,6 +375,7 @@ impl Connection {
                 id: RequestId(self.random.next_u64()),
                 remote: origin.address,
                 secure: origin.secure,
+                ingress: self.ingress(request.headers()),
             };
             request.extensions_mut().insert(info);
             if let Some(prefix) = proxies.prefix(peer, request.headers()) {
@@ -431,6 +473,7 @@ mod tests {
         let (running, shutdown) = Shutdown::new();
         let connection = Connection {
             remote: ([127, 0, 0, 1], 5).into(),
+            has_proxy_header: false,
             buffer_bytes: BUFFER_BYTES,
             settings: ListenerSettings::default(),
             tls: None,

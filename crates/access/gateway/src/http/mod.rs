@@ -13,6 +13,7 @@ pub(crate) mod listener;
 pub(crate) mod panics;
 pub(crate) mod process_metrics;
 pub(crate) mod proxy_header;
+pub(crate) mod public;
 pub(crate) mod request;
 pub(crate) mod request_span;
 pub(crate) mod revisions;

@@ -43,23 +43,42 @@ impl ErrorFormat {
     }
 
     fn response(self) -> Response<Body> {
-        let status = StatusCode::INTERNAL_SERVER_ERROR;
+        let code = match self {
+            Self::Empty | Self::S3 => "InternalError",
+            Self::DeltaSharing => "INTERNAL_ERROR",
+            Self::Iceberg { is_change: true } => "CommitStateUnknownException",
+            Self::Iceberg { is_change: false } => "InternalServerError",
+            Self::Admin => "Internal",
+        };
+        self.error(StatusCode::INTERNAL_SERVER_ERROR, code, MESSAGE)
+    }
+
+    pub(crate) fn forbidden(self, message: &'static str) -> Response<Body> {
+        crate::audit::reason(&message);
+        let code = match self {
+            Self::Empty | Self::S3 | Self::Admin => "AccessDenied",
+            Self::DeltaSharing => "PERMISSION_DENIED",
+            Self::Iceberg { .. } => "ForbiddenException",
+        };
+        self.error(StatusCode::FORBIDDEN, code, message)
+    }
+
+    /// `message` has none of XML's special characters.
+    fn error(self, status: StatusCode, code: &str, message: &'static str) -> Response<Body> {
         let body = match self {
             Self::Empty => return status.into_response(),
             Self::S3 => {
                 let body = format!(
                     "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\
-                     <Error><Code>InternalError</Code><Message>{MESSAGE}</Message></Error>"
+                     <Error><Code>{code}</Code><Message>{message}</Message></Error>"
                 );
                 return (status, [(CONTENT_TYPE, "application/xml")], body).into_response();
             }
-            Self::DeltaSharing => json!({"errorCode": "INTERNAL_ERROR", "message": MESSAGE}),
-            Self::Iceberg { is_change } => {
-                let kind =
-                    if is_change { "CommitStateUnknownException" } else { "InternalServerError" };
-                json!({"error": {"message": MESSAGE, "type": kind, "code": status.as_u16()}})
+            Self::DeltaSharing => json!({"errorCode": code, "message": message}),
+            Self::Iceberg { .. } => {
+                json!({"error": {"message": message, "type": code, "code": status.as_u16()}})
             }
-            Self::Admin => json!({"error": {"code": "Internal", "message": MESSAGE}}),
+            Self::Admin => json!({"error": {"code": code, "message": message}}),
         };
         (status, axum::Json(body)).into_response()
     }

@@ -14,6 +14,25 @@ pub struct RequestInfo {
     pub remote: IpAddr,
     /// Whether the client came over TLS.
     pub secure: bool,
+    pub ingress: Ingress,
+}
+
+/// The way in which a request has reached the node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Ingress {
+    /// On an internal listener without any sign of a proxy, or from the server itself.
+    #[default]
+    Direct,
+    /// On an internal listener through a proxy, whether that is trusted or not.
+    Forwarded,
+    /// On the public listener, which serves only recipients of shares.
+    Public,
+}
+
+impl Ingress {
+    pub fn of(extensions: &http::Extensions) -> Self {
+        extensions.get::<RequestInfo>().map_or(Self::Direct, |info| info.ingress)
+    }
 }
 
 /// What the client calls the store: with HTTP/2 it stands in the target and not in a header.

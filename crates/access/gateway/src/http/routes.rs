@@ -224,7 +224,11 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
                 };
                 let format = ErrorFormat::of(request.method(), Some(request.uri().path()));
                 let credential = request.headers().get(http::header::AUTHORIZATION).cloned();
-                match prove(&gateway, &info, proof, body_max, request).await {
+                let proven = prove(&gateway, &info, proof, body_max, request).await;
+                let accepted = proven.and_then(|proven| {
+                    gateway.check_ingress(&proven.0, info.ingress).map(|()| proven)
+                });
+                match accepted {
                     Ok((principal, request)) => {
                         audit::principal(&principal);
                         audit::before_change().await;

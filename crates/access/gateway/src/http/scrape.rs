@@ -1,11 +1,12 @@
 //! Decides who may read the metrics: anyone on this machine, and from elsewhere those with `admin:Prometheus`.
+//! Also decides who gets the reasons and notices of the health routes.
 
 use crate::authn::bearer::bearer_token;
 use crate::authn::error::AuthError;
 use crate::authn::principal::Principal;
 use crate::authz::resource::Resource;
 use crate::gateway::Gateway;
-use crate::http::request::RequestInfo;
+use crate::http::request::{Ingress, RequestInfo};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -44,6 +45,20 @@ pub(crate) async fn refusal(
         ),
     };
     Some(response.into_response())
+}
+
+/// Reasons and notices name paths and missing protections, so a forwarded request needs a user's credentials for them.
+pub(crate) async fn may_see_health_details(gateway: &Gateway, parts: &Parts) -> bool {
+    /// Health must respond without a quorum too, when only the root can be authenticated.
+    const TIME_MAX: std::time::Duration = std::time::Duration::from_secs(2);
+    let Some(info) = parts.extensions.get::<RequestInfo>() else {
+        return false;
+    };
+    if info.ingress == Ingress::Direct {
+        return true;
+    }
+    let principal = tokio::time::timeout(TIME_MAX, authenticate(gateway, parts, info)).await;
+    matches!(principal, Ok(Ok(who)) if !who.is_recipient() && gateway.check_ingress(&who, info.ingress).is_ok())
 }
 
 fn unauthenticated(error: &AuthError) -> Response {

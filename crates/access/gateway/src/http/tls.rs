@@ -31,6 +31,8 @@ pub struct TlsFiles {
     pub certificate: PathBuf,
     /// PEM private key.
     pub key: PathBuf,
+    /// Whether only the public listener uses them. They then have their own metric and job.
+    pub is_public: bool,
 }
 
 impl TlsFiles {
@@ -100,7 +102,12 @@ impl TlsReloader {
     fn set_end(&self, ends: Option<i64>) {
         let ends = ends.unwrap_or_default();
         self.ends.store(ends, Ordering::Relaxed);
-        metrics::gauge!("lakeport_tls_certificate_expiry_timestamp_seconds").set(ends as f64);
+        let gauge = if self.files.is_public {
+            metrics::gauge!("lakeport_public_certificate_expiry_timestamp_seconds", "source" => "listener")
+        } else {
+            metrics::gauge!("lakeport_tls_certificate_expiry_timestamp_seconds")
+        };
+        gauge.set(ends as f64);
     }
 
     /// Days until the certificate ends; `None` while that is far off, or not known.
@@ -132,7 +139,8 @@ impl TlsReloader {
     pub fn watch(self: &Arc<Self>, jobs: &mut JobSet) {
         // A restarted job compares with the start too, so that it misses no change.
         let loaded = self.files.stamp();
-        jobs.spawn("tls-reload", self, move |tls, job: Job| async move {
+        let prefix = if self.files.is_public { "public-" } else { "" };
+        jobs.spawn(&format!("{prefix}tls-reload"), self, move |tls, job: Job| async move {
             let (mut seen, mut last_warned) = (loaded, None);
             loop {
                 tls.warn(&mut last_warned);
@@ -162,7 +170,11 @@ mod tests {
 
     fn write_pair(dir: &std::path::Path, name: &str) -> TlsFiles {
         let made = rcgen::generate_simple_self_signed(vec![name.to_owned()]).unwrap();
-        let files = TlsFiles { certificate: dir.join("public.crt"), key: dir.join("private.key") };
+        let files = TlsFiles {
+            certificate: dir.join("public.crt"),
+            key: dir.join("private.key"),
+            is_public: false,
+        };
         std::fs::write(&files.certificate, made.cert.pem()).unwrap();
         std::fs::write(&files.key, made.signing_key.serialize_pem()).unwrap();
         files

@@ -17,6 +17,14 @@ const FORWARDED_PREFIX: &str = "x-forwarded-prefix";
 const PREFIX_MAX: usize = 256;
 const FORWARDED_PROTO: &str = "x-forwarded-proto";
 
+/// Whether a request has a header that proxies add. A client that sends one itself only loses access.
+pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
+    let mut names = headers.keys().map(http::HeaderName::as_str);
+    names.any(|name| {
+        name.starts_with("x-forwarded-") || ["forwarded", "via", "x-real-ip"].contains(&name)
+    })
+}
+
 /// Networks of balancers and proxies.
 #[derive(Clone, Debug, Default)]
 pub struct TrustedProxies {

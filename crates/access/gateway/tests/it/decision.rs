@@ -1,7 +1,7 @@
 //! Every way to ask sees the same rules.
 
 use crate::world::World;
-use lakeport_gateway::Resource;
+use lakeport_gateway::{Context, Ingress, Principal, Resource};
 use lakeport_iam::Action;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -52,6 +52,27 @@ async fn a_bucket_policy_counts_like_a_policy_of_the_user() {
         assert_eq!(keeps, Ok(!is_allowed), "{case:?}");
         let overwrites = gateway.authorize_overwriting(&anna, &file, &context).await;
         assert_eq!(overwrites.is_ok(), is_allowed, "{case:?}");
+    }
+}
+
+#[tokio::test]
+async fn no_policy_opens_the_public_listener_and_the_implicit_root_is_local() {
+    let world = World::new().await;
+    world.bucket("lake", false).await;
+    world.user("anna", &statement(Rule::Allow, "")).await;
+    world.bucket_policy("lake", &statement(Rule::Allow, r#""Principal":"*","#)).await;
+    let file = Resource::Object { bucket: "lake".to_owned(), key: "orders/1".to_owned() };
+    for principal in [Principal::Root, world.principal("anna").await, Principal::Anonymous] {
+        for (ingress, expected) in [
+            (Ingress::Direct, true),
+            (Ingress::Forwarded, !principal.is_root()),
+            (Ingress::Public, false),
+        ] {
+            let context = Context { ingress, over_s3: true, ..world.context() };
+            let allowed =
+                world.gateway.allows(&principal, Action::GetObject, &file, &context).await;
+            assert_eq!(allowed, Ok(expected), "{} by {ingress:?}", principal.name());
+        }
     }
 }
 

@@ -55,7 +55,8 @@ impl World {
                 secret_key: Secret::new(ROOT.to_owned()),
             },
         };
-        let gateway = Gateway::new(GatewaySettings::default(), deps);
+        let settings = GatewaySettings { has_implicit_root: true, ..GatewaySettings::default() };
+        let gateway = Gateway::new(settings, deps);
         gateway.set_on_loopback(true);
         let world = Self { gateway, clock, metadata };
         world
@@ -290,7 +291,12 @@ fn warehouse_id(name: &str) -> Bytes {
 
 /// A request from some client.
 pub(crate) fn info(secure: bool) -> RequestInfo {
-    RequestInfo { id: RequestId(7), remote: IpAddr::from([10, 0, 0, 1]), secure }
+    RequestInfo {
+        id: RequestId(7),
+        remote: IpAddr::from([10, 0, 0, 1]),
+        secure,
+        ingress: lakeport_gateway::Ingress::Direct,
+    }
 }
 
 /// Metadata whose confirmed state can be held back, as it is on a node that hears of things later.

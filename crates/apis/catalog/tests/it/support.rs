@@ -248,6 +248,7 @@ impl World {
             id: RequestId(1),
             remote: [127, 0, 0, 1].into(),
             secure: self.is_secure,
+            ingress: lakeport_gateway::Ingress::Direct,
         });
         let response = self.router.clone().oneshot(request).await.unwrap();
         let (parts, body) = response.into_parts();

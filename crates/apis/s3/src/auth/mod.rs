@@ -11,11 +11,10 @@ pub(crate) use v4::ChunkVerifier;
 
 use crate::error::from_auth;
 use crate::query::{drop_placeholder_checksum, hoist, parameter};
-use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use lakeport_gateway::sigv4::{KeyCache, session_token};
-use lakeport_gateway::{ConsoleCaller, Credential, Gateway, Principal};
+use lakeport_gateway::{ConsoleCaller, Credential, Gateway, Ingress, Principal};
 use lakeport_types::BucketName;
 use s3s::{S3Error, S3Result, s3_error};
 use std::sync::Arc;
@@ -75,6 +74,7 @@ impl Authenticator {
             _ if has("AWSAccessKeyId") => (true, true),
             Some(value) => (value.as_bytes().starts_with(b"AWS "), false),
             None => {
+                self.check_ingress(&Principal::Anonymous, parts)?;
                 let Some(signer) = self.anonymous(target).await else {
                     return Ok(None);
                 };
@@ -114,10 +114,20 @@ impl Authenticator {
         }
     }
 
-    async fn credential(&self, access_key: &str, headers: &HeaderMap) -> S3Result<Credential> {
-        let token = session_token(headers, &[]).map_err(from_auth)?;
+    async fn credential(&self, access_key: &str, parts: &Parts) -> S3Result<Credential> {
+        let token = session_token(&parts.headers, &[]).map_err(from_auth)?;
+        if token.is_none() {
+            // Recipients always have a token. The public listener does not even tell whether another key exists.
+            self.check_ingress(&Principal::Anonymous, parts)?;
+        }
         let credential = self.gateway.credential(access_key, token.as_deref());
-        credential.await.map_err(from_auth)
+        let credential = credential.await.map_err(from_auth)?;
+        self.check_ingress(&credential.principal, parts)?;
+        Ok(credential)
+    }
+
+    fn check_ingress(&self, principal: &Principal, parts: &Parts) -> S3Result<()> {
+        self.gateway.check_ingress(principal, Ingress::of(&parts.extensions)).map_err(from_auth)
     }
 }
 

@@ -71,7 +71,7 @@ pub(super) async fn verify(
     let now_s = auth.gateway.clock().wall().secs();
     let claim =
         if is_url { from_query(query, now_s)? } else { from_header(&parts.headers, now_s)? };
-    let credential = auth.credential(&claim.access_key, &parts.headers).await?;
+    let credential = auth.credential(&claim.access_key, parts).await?;
     let key = Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, credential.secret.expose().as_bytes());
     let signature = STANDARD.decode(&claim.signature).unwrap_or_default();
     let (head, subresources) = (signed_head(parts, &claim.time), subresources(query)?);

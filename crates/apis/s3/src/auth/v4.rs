@@ -48,7 +48,7 @@ pub(super) async fn verify(
         AuthError::Expired => expired(),
         error => from_auth(error),
     })?;
-    let credential = auth.credential(&claim.access_key, &parts.headers).await?;
+    let credential = auth.credential(&claim.access_key, parts).await?;
     let key = auth.keys.get(&claim.access_key, &credential.secret, &claim.scope);
 
     if !is_url && !parts.headers.contains_key(CONTENT_SHA256) {

@@ -301,7 +301,12 @@ impl World {
 }
 
 pub(crate) fn info() -> RequestInfo {
-    RequestInfo { id: RequestId(1), remote: [127, 0, 0, 1].into(), secure: true }
+    RequestInfo {
+        id: RequestId(1),
+        remote: [127, 0, 0, 1].into(),
+        secure: true,
+        ingress: lakeport_gateway::Ingress::Direct,
+    }
 }
 
 pub(crate) fn request(

@@ -282,7 +282,12 @@ impl World {
         let key = derive(&secret_of(who), &scope);
         let signed =
             sign_headers(&key, who, &scope, now, method, HOST, &path, &[], body.as_bytes());
-        let info = RequestInfo { id: RequestId(1), remote: [127, 0, 0, 1].into(), secure: true };
+        let info = RequestInfo {
+            id: RequestId(1),
+            remote: [127, 0, 0, 1].into(),
+            secure: true,
+            ingress: lakeport_gateway::Ingress::Direct,
+        };
         let request = Request::builder()
             .method(method)
             .uri(path)

@@ -83,6 +83,9 @@ impl Gateway {
             (Grant::Exchange { token }, client) => self.exchanged(info, token, client).await?,
         };
         crate::audit::principal(&holder);
+        if let Err(AuthError::WrongIngress(why)) = self.check_ingress(&holder, info.ingress) {
+            return Err(Problem::Request(why));
+        }
         // Guessing is slowed down, and not Trino, which asks for a token before each of its requests.
         self.issue_rate.proven(info.remote);
         let made = self.new_session(&holder, Use::Alone, TOKEN_TTL, "", None);

@@ -5,11 +5,12 @@
 //! session, or an access key with a policy, is allowed what both its owner and its own policy allow.
 //! A recipient may read their own shares, and the
 //! files of those tables with the credentials vended for them (`shared_files`). A bucket's policy adds to all of these
-//! except recipients (`bucket_policy`).
+//! except recipients (`bucket_policy`). On the public listener, everyone but recipients is denied (`ingress`).
 
 mod bucket_policy;
 mod explain;
 mod identity;
+mod ingress;
 mod new_location;
 mod permitted;
 mod policies;
@@ -19,6 +20,7 @@ mod table_rights;
 
 pub(crate) use bucket_policy::BucketPolicies;
 pub use explain::{Explanation, MatchedStatement, Requester};
+pub(crate) use ingress::RECIPIENTS_ONLY;
 pub use new_location::NewLocations;
 pub use policies::Policies;
 pub(crate) use table_rights::{Location, StagedTable};
@@ -110,8 +112,12 @@ impl Gateway {
     pub(super) fn decide<'a>(&'a self, request: Request<'a>) -> BoxFuture<'a, Result<(), Denied>> {
         Box::pin(async move {
             let Request { action, resource, context, check, .. } = request;
+            if check == Check::Server {
+                return self.decide_for_server(request).await;
+            }
+            self.check_ingress(request.principal, context.ingress)
+                .map_err(|error| Denied::because(&error.to_string()))?;
             match (request.principal, resource) {
-                _ if check == Check::Server => return self.decide_for_server(request).await,
                 _ if check == Check::NoDeny => {}
                 (Principal::Recipient(recipient), _) if action == Action::SharingRotateToken => {
                     return self.may_rotate(recipient).await;
