@@ -22,10 +22,13 @@ use std::sync::Arc;
 const REPORTS_BUILD: u32 = 18;
 
 /// Identifies a node's binary. Nodes exchange it as JSON.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Build {
     pub version: String,
     pub commit: String,
+    /// The URL that its public listener is bound to.
+    #[serde(default)]
+    pub public_listener: Option<String>,
 }
 
 /// Asks a node for its build. Returns `None` if it does not respond.
@@ -92,6 +95,7 @@ pub(crate) async fn describe_with_versions(admin: &Admin, map: &ClusterMap) -> V
             node.version = Some("0.1.0".to_owned());
         } else if node.state == api::NodeState::Ok {
             let build = (admin.builds)(NodeId(node.id)).await;
+            node.public_listener = build.as_ref().and_then(|build| build.public_listener.clone());
             (node.version, node.commit) = build.map(|build| (build.version, build.commit)).unzip();
         }
         node
@@ -126,6 +130,7 @@ pub(crate) fn describe(admin: &Admin, map: &ClusterMap) -> Vec<api::Node> {
             feature_level: node.feature_level,
             version: None,
             commit: None,
+            public_listener: None,
             drives: drives.filter(|drive| !drive.is_gone()).count(),
             positions: positions.get(&node.id).copied().unwrap_or(0),
             leaving_since: node.leaving_since.map(print_time),

@@ -6,6 +6,7 @@ use self::timeouts::TimeoutArgs;
 use crate::budgets::BudgetArgs;
 use crate::console::ConsoleArgs;
 use crate::kms::KmsArgs;
+use crate::public::PublicArgs;
 use clap::{Args, ValueEnum};
 use lakeport_types::Secret;
 use std::convert::Infallible;
@@ -124,6 +125,8 @@ pub struct ServerArgs {
     /// Further authorities that identity providers are trusted by: a global option.
     #[arg(skip)]
     pub(crate) ca_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) public: Box<PublicArgs>,
     #[command(flatten)]
     pub(crate) console: Box<ConsoleArgs>,
     #[command(flatten)]

@@ -9,15 +9,28 @@ pub(crate) struct Banner {
 }
 
 impl Banner {
-    pub(crate) fn print(&self, endpoint: &str, console: Option<&str>, warning: Option<String>) {
-        let text = self.text(endpoint, console, warning);
+    pub(crate) fn print(
+        &self,
+        endpoint: &str,
+        public: Option<&str>,
+        console: Option<&str>,
+        warning: Option<String>,
+    ) {
+        let text = self.text(endpoint, public, console, warning);
         // The log goes to the same stream, so a failure could not be reported.
         let _ = std::io::stderr().write_all(text.as_bytes());
     }
 
-    fn text(&self, endpoint: &str, console: Option<&str>, warning: Option<String>) -> String {
+    fn text(
+        &self,
+        endpoint: &str,
+        public: Option<&str>,
+        console: Option<&str>,
+        warning: Option<String>,
+    ) -> String {
         let warning = warning.map_or(String::new(), |text| format!("Warning: {text}.\n\n"));
         let build = crate::version::local();
+        let sharing = public.unwrap_or(endpoint);
         let console = console.unwrap_or("off");
         let credentials = match self.has_default_credentials {
             true => "minioadmin minioadmin",
@@ -28,7 +41,7 @@ impl Banner {
              Console:         {console}\n  \
              S3:              {endpoint}\n  \
              Iceberg catalog: {endpoint}/_iceberg\n  \
-             Delta Sharing:   {endpoint}/_delta-sharing/v1\n  \
+             Delta Sharing:   {sharing}/_delta-sharing/v1\n  \
              Metrics:         {endpoint}/_lakeport/metrics\n\n\
              {warning}Next, in another terminal:\n  \
              lakeport alias set here {endpoint} {credentials}\n  \

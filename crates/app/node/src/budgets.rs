@@ -54,9 +54,13 @@ pub(crate) struct BudgetArgs {
     #[arg(long, env = "LAKEPORT_QUERY_THREADS", value_name = "N", value_parser = value_parser!(u16).range(1..=1024))]
     query_threads: Option<u16>,
     /// Client connections at once; more wait (default: one per 2MiB of --memory and at least 10000, but no more than
-    /// a third of the open file limit)
+    /// a third of the open file limit, or a quarter with --public-address)
     #[arg(long, env = "LAKEPORT_MAX_CONNECTIONS", value_name = "N", value_parser = value_parser!(u32).range(1..=10_000_000))]
     max_connections: Option<u32>,
+    /// Connections to --public-address at once, which don't count against --max-connections (default: one per 2MiB of
+    /// --memory and at least 10000, but no more than a sixth of the open file limit)
+    #[arg(long, env = "LAKEPORT_PUBLIC_MAX_CONNECTIONS", value_name = "N", value_parser = value_parser!(u32).range(1..=10_000_000))]
+    public_max_connections: Option<u32>,
 }
 
 fn parse_budget(text: &str) -> Result<usize, String> {
@@ -90,17 +94,19 @@ pub(crate) struct Budgets {
     pub(crate) cpus: usize,
     pub(crate) query_threads: usize,
     pub(crate) connections: usize,
+    pub(crate) public_connections: usize,
 }
 
 impl ServerArgs {
     /// For use before the node knows which drives are its own. Only the heal budget depends on them.
     pub(crate) fn budgets(&self) -> Budgets {
-        self.resources.on(Machine::detect(), 0)
+        self.resources.on(Machine::detect(), 0, self.public.address().is_some())
     }
 
     /// The final budgets, which it also reports.
     pub(crate) fn publish_budgets(&self, n_drives: usize) -> Budgets {
-        let budgets = self.resources.on(Machine::detect(), n_drives);
+        let budgets =
+            self.resources.on(Machine::detect(), n_drives, self.public.address().is_some());
         budgets.report();
         budgets
     }
@@ -108,16 +114,17 @@ impl ServerArgs {
 
 impl BudgetArgs {
     /// The defaults add up to about three quarters of the memory. The rest is for connections, queries and the Raft logs.
-    fn on(&self, machine: Machine, n_drives: usize) -> Budgets {
+    fn on(&self, machine: Machine, n_drives: usize, has_public_listener: bool) -> Budgets {
         let detected = usize::try_from(machine.memory_bytes).unwrap_or(BUDGET_MAX);
         let memory = self.memory.unwrap_or(detected);
         let part = |divisor: usize| (memory / divisor).max(BUDGET_MIN);
         let cpus = self.cpus.map_or(machine.cpus, usize::from);
         // They mostly wait for reads, so there are more of them than CPUs.
         let threads = (2 * cpus).max(16).min(memory / (128 * MIB)).max(4);
-        // An upload may have a spool file besides its socket. The last third is for segments and RocksDB.
-        let sockets = usize::try_from(machine.open_files / 3).unwrap_or(usize::MAX);
-        let connections = (memory / (2 * MIB)).max(10_000).min(sockets).max(1);
+        let connections = |given: Option<u32>, divisor: u64| {
+            let sockets = usize::try_from(machine.open_files / divisor).unwrap_or(usize::MAX);
+            given.map_or((memory / (2 * MIB)).max(10_000).min(sockets).max(1), |n| n as usize)
+        };
         Budgets {
             memory_bytes: memory,
             upload_bytes: self.upload_memory.unwrap_or(part(8)),
@@ -135,7 +142,10 @@ impl BudgetArgs {
                 .unwrap_or(part(16).min(4096 * MIB)),
             cpus,
             query_threads: self.query_threads.map_or(threads, usize::from),
-            connections: self.max_connections.map_or(connections, |n| n as usize),
+            // An upload may have a spool file besides its socket, and recipients upload nothing. That leaves a third
+            // of the open files for segments and RocksDB.
+            connections: connections(self.max_connections, if has_public_listener { 4 } else { 3 }),
+            public_connections: connections(self.public_max_connections, 6),
         }
     }
 }
@@ -222,14 +232,16 @@ mod tests {
 
     #[test]
     fn defaults_follow_the_machine() {
-        let small = BudgetArgs::default().on(machine(1, 1, 4_096), 24);
-        let large = BudgetArgs::default().on(machine(512, 64, 1 << 20), 24);
+        let small = BudgetArgs::default().on(machine(1, 1, 4_096), 24, false);
+        let large = BudgetArgs::default().on(machine(512, 64, 1 << 20), 24, false);
         assert_eq!((small.upload_bytes, large.upload_bytes), (128 * MIB, 64 << 30));
         assert_eq!((small.heal_bytes, large.heal_bytes), (16 * MIB, 384 * MIB));
         assert_eq!((small.query_threads, large.query_threads), (8, 128));
         assert_eq!(small.rewrites(), 2);
         assert_eq!(large.rewrites(), 64);
         assert_eq!((small.connections, large.connections), (1_365, 262_144));
+        let public = BudgetArgs::default().on(machine(1, 1, 6_000), 24, true);
+        assert_eq!((public.connections, public.public_connections), (1_500, 1_000));
     }
 
     #[test]
@@ -240,7 +252,7 @@ mod tests {
             cpus: Some(12),
             ..BudgetArgs::default()
         };
-        let budgets = args.on(machine(512, 64, 1 << 20), 1);
+        let budgets = args.on(machine(512, 64, 1 << 20), 1, false);
         assert_eq!(budgets.upload_bytes, 100 * MIB);
         assert_eq!(budgets.metadata_cache_bytes, 1 << 30);
         assert_eq!(budgets.heal_bytes, 64 * MIB);

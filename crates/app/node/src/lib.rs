@@ -36,6 +36,7 @@ mod metrics;
 mod minio_environment;
 mod new_store;
 mod notify;
+mod public;
 mod ranges;
 mod recover;
 mod recovery_window;

@@ -1,7 +1,7 @@
 //! The API of a server: bound early, so that other nodes and probes find somebody, and handed over to the
 //! real APIs when there is a store behind it.
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow};
 use arc_swap::ArcSwap;
 use axum::body::Body;
 use axum::response::IntoResponse;
@@ -9,10 +9,13 @@ use axum::routing::get;
 use axum::{Json, Router};
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
-use lakeport_env::Randomness;
-use lakeport_gateway::{Dispatch, Listener, ListenerSettings, Shutdown, TlsReloader};
+use lakeport_env::{Clock, Randomness};
+use lakeport_gateway::{
+    Dispatch, Listener, ListenerKind, ListenerSettings, Shutdown, TlsFiles, TlsReloader,
+};
 use lakeport_jobs::{JobSet, Runner};
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -49,10 +52,12 @@ impl ApiListener {
         random: &Arc<dyn Randomness>,
     ) -> Result<Listener> {
         let bind = || Listener::bind(address, settings.clone(), tls.cloned(), Arc::clone(random));
+        let flag =
+            if settings.kind == ListenerKind::Public { "--public-address" } else { "--address" };
         crate::console::bind_before_consoles(address.port(), bind).await.map_err(|error| {
             anyhow!(
                 "can't listen on {address}: {error}\n  fix: stop the process that uses this port, or choose another \
-                 --address"
+                 {flag}"
             )
         })
     }
@@ -72,7 +77,12 @@ impl ApiListener {
             (*behind)(request)
         });
         let mut server = runner.job_set();
-        server.spawn_essential("api-listener", |_| listener.serve(dispatch, shutdown));
+        let name = if listener.kind() == ListenerKind::Public {
+            "public-listener"
+        } else {
+            "api-listener"
+        };
+        server.spawn_essential(name, |_| listener.serve(dispatch, shutdown));
         Ok(Self { address, behind, stop, server })
     }
 
@@ -86,6 +96,26 @@ impl ApiListener {
         let _ = self.stop.send(true);
         self.server.join().await;
     }
+}
+
+/// Loads a listener's certificate and key, if it has a directory for them.
+pub(crate) fn load_tls(
+    dir: Option<&Path>,
+    kind: ListenerKind,
+    clock: &Arc<dyn Clock>,
+) -> Result<Option<Arc<TlsReloader>>> {
+    let Some(dir) = dir else {
+        return Ok(None);
+    };
+    let files = TlsFiles {
+        certificate: dir.join("public.crt"),
+        key: dir.join("private.key"),
+        is_public: kind == ListenerKind::Public,
+    };
+    let loaded = TlsReloader::load(files, Arc::clone(clock)).with_context(|| {
+        format!("{} must hold public.crt and private.key in PEM form", dir.display())
+    })?;
+    Ok(Some(loaded))
 }
 
 /// What a starting node answers to the command line, in the form of the operators' API.

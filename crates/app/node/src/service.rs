@@ -11,6 +11,7 @@ use crate::drive_watch::{Watch, places};
 use crate::health::NodeHealth;
 use crate::listener::{ApiListener, peer_route};
 use crate::notify::{self, notify};
+use crate::public::PublicListener;
 use crate::recovery_window::Windows;
 use crate::replace::Replacer;
 use crate::restore::sweep_after_restore;
@@ -18,8 +19,10 @@ use crate::sealing::KeyRotation;
 use crate::setup::{Setup, Store, first_view};
 use anyhow::{Context, Result};
 use futures::FutureExt;
+use futures::future::{OptionFuture, join};
 use lakeport_admin::{
-    AdminSettings, AuthorityRotation, DriveReplacer, DriveSpace, JobBoard, LdapSync, ShareDiscovery,
+    AdminSettings, AuthorityRotation, Build, DriveReplacer, DriveSpace, JobBoard, LdapSync,
+    ShareDiscovery,
 };
 use lakeport_audit::{Audit, TableAccess};
 use lakeport_cluster::NodeIdentity;
@@ -122,12 +125,17 @@ impl Service {
         store: Store,
         root: RootCredentials,
         api_port: u16,
+        public: Option<&PublicListener>,
     ) -> Result<Self> {
         let links = setup.cluster.map(|(_, links)| Arc::clone(links));
         let (everywhere, shards) = shards(links.as_ref(), &store);
         let kms = crate::kms::open(setup, &store, links.as_deref())?;
         let engine = engine(setup, &store, Arc::clone(&shards), Arc::clone(&kms));
-        let gateway = gateway(setup, &store, root)?;
+        let gateway = gateway(setup, &store, root, public)?;
+        let build = Build {
+            public_listener: public.map(|public| public.url.to_string()),
+            ..crate::version::local()
+        };
         let peers = links.as_ref().map(|links| Arc::clone(&links.peers));
         let runner = setup.runner.clone();
         let health = NodeHealth::new(
@@ -154,7 +162,7 @@ impl Service {
         );
         rewriter.retain_promised_files();
         if let Some(links) = &links {
-            serve_peers(links, &store, &replacer, &health, &healer);
+            serve_peers(links, &store, &replacer, &health, &healer, build.clone());
             rewriter.join(store.node.node(), &links.peers, &links.services);
         }
         let metrics = crate::metrics::metrics(&health, &engine, &duties, Arc::clone(setup.clock));
@@ -218,7 +226,7 @@ impl Service {
             drive_space: Arc::new(move || shards.drives().iter().map(space_of).collect()),
             control_voters: Arc::new(move || voters.control_voters()),
             groups: Arc::clone(health.leaders()) as Arc<dyn lakeport_admin::GroupBoard>,
-            builds: crate::version::of_nodes(node, links.as_deref()),
+            builds: crate::version::of_nodes(node, build, links.as_deref()),
             is_suspect: health.suspicion(),
             authority: authority_rotation(links.clone(), member.clone(), &store),
         });
@@ -287,7 +295,7 @@ impl Service {
     #[allow(clippy::too_many_lines, reason = "the order of start and stop")]
     pub(crate) async fn run(
         self,
-        (api, console_port): (ApiListener, Option<ConsolePort>),
+        (api, public, console_port): (ApiListener, Option<PublicListener>, Option<ConsolePort>),
         tls: Option<Arc<TlsReloader>>,
         origin: Option<String>,
         started: Instant,
@@ -356,6 +364,9 @@ impl Service {
         }
         let hosts = self.apis.hosts.clone();
         let mut apis = self.apis.into_dispatch();
+        if let Some(public) = &public {
+            public.hand_over(Arc::clone(&apis), &mut jobs);
+        }
         if let Some(port) = console_port {
             let serving;
             (apis, serving) = port.serve(self.console, apis, hosts);
@@ -374,7 +385,13 @@ impl Service {
             "lakeport is up"
         );
         if let Some(banner) = banner {
-            banner.print(&endpoint, console_url.as_deref(), self.health.disk_warning());
+            let public = public.as_ref().map(PublicListener::endpoint);
+            banner.print(
+                &endpoint,
+                public.as_deref(),
+                console_url.as_deref(),
+                self.health.disk_warning(),
+            );
         }
         if !on_loopback && !endpoint.starts_with("https://") {
             tracing::info!(
@@ -391,8 +408,9 @@ impl Service {
         // First, so that nobody waits for an election.
         self.store.node.hand_over().await;
         self.store.node.announce_shutdown().await;
+        let closing = join(api.close(), OptionFuture::from(public.map(PublicListener::close)));
         tokio::select! {
-            () = api.close() => {}
+            _ = closing => {}
             () = signals.next() => tracing::warn!("second stop signal: aborting open requests"),
         }
         crate::leave::limit_stop();
@@ -487,10 +505,15 @@ fn engine(setup: &Setup<'_>, store: &Store, shards: Arc<dyn ShardStore>, kms: Ar
     Engine::new(settings, deps)
 }
 
-fn gateway(setup: &Setup<'_>, store: &Store, root: RootCredentials) -> Result<Arc<Gateway>> {
+fn gateway(
+    setup: &Setup<'_>,
+    store: &Store,
+    root: RootCredentials,
+    public: Option<&PublicListener>,
+) -> Result<Arc<Gateway>> {
     let settings = GatewaySettings {
         sharing_endpoint: sharing_endpoint()?,
-        public_listener: None,
+        public_listener: public.map(|public| public.url.clone()),
         has_implicit_root: setup.choices.has_implicit_root,
         ca_file: setup.args.ca_file.clone(),
         identity_proxy: setup.args.identity_proxy.clone(),
@@ -584,6 +607,7 @@ fn serve_peers(
     replacer: &Arc<dyn DriveReplacer>,
     health: &Arc<NodeHealth>,
     healer: &Healer,
+    build: Build,
 ) {
     let here = Arc::clone(store.drives.shards()) as Arc<dyn ShardStore>;
     links.services.add(ShardService::NAME, ShardService::new(here));
@@ -596,6 +620,7 @@ fn serve_peers(
         health: Arc::clone(health),
         healer: healer.clone(),
         leaders: Arc::clone(health.leaders()),
+        build,
     };
     node.register(&links.services);
 }

@@ -10,9 +10,10 @@ use crate::cluster::{
 use crate::console::ConsolePort;
 use crate::layout::{Layout, Occupancy, on_drives};
 use crate::leave::{BROKEN, leave};
-use crate::listener::ApiListener;
+use crate::listener::{ApiListener, load_tls};
 use crate::meta::{MetaReconciler, MetadataLost};
 use crate::new_store::offers;
+use crate::public::PublicListener;
 use crate::secrets::{root_from_environment, root_mark, secret_from_environment};
 use crate::service::Service;
 use crate::setup::{Setup, Store};
@@ -23,7 +24,7 @@ use anyhow::{Context, Result};
 use futures::future::{Either, LocalBoxFuture};
 use lakeport_cluster::NodeIdentity;
 use lakeport_env::{Clock, Mutant, Randomness, SystemClock, SystemRandom};
-use lakeport_gateway::{ListenerSettings, TlsFiles, TlsReloader, TrustedProxies};
+use lakeport_gateway::{ListenerKind, ListenerSettings, TrustedProxies};
 use lakeport_jobs::{JobSet, Runner};
 use lakeport_rpc::JoinSecret;
 use lakeport_types::Secret;
@@ -218,7 +219,7 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
     let runner = runner(args);
     let opener = Opener::new(args.io, Arc::clone(&random));
     let opener = opener.within(&args.budgets(), paths.len(), runner.clone());
-    let tls = load_tls(args, &clock)?;
+    let tls = load_tls(args.certs_dir.as_deref(), ListenerKind::Api, &clock)?;
     let links = match &nodes {
         Some(nodes) => {
             Some(open_links(args, nodes, &choices, clock.as_ref(), (quick, &runner)).await?)
@@ -234,6 +235,8 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
     // Before anything is formatted, so that a port in use leaves the drives untouched.
     let listener = ApiListener::bind(choices.address, &settings, tls.as_ref(), &random).await?;
     let api_address = listener.address()?;
+    let public =
+        PublicListener::open(args, &settings, tls.as_ref(), (&clock, &random), &runner).await?;
     // Cluster nodes find each other through this port. A single node accepts connections once it can serve them.
     let api_listener = match &links {
         Some(links) => {
@@ -270,7 +273,7 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
     let _reconciling = MetaReconciler::new(&setup, &store).start(&runner).await;
     let _labelling = args.zones.start(&store, &runner);
     crate::recover::report_recovery(&store.node, &*store.kv).await?;
-    let service = Service::build(&setup, store, root, api_address.port())?;
+    let service = Service::build(&setup, store, root, api_address.port(), public.as_ref())?;
     let api = (api_address, choices.has_default_credentials());
     let console = ConsolePort::bind(args, api, settings, tls.clone(), Arc::clone(&random));
     let api_listener = match api_listener {
@@ -278,7 +281,7 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
         Either::Right(listener) => ApiListener::open(listener, None, &runner)?,
     };
     let (origin, banner) = (nodes.map(|_| endpoint), choices.banner(args.log_format));
-    service.run((api_listener, console), tls, origin, started, banner).await
+    service.run((api_listener, public, console), tls, origin, started, banner).await
 }
 
 /// Starts the jobs that ask the other nodes. The rest of the start already depends on finding them.
@@ -426,21 +429,6 @@ fn log_absent(layout: &Layout, found: &std::io::Result<Occupancy>) {
              replace`"
         ),
     }
-}
-
-fn load_tls(args: &ServerArgs, clock: &Arc<dyn Clock>) -> Result<Option<Arc<TlsReloader>>> {
-    let Some(dir) = &args.certs_dir else {
-        return Ok(None);
-    };
-    let files = TlsFiles {
-        certificate: dir.join("public.crt"),
-        key: dir.join("private.key"),
-        is_public: false,
-    };
-    let loaded = TlsReloader::load(files, Arc::clone(clock)).with_context(|| {
-        format!("{} must hold public.crt and private.key in PEM form", dir.display())
-    })?;
-    Ok(Some(loaded))
 }
 
 #[cfg(test)]

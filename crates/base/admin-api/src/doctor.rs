@@ -29,6 +29,9 @@ pub struct DoctorReport {
     pub findings: Vec<Finding>,
 }
 
+/// The header that marks every response of the public listener.
+pub const PUBLIC_LISTENER_HEADER: &str = "x-lakeport-public-listener";
+
 /// The result of one check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]

@@ -60,6 +60,9 @@ pub struct Node {
     /// Commit of its binary, or `unknown`. Present with every `version` but 0.1.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commit: Option<String>,
+    /// URL that its public listener is bound to, such as `https://[::]:9443/`. Only with `version`; absent if it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub public_listener: Option<String>,
     /// Number of its drives.
     pub drives: usize,
     /// Number of placement group positions on its drives.

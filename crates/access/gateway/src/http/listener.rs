@@ -154,6 +154,10 @@ impl Listener {
         Ok(Self { socket: TcpListener::from_std(socket.into())?, settings, tls, random })
     }
 
+    pub fn kind(&self) -> ListenerKind {
+        self.settings.kind
+    }
+
     /// The address in use, with the port the system chose when 0 was asked for.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()

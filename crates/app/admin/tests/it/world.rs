@@ -132,7 +132,11 @@ impl AuthorityRotation for Rotated {
 }
 
 fn build() -> lakeport_admin::Build {
-    lakeport_admin::Build { version: "1.2.3".into(), commit: "0123abcd".into() }
+    lakeport_admin::Build {
+        version: "1.2.3".into(),
+        commit: "0123abcd".into(),
+        public_listener: None,
+    }
 }
 
 impl World {

@@ -47,6 +47,7 @@ pub(crate) struct NodeService {
     pub(crate) replacer: Arc<dyn DriveReplacer>,
     pub(crate) health: Arc<NodeHealth>,
     pub(crate) healer: Healer,
+    pub(crate) build: Build,
     pub(crate) leaders: Arc<Leaders>,
 }
 
@@ -85,7 +86,7 @@ impl NodeService {
             .on(REBUILD_NOTICES, |here, _, ()| async move {
                 Ok(here.health.rebuilds.outages.read().clone())
             })
-            .on(BUILD, |_, _, ()| async { Ok(crate::version::local()) })
+            .on(BUILD, |here, _, ()| async move { Ok(here.build.clone()) })
             .on(JOBS, |here, _, ()| async move {
                 Ok(here.healer.jobs().iter().map(|job| json!(job)).collect())
             })
