@@ -43,7 +43,13 @@ async fn create(
         ttl.ok_or_else(|| AdminError::invalid("expires must be a duration from 15m to 7d"))?;
     let session =
         admin.gateway.assume_role(&caller.principal, Some(ttl), None).await.map_err(of_storage)?;
-    let endpoint = caller.endpoint(&admin.control(Freshness::Confirmed).await?);
+    let view = admin.control(Freshness::Confirmed).await?;
+    // A link is meant for others, but the public listener refuses presigned URLs.
+    let endpoint = if admin.gateway.has_public_listener() {
+        caller.endpoint(&view)
+    } else {
+        caller.profile_endpoint(&view)
+    };
     Ok(Json(DownloadLink {
         url: admin.gateway.presign_get(&session, &endpoint, &path),
         expires_at: print_time(session.expires),

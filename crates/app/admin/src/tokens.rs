@@ -97,7 +97,7 @@ async fn create(
     let (outcome, widens) = admin.propose_widening(command, &name).await?;
     let token = created_token(outcome)?;
     let view = admin.control(Freshness::Confirmed).await?;
-    let endpoint = caller.endpoint(&view);
+    let endpoint = caller.profile_endpoint(&view);
     let is_guessed = admin.gateway.named_endpoint(&view).is_none();
     let secret = issued.token.expose();
     let answer = TokenIssued {

@@ -18,7 +18,7 @@ settings! {
     SHARING_ENDPOINT: Option<String> {
         name: "delta_sharing.endpoint",
         default: "the address of the request",
-        help: "scheme://host[:port][/path] that recipients use, in profiles and file URLs",
+        help: "scheme://host[:port][/path] that recipients use, in profiles, file URLs and their vended credentials",
         parse: |text| parse::public_url(text).map(Some),
         unset: None,
         stored: |endpoint, _| endpoint,

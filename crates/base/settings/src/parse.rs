@@ -140,10 +140,14 @@ pub fn endpoint(text: &str) -> Result<String, String> {
     }
 }
 
-/// An [`endpoint`] that may have a path, which a proxy removes. Without a slash at the end.
+/// An [`endpoint`] that may have a path, which a proxy removes. Without a slash at the end, and without the path of
+/// an API, which a URL from a profile has.
 pub fn public_url(text: &str) -> Result<String, String> {
     let mut url = Url::parse(text).map_err(|error| error.to_string())?;
-    let path = url.path().trim_end_matches('/').to_owned();
+    let segments = url.path().trim_end_matches('/').split('/');
+    let segments =
+        segments.take_while(|segment| !["_delta-sharing", "_iceberg-sharing"].contains(segment));
+    let path = Vec::from_iter(segments).join("/");
     url.set_path("/");
     match endpoint(url.as_str()) {
         Ok(origin) if is_path_prefix(&path) => Ok(origin + &path),
@@ -152,6 +156,16 @@ pub fn public_url(text: &str) -> Result<String, String> {
                 .to_owned(),
         ),
     }
+}
+
+/// The [`endpoint`] of a listener that is bound to the URL `bound`. If that has the unspecified address, the host is taken
+/// from `known`, which is another URL of the same machine.
+pub fn listener_endpoint(bound: &str, known: &str) -> Option<String> {
+    let mut url = Url::parse(bound).ok()?;
+    if matches!(url.host_str()?, "0.0.0.0" | "[::]") {
+        url.set_host(Url::parse(known).ok()?.host_str()).ok()?;
+    }
+    Some(url.origin().ascii_serialization())
 }
 
 /// Whether a path is empty or has only segments that clients and proxies leave as they are.

@@ -1,9 +1,10 @@
-//! What clients are told to reach the store by: in profiles of recipients, in the URLs of data files, and by the
-//! catalog.
+//! The addresses that clients are given. Recipients get `delta_sharing.endpoint`, and the store's own users keep the
+//! address that they came to.
 
 use crate::authn::principal::RecipientInfo;
 use crate::files::file_url::MAX_URL_TTL_S;
 use crate::gateway::Gateway;
+use crate::http::request::Ingress;
 use lakeport_metadata::control::{ClusterMap, ControlView};
 use lakeport_settings::{SHARING_ENDPOINT, SHARING_URL_EXPIRY, SHARING_URLS, UrlMode, parse};
 use lakeport_types::{NodeId, TimestampMs};
@@ -21,10 +22,12 @@ pub struct FileEndpoints {
 
 impl FileEndpoints {
     /// The same for a recipient: its own endpoint, if it has one, is the only address that it is known to reach.
+    /// So is the public address for one that came to the public listener.
     #[must_use]
-    pub fn for_recipient(self, recipient: &RecipientInfo) -> Self {
+    pub fn for_recipient(self, recipient: &RecipientInfo, ingress: Ingress) -> Self {
         match recipient.endpoint.clone() {
             Some(shared) => Self { shared, nodes: None },
+            None if ingress == Ingress::Public => Self { nodes: None, ..self },
             None => self,
         }
     }
@@ -54,11 +57,25 @@ impl Gateway {
         self.on_loopback.load(Ordering::Relaxed)
     }
 
-    /// Whether clients can reach the store over TLS: at the listener, or at a proxy before it.
-    pub(crate) fn has_tls(&self, view: &ControlView) -> bool {
-        let is_secure = |endpoint: &str| endpoint.starts_with("https://");
-        let named = self.named_endpoint(view);
-        is_secure(&self.detected_endpoint.load()) || named.as_deref().is_some_and(is_secure)
+    /// Whether a user who came to this `host` could have used TLS: at the listener, or at a proxy before it.
+    pub(crate) fn has_tls(&self, view: &ControlView, host: Option<&str>) -> bool {
+        self.detected_endpoint.load().starts_with("https://") || self.is_tls_proxy(view, host)
+    }
+
+    /// Whether `address` has the host and port of an HTTPS endpoint that serves users as well as recipients. A proxy
+    /// that is not trusted can't report that it has terminated TLS.
+    fn is_tls_proxy(&self, view: &ControlView, address: Option<&str>) -> bool {
+        let origin = address.and_then(|address| written(address.split('/').next()?, true));
+        let both = self.named_endpoint(view).zip(origin);
+        !self.has_public_listener()
+            && both.is_some_and(|(named, origin)| {
+                format!("{named}/").starts_with(&format!("{origin}/"))
+            })
+    }
+
+    /// Whether this node has a listener that serves only recipients.
+    pub fn has_public_listener(&self) -> bool {
+        self.settings.public_listener.is_some()
     }
 
     /// The endpoint that an operator has named: by the environment, or else by the setting. Without a slash at
@@ -69,18 +86,53 @@ impl Gateway {
         named.map(|endpoint| origin(&endpoint))
     }
 
-    /// The endpoint for a client whose request came with this `host`, over TLS or not.
-    pub(crate) fn endpoint(&self, view: &ControlView, host: Option<&str>, secure: bool) -> String {
-        let named = self.named_endpoint(view);
-        let endpoint = named.or_else(|| written(host?, secure));
+    /// The address that a request came to, or else the one that this node listens on.
+    fn requested_endpoint(&self, host: Option<&str>, secure: bool) -> String {
+        let endpoint = host.and_then(|host| written(host, secure));
         endpoint.unwrap_or_else(|| self.detected_endpoint.load().as_ref().clone())
     }
 
-    /// The endpoint for the client of a request that has no [`crate::Caller`].
+    /// The endpoint for a user or an engine whose request came with this `host`, over TLS or not.
+    pub(crate) fn user_endpoint(
+        &self,
+        view: &ControlView,
+        host: Option<&str>,
+        secure: bool,
+    ) -> String {
+        self.requested_endpoint(host, secure || self.is_tls_proxy(view, host))
+    }
+
+    /// The same for a recipient.
+    pub(crate) fn recipient_endpoint(
+        &self,
+        view: &ControlView,
+        host: Option<&str>,
+        secure: bool,
+    ) -> String {
+        self.named_endpoint(view).unwrap_or_else(|| self.requested_endpoint(host, secure))
+    }
+
+    /// The endpoint in the profiles that a user issues. Unless one is configured, it is guessed from the user's request.
+    pub(crate) fn profile_endpoint(
+        &self,
+        view: &ControlView,
+        host: Option<&str>,
+        secure: bool,
+    ) -> String {
+        self.named_endpoint(view).unwrap_or_else(|| {
+            let requested = self.requested_endpoint(host, secure);
+            let public = self.settings.public_listener.as_ref();
+            public
+                .and_then(|public| parse::listener_endpoint(public.as_str(), &requested))
+                .unwrap_or(requested)
+        })
+    }
+
+    /// The endpoint for a recipient whose request has no [`crate::Caller`].
     pub fn endpoint_of<B>(&self, view: &ControlView, request: &http::Request<B>) -> String {
         let info = request.extensions().get::<crate::RequestInfo>();
         let host = crate::http::request::address(request);
-        self.endpoint(view, host.as_deref(), info.is_some_and(|info| info.secure))
+        self.recipient_endpoint(view, host.as_deref(), info.is_some_and(|info| info.secure))
     }
 
     /// What data-file URLs made now name, in a store of these nodes: nodes, or what the client was told to

@@ -142,16 +142,22 @@ impl Caller {
         self.gateway.context(&self.info)
     }
 
-    /// What this client is told to reach the store by, without a slash at the end: what an operator has named
-    /// ([`Gateway::named_endpoint`]), or else what the client has come to. Where the node was started is for those
-    /// that don't say.
+    /// The address at which this caller itself reaches the store, without a slash at the end.
     pub fn endpoint(&self, view: &ControlView) -> String {
-        if let Principal::Recipient(recipient) = &self.principal
-            && let Some(endpoint) = &recipient.endpoint
-        {
-            return endpoint.clone();
+        let (host, secure) = (self.host.as_deref(), self.info.secure);
+        let Principal::Recipient(recipient) = &self.principal else {
+            return self.gateway.user_endpoint(view, host, secure);
+        };
+        let own = recipient.endpoint.clone();
+        own.unwrap_or_else(|| self.gateway.recipient_endpoint(view, host, secure))
+    }
+
+    /// The address in the profiles and activation links that this caller issues.
+    pub fn profile_endpoint(&self, view: &ControlView) -> String {
+        if self.principal.is_recipient() {
+            return self.endpoint(view);
         }
-        self.gateway.endpoint(view, self.host.as_deref(), self.info.secure)
+        self.gateway.profile_endpoint(view, self.host.as_deref(), self.info.secure)
     }
 }
 

@@ -30,7 +30,7 @@ impl Gateway {
     /// What the server's own checks call: the configured endpoint, or else this node. Also the file of further CA certificates
     /// that the server trusts.
     pub fn own_endpoint(&self, view: &ControlView) -> (String, Option<&Path>) {
-        (self.endpoint(view, None, false), self.settings.ca_file.as_deref())
+        (self.profile_endpoint(view, None, false), self.settings.ca_file.as_deref())
     }
 }
 

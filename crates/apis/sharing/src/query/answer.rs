@@ -62,11 +62,9 @@ impl SharingApi {
         table: &TableRef,
         version: u64,
     ) -> Result<FileSigner, Error> {
-        let (recipient, bucket) = (recipient_of(caller)?, &table.bucket);
+        let bucket = &table.bucket;
         let last_order = self.last_order(&found.view, bucket).await?;
-        let endpoint = caller.endpoint(&found.view);
-        let mut signer =
-            self.file_signer(recipient, found, bucket, last_order, version, endpoint)?;
+        let mut signer = self.file_signer(caller, found, bucket, last_order, version)?;
         for bucket in table.other_buckets() {
             signer.add_bucket(bucket, self.last_order(&found.view, bucket).await?);
         }
@@ -93,13 +91,13 @@ impl SharingApi {
 
     fn file_signer(
         &self,
-        recipient: &RecipientInfo,
+        caller: &Caller,
         found: &FoundTable,
         bucket: &str,
         commit_order: u64,
         version: u64,
-        endpoint: String,
     ) -> Result<FileSigner, Error> {
+        let recipient = recipient_of(caller)?;
         let grant = Grant {
             token_id: recipient.token_id,
             share_id: found.share.id,
@@ -114,7 +112,10 @@ impl SharingApi {
         let map = view.map()?.ok_or_else(|| Error::absent("the store is not initialised yet"))?;
         let signing = Signing {
             signer: self.gateway.url_signer(view)?,
-            endpoints: self.gateway.file_endpoints(view, &map, endpoint).for_recipient(recipient),
+            endpoints: self
+                .gateway
+                .file_endpoints(view, &map, caller.endpoint(view))
+                .for_recipient(recipient, caller.info.ingress),
             expires_s: self.gateway.sharing_url_ttl(view).as_secs(),
             holders: map.holders(),
             node: self.settings.node,

@@ -280,7 +280,7 @@ impl Admin {
         let replaced = replaced.map(|id| view.token(id)).transpose()?.flatten();
         let is_guessed =
             recipient.endpoint.is_none() && self.gateway.named_endpoint(&view).is_none();
-        let endpoint = recipient.endpoint.unwrap_or_else(|| caller.endpoint(&view));
+        let endpoint = recipient.endpoint.unwrap_or_else(|| caller.profile_endpoint(&view));
         let (secret, has_link) = (secret.token.expose(), link_ttl.is_some());
         let mut profile = profile(&endpoint, &token, secret);
         // Tells clients that sign a person in which provider to use. Older nodes don't have this path.

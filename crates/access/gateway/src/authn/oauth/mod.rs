@@ -67,7 +67,8 @@ impl Gateway {
         if !ICEBERG_OAUTH.get(&view) {
             return Err(Problem::Off);
         }
-        if !info.secure && self.has_tls(&view) {
+        let host = headers.get(http::header::HOST).and_then(|host| host.to_str().ok());
+        if !info.secure && self.has_tls(&view, host) {
             return Err(Problem::Insecure);
         }
         let taken = self.issue_rate.take(info.remote);
