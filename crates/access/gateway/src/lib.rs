@@ -16,6 +16,7 @@ mod http;
 mod limits;
 
 pub use self::http::bucket_hosts::BucketHosts;
+pub use self::http::cors::CorsRule;
 pub use self::http::dispatch::{Apis, Fallback, Metrics, PathStyle};
 pub use self::http::endpoints::FileEndpoints;
 pub use self::http::health::{Health, HealthReport, ZoneReport};

@@ -410,8 +410,9 @@ settings! {
     CORS_ORIGINS: Vec<String> {
         name: "s3.cors_origins",
         default: "off",
-        help: "Origins whose web pages may call STS and all buckets without CORS rules of their own: off, *, or a \
-               comma-separated list such as https://app.example.net,https://*.example.org",
+        help: "Origins whose web pages may call Delta Sharing, both Iceberg endpoints, file URLs, STS and all buckets \
+               without CORS rules of their own: off, *, or a comma-separated list such as \
+               https://app.example.net,https://*.example.org",
         parse: parse::origins,
     }
 

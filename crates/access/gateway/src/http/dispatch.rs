@@ -18,6 +18,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::response::IntoResponse;
 use futures::future::BoxFuture;
+use http::header::{ORIGIN, VARY};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use lakeport_metadata::index::request::{Caller, on_behalf_of};
@@ -118,7 +119,36 @@ impl Apis {
         {
             return response;
         }
+        // The S3 API applies the CORS rules of its buckets, which are not meant for recipients.
+        let has_cors = api != Api::Admin && (api != Api::S3 || is_public);
+        if has_cors && request.headers().contains_key(ORIGIN) {
+            return Box::pin(self.cross_origin(request, target)).await;
+        }
         self.route(request, is_of_bucket).await
+    }
+
+    async fn cross_origin(&self, request: Request<Incoming>, target: Target) -> Response<Body> {
+        const REFUSAL: &str =
+            "this origin is not allowed: the provider adds it to the setting s3.cors_origins";
+        let rule = self.gateway.cors_rule().await.ok();
+        let allowed =
+            rule.as_ref().and_then(|rule| rule.evaluate(request.method(), request.headers()));
+        if request.method() == http::Method::OPTIONS {
+            return match allowed {
+                Some(headers) => headers.into_response(),
+                None if rule.is_none() => StatusCode::SERVICE_UNAVAILABLE.into_response(),
+                None => target.format.forbidden(REFUSAL),
+            };
+        }
+        let mut response = self.route(request, target.is_of_bucket).await;
+        for (name, value) in allowed.iter().flatten() {
+            if name == VARY {
+                response.headers_mut().append(name, value.clone());
+            } else {
+                response.headers_mut().insert(name, value.clone());
+            }
+        }
+        response
     }
 
     async fn route(&self, request: Request<Incoming>, is_of_bucket: bool) -> Response<Body> {

@@ -2,6 +2,7 @@
 
 pub(crate) mod bucket_hosts;
 pub(crate) mod compression;
+pub(crate) mod cors;
 pub(crate) mod dispatch;
 pub(crate) mod drain;
 pub(crate) mod endpoints;
