@@ -20,8 +20,11 @@ pub(super) async fn get_config(req: CatalogRequest) -> Result<Response, Error> {
     };
     let view = req.api.view().await?;
     let share = req.share(&view, name).await?;
+    let mut defaults = defaults(&req, &view);
+    // Makes Iceberg Java renew its access token with the client secret.
+    defaults["token-exchange-enabled"] = "false".into();
     Ok(json(&object!({
-        "defaults": defaults(&req, &view),
+        "defaults": defaults,
         "overrides": {"prefix": format!("shares/{}", name_in_paths(&share))},
         "endpoints": &*req.endpoints,
     })))

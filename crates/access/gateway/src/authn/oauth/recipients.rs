@@ -1,7 +1,7 @@
 //! The token endpoint of recipients: the client credentials grant, with the recipient's ID and one of its client secrets.
 
 use super::answer::{OauthError, OauthToken, Problem};
-use super::request::{ClientSecret, Grant, TokenRequest};
+use super::request::{ClientSecret, TokenRequest};
 use crate::audit;
 use crate::authn::error::AuthError;
 use crate::authn::principal::RecipientInfo;
@@ -26,12 +26,13 @@ const FORM_BYTES_MAX: usize = 8 * 1024;
 const FORM_TIME_MAX: Duration = Duration::from_secs(10);
 
 impl Gateway {
-    /// The route of the token endpoint, below each base path of Delta Sharing.
+    /// The route of the token endpoint, below each base path of Delta Sharing, and where Iceberg clients look for it.
     pub fn recipient_oauth_routes(self: &Arc<Self>) -> Router {
         Router::new()
             .route(OAUTH_TOKEN_PATH, post(token))
             .route("/delta-sharing/v1/oauth/token", post(token))
             .route("/delta-sharing/oauth/token", post(token))
+            .route("/_iceberg-sharing/v1/oauth/tokens", post(token))
             .with_state(Arc::clone(self))
     }
 
@@ -44,9 +45,8 @@ impl Gateway {
             return Err(Problem::Request("the request body is incomplete or too large").into());
         };
         let requested = TokenRequest::read(&parts.headers, &form).map_err(explained)?;
-        if requested.grant != Grant::ClientCredentials {
-            return Err(explained(Problem::GrantType));
-        }
+        // Iceberg Java renews by token exchange, and sends its secret once that has failed without. It counts as a new
+        // grant: an access token alone must not extend its own life.
         let client = requested.client.ok_or_else(|| explained(Problem::NoClient))?;
         let found = self.recipient_client(&client, address).await;
         let (view, found) = found.map_err(|error| self.client_refusal(error, &client, address))?;
