@@ -7,7 +7,7 @@ use axum::middleware::{Next, from_fn};
 use axum::response::IntoResponse;
 use http::uri::PathAndQuery;
 use http::{Extensions, Request, Uri};
-use lakeport_gateway::RequestInfo;
+use lakeport_gateway::{PathPrefix, RequestInfo, Timeouts};
 use tower::ServiceExt;
 
 /// Routes a request whose path has empty segments as if it had none. It must match some route, such as a catch-all.
@@ -26,15 +26,20 @@ pub(crate) fn ignore_empty_segments(router: Router) -> Router {
             };
             parts.uri = uri;
             // The first match left its path parameters there, and the second would append to them.
-            let info = parts.extensions.remove::<RequestInfo>();
-            parts.extensions = Extensions::new();
-            if let Some(info) = info {
-                parts.extensions.insert(info);
-            }
+            let mut matched = std::mem::take(&mut parts.extensions);
+            carry_over::<RequestInfo>(&mut matched, &mut parts.extensions);
+            carry_over::<PathPrefix>(&mut matched, &mut parts.extensions);
+            carry_over::<Timeouts>(&mut matched, &mut parts.extensions);
             let Ok(response) = routes.oneshot(Request::from_parts(parts, body)).await;
             response
         }
     }))
+}
+
+fn carry_over<T: Clone + Send + Sync + 'static>(from: &mut Extensions, to: &mut Extensions) {
+    if let Some(value) = from.remove::<T>() {
+        to.insert(value);
+    }
 }
 
 fn normalized(uri: &Uri) -> Option<Uri> {
