@@ -97,9 +97,8 @@ class TlsBalancer(Balancer):
         (home / "both.pem").write_text((home / "public.crt").read_text() + (home / "private.key").read_text())
 
     def configuration(self):
-        text = self.node.cli("admin", "lb-config", "haproxy", "it", "--certificate", str(self.home / "both.pem")).stdout
-        # Ports 80 and 443 need privileges.
-        return re.sub(r" +bind :80\n", "", text).replace("bind :443 ", f"bind 127.0.0.1:{self.port} ")
+        options = ["--address", f"127.0.0.1:{self.port}", "--certificate", str(self.home / "both.pem")]
+        return self.node.cli("admin", "lb-config", "haproxy", "it", *options).stdout
 
     def get(self, path):
         try:
