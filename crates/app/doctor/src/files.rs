@@ -24,19 +24,43 @@ impl Hosts {
     }
 }
 
-pub(crate) async fn check_read(
+/// The kinds of file that Delta Sharing clients download. A proxy may treat them differently, since their paths differ.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    Stored,
+    Rewritten,
+    StoredVector,
+    GeneratedVector,
+}
+
+impl Kind {
+    pub(crate) fn of(url: &str, is_vector: bool) -> Self {
+        match (is_vector, url.contains("/_lakeport/")) {
+            (false, false) => Self::Stored,
+            (false, true) => Self::Rewritten,
+            (true, false) => Self::StoredVector,
+            (true, true) => Self::GeneratedVector,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Stored => "a data file",
+            Self::Rewritten => "a rewritten data file",
+            Self::StoredVector => "a deletion vector",
+            Self::GeneratedVector => "a generated deletion vector",
+        }
+    }
+}
+
+/// Returns whether files can be requested from the host of a URL.
+pub(crate) async fn check_origin(
     session: &Session<'_>,
     check: Check<'_>,
-    (url, size): (&str, u64),
+    url: &Url,
     hosts: &mut Hosts,
     run: &mut Run<'_>,
-) {
-    let url = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-    let Some(url) = url else {
-        let finding = check.failed("a file's URL is not an HTTP URL", network::SET_ENDPOINT);
-        run.add(finding.with_code(Code::InvalidFileUrl));
-        return;
-    };
+) -> bool {
     if (session.profile.endpoint.scheme(), url.scheme()) == ("https", "http") {
         let message = format!(
             "file URLs use plain HTTP ({}), although the endpoint has TLS",
@@ -48,11 +72,11 @@ pub(crate) async fn check_read(
              delta_sharing.urls set to direct, the nodes need TLS too"
         );
         run.add(check.failed(message, remedy).with_code(Code::PlainHttpFileUrls { endpoint }));
-        return;
+        return false;
     }
     let is_reachable = match hosts.0.get(&url.origin()) {
         Some(known) => *known,
-        None => network::check_host(&url, run).await,
+        None => network::check_host(url, run).await,
     };
     hosts.0.insert(url.origin(), is_reachable);
     let origin = url.origin().ascii_serialization();
@@ -63,9 +87,29 @@ pub(crate) async fn check_read(
              balanced, with `lakeport admin config set ALIAS NAME VALUE`",
         );
         run.add(finding.with_code(Code::FileHostUnreachable));
+        return false;
+    }
+    true
+}
+
+pub(crate) async fn check_read(
+    session: &Session<'_>,
+    check: Check<'_>,
+    (kind, url, size): (Kind, &str, u64),
+    hosts: &mut Hosts,
+    run: &mut Run<'_>,
+) {
+    let url = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+    let Some(url) = url else {
+        let finding = check.failed("a file's URL is not an HTTP URL", network::SET_ENDPOINT);
+        run.add(finding.with_code(Code::InvalidFileUrl));
+        return;
+    };
+    if !check_origin(session, check, &url, hosts, run).await {
         return;
     }
-    let finding = read(session, check, &url, size).await;
+    let origin = url.origin().ascii_serialization();
+    let finding = read(session, check, kind, &url, size).await;
     run.add(finding.unwrap_or_else(|failure| {
         let remedy = match (failure.status(), failure.is_from_server()) {
             (Some(403), true) => {
@@ -79,7 +123,7 @@ pub(crate) async fn check_read(
             (Some(416), true) => "the file is shorter than the table says: restore it",
             _ => failure.remedy(),
         };
-        let message = format!("a data file at {origin} can't be read: {failure}");
+        let message = format!("{} at {origin} can't be read: {failure}", kind.name());
         failure.classify(check.failed(message, remedy))
     }));
 }
@@ -87,6 +131,7 @@ pub(crate) async fn check_read(
 async fn read(
     session: &Session<'_>,
     check: Check<'_>,
+    kind: Kind,
     url: &Url,
     size: u64,
 ) -> Result<Finding, Failure> {
@@ -98,6 +143,10 @@ async fn read(
             FORWARD_RANGES,
         ));
     }
+    if matches!(kind, Kind::StoredVector | Kind::GeneratedVector) {
+        http::body(response).await?;
+        return Ok(check.ok(format!("a ranged GET of {} works", kind.name())));
+    }
     if !MAGIC.contains(&&http::body(response).await?[..]) {
         let remedy = "restore the file if it was overwritten, which --delete-protection on prevents; else turn the proxy's cache off";
         return Ok(
@@ -108,7 +157,7 @@ async fn read(
     let length = head
         .and_then(|head| head.headers().get(CONTENT_LENGTH)?.to_str().ok()?.parse::<u64>().ok());
     Ok(match length == Some(size) {
-        true => check.ok("HEAD and a ranged GET of a data file work"),
+        true => check.ok(format!("HEAD and a ranged GET of {} work", kind.name())),
         false => check.warning("a HEAD request does not return a data file's size", FORWARD_RANGES),
     })
 }

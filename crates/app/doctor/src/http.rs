@@ -88,8 +88,8 @@ impl Failure {
                  prints a configuration with suitable time-outs"
             }
             _ => {
-                "have the proxy forward all paths unchanged to Lakeport's S3 port, as `lakeport admin lb-config \
-                 haproxy|nginx ALIAS` does"
+                "have the proxy forward all paths unchanged to the servers' --public-address, as `lakeport admin \
+                 lb-config haproxy|nginx ALIAS --public` does"
             }
         }
     }

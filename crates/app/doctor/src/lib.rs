@@ -1,11 +1,14 @@
 //! Walks the path of a recipient with a profile: DNS, TCP, TLS, the token, the clock, proxy buffering, each table for each
-//! type of client, and a ranged read of a data file. `lakeport share doctor` and the admin API both run it.
+//! type of client, and a file of each kind by both protocols. It also reports what else the address exposes.
+//! `lakeport share doctor` and the admin API both run it.
 //!
 //! **Invariant:** no finding holds a secret or a signed URL, and no secret is sent to a server whose certificate was refused.
 
 mod api;
+mod exposure;
 mod files;
 mod http;
+mod iceberg_files;
 mod network;
 mod profile;
 mod tables;
@@ -60,6 +63,7 @@ pub fn examine<'a>(
             return;
         };
         api::check_streaming(&session, &mut run).await;
+        exposure::check(&session, &mut run).await;
         tables::check_all(&session, deadline, &mut run).await;
     })
 }

@@ -2,12 +2,12 @@
 
 use crate::api::Session;
 use crate::http::{BODY_MAX, Failure, below, json, send};
-use crate::{Check, Run, files, shell_word};
+use crate::{Check, Run, files, iceberg_files, shell_word};
 use lakeport_admin_api::{CheckResult, Finding, name_warning, unsendable_name};
 use lakeport_diagnostics::Code;
 use reqwest::header::USER_AGENT;
 use serde_json::{Value, json};
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use tokio::time::{Instant, timeout_at};
 
@@ -80,8 +80,8 @@ struct Listed {
     n_small: u64,
     /// Hashes of the partitions that have small files.
     partitions: HashSet<u64>,
-    /// The URL and size of a file.
-    first: Option<(String, u64)>,
+    /// The URL and size of one file of each kind.
+    samples: BTreeMap<files::Kind, (String, u64)>,
 }
 
 pub(crate) async fn check_all(session: &Session<'_>, deadline: Instant, run: &mut Run<'_>) {
@@ -158,14 +158,21 @@ async fn check_table(
                 if names.iter().all(|name| unsendable_name(client.name, name).is_none()) {
                     readers.push(client.name);
                 }
-                listed.get_or_insert(found);
+                match &mut listed {
+                    Some(Listed { samples, .. }) => {
+                        for (kind, file) in found.samples {
+                            samples.entry(kind).or_insert(file);
+                        }
+                    }
+                    None => listed = Some(found),
+                }
             }
             Err(failure) => refusals.push((client.name, failure)),
         }
     }
     let Some(listed) = listed else {
         if let Some((_, failure)) = refusals.first() {
-            report_refused(session, (check, table), failure, run).await;
+            report_refused(session, (check, table), failure, hosts, run).await;
         }
         return;
     };
@@ -180,7 +187,9 @@ async fn check_table(
         ));
     }
     if let Some(Ok(loaded)) = &iceberg {
-        readers.push("Iceberg clients");
+        if iceberg_files::check(session, Check("iceberg", &name), loaded, hosts, run).await {
+            readers.push("Iceberg clients");
+        }
         check_types((check, table), loaded, run);
     }
     if !readers.is_empty() {
@@ -210,8 +219,8 @@ async fn check_table(
         run.add(failure.classify(check.warning(message, remedy)));
     }
     run.add(check_sizes(Check("file-sizes", &name), table, &listed));
-    if let Some((url, size)) = &listed.first {
-        files::check_read(session, Check("range", &name), (url, *size), hosts, run).await;
+    for (kind, (url, size)) in &listed.samples {
+        files::check_read(session, Check("range", &name), (*kind, url, *size), hosts, run).await;
     }
 }
 
@@ -240,6 +249,7 @@ async fn report_refused(
     session: &Session<'_>,
     (check, table): (Check<'_>, &Table),
     failure: &Failure,
+    hosts: &mut files::Hosts,
     run: &mut Run<'_>,
 ) {
     // A table with missing or encrypted files loads too, so the refusal must be one that concerns only Delta.
@@ -247,7 +257,10 @@ async fn report_refused(
         && [Code::RewriteNeeded.advice().as_str(), "recipients can", "apart from case"]
             .iter()
             .any(|words| failure.to_string().contains(words));
-    if is_about_delta && matches!(load_as_iceberg(session, table).await, Some(Ok(_))) {
+    if is_about_delta
+        && let Some(Ok(loaded)) = load_as_iceberg(session, table).await
+        && iceberg_files::check(session, Check("iceberg", check.1), &loaded, hosts, run).await
+    {
         run.add(check.ok("readable by Iceberg clients"));
         let remedy = match failure.to_string().contains(&Code::RewriteNeeded.advice()) {
             true => format!("have the server rewrite its files: {}", table.update("--rewrite on")),
@@ -393,7 +406,16 @@ impl Listed {
             return;
         };
         self.n_files += 1;
-        self.first.get_or_insert_with(|| (url.to_owned(), size));
+        self.samples.entry(files::Kind::of(url, false)).or_insert_with(|| (url.to_owned(), size));
+        let vector = &file["deletionVector"];
+        if vector["storageType"] == "p"
+            && let (Some(url), Some(size)) =
+                (vector["pathOrInlineDv"].as_str(), vector["sizeInBytes"].as_u64())
+        {
+            self.samples
+                .entry(files::Kind::of(url, true))
+                .or_insert_with(|| (url.to_owned(), size));
+        }
         if size < SMALL_BYTES {
             self.n_small += 1;
             self.partitions.insert(hasher.hash_one(file["partitionValues"].to_string()));

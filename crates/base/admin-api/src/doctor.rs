@@ -36,7 +36,7 @@ pub const PUBLIC_LISTENER_HEADER: &str = "x-lakeport-public-listener";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Finding {
-    /// `profile`, `dns`, `connect`, `tls`, `token`, `clock`, `buffering`, `table`, `file-sizes` or `range`.
+    /// `profile`, `dns`, `connect`, `tls`, `token`, `clock`, `buffering`, `exposure`, `table`, `iceberg`, `file-sizes` or `range`.
     pub check: String,
     /// The host or table that was checked; may be empty.
     pub subject: String,
