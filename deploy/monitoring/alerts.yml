@@ -209,6 +209,30 @@ groups:
           summary: "The TLS certificate of {{ $labels.instance }} expires within two weeks"
           runbook_url: docs/operations/runbooks.md#lakeportcertificateexpiring
 
+      - alert: LakeportPublicCertificateExpiring
+        expr: min without (instance) (lakeport_public_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The TLS certificate that recipients see expires within two weeks
+          runbook_url: docs/operations/runbooks.md#lakeportpubliccertificateexpiring
+
+      - alert: LakeportPublicCertificateUnchecked
+        expr: min without (instance) (lakeport_public_certificate_check_failed) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: No node can fetch the TLS certificate of the sharing endpoint
+          runbook_url: docs/operations/runbooks.md#lakeportpubliccertificateunchecked
+
+      - alert: LakeportPublicListenerFull
+        expr: max without (instance) (lakeport_public_connections / lakeport_public_connections_limit) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A public listener is running out of connections
+          runbook_url: docs/operations/runbooks.md#lakeportpubliclistenerfull
+
       - alert: LakeportClockPaused
         expr: lakeport_clock_paused == 1
         for: 5m

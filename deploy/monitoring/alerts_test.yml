@@ -388,3 +388,43 @@ tests:
             exp_annotations:
               summary: An Iceberg table has used half of a limit at which commits or reads fail
               runbook_url: docs/operations/runbooks.md#lakeporttablenearlimit
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_public_certificate_expiry_timestamp_seconds{instance="n1"}', values: 0x4 86400x200}
+    alert_rule_test:
+      - {alertname: LakeportPublicCertificateExpiring, eval_time: 4m}
+      - alertname: LakeportPublicCertificateExpiring
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: The TLS certificate that recipients see expires within two weeks
+              runbook_url: docs/operations/runbooks.md#lakeportpubliccertificateexpiring
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_public_certificate_check_failed{instance="n1"}', values: 0x4 1x200}
+    alert_rule_test:
+      - {alertname: LakeportPublicCertificateUnchecked, eval_time: 4m}
+      - alertname: LakeportPublicCertificateUnchecked
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: No node can fetch the TLS certificate of the sharing endpoint
+              runbook_url: docs/operations/runbooks.md#lakeportpubliccertificateunchecked
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_public_connections{instance="n1"}', values: 1x4 90x200}
+      - {series: 'lakeport_public_connections_limit{instance="n1"}', values: 100x205}
+    alert_rule_test:
+      - {alertname: LakeportPublicListenerFull, eval_time: 4m}
+      - alertname: LakeportPublicListenerFull
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: A public listener is running out of connections
+              runbook_url: docs/operations/runbooks.md#lakeportpubliclistenerfull

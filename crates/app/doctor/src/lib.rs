@@ -15,6 +15,7 @@ mod tables;
 mod tls;
 
 pub use profile::Profile;
+pub use tls::certificate_expiry;
 
 use futures::future::BoxFuture;
 use lakeport_admin_api::{CheckResult, Finding};

@@ -16,8 +16,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-const RENEW: &str = "renew it: replace public.crt and private.key in --certs-dir, which needs no restart, or the certificate of \
-                     the load balancer";
+const RENEW: &str = "renew it: replace public.crt and private.key in --certs-dir or --public-certs-dir, which needs no \
+                     restart; or replace the certificate of the load balancer, and reload that";
 const PRIVATE_CA: &str = "use a certificate from a public CA, which hosted clients such as Databricks need; or send recipients \
                           your CA certificate to trust (docs/operations/tls.md)";
 
@@ -104,6 +104,15 @@ fn refused(
         E::UnknownIssuer => untrusted("the chain does not lead to a trusted CA"),
         _ => check.failed(format!("the certificate is refused: {error}"), RENEW),
     }
+}
+
+/// When the certificate expires that `address` serves for the host `name`, in seconds since the epoch.
+pub async fn certificate_expiry(name: &str, address: &str) -> Result<i64, String> {
+    let stream = timeout(STEP_TIME, TcpStream::connect(address)).await.map_err(|_| "timed out")?;
+    let stream = stream.map_err(|error| error.to_string())?;
+    let (_, chain) = handshake(name, stream, &Arc::new(aws_lc_rs::default_provider())).await?;
+    let end = chain.first().and_then(|leaf| certificate_ends_at(leaf));
+    end.ok_or_else(|| "the certificate can't be read".to_owned())
 }
 
 /// Fetches the chain. Nothing is sent over this connection.

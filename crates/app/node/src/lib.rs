@@ -18,6 +18,7 @@ mod console;
 mod damage_watch;
 mod drive_set;
 mod drive_watch;
+mod endpoint_certificate;
 mod expand;
 mod hardware;
 mod health;

@@ -400,6 +400,7 @@ impl Service {
         }
         self.gateway.record_token_uses(&mut jobs);
         self.gateway.watch_token_expiry(&mut jobs);
+        jobs.spawn("endpoint-certificate", &self.gateway, crate::endpoint_certificate::watch);
         jobs.spawn_finite("ready-notification", &self.health, say_when_ready);
         signals.next().await;
         notify(notify::STOPPING);

@@ -416,6 +416,14 @@ settings! {
         parse: parse::origins,
     }
 
+    TLS_ENDPOINT_CHECK: parse::EndpointCheck {
+        name: "tls.endpoint_check",
+        default: "on",
+        help: "Whether nodes fetch the certificate of an HTTPS delta_sharing.endpoint, for the alert about its expiry: on, \
+               off, or the HOST:PORT at which they reach that load balancer",
+        parse: parse::endpoint_check,
+    }
+
     AUDIT_ENABLED: bool {
         name: "audit.enabled",
         default: "on",

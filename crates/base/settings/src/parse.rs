@@ -178,6 +178,29 @@ pub fn is_path_prefix(path: &str) -> bool {
         })
 }
 
+/// Where nodes fetch the certificate that recipients see.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum EndpointCheck {
+    Off,
+    /// At the endpoint's own host and port.
+    On,
+    /// At this `HOST:PORT`.
+    At(String),
+}
+
+/// `on`, `off` or `HOST:PORT`.
+pub fn endpoint_check(text: &str) -> Result<EndpointCheck, String> {
+    let has_port = text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    match text {
+        "on" => Ok(EndpointCheck::On),
+        "off" => Ok(EndpointCheck::Off),
+        _ if has_port && endpoint(&format!("https://{text}")).is_ok() => {
+            Ok(EndpointCheck::At(text.to_owned()))
+        }
+        _ => Err("expected on, off or HOST:PORT".to_owned()),
+    }
+}
+
 /// `balanced` or `direct`.
 pub fn url_mode(text: &str) -> Result<UrlMode, String> {
     match text {

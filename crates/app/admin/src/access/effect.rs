@@ -16,7 +16,7 @@ const OPERATIONAL: &str = "admission. audit. change_log. clock. encryption. feat
     iceberg.namespace_separator iceberg.snapshot_management iceberg.undrop_period iceberg.unreferenced_file_removal \
     delta_sharing.discovery_interval delta_sharing.endpoint delta_sharing.fair_scheduling delta_sharing.limit. \
     delta_sharing.prepare_copies delta_sharing.provider_name delta_sharing.rewrite_cache_size \
-    delta_sharing.token_expiry_warning";
+    delta_sharing.token_expiry_warning tls.endpoint_check";
 
 #[derive(Default)]
 pub(crate) struct Effect {
