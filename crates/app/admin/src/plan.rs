@@ -164,6 +164,7 @@ impl Rehearsal {
             let mut effect = Effect::of(views, object, &subject)?;
             withhold(caller, (object, &subject), &mut effect).await?;
             plan.changes.extend(effect.changes);
+            plan.deletes.extend(effect.deletes);
             if effect.widens.is_empty() && effect.narrows.is_empty() {
                 continue;
             }
@@ -232,6 +233,9 @@ async fn withhold(
         summarise(&mut effect.widens, "widens");
     }
     summarise(&mut effect.narrows, "narrows");
+    if let Some(line) = &mut effect.deletes {
+        *line = format!("{} is lowered, which deletes data", subject.name);
+    }
     effect.changes.clear();
     effect.principals.clear();
     Ok(())

@@ -87,13 +87,14 @@ impl Api {
     }
 
     /// Asks the server what a change would do, without making it.
-    pub(crate) async fn plan<Q: Payload, R: Payload>(
+    pub(crate) async fn plan<Q: Payload, R: Payload, const N: usize>(
         &self,
-        route: &Route<Q, R, 0>,
+        route: &Route<Q, R, N>,
+        params: [&str; N],
         request: &Q,
     ) -> Result<api::Plan, ClientError> {
         let response = self
-            .send(route.method, route.plan_path_with([]), json_body(request)?, Basis::Any)
+            .send(route.method, route.plan_path_with(params), json_body(request)?, Basis::Any)
             .await;
         self.store.json(response.map_err(harmless)?).await.map_err(harmless)
     }

@@ -31,6 +31,7 @@ fn plan_text(plan: &Plan) -> String {
     let changes = Vec::from_iter(plan.changes.iter().map(change_line));
     let mut lines = Vec::new();
     for (heading, items) in [
+        ("Would delete data:", &plan.deletes),
         ("Would change:", &changes),
         ("Would widen access:", &plan.widens),
         ("Would narrow access:", &plan.narrows),

@@ -1,8 +1,20 @@
 //! Asks for a yes before something is done that can't be undone.
 
+use crate::Context;
 use crate::error::ClientError;
 use crate::output::printable;
 use std::io::{IsTerminal, Write};
+
+/// Whether a person can see and answer a question.
+pub(crate) fn can_ask(context: &Context) -> bool {
+    // A script inherits the terminal too, but only an interactive shell gives each command its own process group.
+    let own = rustix::process::getpid();
+    let is_typed = rustix::process::getpgrp() == own && rustix::process::getsid(None) != Ok(own);
+    is_typed
+        && std::io::stdin().is_terminal()
+        && std::io::stderr().is_terminal()
+        && !context.out.json
+}
 
 /// Asks for a yes. Where nobody can answer it must be given in the command, by `flag`.
 pub(crate) async fn confirm(question: &str, flag: &str) -> Result<(), ClientError> {

@@ -141,13 +141,8 @@ pub(crate) fn pool_of(is_witness: bool) -> u32 {
 
 /// What is automatic in a new store, but not after an upgrade.
 fn initial_settings(n_nodes: usize) -> Vec<SettingRow> {
-    // Longer than a reboot takes.
-    let mut rows = vec![setting(lakeport_settings::REBUILD_AFTER.name(), "30m")];
-    // The groups of a single node share its drives and CPUs, so a split gains nothing there.
-    if n_nodes > 1 {
-        rows.push(setting(lakeport_settings::RANGES_AUTO.name(), "on-demand"));
-    }
-    rows
+    let values = lakeport_settings::changes::initial_values(n_nodes);
+    values.into_iter().map(|(name, value)| setting(name, value)).collect()
 }
 
 fn setting(name: &str, value: &str) -> SettingRow {

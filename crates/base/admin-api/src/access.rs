@@ -175,6 +175,9 @@ pub struct Plan {
     pub widens: Vec<String>,
     /// What it would withdraw.
     pub narrows: Vec<String>,
+    /// What stored data it would delete, as a shorter retention does.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deletes: Vec<String>,
     /// Whose access would change, such as `recipient acme`. Those that the caller may not list are only counted.
     pub affected: Vec<String>,
     /// The objects before and after, if the caller may read them. New objects will get other IDs.

@@ -316,8 +316,8 @@ settings! {
     REBUILD_AFTER: Option<Duration> {
         name: "rebuild.after",
         default: "off",
-        help: "How long a drive or node may be down before its shards are rebuilt on the others, 5s to 30d, or off; a new \
-               store sets it to 30m",
+        help: "How long a drive or node may be down before its shards are rebuilt on the others, 5s to 30d, or off. A new \
+               store and a reset set it to 30m; the default applies only to older stores that never set it",
         parse: |text| parse::duration_or_off(text, "5s", "30d"),
     }
 

@@ -7,6 +7,7 @@
 //! **Invariant:** no I/O; a default is written nowhere else.
 
 pub mod audit;
+pub mod changes;
 mod declarations;
 pub mod maintenance;
 pub mod parse;

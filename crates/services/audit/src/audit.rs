@@ -164,7 +164,10 @@ impl Audit {
             max_bytes: config
                 .as_ref()
                 .map_or_else(|| AUDIT_MAX_SIZE.default_value(), |c| c.max_bytes),
-            retention: config.map_or_else(|| AUDIT_RETENTION.default_value(), |c| c.retention),
+            retention: config.map_or_else(
+                || AUDIT_RETENTION.default_value(),
+                |c| c.retention.at(self.now_ms()).unwrap_or(Duration::MAX),
+            ),
         }
     }
 

@@ -15,17 +15,41 @@ use std::time::Duration;
 /// it must supply the token again.
 pub const WEBHOOK_SECRET: &str = "audit.webhook";
 
+/// The longest time for which a changed retention deletes nothing.
+const UNDO_TIME_MAX: Duration = Duration::from_hours(1);
+
+/// A retention period. After a change it deletes nothing until it has passed once, or for an hour, so that a mistake
+/// such as `6m` for six months can be undone.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Retention {
+    pub(crate) period: Duration,
+    changed_ms: u64,
+}
+
+impl Retention {
+    fn read(view: &ControlView, name: &str, period: Duration) -> Result<Self, ReadError> {
+        let changed_ms = view.setting(name)?.map_or(0, |setting| setting.current.changed.0);
+        Ok(Self { period, changed_ms })
+    }
+
+    /// `None` while nothing may expire.
+    pub(crate) fn at(self, now_ms: u64) -> Option<Duration> {
+        let age = Duration::from_millis(now_ms.abs_diff(self.changed_ms));
+        (age >= self.period.min(UNDO_TIME_MAX)).then_some(self.period)
+    }
+}
+
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Config {
     pub(crate) is_enabled: bool,
-    pub(crate) retention: Duration,
+    pub(crate) retention: Retention,
     pub(crate) max_bytes: u64,
     pub(crate) file: Option<String>,
     /// The error is that the stored webhook can't be decrypted.
     pub(crate) webhook: Option<Result<AuditWebhook, String>>,
     pub(crate) table: Option<AuditTable>,
     pub(crate) table_interval: Duration,
-    pub(crate) table_retention: Option<Duration>,
+    pub(crate) table_retention: Option<Retention>,
 }
 
 impl Config {
@@ -40,13 +64,20 @@ impl Config {
         });
         Ok(Self {
             is_enabled: AUDIT_ENABLED.try_get(view)?,
-            retention: AUDIT_RETENTION.try_get(view)?,
+            retention: Retention::read(
+                view,
+                AUDIT_RETENTION.name(),
+                AUDIT_RETENTION.try_get(view)?,
+            )?,
             max_bytes: AUDIT_MAX_SIZE.try_get(view)?,
             file: AUDIT_FILE.try_get(view)?,
             webhook,
             table: AUDIT_TABLE.try_get(view)?,
             table_interval: AUDIT_TABLE_INTERVAL.try_get(view)?,
-            table_retention: AUDIT_TABLE_RETENTION.try_get(view)?,
+            table_retention: AUDIT_TABLE_RETENTION
+                .try_get(view)?
+                .map(|period| Retention::read(view, AUDIT_TABLE_RETENTION.name(), period))
+                .transpose()?,
         })
     }
 }
@@ -85,5 +116,16 @@ mod tests {
         assert_eq!(header("abc").unwrap().unwrap(), "Bearer abc");
         assert_eq!(header("Splunk abc").unwrap().unwrap(), "Splunk abc");
         assert!(header("").is_err() && header("a\nb").is_err());
+    }
+
+    #[test]
+    fn a_changed_retention_leaves_time_to_undo_it() {
+        for (period, undo_ms) in
+            [(Duration::from_mins(6), 360_000), (Duration::from_hours(24), 3_600_000)]
+        {
+            let retention = Retention { period, changed_ms: 5_000 };
+            assert_eq!([0, 5_000, 4_999 + undo_ms].map(|now| retention.at(now)), [None; 3]);
+            assert_eq!(retention.at(5_000 + undo_ms), Some(period));
+        }
     }
 }

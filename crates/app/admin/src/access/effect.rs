@@ -7,6 +7,7 @@ use crate::error::AdminError;
 use lakeport_admin_api::{AccessChange, AccessObject};
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::edits::Object;
+use lakeport_settings::changes::{deletion, effective_value, in_words};
 use lakeport_types::parse_duration;
 use std::collections::BTreeSet;
 
@@ -23,6 +24,7 @@ pub(crate) struct Effect {
     pub(crate) changes: Vec<AccessChange>,
     pub(crate) widens: Vec<String>,
     pub(crate) narrows: Vec<String>,
+    pub(crate) deletes: Option<String>,
     /// Those that a bucket policy names.
     pub(crate) principals: Vec<String>,
 }
@@ -95,10 +97,11 @@ impl Effect {
     }
 
     fn add_setting(&mut self, name: &str, old: Option<String>, new: Option<String>) {
+        let [old, new] = [old, new].map(|value| effective_value(name, value.as_deref()));
+        self.deletes = deletion(name, &old, &new);
         if old == new || OPERATIONAL.split(' ').any(|start| name.starts_with(start)) {
             return;
         }
-        let [old, new] = [old, new].map(|value| value.unwrap_or_else(|| "the default".to_owned()));
         let is_narrower = match name {
             "s3.block_public_access" => new == "on",
             "delta_sharing.self_rotation" | "delta_sharing.default_history" | "iceberg.oauth" => {
@@ -108,6 +111,7 @@ impl Effect {
                 matches!((parse_duration(&old), parse_duration(&new)), (Ok(old), Ok(new)) if new < old && !new.is_zero())
             }
         };
+        let (old, new) = (in_words(&old), in_words(&new));
         match is_narrower {
             true => self.narrows.push(format!("changes from {old} to {new}")),
             false => {

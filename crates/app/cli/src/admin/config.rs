@@ -1,10 +1,12 @@
 //! `lakeport admin config`: settings that change while the store runs.
 
 use crate::api::Api;
+use crate::confirm::{can_ask, confirm};
 use crate::target::AliasArg;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
 use lakeport_admin_api::{self as api, Setting, SettingValue};
+use lakeport_settings::changes::{effective_value, in_words};
 use serde_json::json;
 
 /// Settings that change while the store runs
@@ -36,16 +38,25 @@ enum Verb {
     #[command(visible_alias = "set")]
     Update {
         #[command(flatten)]
-        setting: SettingArg,
-        /// New value
+        change: ChangeArgs,
+        /// New value. In a duration, m stands for minutes
         value: String,
     },
     #[command(
         before_help = "Examples:\n  lakeport admin config reset here delta_sharing.presigned_url_expiry"
     )]
-    /// Reset a setting to its default
+    /// Reset a setting to the value that a new store has
     #[command(visible_alias = "reset")]
-    Delete(SettingArg),
+    Delete(ChangeArgs),
+}
+
+#[derive(Args)]
+struct ChangeArgs {
+    #[command(flatten)]
+    setting: SettingArg,
+    /// Do not ask before a change that deletes data, such as a shorter retention. Scripts are never asked
+    #[arg(long)]
+    yes: bool,
 }
 
 #[derive(Args)]
@@ -81,37 +92,48 @@ pub(super) async fn run(args: ConfigArgs, context: &Context) -> Result<(), Clien
             warn_if_overridden(&setting, context);
             context.out.verbatim("Setting", &setting, || value_text(&setting))
         }
-        Verb::Update { setting, value } => put(setting, Some(value), context).await,
-        Verb::Delete(setting) => put(setting, None, context).await,
+        Verb::Update { change, value } => put(change, Some(value), context).await,
+        Verb::Delete(change) => put(change, None, context).await,
     }
 }
 
 /// Sets a setting, or resets it for `None`. Warns if the server's environment overrides it.
 async fn put(
-    SettingArg { alias, key }: SettingArg,
+    ChangeArgs { setting: SettingArg { alias, key }, yes }: ChangeArgs,
     value: Option<String>,
     context: &Context,
 ) -> Result<(), ClientError> {
     let api = context.api_for(&alias, "setting", &key)?;
-    let (mut object, done, stored) = match &value {
-        Some(value) => (
-            json!({ "key": key, "value": value }),
-            format!("{key} is now {value}."),
-            format!("{key} is stored as {value}"),
-        ),
-        None => (
-            json!({ "key": key }),
-            format!("{key} is reset to its default."),
-            format!("{key} is reset"),
-        ),
-    };
-    api.call(&api::PUT_SETTING, [&key], &SettingValue { value }).await?;
+    let request = SettingValue { value };
     // Whoever may change a setting may not be allowed to list them.
-    let mut settings = list(&api).await.unwrap_or_default().into_iter();
-    let Some(variable) =
-        settings.find(|setting| setting.key == key).and_then(|setting| setting.overridden_by)
-    else {
-        return context.out.done("Setting", &object, &done);
+    let read = async || list(&api).await.ok()?.into_iter().find(|setting| setting.key == key);
+    let words = |setting: &Setting| in_words(&effective_value(&key, setting.value.as_deref()));
+    let mut before = None;
+    if !context.change.dry_run {
+        // The change itself reports why it is refused.
+        let deletes = match api.plan(&api::PUT_SETTING, [&key], &request).await {
+            Err(error) if matches!(error, ClientError::Network { .. }) => return Err(error),
+            plan => plan.unwrap_or_default().deletes,
+        };
+        deletes.iter().for_each(|line| context.out.warning(line));
+        if !deletes.is_empty() && !yes && can_ask(context) {
+            confirm("Change it?", "--yes").await?;
+        }
+        before = read().await;
+    }
+    api.call(&api::PUT_SETTING, [&key], &request).await?;
+    let after = read().await;
+    let now = after.as_ref().map(words).or_else(|| request.value.as_deref().map(in_words));
+    let now = now.unwrap_or_else(|| "its default".to_owned());
+    let (mut object, done, stored) = match &request.value {
+        Some(value) => {
+            (json!({ "key": key, "value": value }), "is now", format!("{key} is stored as {now}"))
+        }
+        None => (json!({ "key": key }), "is reset to", format!("{key} is reset")),
+    };
+    let Some(variable) = after.and_then(|setting| setting.overridden_by) else {
+        let was = before.map(|before| format!(" It was {}.", words(&before))).unwrap_or_default();
+        return context.out.done("Setting", &object, &format!("{key} {done} {now}.{was}"));
     };
     context.out.warning(&format!("the server's environment overrides it with {variable}: unset that on every node, and restart them"));
     object["overriddenBy"] = variable.into();

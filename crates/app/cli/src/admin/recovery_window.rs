@@ -6,6 +6,7 @@ use crate::output::escaped;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
 use lakeport_admin_api as api;
+use lakeport_settings::changes::in_words;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -92,20 +93,21 @@ pub(super) async fn run(args: WindowArgs, context: &Context) -> Result<(), Clien
     };
     let (client, bucket) = open_bucket(&target, context)?;
     let before = client.get(&api::GET_RECOVERY_WINDOW, [&bucket]).await?;
+    let [old, new] = [before.seconds, seconds].map(|seconds| in_words(&period(seconds)));
     if !yes && seconds < before.seconds && before.held_versions > 0 {
-        let (old, held) = (period(before.seconds), human_bytes(before.held_bytes));
-        let question =
-            format!("The window of {old} holds {held}. Shorten it, and release what is too old?");
+        let held = human_bytes(before.held_bytes);
+        let question = format!(
+            "The window of {old} holds {held}. Shorten it to {new}, and release what is too old?"
+        );
         confirm(&question, "--yes").await?;
     }
     let spec = api::RecoveryWindowSpec { seconds };
     let window = client.call(&api::PUT_RECOVERY_WINDOW, [&bucket], &spec).await?;
     let text = match &window.complete_from {
         Some(from) => format!(
-            "Bucket '{bucket}' has a recovery window of {}, complete from {from}.",
-            period(seconds)
+            "Bucket '{bucket}' has a recovery window of {new}, complete from {from}. It was {old}."
         ),
-        None => format!("Bucket '{bucket}' has no recovery window."),
+        None => format!("Bucket '{bucket}' has no recovery window. It was {old}."),
     };
     context.out.done("RecoveryWindow", &window, &text)
 }

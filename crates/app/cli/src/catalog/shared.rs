@@ -5,7 +5,6 @@ use crate::confirm::confirm;
 use crate::output::escaped;
 use crate::{ClientError, Context};
 use lakeport_admin_api::{GET_SHARE, LIST_SHARES, ShareList, ShareView, TableRef, TableView};
-use std::io::IsTerminal;
 
 /// Shares that are named, so that people can read the line; the others are counted.
 const NAMED_MAX: usize = 10;
@@ -75,18 +74,6 @@ impl Uses {
 
     pub(crate) fn listed(&self) -> Option<String> {
         listed(self.all.iter())
-    }
-
-    /// Whether a person can see and answer a question.
-    pub(crate) fn can_ask(context: &Context) -> bool {
-        // A script inherits the terminal too, but only an interactive shell gives each command its own process group.
-        let own = rustix::process::getpid();
-        let is_typed =
-            rustix::process::getpgrp() == own && rustix::process::getsid(None) != Ok(own);
-        is_typed
-            && std::io::stdin().is_terminal()
-            && std::io::stderr().is_terminal()
-            && !context.out.json
     }
 
     pub(crate) async fn ask(&self, question: &str) -> Result<(), ClientError> {

@@ -121,7 +121,7 @@ async fn update_table(
     let (alias, table) = table_path::resolve_existing(&name, context).await?;
     let (uses, table) = (Uses::of(&alias, &table.source, context).await, (&*alias, &table.source));
     let changes_rows = args.mode() != Mode::Describe && !args.dry_run;
-    if changes_rows && !args.force && uses.may_be_shared() && Uses::can_ask(context) {
+    if changes_rows && !args.force && uses.may_be_shared() && crate::confirm::can_ask(context) {
         let plan = args.run(table, true, terminal, context).await?;
         if !plan.changes.is_empty() {
             let risks = uses.closures(&plan.columns, true, context).await;

@@ -100,7 +100,7 @@ async fn into_table(
 ) -> Result<Summary, ClientError> {
     let (name, kms_key) = (words.join("/"), args.kms_key.clone());
     let ask = async |(alias, table): (String, lakeport_admin_api::TableView)| {
-        if args.overwrite && !args.force && !args.dry_run && Uses::can_ask(context) {
+        if args.overwrite && !args.force && !args.dry_run && crate::confirm::can_ask(context) {
             let uses = Uses::of(&alias, &table.source, context).await;
             if uses.may_be_shared() {
                 uses.ask(&format!("Replace all rows of table '{name}'?")).await?;

@@ -114,7 +114,7 @@ impl Audit {
             let mut status = AuditStatus {
                 revision: secret?.map_or(0, |row| row.revision),
                 enabled: config.is_enabled,
-                retention_seconds: config.retention.as_secs(),
+                retention_seconds: config.retention.period.as_secs(),
                 max_bytes: config.max_bytes,
                 file: config.file,
                 webhook: origin.map(|origin| origin.unwrap_or_else(|why| format!("({why})"))),

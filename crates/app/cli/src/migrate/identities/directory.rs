@@ -90,7 +90,7 @@ async fn tested(
         })?,
     };
     spec.parameters.insert(LdapSpec::PASSWORD.to_owned(), password);
-    for warning in run.target.api.plan(&api::PUT_LDAP, &spec).await?.warnings {
+    for warning in run.target.api.plan(&api::PUT_LDAP, [], &spec).await?.warnings {
         run.report.note("ldap", warning);
     }
     run.report.note("ldap", "MinIO's configuration is carried over");

@@ -77,7 +77,9 @@ impl Deliver for TableSink {
             has_more = self.append(audit, table).await?;
             self.known = Some(table.clone());
         }
-        if let Some((retention, now_ms)) = config.table_retention.zip(audit.cluster_time_ms()) {
+        if let Some((retention, now_ms)) = config.table_retention.zip(audit.cluster_time_ms())
+            && let Some(retention) = retention.at(now_ms)
+        {
             let interval = (retention / 8).min(EXPIRY_INTERVAL_MAX);
             if self.last_expiry.is_none_or(|last| last.elapsed() >= interval) {
                 self.expire(table, now_ms.saturating_sub(millis(retention))).await?;
