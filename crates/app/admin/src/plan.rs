@@ -15,35 +15,6 @@ use lakeport_types::TimestampMs;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 
-/// The routes whose handlers keep the invariant of [`crate::request`]. All others refuse a plan.
-pub(crate) const ROUTES: &[&str] = &[
-    "/buckets/{name}/policy",
-    "/config/{key}",
-    "/identity-providers/{name}",
-    "/keys/{id}",
-    "/keys/{id}/policy",
-    "/keys/{id}/status",
-    "/ldap",
-    "/ldap/policies",
-    "/policies/{name}",
-    "/recipients",
-    "/recipients/{recipient}",
-    "/recipients/{recipient}/grant",
-    "/recipients/{recipient}/revoke",
-    "/recipients/{recipient}/rotate",
-    "/recipients/{recipient}/tokens",
-    "/shares",
-    "/shares/{share}",
-    "/shares/{share}/publish",
-    "/shares/{share}/sync",
-    "/shares/{share}/tokens",
-    "/sharing/apply",
-    "/tokens/{id}",
-    "/user-groups/{name}",
-    "/users/{name}",
-    "/users/{name}/keys",
-];
-
 /// The scratch state is in memory, and each command copies its list of changed rows.
 const COMMANDS_MAX: usize = 4_096;
 

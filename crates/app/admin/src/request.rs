@@ -14,6 +14,7 @@ use axum::extract::{FromRequestParts, RawPathParams, Request};
 use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use http::{Method, StatusCode};
+use lakeport_admin_api::PLANNED_ROUTES;
 use lakeport_gateway::{Caller, Gateway, required_revision};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::edits::Object;
@@ -65,7 +66,7 @@ impl Change {
         caller: Caller,
         request: Request,
     ) -> Result<Response, AdminError> {
-        if self.is_plan && !plan::ROUTES.contains(&self.path) {
+        if self.is_plan && !PLANNED_ROUTES.contains(&self.path) {
             let message = format!("{} {} can't be planned", request.method(), self.path);
             return Err(AdminError::new(ErrorClass::InvalidInput, "NotPlannable", message));
         }
@@ -76,7 +77,7 @@ impl Change {
         let required = required_revision(&parts.headers).map_err(AdminError::invalid)?;
         // A POST creates something below its target.
         let required = required.filter(|revision| *revision != 0 || parts.method != Method::POST);
-        if required.is_some() && target.is_none() && plan::ROUTES.contains(&self.path) {
+        if required.is_some() && target.is_none() && PLANNED_ROUTES.contains(&self.path) {
             return Err(AdminError::invalid(format!("{} has no revision for if-match", self.path)));
         }
         let rehearsal = match self.is_plan {

@@ -10,7 +10,7 @@ use axum::handler::Handler;
 use axum::routing::MethodFilter;
 use axum::{Json, Router};
 use http::{HeaderMap, StatusCode};
-use lakeport_admin_api::{BASE, Document, Method, PLAN_BASE, Payload, Route};
+use lakeport_admin_api::{BASE, Document, Method, PLAN_BASE, PLANNED_ROUTES, Payload, Route};
 use lakeport_gateway::{Caller, Gateway, Proof, Resource};
 use lakeport_iam::Action;
 use std::sync::Arc;
@@ -71,7 +71,7 @@ impl Routes {
             self.served = self.served.on(method, &format!("{BASE}{path}"), action, get);
             return self;
         }
-        if crate::plan::ROUTES.contains(&path) {
+        if PLANNED_ROUTES.contains(&path) {
             self.document.add_plan(path);
         }
         for base in [BASE, PLAN_BASE] {

@@ -3,6 +3,7 @@
 use crate::alias_file::Alias;
 use crate::change::ChangeOptions;
 use crate::error::ClientError;
+use crate::output::Output;
 use crate::store::{Ask, Service, Store, Trust, encode_path, harmless};
 use lakeport_admin_api::{self as api, ErrorResponse, HEALTH_PATH, Payload, Route};
 use reqwest::{Method, Response};
@@ -14,6 +15,8 @@ const LOOKUPS: [&str; 2] = [api::DESCRIBE_TABLE.path, api::LIST_INVENTORY.path];
 pub(crate) struct Api {
     store: Store,
     options: ChangeOptions,
+    /// Where to say what an edit has withdrawn.
+    out: Option<Output>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -34,11 +37,16 @@ impl Api {
     /// Nothing is sent yet.
     pub(crate) fn new(alias: Alias, trust: &Trust) -> Result<Self, ClientError> {
         let store = Store::new(alias, trust)?;
-        Ok(Self { store, options: ChangeOptions::default() })
+        Ok(Self { store, options: ChangeOptions::default(), out: None })
     }
 
     pub(crate) fn with_options(self, options: ChangeOptions) -> Self {
         Self { options, ..self }
+    }
+
+    /// Edits are then planned first, and their narrowings are printed for people. Programs use `--dry-run`.
+    pub(crate) fn reporting_to(self, out: Output) -> Self {
+        Self { out: Some(out).filter(|out| !out.json && !out.quiet), ..self }
     }
 
     /// The `basedOn` of a change to what was read at this revision.
@@ -93,9 +101,18 @@ impl Api {
         params: [&str; N],
         request: &Q,
     ) -> Result<api::Plan, ClientError> {
-        let response = self
-            .send(route.method, route.plan_path_with(params), json_body(request)?, Basis::Any)
-            .await;
+        self.send_plan(route.method, route.plan_path_with(params), json_body(request)?, Basis::Any)
+            .await
+    }
+
+    async fn send_plan(
+        &self,
+        method: api::Method,
+        path: String,
+        body: Vec<u8>,
+        basis: Basis,
+    ) -> Result<api::Plan, ClientError> {
+        let response = self.send(method, path, body, basis).await;
         self.store.json(response.map_err(harmless)?).await.map_err(harmless)
     }
 
@@ -107,11 +124,28 @@ impl Api {
         body: Vec<u8>,
         mut basis: Basis,
     ) -> Result<R, ClientError> {
+        let mut narrows = Vec::new();
         if route.method != api::Method::Get && !LOOKUPS.contains(&route.path) {
             let path = route.plan_path_with(params);
-            basis = Box::pin(self.before_change(route.method, path, &body, basis)).await?;
+            basis = Box::pin(self.before_change(route.method, path.clone(), &body, basis)).await?;
+            // Commands that remove or revoke something say so themselves.
+            let is_edit = matches!(route.method, api::Method::Put | api::Method::Patch)
+                || route.path == api::APPLY_SHARING.path;
+            if is_edit && self.out.is_some() && api::PLANNED_ROUTES.contains(&route.path) {
+                narrows =
+                    match Box::pin(self.send_plan(route.method, path, body.clone(), basis)).await {
+                        Err(error) if matches!(error, ClientError::Network { .. }) => {
+                            return Err(error);
+                        }
+                        // The change itself reports why it is refused.
+                        plan => plan.unwrap_or_default().narrows,
+                    };
+            }
         }
         let response = self.send(route.method, route.path_with(params), body, basis).await?;
+        if let Some(out) = self.out {
+            out.access("narrows", &narrows);
+        }
         if !route.has_response_body() {
             // `R` is `()`.
             return serde_json::from_str("null")
@@ -142,11 +176,7 @@ impl Api {
             Some(0) => Basis::Absent,
             Some(revision) => Basis::Revision(revision),
         };
-        let plan = async {
-            let response = self.send(method, plan_path, body.to_vec(), basis).await?;
-            self.store.json::<api::Plan>(response).await
-        };
-        match plan.await.map_err(harmless) {
+        match self.send_plan(method, plan_path, body.to_vec(), basis).await {
             Ok(plan) if dry_run => Err(ClientError::Planned(Box::new(plan))),
             Ok(_) => Ok(basis),
             Err(error) if error.code() == "NotPlannable" && !dry_run => Ok(basis),

@@ -7,9 +7,12 @@ use crate::output::escaped;
 use crate::{ClientError, Output};
 use lakeport_admin_api::{AccessChange, AccessObject, Plan};
 use serde_json::json;
+use std::collections::HashMap;
 
 /// Lines that are printed of each list: a namespace may have thousands of tables.
 const LINES_MAX: usize = 200;
+/// The subjects that are named when many have the same effect.
+const NAMED_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ChangeOptions {
@@ -32,10 +35,10 @@ fn plan_text(plan: &Plan) -> String {
     let mut lines = Vec::new();
     for (heading, items) in [
         ("Would delete data:", &plan.deletes),
-        ("Would change:", &changes),
-        ("Would widen access:", &plan.widens),
-        ("Would narrow access:", &plan.narrows),
+        ("Would widen access:", &grouped(&plan.widens)),
+        ("Would narrow access:", &grouped(&plan.narrows)),
         ("Would affect:", &plan.affected),
+        ("Would change:", &changes),
     ] {
         lines.extend((!items.is_empty()).then(|| heading.to_owned()));
         lines.extend(items.iter().take(LINES_MAX).map(|item| format!("  {}", escaped(item, &[]))));
@@ -48,6 +51,23 @@ fn plan_text(plan: &Plan) -> String {
     }
     lines.push("Dry run: nothing was changed.".to_owned());
     lines.join("\n")
+}
+
+/// Merges lines of the form `SUBJECT: EFFECT` if many have the same effect, which then comes first.
+pub(crate) fn grouped(lines: &[String]) -> Vec<String> {
+    let mut subjects: HashMap<&str, Vec<&str>> = HashMap::new();
+    for (subject, effect) in lines.iter().filter_map(|line| line.split_once(": ")) {
+        subjects.entry(effect).or_default().push(subject);
+    }
+    let merged = lines.iter().filter_map(|line| match line.split_once(": ") {
+        Some((subject, effect)) if subjects[effect].len() > NAMED_MAX => {
+            let (named, others) = subjects[effect].split_at(NAMED_MAX);
+            (subject == named[0])
+                .then(|| format!("{effect}: {} and {} more", named.join(", "), others.len()))
+        }
+        _ => Some(line.clone()),
+    });
+    merged.collect()
 }
 
 /// With the signs of `apply`.
@@ -67,6 +87,16 @@ fn change_line(change: &AccessChange) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn equal_effects_are_grouped_and_a_single_one_is_not_hidden() {
+        let mut lines = Vec::from_iter((0..120).map(|n| format!("t{n}: has no filter")));
+        lines.insert(70, "t69: salary is not masked".to_owned());
+        assert_eq!(
+            grouped(&lines),
+            ["has no filter: t0, t1, t2 and 117 more", "t69: salary is not masked"]
+        );
+    }
 
     #[test]
     fn a_long_plan_is_cut_and_names_stay_on_their_line() {

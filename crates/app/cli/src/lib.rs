@@ -59,7 +59,9 @@ pub struct Context {
 
 impl Context {
     fn api(&self, alias: &str) -> Result<Api, ClientError> {
-        Ok(Api::new(alias_of(&parse_alias(alias)?)?, &self.trust)?.with_options(self.change))
+        Ok(Api::new(alias_of(&parse_alias(alias)?)?, &self.trust)?
+            .with_options(self.change)
+            .reporting_to(self.out))
     }
 
     /// The same, for a command that puts the `name` of a `what` into its route.

@@ -133,17 +133,22 @@ impl Output {
 
     /// Says on stderr how a command widens access, unless asked to be quiet. JSON has all lines, and text the first.
     pub(crate) fn widens(&self, lines: &[String]) {
+        self.access("widens", lines);
+    }
+
+    /// The same for either `direction`: `widens` or `narrows`.
+    pub(crate) fn access(&self, direction: &str, lines: &[String]) {
         if self.quiet {
             return;
         }
+        let (label, lines) =
+            (self.paint("33", &format!("{direction} access:")), crate::change::grouped(lines));
         for line in lines.iter().take(WIDENINGS_MAX) {
-            complain(&format!("{} {}", self.paint("33", "widens access:"), escaped(line, &[])));
+            complain(&format!("{label} {}", escaped(line, &[])));
         }
         if lines.len() > WIDENINGS_MAX {
             let more = lines.len() - WIDENINGS_MAX;
-            self.note(&format!(
-                "widens access in {more} more ways; --json and the audit log list all"
-            ));
+            self.note(&format!("{direction} access in {more} more ways; the audit log lists all"));
         }
     }
 

@@ -167,6 +167,35 @@ pub struct AccessChange {
     pub widens: Vec<String>,
 }
 
+/// The routes that have a [`Plan`]. All others refuse one.
+pub const PLANNED_ROUTES: &[&str] = &[
+    "/buckets/{name}/policy",
+    "/config/{key}",
+    "/identity-providers/{name}",
+    "/keys/{id}",
+    "/keys/{id}/policy",
+    "/keys/{id}/status",
+    "/ldap",
+    "/ldap/policies",
+    "/policies/{name}",
+    "/recipients",
+    "/recipients/{recipient}",
+    "/recipients/{recipient}/grant",
+    "/recipients/{recipient}/revoke",
+    "/recipients/{recipient}/rotate",
+    "/recipients/{recipient}/tokens",
+    "/shares",
+    "/shares/{share}",
+    "/shares/{share}/publish",
+    "/shares/{share}/sync",
+    "/shares/{share}/tokens",
+    "/sharing/apply",
+    "/tokens/{id}",
+    "/user-groups/{name}",
+    "/users/{name}",
+    "/users/{name}/keys",
+];
+
 /// What a change would do to access.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]

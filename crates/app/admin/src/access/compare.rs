@@ -200,7 +200,9 @@ fn wider_recipient(old: &Access, new: &Access) -> Vec<String> {
             lines.push(format!("may now connect from any address, not only {}", old.join(", ")))
         }
         (false, false) if !further.is_empty() => {
-            lines.push(format!("may now also connect from {}", further.join(", ")))
+            let keeps_all = old.iter().all(|was| new.iter().any(|range| covers(range, was)));
+            let also = if keeps_all { "also " } else { "" };
+            lines.push(format!("may now {also}connect from {}", further.join(", ")))
         }
         _ => {}
     }
