@@ -8,7 +8,7 @@ import { inClicks } from "./remedies.js";
 /** The routes that can change access. The server plans them below /plan. */
 const PLANNED = /^\/((shares|recipients|tokens|users|user-groups|policies|keys|config)(\/|$)|buckets\/[^/]+\/policy$)/;
 /** Fields that change without an edit. */
-const VOLATILE = /^(revision|updatedAt|changedAt|lastUsedAt|lastUsedFrom|usedBytes|warnings|diagnostics|tokens|tokenCount|publishedVersions|requiredProperties)$/;
+const VOLATILE = /^(revision|updatedAt|changedAt|lastUsedAt|lastUsedFrom|usedBytes|warnings|problems|diagnostics|tokens|tokenCount|publishedVersions|requiredProperties)$/;
 
 export const isSame = (a, b) => JSON.stringify(a) === JSON.stringify(b);
 const isRecord = (value) => value != null && typeof value === "object" && !Array.isArray(value);

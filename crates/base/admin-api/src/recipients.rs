@@ -171,6 +171,9 @@ pub struct RecipientView {
     /// What needs attention, such as tokens that expire soon.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// What keeps it from reading, now or soon, in a few words each, such as `token expired`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<String>,
     /// How the change widens access; only in responses to changes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub widens: Vec<String>,

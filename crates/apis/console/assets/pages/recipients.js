@@ -12,7 +12,10 @@ import { expirySelect, issueRecipientToken, showIssued, tokenGrid } from "./toke
 
 const LIMITS = [["requestsPerSecond", "Requests per second", count], ["concurrency", "Concurrent requests", count], ["bytesPerSecond", "Bytes per second", bytes]];
 
-export const recipientStatus = (recipient) => (recipient.suspended ? badge("suspended", "warn") : badge("active", "good"));
+export const recipientStatus = ({ suspended, problems = [], warnings = [] }) => {
+  const all = [...(suspended ? ["suspended"] : []), ...problems];
+  return all.length ? h("div.row", { title: warnings.join("\n") }, all.map((text) => badge(text, "warn"))) : badge("active", "good");
+};
 
 export function revokeGrant(recipient, share) {
   confirm(`Revoke ${share}?`, `${recipient.name} loses access to it within a second.`, "Revoke", async () => {
@@ -118,7 +121,7 @@ async function recipientList() {
     heading("Recipients", { subtitle: "The companies and teams that read your shares.", buttons: create("primary") }),
     card(null, grid("recipients", [
       { title: "Name", value: (one) => one.name, cell: (one) => link(one.name, ["recipients", one.name]) },
-      { title: "Status", cell: recipientStatus },
+      { title: "Status", value: (one) => (one.suspended ? "suspended" : one.problems?.join(", ") ?? "active"), cell: recipientStatus },
       { title: "Shares", value: (one) => one.shares?.join(", "), cell: (one) => joined((one.shares ?? []).map((name) => link(name, ["shares", name]))) },
       { title: "Profiles", isNumber: true, value: (one) => one.tokenCount ?? 0 },
       { title: "Last used", value: (one) => one.lastUsedAt, cell: (one) => time(one.lastUsedAt) },

@@ -71,6 +71,7 @@ async fn list(
     caller.authorize(&Resource::SomeRecipient).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     let (mut recipients, mut after) = (Vec::new(), None);
+    let mut required = properties::RequiredProperties::new();
     loop {
         let page = view.recipients(after.as_deref(), PAGE)?;
         let Some(last) = page.last() else {
@@ -80,7 +81,8 @@ async fn list(
         for recipient in page {
             let name = recipient.name.clone().unwrap_or_default();
             if caller.allows(&Resource::NamedRecipient(name)).await? {
-                let mut listed = admin.recipient_view(&caller, &view, recipient).await?;
+                let mut listed =
+                    admin.recipient_in_list(&caller, &view, recipient, &mut required).await?;
                 listed.tokens = Vec::new();
                 recipients.push(listed);
             }

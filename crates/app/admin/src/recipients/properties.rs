@@ -4,6 +4,10 @@ use crate::error::AdminError;
 use crate::shares::rule::required_properties;
 use lakeport_metadata::control::limits::PROPERTIES_OF_RECIPIENT_BYTES_MAX as BYTES_MAX;
 use lakeport_metadata::control::{ControlView, Properties, SHARING_RULES};
+use std::collections::HashMap;
+
+/// The properties that the filters of each share need. Finding them reads all its tables, so a list does that once.
+pub(super) type RequiredProperties = HashMap<String, Vec<String>>;
 
 const NAME_BYTES_MAX: usize = 128;
 
@@ -49,12 +53,19 @@ pub(super) fn warnings(
     view: &ControlView,
     properties: &Properties,
     shares: &[String],
+    required: &mut RequiredProperties,
 ) -> Result<Vec<String>, AdminError> {
     let (mut warnings, mut used) = (Vec::new(), Properties::new());
     for share in shares {
-        for name in required_properties(view, crate::shares::find(view, share)?.id)? {
-            match properties.get(&name) {
-                Some(values) => used.extend([(name, values.clone())]),
+        if !required.contains_key(share) {
+            required.insert(
+                share.clone(),
+                required_properties(view, crate::shares::find(view, share)?.id)?,
+            );
+        }
+        for name in &required[share] {
+            match properties.get(name) {
+                Some(values) => used.extend([(name.clone(), values.clone())]),
                 None => warnings.push(format!(
                     "share '{share}' filters by the property '{name}', which this recipient lacks, so its queries of \
                      those tables are refused: give it that property"

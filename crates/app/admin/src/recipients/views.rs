@@ -1,6 +1,7 @@
 //! Recipients, tokens and profiles as the API returns them.
 
 use super::access::granted_shares;
+use super::properties::RequiredProperties;
 use crate::error::AdminError;
 use crate::json::{print_profile_time, print_time};
 use crate::router::Admin;
@@ -22,6 +23,16 @@ impl Admin {
         view: &ControlView,
         recipient: Recipient,
     ) -> Result<RecipientView, AdminError> {
+        self.recipient_in_list(caller, view, recipient, &mut RequiredProperties::new()).await
+    }
+
+    pub(super) async fn recipient_in_list(
+        &self,
+        caller: &Caller,
+        view: &ControlView,
+        recipient: Recipient,
+        required: &mut RequiredProperties,
+    ) -> Result<RecipientView, AdminError> {
         let name = recipient.name.unwrap_or_default();
         let granted = granted_shares(view, recipient.id)?;
         let n_granted = granted.len();
@@ -40,12 +51,24 @@ impl Admin {
         let now = view.now(self.gateway.clock().wall());
         let warnings = tokens.iter().filter_map(|token| warning(view, token, now));
         let mut warnings: Vec<String> = warnings.collect();
-        // A list would read all tables of a share again for each of its recipients.
-        if ![Action::DeltaSharingListRecipients, Action::DeltaSharingListShares]
-            .contains(&caller.action())
-        {
-            warnings.extend(super::properties::warnings(view, &recipient.properties, &shares)?);
+        let mut problems = Vec::from_iter(
+            tokens.iter().filter_map(|token| problem(view, token, now)).map(str::to_owned),
+        );
+        problems.extend((recipient.n_tokens == 0).then(|| "no token".to_owned()));
+        // An export has no warnings.
+        if caller.action() != Action::DeltaSharingListShares {
+            warnings.extend(super::properties::warnings(
+                view,
+                &recipient.properties,
+                &shares,
+                required,
+            )?);
+            let needed = shares.iter().flat_map(|share| &required[share]);
+            let missing = needed.filter(|name| !recipient.properties.contains_key(*name));
+            problems.extend(missing.map(|name| format!("lacks property {name}")));
         }
+        problems.sort();
+        problems.dedup();
         let tokens = tokens.into_iter().map(|token| self.token_view(view, token));
         Ok(RecipientView {
             id: recipient.id.to_string(),
@@ -65,6 +88,7 @@ impl Admin {
             last_used_from: last_use.map(|used| used.address.to_string()),
             revision: recipient.revision,
             warnings,
+            problems,
             widens: Vec::new(),
         })
     }
@@ -110,6 +134,19 @@ impl Admin {
 /// Whether a token has expired, or its activation link did so unused.
 pub(crate) fn is_over(token: &Token, now: TimestampMs) -> bool {
     token.is_expired(now) || token.link_expires.is_some_and(|end| end <= now)
+}
+
+fn problem(view: &ControlView, token: &Token, now: TimestampMs) -> Option<&'static str> {
+    let problems = [
+        (token.is_expired(now), "token expired"),
+        (is_over(token, now), "link expired"),
+        (token.link_expires.is_some(), "link not used yet"),
+        (expires_soon(view, token, now), "token expires soon"),
+    ];
+    problems
+        .into_iter()
+        .find(|(applies, _)| *applies && token.replaced_by.is_none())
+        .map(|(_, problem)| problem)
 }
 
 fn warning(view: &ControlView, token: &Token, now: TimestampMs) -> Option<String> {

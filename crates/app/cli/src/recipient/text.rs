@@ -13,7 +13,10 @@ pub(super) const TOKEN_HEADINGS: [&str; 7] =
 pub(super) fn row(recipient: &RecipientView) -> Vec<String> {
     vec![
         recipient.name.clone(),
-        state(recipient).to_owned(),
+        recipient
+            .problems
+            .iter()
+            .fold(state(recipient).to_owned(), |all, one| format!("{all}, {one}")),
         shares(recipient),
         recipient.token_count.to_string(),
         local_or_never(recipient.last_used_at.as_deref()),
