@@ -4,6 +4,7 @@ import { ApiError, admin, path } from "./api.js";
 import { ask } from "./dialog.js";
 import { bullets, go, h, muted, notice } from "./dom.js";
 import { inClicks } from "./remedies.js";
+import { groupedEffects, groupedNames } from "./summary.js";
 
 /** The routes that can change access. The server plans them below /plan. */
 const PLANNED = /^\/((shares|recipients|tokens|users|user-groups|policies|keys|config)(\/|$)|buckets\/[^/]+\/policy$)/;
@@ -105,16 +106,17 @@ const unread = [];
 export const takeWarnings = () => [...new Set(unread.splice(0))];
 
 async function approve(plans, details) {
-  const all = (name) => [...new Set(plans.flatMap((plan) => plan[name]))];
+  const all = (name) => [...new Set(plans.flatMap((plan) => plan[name] ?? []))];
+  if (all("deletes").length) await ask("Delete data?", all("deletes").map((text) => notice("warn", `${text}.`)), "Change and delete");
   if (!all("widens").length) return;
   const part = (title, lines, ifNone) => (lines.length || ifNone ? h("div", null, h("strong", null, title), lines.length ? bullets(lines) : h("p", null, muted(ifNone))) : null);
   await ask("Give more access?", [
-    part("Who gains", all("affected"), "Nobody at present. It applies to whoever gets access later."),
-    part("What they gain", all("widens")),
+    part("What they gain", groupedEffects(all("widens"))),
+    part("What ends", groupedEffects(all("narrows"))),
+    part("Who gains", groupedNames(all("affected")), "Nobody at present. It applies to whoever gets access later."),
     await details?.(),
-    part("What ends", all("narrows")),
     // The later steps were planned without the first, which may be what they warn of.
-    warningsOf(plans[0]).map((text) => notice("warn", text)),
+    groupedEffects(warningsOf(plans[0])).map((text) => notice("warn", text)),
   ], "Give access");
 }
 

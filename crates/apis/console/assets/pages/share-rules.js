@@ -7,6 +7,7 @@ import { bullets, fill, h, live, muted, row } from "../dom.js";
 import { plural } from "../format.js";
 import { may, sharing } from "../permissions.js";
 import { rowGrid, typeName } from "../rows.js";
+import { groupedEffects } from "../summary.js";
 
 /** With the types that each is for. */
 const MASKS = [["", "No mask", /^/], ["null", "Null", /^/], ["hash", "Hash", /^string$/], ["redact", "Redact", /^string$/], ["first:1", "First character", /^string$/],
@@ -59,11 +60,11 @@ function extentOf({ columns, excludeColumns = [], masks = {}, rowFilter, partiti
 /** What shares have now, for the question before somebody gets them. */
 export const contentsOf = (names = []) => Promise.all(names.map(async (name) => {
   const { schemas = [] } = await unlessDenied(admin("GET", path`/shares/${name}`), {});
-  const lines = schemas.flatMap(({ name: schema, tables = [], volumes = [], source }) => [
+  const lines = groupedEffects(schemas.flatMap(({ name: schema, tables = [], volumes = [], source }) => [
     ...(source ? [`later tables of ${schema}: ${extentOf(source.options)}`] : []),
     ...volumes.map((volume) => `${schema}.${volume.name}: every file`),
     ...tables.map((table) => `${schema}.${table.name}: ${table.closed || table.removed ? "withheld at present" : extentOf(table.options)}`),
-  ]);
+  ]));
   const rest = lines.splice(LISTED_TABLES_MAX);
   return lines.length > 0 && h("div", null, h("strong", null, `The share ${name} has`), bullets(lines), rest.length > 0 && muted(`Its page lists ${rest.length} more.`));
 }));

@@ -4,6 +4,7 @@ import { ApiError, json } from "../api.js";
 import { forgetInventory, formatOf, isDelta } from "../catalog.js";
 import { ask, checkbox, fields, form, input, select, show, suggesting, textarea } from "../dialog.js";
 import { go, h, notice, route, toast } from "../dom.js";
+import { may, sharing } from "../permissions.js";
 import { inClicks } from "../remedies.js";
 import { typeName } from "../rows.js";
 import { shareNames } from "./browser.js";
@@ -75,6 +76,7 @@ export async function dropTable(shown) {
   form(`Drop the ${formatOf(table)} table ${table.name}?`, [
     h("p", null, isDelta(table) ? "Its log and the data files of all its versions are deleted. This can't be undone, except from a recovery window or a replica." : "It is removed from the catalog."),
     sharedNotice(plan.shares, `Recipients will no longer be able to read it${plan.warnings.length ? ", with the exception below" : ""}.`),
+    !may(sharing("ListShares")) && notice("warn", "You may not list shares, so this table may be shared. Its recipients would no longer be able to read it."),
     warningNotices(plan),
     !isDelta(table) && checkbox("Also delete its files", "purge", { hint: "This can't be undone, except during an undrop period, or from a recovery window or a replica." }),
   ], "Drop table", async (data) => {
