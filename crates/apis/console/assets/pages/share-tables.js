@@ -28,7 +28,15 @@ function optionFields(rules, options = {}) {
 
 function picker(share) {
   const chosen = new Map();
-  const rules = rulesEditor(() => [...chosen.values()], () => share);
+  let known = [];
+  const scope = select("What to share", "scope", [["", "The tables that I select"]], { onchange: () => {
+    view.hidden = Boolean(namespace());
+    rules.update();
+  } });
+  const scopes = scope.querySelector("select");
+  const namespace = () => scopes.value && JSON.parse(scopes.value);
+  const tablesOf = (whole = namespace()) => (whole ? known.filter((table) => table.warehouse === whole.warehouse && table.namespace === whole.namespace) : [...chosen.values()]);
+  const rules = rulesEditor(() => tablesOf(), () => share);
   const total = h("span.muted", { role: "status" }, "0 selected");
   const choose = (tables, isChosen) => {
     for (const table of tables) isChosen ? chosen.set(keyOf(table), table) : chosen.delete(keyOf(table));
@@ -51,16 +59,22 @@ function picker(share) {
   ], [], { style: "dense.short", ifEmpty, tools: [total, all("Select all", () => view.matching(), true), all("Clear", () => [...chosen.values()], false)] });
   const status = watchInventory((found) => {
     fill(ifEmpty, noTables(found));
-    view.setRows(found.tables.filter((table) => !table.isView));
+    view.setRows((known = found.tables.filter((table) => !table.isView)));
+    for (const [warehouse, ...levels] of found.folders.filter((folder) => folder.length > 1).slice(scopes.length - 1)) {
+      scopes.append(h("option", { value: JSON.stringify({ warehouse, namespace: levels.join(".") }) }, `Namespace ${warehouse}.${levels.join(".")}, with its future tables`));
+    }
+    scope.hidden = scopes.length === 1;
   });
-  return { element: [status, view, optionFields(rules)], chosen: () => [...chosen.values()], rules };
+  return { element: [scope, status, view, optionFields(rules)], chosen: tablesOf, rules };
 }
+
+const allowedName = (name) => name.replace(/[\s./\p{Cc}]/gu, "_");
 
 /** Gives the tables names that the protocol allows, each once. */
 function named(tables, options) {
   const taken = new Set();
   return tables.map((table) => {
-    const base = table.name.replace(/[\s./\p{Cc}]/gu, "_");
+    const base = allowedName(table.name);
     let name = base;
     for (let n = 2; taken.has(name.toLowerCase()); n++) name = `${base}_${n}`;
     taken.add(name.toLowerCase());
@@ -70,16 +84,21 @@ function named(tables, options) {
 
 /** Without a share, it creates one. */
 async function save(share, data, tables, rules) {
-  if (!tables.length) throw new ApiError("no table is selected");
-  const [schema, added] = [data.get("schema"), named(tables, optionsOf(data, rules))];
-  const name = share?.name ?? data.get("name");
-  if (share) await change("PATCH", path`/shares/${name}`, { add: added.map((table) => ({ schema, ...table })) }, shareBasis(share));
-  else await change("POST", "/shares", { name, description: data.get("description") ?? "", schemas: [{ name: schema, tables: added }] });
-  toast(`${plural(added.length, "table")} shared.`);
+  const iceberg = data.get("scope") && JSON.parse(data.get("scope"));
+  if (!iceberg && !tables.length) throw new ApiError("no table is selected");
+  const [name, options] = [share?.name ?? data.get("name"), optionsOf(data, rules)];
+  const schemaOf = ({ namespace }) => data.get("schema") || (namespace ? allowedName(namespace) : share?.schemas?.[0]?.name ?? "default");
+  const schemas = iceberg ? [{ name: schemaOf(iceberg), tables: [], source: { iceberg, options } }]
+    : [...Map.groupBy(tables, (table) => schemaOf(table).toLowerCase()).values()].map((some) => ({ name: schemaOf(some[0]), tables: named(some, options) }));
+  const additions = iceberg ? { addSources: schemas.map(({ name: schema, source }) => ({ schema, source })) }
+    : { add: schemas.flatMap((schema) => schema.tables.map((table) => ({ schema: schema.name, ...table }))) };
+  if (share) await change("PATCH", path`/shares/${name}`, additions, shareBasis(share));
+  else await change("POST", "/shares", { name, description: data.get("description") ?? "", schemas });
+  toast(`${iceberg ? `Namespace ${iceberg.namespace}` : plural(tables.length, "table")} shared.`);
   go(mayOpen("shares", name) ? route(["shares", name]) : undefined);
 }
 
-const schemaInput = (value = "default") => input("Schema", "schema", { required: true, value, hint: "Recipients see SHARE.SCHEMA.TABLE." });
+const schemaInput = () => input("Schema", "schema", { placeholder: "Each table's namespace", hint: "Recipients see SHARE.SCHEMA.TABLE." });
 
 export function createShare() {
   const { element, chosen, rules } = picker();
@@ -89,7 +108,7 @@ export function createShare() {
 
 export function addTables(share) {
   const { element, chosen, rules } = picker(share);
-  form(`Add tables to ${share.name}`, [schemaInput(share.schemas?.[0]?.name), element], "Add",
+  form(`Add tables to ${share.name}`, [schemaInput(), element], "Add",
     (data) => save(share, data, chosen(), rules), { isWide: true, footer: rules.outcome });
 }
 
