@@ -166,7 +166,10 @@ impl S3Api {
             };
             let mut answer = match grant {
                 Some(grant) => {
-                    self.gateway.limit_file_read(grant, &method, arrival, Box::pin(handler)).await
+                    let ingress = info.map(|info| info.ingress).unwrap_or_default();
+                    self.gateway
+                        .limit_file_read(grant, &method, ingress, arrival, Box::pin(handler))
+                        .await
                 }
                 None => handler.await,
             };

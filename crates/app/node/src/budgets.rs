@@ -199,6 +199,12 @@ impl Budgets {
         }
     }
 
+    /// Downloads at once on the public listener. Once half of the memory for reads is in use, a new download gets
+    /// 256 KiB of it, so these always leave a quarter to the store's own users.
+    pub(crate) fn public_downloads(&self) -> usize {
+        self.of_objects().read_memory_bytes / MIB
+    }
+
     pub(crate) fn of_tables(&self) -> lakeport_table_read::Settings {
         lakeport_table_read::Settings {
             threads: self.query_threads,

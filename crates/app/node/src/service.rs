@@ -515,6 +515,7 @@ fn gateway(
     let settings = GatewaySettings {
         sharing_endpoint: sharing_endpoint()?,
         public_listener: public.map(|public| public.url.clone()),
+        public_downloads_max: Some(setup.budgets.public_downloads()),
         has_implicit_root: setup.choices.has_implicit_root,
         ca_file: setup.args.ca_file.clone(),
         identity_proxy: setup.args.identity_proxy.clone(),

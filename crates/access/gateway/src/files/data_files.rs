@@ -9,6 +9,7 @@ use crate::files::file_url::{HOLDER, is_file_url};
 use crate::files::grant::Grant;
 use crate::files::virtual_files::{self, VirtualFiles, is_virtual};
 use crate::gateway::Gateway;
+use crate::http::request::Ingress;
 use crate::limits::Arrival;
 use axum::body::Body;
 use futures::TryStreamExt;
@@ -80,7 +81,13 @@ impl DataFiles {
         };
         Ok(self
             .gateway
-            .limit_file_read(grant, &parts.method, Arrival::FILE_URL, Box::pin(read))
+            .limit_file_read(
+                grant,
+                &parts.method,
+                Ingress::of(&parts.extensions),
+                Arrival::FILE_URL,
+                Box::pin(read),
+            )
             .await)
     }
 

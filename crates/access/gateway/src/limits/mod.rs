@@ -24,6 +24,7 @@ pub(crate) use refusal::Refusal;
 use crate::files::grant::Grant;
 use crate::gateway::Gateway;
 use crate::http::panics::ErrorFormat;
+use crate::http::request::Ingress;
 use admission::Admission;
 use axum::body::Body;
 use fair_queue::{FairQueue, Permit, in_turn};
@@ -37,6 +38,7 @@ use policy::{Policies, Policy};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
@@ -56,16 +58,20 @@ pub(crate) struct Limiter {
     policies: Policies,
     guesses: Guesses,
     admission: Admission,
+    public_downloads: Arc<Semaphore>,
 }
 
-impl Default for Limiter {
-    fn default() -> Self {
+impl Limiter {
+    pub(crate) fn new(public_downloads_max: Option<usize>) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             ledger: Mutex::new(Ledger::new((cores / 2).max(1), Instant::now())),
             policies: Policies::default(),
             guesses: Guesses::default(),
             admission: Admission::default(),
+            public_downloads: Arc::new(Semaphore::new(
+                public_downloads_max.unwrap_or(Semaphore::MAX_PERMITS),
+            )),
         }
     }
 }
@@ -75,6 +81,8 @@ struct Admitted {
     gateway: Arc<Gateway>,
     policy: Policy,
     lease: Duration,
+    /// One of the downloads that the public listener may have open.
+    public_slot: Option<OwnedSemaphorePermit>,
 }
 
 impl Drop for Admitted {
@@ -130,6 +138,7 @@ impl Gateway {
         self: &'a Arc<Self>,
         grant: Grant,
         method: &http::Method,
+        ingress: Ingress,
         arrival: Arrival,
         handler: BoxFuture<'a, Response<Body>>,
     ) -> BoxFuture<'a, Response<Body>> {
@@ -137,10 +146,23 @@ impl Gateway {
         let is_get = method == http::Method::GET;
         let class = if is_get { RequestClass::Download } else { RequestClass::Metadata };
         Box::pin(async move {
-            let (admitted, has_waited) = match self.admit_soon(grant.token_id).await {
+            let (mut admitted, mut has_waited) = match self.admit_soon(grant.token_id).await {
                 Ok(admitted) => admitted,
                 Err(refusal) => return refusal.response(format),
             };
+            if is_get && ingress == Ingress::Public {
+                let slots = &self.limiter.public_downloads;
+                admitted.public_slot = Arc::clone(slots).try_acquire_owned().ok();
+                if admitted.public_slot.is_none() {
+                    count_delay("public_downloads");
+                    let Ok(slot) =
+                        timeout(arrival.wait_max(), Arc::clone(slots).acquire_owned()).await
+                    else {
+                        return refusal::overloaded(format);
+                    };
+                    (admitted.public_slot, has_waited) = (slot.ok(), true);
+                }
+            }
             let permit = admitted.permit().await;
             let has_waited = has_waited || !matches!(permit, Ok(None));
             let admission = &self.limiter.admission;
@@ -175,7 +197,7 @@ impl Gateway {
 
     fn try_admit(self: &Arc<Self>, policy: Policy, lease: Duration) -> Result<Admitted, Refusal> {
         self.limiter.ledger.lock().admit(&policy, Instant::now())?;
-        Ok(Admitted { gateway: Arc::clone(self), policy, lease })
+        Ok(Admitted { gateway: Arc::clone(self), policy, lease, public_slot: None })
     }
 
     /// Admits a file read as soon as the limits allow, in the order of arrival. Also returns whether it had to wait.

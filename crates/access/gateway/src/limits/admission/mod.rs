@@ -54,6 +54,10 @@ pub struct Arrival {
 impl Arrival {
     /// It is queued whatever the expected delay, because the Python client and Delta Kernel don't retry a file read.
     pub(crate) const FILE_URL: Self = Self { buffered_bytes: 0, is_file_url: true };
+
+    pub(super) fn wait_max(self) -> Duration {
+        if self.is_file_url { FILE_URL_WAIT_MAX } else { WAIT_MAX }
+    }
 }
 
 /// Each class has its own limit and queue, so that cheap requests neither wait behind expensive ones nor raise their limit.
@@ -121,8 +125,7 @@ impl Admission {
         let mut ticket =
             Ticket { gate, id, class, began: arrived, has_waited: false, has_response: false };
         if let Some(turn) = turn {
-            let wait_max = if arrival.is_file_url { FILE_URL_WAIT_MAX } else { WAIT_MAX };
-            if timeout(wait_max, turn).await.is_err() {
+            if timeout(arrival.wait_max(), turn).await.is_err() {
                 refuse(Overload::TimedOut);
                 return None;
             }
