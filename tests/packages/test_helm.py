@@ -12,7 +12,8 @@ from test_packages import BINARY, ROOT, as_root, certificate, on_a_copy_of_this_
 CHART = ROOT / "deploy/helm/lakeport"
 SECRET = {"rootUser": "admin", "rootPassword": "password1", "joinSecret": secrets.token_hex(32)}
 FULL = {"zones": [{"name": f"rack-{name}", "replicas": 1} for name in "abcd"], "drives": {"count": 1}, "tls": {"existingSecret": "tls"},
-        "serviceMonitor": {"enabled": True, "existingSecret": "metrics"}}
+        "serviceMonitor": {"enabled": True, "existingSecret": "metrics"},
+        "public": {"enabled": True, "tlsSecret": "tls", "ingress": {"host": "share.example.com", "tlsSecret": "share"}}}
 
 
 def pod_script(spec, folder):
@@ -39,7 +40,7 @@ def test_the_rendered_pods_form_a_cluster(tmp_path, values):
     objects = [one for one in yaml.safe_load_all(run("helm", "template", "lake", CHART, "--namespace", "data", "--values", file)) if one]
     pods = {f"{one['metadata']['name']}-{n}.{one['spec']['serviceName']}.data.svc.cluster.local": one["spec"]["template"]
             for one in objects if one["kind"] == "StatefulSet" for n in range(one["spec"]["replicas"])}
-    for selector in (one["spec"]["selector"] for one in objects if one["kind"] != "StatefulSet"):
+    for selector in (one["spec"]["selector"] for one in objects if one["kind"] not in ("StatefulSet", "Ingress")):
         assert all(selector.get("matchLabels", selector).items() <= pod["metadata"]["labels"].items() for pod in pods.values())
     certificate(tmp_path, "DNS:*.lake-nodes.data.svc.cluster.local")
     script = [f"touch /usr/bin/lakeport && mount --bind {BINARY} /usr/bin/lakeport",
@@ -60,6 +61,12 @@ def test_the_rendered_pods_form_a_cluster(tmp_path, values):
         # It must pass while the other pods are missing.
         probe(host, "startupProbe")
     urls = [probe(host, name) for host in pods for name in ("readinessProbe", "livenessProbe")]
+    if "public" in values:
+        published = {one["kind"]: one["spec"] for one in objects if one["metadata"]["name"] == "lake-public"}
+        assert published["Ingress"]["rules"][0]["http"]["paths"][0]["backend"]["service"]["name"] == "lake-public"
+        ports = {port["name"]: port["containerPort"] for port in pod["spec"]["containers"][0]["ports"]}
+        (port,) = published["Service"]["ports"]
+        script.append(f"curl -s --cacert tls.crt https://{host}:{ports[port['targetPort']]}/ | grep 'serves only recipients'")
     script += [f"lakeport alias set {name} {url} admin password1 --ca-file tls.crt" for name, url in (("a", urls[0]), ("b", urls[-1]))]
     script.append("""lakeport admin config set a encryption.default sse-s3; head -c 1M /dev/urandom > object
         lakeport mb a/files; lakeport cp object a/files/o; lakeport cat b/files/o | cmp - object; lakeport admin node list a --json""")

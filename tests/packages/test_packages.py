@@ -259,6 +259,11 @@ def test_the_compose_file_is_valid():
         assert all(Path(volume["source"]).exists() for volume in service.get("volumes", []) if volume["type"] == "bind")
         if build := service.get("build"):
             assert f" AS {build['target']}\n" in Path(os.path.normpath(f"{build['context']}/{build['dockerfile']}")).read_text()
+    both = ["--file", file, "--file", file.with_name("compose.public.yaml")]
+    environment |= {"PUBLIC_HOST": "share.example.com", "PUBLIC_CERTS": "/certs"}
+    services = json.loads(run(*compose, *both, "config", "--format", "json", env=environment))["services"]
+    public = [port["target"] for one in services.values() for port in one.get("ports", []) if port.get("host_ip") != "127.0.0.1"]
+    assert [f":{port}" for port in public] == [services["lakeport"]["environment"]["LAKEPORT_PUBLIC_ADDRESS"]]
 
 
 def test_the_notebooks(tmp_path, monkeypatch):

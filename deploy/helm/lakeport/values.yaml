@@ -34,6 +34,7 @@ tls:
 service: {type: ClusterIP, port: 9000, annotations: {}}
 clusterDomain: cluster.local
 
+# Publishes S3, STS, the catalog and the admin API, so keep it internal. Partners get `public`.
 ingress:
   enabled: false
   className: ""
@@ -44,6 +45,15 @@ ingress:
   # A Secret of the type kubernetes.io/tls, for both names.
   tlsSecret: ""
   annotations: {}
+
+# The public listener, which serves only recipients of shares, and the service RELEASE-public for it.
+public:
+  enabled: false
+  # A Secret of the type kubernetes.io/tls for this listener. Empty: as tls.existingSecret.
+  tlsSecret: ""
+  service: {type: ClusterIP, port: 443, annotations: {}}
+  # With a host, an Ingress publishes this listener alone.
+  ingress: {host: "", className: "", tlsSecret: "", annotations: {}}
 
 serviceMonitor:
   enabled: false

@@ -7,17 +7,12 @@
 {{- end }}
 {{- $routes = append $routes (dict "host" .consoleHost "service" (printf "%s-console" $.Release.Name) "port" "console") }}
 {{- end }}
-{{- /* By default, ingress-nginx buffers uploads and refuses those over 1 MiB. Other controllers ignore these. */}}
-{{- $annotations := dict }}
-{{- range $name, $value := dict "proxy-body-size" "0" "proxy-request-buffering" "off" "proxy-buffer-size" "16k" "proxy-read-timeout" "3600" "proxy-send-timeout" "3600" "proxy-next-upstream" "off" "enable-access-log" "false" "backend-protocol" (include "lakeport.scheme" $ | upper) }}
-{{- $_ := set $annotations (print "nginx.ingress.kubernetes.io/" $name) $value }}
-{{- end }}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: {{ $.Release.Name }}
   labels: {{ include "lakeport.labels" $ }}
-  annotations: {{ mergeOverwrite $annotations (.annotations | default dict) | toJson }}
+  annotations: {{ include "lakeport.ingressAnnotations" (dict "scheme" (include "lakeport.scheme" $) "own" .annotations) }}
 spec:
   {{- with .className }}
   ingressClassName: {{ quote . }}

@@ -1,5 +1,12 @@
 {{- $secret := required "set existingSecret to a Secret with rootUser, rootPassword and joinSecret" .Values.existingSecret }}
 {{- $scheme := include "lakeport.scheme" . }}
+{{- $public := .Values.public | default dict }}
+{{- $certificates := dict }}
+{{- range $name, $secret := dict "certs" .Values.tls.existingSecret "public-certs" (and $public.enabled $public.tlsSecret) }}
+{{- if $secret }}
+{{- $_ := set $certificates $name $secret }}
+{{- end }}
+{{- end }}
 {{- $drives := untilStep 1 (add1 .Values.drives.count | int) 1 }}
 {{- $stateClass := ternary .Values.drives.storageClass "" (not .Values.state.useDefaultStorageClass) | default "" }}
 {{- $installed := dict }}
@@ -74,8 +81,11 @@ spec:
             {{- with .zone }}
             - --zone={{ . }}
             {{- end }}
-            {{- if $.Values.tls.existingSecret }}
-            - --certs-dir=/etc/lakeport/certs
+            {{- if $public.enabled }}
+            - --public-address=:9443
+            {{- end }}
+            {{- range $name, $_ := $certificates }}
+            - --{{ $name }}-dir=/etc/lakeport/{{ $name }}
             {{- end }}
             {{- range $urls }}
             - {{ . }}
@@ -92,6 +102,9 @@ spec:
             - {name: api, containerPort: 9000}
             - {name: console, containerPort: 9001}
             - {name: cluster, containerPort: 9010}
+            {{- if $public.enabled }}
+            - {name: public, containerPort: 9443}
+            {{- end }}
           startupProbe:
             httpGet: {scheme: {{ upper $scheme }}, port: api, path: /_lakeport/health/live}
             timeoutSeconds: 5
@@ -112,13 +125,13 @@ spec:
             {{- range $drives }}
             - {name: d{{ . }}, mountPath: /data/d{{ . }}}
             {{- end }}
-            {{- if $.Values.tls.existingSecret }}
-            - {name: certs, mountPath: /etc/lakeport/certs, readOnly: true}
+            {{- range $name, $_ := $certificates }}
+            - {name: {{ $name }}, mountPath: /etc/lakeport/{{ $name }}, readOnly: true}
             {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
-        {{- with $.Values.tls.existingSecret }}
-        - name: certs
+        {{- range $name, $_ := $certificates }}
+        - name: {{ $name }}
           secret:
             secretName: {{ quote . }}
             items: [{key: tls.crt, path: public.crt}, {key: tls.key, path: private.key}]
