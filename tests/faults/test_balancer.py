@@ -19,7 +19,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from harness.cluster import Cluster
 from harness.content import body_of
 from deltalake import write_deltalake
-from harness.store import wait_for
+from harness.store import EXPLICIT_ROOT, wait_for
 
 BUCKET, SHARE = "behind", "it/behind"
 # So many that they don't all lie on one node.
@@ -35,6 +35,8 @@ BACK_WITHIN_S = 30
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     cluster = Cluster(tmp_path_factory.mktemp("cluster"), n_nodes=3, n_drives=2)
+    for node in cluster.nodes:
+        node.env |= EXPLICIT_ROOT
     try:
         cluster.start()
         fill(cluster.nodes[0])

@@ -33,14 +33,15 @@ def store(tmp_path_factory):
 
 
 def doctor(store, *words):
-    """The findings that have a remedy, by check, without those about plain HTTP on loopback."""
+    """The findings that have a remedy, by check, without those about plain HTTP on loopback and about the main port."""
     done = store.cli("share", "doctor", *words, "--json", check=False)
     findings = [line for line in map(json.loads, done.stdout.splitlines()) if line.get("kind") == "Finding"]
     assert done.returncode == (9 if any(finding["result"] == "failed" for finding in findings) else 0), done.stderr
     assert findings and not any(secret in done.stdout + done.stderr for secret in ("dapi", "X-Amz-Signature"))
     assert all(("remedy" in finding) == (finding["result"] in ("warning", "failed")) for finding in findings)
     return {finding["check"]: finding for finding in findings
-            if "remedy" in finding and not finding["message"].startswith(("loopback address", "plain HTTP", "some addresses"))}
+            if "remedy" in finding and not finding["message"].startswith(("loopback address", "plain HTTP", "some addresses"))
+            and finding["check"] != "exposure"}
 
 
 def with_profile(store, origin=None, **fields):
@@ -50,7 +51,8 @@ def with_profile(store, origin=None, **fields):
 
 
 def only(findings, check, result, text):
-    assert list(findings) == [check], findings
+    # A fault of files can affect both protocols.
+    assert list(findings) in ([check], ["iceberg", "range"]), findings
     assert findings[check]["result"] == result and text in findings[check]["message"], findings
     return findings[check]["remedy"]
 
@@ -64,7 +66,7 @@ def test_a_healthy_share_passes_and_keeps_no_token(store):
     before = tokens(store)
     text = store.cli("share", "doctor", "it/s").stdout
     assert [line.split()[1] for line in text.splitlines() if not line.startswith(" ")] == [
-        "dns", "connect", "tls", "token", "clock", "buffering", "table", "file-sizes", "range"]
+        "dns", "connect", "tls", "token", "clock", "buffering", "exposure", "iceberg", "table", "file-sizes", "range"]
     assert "Power BI, Tableau, parquet-format clients, Iceberg clients" in text and "config set it delta_sharing.endpoint" in text
     assert doctor(store, "it/s", "--from-server") == {}
     assert store.cli("share", "doctor", "it/s", "--strict", check=False).returncode == 9

@@ -189,6 +189,7 @@ def test_where_recipients_are_sent(make_store):
         wait_for(lambda: sent_to() == (endpoint, endpoint), f"recipients are sent to {endpoint}", 10)
 
     assert sent_to() == (store.endpoint,) * 2
+    store.cli("admin", "config", "set", "it", "tls.endpoint_check", "off")
     store.cli("admin", "config", "set", "it", "delta_sharing.endpoint", "https://set.example.net")
     wait_for_both("https://set.example.net")
     store.env["MINIO_DELTA_SHARING_ENDPOINT"] = "https://given.example.net:9443/"

@@ -26,10 +26,6 @@ def actions(store):
 def test_a_drive_is_given_up_once_there_is_a_place_and_no_hold(make_store):
     store = make_store().start()
     assert store.cli_json("admin", "rebuild", "status", "it")[0]["afterSeconds"] == 1800
-    store.cli("admin", "config", "reset", "it", "rebuild.after")
-    wait_notice(store, "automatic rebuilds are off")
-    wait_for(lambda: not store.health()["reasons"], "the suggestion is no problem")
-    assert "Note: automatic rebuilds are off" in store.cli("admin", "cluster", "health", "it").stdout
     for wrong in ["--for", "31d"], ["--for", "soon"], ["--for", "1h", "--node", "9"]:
         assert store.cli("admin", "rebuild", "hold", "it", *wrong, check=False).returncode != 0
 

@@ -31,13 +31,13 @@ http {{
 class Balancer(Store):
     """To clients it is a store like any other. `places` are nodes that something else stands in for."""
 
-    def __init__(self, home, kind, node, places=None):
+    def __init__(self, home, kind, node, places=None, options=()):
         super().__init__(home, n_drives=0)
-        self.kind, self.node, self.places = kind, node, places or {}
+        self.kind, self.node, self.places, self.options = kind, node, places or {}, options
 
     def configuration(self):
         address = f"{self.address}:{self.port}"
-        text = self.node.cli("admin", "lb-config", self.kind, "it", "--address", address).stdout
+        text = self.node.cli("admin", "lb-config", self.kind, "it", "--address", address, *self.options).stdout
         for node, place in self.places.items():
             text = text.replace(node, place)
         return text

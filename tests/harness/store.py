@@ -18,6 +18,8 @@ from botocore.config import Config
 
 BINARY = os.environ["LAKEPORT_BIN"]
 ROOT = "minioadmin"
+# The same credentials, for a store that root reaches through a proxy.
+EXPLICIT_ROOT = {"LAKEPORT_ROOT_USER": ROOT, "LAKEPORT_ROOT_PASSWORD": ROOT}
 # Far above what a start takes, for a loaded machine.
 READY_WITHIN_S = 90
 

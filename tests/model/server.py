@@ -75,7 +75,11 @@ class Client:
             body, headers = json.dumps(body).encode(), {"content-type": "application/json"} | (headers or {})
         if host := urlsplit(url).netloc:
             url, headers = url.partition(host)[2], {"host": host} | (headers or {})
-        return self.pool.urlopen(method, url, body=body, headers=headers, redirect=False)
+        headers = {"host": f"{self.pool.host}:{self.pool.port}"} | (headers or {})
+        return self.pool_for(url).urlopen(method, url, body=body, headers=headers, redirect=False)
+
+    def pool_for(self, url: str) -> urllib3.HTTPConnectionPool:
+        return self.pool
 
     def signed(self, method: str, path: str, body: Any = None, query: dict[str, str] | None = None,
                headers: dict[str, str] | None = None, credentials: Credentials | None = None, service: str = "s3") -> Any:
@@ -123,6 +127,9 @@ class Server(Store, Client):
         self.pool = urllib3.HTTPConnectionPool("127.0.0.1", self.port, maxsize=8, retries=once_more, timeout=60)
         self.root = Credentials(self.user, self.password)
         self.is_reusable = True
+        # A variable, because releases without this listener ignore it.
+        self.public = urllib3.HTTPConnectionPool("127.0.0.1", free_port(), maxsize=8, retries=once_more, timeout=60)
+        self.env["LAKEPORT_PUBLIC_ADDRESS"], self.has_public_listener = f"127.0.0.1:{self.public.port}", False
         self.peers = [Server(home / f"node{n + 1}", preload) for n in range(1, n_nodes)]
         nodes, secret = [self, *self.peers], secrets.token_hex(32)
         self.turns, self.layout = itertools.cycle(nodes), [str(self.drives[0])]
@@ -137,6 +144,11 @@ class Server(Store, Client):
 
     def now(self) -> dt.datetime:
         return self.clock.now()
+
+    def pool_for(self, url: str) -> urllib3.HTTPConnectionPool:
+        """Recipients send their tokens and file URLs to the public listener."""
+        is_of_recipient = url.startswith(("/_delta-sharing/", "/delta-sharing/", "/_iceberg-sharing/")) or "lp_holder=" in url
+        return self.public if self.has_public_listener and is_of_recipient else self.pool
 
     def any_node(self) -> "Server":
         return next(node for node in self.turns if node is self or node.is_running)
@@ -164,6 +176,7 @@ class Server(Store, Client):
     def close(self) -> None:
         super().close()
         self.pool.close()
+        self.public.close()
         for peer in self.peers:
             peer.close()
 
@@ -176,6 +189,7 @@ class Server(Store, Client):
     def comes_up(self) -> bool:
         if not eventually(lambda: self.process.poll() is not None or self.get("/_lakeport/health/ready")[0] == 200, READY_WITHIN_S):
             raise TimeoutError("the server neither became ready nor ended")
+        self.has_public_listener = "listening for recipients" in self.log()
         return self.process.poll() is None
 
     def import_in_console(self, file: Path, options: dict[str, str]) -> None:

@@ -110,7 +110,7 @@ def test_the_environment_of_minio(tmp_path):
     store = Store(tmp_path, n_drives=0, env={
         "MINIO_VOLUMES": f"{tmp_path}/d{{1...3}} {tmp_path}/d4", "MINIO_ROOT_USER_FILE": f"{tmp_path}/user",
         "MINIO_ROOT_PASSWORD_FILE": f"{tmp_path}/password", "MINIO_KMS_SECRET_KEY": "key:MARKER", "MINIO_UNHEARD_OF": "on",
-        "MINIO_DELTA_SHARING_ENDPOINT": "https://old.example.net"})
+        "MINIO_DELTA_SHARING_ENDPOINT": "http://old.example.net"})
     store.user, store.password = "myadmin", "my secret 123"
     try:
         store.start()
@@ -119,7 +119,7 @@ def test_the_environment_of_minio(tmp_path):
         ignored = [line.split(": ")[1].split()[0] for line in store.log().splitlines() if " is ignored" in line]
         assert sorted(ignored) == ["MINIO_KMS_SECRET_KEY", "MINIO_UNHEARD_OF"] and "MARKER" not in store.log()
         done = store.cli("admin", "config", "set", "it", "delta_sharing.endpoint", "https://new.example.net")
-        assert "not in effect" in done.stdout and "MINIO_DELTA_SHARING_ENDPOINT=https://old.example.net" in done.stderr
+        assert "not in effect" in done.stdout and "MINIO_DELTA_SHARING_ENDPOINT=http://old.example.net" in done.stderr
     finally:
         store.close()
     for file in "empty", "absent":

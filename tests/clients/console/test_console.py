@@ -137,7 +137,7 @@ def test_iceberg_recipients_users_and_cluster(console_store, tab, tmp_path):
     ui.click("Share")
     ui.fill(Name_of_the_new_share="hr")
     ui.click("Share")
-    ui.see("default.people")
+    ui.see("hr_emea.people")
 
     ui.follow("Recipients")
     ui.click("Create recipient")
@@ -151,14 +151,14 @@ def test_iceberg_recipients_users_and_cluster(console_store, tab, tmp_path):
     ui.give_access()
     profile = ui.download("Download profile", tmp_path)
     ui.click("Close")
-    assert read(profile, "hr.default.people")["name"] == ["Ann", "Bob"]
+    assert read(profile, "hr.hr_emea.people")["name"] == ["Ann", "Bob"]
     ui.click("Suspend")
     ui.check("recipient", "suspended")
     ui.follow("hr")
     ui.follow("Access")
     ui.check("share-access", "No profiles")
     with pytest.raises(requests.HTTPError):
-        read(profile, "hr.default.people")
+        read(profile, "hr.hr_emea.people")
     ui.follow("Cluster")
     ui.see("lakeport admin backup configure")
     ui.click("Verify all data")

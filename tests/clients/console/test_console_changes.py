@@ -82,7 +82,7 @@ def test_an_old_page_keeps_a_restriction_and_widening_asks_first(site, visit):
     ui.click("salary", "checkbox")
     ui.click("Save")
     ui.check("widening", "Who gains")
-    expect(ui.top().get_by_role("listitem")).to_contain_text([f"{owner.name}-acme", "salary"])
+    expect(ui.top().get_by_role("listitem")).to_contain_text(["salary", f"{owner.name}-acme"])
     assert "salary" not in options(owner)["columns"]
     # The answer holds only for the revision that was planned.
     owner.update("--table", "s/i", "--row-filter", "id < 3")

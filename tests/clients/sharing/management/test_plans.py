@@ -161,7 +161,9 @@ def test_plans_of_identities_settings_and_bucket_policies(store, api, name):
     ]:
         plan = api.plan(*request)
         assert bool(plan["widens"]) == widens and f"user {name}" in plan["affected"] and "secret" not in str(plan), (request, plan)
-    assert api.plan("PUT", "/config/s3.block_public_access", {"value": "off"})["widens"]
+    assert api.plan("PUT", "/config/s3.cors_origins", {"value": "*"})["widens"]
+    # That is its default.
+    assert not api.plan("PUT", "/config/s3.block_public_access", {"value": "off"})["widens"]
     assert not api.plan("PUT", "/config/scrub.every", {"value": "9d"})["widens"]
 
     path = f"/buckets/{name}/policy"

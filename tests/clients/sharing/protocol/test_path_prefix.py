@@ -1,8 +1,7 @@
-"""Shares below a path, behind nginx with the configuration from the manual."""
+"""Shares below a path, behind the generated load balancers."""
 
 import json
-import re
-from pathlib import Path
+from http.client import HTTPConnection
 
 import delta_sharing
 import pyarrow as pa
@@ -10,46 +9,34 @@ import pytest
 import requests
 from deltalake import write_deltalake
 from harness.balancer import Balancer
-from harness.store import wait_for
+from harness.store import EXPLICIT_ROOT, free_port
 from pyiceberg.catalog import load_catalog
 
-MANUAL = Path(__file__).parents[4] / "docs/operations/balancer.md"
 ROWS = pa.table({"id": [1, 2], "region": ["a b", "c%2Fd"]})
 
 
-class PrefixProxy(Balancer):
-    def configuration(self):
-        location = re.search(r"## Shares below a path.*?```nginx\n(.*?)```", MANUAL.read_text(), re.S)[1]
-        return (f"upstream lakeport {{ server 127.0.0.1:{self.node.port}; }}\n"
-                f"server {{ listen 127.0.0.1:{self.port}; access_log off; location / {{ return 404; }}\n{location}}}")
-
-    def is_ready(self):
-        return self.get("/lake/_lakeport/health/ready")[0] == 200
-
-
 @pytest.fixture
-def published(own_store, tmp_path):
-    store = own_store(args=["--trusted-proxies", "127.0.0.1/32"])
+def store(own_store):
+    store = own_store(args=["--trusted-proxies", "127.0.0.1/32", "--public-address", f"127.0.0.1:{free_port()}"], env=EXPLICIT_ROOT)
     store.s3().create_bucket(Bucket="data")
     write_deltalake("s3://data/t", ROWS, partition_by=["region"], storage_options=store.storage_options())
     store.cli("share", "create", "it/sales", "s", "t:delta:data:t")
-    (tmp_path / "nginx").mkdir()
-    proxy = PrefixProxy(tmp_path / "nginx", "nginx", store)
-    proxy.spawn()
-    wait_for(proxy.is_ready, "nginx answers")
-    yield store, f"{proxy.endpoint}/lake"
-    proxy.close()
+    return store
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("source", ["header", "setting"])
-def test_recipients_read_below_a_path(published, tmp_path, source):
-    store, public = published
-    if source == "setting":
+@pytest.mark.parametrize("kind", ["haproxy", "nginx"])
+@pytest.mark.parametrize("options", [pytest.param(["--public"], marks=pytest.mark.ci), [], ["--path-prefix", "/lake"]], ids=" ".join)
+def test_recipients_read_below_a_path(store, tmp_path, request, kind, options):
+    proxy = Balancer(tmp_path, kind, store, options=options)
+    request.addfinalizer(proxy.close)
+    public = f"{proxy.endpoint}/lake"
+    if "--path-prefix" not in options:
         store.cli("admin", "config", "set", "it", "delta_sharing.endpoint", f"{public}/")
-    profile = store.cli_json("share", "token", "create", "it/sales")[0]["profile"]
-    if source == "header":
-        profile = json.loads(json.dumps(profile).replace(store.endpoint, public))
+    proxy.start()
+    store.cli("recipient", "create", "it/acme", "--share", "sales", "--allow-address", "127.0.0.1")
+    profile = store.cli_json("recipient", "token", "create", "it/acme")[0]["profile"]
+    if "--path-prefix" in options:
+        profile = json.loads(json.dumps(profile).replace(f"http://{store.args[-1]}", public))
     assert profile["endpoint"] == f"{public}/_delta-sharing/v1"
     (tmp_path / "p.share").write_text(json.dumps(profile))
     frame = delta_sharing.load_as_pandas(f"{tmp_path}/p.share#sales.s.t")
@@ -60,9 +47,16 @@ def test_recipients_read_below_a_path(published, tmp_path, source):
     assert table.io.properties["s3.endpoint"].rstrip("/") == public
     assert table.scan().to_arrow().sort_by("id").to_pydict() == ROWS.to_pydict()
 
+    findings = {one["check"]: one["result"] for one in store.cli_json("share", "doctor", f"{tmp_path}/p.share")}
+    assert (findings["iceberg"], findings["exposure"]) == ("ok", "ok" if "--public" in options else "warning")
+    assert [proxy.get(f"{path}/_lakeport/metrics")[0] for path in ("", "/lake")] == [404, 404]
+    stranger = HTTPConnection("127.0.0.1", proxy.port, source_address=("127.0.0.2", 0))
+    forged = {"Authorization": f"Bearer {profile['bearerToken']}", "X-Forwarded-For": "127.0.0.1"}
+    stranger.request("GET", "/lake/_delta-sharing/v1/shares", headers=forged)
+    assert b"may not connect from 127.0.0.2" in stranger.getresponse().read()
 
-def test_a_prefix_gives_a_presigned_url_no_second_reading(published):
-    store, _ = published
+
+def test_a_prefix_gives_a_presigned_url_no_second_reading(store):
     s3 = store.s3(signature_version="s3v4")
     s3.put_object(Bucket="data", Key="private", Body=b"x")
     url = s3.generate_presigned_url("get_object", {"Bucket": "lake", "Key": "data/private"})
