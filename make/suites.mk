@@ -98,6 +98,9 @@ test-packages: dist last-release ## Install the packages in a namespace; run the
 	@$(if $(CONDA),test -x "$(CLIENTS)/helm/bin/helm" || "$(CONDA)" create -q -y -p "$(CLIENTS)/helm" --override-channels -c conda-forge kubernetes-helm=4.2.0)
 	@PATH="$$PATH:$(CLIENTS)/helm/bin" LAKEPORT_BIN="$(BIN)" PYTHONDONTWRITEBYTECODE=1 "$(PACKAGES_VENV)/bin/python" -m pytest -q -rsfE -p no:cacheprovider tests/packages
 
+test-reference: build venv balancers clients $(if $(SPARK4_JARS),spark4) ## The reference deployment in namespaces; SPARK4_JARS=… adds Spark, and TPCH_SCALE=8 large tables (as root)
+	@LAKEPORT_SPARK_JARS="$(SPARK4_JARS)" SPARK_HOME="$(SPARK4)/pyspark" PYTHONPATH="$(SPARK4):$$PYTHONPATH" $(PYTEST) --timeout=3600 tests/deployment/test_reference.py
+
 test-chart: venv ## Install and upgrade the Helm chart on a Kubernetes control plane without kubelets (micromamba)
 	@test -x "$(CLIENTS)/kubernetes/bin/helm" || micromamba create -q -y -p "$(CLIENTS)/kubernetes" --override-channels -c conda-forge \
 	  kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 kubernetes-helm=4.2.0

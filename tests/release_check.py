@@ -122,6 +122,7 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("conformance/s3-tests", ("s3-tests",), ("$S3_TESTS_DIR",)),
         Suite("advisories", ("advisories",)),
         Suite("aarch64", ("check-aarch64",), ("rustup",)),
+        Suite("deployment/reference", ("test-reference", "TPCH_SCALE=8"), ("root",)),
         Suite("deployment/chart", ("test-chart",), ("micromamba",)),
         Suite("deployment/image", ("test-image",), ("root", "micromamba")),
         # Last, because it replaces the release binary with one that has RocksDB compiled in.

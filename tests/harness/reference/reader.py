@@ -1,0 +1,87 @@
+"""Runs at the partner: `reader.py CLIENT PROFILE`. For each input line `SHARE.SCHEMA.TABLE KEY TEXT` it reads those two columns.
+
+It prints `result` and the JSON of [rows, sum of the keys, distinct texts, greatest text], or of the error's text.
+"""
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import delta_sharing
+import duckdb
+from pyiceberg.catalog import load_catalog
+
+Read = Callable[[str, str, str], Any]
+
+
+def digest(key: str, text: str) -> list[str]:
+    return ["count(*)", f"sum({key})", f"count(distinct {text})", f"max({text})"]
+
+
+def summarise(rows: Any, key: str, text: str) -> Any:
+    return duckdb.connect().register("t", rows).execute(f"SELECT {', '.join(digest(key, text))} FROM t").fetchone()
+
+
+def pandas(file: Path) -> Read:
+    return lambda table, key, text: summarise(delta_sharing.load_as_pandas(f"{file}#{table}")[[key, text]], key, text)
+
+
+def iceberg_properties(file: Path, share: str) -> dict[str, str]:
+    profile = json.loads(file.read_text())
+    token = profile.get("bearerToken")
+    secret = {"token": token} if token else {"credential": f"{profile['clientId']}:{profile['clientSecret']}"}
+    return {"type": "rest", "uri": profile["icebergEndpoint"], "warehouse": share} | secret
+
+
+def pyiceberg(file: Path) -> Read:
+    def read(table: str, key: str, text: str) -> Any:
+        share, name = table.split(".", 1)
+        loaded = load_catalog(share, **iceberg_properties(file, share)).load_table(name)
+        return summarise(loaded.scan(selected_fields=(key, text)).to_arrow(), key, text)
+
+    return read
+
+
+def spark_session(settings: dict[str, str]) -> Any:
+    from pyspark.sql import SparkSession
+
+    trusted = Path(f"trusted-{os.getpid()}.p12").resolve()
+    subprocess.run(f"keytool -importcert -noprompt -file ../offsite/ca.crt -keystore {trusted} -storepass changeit".split(), check=True)
+    return SparkSession.builder.master("local[2]").config(map=settings | {
+        "spark.driver.extraClassPath": os.environ["LAKEPORT_SPARK_JARS"].replace(",", ":"),
+        "spark.driver.extraJavaOptions": f"-Djavax.net.ssl.trustStore={trusted} -Djavax.net.ssl.trustStorePassword=changeit",
+        "spark.driver.memory": "3g", "spark.ui.enabled": "false", "spark.sql.shuffle.partitions": "2",
+    }).getOrCreate()
+
+
+def spark(file: Path) -> Read:
+    session = spark_session({
+        "spark.sql.extensions": "io.delta.sql.DeltaSparkSessionExtension",
+        "spark.sql.catalog.spark_catalog": "org.apache.spark.sql.delta.catalog.DeltaCatalog",
+        "spark.hadoop.parquet.hadoop.vectored.io.enabled": "false",
+    })
+    return lambda table, key, text: session.read.format("deltaSharing").load(f"{file}#{table}").selectExpr(*digest(key, text)).first()
+
+
+def spark_iceberg(file: Path) -> Read:
+    properties = {f"spark.sql.catalog.sales.{name}": value for name, value in iceberg_properties(file, "sales").items()}
+    session = spark_session(properties | {"spark.sql.catalog.sales": "org.apache.iceberg.spark.SparkCatalog"})
+    return lambda table, key, text: session.table(table).selectExpr(*digest(key, text)).first()
+
+
+def main(client: str, profile: str) -> None:
+    read = {one.__name__: one for one in (pandas, pyiceberg, spark, spark_iceberg)}[client](Path(profile).resolve())
+    for line in sys.stdin:
+        try:
+            result = read(*line.split())
+        except Exception as error:
+            result = str(error)[:3000]
+        print("result", json.dumps(result), flush=True)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,54 @@
+# Stand-ins for the commands that need a package mirror, SSH or systemd.
+
+# Puts a file of this machine where a package has it, and where users other than root can read it.
+place() { mkdir -p "$(dirname "$2")" && touch "$2" && mount --bind "$1" "$2"; }
+
+apt() {
+  local package
+  for package in "${@:3}"; do
+    case $package in
+      ./lakeport_*)
+        place "$BINARY" /usr/local/bin/lakeport
+        # A build may link RocksDB from there. This is the host's own copy of the folder.
+        [ ! -d /root/.cache ] || chmod o+x /root/.cache
+        install -D -t /usr/share/lakeport/monitoring "$REPOSITORY/deploy/monitoring/alerts.yml"
+        mkdir -p /etc/lakeport && sh "$REPOSITORY/deploy/package/postinst" configure ;;
+      haproxy | prometheus)
+        getent passwd "$package" || useradd --system "$package"
+        mkdir -p "/etc/$package" && install -d -o "$package" "/var/lib/$package"
+        [ "$package" = haproxy ] || place "$(command -v prometheus)" /usr/bin/prometheus ;;
+      *) command -v "$package" ;;
+    esac
+  done
+}
+
+# scp FILE... HOST:
+scp() {
+  local host=${*: -1}
+  cp -p "${@:1:$#-1}" "../${host%:}/"
+}
+
+# daemon NAME COMMAND...
+daemon() {
+  setsid "${@:2}" >>"$1.log" 2>&1 </dev/null &
+  echo $! >"/run/$1.pid"
+}
+
+systemctl() {
+  local unit=${*: -1} variables start
+  local as_user=(setpriv --reuid "$unit" --regid "$unit" --clear-groups env --ignore-environment --chdir /)
+  if [ -f "/run/$unit.pid" ]; then
+    kill -KILL "$(cat "/run/$unit.pid")" && tail --pid "$(cat "/run/$unit.pid")" -s 0.05 -f /dev/null && rm "/run/$unit.pid"
+  fi
+  [ "$1" != kill ] || return 0
+  case $unit in
+    lakeport)
+      mapfile -t variables </etc/lakeport/lakeport.env
+      start=$(sed -n 's/^ExecStart=//p' "$REPOSITORY/deploy/systemd/lakeport.service")
+      # The nodes share this machine's memory.
+      daemon lakeport "${as_user[@]}" LAKEPORT_MEMORY=4GiB "${variables[@]}" sh -c "exec $start" ;;
+    haproxy) haproxy -D -p /run/haproxy.pid -f /etc/haproxy/haproxy.cfg >>haproxy.log 2>&1 || { cat haproxy.log; return 1; } ;;
+    prometheus)
+      daemon prometheus "${as_user[@]}" /usr/bin/prometheus --config.file /etc/prometheus/prometheus.yml --storage.tsdb.path /var/lib/prometheus ;;
+  esac
+}
