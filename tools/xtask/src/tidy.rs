@@ -271,8 +271,9 @@ fn check_spawns(crates: &[PathBuf], faults: &mut Vec<String>) -> Result<()> {
 fn count_spawns(source: &str) -> usize {
     let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let calls = code.split(".spawn(").skip(1).map(str::trim_start);
-    let calls =
-        calls.filter(|rest| !["\"", "move |", "|"].iter().any(|start| rest.starts_with(start)));
+    let calls = calls.filter(|rest| {
+        !["\"", "&format!(", "move |", "|"].iter().any(|start| rest.starts_with(start))
+    });
     calls.count() + code.matches("::spawn(").count() + code.matches("::spawn)").count()
 }
 
