@@ -13,12 +13,24 @@ async fn a_client_is_told_how_to_go_on() {
     let world = World::new().await;
     let config = world.get("/config?warehouse=lake").await.ok();
     assert_eq!(config["overrides"], json!({"prefix": "lake"}));
-    assert_eq!(config["defaults"]["s3.endpoint"], "https://lake.example");
     assert_eq!(config["idempotency-key-lifetime"], "PT30M");
     assert_eq!(world.get("/config?warehouse=s3://lake/").await.ok(), config);
     let unknown = world.get("/config?warehouse=pond").await;
     unknown.is(404, "NoSuchWarehouseException");
     world.get("/config").await.is(400, "BadRequestException");
+}
+
+#[tokio::test]
+async fn an_engine_gets_the_sharing_endpoint_only_if_it_came_through_it() {
+    let mut world = World::new().await;
+    world.is_secure = false;
+    for (host, expected) in
+        [("lake.example", "https://lake.example"), ("10.1.2.3:9000", "http://10.1.2.3:9000")]
+    {
+        let (path, headers) = ("/config?warehouse=lake", [("host", host)]);
+        let config = world.ask("GET", path, &headers, Body::empty()).await.ok();
+        assert_eq!(config["defaults"]["s3.endpoint"], expected, "{host}");
+    }
 }
 
 /// Clients elsewhere were once sent to `localhost`.
