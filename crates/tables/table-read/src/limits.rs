@@ -52,11 +52,7 @@ pub(crate) const CACHE_BYTES: u64 = 512 * 1024 * 1024;
 pub(crate) const CACHED_TABLES: usize = 4_096;
 /// Bytes of all hints of one query together; the reference server has the same limit.
 pub(crate) const HINT_TEXT_MAX: usize = 1024 * 1024;
-/// Comparisons of all hints of one query together. Each costs up to a microsecond for every file, and
-/// people write a handful; what is beyond is passed over, as clients filter again themselves.
-pub(crate) const COMPARISONS_MAX: usize = 1_000;
-/// Depth of a predicate; the reference server has the same limit.
-pub(crate) const PREDICATE_DEPTH_MAX: usize = 100;
+pub(crate) use lakeport_predicate::{COMPARISONS_MAX, PREDICATE_DEPTH_MAX};
 /// Manifests of one snapshot. Writers merge them from a hundred on.
 pub(crate) const MANIFESTS_MAX: usize = 100_000;
 /// Delete files of one snapshot, deletion vectors among them, which there may be for each data file.

@@ -1,7 +1,7 @@
 use super::bounds::{FileFacts, PrunedColumn, Values};
 use super::columnar::ColumnBounds;
 use super::literal::LiteralRange;
-use super::{ColumnRef, Comparison, Kind, Predicate, Value, ValueType, json, sql};
+use super::{ColumnRef, Comparison, Predicate, Value, ValueType, json, sql};
 use crate::kernel::{FileBatch, FileRow};
 use crate::limits::{COMPARISONS_MAX, HINT_TEXT_MAX};
 use crate::schema::TableSchema;
@@ -197,21 +197,6 @@ impl Pruning {
         }
         let file = FileFacts::new(row, self.needs_stats);
         self.predicates.iter().all(|predicate| predicate.on(&file).yes)
-    }
-}
-
-impl ValueType {
-    /// Whether casting a column of this kind keeps its order and makes no new nulls.
-    fn preserves(self, column: Kind) -> bool {
-        matches!(
-            (column, self),
-            (Kind::Bool, Self::Bool)
-                | (Kind::Int, Self::Int | Self::Long)
-                | (Kind::Single | Kind::Float, Self::Float | Self::Double)
-                | (Kind::String, Self::String)
-                | (Kind::Date, Self::Date)
-                | (Kind::Timestamp | Kind::TimestampNtz, Self::Date | Self::Timestamp)
-        )
     }
 }
 

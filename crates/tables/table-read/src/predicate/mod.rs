@@ -11,106 +11,14 @@
 mod bounds;
 mod columnar;
 mod eval;
-mod implication;
 mod json;
-mod literal;
-mod sql;
-mod value;
+mod view;
 
 pub(crate) use columnar::ColumnBounds;
 pub use eval::Pruning;
-pub use implication::{filter_implies, newly_tested_columns};
-pub use literal::{Literal, LiteralType};
-pub use sql::{ViewQuery, ViewSelection, parse_filter};
-pub use value::{Kind, Value};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Comparison {
-    Equal,
-    NotEqual,
-    Less,
-    LessOrEqual,
-    Greater,
-    GreaterOrEqual,
-}
-
-impl Comparison {
-    /// The same with its sides exchanged.
-    fn mirrored(self) -> Self {
-        match self {
-            Self::Less => Self::Greater,
-            Self::LessOrEqual => Self::GreaterOrEqual,
-            Self::Greater => Self::Less,
-            Self::GreaterOrEqual => Self::LessOrEqual,
-            same => same,
-        }
-    }
-}
-
-/// A `valueType` of a JSON hint.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ValueType {
-    Bool,
-    Int,
-    Long,
-    Float,
-    Double,
-    String,
-    Date,
-    Timestamp,
-}
-
-/// A column as a predicate names it.
-#[derive(Clone, Debug, PartialEq)]
-pub enum ColumnRef {
-    /// Logical names from the top level down.
-    Sql(Vec<String>),
-    /// A top-level name or a dotted path, and the type that the client casts the column to.
-    Json(String, ValueType),
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub enum Predicate {
-    Compare {
-        column: ColumnRef,
-        comparison: Comparison,
-        literal: Literal,
-    },
-    CompareColumns(ColumnRef, Comparison, ColumnRef),
-    /// `IN`, with at least one value.
-    In(ColumnRef, Vec<Literal>),
-    /// `LIKE` and its pattern.
-    Like(ColumnRef, String),
-    IsNull(ColumnRef),
-    Constant(bool),
-    And(Vec<Predicate>),
-    Or(Vec<Predicate>),
-    Not(Box<Predicate>),
-    /// Not understood: may be true, false or null for any row.
-    Unknown,
-}
-
-impl Predicate {
-    /// A test of a boolean column.
-    fn equals(column: ColumnRef, value: bool) -> Self {
-        Self::Compare {
-            column,
-            comparison: Comparison::Equal,
-            literal: Literal::new(value.to_string(), LiteralType::Bool),
-        }
-    }
-
-    fn negated(self) -> Self {
-        Self::Not(Box::new(self))
-    }
-
-    /// Number of nodes: the work for one file.
-    fn size(&self) -> usize {
-        match self {
-            Self::And(all) | Self::Or(all) => 1 + all.iter().map(Self::size).sum::<usize>(),
-            Self::Not(inner) => 1 + inner.size(),
-            Self::In(_, literals) => 1 + literals.len(),
-            _ => 1,
-        }
-    }
-}
+pub use lakeport_predicate::{
+    ColumnRef, Comparison, Kind, Literal, LiteralType, Predicate, Value, filter_implies,
+    newly_tested_columns, parse_filter,
+};
+use lakeport_predicate::{ValueType, literal, sql, value};
+pub use view::{ViewQuery, ViewSelection};

@@ -3,7 +3,7 @@
 use super::lexer::{Token, TokenKind, tokens};
 use super::parser::{Parsed, Parser, SESSION_VALUES};
 use super::{Dialect, FILTER_BYTES_MAX};
-use crate::predicate::Predicate;
+use crate::Predicate;
 
 /// Room for the longest filter, and for thousands of columns.
 const QUERY_BYTES_MAX: usize = 4 * FILTER_BYTES_MAX;
@@ -37,10 +37,10 @@ const KEYWORDS: [&str; 24] = [
 const OPERATORS: [&str; 9] = ["+", "-", "*", "/", "%", "||", "<=>", "[", ":"];
 
 /// The levels of a dotted name.
-pub(super) type Name = Vec<String>;
+pub type Name = Vec<String>;
 
 #[derive(Clone, Debug)]
-pub(super) enum Item {
+pub enum Item {
     /// Without its alias: engines take the names of a view's columns from its schema.
     Column(Name),
     /// With its qualifier, which may be empty.
@@ -48,15 +48,15 @@ pub(super) enum Item {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Select {
-    pub(super) dialect: Dialect,
-    pub(super) items: Vec<Item>,
-    pub(super) table: Name,
-    pub(super) alias: Option<String>,
-    pub(super) filter: Option<Predicate>,
+pub struct Select {
+    pub dialect: Dialect,
+    pub items: Vec<Item>,
+    pub table: Name,
+    pub alias: Option<String>,
+    pub filter: Option<Predicate>,
 }
 
-pub(super) fn parse(text: &str, dialect: Dialect) -> Parsed<Select> {
+pub fn parse(text: &str, dialect: Dialect) -> Parsed<Select> {
     if text.len() > QUERY_BYTES_MAX {
         return Err(format!("its query is longer than {QUERY_BYTES_MAX} bytes"));
     }

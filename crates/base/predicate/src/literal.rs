@@ -37,9 +37,9 @@ pub enum LiteralType {
 
 /// A closed range that contains the value the client compares with.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct LiteralRange {
-    pub(super) low: Value,
-    pub(super) high: Value,
+pub struct LiteralRange {
+    pub low: Value,
+    pub high: Value,
 }
 
 impl LiteralRange {
@@ -57,14 +57,14 @@ impl LiteralRange {
 }
 
 impl Literal {
-    pub(super) fn new(text: impl Into<String>, written_as: LiteralType) -> Self {
+    pub fn new(text: impl Into<String>, written_as: LiteralType) -> Self {
         let text = text.into();
         Self { text, written_as }
     }
 
     /// Its range in a comparison with a column of this kind. `None` when it can't be read, or when the client converts
     /// the column in a way that changes its order: the string '05' is less than '1', but greater as a number.
-    pub(super) fn range(&self, column: Kind) -> Option<LiteralRange> {
+    pub fn range(&self, column: Kind) -> Option<LiteralRange> {
         use LiteralType::{Bool, Date, Double, Json, Number, Quoted, Timestamp};
         use ValueType as V;
         let text = match self.written_as {

@@ -5,12 +5,12 @@
 
 mod lexer;
 mod parser;
-mod select;
+pub mod select;
 #[cfg(test)]
 mod tests;
-mod view;
+mod timestamps;
 
-pub use view::{ViewQuery, ViewSelection};
+pub use timestamps::timestamp;
 
 use super::Predicate;
 
@@ -20,7 +20,7 @@ const GRAMMAR: &str = "filters compare columns with literals or each other, with
                        and IS NULL, combined with AND, OR and NOT";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Dialect {
+pub enum Dialect {
     /// Written by any engine, which may take double quotes for a string and may not quote keywords that name a column.
     Hint,
     /// Standard SQL, with backticks too.
@@ -38,7 +38,7 @@ impl Dialect {
 }
 
 /// What is not understood is [`Predicate::Unknown`].
-pub(super) fn parse_hint(text: &str) -> Predicate {
+pub fn parse_hint(text: &str) -> Predicate {
     parser::parse(text, Dialect::Hint).unwrap_or(Predicate::Unknown)
 }
 

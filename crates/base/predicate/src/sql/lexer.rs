@@ -2,8 +2,8 @@
 //! unless the dialect says which engine reads it.
 
 use super::Dialect;
-use crate::limits::COMPARISONS_MAX;
-use crate::predicate::{Comparison, Literal, LiteralType};
+use crate::COMPARISONS_MAX;
+use crate::{Comparison, Literal, LiteralType};
 
 /// Tokens of one hint: enough for all the comparisons that a query may have.
 const HINT_TOKENS_MAX: usize = 8 * COMPARISONS_MAX;

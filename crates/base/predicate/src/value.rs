@@ -37,13 +37,13 @@ pub enum Value {
 }
 
 /// One day, which is also more than the offset of any time zone.
-pub(super) const DAY_MICROS: i64 = 86_400_000_000;
+pub const DAY_MICROS: i64 = 86_400_000_000;
 /// The most that truncation to milliseconds removes from a timestamp.
-pub(super) const MILLI_REMAINDER: i64 = 999;
+pub const MILLI_REMAINDER: i64 = 999;
 
 impl Kind {
     /// Of a type name of a schema; `None` for what is not compared here.
-    pub(crate) fn of(type_name: &str) -> Option<Self> {
+    pub fn of(type_name: &str) -> Option<Self> {
         Some(match type_name {
             "boolean" => Self::Bool,
             "byte" | "short" | "integer" | "long" => Self::Int,
@@ -79,7 +79,7 @@ impl Kind {
 
 impl Value {
     /// Compares; `None` for what can't be compared surely.
-    pub(crate) fn compare(&self, other: &Self) -> Option<Ordering> {
+    pub fn compare(&self, other: &Self) -> Option<Ordering> {
         match (self, other) {
             (Self::Bool(a), Self::Bool(b)) => Some(a.cmp(b)),
             (Self::Int(a), Self::Int(b)) => Some(a.cmp(b)),
@@ -138,16 +138,16 @@ fn date(text: &str) -> Option<i32> {
 
 /// A parsed timestamp. Years have four digits, so days can be added without overflow.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Instant {
+pub struct Instant {
     /// Since the epoch, rounded down; as if in UTC when it has no zone.
-    pub(super) micros: i64,
-    pub(super) has_nanos: bool,
-    pub(super) has_zone: bool,
+    pub micros: i64,
+    pub has_nanos: bool,
+    pub has_zone: bool,
 }
 
 impl Instant {
     /// ISO 8601 with `T` or a space, with or without a zone.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let text = text.replacen(' ', "T", 1);
         let zoned = |time: OffsetDateTime| (time, true);
         let local = |time: OffsetDateTime| (time, false);

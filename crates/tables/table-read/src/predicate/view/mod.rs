@@ -7,11 +7,9 @@ mod filter;
 #[cfg(test)]
 mod tests;
 
-pub(super) use filter::check_timestamp_keyword;
-
-use super::select::{self, Item, Name, Select};
-use super::{Dialect, parse_filter};
 use lakeport_iceberg_format::{Column, ColumnType, Json, Schema, SimpleType, ViewMetadata};
+use lakeport_predicate::sql::select::{self, Item, Name, Select};
+use lakeport_predicate::sql::{Dialect, parse_filter};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// The view property that says what the engine calls this warehouse.

@@ -1,4 +1,4 @@
-//! Compares row filters without a schema, to tell whether a change of a shared view can add rows.
+//! Compares row filters without a schema, to tell whether a change can add rows.
 
 use super::{ColumnRef, Comparison, Kind, Literal, LiteralType, Predicate, parse_filter};
 use std::cmp::Ordering;

@@ -1,10 +1,10 @@
 //! The grammar of SQL predicates, by recursive descent.
 
 use super::lexer::{Token, TokenKind, is_in_word, tokens};
-use super::view::check_timestamp_keyword;
+use super::timestamps::check_timestamp_keyword;
 use super::{Dialect, GRAMMAR};
-use crate::limits::{COMPARISONS_MAX, PREDICATE_DEPTH_MAX};
-use crate::predicate::{ColumnRef, Comparison, Literal, LiteralType, Predicate};
+use crate::{COMPARISONS_MAX, PREDICATE_DEPTH_MAX};
+use crate::{ColumnRef, Comparison, Literal, LiteralType, Predicate};
 
 /// Levels of parentheses and `NOT` in a filter.
 const FILTER_DEPTH_MAX: usize = 50;
