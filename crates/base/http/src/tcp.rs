@@ -36,7 +36,11 @@ pub fn tls_client_config(
         .map_err(|_| Error::Setup("the client key must be unencrypted PEM".to_owned()))?;
     let config = builder.with_client_auth_cert(certificates("client", chain)?, key);
     config.map(Arc::new).map_err(|error| {
-        Error::Setup(format!("the client certificate and key are not a usable pair: {error}"))
+        let mut why = error.to_string();
+        if why.contains("UnsupportedCertVersion") {
+            "the certificate has X.509 version 1; sign it again with an extension such as extendedKeyUsage=clientAuth (`openssl x509 -req -extfile`)".clone_into(&mut why);
+        }
+        Error::Setup(format!("the client certificate and key are not a usable pair: {why}"))
     })
 }
 

@@ -13,6 +13,7 @@ use http::{Method, StatusCode};
 use lakeport_types::Secret;
 use serde_json::{Value, json};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use transport::{Failure, Transport};
 
@@ -41,6 +42,8 @@ pub struct Vault {
     transport: Transport,
     mount: String,
     auth: Auth,
+    /// Whether the token was last seen to be the child of another.
+    has_parent: AtomicBool,
 }
 
 impl Vault {
@@ -50,6 +53,7 @@ impl Vault {
             transport: Transport::new(&settings.url, settings.ca_file.as_deref())?,
             mount: settings.mount.trim_matches('/').to_owned(),
             auth: Auth::new(settings.credential, settings.app_role),
+            has_parent: AtomicBool::new(false),
         })
     }
 
@@ -62,6 +66,13 @@ impl Vault {
             Ok(found) => {
                 let ttl = found["data"]["ttl"].as_f64().filter(|ttl| *ttl > 0.0);
                 metrics::gauge!("lakeport_kms_token_ttl_seconds").set(ttl.unwrap_or(f64::INFINITY));
+                let has_parent = found["data"]["orphan"] == false;
+                if !self.has_parent.swap(has_parent, Ordering::Relaxed) && has_parent {
+                    tracing::warn!(
+                        "the Vault token ends with the login that created it, and encrypted objects then can't be read: \
+                         replace it with one from `vault token create -orphan`"
+                    );
+                }
             }
             // It may be valid, and lack Vault's default policy.
             Err(failure) if failure.is_refusal() => match self.version(DEFAULT_KEY).await {
