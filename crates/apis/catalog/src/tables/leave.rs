@@ -133,6 +133,13 @@ impl Request for EntryDrop<'_> {
     async fn validate(&self, view: &ControlView) -> Result<Plan<Self::Validated>, Error> {
         let row = self.req.entry(view, self.warehouse, &self.name, self.action);
         let row = row.await?;
+        // The command removes the table only while it has this row's metadata file.
+        if self.req.query("ifMetadataLocation").is_some_and(|file| file != file_of(&row)) {
+            return Err(Error::new(
+                Kind::CommitFailed,
+                "the table has changed since it was read, and was not dropped: look at it again",
+            ));
+        }
         let period_ms = undrop::period_ms(view)?.filter(|_| row.kind() == EntryKind::EntryTable);
         let (validated, record) = match &self.purge {
             Some(once) => {

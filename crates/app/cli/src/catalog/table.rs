@@ -319,8 +319,13 @@ pub(crate) async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), C
     let uses = Uses::of(&alias, &view.source, context).await;
     let check = async || {
         let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
-        let found = iceberg_version(&catalog.get(&route.path(), &[]).await?["metadata"]);
-        check_version(&rendered, args.if_version.as_deref(), &found).map_err(ClientError::from)
+        let loaded = catalog.get(&route.path(), &[]).await?;
+        check_version(
+            &rendered,
+            args.if_version.as_deref(),
+            &iceberg_version(&loaded["metadata"]),
+        )?;
+        Ok::<_, ClientError>(loaded["metadata-location"].as_str().map(str::to_owned))
     };
     if args.dry_run {
         check().await?;
@@ -328,11 +333,10 @@ pub(crate) async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), C
     if !args.proceeds(&rendered, &uses, context).await? {
         return Ok(());
     }
-    if args.if_version.is_some() {
-        check().await?;
-    }
+    let checked = if args.if_version.is_some() { check().await? } else { None };
     let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
-    let query = [("purgeRequested", if args.purge { "true" } else { "false" })];
+    let mut query = vec![("purgeRequested", if args.purge { "true" } else { "false" })];
+    query.extend(checked.as_deref().map(|file| ("ifMetadataLocation", file)));
     let path = route.path();
     let done = catalog.change(Method::DELETE, &path, &query, &()).await?;
     // The store may have a reason to leave them where they are.

@@ -30,7 +30,7 @@ pub fn iceberg_version(metadata: &Value) -> String {
 }
 
 impl Table<'_> {
-    /// Commits new descriptions. Rows that others commit meanwhile are no conflict.
+    /// Commits new descriptions. Rows that others commit meanwhile are no conflict, unless a version is required.
     pub(super) async fn set_descriptions(
         &self,
         metadata: &Metadata,
@@ -48,8 +48,16 @@ impl Table<'_> {
             text => json!({ "action": "set-properties", "updates": { COMMENT: text } }),
         });
         let same = table.uuid().map(|uuid| json!({ "type": "assert-table-uuid", "uuid": uuid }));
+        let mut requirements = Vec::from_iter(same);
+        if preparation.if_version.is_some() {
+            let snapshot = table.current_snapshot().map(|snapshot| snapshot.id);
+            requirements.push(
+                json!({ "type": "assert-ref-snapshot-id", "ref": "main", "snapshot-id": snapshot }),
+            );
+            requirements.push(json!({ "type": "assert-current-schema-id", "current-schema-id": table.current_schema().id() }));
+        }
         let mut request =
-            json!({ "requirements": Vec::from_iter(same), "updates": Vec::from_iter(update) });
+            json!({ "requirements": requirements, "updates": Vec::from_iter(update) });
         Evolution::to(&table, metadata.schema(), schema, &Properties::new())
             .add_to(&mut request, &table);
         match self.catalog.commit(&request).await {
