@@ -111,6 +111,16 @@ impl Gateway {
                 "its subject (sub) is not among the provider's allowed subjects",
             ));
         }
+        if jwt
+            .claims
+            .get("_claim_names")
+            .is_some_and(|omitted| omitted.get(&provider.policy_claim).is_some())
+            && provider.role_policies.is_empty()
+        {
+            return Err(WebIdentityError::NoRights(
+                "the provider has left out the user's groups, because there are too many: send only those that are assigned to the application, or use app roles",
+            ));
+        }
         let claimed = ClaimedIdentity {
             audience: jwt.audience(&provider.audiences).unwrap_or_default().to_owned(),
             subject: subject.to_owned(),

@@ -79,7 +79,7 @@ impl<'a> Jwt<'a> {
     }
 
     /// A name that policies and logs can have in them.
-    fn identifier(&self, claim: &str) -> Option<&str> {
+    pub(super) fn identifier(&self, claim: &str) -> Option<&str> {
         self.text(claim).filter(|name| {
             (1..=SUBJECT_MAX).contains(&name.len()) && !name.chars().any(char::is_control)
         })

@@ -27,6 +27,10 @@ impl Gateway {
     ) -> BoxFuture<'a, Result<WebIdentity, WebIdentityError>> {
         Box::pin(async move {
             let found = self.limited_identity(token, role_arn, address).await;
+            // The subject alone may be an opaque ID.
+            if let Some(name) = found.as_ref().ok().and_then(WebIdentity::username) {
+                crate::audit::detail(&format_args!("username={name:?}"));
+            }
             let label = match &found {
                 Ok(_) => "good",
                 Err(error) => error.label(),
@@ -56,7 +60,9 @@ impl Gateway {
         {
             allowed.map_err(|retry_after| AuthError::TooMany { retry_after })?;
             // Clients of the catalog are not told why.
-            tracing::info!(%address, %error, "web identity token rejected");
+            let issuer =
+                Jwt::read(token).ok().and_then(|jwt| jwt.identifier("iss").map(str::to_owned));
+            tracing::info!(%address, %error, issuer, "web identity token rejected");
             self.token_rate.refused_token(address);
         }
         found
