@@ -61,6 +61,7 @@ impl Target {
             Self::Recipient(name) => {
                 Object::Recipient(view.recipient_by_name(&name)?.map_or(Uuid::nil(), |one| one.id))
             }
+            Self::Other(Object::User(name)) => Object::User(crate::ldap::stored_name(view, name)?),
             Self::Other(object) => object,
         })
     }

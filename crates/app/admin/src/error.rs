@@ -248,7 +248,9 @@ impl From<LdapError> for AdminError {
     fn from(error: LdapError) -> Self {
         let code = match &error {
             LdapError::Auth(error) => return of_auth(error),
-            LdapError::Config(_) => return Self::invalid(error.to_string()),
+            LdapError::Config(_) | LdapError::StatusHidden(_) => {
+                return Self::invalid(error.to_string());
+            }
             LdapError::NotConfigured => "LdapNotConfigured",
             LdapError::Unavailable(_) | LdapError::NotRecorded(_) => "LdapUnavailable",
             LdapError::InvalidCredentials | LdapError::Refused(_) => "AccessDenied",

@@ -1,22 +1,24 @@
 //! Keeps the rows of LDAP users in step with the directory.
 //!
-//! The control leader runs a round every `ldap.sync_interval`. Any node may run one at the same time, because each
+//! The control leader runs a round of each [`Pass`] every `ldap.sync_interval`. Any node may run one at the same time, because each
 //! command is based on the revision that its row had before the lookup.
 //!
-//! **Invariants:** a failed lookup changes nothing, and no round deletes an access key or a policy mapping.
+//! **Invariants:** an outage changes nothing, a revocation waits for no search of groups, and no round deletes an access key or a policy mapping.
 
 use crate::access::Difference;
 use crate::error::AdminError;
 use crate::router::Admin;
 use lakeport_gateway::audit::{Api, AuditLog, Event};
-use lakeport_gateway::{Gateway, LdapUser, suspend_ldap_user};
+use lakeport_gateway::{Gateway, LdapError, LdapUser, suspend_ldap_user};
 use lakeport_iam::Action;
 use lakeport_jobs::{Failure, JobSet, Round};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{
-    ControlView, Group, LDAP_CONFIG, User, basis_revision, ldap_dn, ldap_name,
+    ACCESS_INTENT, ControlView, LDAP_CONFIG, User, basis_revision, ldap_dn, ldap_name,
 };
-use lakeport_proto::control::{DeleteGroup, DeleteUser, LdapState, Reason, command, outcome};
+use lakeport_proto::control::{
+    DeleteGroup, DeleteUser, GroupRow, LdapState, PutGroup, Reason, command, outcome,
+};
 use lakeport_settings::LDAP_SYNC_INTERVAL;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +41,15 @@ const AUDIT_PRINCIPAL: &str = "lakeport:ldap-sync";
 pub struct LdapSync {
     gateway: Arc<Gateway>,
     audit: Arc<dyn AuditLog>,
+}
+
+/// Each has its own job and connections.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    /// Suspends the users who are disabled or gone.
+    Status,
+    /// Follows groups, and records the other users with their memberships.
+    Groups,
 }
 
 #[derive(Default)]
@@ -69,14 +80,19 @@ impl Admin {
         while result == Ok(false)
             && let Some(left) = REQUEST_WAIT.checked_sub(began.elapsed())
         {
-            result = Box::pin(sync.round(left)).await;
+            let (status, groups) = Box::pin(futures::future::join(
+                sync.round(Pass::Status, left),
+                sync.round(Pass::Groups, left),
+            ))
+            .await;
+            result = status.and_then(|is_done| Ok(groups? && is_done));
         }
         // So that this node's next request sees the result.
         self.control(Freshness::Linearizable).await?;
         match result? {
             true => Ok(()),
             false => Err(AdminError::unavailable("not all LDAP users could be checked in time")
-                .with_remedy("wait for the next round of the job ldap-sync")),
+                .with_remedy("wait for the next round of the jobs ldap-sync and ldap-groups")),
         }
     }
 }
@@ -87,20 +103,31 @@ impl LdapSync {
     }
 
     pub fn start(&self, jobs: &mut JobSet, is_leader: Arc<dyn Fn() -> bool + Send + Sync>) {
-        let state = (self.clone(), is_leader);
-        jobs.spawn("ldap-sync", &state, |(sync, is_leader), job| async move {
-            job.allow_long_rounds();
-            let mut schedule = Schedule::default();
-            loop {
-                job.round_after(TICK, async {
-                    Box::pin(sync.poll(&mut schedule, is_leader())).await
-                })
-                .await;
-            }
-        });
+        for (name, pass) in [("sync", Pass::Status), ("groups", Pass::Groups)] {
+            let state = (self.clone(), pass, Arc::clone(&is_leader));
+            jobs.spawn(
+                &format!("ldap-{name}"),
+                &state,
+                |(sync, pass, is_leader), job| async move {
+                    job.allow_long_rounds();
+                    let mut schedule = Schedule::default();
+                    loop {
+                        job.round_after(TICK, async {
+                            Box::pin(sync.poll(pass, &mut schedule, is_leader())).await
+                        })
+                        .await;
+                    }
+                },
+            );
+        }
     }
 
-    async fn poll(&self, schedule: &mut Schedule, is_leader: bool) -> Result<Round, Failure> {
+    async fn poll(
+        &self,
+        pass: Pass,
+        schedule: &mut Schedule,
+        is_leader: bool,
+    ) -> Result<Round, Failure> {
         let view = self.gateway.metadata().control(Freshness::Confirmed).await?;
         if !is_leader || view.is_read_only() || is_unused(&view)? {
             schedule.began = None;
@@ -116,9 +143,12 @@ impl LdapSync {
             return Ok(Round::Pending);
         }
         let began = Instant::now();
-        let result = self.round(Duration::MAX).await;
+        let result = self.round(pass, Duration::MAX).await;
         schedule.began = (!matches!(result, Ok(false))).then_some(began);
         schedule.n_failures = if result.is_ok() { 0 } else { schedule.n_failures + 1 };
+        if pass == Pass::Groups && result.is_ok() {
+            return Ok(Round::of(self.report_missing_groups(&self.view().await?)));
+        }
         Ok(Round::of(result.map(drop)))
     }
 
@@ -127,14 +157,17 @@ impl LdapSync {
     }
 
     /// Returns `false` if the time ran out or a row changed meanwhile. A failure for one user does not stop the round.
-    async fn round(&self, time: Duration) -> Result<bool, AdminError> {
+    async fn round(&self, pass: Pass, time: Duration) -> Result<bool, AdminError> {
         let (began, mut after) = (Instant::now(), ldap_name(""));
-        let mut result = Ok(true);
+        let mut result = match pass {
+            Pass::Status => Ok(true),
+            Pass::Groups => self.follow_groups(time).await,
+        };
         loop {
             let view = self.view().await?;
             let users = users_after(&view, &after)?;
             let updates =
-                timeout(time.saturating_sub(began.elapsed()), self.updates(&view, &users));
+                timeout(time.saturating_sub(began.elapsed()), self.updates(pass, &view, &users));
             let Ok(updates) = updates.await else {
                 return Ok(false);
             };
@@ -151,39 +184,105 @@ impl LdapSync {
                 None => break,
             }
         }
-        self.remove_unused_groups().await?;
+        if pass == Pass::Groups {
+            self.remove_unused_groups().await?;
+        }
         result
+    }
+
+    fn is_enabled(&self, view: &ControlView) -> Result<bool, AdminError> {
+        Ok(self.gateway.ldap_config(view)?.is_some_and(|config| config.enabled))
+    }
+
+    /// Records the ID and the current DN of each group that has policies.
+    async fn follow_groups(&self, time: Duration) -> Result<bool, AdminError> {
+        let (view, mut is_done) = (self.view().await?, true);
+        if self.is_enabled(&view)? && view.has_level(ACCESS_INTENT)? {
+            let Ok(found) = timeout(time, self.gateway.follow_ldap_groups(&view)).await else {
+                return Ok(false);
+            };
+            for (group, entry) in
+                found?.into_iter().filter(|(group, entry)| group.ldap.as_ref() != Some(entry))
+            {
+                let (based_on, group) = (
+                    basis_revision(group.revision),
+                    Some(GroupRow { ldap: Some(entry), ..group.into() }),
+                );
+                is_done &= self
+                    .apply(command::Kind::PutGroup(PutGroup {
+                        group,
+                        based_on,
+                        expected_members: None,
+                    }))
+                    .await?;
+            }
+        }
+        Ok(is_done)
+    }
+
+    fn report_missing_groups(&self, view: &ControlView) -> Result<(), AdminError> {
+        let missing = view
+            .ldap_groups()?
+            .into_iter()
+            .find(|group| group.is_missing() && !group.policies.is_empty());
+        match missing {
+            Some(group) if self.is_enabled(view)? => Err(AdminError::invalid(format!(
+                "the group '{}' has policies, and is no longer below group_search_base_dn. It grants nothing, and its last members \
+                 keep its Deny statements. Move it back, or run `lakeport admin idp ldap policy detach ALIAS {} --group {}`",
+                group.name,
+                group.policies.join(" "),
+                lakeport_diagnostics::shell_word(&group.name)
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// Also connects when there are no users, so that the job reports a directory that is down.
     async fn updates(
         &self,
+        pass: Pass,
         view: &ControlView,
         users: &[User],
     ) -> Result<Vec<Result<command::Kind, AdminError>>, AdminError> {
-        if self.gateway.ldap_config(view)?.is_none_or(|config| !config.enabled) {
-            let active = users.iter().filter(|user| has_state(user, LdapState::LdapActive));
+        if !self.is_enabled(view)? {
+            let active = users
+                .iter()
+                .filter(|user| pass == Pass::Status && has_state(user, LdapState::LdapActive));
             let updates =
                 active.filter_map(|user| suspend_ldap_user(user, LdapState::LdapUnchecked));
             return Ok(updates.map(Ok).collect());
         }
-        let dns: Vec<String> =
-            users.iter().filter_map(|user| ldap_dn(&user.name)).map(str::to_owned).collect();
-        let lookups = self.gateway.find_ldap_users(view, &dns).await?;
-        let updates =
-            users.iter().zip(lookups).map(|(user, found)| self.update(view, user, found?));
-        Ok(updates.filter_map(Result::transpose).collect())
+        let (lookups, mut updates) =
+            (self.gateway.find_ldap_users(view, users, pass == Pass::Groups).await?, Vec::new());
+        for (user, found) in users.iter().zip(lookups) {
+            if pass == Pass::Status
+                && matches!(found, Err(LdapError::StatusHidden(_)))
+                && has_state(user, LdapState::LdapActive)
+            {
+                updates.extend(suspend_ldap_user(user, LdapState::LdapUnchecked).map(Ok));
+            }
+            updates.extend(
+                found
+                    .map_err(AdminError::from)
+                    .and_then(|found| self.update(pass, view, user, found))
+                    .transpose(),
+            );
+        }
+        Ok(updates)
     }
 
     fn update(
         &self,
+        pass: Pass,
         view: &ControlView,
         user: &User,
         found: Option<LdapUser>,
     ) -> Result<Option<command::Kind>, AdminError> {
-        // A server may find an entry under a spelling that is another user here.
-        if let Some(found) = found.filter(|found| ldap_name(&found.dn) == user.name) {
-            return Ok(self.gateway.ldap_user_update(view, &found)?);
+        if found.iter().any(|found| !found.is_disabled) != (pass == Pass::Groups) {
+            return Ok(None);
+        }
+        if let Some(found) = found {
+            return Ok(self.gateway.ldap_user_update(view, &user.name, &found)?);
         }
         if has_state(user, LdapState::LdapMissing)
             && user.enabled
@@ -200,7 +299,7 @@ impl LdapSync {
 
     async fn remove_unused_groups(&self) -> Result<(), AdminError> {
         let view = self.view().await?;
-        for group in groups(&view)? {
+        for group in view.ldap_groups()? {
             if group.policies.is_empty()
                 && group.updated.plus(UNUSED_RETENTION) < view.now(self.gateway.clock().wall())
                 && view.members(&group.name, None, 1)?.is_empty()
@@ -235,6 +334,14 @@ impl LdapSync {
             }
             command::Kind::DeleteUser(delete) => {
                 (Action::DeleteUser, format!("user={:?}", delete.name))
+            }
+            command::Kind::PutGroup(put) => {
+                let GroupRow { name, ldap, .. } = put.group.clone().unwrap_or_default();
+                let entry = ldap.unwrap_or_default();
+                (
+                    if entry.is_missing { Action::DisableGroup } else { Action::EnableGroup },
+                    format!("group={name:?} dn={:?}", entry.dn),
+                )
             }
             _ => (Action::RemoveUserFromGroup, "removed a group without policies".to_owned()),
         };
@@ -281,12 +388,6 @@ fn users_after(view: &ControlView, after: &str) -> Result<Vec<User>, AdminError>
     Ok(users)
 }
 
-fn groups(view: &ControlView) -> Result<Vec<Group>, AdminError> {
-    let mut groups = view.groups(Some(ldap_name("").as_str()), usize::MAX)?;
-    groups.retain(|group| ldap_dn(&group.name).is_some());
-    Ok(groups)
-}
-
 /// Whether the configuration or a group has changed after a revision, or a user was added without a lookup.
 fn has_changes(view: &ControlView, since: u64) -> Result<bool, AdminError> {
     let Some(config) = view.sealed_secret(LDAP_CONFIG)? else {
@@ -306,7 +407,7 @@ fn has_changes(view: &ControlView, since: u64) -> Result<bool, AdminError> {
         }
         match users.pop() {
             Some(last) => after = last.name,
-            None => return Ok(groups(view)?.iter().any(|group| group.revision > since)),
+            None => return Ok(view.ldap_groups()?.iter().any(|group| group.revision > since)),
         }
     }
 }

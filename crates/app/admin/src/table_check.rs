@@ -9,8 +9,9 @@ use lakeport_diagnostics::Code;
 use lakeport_metadata::control::{
     ControlView, IcebergSource, SHARED_BY_UUID, SharedTable, TableOptions, TableSource,
 };
-use lakeport_proto::control::{DeltaSource, NewTable, new_table};
-use lakeport_share_rewrite::{Rewriter, bound_table};
+use lakeport_proto::control::NewTable;
+use lakeport_restrictions::bound_table;
+use lakeport_share_rewrite::Rewriter;
 use lakeport_table_read::{
     At, CatalogTable, Error, Head, IcebergState, Readability, TableReader, TableRef, TableReport,
     TableSnapshot,
@@ -262,17 +263,11 @@ pub(crate) fn new_row(
     table: TableSource,
     terms: &Terms,
 ) -> NewTable {
-    let source = match table {
-        TableSource::Delta { bucket, location } => {
-            new_table::Source::Delta(DeltaSource { bucket, location })
-        }
-        TableSource::Uniform(source) => new_table::Source::Uniform(source.into()),
-    };
     NewTable {
         table_id: bytes_of(id),
         schema,
         name,
-        source: Some(source),
+        source: Some(table.into()),
         history: terms.history,
         start_version: terms.start_version,
         options: terms.stored_options(),

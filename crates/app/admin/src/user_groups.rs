@@ -13,8 +13,8 @@ use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource, audit};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, Group, check_holder_name, ldap_dn};
-use lakeport_proto::control::{DeleteGroup, GroupRow, PutGroup, UserRow, command};
+use lakeport_metadata::control::{ACCESS_INTENT, ControlView, Group, check_holder_name, ldap_dn};
+use lakeport_proto::control::{DeleteGroup, GroupRow, Names, PutGroup, UserRow, command};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
@@ -29,6 +29,7 @@ const CHANGED_MEMBERS_MAX: usize = 1_000;
 
 fn to_api(view: &ControlView, group: Group) -> Result<api::UserGroup, AdminError> {
     Ok(api::UserGroup {
+        ldap_dn: group.dn().filter(|dn| Some(dn.as_str()) != ldap_dn(&group.name)),
         members: view.members(&group.name, None, usize::MAX)?,
         name: group.name,
         enabled: group.enabled,
@@ -130,6 +131,16 @@ pub(crate) async fn change(
     for user in added.iter().chain(removed) {
         users::find(&view, user)?;
     }
+    let mut expected = change.expected_members;
+    if let Some(names) = &mut expected {
+        names.sort();
+        if *names != view.members(name, None, usize::MAX)? {
+            return Err(AdminError::stale(&format!("group '{name}'"))
+                .with_changes(vec!["its members have changed".to_owned()]));
+        }
+    }
+    let expected_members =
+        if view.has_level(ACCESS_INTENT)? { expected.map(|names| Names { names }) } else { None };
     drop(view);
     let detail = format!(
         "group={name} enabled={} policies={} added={} removed={}",
@@ -139,9 +150,9 @@ pub(crate) async fn change(
         removed.join(",")
     );
     let applying = async {
-        if there.is_none() || after != before {
+        if there.is_none() || after != before || expected_members.is_some() {
             let group = Some(after);
-            let put = command::Kind::PutGroup(PutGroup { group, based_on });
+            let put = command::Kind::PutGroup(PutGroup { group, based_on, expected_members });
             admin.propose(put, name).await?;
         }
         for user in added.iter().chain(removed) {

@@ -3,6 +3,7 @@
 use crate::condition::{basis_seen, retry_if_stale};
 use crate::error::AdminError;
 use crate::json::{Body, print_time};
+use crate::ldap;
 use crate::router::Admin;
 use crate::routes::Routes;
 use axum::Json;
@@ -36,7 +37,19 @@ async fn put(
     caller.authorize(&Resource::Server).await?;
     check_holder_name(&name).map_err(|e| AdminError::invalid(format!("user '{name}': {e}")))?;
     let spec = body.parse()?;
-    let there = admin.control(Freshness::Linearizable).await?.user(&name)?;
+    let view = admin.control(Freshness::Linearizable).await?;
+    let name = ldap::stored_name(&view, name)?;
+    let there = view.user(&name)?;
+    if there.iter().any(User::is_missing)
+        && let Some(other) = ldap::user_at(&view, &name)?
+    {
+        return Err(AdminError::invalid(format!(
+            "user '{name}' has left the directory, and another person has that DN now"
+        ))
+        .with_remedy(format!(
+            "to change that person, name '{other}'; the former user can only be removed"
+        )));
+    }
     for action in further_rights(there.as_ref(), &spec) {
         caller.authorize_also(action, &Resource::Server).await?;
     }
@@ -112,7 +125,7 @@ pub(crate) async fn edit(
 
 async fn view_of(admin: &Admin, name: &str) -> Result<api::User, AdminError> {
     let view = admin.control(Freshness::Linearizable).await?;
-    to_api(&view, find(&view, name)?)
+    to_api(&view, find(&view, &ldap::stored_name(&view, name.to_owned())?)?)
 }
 
 pub(crate) fn find(view: &ControlView, name: &str) -> Result<User, AdminError> {
@@ -130,6 +143,7 @@ fn to_api(view: &ControlView, user: User) -> Result<api::User, AdminError> {
         LdapState::LdapMissing => "missing",
     });
     Ok(api::User {
+        ldap_dn: user.dn().filter(|dn| dn != ldap::bare(&user.name)),
         ldap_state: ldap_state.map(str::to_owned),
         disabled_keys: disabled.map(|key| key.id.clone()).collect(),
         access_keys: access_keys.into_iter().map(|key| key.id).collect(),

@@ -150,8 +150,8 @@ struct UpdateArgs {
     /// that are given (repeatable)
     #[arg(long, value_name = "SCHEMA/TABLE", conflicts_with_all = ["exclude", "unexclude"])]
     reattach: Vec<String>,
-    /// Share a view as it is defined now, after a change that `share info` shows as waiting (repeatable)
-    #[arg(long, value_name = "SCHEMA/VIEW")]
+    /// Approve the version of a view that `share info` shows as waiting; without @VERSION, whichever is current (repeatable)
+    #[arg(long, value_name = "SCHEMA/VIEW[@VERSION]")]
     approve_view: Vec<String>,
     /// Remove the share's rule; tables keep their own options. With --rule, replace it
     #[arg(long)]
@@ -364,7 +364,12 @@ fn change_of(args: UpdateArgs) -> Result<ShareChange, ClientError> {
             }
         }
     }
-    for name in parse_names("--table", &args.table)?.iter().chain(&change.approve_views) {
+    let approved = change.approve_views.iter().map(|text| {
+        text.rsplit_once('@')
+            .filter(|(_, version)| version.parse::<u64>().is_ok())
+            .map_or(text.as_str(), |(name, _)| name)
+    });
+    for name in parse_names("--table", &args.table)?.iter().map(String::as_str).chain(approved) {
         change.alter.extend(name.split_once('/').map(|(schema, name)| of(schema, name)));
     }
     if all == Alteration::default() {

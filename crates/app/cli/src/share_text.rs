@@ -76,7 +76,10 @@ fn entries(share: &ShareView, schema: &SchemaView) -> Vec<(String, Fields)> {
         let published = share.published_versions.get(&format!("{}.{}", schema.name, table.name));
         fields.extend(published.map(|version| ("Published version", version.to_string())));
         if table.discovered {
-            fields.push(("Discovered", "yes".to_owned()));
+            fields.push((
+                "Discovered",
+                if table.is_declared() { "yes, with options of its own" } else { "yes" }.to_owned(),
+            ));
         }
         fields.extend(table.closed.clone().map(|why| ("Closed", why)));
         if table.removed {

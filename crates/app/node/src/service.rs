@@ -318,6 +318,7 @@ impl Service {
         let ldap = LdapSync::new(Arc::clone(&self.gateway), Arc::new(self.audit.0.clone()));
         ldap.start(&mut jobs, is_leader.clone());
         jobs.spawn("backups", &self.backups, Backups::run);
+        jobs.spawn("access-snapshots", &self.backups, Backups::save_access);
         sweep_after_restore(&mut jobs, &self.store);
         let duties = self.duties;
         self.lifecycle.start(&mut jobs, Arc::new(move |group| duties.tends(group)));

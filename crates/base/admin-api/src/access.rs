@@ -44,6 +44,9 @@ open_enum! {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Access {
+    /// Never in JSON.
+    #[serde(skip)]
+    pub unrecorded: crate::Unrecorded,
     /// `s3://BUCKET/PATH`, `WAREHOUSE/NAMESPACE/TABLE` or `WAREHOUSE/NAMESPACE`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,

@@ -89,7 +89,7 @@ pub use recipients::*;
 pub use recovery_window::*;
 pub use replication::*;
 pub use restore::*;
-pub use restrictions::RestrictingOption;
+pub use restrictions::{RestrictingOption, Unrecorded};
 pub use route::{BASE, Method, PLAN_BASE, Payload, Route};
 pub use settings::*;
 pub use share_maintenance::*;

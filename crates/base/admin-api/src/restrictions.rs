@@ -4,11 +4,30 @@
 use crate::{Access, TableOptionsView};
 use lakeport_restrictions::{Filters, Restrictions, Text};
 use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// What a comparison needs besides the fields of an [`Access`] that are recorded and shown.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unrecorded {
+    /// The filters and the binding, by their digests.
+    pub texts: BTreeMap<String, String>,
+    /// As in [`Restrictions`].
+    pub n_reopenings: u64,
+    /// As in [`Restrictions`].
+    pub numbering: Option<String>,
+}
+
+impl Unrecorded {
+    fn text<'a>(&'a self, digest: &'a str) -> Text<'a> {
+        self.texts.get(digest).map_or(Text::Digest(digest), |text| Text::Plain(text))
+    }
+}
 
 impl Access {
     /// What this share, table or source withholds.
     pub fn restrictions(&self) -> Restrictions<'_> {
         let Self {
+            unrecorded,
             columns,
             excluded_columns,
             masks,
@@ -50,10 +69,12 @@ impl Access {
                 columns,
                 excluded_columns,
                 masks,
-                row_filter: row_filter.as_deref().map(Text::Digest),
-                partition_filter: partition_filter.as_deref().map(Text::Digest),
+                row_filter: row_filter.as_deref().map(|digest| unrecorded.text(digest)),
+                partition_filter: partition_filter.as_deref().map(|digest| unrecorded.text(digest)),
             },
-            binding: binding.as_deref().map(Text::Digest),
+            binding: binding.as_deref().map(|digest| unrecorded.text(digest)),
+            n_reopenings: unrecorded.n_reopenings,
+            numbering: unrecorded.numbering.as_deref(),
             rewrites_files: *rewrite,
             history_from: (*history == Some(true)).then(|| start_version.unwrap_or(0)),
             publishing: publish.as_deref().map(Cow::Borrowed),
@@ -71,6 +92,8 @@ impl From<Restrictions<'_>> for Access {
         let Restrictions {
             filters: Filters { columns, excluded_columns, masks, row_filter, partition_filter },
             binding,
+            n_reopenings,
+            numbering,
             rewrites_files,
             history_from,
             publishing,
@@ -80,7 +103,17 @@ impl From<Restrictions<'_>> for Access {
             by_name,
             allowed_locations,
         } = restrictions;
+        let texts =
+            [row_filter, partition_filter, binding].into_iter().filter_map(|text| match text? {
+                text @ Text::Plain(plain) => Some((text.digest(), plain.to_owned())),
+                Text::Digest(_) => None,
+            });
         Self {
+            unrecorded: Unrecorded {
+                texts: texts.collect(),
+                n_reopenings,
+                numbering: numbering.map(str::to_owned),
+            },
             columns: columns.to_vec(),
             excluded_columns: excluded_columns.to_vec(),
             masks: masks.clone(),

@@ -22,6 +22,10 @@ pub struct TableView {
     pub removed: bool,
     /// How it is shared.
     pub options: TableOptionsView,
+    /// The options that were set on the table itself.
+    pub own_options: Option<Box<TableOptionsView>>,
+    /// Its options without the share's rule, if there is one.
+    pub declared_options: Option<Box<TableOptionsView>>,
     /// Whether it was added through its schema's source.
     pub discovered: bool,
     /// Why recipients can't read it, if its schema no longer fits its columns or filters.
@@ -47,6 +51,9 @@ pub struct ViewDefinition {
     /// The change of the view that waits for approval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending: Option<String>,
+    /// Identifies the view's current definition in an approval.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
 }
 
 /// Where a table is stored.
@@ -75,6 +82,16 @@ pub enum TableRef {
 }
 
 impl TableView {
+    /// Its options without the share's rule.
+    pub fn without_rule(&self) -> &TableOptionsView {
+        self.declared_options.as_deref().unwrap_or(&self.options)
+    }
+
+    /// Whether it was added by name, or has options besides those of its source.
+    pub fn is_declared(&self) -> bool {
+        !self.discovered || self.own_options.as_ref().is_some_and(|own| !own.is_empty())
+    }
+
     /// A table to share with the default options.
     pub fn new(name: &str, source: TableRef) -> Self {
         Self {
@@ -83,6 +100,8 @@ impl TableView {
             source,
             removed: false,
             options: TableOptionsView::default(),
+            own_options: None,
+            declared_options: None,
             discovered: false,
             closed: None,
             view: None,
@@ -159,6 +178,13 @@ struct TableFields {
     #[serde(default, skip_serializing_if = "TableOptionsView::is_empty")]
     #[schema(inline)]
     options: TableOptionsView,
+    /// The options that were set on the table itself, without those of its source and of the share's rule. Only in responses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    own_options: Option<TableOptionsView>,
+    /// Its own options together with those of its source, as a configuration file has them. Only in responses, and only if the
+    /// share has a rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    declared_options: Option<TableOptionsView>,
     /// Whether it was added through its schema's source.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     discovered: bool,
@@ -218,6 +244,8 @@ impl TryFrom<TableFields> for TableView {
             source,
             removed: fields.removed,
             options: fields.options,
+            own_options: fields.own_options.map(Box::new),
+            declared_options: fields.declared_options.map(Box::new),
             discovered: fields.discovered,
             closed: fields.closed,
             view: fields.view.map(Box::new),
@@ -232,6 +260,8 @@ impl From<TableView> for TableFields {
             name: view.name,
             removed: view.removed,
             options: view.options,
+            own_options: view.own_options.map(|own| *own),
+            declared_options: view.declared_options.map(|all| *all),
             discovered: view.discovered,
             closed: view.closed,
             view: view.view.map(|definition| *definition),

@@ -206,6 +206,9 @@ pub struct SchemaView {
     /// The namespace or prefix whose tables it shares.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<SourceView>,
+    /// The options that were set on the source, if the share's rule adds to them; only in responses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_own_options: Option<TableOptionsView>,
     /// Tables and views of the source that are not shared, up to 100 of each; only in responses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<SkippedTableView>,
@@ -338,7 +341,8 @@ pub struct ShareChange {
     /// Changes of options, for existing and added tables. Later ones take precedence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alter: Vec<Alteration>,
-    /// Views to share as they are defined now, as `SCHEMA/NAME`. They keep their options.
+    /// Views to approve, as `SCHEMA/NAME@VERSION` with the version that was reviewed, or as `SCHEMA/NAME` for whichever is
+    /// current. They keep their options.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub approve_views: Vec<String>,
     /// Volumes to add.

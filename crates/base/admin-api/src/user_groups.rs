@@ -33,6 +33,9 @@ pub struct UserGroupChange {
     /// Users to remove.
     #[serde(default)]
     pub remove_members: Vec<String>,
+    /// The change is refused unless the group has exactly these members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected_members: Option<Vec<String>>,
 }
 
 /// A group of users.
@@ -45,6 +48,9 @@ pub struct UserGroup {
     pub enabled: bool,
     /// Names of the attached policies.
     pub policies: Vec<String>,
+    /// Of a directory group that was moved or renamed: its current DN.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ldap_dn: Option<String>,
     /// User names, sorted.
     pub members: Vec<String>,
     /// Free text.

@@ -56,6 +56,9 @@ pub struct User {
     /// Of a directory user: `active`, `disabled` or `missing` at the last check, or `unchecked`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ldap_state: Option<String>,
+    /// Of a directory user: the current DN, if it is not the one in the name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ldap_dn: Option<String>,
     /// For the `If-Match` header of an update.
     pub revision: u64,
 }

@@ -19,6 +19,7 @@ mod evaluate;
 pub mod minio;
 mod pattern;
 mod policy;
+pub mod statements;
 
 pub use action::Action;
 pub use built_in::{BUILT_IN_POLICIES, BuiltInPolicy, built_in_policy};

@@ -1,5 +1,6 @@
 //! The restrictions of a shared table, a shared namespace or prefix, or a share.
 
+use crate::binding;
 use crate::filters::Filters;
 use crate::text::Text;
 use crate::widening::{Aspect, Widening, added};
@@ -15,6 +16,10 @@ pub struct Restrictions<'a> {
     pub filters: Filters<'a>,
     /// What the names in the filters refer to.
     pub binding: Option<Text<'a>>,
+    /// How often the owner has opened the table after a schema change had closed it.
+    pub n_reopenings: u64,
+    /// The id of the Delta table that the shared version numbers refer to.
+    pub numbering: Option<&'a str>,
     /// Whether recipients get plain Parquet files, rewritten where necessary.
     pub rewrites_files: bool,
     /// The first version that is shared; `None` if only the latest one is.
@@ -46,6 +51,8 @@ impl<'a> Restrictions<'a> {
             row_filter,
             partition_filter,
             schema_binding,
+            n_reopenings,
+            numbering,
             rewrite,
             self_contained,
             directory_access,
@@ -55,9 +62,9 @@ impl<'a> Restrictions<'a> {
             delete_protection: _,
             maintenance_interval_secs: _,
             start_was_current: _,
-            numbering: _,
             lineage: _,
-            // The filters above include the share's rule and the view.
+            // The options above are derived from these.
+            own: _,
             exempt: _,
             inherited: _,
             view: _,
@@ -72,6 +79,8 @@ impl<'a> Restrictions<'a> {
         Self {
             filters,
             binding: Text::unless_empty(schema_binding),
+            n_reopenings: *n_reopenings,
+            numbering: numbering.as_ref().map(|numbering| numbering.table_id.as_str()),
             rewrites_files: *rewrite
                 || *self_contained
                 || filters.withholds_columns()
@@ -132,7 +141,9 @@ impl<'a> Restrictions<'a> {
             history_from: _,
             publishing: _,
             exclude,
-            // These qualify a filter or the publishing mode.
+            // These qualify a filter, the history or the publishing mode.
+            n_reopenings: _,
+            numbering: _,
             binding: _,
             published_version: _,
             // These give more than the table.
@@ -159,7 +170,7 @@ impl<'a> Restrictions<'a> {
     }
 
     /// Whether recipients may get anything that they don't get under `other`. Restrictions that
-    /// can't be compared, such as two filters, are each wider than the other.
+    /// can't be compared, such as two unrelated filters, are each wider than the other.
     pub fn is_wider_than(&self, other: &Restrictions<'_>) -> bool {
         !self.widenings(other).is_empty()
     }
@@ -173,8 +184,7 @@ impl<'a> Restrictions<'a> {
             Aspect::Binding | Aspect::Publishing => false,
             Aspect::DirectoryAccess | Aspect::ByName | Aspect::Locations | Aspect::Tables => false,
         };
-        self.filters.bypasses(&other.filters)
-            || self.widenings(other).iter().any(gives_withheld_data)
+        self.widenings(other).iter().any(gives_withheld_data)
     }
 
     /// Every way in which these restrictions are wider than `old`.
@@ -182,6 +192,8 @@ impl<'a> Restrictions<'a> {
         let Self {
             filters,
             binding,
+            n_reopenings,
+            numbering,
             rewrites_files,
             history_from,
             publishing,
@@ -192,18 +204,20 @@ impl<'a> Restrictions<'a> {
             allowed_locations,
         } = self;
         let when = |is_wider: bool, description: &str| is_wider.then(|| description.to_owned());
-        let mode = old.publishing.as_deref().filter(|was| publishing.as_deref() != Some(*was));
-        let mode = mode.map(|was| {
-            let now = publishing.as_deref().unwrap_or("immediate");
-            format!(
-                "publishing changes from {was} to {now}, so versions that were held back may be shared"
-            )
-        });
+        let mode = wider_mode(old.publishing.as_deref(), publishing.as_deref());
         let version = old.published_version.zip(*published_version).filter(|(was, now)| was != now);
         let version = version.map(|(was, now)| format!("now publishes version {now}, after {was}"));
+        let is_rebound = old.binding.zip(*binding).is_some_and(|(was, now)| {
+            was != now && binding::conflict(was, now).unwrap_or_else(|| old.filters == *filters)
+        });
         let binding = when(
-            old.binding.is_some() && old.binding != *binding && old.filters == *filters,
+            is_rebound || *n_reopenings > old.n_reopenings,
             "its columns and filters now refer to the table's current schema",
+        );
+        let numbering = when(
+            history_from.and(old.history_from).is_some()
+                && old.numbering.zip(*numbering).is_some_and(|(was, now)| was != now),
+            "now shares the history of the table that has replaced it",
         );
         let history = history_from.and_then(|start| match old.history_from {
             None => Some(format!("now shares history, from version {start}")),
@@ -230,6 +244,7 @@ impl<'a> Restrictions<'a> {
             (Aspect::Publishing, mode),
             (Aspect::Publishing, version),
             (Aspect::Binding, binding),
+            (Aspect::Binding, numbering),
             (Aspect::History, history),
             (Aspect::StoredFiles, stored_files),
             (Aspect::DirectoryAccess, directory),
@@ -239,4 +254,22 @@ impl<'a> Restrictions<'a> {
         ]);
         all.filter_map(|(aspect, line)| Some(Widening { aspect, description: line? })).collect()
     }
+}
+
+/// `None` is immediate publishing. A branch or tag may have rows that the table's own versions never had.
+fn wider_mode(old: Option<&str>, new: Option<&str>) -> Option<String> {
+    let delay = |mode: &str| lakeport_types::parse_duration(mode.strip_prefix("delay:")?).ok();
+    let is_within = match (old, new) {
+        (None, new) => !new.is_some_and(|new| new.starts_with("ref:")),
+        (Some(old), Some(new)) => {
+            old == new || delay(old).is_some_and(|old| Some(old) <= delay(new))
+        }
+        (Some(_), None) => false,
+    };
+    let [was, now] = [old, new].map(|mode| mode.unwrap_or("immediate"));
+    (!is_within).then(|| {
+        format!(
+            "publishing changes from {was} to {now}, so versions that were held back may be shared"
+        )
+    })
 }

@@ -1,5 +1,7 @@
-use crate::{Aspect, Restrictions, Text, digest_of};
-use lakeport_proto::control::{SchemaSource, TableOptions};
+use crate::{Aspect, Conflict, Effective, Restrictions, Text, combine, digest_of, own};
+use lakeport_proto::control::{
+    OwnOptions, SchemaSource, ShareRule, SharedView, TableOptions, VersionNumbering, ViewColumn,
+};
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use proptest::test_runner::RngSeed;
@@ -72,11 +74,95 @@ fn versions_are_withheld_by_history_and_by_publishing() {
 }
 
 #[test]
-fn a_null_mask_is_not_wider_than_another_but_does_not_replace_it() {
-    let (null, hash) = (masked("null"), masked("hash"));
-    let (null, hash) = (Restrictions::of(&null), Restrictions::of(&hash));
-    assert!(hash.is_wider_than(&null) && !null.is_wider_than(&hash));
-    assert!(hash.bypasses(&null) && null.bypasses(&hash));
+fn a_change_that_only_narrows_is_not_wider() {
+    let filtered = |text: &str| options(|o| o.row_filter = text.into());
+    let listed = |name: &str| options(|o| o.columns = vec![name.into()]);
+    let excluding = |name: &str| options(|o| o.excluded_columns = vec![name.into()]);
+    for (narrow, wide) in [
+        (masked("null"), masked("hash")),
+        (masked("redact"), masked("last:4")),
+        (masked("year"), masked("month")),
+        (excluding("a"), masked("hash")),
+        (listed("b"), masked("hash")),
+        (listed("b"), excluding("a")),
+        (listed("a.x"), listed("a")),
+        (excluding("a"), excluding("a.x")),
+        (filtered("(id > 1) AND (t = 'a')"), filtered("t = 'a'")),
+        (filtered("t = 'a'"), filtered("t IN ('a', 'b')")),
+    ] {
+        let (narrow, wide) = (Restrictions::of(&narrow), Restrictions::of(&wide));
+        assert!(wide.is_wider_than(&narrow) && !narrow.is_wider_than(&wide), "{narrow:?} {wide:?}");
+    }
+    for name in ["A", "a.x"] {
+        assert!(Restrictions::of(&listed(name)).is_wider_than(&Restrictions::of(&masked("null"))));
+    }
+    let mode = |mode: &'static str| Restrictions {
+        publishing: Some(mode.into()),
+        ..Restrictions::default()
+    };
+    assert!(
+        mode("delay:90m").is_wider_than(&mode("delay:2h"))
+            && !mode("delay:2h").is_wider_than(&mode("delay:90m"))
+    );
+    assert!(mode("ref:staging").is_wider_than(&Restrictions::default()));
+}
+
+#[test]
+fn names_and_numbers_with_another_meaning_are_wider() {
+    let bound = |columns: &str, version: u64, home: &str| {
+        options(|o| {
+            o.columns = columns.split(',').map(str::to_owned).collect();
+            o.schema_binding =
+                format!(r#"{{"table":"t","version":{version},"columns":{{"home":"{home}"}}}}"#);
+            o.numbering = Some(VersionNumbering { table_id: "t".into(), version });
+        })
+    };
+    let old = bound("id,home", 1, "x");
+    for (new, is_wider) in [
+        (bound("id,home", 2, "x"), false),
+        (bound("home", 2, "y"), true),
+        (TableOptions { n_reopenings: 1, ..bound("home.ssn", 2, "x") }, true),
+        (TableOptions { numbering: Some(VersionNumbering::default()), ..old.clone() }, true),
+    ] {
+        assert_eq!(
+            Restrictions::of(&new).is_wider_than(&Restrictions::of(&old)),
+            is_wider,
+            "{new:?}"
+        );
+    }
+}
+
+#[test]
+fn no_filter_escapes_from_a_rule_or_a_view() {
+    let own = Some(OwnOptions {
+        row_filter: Some(own::filter("a = 1) OR (b = 1".into())),
+        ..OwnOptions::default()
+    });
+    let rule = ShareRule { row_filter: "r = 1".into(), ..ShareRule::default() };
+    for (view, rule) in [(None, rule), (Some(view("v = 1")), ShareRule::default())] {
+        let stored = TableOptions { own: own.clone(), view, ..TableOptions::default() };
+        assert!(matches!(
+            combine(&OwnOptions::default(), &stored, &rule),
+            Err(Conflict::Filter(_))
+        ));
+    }
+}
+
+fn view(row_filter: &str) -> SharedView {
+    let columns = vec![ViewColumn { source: "a".into(), name: "x".into() }];
+    SharedView { columns, row_filter: row_filter.into(), ..SharedView::default() }
+}
+
+fn own_of((source, ..): &Sample) -> OwnOptions {
+    own::of_source(source)
+}
+
+fn stored(own: OwnOptions) -> TableOptions {
+    TableOptions { own: Some(own), ..TableOptions::default() }
+}
+
+fn filters(effective: &Effective) -> crate::Filters<'_> {
+    Restrictions::of(&effective.options).filters
 }
 
 #[test]
@@ -136,6 +222,32 @@ proptest! {
         rng_seed: RngSeed::Fixed(1),
         ..ProptestConfig::default()
     })]
+
+    #[test]
+    fn a_converted_row_gives_exactly_what_it_gave(
+        source in sample(), table in sample(), rule in sample(), of_view in select(vec![None, None, Some(""), Some("a")])
+    ) {
+        let TableOptions { row_filter, partition_filter, masks, .. } = rule.0.options.unwrap();
+        let (source, rule) = (own_of(&source), ShareRule { row_filter, partition_filter, masks, ..ShareRule::default() });
+        if let Ok(mut row) = combine(&source, &TableOptions { view: of_view.map(view), ..stored(own_of(&table)) }, &rule) {
+            prop_assert!(!filters(&row).is_wider_than(&Restrictions::of_rule(&rule).filters));
+            row.options.own = Some(own::convert(row.history, &row.options, &source));
+            prop_assert_eq!(combine(&source, &row.options, &rule), Ok(row));
+        }
+    }
+
+    #[test]
+    fn a_table_obeys_a_change_of_its_source_and_keeps_its_own_filters(source in sample(), table in sample()) {
+        let (source, mut own, none) = (own_of(&source), own_of(&table), ShareRule::default());
+        let mut alone = combine(&OwnOptions::default(), &stored(own.clone()), &none).unwrap();
+        // Of two masks that can't be compared, the later one applies.
+        alone.options.masks.retain(|column, mask| mask == "null" || !source.masks.contains_key(column));
+        own::follow_source(&mut own, &source);
+        if let Ok(both) = combine(&source, &stored(own), &none) {
+            let whole = combine(&source, &TableOptions::default(), &none).unwrap();
+            prop_assert!(!filters(&both).is_wider_than(&filters(&whole)) && !filters(&both).is_wider_than(&filters(&alone)));
+        }
+    }
 
     #[test]
     fn nothing_is_wider_than_itself(own in sample()) {

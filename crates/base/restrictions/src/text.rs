@@ -20,6 +20,16 @@ impl<'a> Text<'a> {
         (!text.is_empty()).then_some(Self::Plain(text))
     }
 
+    /// Whether every row that passes this filter certainly passes `other`. A digest implies only its own text.
+    pub(crate) fn implies(self, other: Text<'_>) -> bool {
+        match (self, other) {
+            (Self::Plain(own), Text::Plain(other)) => {
+                lakeport_predicate::filter_implies(own, other)
+            }
+            _ => self.digest() == other.digest(),
+        }
+    }
+
     /// In the form of [`digest_of`].
     pub fn digest(self) -> String {
         match self {

@@ -5,7 +5,7 @@
 pub enum Aspect {
     /// Columns, values behind a mask, or rows.
     ColumnsOrRows,
-    /// Whatever the names in the filters have come to mean.
+    /// Whatever the names in the filters, or the version numbers, have come to mean.
     Binding,
     /// Recent versions that were held back.
     Publishing,
@@ -33,7 +33,11 @@ pub struct Widening {
 
 /// The items of `new` that `old` lacks, separated by commas; `None` if there are none.
 pub(crate) fn added(old: &[String], new: &[String]) -> Option<String> {
-    let added = new.iter().filter(|one| !old.contains(one));
-    let added: Vec<&str> = added.map(String::as_str).collect();
-    (!added.is_empty()).then(|| added.join(", "))
+    listed(new.iter().filter(|one| !old.contains(one)))
+}
+
+/// Names separated by commas; `None` if there are none.
+pub(crate) fn listed<'a>(names: impl Iterator<Item = &'a String>) -> Option<String> {
+    let names: Vec<&str> = names.map(String::as_str).collect();
+    (!names.is_empty()).then(|| names.join(", "))
 }

@@ -49,7 +49,7 @@ impl Error {
     pub fn remedy(&self) -> &str {
         match self {
             Self::Location { .. } => {
-                "check the path and its permissions, or the endpoint, bucket and credentials"
+                "check the path and its permissions, or the endpoint, bucket, credentials and --region"
             }
             Self::NotFound(_) => "`lakeport admin backup list` shows the backups",
             Self::WrongKey { .. } => {

@@ -5,6 +5,7 @@
 //! is authenticated. A store can write backups but not read them. A restore plan depends only on the backup and the
 //! surveys, so every node computes the same one.
 
+mod access_snapshot;
 mod archive;
 mod consistency;
 mod error;
@@ -14,6 +15,7 @@ mod manifest;
 mod repository;
 pub mod restore;
 
+pub use access_snapshot::{AccessSnapshot, NewestAccess};
 pub use archive::{Files, Reader, Writer, verify};
 pub use consistency::{Changes, Probe};
 pub use error::Error;

@@ -12,6 +12,7 @@ use lakeport_types::{ClusterId, TimestampMs, root_cause};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, RetryConfig};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// For one request: a part of 8 MiB at 30 kB/s.
@@ -22,7 +23,7 @@ const INCOMPLETE_KEPT_MS: u64 = 24 * 3_600 * 1_000;
 const MANIFESTS_AT_ONCE: usize = 8;
 
 pub struct Repository {
-    store: Box<dyn ObjectStore>,
+    store: Arc<dyn ObjectStore>,
     prefix: Path,
     location: Location,
 }
@@ -60,7 +61,13 @@ impl Repository {
     ) -> Result<Self, Error> {
         let opened = Self::connect(location, authorities);
         let (store, prefix) = opened.map_err(|error| failure(location, &error))?;
-        Ok(Self { store, prefix, location: location.clone() })
+        Ok(Self { store: store.into(), prefix, location: location.clone() })
+    }
+
+    /// The folder of access snapshots, which have the form of backups.
+    pub(crate) fn access_snapshots(&self) -> Self {
+        let (store, prefix) = (Arc::clone(&self.store), self.prefix.clone().join("access"));
+        Self { store, prefix, location: self.location.clone() }
     }
 
     /// The store and the prefix of a location.
@@ -88,6 +95,8 @@ impl Repository {
                     .with_bucket_name(bucket)
                     .with_access_key_id(access_key)
                     .with_secret_access_key(secret_key)
+                    // AWS refuses uploads without a checksum to a bucket that has a default retention.
+                    .with_checksum_algorithm(object_store::aws::Checksum::SHA256)
                     .with_disable_bulk_delete(true)
                     .with_retry(RetryConfig { max_retries: RETRIES, ..RetryConfig::default() });
                 Ok((Box::new(s3.build()?), Path::parse(prefix)?))
@@ -177,7 +186,7 @@ impl Repository {
         }
         if let Location::Folder { path } = &self.location {
             // It may be gone, or hold a half-written part, which listings hide.
-            let _ = tokio::fs::remove_dir_all(path.join(id.to_string())).await;
+            let _ = tokio::fs::remove_dir_all(path.join(folder.as_ref())).await;
         }
         Ok(())
     }
@@ -201,7 +210,7 @@ impl Repository {
     }
 
     /// Backups with a manifest, ascending, and backups with parts. Other files are ignored.
-    async fn ids(&self) -> Result<(Vec<BackupId>, Vec<BackupId>), Error> {
+    pub(crate) async fn ids(&self) -> Result<(Vec<BackupId>, Vec<BackupId>), Error> {
         let listed = self.store.list_with_delimiter(Some(&self.prefix)).await;
         let listed = listed.map_err(|error| self.failure(&error))?;
         let id = |path: &Path, suffix| BackupId::parse(path.filename()?.strip_suffix(suffix)?).ok();

@@ -148,3 +148,9 @@ from_class!(
     lakeport_object::KmsError,
     lakeport_object::BodyError
 );
+
+impl From<lakeport_access_model::intersect::Error> for Error {
+    fn from(error: lakeport_access_model::intersect::Error) -> Self {
+        error.downcast().map_or_else(Self::failed, |own| *own)
+    }
+}

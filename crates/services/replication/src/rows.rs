@@ -1,10 +1,11 @@
 //! Control rows in the form that is the same at every site: with the family's bucket ids, and secrets in plaintext.
 
-use crate::access::{State, WITHHELD_KEY};
+use crate::access::WITHHELD_KEY;
 use crate::config::ReplicaConfig;
 use crate::error::{Error, Result};
 use crate::node::Replication;
 use bytes::Bytes;
+use lakeport_access_model::intersect::{self, State};
 use lakeport_gateway::{Sealer, access_key_purpose, signing_key_purpose};
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::replicated::{
@@ -126,12 +127,12 @@ impl<'a> SiteRows<'a> {
 }
 
 impl State for SiteRows<'_> {
-    fn row(&self, key: &[u8]) -> Result<Option<Bytes>> {
+    fn row(&self, key: &[u8]) -> intersect::Result<Option<Bytes>> {
         // A promoted store's list is about its own past.
         Ok(self.export(Bytes::copy_from_slice(key))?.value.filter(|_| key != WITHHELD_KEY))
     }
 
-    fn keys_under(&self, prefix: &[u8]) -> Result<Vec<Bytes>> {
+    fn keys_under(&self, prefix: &[u8]) -> intersect::Result<Vec<Bytes>> {
         let mut keys = Vec::<Bytes>::new();
         loop {
             let after = keys.last().map_or(prefix, |last| &last[..]);

@@ -35,6 +35,8 @@ pub enum ReadView {
     /// The one that was current at `at`. If none was, the newest one by then that was removed, or hidden by a delete marker,
     /// after `removed_after`. Versions that were not retained, or are released, count as never written.
     AsOf { at: TimestampMs, removed_after: TimestampMs },
+    /// The newest one at or below a commit order, unless it was removed by `removed_after`. Needs feature level 19.
+    UpTo { order: u64, removed_after: TimestampMs },
     /// This version, if it is current or retained.
     CommitOrder(u64),
     /// The one that was current at `at`, as far as the recovery window has it. Never for recipients or S3 clients.
@@ -124,6 +126,14 @@ impl Engine {
         let (at_ms, removed_after_ms, commit_order) = match bucket.view {
             ReadView::Live => return Ok(None),
             ReadView::AsOf { at, removed_after } => (at.0, removed_after.0, None),
+            ReadView::UpTo { order, removed_after } => {
+                let (max_order, removed_after_ms) = (Some(order), removed_after.0);
+                return Ok(Some(index::ReadView {
+                    max_order,
+                    removed_after_ms,
+                    ..Default::default()
+                }));
+            }
             ReadView::Recovery { at } => (at.0, at.0, None),
             ReadView::CommitOrder(order) | ReadView::Recoverable(order) => (0, 0, Some(order)),
         };
@@ -137,6 +147,7 @@ impl Engine {
             removed_after_ms,
             commit_order,
             is_recovery,
+            max_order: None,
         }))
     }
 

@@ -213,11 +213,6 @@ fn compare(plan: &Plan, binding: &Binding) -> Result<Option<String>, Error> {
     Ok(unmatched)
 }
 
-/// The id in the metadata of the table that a schema binding is for.
-pub fn bound_table(binding: &str) -> Option<String> {
-    Some(serde_json::from_str::<Binding>(binding).ok()?.table)
-}
-
 impl Rewriter {
     /// The masked and the excluded columns that a table lacked when it got a binding.
     pub fn absent_columns(binding: &str) -> Vec<String> {

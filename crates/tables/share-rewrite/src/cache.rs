@@ -56,6 +56,9 @@ pub(crate) struct Entry {
     /// Set if the rewrite reads dates or timestamps. Earlier releases ignored their calendar.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_rebased: bool,
+    /// Whether column chunks were copied only after a check for surplus values.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_checked: bool,
     /// Set if the file is made of ranges of its source, and is not in [`FILES`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_spliced: bool,

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use lakeport_iceberg_format::DeletedRows;
 use lakeport_object::{BodyError, EncryptionTarget, Precondition, ReadView, Sse};
-use lakeport_table_read::low_level::{Cancel, REWRITE_DEADLINE};
+use lakeport_table_read::low_level::{Cancel, Files, REWRITE_DEADLINE};
 use lakeport_table_read::{At, Error, StoreError, VirtualVector};
 use lakeport_table_write::StoredFile;
 use lakeport_types::{BucketName, ErrorClass, HasClass};
@@ -32,6 +32,22 @@ const PIECES_IN_FLIGHT: usize = 4;
 
 /// The size, ETag and statistics of a rewritten file; 0 and empty if no row is left.
 pub(crate) type Written = (u64, String, String);
+
+/// One version of a data file.
+pub(crate) struct Found {
+    pub(crate) bucket: String,
+    pub(crate) object: StoredFile,
+    /// Its commit order.
+    pub(crate) identity: u64,
+    modified_ms: u64,
+}
+
+impl Found {
+    /// Names it in cached verdicts. The time tells it from an object in an earlier bucket of the same name.
+    pub(crate) fn name(&self) -> String {
+        format!("{} {} {}/{}", self.identity, self.modified_ms, self.bucket, self.object.key)
+    }
+}
 
 /// A rewrite, with all that determines its result.
 pub(crate) struct Job {
@@ -73,47 +89,61 @@ impl Context {
         hasher.finalize()
     }
 
-    /// Whether a file has just the shared columns. Its size and modification time in the log tell it from an earlier
-    /// file of the same name.
-    pub(crate) async fn is_plain(
+    /// The object that recipients get under a data file's name.
+    pub(crate) async fn find(&self, file: &SourceFile) -> Result<Found, Error> {
+        let ((bucket, key), store) = (file.locate(&self.table)?, self.reader.table_store());
+        let facts = match self.options.head.as_ref().and_then(|head| head.files.as_ref()) {
+            Some(files) if self.table.files_view != ReadView::Live => {
+                files.find(store, &bucket, &key).await?
+            }
+            // A version that is not promised gets no retained file.
+            Some(files) => {
+                store.head(&bucket, &key).await?;
+                files.find(store, &bucket, &key).await?
+            }
+            None => store.for_files(self.table.files_view).head(&bucket, &key).await?,
+        };
+        Ok(Found {
+            bucket,
+            object: StoredFile { key, size: facts.size },
+            identity: facts.identity,
+            modified_ms: facts.modified.0,
+        })
+    }
+
+    /// Reads only the object with this commit order, and never one that has replaced it.
+    pub(crate) fn files_of(&self, bucket: &str, identity: u64) -> Files {
+        let mut table = self.table.whole_bucket(bucket);
+        table.files_view = ReadView::CommitOrder(identity);
+        self.reader.files_in(table)
+    }
+
+    /// The object of a file, if that has just the shared columns.
+    pub(crate) async fn plain_object(
         self: &Arc<Self>,
         plan: &Arc<Plan>,
         file: &SourceFile,
-        (size, modified): (u64, i64),
-    ) -> Result<bool, Error> {
+    ) -> Result<Option<Found>, Error> {
         if plan.rewrites_all || file.deleted.is_some() || file.only.is_some() {
-            return Ok(false);
+            return Ok(None);
         }
-        let (bucket, key) = file.locate(&self.table)?;
-        let (source_path, size) = (format!("{bucket}/{key}"), size.to_le_bytes());
+        let found = self.find(file).await?;
         let checked =
             [plan.checks_layout, plan.is_self_contained, file.is_change_data].map(u8::from);
-        let name = self.hash(&[
-            plan.fingerprint.as_bytes(),
-            source_path.as_bytes(),
-            &size,
-            &modified.to_le_bytes(),
-            &checked,
-        ]);
+        let name = self.hash(&[plan.fingerprint.as_bytes(), found.name().as_bytes(), &checked]);
         if let Some(known) = self.rewriter.plain_files.get(&name) {
-            return Ok(known);
+            return Ok(known.then_some(found));
         }
         let _permit = self.rewriter.footers.acquire().await.map_err(internal)?;
-        let files = self.reader.files_in(self.table.whole_bucket(&bucket));
-        let size = files.store.head(&bucket, &key).await?.size;
+        let (files, object) = (self.files_of(&found.bucket, found.identity), found.object.clone());
         let (plan, file) = (Arc::clone(plan), file.clone());
         let look = move |cancel: &Cancel| {
-            let located = Located {
-                plan: &plan,
-                file: &file,
-                files: files.until(cancel),
-                object: StoredFile { key, size },
-            };
+            let located = Located { plan: &plan, file: &file, files: files.until(cancel), object };
             located.is_plain()
         };
         let is_plain = self.reader.run_blocking(FOOTER_DEADLINE, look).await?;
         self.rewriter.plain_files.insert(name, is_plain);
-        Ok(is_plain)
+        Ok(is_plain.then_some(found))
     }
 
     async fn record(&self, location: &VirtualVector, is_iceberg: bool) -> Result<Vec<u8>, Error> {
@@ -160,9 +190,7 @@ impl Job {
         plan: &Arc<Plan>,
         file: SourceFile,
     ) -> Result<Arc<Self>, Error> {
-        let (bucket, key) = file.locate(&context.table)?;
-        let store = context.reader.files_in(context.table.clone()).store;
-        let facts = store.head(&bucket, &key).await?;
+        let Found { bucket, object, identity, modified_ms } = context.find(&file).await?;
         let mut selection = Selection::default();
         if let Some(vector) = &file.deleted {
             selection.deleted = context.rows_of(vector).await?;
@@ -170,12 +198,12 @@ impl Job {
         if let Some(vector) = &file.only {
             selection.only = Some(context.rows_of(vector).await?);
         }
-        let object = (&bucket, &key, facts.size, facts.identity, facts.modified.0);
+        let stored = (&bucket, &object.key, object.size, identity, modified_ms);
         let described = (&file.partition_values, &file.origin, file.is_change_data);
         let only = selection.only.as_ref().map(DeletedRows::to_blob);
         let id = context.hash(&[
             plan.fingerprint_of(&file)?.as_bytes(),
-            &serde_json::to_vec(&(object, described)).map_err(internal)?,
+            &serde_json::to_vec(&(stored, described)).map_err(internal)?,
             &selection.deleted.to_blob(),
             &only.unwrap_or_default(),
         ]);
@@ -184,9 +212,9 @@ impl Job {
         Ok(Arc::new(Self {
             context: Arc::clone(context),
             plan: Arc::clone(plan),
-            object: StoredFile { key, size: facts.size },
-            identity: facts.identity,
-            modified_ms: facts.modified.0,
+            object,
+            identity,
+            modified_ms,
             id,
             name,
             file,
@@ -197,12 +225,8 @@ impl Job {
 
     /// Its source, for a thread of the table reader. An object that has replaced it is not read.
     pub(crate) fn located(&self, cancel: &Cancel) -> Located<'_> {
-        let mut table = self.context.table.whole_bucket(&self.bucket);
-        if let ReadView::Live | ReadView::AsOf { .. } = table.files_view {
-            table.files_view = ReadView::CommitOrder(self.identity);
-        }
         let (files, object) =
-            (self.context.reader.files_in(table).until(cancel), self.object.clone());
+            (self.context.files_of(&self.bucket, self.identity).until(cancel), self.object.clone());
         Located { plan: &self.plan, file: &self.file, files, object }
     }
 
@@ -283,6 +307,7 @@ impl Job {
             source: self.file.clone(),
             object: Some(object),
             is_rebased: reads_dates(&self.plan),
+            is_checked: self.may_copy_surplus(),
             arguments,
             size,
             etag,
@@ -292,7 +317,7 @@ impl Job {
     }
 
     pub(crate) async fn source_object(&self) -> Result<SourceObject, Error> {
-        let store = self.context.reader.table_store().for_files(self.context.table.files_view);
+        let store = self.context.files_of(&self.bucket, self.identity).store;
         let encryption = store.encryption(&self.bucket, &self.object.key).await?;
         Ok(SourceObject {
             bucket: self.bucket.clone(),
@@ -305,7 +330,7 @@ impl Job {
     /// The copy is encrypted as if it were written beside its source.
     pub(crate) async fn encryption(&self) -> Result<Option<Sse>, Error> {
         let (engine, key) = (&self.context.rewriter.cache.engine, &self.object.key);
-        let store = self.context.reader.table_store().for_files(self.context.table.files_view);
+        let store = self.context.files_of(&self.bucket, self.identity).store;
         let source = store.encryption(&self.bucket, key).await?;
         let name = BucketName::new(&self.bucket).map_err(internal)?;
         let target = match engine.bucket(&name).await {
@@ -326,18 +351,33 @@ impl Job {
         written.await.pop().unwrap_or(Err(Error::Cancelled))
     }
 
-    /// Its entry and the age of that, unless an earlier release copied dates of the legacy calendar without converting them.
+    /// Whether version 0.2.0 may have copied its column chunks without checking them for values that must be withheld.
+    fn may_copy_surplus(&self) -> bool {
+        self.plan.withholds_surplus
+            && output::may_copy_chunks(&self.plan, &self.selection, self.object.size)
+    }
+
+    /// Its entry and the age of that, unless an earlier release has copied surplus values, or dates of the legacy calendar
+    /// without converting them.
     async fn valid_entry(&self) -> Result<Option<(Entry, Duration)>, Error> {
         let (context, rewriter) = (&self.context, &self.context.rewriter);
-        let found = rewriter.cache.entry(&self.name).await?;
-        if found.as_ref().is_none_or(|(entry, _)| entry.is_rebased) || !reads_dates(&self.plan) {
-            return Ok(found);
+        let Some((entry, age)) = rewriter.cache.entry(&self.name).await? else {
+            return Ok(None);
+        };
+        let (source, mut is_wrong) = ((self.bucket.as_str(), &self.object, self.identity), false);
+        if !entry.is_rebased && reads_dates(&self.plan) {
+            let _permit = rewriter.footers.acquire().await.map_err(internal)?;
+            is_wrong |=
+                context.inspect(source, FOOTER_DEADLINE, |r| Ok(r.calendar().is_legacy())).await?;
         }
-        let _permit = rewriter.footers.acquire().await.map_err(internal)?;
-        let is_legacy = context
-            .inspect(&self.bucket, &self.object, FOOTER_DEADLINE, |r| Ok(r.calendar().is_legacy()))
-            .await?;
-        Ok(found.filter(|_| !is_legacy))
+        if !entry.is_checked && self.may_copy_surplus() {
+            let _permit = rewriter.footers.acquire().await.map_err(internal)?;
+            // Where the footer leaves a doubt, the file is written again. Without surplus it gets the same bytes.
+            is_wrong |= context
+                .inspect(source, FOOTER_DEADLINE, |r| Ok(r.has_surplus_by_footer() != Some(false)))
+                .await?;
+        }
+        Ok((!is_wrong).then_some((entry, age)))
     }
 
     /// Its entry, which then lasts for the life of a URL. With `needs_file`, only if the cache has the file too.
@@ -352,7 +392,10 @@ impl Job {
             if !file.is_some_and(|file| entry.pack.is_some() || file.etag == entry.etag) {
                 return Ok(None);
             }
-        } else if age > ENTRY_REFRESH || entry.is_rebased != reads_dates(&self.plan) {
+        } else if age > ENTRY_REFRESH
+            || (entry.is_rebased, entry.is_checked)
+                != (reads_dates(&self.plan), self.may_copy_surplus())
+        {
             let Entry { size, etag, stats, pack, .. } = entry;
             entry = Entry { pack, ..self.entry_of((size, etag, stats)).await? };
             cache.put_entry(&self.name, &entry, self.encryption().await?).await?;

@@ -58,14 +58,12 @@ mod unchanged;
 mod unstored;
 mod view;
 
-pub use binding::bound_table;
 pub use continuity::StreamLineage;
 pub use erasure::Erased;
 pub use estimate::CopyEstimate;
 pub use files::{SourceBatch, SourceFiles, SourceItem};
 pub use filter::parameters;
 pub use iceberg::{IcebergCopies, SnapshotChain};
-pub use mask::Mask;
 pub use preview::{Export, ExportFormat, MaskedField, Preview, TableNotes};
 pub use reads::Reader;
 pub use retention::{iceberg_sources, locations_of};

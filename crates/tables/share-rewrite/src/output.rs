@@ -4,6 +4,7 @@ use crate::columns::Columns;
 use crate::convert;
 use crate::filter::Condition;
 use crate::internal;
+use crate::plan::Plan;
 use crate::source::{CHANGE_TYPE, Located};
 use arrow::array::{
     Array, ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch, StructArray, UInt64Array,
@@ -146,6 +147,19 @@ fn without_surplus(source: &Located<'_>, sink: &mpsc::Sender<Bytes>) -> Result<S
     Ok(serde_json::json!({ "numRecords": n_rows }).to_string())
 }
 
+/// Whether a file of this size only loses columns.
+pub(crate) fn may_copy_chunks(plan: &Plan, selection: &Selection, size: u64) -> bool {
+    // Also no partition filter: a dictionary may have values of other partitions.
+    let keeps_rows =
+        plan.conditions.is_empty() && selection.deleted.is_empty() && selection.only.is_none();
+    let keeps_values = |at: &usize| {
+        plan.projection.is_whole(*at)
+            && !plan.partitions.contains(at)
+            && !plan.fields[*at].has_variant_or_geo()
+    };
+    plan.is_plain && keeps_rows && size >= COPIED_BYTES_MIN && plan.written.iter().all(keeps_values)
+}
+
 /// For a file that only loses columns. `None` if it has to be encoded, and then nothing was sent.
 fn copy_chunks(
     source: &Located<'_>,
@@ -153,19 +167,7 @@ fn copy_chunks(
     sink: &mpsc::Sender<Bytes>,
 ) -> Result<Option<FileStats>, Error> {
     let plan = source.plan;
-    // Also no partition filter: a dictionary may have values of other partitions.
-    let keeps_rows =
-        plan.conditions.is_empty() && selection.deleted.is_empty() && selection.only.is_none();
-    let keeps_values = plan
-        .written
-        .iter()
-        .all(|at| plan.projection.is_whole(*at) && !plan.partitions.contains(at));
-    if !keeps_rows
-        || !keeps_values
-        || plan.written.iter().any(|at| plan.fields[*at].has_variant_or_geo())
-        || source.file.is_change_data
-        || source.object.size < COPIED_BYTES_MIN
-    {
+    if !may_copy_chunks(plan, selection, source.object.size) || source.file.is_change_data {
         return Ok(None);
     }
     let (reader, schema) =
@@ -180,8 +182,7 @@ fn copy_chunks(
     let Some(chunks) = chunks.filter(|chunks| is_as_recorded(chunks.n_rows())) else {
         return Ok(None);
     };
-    // That can be the only reason for this copy.
-    if plan.withholds_surplus && !plan.rewrites_all && reader.has_surplus()? {
+    if plan.withholds_surplus && reader.has_surplus()? {
         return Ok(None);
     }
     let mut writer = begin(source, &schema, pipe(sink))?;

@@ -274,13 +274,15 @@ impl Preparer {
     ) -> Result<(), Error> {
         self.check_wanted(work).await?;
         let (row, mut jobs) = (listed.row(0), BTreeMap::new());
-        let (file, logged) = (SourceFile::of(&row, None), (row.size(), row.modification_time()));
+        let file = SourceFile::of(&row, None);
         for (context, plan) in variants {
-            if let Some(all_pass) = plan.all_pass(&file, &row)?
-                && !(all_pass
-                    && context.is_plain(plan, &file, logged).await?
-                    && !context.has_surplus(plan, &file, logged).await?)
-            {
+            if let Some(all_pass) = plan.all_pass(&file, &row)? {
+                if all_pass
+                    && let Some(found) = context.plain_object(plan, &file).await?
+                    && !context.has_surplus(plan, &file, Some(found)).await?
+                {
+                    continue;
+                }
                 let job = Job::new(context, plan, file.clone()).await?;
                 let stats = row.stats().unwrap_or_default();
                 if !jobs.contains_key(&job.id)
@@ -292,7 +294,8 @@ impl Preparer {
             }
         }
         // A pass for many copies takes long, so such passes also leave half of the threads to queries.
-        let for_memory = logged.0.saturating_mul(EXPANSION).div_ceil(POOL_BYTES_PER_REWRITE as u64);
+        let for_memory =
+            row.size().saturating_mul(EXPANSION).div_ceil(POOL_BYTES_PER_REWRITE as u64);
         let n_slots = if jobs.len() > 1 { for_memory.max(2) } else { 1 };
         let n_slots =
             u32::try_from(n_slots.min(self.rewriter.n_rewrites as u64)).map_err(internal)?;

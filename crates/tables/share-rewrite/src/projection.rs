@@ -2,12 +2,13 @@
 //! All of them name the source's columns. The names and the order of a shared view apply last.
 
 use crate::filter::{ColumnPath, fields_on};
-use crate::mask::Mask;
+use crate::mask;
 use arrow::array::ArrayRef;
 use arrow::datatypes::Field as ArrowField;
 use arrow::error::ArrowError;
 use lakeport_metadata::control::TableOptions;
 use lakeport_proto::control::ViewColumn;
+use lakeport_restrictions::Mask;
 use lakeport_table_read::delta_schema::{Field, Kind, find};
 use lakeport_table_read::matching::children;
 use lakeport_table_read::variant;
@@ -151,7 +152,7 @@ impl Named {
         if self.masks.iter().any(|(other, _)| overlap(other, &path)) {
             return Err("it has another mask, or is part of a column that has one".to_owned());
         }
-        mask.retype(&mut fields_on(fields, &path)[path.len() - 1].clone())?;
+        mask::retype(&mask, &mut fields_on(fields, &path)[path.len() - 1].clone())?;
         self.masks.push((path, mask));
         Ok(())
     }
@@ -195,7 +196,7 @@ impl Named {
             shape = Shape::Parts(parts);
         }
         if let Some((_, mask)) = mask.filter(|(own, _)| own == path) {
-            mask.retype(field)?;
+            mask::retype(mask, field)?;
             shape = Shape::Masked(mask.clone());
         }
         Ok(shape)
@@ -306,7 +307,7 @@ impl Shape {
         let target = field.data_type();
         match self {
             Self::Whole => variant::convert(field.name(), values, target),
-            Self::Masked(mask) => mask.apply(values, target, key),
+            Self::Masked(mask) => mask::apply(mask, values, target, key),
             Self::Parts(parts) => {
                 let (stored, _) = child_arrays(values);
                 let parts = parts.iter().zip(children(target));

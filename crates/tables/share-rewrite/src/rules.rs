@@ -3,7 +3,6 @@
 use crate::continuity::Stream;
 use crate::filter::Arguments;
 use crate::internal;
-use crate::mask::Mask;
 use crate::reads::Reader;
 use crate::rewriter::Rewriter;
 use crate::schema::KeptTypes;
@@ -14,6 +13,7 @@ use lakeport_metadata::control::replicated::MASK_KEY;
 use lakeport_metadata::control::{
     ControlView, Promised, Publishing, SHARE_HISTORY, SharedTable, TableOptions, TableSource,
 };
+use lakeport_restrictions::Mask;
 use lakeport_table_read::{
     At, CatalogTable, Error, Head, IcebergState, needs_view, rewrites_files,
 };
@@ -246,16 +246,24 @@ impl Rewriter {
             let (head, why) = match &table.publishing {
                 Publishing::Immediate => return Ok(None),
                 Publishing::Manual => (
-                    table.published.as_ref().map(Head::pinned).map(Arc::new),
+                    self.with_files(view, table, table.published.as_ref().map(Head::pinned))
+                        .await?
+                        .map(Arc::new),
                     "its provider has not published the share since it was added",
                 ),
-                Publishing::Delayed(delay) => (
-                    self.last_by(table, &Rules::default(), view.published_until(table, *delay))
-                        .await?
-                        .map(Head::at)
-                        .map(Arc::new),
-                    "its share is delayed, and no retained version is old enough",
-                ),
+                Publishing::Delayed(delay) => {
+                    let (all, shown) = (Rules::default(), table.last_shown());
+                    let mut last =
+                        self.last_by(table, &all, view.published_until(table, *delay)).await?;
+                    if shown.is_some() && last > shown {
+                        last =
+                            self.last_by(table, &all, view.delayed_until(*delay)).await?.max(shown);
+                    }
+                    (
+                        self.with_files(view, table, last.map(Head::at)).await?.map(Arc::new),
+                        "its share is delayed, and no retained version is old enough",
+                    )
+                }
                 Publishing::Reference(name) => (
                     self.reference(&table.source, name).await?,
                     "it lacks the Iceberg branch or tag that its share follows",

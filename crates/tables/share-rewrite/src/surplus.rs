@@ -2,7 +2,7 @@
 //! plain, that includes the stored form of early dates in Spark's legacy calendar.
 
 use crate::cache::{Entry, SourceObject};
-use crate::copies::{FOOTER_DEADLINE, reads_dates};
+use crate::copies::{FOOTER_DEADLINE, Found, reads_dates};
 use crate::internal;
 use crate::plan::Plan;
 use crate::rewriter::Context;
@@ -43,55 +43,51 @@ impl Check {
 }
 
 impl Context {
-    /// Whether the table's restrictions require a copy of a file although all of its rows are shared. Its size and
-    /// modification time in the log tell it from an earlier file of the same name.
+    /// Whether the table's restrictions require a copy of a file although all of its rows are shared.
+    /// `found` is its object, if that has been looked up.
     pub(crate) async fn has_surplus(
         &self,
         plan: &Plan,
         file: &SourceFile,
-        (size, modified): (u64, i64),
+        found: Option<Found>,
     ) -> Result<bool, Error> {
-        if !plan.withholds_surplus {
-            return Ok(false);
-        }
-        let (bucket, key) = file.locate(&self.table)?;
-        let logged = format!("{size} {modified} {} {bucket}/{key}", plan.table_id());
-        let name = self.hash(&[Check::of(plan).name, logged.as_bytes()]);
-        let check = async { Box::pin(self.check_surplus(plan, file, bucket, key)).await };
-        self.rewriter.surplus.get_or_insert_async(&name, check).await
+        let found = match found {
+            _ if !plan.withholds_surplus => return Ok(false),
+            Some(found) => found,
+            None => self.find(file).await?,
+        };
+        let id = self.hash(&[Check::of(plan).name, found.name().as_bytes()]);
+        let check = async { Box::pin(self.check_surplus(plan, file, found, id)).await };
+        self.rewriter.surplus.get_or_insert_async(&id, check).await
     }
 
     async fn check_surplus(
         &self,
         plan: &Plan,
         file: &SourceFile,
-        bucket: String,
-        key: String,
+        found: Found,
+        id: blake3::Hash,
     ) -> Result<bool, Error> {
-        let check = Check::of(plan);
-        let store = self.reader.table_store().for_files(self.table.files_view);
-        let facts = store.head(&bucket, &key).await?;
-        let object = StoredFile { key: key.clone(), size: facts.size };
+        let (check, Found { bucket, object, identity, .. }) = (Check::of(plan), found);
+        let source = (bucket.as_str(), &object, identity);
         let permit = self.rewriter.footers.acquire().await.map_err(internal)?;
-        if facts.size < STORED_BYTES_MIN {
-            return self.inspect(&bucket, &object, FOOTER_DEADLINE, check.in_full).await;
+        if object.size < STORED_BYTES_MIN {
+            return self.inspect(source, FOOTER_DEADLINE, check.in_full).await;
         }
-        let by_footer = self.inspect(&bucket, &object, FOOTER_DEADLINE, check.by_footer);
+        let by_footer = self.inspect(source, FOOTER_DEADLINE, check.by_footer);
         if let Some(known) = by_footer.await? {
             return Ok(known);
         }
         drop(permit);
         // An entry without a file tells other nodes, and this one after a restart, that there is no surplus.
-        let stored = format!("{} {} {bucket}/{key}", facts.identity, facts.modified.0);
-        let (cache, id) =
-            (&self.rewriter.cache, self.hash(&[check.name, stored.as_bytes()]).to_hex());
-        let name = cache.name(&self.source, &id).await?;
+        let cache = &self.rewriter.cache;
+        let name = cache.name(&self.source, &id.to_hex()).await?;
         if matches!(cache.entry(&name).await, Ok(Some(_))) {
             return Ok(false);
         }
         let permit = self.rewriter.rewrites.acquire().await.map_err(internal)?;
-        metrics::counter!("lakeport_sharing_checked_bytes_total").increment(facts.size);
-        if self.inspect(&bucket, &object, REWRITE_DEADLINE, check.in_full).await? {
+        metrics::counter!("lakeport_sharing_checked_bytes_total").increment(object.size);
+        if self.inspect(source, REWRITE_DEADLINE, check.in_full).await? {
             return Ok(true);
         }
         drop(permit);
@@ -99,12 +95,7 @@ impl Context {
         let entry = Entry {
             version: plan.version,
             source: SourceFile { path: file.path.clone(), ..SourceFile::default() },
-            object: Some(SourceObject {
-                bucket,
-                key,
-                identity: facts.identity,
-                is_encrypted: false,
-            }),
+            object: Some(SourceObject { bucket, key: object.key, identity, is_encrypted: false }),
             ..Entry::default()
         };
         if let Err(error) = cache.put_entry(&name, &entry, None).await {
@@ -115,13 +106,11 @@ impl Context {
 
     pub(crate) async fn inspect<T: Send + 'static>(
         &self,
-        bucket: &str,
-        object: &StoredFile,
+        (bucket, object, identity): (&str, &StoredFile, u64),
         deadline: Duration,
         read: fn(&ParquetReader<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let (files, object) =
-            (self.reader.files_in(self.table.whole_bucket(bucket)), object.clone());
+        let (files, object) = (self.files_of(bucket, identity), object.clone());
         let work =
             move |cancel: &Cancel| read(&ParquetReader::open(&files.until(cancel), &object)?);
         self.reader.run_blocking(deadline, work).await

@@ -388,8 +388,7 @@ impl TableMapping {
         file: SourceFile,
         row: &FileRow<'_>,
     ) -> Result<Mapped, Error> {
-        let logged = (row.size(), row.modification_time());
-        let has_surplus = match self.context.has_surplus(plan, &file, logged).await {
+        let has_surplus = match self.context.has_surplus(plan, &file, None).await {
             // Streams list removed files that a vacuum has deleted.
             Err(Error::Store(StoreError::NotFound { .. })) => false,
             checked => checked?,
@@ -462,9 +461,8 @@ impl TableMapping {
         };
         let mut mapped = Mapped { file: listed, ..Mapped::default() };
         let has_rows = async {
-            let logged = (row.size(), row.modification_time());
-            if all_pass && self.context.is_plain(plan, &file, logged).await? {
-                if !self.context.has_surplus(plan, &file, logged).await? {
+            if all_pass && let Some(found) = self.context.plain_object(plan, &file).await? {
+                if !self.context.has_surplus(plan, &file, Some(found)).await? {
                     (mapped.file.path, mapped.file.size) = (file.path.clone(), row.size());
                     row.stats().unwrap_or_default().clone_into(&mut mapped.file.stats);
                     return Ok(true);

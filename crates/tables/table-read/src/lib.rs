@@ -66,7 +66,7 @@ pub use limits::DELETE_FILES_MAX;
 pub use listing::{Listed, ListingCursor, ListingId, Position, Subject};
 pub use log_files::{commit_name, commit_path};
 pub use predicate::{Pruning, ViewQuery, ViewSelection, filter_implies, newly_tested_columns};
-pub use published::{Head, KEPT_FOR_PUBLISHING};
+pub use published::{Head, KEPT_FOR_PUBLISHING, PublishedFiles};
 pub use reader::{At, Settings, TableReader};
 pub use retained::{EarlierVersions, IcebergFiles, LogLife};
 pub use schema::{Column, ColumnMapping, TableSchema};

@@ -8,6 +8,7 @@ use crate::limits::SNAPSHOT_DEADLINE;
 use crate::reader::{At, TableReader};
 use crate::retained::LogLife;
 use crate::snapshot::TableSnapshot;
+use crate::store::{ObjectFacts, ReadOnlyStore, StoreError};
 use crate::table_ref::TableRef;
 use futures::future::BoxFuture;
 use lakeport_iceberg_format::{Snapshot, TableMetadata};
@@ -37,15 +38,78 @@ pub struct Head {
     /// Of a Delta table: this version as it was found.
     found: Option<Arc<TableSnapshot>>,
     pub files_view: ReadView,
+    /// Of a pinned or delayed table: which objects its data files are, whatever has been written under their names since.
+    pub files: Option<PublishedFiles>,
+}
+
+/// Selects the published object among those that a data file's key has had.
+#[derive(Clone, Debug)]
+pub struct PublishedFiles {
+    /// A bucket, and the commit order at or below which its objects are published.
+    pub order: Option<(String, u64)>,
+    /// For other buckets, and where no order is known, the objects of this time are.
+    pub time: LogLife,
+    /// A key without such an object has the one that it had at this time: a tool that copies or restores a table may write
+    /// data files after their commit.
+    pub late: Option<TimestampMs>,
+}
+
+impl PublishedFiles {
+    pub fn of_pin(bucket: &str, pin: &PublishedVersion, life: LogLife) -> Self {
+        let time = TimestampMs(if pin.files_ms > 0 { pin.files_ms } else { pin.published_ms });
+        match pin.files_order {
+            Some(order) => Self {
+                order: Some((bucket.to_owned(), order)),
+                time: LogLife {
+                    from: if pin.frozen { life.from } else { TimestampMs(0) },
+                    to: time,
+                },
+                late: pin.late_files_ms.map(TimestampMs),
+            },
+            None => Self {
+                order: None,
+                time: life.until(time),
+                late: Some(TimestampMs(pin.late_files_ms.unwrap_or(u64::MAX))),
+            },
+        }
+    }
+
+    /// The bound on the commit orders in a bucket, if there is one.
+    pub fn order_in(&self, bucket: &str) -> Option<u64> {
+        self.order.as_ref().filter(|(own, _)| own == bucket).map(|(_, order)| *order)
+    }
+
+    fn view_of(&self, bucket: &str) -> ReadView {
+        self.order_in(bucket).map_or(self.time.view(), |order| ReadView::UpTo {
+            order,
+            removed_after: self.time.from,
+        })
+    }
+
+    pub async fn find(
+        &self,
+        store: &ReadOnlyStore,
+        bucket: &str,
+        key: &str,
+    ) -> Result<ObjectFacts, StoreError> {
+        let removed_after = self.time.from;
+        match (store.with_view(self.view_of(bucket)).head(bucket, key).await, self.late) {
+            (Err(StoreError::NotFound { .. }), Some(at)) => {
+                store.with_view(ReadView::AsOf { at, removed_after }).head(bucket, key).await
+            }
+            (found, _) => found,
+        }
+    }
 }
 
 impl Head {
-    /// A version of a Delta table, with its data files as they were at a time.
-    pub fn of_delta(snapshot: &Arc<TableSnapshot>, life: LogLife, time: TimestampMs) -> Self {
+    /// A version of a Delta table.
+    pub fn of_delta(snapshot: &Arc<TableSnapshot>, life: LogLife, files: PublishedFiles) -> Self {
         Self {
             table_id: snapshot.metadata.id.clone(),
             found: Some(Arc::clone(snapshot)),
-            files_view: life.until(time).view(),
+            files_view: life.until(files.time.to).view(),
+            files: Some(files),
             life,
             ..Self::at(snapshot.version)
         }
@@ -55,6 +119,15 @@ impl Head {
     pub fn locate(&self, mut table: TableRef) -> TableRef {
         if let Some(found) = &self.found {
             (table.log_view, table.files_view) = (found.table.log_view, self.files_view);
+        }
+        table
+    }
+
+    /// As [`Self::locate`], for a reader that stays in the table's bucket, where the commit order selects the files.
+    pub fn locate_in_bucket(&self, table: TableRef) -> TableRef {
+        let mut table = self.locate(table);
+        if let Some(files) = &self.files {
+            table.files_view = files.view_of(&table.bucket);
         }
         table
     }
@@ -83,10 +156,13 @@ impl Head {
             version: self.version,
             table_id: self.table_id.clone(),
             is_reference: self.is_reference,
-            files_ms: match self.files_view {
-                ReadView::AsOf { at, .. } if at != LogLife::default().to => at.0,
-                _ => 0,
-            },
+            files_ms: self
+                .files
+                .as_ref()
+                .filter(|files| !files.time.is_last())
+                .map_or(0, |files| files.time.to.0),
+            files_order: self.files.as_ref().and_then(|files| Some(files.order.as_ref()?.1)),
+            late_files_ms: self.files.as_ref().and_then(|files| Some(files.late?.0)),
             ..PublishedVersion::default()
         }
     }

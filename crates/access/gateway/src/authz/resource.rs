@@ -218,8 +218,7 @@ impl Context {
             }
         }
         if let Some(identity) = principal.ldap_identity() {
-            let dn = lakeport_metadata::control::ldap_dn(&principal.name()).map(str::to_owned);
-            eval.set_all("ldap:user", dn);
+            eval.set_all("ldap:user", identity.dn.clone());
             eval.set("ldap:username", identity.username.clone());
         }
         for (tag, value) in &self.object_tags {

@@ -17,13 +17,13 @@ use std::sync::Weak;
 #[async_trait]
 pub trait RetainedFiles: Send + Sync {
     /// The commit order of the object that the table's recipients get at a bucket and key, if it may be another than the
-    /// live one. `live` is when that was written.
+    /// live one. `live` has the commit order and the time of that.
     async fn promised_object(
         &self,
         view: &ControlView,
         table: &SharedTable,
         object: (&str, &str),
-        live: Option<TimestampMs>,
+        live: Option<(u64, TimestampMs)>,
     ) -> Result<Option<u64>, Error>;
 }
 
@@ -75,7 +75,7 @@ impl Gateway {
         live: Result<&ObjectInfo, &Error>,
     ) -> Result<Option<BucketHandle>, Error> {
         let (live, freshness) = match live {
-            Ok(info) => (Some(info.modified), Freshness::Confirmed),
+            Ok(info) => (Some((info.commit_order, info.modified)), Freshness::Confirmed),
             Err(error)
                 if matches!(error.class(), ErrorClass::Unavailable | ErrorClass::Throttled) =>
             {

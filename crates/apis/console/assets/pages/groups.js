@@ -5,7 +5,7 @@ import { badge, card, empty, go, joined, link } from "../dom.js";
 import { actionColumn, grid } from "../grid.js";
 import { may } from "../permissions.js";
 
-/** Members are stored with the users, so a group's revision does not cover them. */
+/** Members are stored with the users, so a group's revision does not cover them. An edit also sends those that it expects. */
 async function groupBasis(group) {
   const basis = basisOf(group, path`/user-groups/${group.name}`);
   await ensureUnchanged(basis);
@@ -26,7 +26,7 @@ async function edit(group) {
     const wanted = { description: data.get("description"), policies: data.getAll("policies"), members: data.getAll("members"), enabled: data.has("enabled") };
     await change("PUT", path`/user-groups/${group?.name ?? data.get("name")}`, (now) => {
       const [{ members: after, ...rest }, before] = [merged(settingsOf(group), wanted, settingsOf(now)), now.members ?? []];
-      return { ...rest, addMembers: after.filter((name) => !before.includes(name)), removeMembers: before.filter((name) => !after.includes(name)) };
+      return { ...rest, expectedMembers: before, addMembers: after.filter((name) => !before.includes(name)), removeMembers: before.filter((name) => !after.includes(name)) };
     }, group ? await groupBasis(group) : ABSENT);
     go();
   });

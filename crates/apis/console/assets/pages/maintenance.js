@@ -50,7 +50,7 @@ async function icebergMaintenance(table) {
   ], "Save", async (data) => {
     // The others keep following the warehouse.
     const changed = Object.keys(job.settings).map((name) => [name, Number(data.get(name))]).filter(([name, value]) => value !== job.settings[name]);
-    const value = { status: data.has("enabled") ? "enabled" : "disabled", settings: { [job.name]: Object.fromEntries(changed) } };
+    const value = { ...((data.has("enabled") !== job.isOn || !changed.length) && { status: data.has("enabled") ? "enabled" : "disabled" }), settings: { [job.name]: Object.fromEntries(changed) } };
     await unchanged(job);
     await catalog("PATCH", `${url}/${job.name}`, { value });
     go();

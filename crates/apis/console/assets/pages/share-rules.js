@@ -31,18 +31,6 @@ function withRule(own, rule) {
   return { ...own, ...Object.fromEntries([...filters, ...united]), masks: { ...Object.fromEntries(masks), ...own.masks } };
 }
 
-/** The options of a shared table, less what the rule of its share gives it anyway. */
-export function withoutRule(options = {}, rule) {
-  if (!rule || options.exempt) return options;
-  const own = (name, start = `(${rule[name]}) AND (`) => (options[name]?.startsWith(start) ? options[name].slice(start.length, -1) : options[name]);
-  return {
-    ...options,
-    ...Object.fromEntries(FILTERS.map((name) => [name, options[name] === rule[name] ? undefined : own(name)])),
-    excludeColumns: options.excludeColumns?.filter((name) => !rule.excludeColumns?.includes(name)),
-    masks: Object.fromEntries(Object.entries(options.masks ?? {}).filter(([name, mask]) => rule.masks?.[name] !== mask)),
-  };
-}
-
 /** What a shared view gives of its base table. */
 export const selectionOf = ({ columns, namespace, table, rowFilter }) => `${columns.join(", ")} from ${namespace}.${table}${rowFilter ? ` where ${rowFilter}` : ""}`;
 

@@ -9,7 +9,7 @@ import { plural } from "../format.js";
 import { grid } from "../grid.js";
 import { may, mayOpen, sharing } from "../permissions.js";
 import { inClicks } from "../remedies.js";
-import { filterOf, linesOf, rulesEditor, withoutRule } from "./share-rules.js";
+import { filterOf, linesOf, rulesEditor } from "./share-rules.js";
 
 /** The options in a form. Those that are empty are left out. */
 const optionsOf = (data, rules) =>
@@ -131,9 +131,11 @@ const NO_RULE = { excludeColumns: [], masks: {}, rowFilter: "", partitionFilter:
 const NO_OPTIONS = { ...NO_RULE, columns: [], history: false, rewrite: false, selfContained: false, exempt: false, maintenance: "off", deleteProtection: false };
 const completed = (unset) => (given) => Object.fromEntries(Object.entries(unset).map(([name, value]) => [name, given?.[name] ?? value]));
 
+const declared = (table) => table?.declaredOptions ?? table?.options ?? {};
+
 /** The user's edits, as a change of a table's present options. */
-function alteration(old, edited, present, rule, isReopened) {
-  const [shown, wanted, now] = [old, edited, withoutRule(present, rule)].map(completed(NO_OPTIONS));
+function alteration(old, edited, present, isReopened) {
+  const [shown, wanted, now] = [old, edited, present].map(completed(NO_OPTIONS));
   const result = merged(shown, wanted, now);
   // An empty list stands for all columns.
   if (wanted.columns.length && now.columns.length) {
@@ -143,15 +145,13 @@ function alteration(old, edited, present, rule, isReopened) {
   // Only what was changed is sent: setting a filter again would open a table that a schema change has closed.
   const options = { ...changedFields(now, result), ...(isReopened && completed({ ...NO_RULE, columns: [] })(result)) };
   if (options.masks) options.masks = { ...changedEntries(now.masks, result.masks, "off"), ...result.masks };
-  // The table may have excluded a column before the rule did.
-  if (options.excludeColumns && !result.exempt) options.excludeColumns = [...new Set([...result.excludeColumns, ...(rule?.excludeColumns ?? [])])];
   const absent = present?.absentColumns?.filter((name) => Object.hasOwn(result.masks, name) || result.excludeColumns.includes(name));
   if (absent?.length && ["columns", ...Object.keys(NO_RULE)].some((name) => name in options)) options.absentColumns = absent;
   return options;
 }
 
 export function editOptions(share, schema, table) {
-  const old = withoutRule(table.options, share.rule);
+  const old = declared(table);
   const rules = rulesEditor(() => [table], () => share, old);
   const ofDelta = isDelta(table) && fields(
     input("Compact and checkpoint every", "maintenance", { value: old.maintenance, placeholder: "Off", hint: "Such as 6h or 1d." }),
@@ -161,7 +161,7 @@ export function editOptions(share, schema, table) {
     const wanted = { ...optionsOf(data, rules), ...(ofDelta && { maintenance: data.get("maintenance").trim() || undefined, deleteProtection: data.has("deleteProtection") }) };
     const optionsOn = (now) => {
       const present = now.schemas?.find(({ name }) => name === schema)?.tables?.find(({ name }) => name === table.name);
-      return alteration(old, wanted, present?.options, now.rule, data.has("reopen"));
+      return alteration(old, wanted, declared(present), data.has("reopen"));
     };
     // Somebody else may have made the same edit, and an empty change is refused.
     const request = (now, options = optionsOn(now)) => (Object.keys(options).length ? { alter: [{ schema, name: table.name, options }] } : { description: now.description ?? "" });

@@ -84,8 +84,8 @@ function contents(share, mayEdit) {
   const sourceOf = ({ table, isVolume }) => (isVolume ? `s3://${table.bucket}/${table.location}` : placeOf(table));
   const remove = (one) => () => confirm(`Remove ${nameOf(one)}?`, "Recipients lose access within a second. The data itself stays.", "Remove",
     () => update(share, { remove: [`${one.schema}/${one.table.name}`] }));
-  const approve = (one) => () => confirm(`Approve ${nameOf(one)}?`, `Recipients get the view as it is defined now${one.table.view.pending ? `: ${one.table.view.pending}` : ""}.`, "Approve",
-    () => update(share, { approveViews: [`${one.schema}/${one.table.name}`] }));
+  const approve = (one) => () => confirm(`Approve ${nameOf(one)}?`, `Recipients get the view as it was defined when this page was loaded${one.table.view.pending ? `: ${one.table.view.pending}` : ""}.`, "Approve",
+    () => update(share, { approveViews: [`${one.schema}/${one.table.name}@${one.table.view.version ?? 0}`] }));
   const sources = schemas.filter(({ source }) => source).map(({ name, source }) => notice("",
     `New tables of ${source.delta ?? `${source.iceberg.warehouse}.${source.iceberg.namespace}`} join the schema ${name} by themselves.`));
   return card("Tables", [sources, grid("shared tables", [

@@ -214,7 +214,7 @@ impl From<LdapError> for StsError {
         let (status, code) = match error {
             LdapError::NotConfigured => (StatusCode::BAD_REQUEST, "InvalidAction"),
             // As for OpenID providers. After a 503, a load balancer would take this node for failed.
-            LdapError::Config(_) | LdapError::Unavailable(_) => {
+            LdapError::Config(_) | LdapError::StatusHidden(_) | LdapError::Unavailable(_) => {
                 (StatusCode::BAD_REQUEST, "IDPCommunicationError")
             }
             LdapError::InvalidCredentials | LdapError::Refused(_) => {

@@ -1,6 +1,6 @@
 //! The one comparison of access before and after, and the words for what it widens.
 //!
-//! What can't be shown to give the same or less, such as a changed filter, counts as wider.
+//! What can't be shown to give the same or less, such as an unrelated filter, counts as wider.
 
 use super::describe::{Description, Item};
 use super::edits::differences;
@@ -102,7 +102,9 @@ pub(super) fn relaxes_rules(change: &AccessChange) -> bool {
         (Object::Recipient, Some(old), Some(new)) => old.properties != new.properties,
         (Object::Table | Object::Source, Some(old), Some(new)) if has_same_source(old, new) => {
             let Access { history, start_version, published_version, by_name, .. } = *new;
-            let old = Access { history, start_version, published_version, by_name, ..old.clone() };
+            let mut old =
+                Access { history, start_version, published_version, by_name, ..old.clone() };
+            old.unrecorded.numbering = None;
             !wider_terms(&old, new).is_empty()
         }
         (Object::Table | Object::Source | Object::Share, ..) => !change.widens.is_empty(),
@@ -124,7 +126,9 @@ pub(super) fn narrowings(object: &Object, old: &Access, new: &Access) -> Vec<Str
         if let Some(value) = was.get(field) {
             undone[field] = value.clone();
         }
-        let access = serde_json::from_value(undone.clone()).unwrap_or_default();
+        let mut access: Access = serde_json::from_value(undone.clone()).unwrap_or_default();
+        access.unrecorded.texts =
+            old.unrecorded.texts.clone().into_iter().chain(new.unrecorded.texts.clone()).collect();
         let item = Item { object: object.clone(), name: String::new(), id: None, access };
         if !widenings("", Some(new), &item).is_empty() {
             lines.extend(differences(&undone, &now));

@@ -255,8 +255,10 @@ fn of_share(view: &ControlView, share: &Share) -> Result<Value, AdminError> {
         all[format!("schema {name}")] =
             json!({ "description": schema.description, "source": schema.source });
         for table in schema.tables {
-            all[format!("table {name}.{}", table.name)] =
-                without(json!(table), &["id", "closed", "removed"]);
+            all[format!("table {name}.{}", table.name)] = without(
+                json!(table),
+                &["id", "closed", "removed", "ownOptions", "declaredOptions"],
+            );
         }
         for volume in schema.volumes {
             all[format!("volume {name}.{}", volume.name)] = without(json!(volume), &["id"]);

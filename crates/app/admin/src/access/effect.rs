@@ -1,10 +1,10 @@
 //! What the change of one object grants and withdraws, and to whom.
 
 use super::edits::{Subject, configuration, differences, without};
-use super::statements::Statements;
 use super::{Difference, Scope, compare};
 use crate::error::AdminError;
 use lakeport_admin_api::{AccessChange, AccessObject};
+use lakeport_iam::statements::Statements;
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::edits::Object;
 use lakeport_settings::changes::{deletion, effective_value, in_words};
@@ -152,13 +152,10 @@ impl Effect {
                 }
             }
             _ => {
-                let now = statements(views[1], object)?;
-                let (widens, narrows) = was.compare(&now);
-                self.widens.extend(widens);
-                self.narrows.extend(narrows);
-                if matches!(object, Object::BucketAccess(_)) {
-                    self.principals = was.principals(&now);
-                }
+                let difference = was.compare(&statements(views[1], object)?);
+                self.widens.extend(difference.widens);
+                self.narrows.extend(difference.narrows);
+                self.principals = difference.principals;
             }
         }
         Ok(())

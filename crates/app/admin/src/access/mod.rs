@@ -9,7 +9,6 @@ mod describe;
 pub(crate) mod edits;
 pub(crate) mod effect;
 pub(crate) mod readers;
-mod statements;
 
 pub(crate) use describe::Scope;
 
@@ -19,7 +18,7 @@ use crate::router::Admin;
 use crate::shares::edit::STALENESS_MAX;
 use compare::compare;
 use describe::{Description, describe};
-use lakeport_admin_api::{Access, AccessChange, RecipientSpec};
+use lakeport_admin_api::{AccessChange, RecipientSpec};
 use lakeport_gateway::audit::{self, Changes};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, SchemaSource, SharedTable};
@@ -96,7 +95,7 @@ pub(crate) fn widens_by_discovery(
     source: &SchemaSource,
 ) -> Result<Vec<String>, AdminError> {
     let old = describe::table_access(view, table)?;
-    let new = Access { binding: old.binding.clone(), ..describe::source_access(source) };
+    let new = describe::source_access(source);
     let lines = compare::wider_terms(&old, &new).into_iter();
     Ok(lines.map(|line| format!("{name}: {line}")).collect())
 }

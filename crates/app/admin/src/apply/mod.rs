@@ -17,7 +17,7 @@ use crate::routes::Routes;
 use crate::share_access::visible_shares;
 use crate::shares::ATTEMPTS_MAX;
 use crate::shares::edit::Edit;
-use crate::shares::view::declared_view;
+use crate::shares::view::share_view;
 use axum::Json;
 use axum::extract::State;
 use diff::Diff;
@@ -40,7 +40,7 @@ async fn export(
     let view = admin.control(Freshness::Linearizable).await?;
     let mut exported = Vec::new();
     for share in visible_shares(&caller, &view).await? {
-        exported.push(shares::export(declared_view(&view, &share)?));
+        exported.push(shares::export(share_view(&view, &share)?));
     }
     Ok(Json(SharingConfig {
         shares: Some(exported),

@@ -5,10 +5,11 @@ use super::diff::Diff;
 use crate::access::widens_by_discovery;
 use crate::error::AdminError;
 use crate::shares::edit::Edit;
-use crate::shares::lineage::withheld_names;
-use crate::shares::terms::{Terms, folder_url, parse_folder, refuse_empty};
+use crate::shares::terms::{Terms, base_of, folder_url, parse_folder, refuse_empty};
 use crate::shares::view::table_view;
 use crate::shares::{rule, source};
+use lakeport_access_model::sources::recorded_name;
+use lakeport_access_model::withheld::withheld_names;
 use lakeport_admin_api::{
     IcebergTableRef, SchemaConfig, ShareConfig, ShareView, SourceView, StartVersion, TableConfig,
     TableRef, TableView, VolumeConfig,
@@ -16,13 +17,15 @@ use lakeport_admin_api::{
 use lakeport_metadata::control::limits::{
     SCHEMAS_PER_SHARE_MAX, TABLES_PER_SHARE_MAX, VOLUMES_PER_SHARE_MAX,
 };
-use lakeport_metadata::control::{SchemaSource, Share, SharedTable, fold_name};
+use lakeport_metadata::control::{
+    ACCESS_INTENT, OwnOptions, SchemaSource, Share, SharedTable, fold_name,
+};
 use serde_json::json;
 use std::collections::BTreeMap;
 
 pub(super) fn export(share: ShareView) -> ShareConfig {
     let schemas = share.schemas.into_iter().map(|schema| {
-        let tables = schema.tables.iter().filter(|table| !table.discovered);
+        let tables = schema.tables.iter().filter(|table| table.is_declared());
         let volumes = schema.volumes.into_iter().map(|volume| VolumeConfig {
             location: folder_url(&volume.bucket, &volume.location),
             name: volume.name,
@@ -30,7 +33,10 @@ pub(super) fn export(share: ShareView) -> ShareConfig {
         SchemaConfig {
             name: schema.name,
             description: schema.description,
-            source: schema.source,
+            source: schema.source.map(|source| SourceView {
+                options: schema.source_own_options.unwrap_or(source.options),
+                ..source
+            }),
             tables: tables.map(table_config).collect(),
             volumes: volumes.collect(),
         }
@@ -47,7 +53,7 @@ pub(super) fn export(share: ShareView) -> ShareConfig {
 fn table_config(table: &TableView) -> TableConfig {
     let mut config = TableConfig {
         name: table.name.clone(),
-        options: table.options.clone(),
+        options: table.without_rule().clone(),
         ..TableConfig::default()
     };
     match table.source.clone() {
@@ -115,6 +121,7 @@ pub(super) async fn plan(
             let name = format!("{}.{}", wanted.name, schema.name);
             for table in view.tables_of_schema(edit.id, &schema.name, None, usize::MAX)? {
                 diff.remove("table", &format!("{name}.{}", table.name));
+                edit.remember(&table, table.is_declared())?;
             }
             for volume in view.volumes_of_schema(edit.id, &schema.name, None, usize::MAX)? {
                 diff.remove("volume", &format!("{name}.{}", volume.name));
@@ -164,7 +171,7 @@ impl SchemaPlan<'_, '_> {
         self.edit.put_schema(&wanted.name, &wanted.description).map_err(|error| error.at(path))?;
         let tables = view.tables_of_schema(share, &wanted.name, None, usize::MAX)?.into_iter();
         let mut tables: BTreeMap<_, _> =
-            tables.filter(|t| !t.discovered).map(|t| (fold_name(&t.name), t)).collect();
+            tables.filter(|t| t.is_declared()).map(|t| (fold_name(&t.name), t)).collect();
         let volumes = view.volumes_of_schema(share, &wanted.name, None, usize::MAX)?.into_iter();
         let mut volumes: BTreeMap<_, _> = volumes
             .map(|v| {
@@ -174,12 +181,18 @@ impl SchemaPlan<'_, '_> {
                 )
             })
             .collect();
-        let mut names = Names::default();
+        let (mut names, mut discovered) = (Names::default(), Vec::new());
         for (i, table) in wanted.tables.iter().enumerate() {
             let path = format!("{path}.tables[{i}]");
             names.add("table", &table.name, &path)?;
             let old = tables.remove(&fold_name(&table.name));
-            self.table(old.as_ref(), table).await.map_err(|error| error.at(&path))?;
+            match old {
+                Some(old) if old.discovered => {
+                    self.edit.alter_later(&old);
+                    discovered.push((old, table, path));
+                }
+                _ => self.table(old.as_ref(), table).await.map_err(|error| error.at(&path))?,
+            }
         }
         for (i, volume) in wanted.volumes.iter().enumerate() {
             let path = format!("{path}.volumes[{i}]");
@@ -190,7 +203,9 @@ impl SchemaPlan<'_, '_> {
         for table in tables.values() {
             self.edit.remove_table(&wanted.name, &table.name);
             self.diff.remove("table", &self.qualified(&table.name));
-            self.warn_if_discovered(table)?;
+            if !self.warn_if_discovered(table)? {
+                self.edit.remember(table, true)?;
+            }
         }
         for volume in volumes.values() {
             self.edit.remove_volume(&wanted.name, &volume.name);
@@ -199,18 +214,33 @@ impl SchemaPlan<'_, '_> {
         let old = existing.and_then(|schema| schema.source);
         self.source(old.as_ref(), wanted.source.as_ref())
             .await
-            .map_err(|error| error.at(&format!("{path}.source")))
+            .map_err(|error| error.at(&format!("{path}.source")))?;
+        // A listed table has exactly the listed options, whatever its source has now.
+        for (old, table, path) in discovered {
+            let old = Some(&old).filter(|old| !self.edit.is_removed(&old.schema, &old.name));
+            self.table(old, table).await.map_err(|error| error.at(&path))?;
+        }
+        Ok(())
     }
 
-    /// A table that is no longer listed stays shared if the schema's source has it.
-    fn warn_if_discovered(&mut self, table: &SharedTable) -> Result<(), AdminError> {
+    /// A table that is no longer listed stays shared if the schema's source has it. Returns whether that is so.
+    fn warn_if_discovered(&mut self, table: &SharedTable) -> Result<bool, AdminError> {
         let given = self.wanted.source.as_ref();
         let Some(whole) = given.and_then(|given| source::parse(given).ok()) else {
-            return Ok(());
+            return Ok(false);
         };
+        let own = source::name_in(self.edit.view, &whole, &table.source)?;
+        if own
+            .as_deref()
+            .or(recorded_name(&whole, &table.source))
+            .is_none_or(|name| source::is_excluded(&whole, name))
+            && self.edit.view.has_level(ACCESS_INTENT)?
+        {
+            return Ok(false);
+        }
         let mut names = withheld_names(self.edit.view, &whole, table)?;
         if table.options.view.is_none() {
-            names.extend(source::name_in(self.edit.view, &whole, &table.source)?);
+            names.extend(own);
         }
         names.retain(|name| !source::is_excluded(&whole, name));
         for name in names {
@@ -222,7 +252,7 @@ impl SchemaPlan<'_, '_> {
                 widens_by_discovery(self.edit.view, &self.qualified(&name), table, &whole)?;
             self.diff.widens.extend(widens);
         }
-        Ok(())
+        Ok(true)
     }
 
     async fn table(
@@ -233,16 +263,22 @@ impl SchemaPlan<'_, '_> {
         let (schema, name) = (self.wanted.name.as_str(), self.qualified(&wanted.name));
         let source = table_ref(wanted)?;
         refuse_empty(&wanted.options)?;
-        let config = |terms: Terms| TableConfig { options: terms.own().view(), ..wanted.clone() };
+        let config = |terms: Terms, base: &OwnOptions| {
+            terms
+                .declared(base)
+                .map(|terms| TableConfig { options: terms.view(), ..wanted.clone() })
+        };
         let Some(old) = old else {
             let terms = self
                 .edit
                 .add_table((schema, &wanted.name), &source, &wanted.options, false)
                 .await?;
-            self.diff.create("table", &name, &config(terms));
+            self.diff.create("table", &name, &config(terms, &OwnOptions::default())?);
             return Ok(());
         };
-        let options = Terms::of_table(old).own().view();
+        let mut base = base_of(old, self.edit.source_of(schema)?.as_ref());
+        let declared = Terms::of_table(old).declared(&base)?;
+        let options = declared.view();
         let old_view = TableView { options, ..table_view(self.edit.view, old)? };
         let terms = if old_view.source == source {
             if old_view.removed && wanted.options.by_name != Some(true) {
@@ -251,13 +287,13 @@ impl SchemaPlan<'_, '_> {
                 ));
             }
             let terms = Terms::new(&wanted.options, false, wanted.delta.is_some())?;
-            let mut change = terms.change_from(&Terms::of_table(old).own());
+            let mut change = terms.change_from(&declared);
             if wanted.options.start_version == Some(StartVersion::Current) {
                 change.start_version =
                     (!old.options.start_was_current).then_some(StartVersion::Current);
             }
             if change.is_empty() {
-                if self.edit.changes_rule() {
+                if self.edit.changes_rule() || old.discovered {
                     self.edit.alter_table(old, &change).await?;
                 }
                 return Ok(());
@@ -266,10 +302,11 @@ impl SchemaPlan<'_, '_> {
             change.history = Some(terms.history);
             self.edit.alter_table(old, &change).await?
         } else {
-            self.edit.remove_table(schema, &old.name);
+            base = OwnOptions::default();
+            self.edit.withhold(old, true)?;
             self.edit.add_table((schema, &wanted.name), &source, &wanted.options, false).await?
         };
-        self.diff.update("table", &name, &table_config(&old_view), &config(terms));
+        self.diff.update("table", &name, &table_config(&old_view), &config(terms, &base)?);
         Ok(())
     }
 
@@ -311,7 +348,7 @@ impl SchemaPlan<'_, '_> {
             self.diff.create("source", &name, &new_view);
             return self.edit.add_source(schema, new).await;
         };
-        let old_view = source::view_of(&source::own(old));
+        let old_view = source::view_of(&source::own(old)?);
         if old_view != new_view {
             self.diff.update("source", &name, &old_view, &new_view);
         } else if !self.edit.changes_rule() {
@@ -320,10 +357,10 @@ impl SchemaPlan<'_, '_> {
         if source::source_location(old) != source::source_location(&new) {
             return self.edit.add_source(schema, new).await;
         }
-        let mut change = Terms::of_source(&new).change_from(&Terms::of_source(old).own());
-        change.absent_columns =
-            wanted.options.absent_columns.clone().filter(|_| !change.is_empty());
+        let mut change = Terms::of_source(&new).change_from(&Terms::of_source(&source::own(old)?));
+        change.absent_columns = (old_view.options != new_view.options)
+            .then(|| wanted.options.absent_columns.clone().unwrap_or_default());
         let new = SchemaSource { bucket_id: old.bucket_id, ..new };
-        self.edit.alter_source(schema, (old, new), &change).await
+        Box::pin(self.edit.alter_source(schema, (old, new), &change)).await
     }
 }

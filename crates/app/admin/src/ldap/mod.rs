@@ -14,8 +14,11 @@ use http::StatusCode;
 use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, LdapUser, Resource, audit};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ldap_dn, ldap_name, normalize_dn};
-use lakeport_proto::control::{PutGroup, command};
+use lakeport_metadata::control::{
+    ACCESS_INTENT, ControlView, Group, User, ldap_dn, ldap_name, ldap_name_of_namesake,
+    normalize_dn,
+};
+use lakeport_proto::control::{LdapGroup, PutGroup, command};
 use std::collections::BTreeSet;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -47,22 +50,49 @@ fn no_such_user(user: &str) -> AdminError {
     )
 }
 
-pub(crate) async fn find_user(admin: &Admin, user: &str) -> Result<LdapUser, AdminError> {
-    admin.gateway.find_ldap_user(bare(user)).await?.ok_or_else(|| no_such_user(user))
+/// A user as the directory has them now, with their stored name.
+pub(crate) async fn find_user(
+    admin: &Admin,
+    view: &ControlView,
+    user: &str,
+) -> Result<(String, LdapUser), AdminError> {
+    admin.gateway.find_ldap_user(view, bare(user)).await?.ok_or_else(|| no_such_user(user))
 }
 
-async fn stored_user(admin: &Admin, dn: &str) -> Result<Option<String>, AdminError> {
-    let Some(name) = name_of(dn) else {
+/// The stored name of the user who was last found at a DN.
+pub(crate) fn user_at(view: &ControlView, dn: &str) -> Result<Option<String>, AdminError> {
+    let Some(dn) = normalize_dn(bare(dn)) else {
         return Ok(None);
     };
-    Ok(admin.control(Freshness::Linearizable).await?.user(&name)?.map(|_| name))
+    let has_it = |user: &User| !user.is_missing() && user.dn().as_ref() == Some(&dn);
+    let holder = match view.user(&ldap_name(&dn))?.filter(has_it) {
+        None => view.find_ldap_user(has_it)?,
+        named => named,
+    };
+    Ok(holder.map(|user| user.name))
+}
+
+/// The stored name for a name in a path. If no user has it, `ldap:DN` stands for the one who has moved to that DN.
+pub(crate) fn stored_name(view: &ControlView, name: String) -> Result<String, AdminError> {
+    if ldap_dn(&name).is_none() || view.user(&name)?.is_some() {
+        return Ok(name);
+    }
+    Ok(user_at(view, &name)?.unwrap_or(name))
+}
+
+/// The user at a DN, or else the one who had it first.
+fn stored_user(view: &ControlView, dn: &str) -> Result<Option<String>, AdminError> {
+    let first = name_of(dn).map(|name| view.user(&name)).transpose()?.flatten();
+    Ok(user_at(view, dn)?.or(first.map(|user| user.name)))
 }
 
 /// The stored name for a user name or DN. A known DN needs no directory, so access can be revoked during an outage.
 pub(crate) async fn resolve_user(admin: &Admin, user: &str) -> Result<String, AdminError> {
-    match stored_user(admin, user).await? {
+    let view = admin.control(Freshness::Linearizable).await?;
+    match stored_user(&view, user)? {
+        _ if ldap_dn(user).is_some() && view.user(user)?.is_some() => Ok(user.to_owned()),
         Some(name) => Ok(name),
-        None => Ok(ldap_name(&find_user(admin, user).await?.dn)),
+        None => Ok(find_user(admin, &view, user).await?.0),
     }
 }
 
@@ -79,13 +109,13 @@ pub(crate) async fn register_user(admin: &Admin, user: &str) -> Result<String, A
     let attempt = || async move {
         // The row is read first, so that an old response of the directory can't undo a newer suspension.
         let view = admin.control(Freshness::Linearizable).await?;
-        let Some(found) = admin.gateway.find_ldap_user(bare(user)).await? else {
-            return stored_user(admin, user).await?.ok_or_else(|| no_such_user(user));
+        let Some((name, found)) = admin.gateway.find_ldap_user(&view, bare(user)).await? else {
+            return stored_user(&view, user)?.ok_or_else(|| no_such_user(user));
         };
-        if let Some(update) = admin.gateway.ldap_user_update(&view, &found)? {
+        if let Some(update) = admin.gateway.ldap_user_update(&view, &name, &found)? {
             propose(admin, update, user).await?;
         }
-        Ok(ldap_name(&found.dn))
+        Ok(name)
     };
     Box::pin(retry_if_stale(ATTEMPTS, attempt)).await
 }
@@ -96,18 +126,23 @@ async fn get_user(
     Path(name): Path<String>,
 ) -> Result<Json<api::LdapUser>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let found = find_user(&admin, &name).await?;
     let view = admin.control(Freshness::Linearizable).await?;
+    let (stored, found) = find_user(&admin, &view, &name).await?;
+    let groups = if found.is_disabled {
+        Vec::new()
+    } else {
+        admin.gateway.all_ldap_groups(&view, &found).await?
+    };
     let mut policies: BTreeSet<String> =
-        view.user(&ldap_name(&found.dn))?.into_iter().flat_map(|user| user.policies).collect();
-    for dn in &found.groups {
-        let group = view.group(&ldap_name(dn))?.filter(|group| group.enabled);
+        view.user(&stored)?.into_iter().flat_map(|user| user.policies).collect();
+    for name in &found.groups {
+        let group = view.group(name)?.filter(|group| group.enabled);
         policies.extend(group.into_iter().flat_map(|group| group.policies));
     }
     Ok(Json(api::LdapUser {
         enabled: !found.is_disabled,
         dn: found.dn,
-        groups: found.groups,
+        groups,
         policies: policies.into_iter().collect(),
     }))
 }
@@ -161,30 +196,79 @@ pub(crate) async fn change_policies(
     Ok(changed)
 }
 
+/// The stored name of a group, and its entry if the directory was asked. A known group needs no directory, so its policies
+/// can be changed during an outage.
+async fn resolve_group(
+    admin: &Admin,
+    view: &ControlView,
+    change: &api::LdapPolicyChange,
+) -> Result<(String, Option<LdapGroup>), AdminError> {
+    let unknown = || {
+        AdminError::no_such("NoSuchGroup", "directory group", &change.group)
+            .with_remedy("pass the full DN of a group below group_search_base_dn; an organisational unit is no group")
+    };
+    let (name, all) = (name_of(&change.group).ok_or_else(unknown)?, view.ldap_groups()?);
+    let first = all.iter().find(|group| group.name == name);
+    let present = all.iter().find(|group| {
+        !group.is_missing()
+            && !group.policies.is_empty()
+            && group.dn().as_deref() == Some(bare(&name))
+    });
+    // `ldap:DN` is a stored name, and a DN alone means the group that has it now.
+    let known =
+        if ldap_dn(&change.group).is_some() { first.or(present) } else { present.or(first) };
+    let known = known.map(|group| (group.name.clone(), None));
+    if let Some(known) = known.clone().filter(|_| change.attach.is_empty()) {
+        return Ok(known);
+    }
+    let entry = match admin.gateway.find_ldap_group(view, bare(&change.group)).await {
+        Ok(Some(entry)) if view.has_level(ACCESS_INTENT)? => entry,
+        Ok(Some(_)) => return Ok((name, None)),
+        Ok(None) => return known.ok_or_else(unknown),
+        Err(error) => return known.ok_or_else(|| error.into()),
+    };
+    let id_of =
+        |group: &Group| group.ldap.clone().map(|entry| entry.entry_id).filter(|id| !id.is_empty());
+    let name = match all.iter().find(|group| id_of(group).as_ref() == Some(&entry.entry_id)) {
+        Some(same) => same.name.clone(),
+        None if first.and_then(id_of).is_some() => {
+            ldap_name_of_namesake(bare(&name), &entry.entry_id)
+        }
+        None => name,
+    };
+    Ok((name, Some(entry)))
+}
+
 async fn change_group(
     admin: &Admin,
     change: &api::LdapPolicyChange,
 ) -> Result<api::LdapPolicies, AdminError> {
-    let unknown = || {
-        AdminError::no_such("NoSuchGroup", "directory group", &change.group)
-            .with_remedy("pass the full DN of a group below group_search_base_dn")
-    };
-    let name = name_of(&change.group).ok_or_else(unknown)?;
-    let stored = admin.control(Freshness::Linearizable).await?.group(&name)?;
-    if stored.is_none() && !admin.gateway.ldap_group_exists(bare(&name)).await? {
-        return Err(unknown());
-    }
+    let view = admin.control(Freshness::Linearizable).await?;
+    let (name, entry) = resolve_group(admin, &view, change).await?;
+    let stored = view.group(&name)?;
+    let entry =
+        entry.filter(|entry| stored.as_ref().and_then(|group| group.ldap.as_ref()) != Some(entry));
+    let is_bound = entry.is_some() && !change.attach.is_empty();
     let based_on = basis(stored.as_ref().map_or(0, |group| group.revision));
     let mut row = user_groups::row_of(&name, stored);
     let before = row.policies.clone();
     apply(change, &mut row.policies);
     let policies = row.policies.clone();
-    if policies != before {
-        propose(admin, command::Kind::PutGroup(PutGroup { group: Some(row), based_on }), &name)
-            .await?;
+    if policies != before || is_bound {
+        row.ldap = entry;
+        propose(
+            admin,
+            command::Kind::PutGroup(PutGroup {
+                group: Some(row),
+                based_on,
+                expected_members: None,
+            }),
+            &name,
+        )
+        .await?;
     }
     // Membership is recorded only for groups that have policies.
-    if before.is_empty() && !policies.is_empty() {
+    if (before.is_empty() || is_bound) && !policies.is_empty() {
         admin.sync_ldap().await;
     }
     Ok(api::LdapPolicies { name, policies })

@@ -140,9 +140,10 @@ pub(super) async fn entities(
     for user in named_users(&query, "user")? {
         let mut dn = normal(&user);
         if !users.contains_key(&dn) {
-            let found = ldap::find_user(&admin, &user).await?;
-            dn = found.dn;
-            users.entry(dn.clone()).or_default().groups = found.groups;
+            let (name, found) = ldap::find_user(&admin, &view, &user).await?;
+            ldap::bare(&name).clone_into(&mut dn);
+            users.entry(dn.clone()).or_default().groups =
+                found.groups.iter().map(|group| ldap::bare(group).to_owned()).collect();
         }
         named.push(dn);
     }

@@ -21,7 +21,7 @@ use lakeport_diagnostics::Code;
 use lakeport_gateway::{AuthError, Caller, RecipientInfo, Resource, SecretKind, audit};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, Recipient, Token, TokenKind};
+use lakeport_metadata::control::{ACCESS_INTENT, ControlView, Recipient, Token, TokenKind};
 use lakeport_proto::control::{self as row, CreateToken, IssueToken, TokenSettings, command};
 use lakeport_types::{ErrorClass, TimestampMs};
 use std::time::Duration;
@@ -213,13 +213,15 @@ impl Admin {
         policy: api::Federation,
     ) -> Result<row::Federation, AdminError> {
         let issuer = self.gateway.find_issuer(&policy.issuer).await;
-        let issuer = issuer.map_err(|why| {
+        let (issuer, alias) = issuer.map_err(|why| {
             AdminError::invalid(format!("the issuer can't be used: {why}")).with_remedy(
                 "give the iss claim of the recipient's tokens; every node must be able to fetch \
                  ISSUER/.well-known/openid-configuration",
             )
         })?;
+        let has_aliases = self.control(Freshness::Linearizable).await?.has_level(ACCESS_INTENT)?;
         Ok(row::Federation {
+            access_token_issuer: alias.filter(|_| has_aliases).unwrap_or_default(),
             issuer,
             audiences: policy.audiences,
             subject_claim: policy.subject_claim.unwrap_or_else(|| "sub".to_owned()),

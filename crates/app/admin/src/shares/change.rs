@@ -1,9 +1,10 @@
 //! Turns the request that updates a share into the steps of an [`Edit`].
 
 use super::edit::Edit;
-use super::lineage::withheld_names;
 use super::source::{self, name_in};
 use crate::error::AdminError;
+use lakeport_access_model::sources;
+use lakeport_access_model::withheld::withheld_names;
 use lakeport_admin_api::{Alteration, ShareChange, TableOptionsView};
 use lakeport_diagnostics::{Code, shell_word};
 use lakeport_metadata::control::{SchemaSource, SharedTable, fold_name};
@@ -46,6 +47,7 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
         edit.need_schema(&volume.schema)?;
     }
     let approved = Box::pin(approve_views(edit, &change.approve_views, &mut alterations)).await?;
+    let mut discovered = Vec::new();
     if !change.alter.is_empty() || edit.changes_rule() {
         for table in alterations.tables(edit)? {
             let (schema, name) = (table.schema.as_str(), table.name.as_str());
@@ -56,12 +58,26 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
                 continue;
             }
             let options = alterations.of_table(schema, name);
-            if !options.is_empty() || (edit.changes_rule() && !table.discovered) {
+            if table.discovered && !options.is_empty() {
+                edit.alter_later(&table);
+                discovered.push((table, options));
+            } else if !table.discovered && (!options.is_empty() || edit.changes_rule()) {
                 edit.alter_table(&table, &options).await?;
             }
         }
     }
     change_sources(edit, change, &mut alterations, &exclusions).await?;
+    for (table, options) in discovered {
+        if edit.is_removed(&table.schema, &table.name) {
+            let message = format!(
+                "this change both sets options of '{}.{}', and excludes it or removes its source",
+                table.schema, table.name
+            );
+            return Err(AdminError::invalid(message)
+                .with_remedy("to keep the table, add it by name with --add"));
+        }
+        edit.alter_table(&table, &options).await?;
+    }
     alterations.finish()?;
     edit.warn_of_missing_properties().await
 }
@@ -75,25 +91,28 @@ async fn approve_views(
     let mut approved = BTreeSet::new();
     for text in names {
         let (schema, name) = text.split_once('/').unwrap_or_default();
+        let versioned = name
+            .rsplit_once('@')
+            .and_then(|(name, version)| Some((name, Some(version.parse().ok()?))));
+        let is_whole_name = edit.view.table(edit.id, schema, name)?.is_some();
+        let (name, reviewed) = versioned.filter(|_| !is_whole_name).unwrap_or((name, None));
         let table = edit.view.table(edit.id, schema, name)?.ok_or_else(|| {
             AdminError::no_such("NoSuchTable", "view", text)
                 .with_remedy("write SCHEMA/VIEW, as `lakeport share info ALIAS/SHARE` lists it")
                 .with_code(Code::TableNotInShare)
         })?;
         if !edit.is_removed(schema, name) && approved.insert(table.id) {
-            edit.approve_view(&table, &alterations.of_table(schema, name)).await?;
+            edit.approve_view((&table, reviewed), &alterations.of_table(schema, name)).await?;
         }
     }
     Ok(approved)
 }
 
-/// Removes tables and volumes. A table of the schema's source must also be excluded, or it would be discovered again.
-/// So must the tables that its restriction has kept from being discovered.
+/// Removes tables and volumes. A table keeps a row that withholds it. Its names also become exclusions, which an exported
+/// configuration shows and `--unexclude` undoes.
 fn remove(edit: &mut Edit<'_>, names: &[String]) -> Result<Exclusions, AdminError> {
     let (view, mut exclusions) = (edit.view, Exclusions::new());
-    let schemas = view.schemas(edit.id, None, usize::MAX)?.into_iter();
-    let sources = schemas.filter_map(|schema| Some((fold_name(&schema.name), schema.source?)));
-    let sources: Vec<_> = sources.collect();
+    let sources = sources::of_share(view, edit.id)?;
     for text in names {
         let (schema, name) = text
             .split_once('/')
@@ -103,14 +122,23 @@ fn remove(edit: &mut Edit<'_>, names: &[String]) -> Result<Exclusions, AdminErro
             edit.remove_volume(schema, name);
             continue;
         }
-        edit.remove_table(schema, name);
-        let Some(table) = view.table(edit.id, schema, name)? else {
+        let shared = view.table(edit.id, schema, name)?;
+        let waiting = if shared.is_none() { edit.waiting(schema, name)? } else { None };
+        if waiting.is_none() {
+            edit.remove_table(schema, name);
+        }
+        let Some(table) = shared.or(waiting) else {
             continue;
         };
+        // Unlike an excluded table, it does not return with its own options.
+        let mut removed = table.clone();
+        removed.options.own = None;
+        edit.remember(&removed, true)?;
         for (schema, source) in &sources {
-            let excluded = exclusions.entry(schema.clone()).or_default();
-            if *schema == fold_name(&table.schema) && table.options.view.is_none() {
+            let excluded = exclusions.entry(fold_name(schema)).or_default();
+            if *schema == table.schema && table.options.view.is_none() {
                 excluded.extend(name_in(view, source, &table.source)?);
+                excluded.extend(table.discovered.then(|| table.name.clone()));
             }
             for name in withheld_names(view, source, &table)? {
                 let shared = view.table(edit.id, schema, &name)?;
@@ -161,12 +189,12 @@ async fn change_sources(
         edit.add_source(schema, source).await?;
     }
     for (folded, (schema, old)) in sources {
-        let own = source::own(&old);
+        let own = source::own(&old)?;
         let mut new = own.clone();
         let options = alterations.alter_source(&schema, &mut new)?;
         source::exclude(&mut new, exclusions.get(&folded).map_or(&[], Vec::as_slice))?;
         if new != own || !options.is_empty() || edit.changes_rule() {
-            edit.alter_source(&schema, (&old, new), &options).await?;
+            Box::pin(edit.alter_source(&schema, (&old, new), &options)).await?;
         }
     }
     Ok(())

@@ -4,17 +4,19 @@
 //! node may run a round at the same time, because each command is based on the revision of the share that it was computed
 //! from. A failed listing changes nothing.
 
+mod round;
 mod successors;
 mod views;
 
-use super::exposure;
-use super::lineage::{self, Withheld};
-use super::source::{is_delta, is_excluded, key_prefix, name_in, source_location};
+use super::source::{is_delta, is_excluded, key_prefix, source_location};
 use super::terms::Terms;
 use crate::access::Difference;
 use crate::error::AdminError;
 use crate::table_check::Source;
 use bytes::Bytes;
+use lakeport_access_model::lineage;
+use lakeport_access_model::sources::{CANDIDATES_MAX, entries};
+use lakeport_access_model::withheld::{Candidate, Rows, Withheld};
 use lakeport_catalog::MetadataReader;
 use lakeport_gateway::Gateway;
 use lakeport_gateway::audit::{Api, AuditLog, Changes, Event};
@@ -23,19 +25,20 @@ use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::limits::{COMMAND_BYTES_MAX, TABLES_PER_SHARE_MAX};
 use lakeport_metadata::control::{
-    ControlView, SchemaSource, Share, SharedTable, TableOptions, TableSource, basis_revision,
-    check_shared_name, fold_name,
+    ControlView, SchemaSource, Share, SharedTable, TableSource, basis_revision, check_shared_name,
+    fold_name,
 };
 use lakeport_object::{BucketHandle, Engine, ListObjects, ObjectsPage};
 use lakeport_proto::control::{
-    AlterTable, EntryKind, NewTable, Reason, SetSchemaSource, SkippedTable, TableName, UpdateShare,
-    command, outcome,
+    AlterTable, NewTable, Reason, TableOptions, UpdateShare, command, outcome,
 };
+use lakeport_restrictions::{bound_table, own};
 use lakeport_settings::SHARING_DISCOVERY_INTERVAL;
-use lakeport_share_rewrite::{Rewriter, bound_table};
+use lakeport_share_rewrite::Rewriter;
 use lakeport_table_read::Error as TableError;
-use lakeport_types::{BucketName, ErrorClass, HasClass, TimestampMs};
+use lakeport_types::{BucketName, ErrorClass, HasClass};
 use prost::Message;
+use round::Round;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,16 +56,10 @@ const REST_FACTOR: u32 = 20;
 const REST_MAX: Duration = Duration::from_secs(600);
 /// Time for reading new tables in one round. The others follow in the next.
 const READING_MAX: Duration = Duration::from_secs(10);
-/// Tables or folders of one source: twice what a share can hold, to leave room for exclusions.
-pub(super) const CANDIDATES_MAX: usize = 2 * TABLES_PER_SHARE_MAX as usize;
 /// Listing pages for one prefix, which may also hold plain objects.
 const PAGES_MAX: usize = 100;
 /// Tables that one command removes: with the longest names they fill a quarter of it.
 const REMOVALS_MAX: usize = 128;
-/// Skipped tables that are recorded, and characters of each name and reason.
-const SKIPPED_MAX: usize = 100;
-const REASON_CHARS_MAX: usize = 400;
-
 const NO_LOG: &str =
     "it has no _delta_log folder: if tables are nested in it, share it as a prefix of its own";
 
@@ -175,9 +172,11 @@ impl ShareDiscovery {
             return Ok(true);
         };
         let tables = view.tables(share.id, None, usize::MAX)?;
-        let withheld = Withheld::in_share(&view, (share.id, &tables), &source)?;
+        let mut rows = Rows::of(&view, share.id)?;
+        let withheld = Withheld::of(&view, (share.id, &tables), &mut rows, (schema, &source))?;
         let mut round = Round {
             withheld,
+            rows,
             former: source.former.clone(),
             tables: &tables,
             view: &view,
@@ -201,7 +200,7 @@ impl ShareDiscovery {
             Err(error) => return Err(error),
         }
         let is_done = round.is_done;
-        let command = round.finish()?;
+        let command = round.finish(|| Uuid::from_bytes(self.gateway.random().uuid_bytes()))?;
         Ok(self.commit(&view, &share, schema, command).await? && is_done)
     }
 
@@ -311,6 +310,10 @@ impl ShareDiscovery {
                     bytes += table.encoded_len();
                     round.command.add_tables.push(table);
                 }
+                Err(error) if round.predecessor(&name).is_some() => {
+                    let remedy = "to replace the table's own options, add it by name";
+                    round.skip(&name, &format!("{}; {remedy}", error.body().message));
+                }
                 Err(error) => round.skip(&name, &error.body().message),
             }
         }
@@ -323,18 +326,77 @@ impl ShareDiscovery {
         table: TableSource,
         former: &BTreeMap<String, String>,
     ) -> Result<NewTable, AdminError> {
-        let mut terms = Terms::of_source(round.source);
+        let (predecessor, mut terms) = (round.predecessor(name), Terms::default());
+        if predecessor.is_none()
+            && round.rows.waiting((round.schema, round.source), name).next().is_some()
+        {
+            return Err(AdminError::invalid(
+                "its options in a restored backup and its later ones can't be compared: add it by name",
+            ));
+        }
+        terms.options.own =
+            Some(predecessor.and_then(|old| old.options.own.clone()).unwrap_or_default());
+        terms.options.lineage =
+            predecessor.map(|old| lineage::inherited(round.view, old)).transpose()?;
+        let terms = terms.derived(
+            &own::of_source(round.source),
+            &round.share.rule.clone().unwrap_or_default(),
+        )?;
+        let mut terms = terms.for_cluster(round.view)?;
         let table = Source::find(round.view, round.schema, name, table)?;
         let (rewriter, options) = (&self.rewriter, &mut terms.options);
         // Only its log tells that a Delta table is a copy of a restricted one.
         if is_delta(round.source) && round.withheld.has_ids() {
             let found = rewriter.identify(&table.table, options).await;
             let (id, _) = found.map_err(|error| table.unreadable(&error))?;
-            if let Some(reason) = round.withheld.reason(name, Some(&id)) {
+            if let Some(reason) =
+                round.withheld.reason(Candidate { name, id: Some(&id), ..Candidate::default() })
+            {
                 return Err(AdminError::invalid(reason));
             }
         }
         options.numbering = super::history::remembered(&round.former, name);
+        if let Some(old) =
+            predecessor.filter(|old| old.start_version > 0 || old.options.start_was_current)
+        {
+            // The number of a version means nothing in another table.
+            let (id, latest) = rewriter
+                .identify(&table.table, options)
+                .await
+                .map_err(|error| table.unreadable(&error))?;
+            terms.start_version =
+                if lineage::own_id(old) == Some(id) { old.start_version } else { latest };
+            options.start_was_current = true;
+        }
+        self.bind(round, &table, options, former).await?;
+        table.identify(rewriter, options).await?;
+        let id = match &table.table {
+            TableSource::Uniform(source) => source.uuid.map(|uuid| uuid.to_string()),
+            TableSource::Delta { .. } => {
+                options.lineage.as_ref().filter(|_| options.by_name).map(|l| l.table_id.clone())
+            }
+        };
+        if id.is_some_and(|id| lineage::had_other_holder(&round.former, name, &id))
+            && lineage::is_stored(round.view)?
+        {
+            options.lineage.get_or_insert_default().is_successor = true;
+        }
+        terms.validate(is_delta(round.source))?;
+        Ok(NewTable {
+            discovered: true,
+            ..table.into_row(Uuid::from_bytes(self.gateway.random().uuid_bytes()), &terms)
+        })
+    }
+
+    /// Binds the options of a new table to its columns. `former` has the bindings of tables that were shared before.
+    async fn bind(
+        &self,
+        round: &Round<'_>,
+        table: &Source,
+        options: &mut TableOptions,
+        former: &BTreeMap<String, String>,
+    ) -> Result<(), AdminError> {
+        let rewriter = &self.rewriter;
         let absent = super::rule::absent_columns(options).to_vec();
         if !former.is_empty()
             && let Ok((id, _)) = rewriter.identify(&table.table, options).await
@@ -348,7 +410,7 @@ impl ShareDiscovery {
         if options.inherited.is_some() && options.schema_binding.is_empty() {
             let bound = rewriter.bind((&table.table, options, None), ("", None), &absent).await;
             options.schema_binding = bound.map_err(|error| match error {
-                TableError::InvalidView { what } => {
+                TableError::InvalidView { what } if round.share.rule.is_some() => {
                     let cause = what.split(". ").next().unwrap_or_default();
                     AdminError::invalid(format!("{cause}; {}", super::rule::REMEDY))
                 }
@@ -366,20 +428,7 @@ impl ShareDiscovery {
                 error => table.unreadable(&error),
             })?;
         }
-        table.identify(rewriter, options).await?;
-        let id = match &table.table {
-            TableSource::Uniform(source) => source.uuid.map(|uuid| uuid.to_string()),
-            TableSource::Delta { .. } => options.lineage.as_ref().map(|l| l.table_id.clone()),
-        };
-        if id.is_some_and(|id| lineage::had_other_holder(&round.former, name, &id))
-            && lineage::is_stored(round.view)?
-        {
-            options.lineage.get_or_insert_default().is_successor = true;
-        }
-        Ok(NewTable {
-            discovered: true,
-            ..table.into_row(Uuid::from_bytes(self.gateway.random().uuid_bytes()), &terms)
-        })
+        Ok(())
     }
 
     /// The tables of a source that are not excluded.
@@ -484,199 +533,6 @@ impl ShareDiscovery {
     }
 }
 
-/// The changes of one schema while they are collected.
-struct Round<'a> {
-    view: &'a ControlView,
-    share: &'a Share,
-    schema: &'a str,
-    source: &'a SchemaSource,
-    command: UpdateShare,
-    skipped: Vec<SkippedTable>,
-    is_done: bool,
-    /// All of the share.
-    tables: &'a [SharedTable],
-    withheld: Withheld,
-    /// The bindings of the tables that have left the source, those of this round included.
-    former: Vec<String>,
-}
-
-impl Round<'_> {
-    /// Marks the candidates that would bypass the restriction of a table of the share.
-    fn withhold(&self, candidates: &mut Candidates) -> Result<(), AdminError> {
-        // A table that was restricted in another schema after it was discovered here stays, with a warning.
-        let mut staying = BTreeSet::new();
-        for table in self.tables.iter().filter(|table| table.schema != self.schema) {
-            if lineage::withholds_more(table, self.source)
-                && let Some(name) = name_in(self.view, self.source, &table.source)?
-                && let Some(twin) = self.view.table(self.share.id, self.schema, &name)?
-                && name_in(self.view, self.source, &twin.source)?.as_ref() == Some(&name)
-            {
-                staying.insert(name);
-            }
-        }
-        for (name, candidate) in candidates.iter_mut().filter(|(name, _)| !staying.contains(*name))
-        {
-            let entry = match candidate {
-                Ok(TableSource::Uniform(table)) if self.withheld.has_ids() => {
-                    self.view.shared_entry(table)?.map(|(_, entry)| entry)
-                }
-                _ => None,
-            };
-            let id = entry.as_ref().map(lineage::id_of_entry);
-            let former = entry.iter().flat_map(|entry| &entry.former_names);
-            let mut names = [name].into_iter().chain(former);
-            if let Some(reason) = names.find_map(|name| self.withheld.reason(name, id.as_deref())) {
-                *candidate = Err(reason);
-            }
-        }
-        Ok(())
-    }
-
-    /// Takes back the new tables that would put a filtered table within reach of folder credentials.
-    fn skip_overlapping(&mut self, now: TimestampMs) -> Result<(), AdminError> {
-        if self.command.add_tables.is_empty() {
-            return Ok(());
-        }
-        let command = command::Kind::UpdateShare(UpdateShare {
-            share_id: Bytes::copy_from_slice(self.share.id.as_bytes()),
-            ..self.command.clone()
-        });
-        let Some(after) = exposure::preview(self.view, &command, now)? else {
-            return Ok(());
-        };
-        for overlap in exposure::new_overlaps((self.view, &after), self.share.id)? {
-            let added = self.command.add_tables.iter().position(|table| {
-                let name = format!("{}.{}", table.schema, table.name);
-                name == overlap.opened.name || name == overlap.withheld.name
-            });
-            if let Some(at) = added {
-                let table = self.command.add_tables.remove(at);
-                self.skip(&table.name, &overlap.refusal().body().message);
-            }
-        }
-        Ok(())
-    }
-
-    /// The command, with what the share has to remember.
-    fn finish(mut self) -> Result<UpdateShare, AdminError> {
-        let mut source = self.source.clone();
-        if self.is_done {
-            source.skipped = self.skipped;
-        }
-        if lineage::is_stored(self.view)? {
-            if self.former != source.former {
-                lineage::set_former(self.view, &mut source, self.former);
-            }
-            for (table, lineage) in self.withheld.changed {
-                // The others follow in the round that this change causes.
-                if self.command.encoded_len() > COMMAND_BYTES_MAX / 2 {
-                    break;
-                }
-                self.command.alter_tables.push(AlterTable {
-                    schema: table.schema,
-                    table: table.name,
-                    history: table.history,
-                    start_version: table.start_version,
-                    description: table.description,
-                    options: Some(TableOptions { lineage: Some(lineage), ..table.options }),
-                });
-            }
-        }
-        if source != *self.source {
-            self.command
-                .set_sources
-                .push(SetSchemaSource { schema: self.schema.to_owned(), source: Some(source) });
-        }
-        Ok(self.command)
-    }
-
-    /// Removes the discovered tables that have left the source, and leaves only new tables in `candidates`. Returns the
-    /// folded names that stay in use.
-    fn compare(&mut self, candidates: &mut Candidates) -> Result<BTreeSet<String>, AdminError> {
-        let (view, share) = (self.view, self.share.id);
-        let volumes = view.volumes_of_schema(share, self.schema, None, usize::MAX)?;
-        let mut taken: BTreeSet<String> = volumes.iter().map(|v| fold_name(&v.name)).collect();
-        let mut tables = view.tables_of_schema(share, self.schema, None, usize::MAX)?;
-        // A table that was added by name is not shared a second time, which could bypass its filters.
-        tables.sort_by_key(|table| table.discovered);
-        let mut leaving = Vec::new();
-        for table in tables {
-            if table.options.view.is_some() {
-                taken.insert(fold_name(&table.name));
-                continue;
-            }
-            let name = name_in(view, self.source, &table.source)?;
-            if let TableSource::Uniform(dropped) = &table.source
-                && !table.discovered
-                && (&dropped.warehouse, &dropped.namespace)
-                    == (&self.source.bucket, &self.source.namespace)
-                && view.shared_entry(dropped)?.is_none()
-                && let Some(successor @ Ok(_)) = candidates.get_mut(&dropped.table)
-            {
-                *successor = Err(format!(
-                    "it replaces the dropped table that was shared by name as '{}': remove that from the share first",
-                    table.name
-                ));
-            }
-            let is_kept = self.awaits_successor(&table, name.as_deref(), candidates)?;
-            let name = if is_kept { Some(table.name.clone()) } else { name };
-            let name = name.filter(|name| !table.discovered || *name == table.name);
-            let is_there = name.is_some_and(|name| match candidates.get(&name) {
-                // It stays a candidate, so that this round also reports why it is removed.
-                Some(Err(_)) if table.discovered => false,
-                _ => candidates.remove(&name).is_some_and(|found| found.is_ok()),
-            });
-            if table.discovered && !is_there && !is_kept {
-                leaving.extend(traces_of(&table));
-                if self.command.remove_tables.len() < REMOVALS_MAX {
-                    let (schema, table) = (table.schema, table.name);
-                    self.command.remove_tables.push(TableName { schema, table });
-                    continue;
-                }
-                self.is_done = false;
-            }
-            taken.insert(fold_name(&table.name));
-        }
-        lineage::remember(&mut self.former, leaving);
-        Ok(taken)
-    }
-
-    /// Whether a discovered table stays until its successor, or its end, is published.
-    /// `name` is the one that it has in the source.
-    fn awaits_successor(
-        &self,
-        table: &SharedTable,
-        name: Option<&str>,
-        candidates: &Candidates,
-    ) -> Result<bool, AdminError> {
-        if !table.discovered || !successors::is_held(self.view, table)? {
-            return Ok(false);
-        }
-        let is_withheld =
-            |name: &str| matches!(candidates.get(name), Some(Err(why)) if why != NO_LOG);
-        let is_dropped = match &table.source {
-            TableSource::Uniform(source) => {
-                self.view.shared_entry(source)?.is_none()
-                    && self.view.dropped_entry(source)?.is_some()
-            }
-            TableSource::Delta { .. } => false,
-        };
-        Ok((name.is_some() || is_dropped)
-            && self.view.lost_bucket(table)?.is_none()
-            && !is_withheld(&table.name)
-            && !name.is_some_and(is_withheld))
-    }
-
-    fn skip(&mut self, name: &str, reason: &str) {
-        let cut = |text: &str| text.chars().take(REASON_CHARS_MAX).collect::<String>();
-        let bytes: usize = self.skipped.iter().map(Message::encoded_len).sum();
-        // The rest of the row is for exclusions and options.
-        if self.skipped.len() < SKIPPED_MAX && bytes < 32 * 1024 {
-            self.skipped.push(SkippedTable { name: cut(name), reason: cut(reason) });
-        }
-    }
-}
-
 /// What a source remembers of a table that leaves it.
 fn traces_of(table: &SharedTable) -> Vec<String> {
     let numbers = [super::history::to_remember(table), lineage::name_holder(table)];
@@ -684,12 +540,7 @@ fn traces_of(table: &SharedTable) -> Vec<String> {
 }
 
 fn iceberg_tables(view: &ControlView, source: &SchemaSource) -> Result<Candidates, AdminError> {
-    let Some(warehouse) = view.warehouse(&source.bucket)? else {
-        return Ok(Candidates::new());
-    };
-    let id = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
-    let entries =
-        view.entries(id, &source.namespace, EntryKind::EntryTable, None, CANDIDATES_MAX + 1)?;
+    let entries = entries(view, source)?;
     if entries.len() > CANDIDATES_MAX {
         return Err(too_large(source));
     }

@@ -7,20 +7,22 @@ mod freeze;
 mod published;
 mod rebinding;
 mod rules;
+mod sources;
+mod withholding;
 
 use super::iceberg_views::report;
-use super::source::{self, is_excluded, name_in, source_location};
-use super::terms::{Terms, check_folder, refuse_empty, sets_filters};
+use super::source::name_in;
+use super::terms::{Terms, base_of, check_folder, refuse_empty, sets_filters};
 use super::view::{lost_bucket_message, some_of};
 use super::{exposure, lineage, owner, publishing};
 use crate::error::AdminError;
 use crate::recipients::bytes_of;
 use crate::router::Admin;
 use crate::share_access::{
-    may_list, may_read_allowed, may_read_folder, may_read_source, may_read_successors,
-    may_read_table, may_write,
+    may_list, may_read_allowed, may_read_folder, may_read_successors, may_read_table, may_write,
 };
 use crate::table_check::{Source, new_row, requested};
+use lakeport_access_model::sources::current;
 use lakeport_admin_api::{TableCheckView, TableOptionsView, TableRef};
 use lakeport_diagnostics::shell_word;
 use lakeport_gateway::Caller;
@@ -29,14 +31,13 @@ use lakeport_metadata::control::limits::{
     VOLUMES_PER_SHARE_MAX,
 };
 use lakeport_metadata::control::{
-    ControlView, Restrictions, SHARE_HISTORY, SHARING_RULES, SchemaSource, Share, ShareRule,
-    SharedTable, TableOptions, TableSource, basis_revision, check_share_name, check_shared_name,
-    fold_name, level_of,
+    ACCESS_INTENT, ControlView, OwnOptions, Restrictions, SHARE_HISTORY, SHARING_RULES, Share,
+    ShareRule, SharedTable, TableOptions, TableSource, WithheldTable, basis_revision,
+    check_share_name, check_shared_name, fold_name, level_of,
 };
 use lakeport_proto::control::{
-    AlterTable, CreateShare, NewSchema, SetSchemaSource, TableName, UpdateShare, VolumeRow, command,
+    AlterTable, CreateShare, NewSchema, TableName, UpdateShare, VolumeRow, command,
 };
-use lakeport_types::{ErrorClass, HasClass};
 use prost::Message;
 use rebinding::Addressed;
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,12 +62,18 @@ pub(crate) struct Edit<'a> {
     command: UpdateShare,
     /// That of the share after this edit; empty if it has none.
     rule: ShareRule,
-    /// Whether the request has the rule, so that all options in it are the tables' own.
+    /// Whether the request has the rule, so that its sender knows what that adds.
     states_rule: bool,
     /// Names of the tables of which the rule keeps a restriction that the request removes.
     overridden: Vec<String>,
     /// Folded names of the tables and volumes that the command removes.
     removed: BTreeSet<(String, String)>,
+    /// The tables among those that sources must not discover again, or only with their own options.
+    withheld: Vec<WithheldTable>,
+    /// Ids of the discovered tables that the request names.
+    named: BTreeSet<Uuid>,
+    /// Names of the discovered tables whose own options apply beside those that the request gives their source.
+    keeping_own: Vec<String>,
     checks: Vec<TableCheckView>,
     /// Names of tables, by what they expose.
     exposed: BTreeMap<String, Vec<String>>,
@@ -135,6 +142,9 @@ impl<'a> Edit<'a> {
             existing,
             command: UpdateShare::default(),
             removed: BTreeSet::new(),
+            withheld: Vec::new(),
+            named: BTreeSet::new(),
+            keeping_own: Vec::new(),
             checks: Vec::new(),
             exposed: BTreeMap::new(),
             reopened: Vec::new(),
@@ -218,14 +228,14 @@ impl<'a> Edit<'a> {
         check_name(name)?;
         let full_name = format!("{schema}.{name}");
         let mut table = requested(table)?;
-        let replaced = self.view.table(self.id, schema, name)?;
-        let replaced = replaced.as_ref().map(Terms::of_table).unwrap_or_default();
         let about = |error: AdminError| error.about(&format!("table '{schema}.{name}'"));
         let mut terms = refuse_empty(options)
             .and_then(|()| Terms::new(options, default_history, is_delta(&table)))
             .map_err(about)?;
         Box::pin(self.admin.resolve_view((self.caller, self.view), &mut table, &mut terms)).await?;
-        let mut terms = self.impose_rule(&replaced, terms, is_delta(&table)).map_err(about)?;
+        let mut terms = self
+            .with_rule((&Terms::default(), terms), &OwnOptions::default(), is_delta(&table))
+            .map_err(about)?;
         let source = Source::find(self.view, schema, name, table)?;
         self.authorize(&full_name, &source.table, &Terms::default(), &terms).await?;
         may_list(self.caller, &source.table_ref.bucket, &source.table_ref.prefix).await?;
@@ -233,7 +243,26 @@ impl<'a> Edit<'a> {
         self.sample(&source.table, &terms, &mut check).await;
         self.estimate(&full_name, &source.table, &terms.options).await;
         self.checks.push(check);
-        if let Some(old) = self.view.table(self.id, schema, name)?
+        let whole = self.view.schema(self.id, schema)?.and_then(|schema| schema.source);
+        let discovered_as = whole
+            .filter(|_| terms.options.view.is_none())
+            .map(|whole| name_in(self.view, &whole, &source.table));
+        let discovered_as = discovered_as.transpose()?.flatten();
+        let replaced = self.view.table(self.id, schema, name)?;
+        let displaced = discovered_as
+            .as_ref()
+            .map(|name| self.view.table(self.id, schema, name))
+            .transpose()?
+            .flatten();
+        if let Some(old) =
+            replaced.as_ref().filter(|old| old.restrictions().withholds_columns_or_rows())
+            && lineage::is_same_table(&old.source, &source.table)
+        {
+            let was_closed = self.closure(&source, &Terms::of_table(old)).await?.is_some();
+            terms.options.n_reopenings = old.options.n_reopenings + u64::from(was_closed);
+        }
+        if let Some(old) =
+            replaced.or(displaced.filter(|old| old.discovered)).or(self.waiting(schema, name)?)
             && lineage::restricts_discovery(&old)
             && !terms.shares_everything()
             && lineage::is_stored(self.view)?
@@ -248,24 +277,23 @@ impl<'a> Edit<'a> {
             self.end_streams_if_other(&old, &source.table, &mut terms)?;
         }
         self.displace(schema, name)?;
-        if let Some(whole) = self.view.schema(self.id, schema)?.and_then(|schema| schema.source)
-            && terms.options.view.is_none()
-            && let Some(discovered_as) = name_in(self.view, &whole, &source.table)?
-        {
+        if let Some(discovered_as) = discovered_as {
             self.displace(schema, &discovered_as)?;
         }
         self.expose(full_name, &terms);
+        let terms = terms.for_cluster(self.view)?;
         self.command.add_tables.push(source.into_row(self.admin.new_uuid(), &terms));
         Ok(terms)
     }
 
-    /// Changes the options of a table, and returns its new terms. A discovered table no longer follows its source.
+    /// Changes the own options of a table, and returns its new terms. Below feature level 19 they can't be stored apart from
+    /// those of a source, so a discovered table then becomes one that was added by name.
     pub(crate) async fn alter_table(
         &mut self,
         table: &SharedTable,
         change: &TableOptionsView,
     ) -> Result<Terms, AdminError> {
-        let (mut terms, mut check) = self.altered(table, change, Addressed::Itself).await?;
+        let (terms, mut check) = self.altered(table, change, Addressed::Itself).await?;
         if let Some(check) = check.as_mut().filter(|_| sets_filters(change)) {
             self.sample(&table.source, &terms, check).await;
         }
@@ -275,15 +303,19 @@ impl<'a> Edit<'a> {
         self.checks.extend(check);
         self.expose(format!("{}.{}", table.schema, table.name), &terms);
         let mut source = table.source.clone();
-        if terms.options.by_name && !table.options.by_name {
+        let (mut terms, stays) = (
+            terms.for_cluster(self.view)?,
+            table.discovered && self.view.has_level(ACCESS_INTENT)?,
+        );
+        if terms.options.by_name && !table.options.by_name && !stays {
             // It follows the name that it has now.
             source = self.renamed(source)?;
             if source != table.source {
                 terms.options.lineage = Some(lineage::extended(self.view, table, Vec::new())?);
             }
         }
-        if !table.discovered && source == table.source {
-            self.push_alteration(table, &terms);
+        if stays || (!table.discovered && source == table.source) {
+            self.push_alteration(table, &terms)?;
         } else if terms != Terms::of_table(table) {
             // A new row would be bound to the bucket that has the name now.
             if let Some(bucket) = self.view.lost_bucket(table)? {
@@ -327,13 +359,8 @@ impl<'a> Edit<'a> {
     }
 
     /// A table with the name that it has in the catalog now.
-    fn renamed(&self, mut table: TableSource) -> Result<TableSource, AdminError> {
-        if let TableSource::Uniform(source) = &mut table
-            && let Some((_, entry)) = self.view.shared_entry(source)?
-        {
-            (source.namespace, source.table) = (entry.levels, entry.name);
-        }
-        Ok(table)
+    fn renamed(&self, table: TableSource) -> Result<TableSource, AdminError> {
+        Ok(current(self.view, &table)?.unwrap_or(table))
     }
 
     /// Warns of filters that no row passes, as far as that is seen quickly.
@@ -363,8 +390,15 @@ impl<'a> Edit<'a> {
         change: &TableOptionsView,
         addressed: Addressed,
     ) -> Result<(Terms, Option<TableCheckView>), AdminError> {
-        let (name, old) = (format!("{}.{}", table.schema, table.name), Terms::of_table(table));
-        let mut new = self.changed_terms((&name, &old), change, is_delta(&table.source))?;
+        let (name, mut old) = (format!("{}.{}", table.schema, table.name), Terms::of_table(table));
+        // An older row is converted under the source that it was derived from.
+        old.own(&base_of(
+            table,
+            self.view.schema(self.id, &table.schema)?.and_then(|schema| schema.source).as_ref(),
+        ));
+        let base = base_of(table, self.source_of(&table.schema)?.as_ref());
+        let mut new =
+            self.changed_terms((&name, &old), (change, addressed), &base, is_delta(&table.source))?;
         let is_by_rule = !sets_filters(change)
             && Restrictions::of(&new.options).filters != Restrictions::of(&old.options).filters;
         // A rule opens a closed table no more readily than the options of a source do.
@@ -405,17 +439,19 @@ impl<'a> Edit<'a> {
         Ok((new, Some(check)))
     }
 
-    fn push_alteration(&mut self, table: &SharedTable, terms: &Terms) {
-        if *terms != Terms::of_table(table) {
+    fn push_alteration(&mut self, table: &SharedTable, terms: &Terms) -> Result<(), AdminError> {
+        let terms = terms.clone().for_cluster(self.view)?;
+        if terms != Terms::of_table(table) {
             self.command.alter_tables.push(AlterTable {
                 schema: table.schema.clone(),
                 table: table.name.clone(),
                 history: terms.history,
                 start_version: terms.start_version,
                 description: table.description.clone(),
-                options: Some(terms.options.clone()),
+                options: Some(terms.options),
             });
         }
+        Ok(())
     }
 
     async fn authorize(
@@ -463,130 +499,6 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// Gives a schema a source in place of any that it has. Call it after the steps for single tables.
-    pub(crate) async fn add_source(
-        &mut self,
-        schema: &str,
-        mut new: SchemaSource,
-    ) -> Result<(), AdminError> {
-        check_name(schema)?;
-        may_read_source(self.caller, &new).await?;
-        source::bind(self.view, &mut new)?;
-        let replaced = self.view.schema(self.id, schema)?.and_then(|schema| schema.source);
-        let replaced = replaced.as_ref().map(Terms::of_source).unwrap_or_default();
-        let terms = self.impose_rule(&replaced, Terms::of_source(&new), source::is_delta(&new))?;
-        new.options = Some(terms.options.clone());
-        if source::is_delta(&new) {
-            may_write(
-                self.caller,
-                (&new.bucket, &new.prefix),
-                &Terms::default().options,
-                &terms.options,
-            )
-            .await?;
-            self.admin.discovery.check_prefix(&new).await?;
-        }
-        self.remove_discovered(schema)?;
-        self.expose(format!("{schema}.*"), &terms);
-        self.push_source(schema, Some(new));
-        Ok(())
-    }
-
-    /// Changes the exclusions and options of a source, and its discovered tables with it. `change` leads from the options
-    /// of `old` to those of `new`. Call it after the steps for single tables.
-    pub(crate) async fn alter_source(
-        &mut self,
-        schema: &str,
-        (old, mut new): (&SchemaSource, SchemaSource),
-        change: &TableOptionsView,
-    ) -> Result<(), AdminError> {
-        let (name, was) = (format!("{schema}.*"), Terms::of_source(old));
-        let terms = self.changed_terms((&name, &was), change, source::is_delta(&new))?;
-        new.options = Some(terms.options.clone());
-        let only_excludes =
-            change.is_empty() && old.exclude.iter().all(|p| new.exclude.contains(p));
-        if !only_excludes {
-            may_read_source(self.caller, &new).await?;
-            may_write(
-                self.caller,
-                (&new.bucket, &new.prefix),
-                &Terms::of_source(old).options,
-                &terms.options,
-            )
-            .await?;
-            self.expose(format!("{schema}.*"), &terms);
-        }
-        let (mut n_altered, mut refusal, mut unfit) = (0, None, Vec::new());
-        let addressed = Addressed::through(old, &new, change);
-        if addressed == Addressed::Confirmed {
-            self.confirmed.insert(fold_name(schema));
-        }
-        for table in self.discovered(schema)? {
-            if is_excluded(&new, &table.name) {
-                self.remove_table(schema, &table.name);
-            } else if !change.is_empty() || self.changes_rule() {
-                match self.altered(&table, change, addressed).await {
-                    Ok((terms, _)) => {
-                        self.push_alteration(&table, &terms);
-                        n_altered += 1;
-                    }
-                    // The next round of discovery lists it as skipped, with this reason.
-                    Err(error)
-                        if matches!(
-                            error.class(),
-                            ErrorClass::InvalidInput | ErrorClass::NotFound
-                        ) =>
-                    {
-                        self.remove_table(schema, &table.name);
-                        refusal.get_or_insert(error);
-                        unfit.push(format!("{schema}.{}", table.name));
-                    }
-                    Err(error) => return Err(error),
-                }
-            }
-        }
-        if let Some(error) = refusal.filter(|_| n_altered == 0) {
-            return Err(
-                error.about(&format!("the options fit no table of {}", source_location(&new)))
-            );
-        }
-        if !unfit.is_empty() && self.changes_rule() {
-            let why = "no longer shared, because the share's rule does not fit";
-            self.cautions.push(format!("{}: {why}", some_of(&unfit)));
-        }
-        let new = SchemaSource { former: old.former.clone(), ..new };
-        if new != *old {
-            self.push_source(schema, Some(new));
-        }
-        Ok(())
-    }
-
-    /// Removes the source of a schema with its discovered tables.
-    pub(crate) fn remove_source(&mut self, schema: &str) -> Result<(), AdminError> {
-        self.remove_discovered(schema)?;
-        self.push_source(schema, None);
-        Ok(())
-    }
-
-    fn remove_discovered(&mut self, schema: &str) -> Result<(), AdminError> {
-        for table in self.discovered(schema)? {
-            self.remove_table(schema, &table.name);
-        }
-        Ok(())
-    }
-
-    /// The discovered tables of a schema that this edit has not removed.
-    fn discovered(&self, schema: &str) -> Result<Vec<SharedTable>, AdminError> {
-        let mut tables = self.view.tables_of_schema(self.id, schema, None, usize::MAX)?;
-        tables.retain(|table| table.discovered && !self.is_removed(schema, &table.name));
-        Ok(tables)
-    }
-
-    fn push_source(&mut self, schema: &str, source: Option<SchemaSource>) {
-        let schema = schema.to_owned();
-        self.command.set_sources.push(SetSchemaSource { schema, source });
-    }
-
     fn expose(&mut self, name: String, terms: &Terms) {
         if let Some(view) = terms.options.view.as_ref().map(report::definition) {
             let (columns, namespace, table) = (view.columns.join(", "), view.namespace, view.table);
@@ -621,6 +533,7 @@ impl<'a> Edit<'a> {
                 publishing: update.publishing,
                 owner: update.owner,
                 rule: update.rule,
+                withhold: update.withhold,
             }),
         }
     }
@@ -686,25 +599,25 @@ impl<'a> Edit<'a> {
         Ok(warnings)
     }
 
-    /// Applies the edit, and then discovers successors, and the tables of the sources that it set.
+    /// Applies the edit, and then discovers successors, and the tables of the sources that it affects.
     pub(crate) async fn commit(mut self, based_on: Option<u64>) -> Result<Report, AdminError> {
         self.remember_removed()?;
+        self.update_withheld()?;
         self.validate()?;
         Box::pin(self.prepare_rules()).await?;
         self.admin.propose(self.command(based_on), &self.name).await?;
-        let mut report = self.report();
+        let (mut report, schemas) = (self.report(), self.schemas_to_discover()?);
         if self.options().any(|options| options.by_name) {
             // What fails is tried again in the background.
             let _ = Box::pin(self.admin.discovery.follow(self.id)).await;
-        } else if self.command.set_sources.is_empty() {
+        } else if self.command.set_sources.is_empty() && schemas.is_empty() {
             report.limited = Some(self.view.limited_to(&self.command(None)));
         }
-        for set in self.command.set_sources.iter().filter(|set| set.source.is_some()) {
-            report.notes.extend(self.admin.discover(self.id, &set.schema).await.unwrap_or_else(
+        for schema in schemas {
+            report.notes.extend(self.admin.discover(self.id, &schema).await.unwrap_or_else(
                 |error| {
                     Some(format!(
-                        "{}.*: its tables will be added in the background: {}",
-                        set.schema,
+                        "{schema}.*: its tables will be added in the background: {}",
                         error.body().message
                     ))
                 },
@@ -747,6 +660,10 @@ impl<'a> Edit<'a> {
             (
                 &self.left_closed,
                 "stays closed. `share info` says why; to open it, name it with --table SCHEMA/TABLE and set all its filters",
+            ),
+            (
+                &self.keeping_own,
+                "keeps its own restrictions too. To change those, name it with --table SCHEMA/TABLE",
             ),
             (
                 &self.overridden,

@@ -252,7 +252,7 @@ fn source_warnings(
         if let Some(name) = name_in(view, source, &table.source)?
             && schema != table.schema
             && let Some(twin) =
-                tables.iter().find(|t| t.discovered && t.schema == schema && t.name == name)
+                tables.iter().find(|t| !t.is_declared() && t.schema == schema && t.name == name)
         {
             let code = Code::UnrestrictedCopy { schema, table: &twin.name };
             warnings.push(format!(
@@ -269,7 +269,7 @@ fn source_warnings(
         let all = shell_word(&format!("{schema}/*"));
         warnings.push(format!(
             "{}: restricted, but {schema}.* shares the other tables of {} without that restriction. Tables that take the \
-             same name, and dbt's temporary tables, are withheld; a copy under any other name is published. Exclude such \
+             same name, and dbt's temporary tables, get it or are withheld; a copy under any other name is published. Exclude such \
              names with `--table {all} --exclude PATTERN`, or give the restriction to {all}",
             some_of(&restricted),
             source_location(source)

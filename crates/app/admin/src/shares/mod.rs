@@ -7,7 +7,6 @@ pub(crate) mod edit;
 mod exposure;
 mod history;
 mod iceberg_views;
-pub(crate) mod lineage;
 mod owner;
 mod preview;
 mod publishing;
@@ -28,6 +27,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use edit::{Edit, Report};
 use http::StatusCode;
+use lakeport_access_model::lineage;
 use lakeport_admin_api::{self as api, ShareChange, ShareList, ShareView};
 use lakeport_diagnostics::Code;
 use lakeport_gateway::{Caller, Resource};
@@ -82,7 +82,7 @@ async fn create(
         edit.put_schema(name, &schema.description)?;
         // A copy of another share has its discovered tables, which this one discovers itself.
         for table in
-            schema.tables.iter().filter(|table| !(table.discovered && schema.source.is_some()))
+            schema.tables.iter().filter(|table| table.is_declared() || schema.source.is_none())
         {
             edit.add_table((name, &table.name), &table.source, &table.options, default_history)
                 .await?;

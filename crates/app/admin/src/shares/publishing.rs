@@ -17,7 +17,7 @@ use lakeport_metadata::control::{
     ControlView, Publishing, Share, SharedTable, TableSource, basis_revision,
 };
 use lakeport_proto::control::{Publish, PublishedVersion, UpdateShare, command};
-use lakeport_table_read::Error as TableError;
+use lakeport_table_read::{CatalogTable, Error as TableError};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -123,7 +123,8 @@ impl Admin {
         view: &ControlView,
         share: Uuid,
     ) -> Result<Publish, AdminError> {
-        let mut publish = Publish::default();
+        let (mut publish, mut buckets) =
+            (Publish::default(), BTreeMap::<String, Vec<SharedTable>>::new());
         for table in view.tables(share, None, usize::MAX)? {
             let (schema, name) = (&table.schema, &table.name);
             let word = shell_word(&format!("{schema}/{name}"));
@@ -164,6 +165,29 @@ impl Admin {
                 let published =
                     PublishedVersion { version, table_id, ..PublishedVersion::default() };
                 publish.delta.insert(table.id.simple().to_string(), published);
+            }
+            buckets.entry(table.source.bucket().to_owned()).or_default().push(table);
+        }
+        // After the versions, so that each bound is above their files.
+        for (bucket, tables) in buckets {
+            let files_order =
+                self.rewriter.order_to_pin(view, &bucket).await.map_err(of_storage)?;
+            for table in tables.iter().filter(|_| files_order.is_some()) {
+                let key = table.id.simple().to_string();
+                if let Some(pin) = publish.delta.get_mut(&key) {
+                    pin.files_order = files_order;
+                } else if let TableSource::Uniform(source) = &table.source
+                    && let Some(found) = CatalogTable::find(view, source).map_err(of_storage)?
+                {
+                    publish.iceberg.insert(
+                        key,
+                        PublishedVersion {
+                            version: found.latest(),
+                            files_order,
+                            ..PublishedVersion::default()
+                        },
+                    );
+                }
             }
         }
         Ok(publish)

@@ -1,16 +1,13 @@
-//! The rule of a share, which is merged into the options of each of its tables and sources.
-//!
-//! Readers therefore need only a table's options. Those record what the rule has added, so that
-//! another rule can take its place.
+//! The rule of a share: parses and describes it, and warns of tables that are less restricted than the others.
 
-use super::iceberg_views;
 use super::terms::Terms;
 use super::view::some_of;
 use crate::error::AdminError;
 use lakeport_admin_api::{ShareRuleView, TableOptionsView};
 use lakeport_metadata::control::{
-    ControlView, Restrictions, SHARE_RULE, ShareRule, SharedTable, TableOptions,
+    ControlView, OwnOptions, Restrictions, SHARE_RULE, ShareRule, SharedTable, TableOptions,
 };
+use lakeport_restrictions::Conflict;
 use lakeport_share_rewrite::parameters;
 use lakeport_table_read::low_level::{LiteralType, parse_filter};
 use std::collections::BTreeSet;
@@ -19,9 +16,6 @@ use uuid::Uuid;
 /// For a table that the rule does not fit.
 pub(super) const REMEDY: &str = "the share's rule must fit every table. Let it name the masked or excluded columns that tables \
      may lack (`--rule --absent-columns A,B`), or share this table as exempt from it (`--exempt on`)";
-
-/// It reveals less than any other mask, so a table may have it in place of the rule's.
-const NULL_MASK: &str = "null";
 
 pub(crate) fn view_of(rule: &ShareRule) -> ShareRuleView {
     let ShareRule { row_filter, partition_filter, masks, excluded_columns, absent_columns } =
@@ -41,7 +35,7 @@ pub(super) fn changed(old: &ShareRule, change: &ShareRuleView) -> Result<ShareRu
     let TableOptions { row_filter, partition_filter, masks, excluded_columns, .. } =
         Terms::new(&given, false, true)?.options;
     for text in [&row_filter, &partition_filter].into_iter().filter(|text| !text.is_empty()) {
-        check_syntax(text)?;
+        parse_filter(text).map_err(Conflict::Filter)?;
     }
     let is_hidden = |name: &String| masks.contains_key(name) || excluded_columns.contains(name);
     if let Some(name) = change.absent_columns.iter().flatten().find(|name| !is_hidden(name)) {
@@ -52,87 +46,7 @@ pub(super) fn changed(old: &ShareRule, change: &ShareRuleView) -> Result<ShareRu
     Ok(ShareRule { row_filter, partition_filter, masks, excluded_columns, absent_columns })
 }
 
-pub(super) fn check_syntax(filter: &str) -> Result<(), AdminError> {
-    let invalid = |why| AdminError::invalid(format!("invalid filter: {why}"));
-    parse_filter(filter).map(drop).map_err(invalid)
-}
-
-/// What a filter demands besides that of a rule; `None` if it does not include that.
-fn remainder<'a>(filter: &'a str, of_rule: &str) -> Option<&'a str> {
-    if filter == of_rule {
-        return Some("");
-    }
-    let own = filter.strip_prefix(&format!("({of_rule}) AND ("))?.strip_suffix(')')?;
-    parse_filter(own).is_ok().then_some(own)
-}
-
-/// Adds the filter of a rule to another, and returns what it has added.
-fn add_filter(filter: &mut String, of_rule: &str) -> Result<String, AdminError> {
-    if of_rule.is_empty() || remainder(filter, of_rule).is_some() {
-        return Ok(String::new());
-    }
-    if filter.is_empty() {
-        of_rule.clone_into(filter);
-    } else {
-        // Or else `a) OR (b` would escape from the rule.
-        check_syntax(filter)?;
-        *filter = format!("({of_rule}) AND ({filter})");
-    }
-    Ok(of_rule.to_owned())
-}
-
-/// Takes away what a rule and a view have added, as far as it is still there.
-pub(super) fn lift(options: &mut TableOptions) {
-    iceberg_views::options::lift(options);
-    let Some(added) = options.inherited.take() else {
-        return;
-    };
-    for (filter, of_rule) in [
-        (&mut options.row_filter, &added.row_filter),
-        (&mut options.partition_filter, &added.partition_filter),
-    ] {
-        if let Some(own) = remainder(filter, of_rule).map(str::to_owned) {
-            *filter = own;
-        }
-    }
-    options.masks.retain(|column, mask| added.masks.get(column) != Some(&*mask));
-    options.excluded_columns.retain(|column| !added.excluded_columns.contains(column));
-}
-
-/// Merges a rule and their view into options, in place of any earlier one.
-pub(super) fn impose(rule: &ShareRule, options: &mut TableOptions) -> Result<(), AdminError> {
-    lift(options);
-    if options.exempt {
-        return iceberg_views::options::impose(options);
-    }
-    let ShareRule { row_filter, partition_filter, masks, excluded_columns, absent_columns } = rule;
-    let mut added = ShareRule {
-        row_filter: add_filter(&mut options.row_filter, row_filter)?,
-        partition_filter: add_filter(&mut options.partition_filter, partition_filter)?,
-        absent_columns: absent_columns.clone(),
-        ..ShareRule::default()
-    };
-    for (column, mask) in masks {
-        match options.masks.get(column) {
-            None => added.masks.extend([(column.clone(), mask.clone())]),
-            Some(own) if own == mask || own == NULL_MASK => {}
-            Some(own) => {
-                return Err(AdminError::invalid(format!(
-                    "column '{column}' has the mask {own}, and the share's rule masks it with {mask}"
-                ))
-                .with_remedy("set the table's own mask to `off` or `null`, or mark the table as exempt (`--exempt on`)"));
-            }
-        }
-    }
-    let missing = excluded_columns.iter().filter(|name| !options.excluded_columns.contains(name));
-    added.excluded_columns = missing.cloned().collect();
-    options.masks.extend(added.masks.clone());
-    options.excluded_columns.extend(added.excluded_columns.clone());
-    options.inherited = (added != ShareRule::default()).then_some(added);
-    iceberg_views::options::impose(options)
-}
-
-/// The masked or excluded columns that the rule allows a table to lack.
+/// The masked or excluded columns that the rule or the source allows a table to lack.
 pub(super) fn absent_columns(options: &TableOptions) -> &[String] {
     options.inherited.as_ref().map_or(&[], |added| added.absent_columns.as_slice())
 }
@@ -147,7 +61,7 @@ pub(super) fn overrides(change: &TableOptionsView, options: &TableOptions) -> bo
         || change.exclude_columns.as_ref().is_some_and(|n| n.len() < options.excluded_columns.len())
 }
 
-/// The options of the sources of a share and of its tables that follow no source, with their names.
+/// The options of the sources of a share and of its tables that have their own, with their names.
 fn members(
     view: &ControlView,
     share: Uuid,
@@ -156,7 +70,7 @@ fn members(
     let sources = view.schemas(share, None, usize::MAX)?.into_iter().filter_map(|schema| {
         Some((format!("{}.*", schema.name), schema.source?.options.unwrap_or_default()))
     });
-    let named = tables.iter().filter(|table| !table.discovered);
+    let named = tables.iter().filter(|table| table.is_declared());
     let named = named.map(|t| (format!("{}.{}", t.schema, t.name), t.options.clone()));
     Ok(named.chain(sources).collect())
 }
@@ -166,8 +80,8 @@ pub(crate) fn required_properties(
     view: &ControlView,
     share: Uuid,
 ) -> Result<Vec<String>, AdminError> {
-    let mut of_rule = TableOptions::default();
-    impose(&view.share_by_id(share)?.and_then(|s| s.rule).unwrap_or_default(), &mut of_rule)?;
+    let rule = view.share_by_id(share)?.and_then(|share| share.rule).unwrap_or_default();
+    let of_rule = Terms::default().derived(&OwnOptions::default(), &rule)?.options;
     let members = members(view, share, &view.tables(share, None, usize::MAX)?)?;
     let all = members.iter().map(|(_, options)| options).chain([&of_rule]).flat_map(parameters);
     let properties = all.filter(|parameter| parameter.written_as == LiteralType::Property);
@@ -231,8 +145,12 @@ mod tests {
         changed(&ShareRule::default(), &from_value(given).unwrap()).unwrap()
     }
 
-    fn options(given: Value) -> TableOptions {
-        Terms::new(&from_value(given).unwrap(), false, true).unwrap().options
+    fn under(rule: &ShareRule, terms: Terms) -> Result<Terms, AdminError> {
+        terms.derived(&OwnOptions::default(), rule)
+    }
+
+    fn terms(given: Value) -> Terms {
+        Terms::new(&from_value(given).unwrap(), false, true).unwrap()
     }
 
     #[test]
@@ -249,14 +167,13 @@ mod tests {
                 "(t = 1 OR t = 2) AND ((t = 1 OR t = 2) AND (a = 1) OR (b = 1))",
             ),
         ] {
-            let mut all = options(own.clone());
-            for _ in 0..2 {
-                impose(&rule(), &mut all).unwrap();
-                assert_eq!(all.row_filter, filter);
-                assert!(all.masks.contains_key("m") && all.excluded_columns.contains(&"x".into()));
-            }
-            lift(&mut all);
-            assert_eq!(all, options(own));
+            let all = under(&rule(), under(&rule(), terms(own.clone())).unwrap()).unwrap();
+            assert_eq!(all.options.row_filter, filter);
+            assert!(
+                all.options.masks.contains_key("m")
+                    && all.options.excluded_columns.contains(&"x".into())
+            );
+            assert_eq!(under(&ShareRule::default(), all).unwrap(), terms(own));
         }
     }
 
@@ -265,10 +182,9 @@ mod tests {
         for own in
             [json!({ "rowFilter": "a = 1) OR (b = 1" }), json!({ "masks": { "m": "last:4" } })]
         {
-            assert!(impose(&rule(), &mut options(own)).is_err());
+            assert!(under(&rule(), terms(own)).is_err());
         }
-        let mut exempt = options(json!({ "exempt": true }));
-        impose(&rule(), &mut exempt).unwrap();
-        assert!(!Restrictions::of(&exempt).is_restricted());
+        let exempt = under(&rule(), terms(json!({ "exempt": true }))).unwrap();
+        assert!(!Restrictions::of(&exempt.options).is_restricted());
     }
 }

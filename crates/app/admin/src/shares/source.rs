@@ -1,19 +1,18 @@
 //! The source of a schema: a namespace or prefix whose tables are all shared.
 
-use super::terms::{Terms, folder_url, parse_folder, refuse_empty};
+use super::terms::{Terms, parse_folder, refuse_empty};
 use crate::error::AdminError;
+pub(crate) use lakeport_access_model::sources::{
+    is_delta, is_excluded, key_prefix, name_in, source_location,
+};
 use lakeport_admin_api::{NamespaceRef, SourceView, TableOptionsView};
-use lakeport_metadata::control::{ControlView, SchemaSource, TableSource, fold_name};
+use lakeport_metadata::control::{ControlView, OwnOptions, SchemaSource};
 use uuid::Uuid;
 
 /// Exclusions of one source. Each discovered name is compared with all of them.
 const PATTERNS_MAX: usize = 500;
 /// Bytes of one.
 const PATTERN_BYTES_MAX: usize = 255;
-
-pub(crate) fn is_delta(source: &SchemaSource) -> bool {
-    source.namespace.is_empty()
-}
 
 /// Parses a source, without looking it up.
 pub(crate) fn parse(given: &SourceView) -> Result<SchemaSource, AdminError> {
@@ -54,7 +53,9 @@ pub(crate) fn change_options(
         return Err(AdminError::invalid(message)
             .with_remedy("set it for each table, with --table SCHEMA/TABLE"));
     }
-    let terms = Terms::of_source(source).changed(change, is_delta(source))?;
+    let mut terms =
+        Terms::of_source(source).changed(change, &OwnOptions::default(), is_delta(source))?;
+    terms.allow_absent(change.absent_columns.as_deref());
     (source.history, source.options) = (terms.history, Some(terms.options));
     Ok(())
 }
@@ -115,8 +116,9 @@ pub(crate) fn bind(view: &ControlView, source: &mut SchemaSource) -> Result<(), 
 }
 
 /// Without what the share's rule has added.
-pub(crate) fn own(source: &SchemaSource) -> SchemaSource {
-    SchemaSource { options: Some(Terms::of_source(source).own().options), ..source.clone() }
+pub(crate) fn own(source: &SchemaSource) -> Result<SchemaSource, AdminError> {
+    let options = Some(Terms::of_source(source).declared(&OwnOptions::default())?.options);
+    Ok(SchemaSource { options, ..source.clone() })
 }
 
 pub(crate) fn view_of(source: &SchemaSource) -> SourceView {
@@ -128,90 +130,5 @@ pub(crate) fn view_of(source: &SchemaSource) -> SourceView {
         }),
         exclude: source.exclude.clone(),
         options: Terms::of_source(source).view(),
-    }
-}
-
-/// `s3://BUCKET/PREFIX` or `WAREHOUSE/NAMESPACE`.
-pub(crate) fn source_location(source: &SchemaSource) -> String {
-    match is_delta(source) {
-        true => folder_url(&source.bucket, &source.prefix),
-        false => format!("{}/{}", source.bucket, source.namespace.join(".")),
-    }
-}
-
-/// What the keys under a prefix begin with.
-pub(crate) fn key_prefix(source: &SchemaSource) -> String {
-    match source.prefix.as_str() {
-        "" => String::new(),
-        prefix => format!("{prefix}/"),
-    }
-}
-
-/// The name that a table has in a source, if it is there.
-pub(crate) fn name_in(
-    view: &ControlView,
-    source: &SchemaSource,
-    table: &TableSource,
-) -> Result<Option<String>, AdminError> {
-    Ok(match table {
-        TableSource::Delta { bucket, location } if is_delta(source) && *bucket == source.bucket => {
-            let name = location.strip_prefix(&key_prefix(source));
-            name.filter(|name| !name.is_empty() && !name.contains('/')).map(str::to_owned)
-        }
-        TableSource::Uniform(table) if table.warehouse == source.bucket => {
-            let entry = view.shared_entry(table)?.map(|(_, entry)| entry);
-            entry.filter(|entry| entry.levels == source.namespace).map(|entry| entry.name)
-        }
-        _ => None,
-    })
-}
-
-pub(crate) fn is_excluded(source: &SchemaSource, name: &str) -> bool {
-    let chars = |text: &str| fold_name(text).chars().collect::<Vec<_>>();
-    let name = chars(name.trim());
-    source.exclude.iter().any(|pattern| is_match(&chars(pattern), &name))
-}
-
-/// Matches `*` and `?`, backtracking only to the last `*`.
-fn is_match(pattern: &[char], name: &[char]) -> bool {
-    let (mut p, mut n, mut retry) = (0, 0, None);
-    while n < name.len() {
-        match (pattern.get(p), retry) {
-            (Some('*'), _) => {
-                p += 1;
-                retry = Some((p, n));
-            }
-            (Some(&c), _) if c == '?' || c == name[n] => (p, n) = (p + 1, n + 1),
-            (_, Some((after_star, from))) => {
-                (p, n) = (after_star, from + 1);
-                retry = Some((p, n));
-            }
-            (_, None) => return false,
-        }
-    }
-    pattern[p..].iter().all(|&c| c == '*')
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn exclusions() {
-        for (pattern, name, expected) in [
-            ("tmp_*", "TMP_orders", true),
-            ("tmp_*", "tmp_", true),
-            ("tmp_*", "my_tmp_orders", false),
-            ("*_v?", "a_v_b_v2", true),
-            ("*_v?", "a_v", false),
-            ("a*b*c", "abxbxc", true),
-            ("orders", "orders2", false),
-            ("[a]", "[a]", true),
-            ("grö?e", "GRÖßE", true),
-        ] {
-            let source =
-                SchemaSource { exclude: vec![pattern.to_owned()], ..SchemaSource::default() };
-            assert_eq!(is_excluded(&source, name), expected, "{pattern} {name}");
-        }
     }
 }

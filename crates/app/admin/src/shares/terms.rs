@@ -2,21 +2,25 @@
 
 use super::iceberg_views;
 use crate::error::AdminError;
+pub(crate) use lakeport_access_model::sources::folder_url;
 use lakeport_admin_api::{StartVersion, TableOptionsView};
 use lakeport_diagnostics::Code;
-use lakeport_metadata::control::{Restrictions, SchemaSource, SharedTable, TableOptions, limits};
+use lakeport_metadata::control::{
+    ACCESS_INTENT, ControlView, OwnOptions, Restrictions, SchemaSource, ShareRule, SharedTable,
+    TableOptions, limits,
+};
+use lakeport_proto::control::Names;
+use lakeport_restrictions::own::{self, NO_MASK};
+use lakeport_restrictions::{Conflict, Effective, Mask, combine};
 use lakeport_settings::parse::{duration_or_off, interval_text};
-use lakeport_share_rewrite::{Mask, Rewriter};
+use lakeport_share_rewrite::Rewriter;
 use lakeport_types::BucketName;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Allowed locations of a table. Each file of a query is compared with them.
 const ALLOWED_LOCATIONS_MAX: usize = 32;
 /// Bytes of a filter, and of a column list. With the schema binding they must fit the table's row.
 const TEXT_BYTES_MAX: usize = 32 * 1024;
-
-/// In a change, it removes the mask of a column.
-const NO_MASK: &str = "off";
 
 /// The history and options of a shared table, or of all tables of a source.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -24,6 +28,22 @@ pub(crate) struct Terms {
     pub(crate) history: bool,
     pub(crate) start_version: u64,
     pub(crate) options: TableOptions,
+}
+
+impl From<Conflict> for AdminError {
+    fn from(conflict: Conflict) -> Self {
+        Self::invalid(conflict.to_string()).with_remedy(match conflict {
+            Conflict::Filter(_) => "",
+            Conflict::Mask { .. } => "set the table's own mask to `off` or `null`, or mark the table as exempt (`--exempt on`)",
+            Conflict::NoColumns => "list a column that both the table and its namespace or prefix share",
+            Conflict::ColumnsOfView => "change the view, or withhold columns with --exclude-columns",
+        })
+    }
+}
+
+/// What a table takes from the source of its schema: nothing, unless it was discovered there.
+pub(crate) fn base_of(table: &SharedTable, source: Option<&SchemaSource>) -> OwnOptions {
+    source.filter(|_| table.discovered).map(own::of_source).unwrap_or_default()
 }
 
 impl Terms {
@@ -43,10 +63,42 @@ impl Terms {
         }
     }
 
-    /// Without what the share's rule and a view have added.
-    pub(crate) fn own(mut self) -> Self {
-        super::rule::lift(&mut self.options);
-        self
+    /// The own options, to which a row from below feature level 19 is converted first. `base` is as in [`base_of`].
+    pub(crate) fn own(&mut self, base: &OwnOptions) -> &mut OwnOptions {
+        let own = self
+            .options
+            .own
+            .take()
+            .unwrap_or_else(|| own::convert(self.history, &self.options, base));
+        self.options.own.insert(own)
+    }
+
+    /// With the effective options under a source and a rule.
+    pub(crate) fn derived(
+        mut self,
+        base: &OwnOptions,
+        rule: &ShareRule,
+    ) -> Result<Self, AdminError> {
+        self.own(base);
+        let Effective { history, options } = combine(base, &self.options, rule)?;
+        Ok(Self { history, options, ..self })
+    }
+
+    /// Without the share's rule, as a configuration file has them.
+    pub(crate) fn declared(self, base: &OwnOptions) -> Result<Self, AdminError> {
+        self.derived(base, &ShareRule::default())
+    }
+
+    /// Of a source: records which of its masked or excluded columns a table may lack.
+    pub(crate) fn allow_absent(&mut self, given: Option<&[String]>) {
+        let TableOptions { masks, excluded_columns, own, .. } = &mut self.options;
+        if let Some(own) = own {
+            let names = given.unwrap_or(&own.absent_columns).iter();
+            own.absent_columns = names
+                .filter(|name| masks.contains_key(*name) || excluded_columns.contains(name))
+                .cloned()
+                .collect();
+        }
     }
 
     /// The terms of a new table. A start version implies history.
@@ -57,19 +109,52 @@ impl Terms {
     ) -> Result<Self, AdminError> {
         let base =
             Self { history: default_history || given.start_version.is_some(), ..Self::default() };
-        base.changed(given, is_delta)
+        base.changed(given, &OwnOptions::default(), is_delta)
     }
 
-    /// These terms with a change, validated as far as that is possible without the table. A start version of `current`
-    /// is left for the caller to resolve.
+    /// These terms with a change of their own options, and without the share's rule.
     pub(crate) fn changed(
         &self,
         change: &TableOptionsView,
+        base: &OwnOptions,
         is_delta: bool,
     ) -> Result<Self, AdminError> {
         let mut new = self.clone();
+        own::set(new.own(base), &parse(change)?);
+        self.moved_to(new, change, (base, is_delta))
+    }
+
+    /// The terms of a discovered table after a change of its source, whose options are now `base`.
+    pub(crate) fn following(
+        &self,
+        change: &TableOptionsView,
+        base: &OwnOptions,
+        is_delta: bool,
+    ) -> Result<Self, AdminError> {
+        let mut new = self.clone();
+        own::follow_source(new.own(base), &parse(change)?);
+        self.moved_to(new, change, (base, is_delta))
+    }
+
+    /// Derives the new terms, and validates them as far as that is possible without the table. A start version of `current`
+    /// is left for the caller to resolve.
+    fn moved_to(
+        &self,
+        mut new: Self,
+        change: &TableOptionsView,
+        (base, is_delta): (&OwnOptions, bool),
+    ) -> Result<Self, AdminError> {
+        let own = new.own(base);
+        own::drop_empty(own, base);
+        at_most(
+            "the list of masks",
+            own.masks.iter().map(|(column, mask)| column.len() + mask.len()).sum(),
+        )?;
+        own.has_start_version = change
+            .start_version
+            .map_or(own.has_start_version, |start| start != StartVersion::Number(0));
+        let mut new = new.declared(base)?;
         let options = &mut new.options;
-        new.history = change.history.unwrap_or(self.history);
         if let Some(start) = change.start_version {
             options.start_was_current = start == StartVersion::Current;
             if let StartVersion::Number(number) = start {
@@ -88,47 +173,15 @@ impl Terms {
         {
             options.numbering = None;
         }
-        options.by_name = change.by_name.unwrap_or(options.by_name);
         if let Some(lineage) = &mut options.lineage {
             lineage.is_successor &= change.start_version.is_none();
-            if !options.by_name {
+            if self.options.by_name && !options.by_name {
                 lineage.table_id.clear();
                 lineage.pending = None;
             }
         }
-        options.exempt = change.exempt.unwrap_or(options.exempt);
-        options.rewrite = change.rewrite.unwrap_or(options.rewrite);
-        options.self_contained = change.self_contained.unwrap_or(options.self_contained);
-        options.directory_access = change.directory_access.unwrap_or(options.directory_access);
-        options.delete_protection = change.delete_protection.unwrap_or(options.delete_protection);
-        if let Some(columns) = &change.columns {
-            options.columns = column_list(columns)?;
-            if options.view.is_some() {
-                iceberg_views::options::refuse_column_list(options)?;
-            }
-        }
-        if let Some(columns) = &change.exclude_columns {
-            options.excluded_columns = column_list(columns)?;
-        }
-        if let Some(masks) = &change.masks {
-            change_masks(&mut options.masks, masks)?;
-        }
-        if let Some(text) = &change.row_filter {
-            options.row_filter = filter("the row filter", text)?;
-        }
-        if let Some(text) = &change.partition_filter {
-            options.partition_filter = filter("the partition filter", text)?;
-        }
         if sets_filters(change) {
             options.schema_binding.clear();
-        }
-        if let Some(locations) = &change.allowed_locations {
-            options.allowed_locations = allowed_locations(locations)?;
-        }
-        if let Some(text) = &change.maintenance {
-            let interval = duration_or_off(text, "1s", "365d")
-                .map_err(|why| AdminError::invalid(format!("maintenance: {why}")))?;
-            options.maintenance_interval_secs = interval.map_or(0, |i| i.as_secs());
         }
         new.validate(is_delta)?;
         Ok(new)
@@ -231,12 +284,46 @@ impl Terms {
     pub(crate) fn view(&self) -> TableOptionsView {
         let options = &self.options;
         let mut absent = Rewriter::absent_columns(&options.schema_binding);
+        absent.extend(options.own.iter().flat_map(|own| own.absent_columns.clone()));
         absent.retain(|n| options.masks.contains_key(n) || options.excluded_columns.contains(n));
         TableOptionsView {
             history: Some(self.history),
             absent_columns: Some(absent).filter(|names| !names.is_empty()),
             ..self.all().without(&Self::default().all())
         }
+    }
+
+    /// The options that the owner has set on a discovered table.
+    pub(crate) fn overrides(&self) -> TableOptionsView {
+        let own = self.options.own.clone().unwrap_or_default();
+        TableOptionsView {
+            history: own.history,
+            start_version: own
+                .has_start_version
+                .then_some(StartVersion::Number(self.start_version)),
+            by_name: own.by_name,
+            exempt: own.exempt,
+            rewrite: own.rewrite,
+            self_contained: own.self_contained,
+            columns: own.columns.map(|list| list.names),
+            exclude_columns: own.excluded_columns.map(|list| list.names),
+            absent_columns: None,
+            masks: Some(own.masks).filter(|masks| !masks.is_empty()),
+            row_filter: own.row_filter.map(|filter| filter.text),
+            partition_filter: own.partition_filter.map(|filter| filter.text),
+            allowed_locations: own.allowed_locations.map(|list| list.names),
+            directory_access: own.directory_access,
+            delete_protection: own.delete_protection,
+            maintenance: own.maintenance_interval_secs.map(interval_text),
+        }
+    }
+
+    /// Leaves out what a cluster below feature level 19 can't store.
+    pub(crate) fn for_cluster(mut self, view: &ControlView) -> Result<Self, AdminError> {
+        if !view.has_level(ACCESS_INTENT)? {
+            (self.options.own, self.options.n_reopenings) = (None, 0);
+        }
+        Ok(self)
     }
 
     /// The options of a new row. Every feature level has tables that are shared in full; anything else is marked, so that
@@ -313,21 +400,42 @@ fn column_list(columns: &[String]) -> Result<Vec<String>, AdminError> {
     Ok(columns.to_vec())
 }
 
-fn change_masks(
-    masks: &mut BTreeMap<String, String>,
-    change: &BTreeMap<String, String>,
-) -> Result<(), AdminError> {
-    for (column, mask) in change {
-        if mask == NO_MASK {
-            masks.remove(column);
-            continue;
-        }
-        let invalid =
-            |why| AdminError::invalid(format!("invalid mask of column '{column}': {why}"));
-        mask.parse::<Mask>().map_err(invalid)?;
-        masks.insert(column.clone(), mask.clone());
+/// Validates and normalises the options of a request.
+fn parse(given: &TableOptionsView) -> Result<OwnOptions, AdminError> {
+    let masks = given.masks.clone().unwrap_or_default();
+    for (column, mask) in masks.iter().filter(|(_, mask)| *mask != NO_MASK) {
+        mask.parse::<Mask>().map_err(|why| {
+            AdminError::invalid(format!("invalid mask of column '{column}': {why}"))
+        })?;
     }
-    at_most("the list of masks", masks.iter().map(|(column, mask)| column.len() + mask.len()).sum())
+    let list = |names: &[String]| column_list(names).map(own::columns);
+    let condition =
+        |what, text: Option<&str>| text.map(|text| filter(what, text).map(own::filter)).transpose();
+    let interval =
+        given.maintenance.as_deref().map(|text| duration_or_off(text, "1s", "365d")).transpose();
+    let interval = interval.map_err(|why| AdminError::invalid(format!("maintenance: {why}")))?;
+    Ok(OwnOptions {
+        history: given.history,
+        by_name: given.by_name,
+        exempt: given.exempt,
+        rewrite: given.rewrite,
+        self_contained: given.self_contained,
+        directory_access: given.directory_access,
+        delete_protection: given.delete_protection,
+        maintenance_interval_secs: interval.map(|interval| interval.unwrap_or_default().as_secs()),
+        allowed_locations: given
+            .allowed_locations
+            .as_deref()
+            .map(allowed_locations)
+            .transpose()?
+            .map(|names| Names { names }),
+        columns: given.columns.as_deref().map(list).transpose()?,
+        excluded_columns: given.exclude_columns.as_deref().map(list).transpose()?,
+        row_filter: condition("the row filter", given.row_filter.as_deref())?,
+        partition_filter: condition("the partition filter", given.partition_filter.as_deref())?,
+        masks,
+        ..OwnOptions::default()
+    })
 }
 
 fn filter(what: &str, text: &str) -> Result<String, AdminError> {
@@ -382,13 +490,6 @@ pub(crate) fn check_folder<'a>(bucket: &str, prefix: &'a str) -> Result<&'a str,
     Ok(prefix)
 }
 
-pub(crate) fn folder_url(bucket: &str, prefix: &str) -> String {
-    match prefix {
-        "" => format!("s3://{bucket}"),
-        prefix => format!("s3://{bucket}/{prefix}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -406,7 +507,7 @@ mod tests {
         let expected = json!({ "history": true, "startVersion": 2, "maintenance": "2h", "rowFilter": "a = 1",
             "allowedLocations": ["s3://lake/a", "s3://lake/b"] });
         assert_eq!(json!(terms.view()), expected);
-        assert_eq!(new(json!(terms.all()), true).unwrap(), terms);
+        assert_eq!(new(json!(terms.all()), true).unwrap().all(), terms.all());
     }
 
     #[test]
@@ -445,7 +546,11 @@ mod tests {
         let mut terms = new(json!({ "rowFilter": "a = 1" }), true).unwrap();
         terms.options.schema_binding = "bound".to_owned();
         let binding = |change: Value| {
-            let changed = terms.changed(&serde_json::from_value(change).unwrap(), true);
+            let changed = terms.changed(
+                &serde_json::from_value(change).unwrap(),
+                &OwnOptions::default(),
+                true,
+            );
             changed.unwrap().options.schema_binding
         };
         assert_eq!(binding(json!({ "history": true })), "bound");

@@ -1,12 +1,12 @@
 //! Shares as the API shows them.
 
 use super::iceberg_views::report;
-use super::terms::Terms;
+use super::terms::{Terms, base_of};
 use super::{rule, source};
 use crate::error::AdminError;
 use crate::json::print_time;
 use lakeport_admin_api::{
-    SchemaView, ShareView, SkippedTableView, TableRef, TableView, VolumeView,
+    SchemaView, ShareView, SkippedTableView, TableRef, TableView, ViewDefinition, VolumeView,
 };
 use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_metadata::control::{ControlView, Schema, Share, SharedTable, TableSource};
@@ -41,21 +41,6 @@ pub(crate) fn share_view(view: &ControlView, share: &Share) -> Result<ShareView,
     })
 }
 
-/// A share whose tables and sources have only their own options, without those of its rule.
-pub(crate) fn declared_view(view: &ControlView, share: &Share) -> Result<ShareView, AdminError> {
-    let mut all = share_view(view, share)?;
-    for schema in all.schemas.iter_mut().filter(|_| share.rule.is_some()) {
-        let whole = view.schema(share.id, &schema.name)?.and_then(|schema| schema.source);
-        schema.source = whole.map(|whole| source::view_of(&source::own(&whole)));
-        for shown in &mut schema.tables {
-            if let Some(table) = view.table(share.id, &schema.name, &shown.name)? {
-                shown.options = Terms::of_table(&table).own().view();
-            }
-        }
-    }
-    Ok(all)
-}
-
 fn schema_view(
     view: &ControlView,
     share: &Share,
@@ -72,8 +57,21 @@ fn schema_view(
     let skipped = schema.source.iter().flat_map(|source| &source.skipped);
     let skipped = skipped
         .map(|table| SkippedTableView { name: table.name.clone(), reason: table.reason.clone() });
+    let with_own = |table: &SharedTable| -> Result<TableView, AdminError> {
+        let (terms, mut shown) = (Terms::of_table(table), table_view(view, table)?);
+        if share.rule.is_some() {
+            // A replica or a restore can leave a table under a source that its own options don't fit.
+            let declared = terms.clone().declared(&base_of(table, schema.source.as_ref())).ok();
+            shown.declared_options = declared.map(|terms| Box::new(terms.view()));
+        }
+        let own = if table.discovered { terms.overrides() } else { shown.without_rule().clone() };
+        Ok(TableView { own_options: Some(Box::new(own)), ..shown })
+    };
+    let own_source =
+        schema.source.as_ref().filter(|_| share.rule.is_some()).map(source::own).transpose()?;
     Ok(SchemaView {
-        tables: tables.iter().map(|table| table_view(view, table)).collect::<Result<_, _>>()?,
+        source_own_options: own_source.map(|own| source::view_of(&own).options),
+        tables: tables.iter().map(with_own).collect::<Result<_, _>>()?,
         volumes: volumes.collect(),
         source: schema.source.as_ref().map(source::view_of),
         skipped: skipped.collect(),
@@ -107,9 +105,14 @@ pub(crate) fn table_view(view: &ControlView, table: &SharedTable) -> Result<Tabl
     };
     let lost = view.lost_bucket(table)?.filter(|_| !removed);
     let lost = lost.map(|bucket| lost_bucket_message(&bucket, (&table.schema, &table.name)));
+    let version = report::version(view, table)?;
     Ok(TableView {
         closed: lost.or(report::closure(view, table)?),
-        view: table.options.view.as_ref().map(report::definition).map(Box::new),
+        view: table
+            .options
+            .view
+            .as_ref()
+            .map(|shared| Box::new(ViewDefinition { version, ..report::definition(shared) })),
         id: table.id.to_string(),
         removed,
         options: Terms::of_table(table).view(),
@@ -177,9 +180,9 @@ pub(super) async fn mark_closed(
                 Ok(Err(error)) if error.class() == ErrorClass::InvalidInput => {
                     let mut why = error.to_string();
                     if table.options.view.is_some() {
-                        let approval = report::approval(&table);
-                        why = format!("{}. {}", report::cause_of(&why), approval.advice());
-                        response.diagnostics.push(Diagnostic::inline(approval));
+                        let (advice, diagnostic) = report::approval(view, &table)?;
+                        why = format!("{}. {}", report::cause_of(&why), advice);
+                        response.diagnostics.push(diagnostic);
                     }
                     table_view.closed = Some(why);
                 }

@@ -210,13 +210,20 @@ pub(crate) fn read_input(path: &str) -> Result<String, ClientError> {
     } else {
         Box::new(std::fs::File::open(path).map_err(fail)?)
     };
-    let mut text = String::new();
-    let n = input.by_ref().take(INPUT_MAX_BYTES + 1).read_to_string(&mut text).map_err(fail)?;
+    let mut bytes = Vec::new();
+    let n = input.by_ref().take(INPUT_MAX_BYTES + 1).read_to_end(&mut bytes).map_err(fail)?;
     if n as u64 > INPUT_MAX_BYTES {
         let message = format!("longer than {INPUT_MAX_BYTES} bytes");
         return Err(ClientError::malformed(path, message));
     }
-    Ok(text)
+    // A certificate in DER begins as a long ASN.1 sequence.
+    let hint = if bytes.starts_with(&[0x30, 0x82]) {
+        ": convert a DER certificate to PEM with `openssl x509 -inform der`"
+    } else {
+        ""
+    };
+    String::from_utf8(bytes)
+        .map_err(|_| ClientError::malformed(path, format!("not valid UTF-8 text{hint}")))
 }
 
 /// The secret key of `--secret-file`, without the end of its line.

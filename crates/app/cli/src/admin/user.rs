@@ -143,7 +143,11 @@ fn enabled_text(user: &User) -> String {
 
 fn user_text(user: &User) -> String {
     [
-        format!("User: {}", user.name),
+        format!(
+            "User: {}{}",
+            user.name,
+            user.ldap_dn.as_ref().map(|dn| format!(" (now at {dn})")).unwrap_or_default()
+        ),
         format!("Enabled: {}", enabled_text(user)),
         format!("Policies: {}", list_text(&user.policies)),
         format!("Groups: {}", list_text(&user.groups)),

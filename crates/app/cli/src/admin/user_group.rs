@@ -132,6 +132,7 @@ async fn put(args: ChangeArgs, is_update: bool, context: &Context) -> Result<(),
         (Basis::Absent, "created")
     };
     let change = api::UserGroupChange {
+        expected_members: None,
         policies: (args.no_policy || !args.policy.is_empty()).then_some(args.policy),
         description: args.description,
         enabled: (args.enable || args.disable).then_some(args.enable),

@@ -25,13 +25,16 @@ pub(super) fn reattach(
     let found = share.schemas.iter().find(|one| same(&one.name, schema)).ok_or_else(missing)?;
     let schema = found.name.clone();
     if let Some(source) = found.source.as_ref().filter(|_| name == "*") {
-        let source = SourceView { options: given.or(&source.options), ..source.clone() };
+        let source = SourceView {
+            options: given.or(found.source_own_options.as_ref().unwrap_or(&source.options)),
+            ..source.clone()
+        };
         change.remove_sources.push(schema.clone());
         change.add_sources.push(SourceChange { schema, source });
     } else if let Some(old) = found.tables.iter().find(|table| same(&table.name, name)) {
         // The number of a version means nothing in another table.
         let start_version = old.options.start_version.map(|_| StartVersion::Current);
-        let options = given.or(&TableOptionsView { start_version, ..old.options.clone() });
+        let options = given.or(&TableOptionsView { start_version, ..old.without_rule().clone() });
         let table = TableView { options, ..TableView::new(&old.name, old.source.clone()) };
         change.remove.push(path.to_owned());
         change.add.push(TableChange { schema, table });

@@ -1,5 +1,6 @@
 //! Backups of the metadata while the store runs. See `docs/operations/backup.md`.
 
+mod access;
 mod api;
 mod check;
 mod check_tables;

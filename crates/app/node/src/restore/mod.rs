@@ -15,7 +15,7 @@ use import::Repeated;
 use lakeport_backup::restore::{
     NewDrives, Plan, Replay, Report, Request, Restorer, StoppedNode, Survey,
 };
-use lakeport_backup::{Error, Reader};
+use lakeport_backup::{Error, NewestAccess, Reader};
 use lakeport_metadata::control::OfflineControl;
 use marker::Marker;
 
@@ -79,6 +79,10 @@ async fn restore(node: &OpenNode, request: &Request) -> Result<Report, Error> {
         surveys.iter_mut().for_each(|survey| survey.journal = None);
     }
     let mut plan = Plan::new(&backup, rows, surveys)?;
+    let newest = NewestAccess::read(&request.repository, backup.cluster, &request.key).await?;
+    if request.replay {
+        plan.depend_on(&newest);
+    }
     let me = find_own(&plan, &own)?;
     check(&plan, request, &own)?;
     let mut markers = node.layouts().filter_map(Marker::read);
@@ -94,7 +98,7 @@ async fn restore(node: &OpenNode, request: &Request) -> Result<Report, Error> {
     if request.replay {
         repeated.locks = replay.locks();
     }
-    let mut replayed = replay.run(&mut control, revision, locks)?;
+    let mut replayed = replay.run(&mut control, (revision, newest), locks)?;
     if request.replay {
         repeated.control = control.into_changes();
     }

@@ -48,6 +48,9 @@ pub struct Federation {
     /// patterns; a value of the claim must match one
     #[prost(string, repeated, tag = "4")]
     pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// feature level 19: another iss that the issuer's discovery document declares, as in AD FS
+    #[prost(string, tag = "600")]
+    pub access_token_issuer: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TokenSettings {
@@ -617,6 +620,24 @@ pub struct LdapAccount {
     /// 16 random bytes that sessions carry; new whenever the user becomes active
     #[prost(bytes = "bytes", tag = "4")]
     pub session_id: ::prost::bytes::Bytes,
+    /// feature level 19: the current DN, as the directory spells it. The row keeps its first name
+    #[prost(string, tag = "600")]
+    pub dn: ::prost::alloc::string::String,
+}
+/// The directory's entry of a group. Feature level 19.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LdapGroup {
+    /// as in LdapAccount
+    #[prost(bytes = "bytes", tag = "1")]
+    pub entry_id: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub dn: ::prost::alloc::string::String,
+    /// it was not found below the groups' base DNs; only its Deny statements apply
+    #[prost(bool, tag = "3")]
+    pub is_missing: bool,
+    /// membership through a user's primary group counts
+    #[prost(bool, tag = "4")]
+    pub counts_primary: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupRow {
@@ -634,6 +655,9 @@ pub struct GroupRow {
     pub updated_ms: u64,
     #[prost(uint64, tag = "7")]
     pub revision: u64,
+    /// of a group named `ldap:DN`. A PutGroup without it keeps the stored one
+    #[prost(message, optional, tag = "600")]
+    pub ldap: ::core::option::Option<LdapGroup>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AccessKeyRow {
@@ -969,6 +993,14 @@ pub struct PublishedVersion {
     /// Delta: its files are read as they were at this time; 0: at published_ms
     #[prost(uint64, tag = "452")]
     pub files_ms: u64,
+    /// Feature level 19:
+    ///
+    /// data files in the table's own bucket are read at or below this commit order
+    #[prost(uint64, optional, tag = "600")]
+    pub files_order: ::core::option::Option<u64>,
+    /// a key without such an object has the one that it had at this time
+    #[prost(uint64, optional, tag = "601")]
+    pub late_files_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SchemaRow {
@@ -1026,7 +1058,7 @@ pub struct SkippedTable {
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
 }
-/// How a table is shared, besides its history. Feature level 9.
+/// How a table is shared, besides its history. From level 19 on, the options are derived from `own`. Feature level 9.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TableOptions {
     /// files that a client can't read are served as plain Parquet
@@ -1092,6 +1124,87 @@ pub struct TableOptions {
     /// feature level 18: the column list and the row filter include it
     #[prost(message, optional, tag = "560")]
     pub view: ::core::option::Option<SharedView>,
+    /// Feature level 19:
+    ///
+    /// absent in a row that was last changed below that level
+    #[prost(message, optional, tag = "600")]
+    pub own: ::core::option::Option<OwnOptions>,
+    /// how often the owner has bound it again while a schema change kept it closed
+    #[prost(uint64, tag = "601")]
+    pub n_reopenings: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Names {
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The options that an owner has set on one table or source. A discovered table takes the absent ones from its source.
+/// Feature level 19.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OwnOptions {
+    #[prost(bool, optional, tag = "1")]
+    pub history: ::core::option::Option<bool>,
+    /// the owner has set the start version in the table's row
+    #[prost(bool, tag = "2")]
+    pub has_start_version: bool,
+    #[prost(bool, optional, tag = "3")]
+    pub by_name: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "4")]
+    pub exempt: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "5")]
+    pub rewrite: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "6")]
+    pub self_contained: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "7")]
+    pub directory_access: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "8")]
+    pub delete_protection: ::core::option::Option<bool>,
+    #[prost(uint64, optional, tag = "9")]
+    pub maintenance_interval_secs: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "10")]
+    pub allowed_locations: ::core::option::Option<Names>,
+    #[prost(message, optional, tag = "11")]
+    pub columns: ::core::option::Option<OwnColumns>,
+    #[prost(message, optional, tag = "12")]
+    pub excluded_columns: ::core::option::Option<OwnColumns>,
+    #[prost(message, optional, tag = "13")]
+    pub row_filter: ::core::option::Option<OwnFilter>,
+    #[prost(message, optional, tag = "14")]
+    pub partition_filter: ::core::option::Option<OwnFilter>,
+    /// "off" lifts the source's mask
+    #[prost(btree_map = "string, string", tag = "15")]
+    pub masks: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// of a source: masked or excluded columns that its tables may lack
+    #[prost(string, repeated, tag = "16")]
+    pub absent_columns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A table's value replaces that of its source. Once the source's is set again, both apply.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OwnColumns {
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "2")]
+    pub with_source: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OwnFilter {
+    #[prost(string, tag = "1")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub with_source: bool,
+}
+/// A table that a share does not serve, and keeps its sources from discovering. Feature level 19.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WithheldRow {
+    /// as it was last shared, with its lineage
+    #[prost(message, optional, tag = "1")]
+    pub table: ::core::option::Option<NewTable>,
+    /// The owner has removed or excluded it. Otherwise it has left its source, and only its restrictions stay in force.
+    #[prost(bool, tag = "2")]
+    pub is_removed: bool,
 }
 /// The Iceberg view through which a table is shared. Both are in one warehouse. Feature level 18.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2178,6 +2291,9 @@ pub struct PutGroup {
     pub group: ::core::option::Option<GroupRow>,
     #[prost(message, optional, tag = "2")]
     pub based_on: ::core::option::Option<Basis>,
+    /// feature level 19: refused unless it has exactly these members, in name order
+    #[prost(message, optional, tag = "600")]
+    pub expected_members: ::core::option::Option<Names>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteGroup {
@@ -2383,6 +2499,9 @@ pub struct CreateShare {
     /// feature level 15
     #[prost(message, optional, tag = "450")]
     pub rule: ::core::option::Option<ShareRule>,
+    /// feature level 19
+    #[prost(message, repeated, tag = "600")]
+    pub withhold: ::prost::alloc::vec::Vec<WithheldRow>,
 }
 /// Removals first, then additions, then alterations: all or none.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2441,6 +2560,20 @@ pub struct UpdateShare {
         ::prost::alloc::string::String,
         PublishedVersion,
     >,
+    /// Feature level 19:
+    ///
+    /// each replaces the row with its table's id
+    #[prost(message, repeated, tag = "600")]
+    pub withhold: ::prost::alloc::vec::Vec<WithheldRow>,
+    /// ids of withheld tables, which are deleted first
+    #[prost(bytes = "bytes", repeated, tag = "601")]
+    pub release: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// With `frozen`: each table's Timeline.visible_until_ms as the proposer saw it, keyed as in Publish.
+    #[prost(btree_map = "string, uint64", tag = "602")]
+    pub seen_until_ms: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 /// Publishes these versions of a share's Delta tables, and the latest ones of all its Iceberg tables.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2448,6 +2581,12 @@ pub struct Publish {
     /// by the shared table's id, as 32 hexadecimal digits
     #[prost(btree_map = "string, message", tag = "1")]
     pub delta: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        PublishedVersion,
+    >,
+    /// feature level 19: instead of the latest ones, all from one revision
+    #[prost(btree_map = "string, message", tag = "600")]
+    pub iceberg: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
         PublishedVersion,
     >,
@@ -3601,7 +3740,7 @@ pub enum LdapState {
     LdapActive = 1,
     /// disabled, locked or expired
     LdapDisabled = 2,
-    /// removed, moved, or no longer matched by the user filter
+    /// removed, outside the base DNs, or no longer matched by the user filter
     LdapMissing = 3,
 }
 impl LdapState {

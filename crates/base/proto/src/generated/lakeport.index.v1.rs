@@ -2572,6 +2572,9 @@ pub struct ReadView {
     /// among all its versions and those in the recovery window instead. Feature level 16
     #[prost(bool, tag = "4")]
     pub is_recovery: bool,
+    /// the newest at or below this commit order, whatever `at_ms` is. Feature level 19
+    #[prost(uint64, optional, tag = "5")]
+    pub max_order: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LookupInView {

@@ -42,6 +42,8 @@ pub(crate) const VOLUME_ID: u8 = 0x56;
 pub(crate) const PUBLICATION: u8 = 0x57;
 pub(crate) const READER: u8 = 0x58;
 pub(crate) const SHARED_ENTRY: u8 = 0x59;
+pub(crate) const WITHHELD_TABLE: u8 = 0x5a;
+pub(crate) const FORMER_BUCKET_ACCESS: u8 = 0x5b;
 pub(crate) const RECIPIENT: u8 = 0x60;
 pub(crate) const RECIPIENT_NAME: u8 = 0x61;
 pub(crate) const GRANT: u8 = 0x62;
@@ -52,6 +54,7 @@ pub(crate) const TOKEN_OF_RECIPIENT: u8 = 0x66;
 pub(crate) const TOKEN_OF_ISSUER: u8 = 0x67;
 pub(crate) const REMOVED_TOKEN: u8 = 0x68;
 pub(crate) const REMOVED_TOKEN_ORDER: u8 = 0x69;
+pub(crate) const TOKEN_OF_ALIAS: u8 = 0x6a;
 pub(crate) const WAREHOUSE: u8 = 0x70;
 pub(crate) const WAREHOUSE_NAME: u8 = 0x71;
 pub(crate) const NAMESPACE: u8 = 0x72;
@@ -160,6 +163,15 @@ pub(crate) fn token_of_issuer(issuer: &str, token: Uuid) -> Vec<u8> {
     let mut key = tokens_of_issuer(issuer);
     key.extend_from_slice(token.as_bytes());
     key
+}
+
+pub(crate) fn token_of_alias(alias: &str, token: Uuid) -> Vec<u8> {
+    [&tokens_of_alias(alias)[..], token.as_bytes()].concat()
+}
+
+/// By the second name of their issuer.
+pub(crate) fn tokens_of_alias(alias: &str) -> Vec<u8> {
+    hash(TOKEN_OF_ALIAS, blake3::hash(alias.as_bytes()).as_bytes())
 }
 
 pub(crate) fn tokens_of_issuer(issuer: &str) -> Vec<u8> {

@@ -1,4 +1,6 @@
 //! The names of users and groups that come from an LDAP directory: `ldap:` and a normalised DN.
+//!
+//! A row belongs to the entry whose ID it records, and keeps its name when that entry moves.
 
 use super::limits::DN_BYTES_MAX;
 use super::names::{NameProblem, check_identity_name};
@@ -11,6 +13,12 @@ const PREFIX: &str = "ldap:";
 /// The name of the user or group with a normalised DN.
 pub fn ldap_name(dn: &str) -> String {
     format!("{PREFIX}{dn}")
+}
+
+/// The name for an entry whose DN is in the name of another entry's row: that DN with one more RDN, as far as it fits.
+pub fn ldap_name_of_namesake(dn: &str, entry_id: &[u8]) -> String {
+    let own = format!("id={}", &blake3::hash(entry_id).to_hex()[..16]);
+    ldap_name(&normalize_dn(&format!("{own},{dn}")).unwrap_or(own))
 }
 
 /// The DN in the name of a directory's user or group; `None` for a local one.

@@ -10,7 +10,7 @@ use lakeport_proto::control::{
 };
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 18;
+pub const FEATURE_LEVEL: u32 = 19;
 /// Shares refer to catalog tables by UUID instead of by name.
 pub const SHARED_BY_UUID: u32 = 4;
 /// A node may hold more positions of a closed placement group than the group's limit per node (s),
@@ -74,12 +74,16 @@ pub const LDAP_SIGN_IN: u32 = 18;
 pub const KAFKA_TARGETS: u32 = 18;
 /// Iceberg views of one table can be shared.
 pub const SHARED_VIEWS: u32 = 18;
+/// Shares store own options and withheld tables, published files are known by their commit order, and LDAP users and groups by
+/// their entry IDs.
+pub const ACCESS_INTENT: u32 = 19;
 
 /// Returns the feature level that the cluster must have reached before `command` may be proposed.
 /// Below that level, a node of an older version could stop at the command, or ignore fields that it
 /// does not know.
 pub fn level_of(command: &Kind) -> u32 {
     let of_options = match command {
+        _ if has_access_intent(command) => Some(ACCESS_INTENT),
         Kind::CreateShare(c) => options_in(&c.tables, &[], &c.sources).map(level_of_options).max(),
         Kind::UpdateShare(u) => {
             options_in(&u.add_tables, &u.alter_tables, &u.set_sources).map(level_of_options).max()
@@ -92,6 +96,8 @@ pub fn level_of(command: &Kind) -> u32 {
 /// An older node would ignore an option that it does not know, and serve what the option withholds.
 fn level_of_options(options: &TableOptions) -> u32 {
     let TableOptions {
+        own,
+        n_reopenings,
         view,
         exempt,
         inherited,
@@ -112,7 +118,9 @@ fn level_of_options(options: &TableOptions) -> u32 {
         maintenance_interval_secs: _,
         start_was_current: _,
     } = options;
-    if view.is_some() {
+    if own.is_some() || *n_reopenings > 0 {
+        ACCESS_INTENT
+    } else if view.is_some() {
         SHARED_VIEWS
     } else if *exempt || inherited.is_some() {
         SHARE_RULE
@@ -209,6 +217,32 @@ fn level_without_options(command: &Kind) -> u32 {
         Kind::CreateShare(create) => level_of_tables(&create.tables),
         Kind::UpdateShare(update) => level_of_tables(&update.add_tables),
         _ => 1,
+    }
+}
+
+fn has_access_intent(command: &Kind) -> bool {
+    match command {
+        Kind::CreateShare(c) => !c.withhold.is_empty(),
+        Kind::UpdateShare(u) => {
+            let published =
+                u.publish.iter().flat_map(|all| all.delta.values().chain(all.iceberg.values()));
+            !(u.withhold.is_empty() && u.release.is_empty() && u.seen_until_ms.is_empty())
+                || published
+                    .chain(u.frozen.values())
+                    .any(|pin| pin.files_order.or(pin.late_files_ms).is_some())
+        }
+        Kind::PutUser(put) => {
+            put.user.iter().flat_map(|row| &row.ldap).any(|account| !account.dn.is_empty())
+        }
+        Kind::PutGroup(put) => {
+            put.expected_members.is_some() || put.group.iter().any(|row| row.ldap.is_some())
+        }
+        Kind::IssueToken(issue) => issue
+            .settings
+            .iter()
+            .flat_map(|all| &all.federation)
+            .any(|policy| !policy.access_token_issuer.is_empty()),
+        _ => false,
     }
 }
 

@@ -87,6 +87,8 @@ pub const SHARES_MAX: u64 = 10_000;
 pub const SCHEMAS_PER_SHARE_MAX: u32 = 1_000;
 /// Tables of one share: removing the share removes them in one entry.
 pub const TABLES_PER_SHARE_MAX: u32 = 10_000;
+/// Removed and excluded tables that one share remembers. Each round of discovery reads them.
+pub const WITHHELD_PER_SHARE_MAX: usize = 20_000;
 /// Volumes of one share, for the same reason.
 pub const VOLUMES_PER_SHARE_MAX: u32 = 1_000;
 /// Encoded bytes of a shared table's options. Its row is decoded for every request.
@@ -183,3 +185,6 @@ pub const STAGED_TABLE_KEPT_MS: u64 = 7 * 24 * 3_600_000;
 pub const STAGED_TABLES_MAX: usize = 10_000;
 /// Bytes of the names and values of a recipient's properties. Every request of it reads them.
 pub const PROPERTIES_OF_RECIPIENT_BYTES_MAX: usize = 16 * 1024;
+
+/// Deleted buckets whose last policies are kept.
+pub const FORMER_POLICIES_MAX: usize = 1_000;

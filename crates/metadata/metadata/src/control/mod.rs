@@ -35,12 +35,15 @@ mod zones;
 pub use basis::{basis_absent, basis_revision};
 pub use holders::Holders;
 pub use lakeport_proto::control::{
-    Lineage, SchemaSource, ShareRule, SharedView, TableOptions, VersionNumbering, ViewColumn,
+    Lineage, OwnOptions, SchemaSource, ShareRule, SharedView, TableOptions, VersionNumbering,
+    ViewColumn,
 };
 pub use lakeport_restrictions::{Aspect, Filters, Restrictions};
-pub use ldap::{LDAP_CONFIG, check_holder_name, ldap_dn, ldap_name, normalize_dn};
+pub use ldap::{
+    LDAP_CONFIG, check_holder_name, ldap_dn, ldap_name, ldap_name_of_namesake, normalize_dn,
+};
 pub use level::{
-    BUCKET_GOVERNANCE, CLOSED_GROUPS_COLOCATED, DELETES_CONVERTED, FEATURE_LEVEL,
+    ACCESS_INTENT, BUCKET_GOVERNANCE, CLOSED_GROUPS_COLOCATED, DELETES_CONVERTED, FEATURE_LEVEL,
     INDEX_GROUPS_ADDED, KAFKA_TARGETS, LDAP_SIGN_IN, NODES_REJOIN, OBJECTS_RESTRIPED,
     PLACEMENT_FENCES, PROTECTION, REBUILD_BY_LOCALITY, RECIPIENT_SETTINGS, RECOVERY_WINDOW,
     REPLICATION, RETIRED_LAYOUTS, SEALING_KEY_ROTATED, SHARE_HISTORY, SHARE_RULE, SHARED_BY_UUID,
@@ -55,7 +58,7 @@ pub use model::{
     IdentityProvider, IndexGroup, LastUse, MetadataCopies, Node, PlacementGroup, PolicyDocument,
     Pool, Position, Properties, Publications, Publishing, RateLimits, Recipient, RemovedToken,
     RowShapeError, Schema, SealedSecret, Setting, SettingEntry, Share, SharedTable, SharedTableRef,
-    SigningKey, TableSource, Token, TokenKind, User, Volume, properties_row,
+    SigningKey, TableSource, Token, TokenKind, User, Volume, WithheldTable, properties_row,
 };
 pub use names::{
     NameProblem, check_access_key_id, check_catalog_name, check_identity_name, check_setting_key,

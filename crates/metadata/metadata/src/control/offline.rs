@@ -6,7 +6,7 @@ use super::{ControlMachine, ControlView, ReadError};
 use crate::machine::{ApplyContext, ApplyError, Overlay, StateMachine};
 use bytes::Bytes;
 use lakeport_kv::{Durability, Family, Kv, MemKv, WriteBatch};
-use lakeport_proto::control::{Refused, TokenRow, command, outcome};
+use lakeport_proto::control::{ClusterRow, Refused, TokenRow, command, outcome};
 use lakeport_types::TimestampMs;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -41,7 +41,14 @@ impl OfflineControl {
     }
 
     /// Applies a command at the backup's time, so that every node gets the same rows. Returns a refusal.
+    ///
+    /// A restriction is repeated even if it needs a higher feature level than the backup has.
     pub fn apply(&mut self, command: command::Kind) -> Result<Option<Refused>, ApplyError> {
+        let cluster_key = key::single(key::CLUSTER);
+        let cluster = lookup::<ClusterRow>(&*self.kv.rows(ROWS), "cluster", &cluster_key)?
+            .unwrap_or_default();
+        let feature_level = cluster.feature_level.max(super::level_of(&command));
+        self.load(&cluster_key, &ClusterRow { feature_level, ..cluster.clone() }.encode_to_vec())?;
         let context = ApplyContext { index: 0, term: 0, stamp: self.view()?.committed_time() };
         let rows = self.kv.rows(ROWS);
         let mut overlay = Overlay::new(&*rows);
@@ -50,6 +57,7 @@ impl OfflineControl {
         for (key, value) in overlay.into_changes() {
             self.change(key, value)?;
         }
+        self.load(&cluster_key, &cluster.encode_to_vec())?;
         Ok(match ControlMachine::decode_outcome(&outcome)? {
             outcome::Kind::Refused(refused) => Some(refused),
             _ => None,
@@ -72,7 +80,8 @@ impl OfflineControl {
         self.changes
     }
 
-    fn change(&mut self, key: Vec<u8>, value: Option<Bytes>) -> Result<(), ApplyError> {
+    /// Replaces or removes a row. The caller keeps indexes and counters right.
+    pub fn change(&mut self, key: Vec<u8>, value: Option<Bytes>) -> Result<(), ApplyError> {
         self.write(&key, value.as_deref())?;
         self.changes.insert(key, value);
         Ok(())

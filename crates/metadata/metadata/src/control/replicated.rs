@@ -31,6 +31,7 @@ pub mod tag {
     }
     export!(SETTING USER GROUP ACCESS_KEY POLICY HOLDER IDENTITY_PROVIDER BUCKET_ACCESS);
     export!(SHARE SCHEMA TABLE TABLE_ID VOLUME VOLUME_ID PUBLICATION RECIPIENT GRANT GRANTEE TOKEN);
+    export!(COUNTERS SEALED_SECRET WITHHELD_TABLE);
     /// A replica's list of the grants that wait for data. Only replication writes it.
     pub const WITHHELD: u8 = 0x6f;
 }
@@ -94,7 +95,9 @@ pub fn owner_of(row_key: &[u8]) -> Option<Owner<'_>> {
     match *tag {
         key::ACCESS_KEY => text(0).map(Owner::AccessKey),
         key::KEY_OF_USER => text(0)?.split_once('\0').map(|(_, id)| Owner::AccessKey(id)),
-        key::BUCKET_ACCESS | key::WAREHOUSE_NAME => text(0).map(Owner::Bucket),
+        key::BUCKET_ACCESS | key::FORMER_BUCKET_ACCESS | key::WAREHOUSE_NAME => {
+            text(0).map(Owner::Bucket)
+        }
         key::DROPPED_TABLE => text(16).map(Owner::Bucket),
         key::PAST_CATALOG => text(12).map(Owner::Bucket),
         key::DROP_ORDER => text(24).map(Owner::Bucket),

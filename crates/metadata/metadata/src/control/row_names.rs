@@ -34,6 +34,7 @@ impl ControlView {
             key::SHARE_NAME => format!("share {name}"),
             key::SCHEMA => format!("schema {}/{}", share()?, path(rest)),
             key::TABLE => format!("shared table {}/{}", share()?, path(rest)),
+            key::WITHHELD_TABLE => format!("withheld table of share {}", share()?),
             key::VOLUME => format!("volume {}/{}", share()?, path(rest)),
             key::PUBLICATION => format!("publication of shared table {id}"),
             key::RECIPIENT => format!("recipient {}", recipient()?),

@@ -22,7 +22,7 @@ fn finish_create(name: &str, bucket_id: u64) -> Kind {
     Kind::FinishCreateBucket(FinishCreateBucket { name, bucket_id })
 }
 
-fn begin_delete(name: &str, bucket_id: u64) -> Kind {
+pub(crate) fn begin_delete(name: &str, bucket_id: u64) -> Kind {
     let name = name.to_owned();
     Kind::BeginDeleteBucket(BeginDeleteBucket { name, bucket_id })
 }
@@ -35,12 +35,12 @@ fn cancel_delete(name: &str, bucket_id: u64, attempt_revision: u64) -> Kind {
     })
 }
 
-fn finish_delete(name: &str, bucket_id: u64) -> Kind {
+pub(crate) fn finish_delete(name: &str, bucket_id: u64) -> Kind {
     let name = name.to_owned();
     Kind::FinishDeleteBucket(FinishDeleteBucket { name, bucket_id })
 }
 
-fn create(world: &mut World, name: &str) -> u64 {
+pub(crate) fn create(world: &mut World, name: &str) -> u64 {
     let id = world.bucket(begin_create(name, "anna")).bucket_id;
     world.done(finish_create(name, id));
     id

@@ -192,7 +192,7 @@ fn identity_commands() -> Vec<Kind> {
             policies: vec![text("lake")],
             ..GroupRow::default()
         };
-        Kind::PutGroup(PutGroup { group: Some(group), based_on: None })
+        Kind::PutGroup(PutGroup { group: Some(group), based_on: None, expected_members: None })
     };
     vec![
         policy("lake"),

@@ -189,7 +189,7 @@ fn identity_command() -> BoxedStrategy<Kind> {
             .prop_map(|(name, based_on)| Kind::DeleteUser(DeleteUser { name, based_on })),
         2 => (lower(), lowers(), basis()).prop_map(|(name, policies, based_on)| {
             let group = GroupRow { name, policies, ..Default::default() };
-            Kind::PutGroup(PutGroup { group: Some(group), based_on })
+            Kind::PutGroup(PutGroup { group: Some(group), based_on, expected_members: None })
         }),
         1 => (lower(), basis())
             .prop_map(|(name, based_on)| Kind::DeleteGroup(DeleteGroup { name, based_on })),

@@ -15,7 +15,7 @@ fn texts(texts: &[&str]) -> Vec<String> {
     texts.iter().map(|t| (*t).to_owned()).collect()
 }
 
-fn put_user(name: &str, policies: &[&str], groups: &[&str]) -> PutUser {
+pub(crate) fn put_user(name: &str, policies: &[&str], groups: &[&str]) -> PutUser {
     PutUser {
         user: Some(UserRow {
             name: name.to_owned(),
@@ -30,6 +30,7 @@ fn put_user(name: &str, policies: &[&str], groups: &[&str]) -> PutUser {
 
 fn put_group(name: &str, policies: &[&str], enabled: bool) -> Kind {
     Kind::PutGroup(PutGroup {
+        expected_members: None,
         group: Some(GroupRow {
             name: name.to_owned(),
             enabled,

@@ -22,7 +22,7 @@ fn at_level(level: u32) -> World {
 
 fn group() -> Kind {
     let row = GroupRow { name: STAFF.into(), enabled: true, ..GroupRow::default() };
-    Kind::PutGroup(PutGroup { group: Some(row), based_on: None })
+    Kind::PutGroup(PutGroup { group: Some(row), based_on: None, expected_members: None })
 }
 
 fn member(name: &str, ldap: Option<LdapAccount>) -> Kind {
@@ -33,6 +33,7 @@ fn member(name: &str, ldap: Option<LdapAccount>) -> Kind {
 
 fn ana(state: LdapState, entry_id: &'static str) -> Kind {
     let account = LdapAccount {
+        dn: String::new(),
         state: state.into(),
         username: "ana".into(),
         entry_id: entry_id.into(),

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used)] // helpers of tests panic as tests do
 
+mod access_intent;
 mod bound_tables;
 mod buckets;
 mod catalog_golden;

@@ -18,7 +18,7 @@ fn world() -> World {
     world_at(SHARING_RULES)
 }
 
-fn world_at(level: u32) -> World {
+pub(crate) fn world_at(level: u32) -> World {
     let mut world = lake();
     for command in raise_level_to(level) {
         world.done(command);
@@ -41,7 +41,7 @@ pub(crate) fn publish(version: u64) -> Kind {
     .into();
     Kind::UpdateShare(UpdateShare {
         share_id: id(1),
-        publish: Some(Publish { delta }),
+        publish: Some(Publish { delta, ..Publish::default() }),
         ..UpdateShare::default()
     })
 }

@@ -65,6 +65,7 @@ fn federate(token: u128, recipient: u128) -> Kind {
     let settings = TokenSettings {
         kind: TokenKind::TokenOidc.into(),
         federation: Some(Federation {
+            access_token_issuer: String::new(),
             issuer: ISSUER.to_owned(),
             audiences: vec!["lakeport".to_owned()],
             subject_claim: "sub".to_owned(),

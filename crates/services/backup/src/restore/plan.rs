@@ -117,6 +117,14 @@ impl Plan {
         hex::encode(&self.hash[..8])
     }
 
+    /// Changes the ID, so that nodes which have read different access snapshots can't connect.
+    pub fn depend_on(&mut self, newest: &crate::NewestAccess) {
+        if newest.revision() > 0 {
+            self.hash =
+                *blake3::keyed_hash(&self.hash, &newest.revision().to_le_bytes()).as_bytes();
+        }
+    }
+
     /// A value that a counter which stood at `last` in the backup has not had since.
     pub fn skip(&self, last: u64) -> u64 {
         self.floor.max(last + 1)

@@ -8,6 +8,7 @@ use crate::error::{Error, Result};
 use crate::node::Replication;
 use crate::versions::buckets_of;
 use bytes::Bytes;
+use lakeport_iam::statements::intersect;
 use lakeport_lifecycle::DOCUMENT as LIFECYCLE;
 use lakeport_metadata::control::{RECOVERY_WINDOW, basis_absent};
 use lakeport_metadata::index::NOTIFICATION_DOCUMENT;
@@ -142,7 +143,8 @@ impl Run {
             }
         }
         let settings = past.settings.clone().unwrap_or_default();
-        let access = self.access_of(&settings, &past.name, name.as_str())?;
+        let last = self.node.view().await?.former_bucket_access(&past.name, past.created_ms)?;
+        let access = self.access_of((&settings, last), &past.name, name.as_str())?;
         let changes = self.changes_of(&name, settings).await?;
         self.did(&name, "create");
         if self.spec.dry_run {
@@ -183,14 +185,19 @@ impl Run {
 
     fn access_of(
         &self,
-        settings: &BucketSettings,
+        (settings, last): (&BucketSettings, Option<BucketAccessRow>),
         from: &str,
         to: &str,
     ) -> Result<BucketAccessRow> {
         let stored = settings.documents.get(ACCESS).cloned().unwrap_or_default();
         let access =
             BucketAccessRow::decode(stored).map_err(|_| Error::malformed("the bucket's policy"))?;
-        let (policy, has_grants) = denials(&access.policy, from, to)?;
+        let (mut policy, has_grants) = denials(&access.policy, from, to)?;
+        // The copy in the settings follows the policy by a moment, and reaches a replica only with the data.
+        let last = last.unwrap_or_default();
+        policy =
+            intersect(&denials(&last.policy, from, to)?.0, &policy, |both| both.bucket_policy(to));
+        let public_access_block = last.public_access_block.or(access.public_access_block);
         if has_grants {
             self.note(format!(
                 "Bucket '{to}' gets only the Deny statements of its former policy. To grant access again, put the former policy with an S3 client."
@@ -199,7 +206,7 @@ impl Run {
                 report.withheld.insert("policy".to_owned(), access.policy.clone())
             });
         }
-        Ok(BucketAccessRow { policy, ..access })
+        Ok(BucketAccessRow { policy, public_access_block, ..access })
     }
 
     /// The last one removes [`UNFINISHED`].

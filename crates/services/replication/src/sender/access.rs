@@ -6,11 +6,12 @@
 
 use super::Session;
 use super::control::{changed_keys, differing_keys};
-use crate::access::{Narrowed, Overlay, State, WITHHELD_KEY, narrow};
+use crate::access::{WITHHELD_KEY, report};
 use crate::error::{Error, Result};
 use crate::rows::SiteRows;
 use crate::wire::{Call, RowKeys};
 use bytes::Bytes;
+use lakeport_access_model::intersect::{Narrowed, Overlay, State, narrow};
 use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::{Lane, LaneState, ReplicatedRow};
 use parking_lot::Mutex;
@@ -234,7 +235,7 @@ impl Session<'_> {
             wanted.insert(key.clone(), own.row(key)?);
         }
         wanted.retain(|key, value| theirs.get(key) != Some(&*value));
-        let report = at.held.report(at.granted);
+        let report = report(&at.held, at.granted);
         if report != at.report {
             wanted.insert(WITHHELD_KEY.into(), report.clone());
         }

@@ -105,6 +105,12 @@ impl Engine {
         })
     }
 
+    /// A commit order that no version of the bucket exceeds yet, and that every later one does.
+    pub async fn aligned_order(&self, map: &RangeMap) -> Result<u64, Error> {
+        let (orders, highest) = self.last_orders(map).await?;
+        self.raise_orders(orders, highest).await.map(|()| highest)
+    }
+
     /// A commit order that no version of the bucket exceeds yet. Later versions do, unless their group can't commit just now.
     pub async fn last_order(&self, map: &RangeMap) -> Result<u64, MetadataError> {
         let (orders, highest) = self.last_orders(map).await?;

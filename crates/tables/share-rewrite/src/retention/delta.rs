@@ -1,5 +1,6 @@
 //! Finds the published and the promised versions of a Delta table among its live and its retained objects.
 
+use super::published::delayed_files;
 use crate::internal;
 use crate::rewriter::Rewriter;
 use crate::rules::Rules;
@@ -10,9 +11,10 @@ use lakeport_metadata::control::{
 };
 use lakeport_object::ReadView;
 use lakeport_proto::control::PublishedVersion;
-use lakeport_table_read::{At, Error, Head, LogLife, TableRef, TableSnapshot};
-use lakeport_types::{ErrorClass, HasClass, TimestampMs};
+use lakeport_table_read::{At, Error, Head, LogLife, PublishedFiles, TableRef, TableSnapshot};
+use lakeport_types::{ErrorClass, HasClass};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Rebuilds of a folder behind which a version is still found: a month of hourly ones. Each costs a request one lookup.
 const REBUILDS_MAX: usize = 1_000;
@@ -24,11 +26,6 @@ fn if_available<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
         }
         result => result.map(Some),
     }
-}
-
-/// The time as of which the files of a pinned version are read.
-pub(super) fn files_time(published: &PublishedVersion) -> TimestampMs {
-    TimestampMs(if published.files_ms > 0 { published.files_ms } else { published.published_ms })
 }
 
 pub(super) fn during(table: &TableRef, life: LogLife) -> TableRef {
@@ -62,7 +59,7 @@ impl Rewriter {
             let live = delta_table_ref(bucket, location, &table.options);
             let head = match (&table.publishing, &table.published) {
                 (Publishing::Delayed(delay), _) => {
-                    self.delayed_head(&live, table, view.published_until(table, *delay)).await?
+                    self.delayed_head(&live, (view, table), *delay).await?
                 }
                 (Publishing::Manual, Some(published)) => self.pinned_head(&live, published).await?,
                 _ => None,
@@ -76,20 +73,29 @@ impl Rewriter {
         live: &TableRef,
         published: &PublishedVersion,
     ) -> Result<Option<Head>, Error> {
-        let (time, version) = (files_time(published), published.version);
+        let files = |life| PublishedFiles::of_pin(&live.bucket, published, life);
+        let (time, version) = (files(LogLife::default()).time.to, published.version);
         let mut logs = self.logs_of(live).await?;
         // The table's id decides, because the clocks of nodes differ.
         logs.sort_by_key(|life| life.from > time);
         for life in logs {
-            let (whole, then) = (during(live, life), during(live, life.until(time)));
-            let commit = self.reader.find_commit(&then, version).await?;
+            let (whole, mut then) = (during(live, life), during(live, life.until(time)));
+            let mut commit = self.reader.find_commit(&then, version).await?;
+            if let Some(order) = published
+                .files_order
+                .filter(|order| commit.iter().any(|found| found.identity > *order))
+            {
+                // It was written again, by a clock that had been set back.
+                then.log_view = ReadView::UpTo { order, removed_after: life.from };
+                commit = self.reader.find_commit(&then, version).await?;
+            }
             let is_replaced =
                 commit.is_some() && commit != self.reader.find_commit(&whole, version).await?;
             // Rules are verified against later versions too, so the whole log is preferred.
             for log in [whole, then].iter().skip(is_replaced.into()) {
                 let found = if_available(self.reader.open(log, At::Version(version)).await)?;
                 if let Some(found) = found.filter(|found| found.metadata.id == published.table_id) {
-                    return Ok(Some(Head::of_delta(&found, life, time)));
+                    return Ok(Some(Head::of_delta(&found, life, files(life))));
                 }
             }
         }
@@ -99,9 +105,10 @@ impl Rewriter {
     async fn delayed_head(
         &self,
         live: &TableRef,
-        table: &SharedTable,
-        time: i64,
+        (view, table): (&ControlView, &SharedTable),
+        delay: Duration,
     ) -> Result<Option<Head>, Error> {
+        let (time, due) = (view.published_until(table, delay), view.delayed_until(delay));
         let lineage = table.options.lineage.as_ref().filter(|_| table.options.by_name);
         let id = lineage.map(|lineage| &lineage.table_id).filter(|id| !id.is_empty());
         let is_shared = |found: &Arc<TableSnapshot>| id.is_none_or(|id| *id == found.metadata.id);
@@ -109,6 +116,17 @@ impl Rewriter {
         for life in self.logs_of(live).await? {
             let mut found =
                 if_available(self.reader.snapshot_by(&during(live, life), time).await)?.flatten();
+            if let Some(shown) = table.last_shown().filter(|_| time > due)
+                && let Some(early) = found.take_if(|found| found.version > shown)
+            {
+                let waited =
+                    if_available(self.reader.committed_by(&early.table, due).await)?.flatten();
+                found = Some(
+                    self.reader
+                        .open(&early.table, At::Version(waited.unwrap_or(0).max(shown)))
+                        .await?,
+                );
+            }
             // Commits that their writer has taken back are never published.
             if life.is_last()
                 && let Some(version) =
@@ -131,10 +149,11 @@ impl Rewriter {
             }
             if let Some(found) = found.filter(is_shared) {
                 let commit = self.reader.find_commit(&found.table, found.version).await?;
+                let until = life.until(commit.as_ref().map_or(life.to, |commit| commit.modified));
                 return Ok(Some(Head::of_delta(
                     &found,
                     life,
-                    commit.map_or(life.to, |commit| commit.modified),
+                    delayed_files(view, table, commit.as_ref(), until)?,
                 )));
             }
         }

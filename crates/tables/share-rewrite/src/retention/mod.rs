@@ -10,6 +10,7 @@
 mod delta;
 mod locations;
 mod needs;
+mod published;
 mod release;
 
 pub use locations::{iceberg_sources, locations_of};

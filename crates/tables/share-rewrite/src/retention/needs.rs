@@ -8,12 +8,12 @@ use crate::table::delta_table_ref;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use lakeport_gateway::RetainedFiles;
-use lakeport_metadata::control::{ControlView, Promised, SharedTable, TableSource};
+use lakeport_metadata::control::{ACCESS_INTENT, ControlView, Promised, SharedTable, TableSource};
 use lakeport_object::{ObjectInfo, ReadView};
 use lakeport_table_read::low_level::NeededFiles;
 use lakeport_table_read::{
-    At, CatalogTable, Error, Head, IcebergFiles, IcebergState, LogLife, ObjectFacts, StoreError,
-    TableRef,
+    At, CatalogTable, Error, Head, IcebergFiles, IcebergState, LogLife, ObjectFacts,
+    PublishedFiles, StoreError, TableRef,
 };
 use lakeport_types::TimestampMs;
 use std::sync::Arc;
@@ -24,6 +24,8 @@ use tokio::time::Instant;
 const TRUSTED_FOR: Duration = Duration::from_secs(60);
 /// Attempts to read a Delta folder that is rebuilt again and again.
 const READS_MAX: usize = 3;
+/// No object has this commit order.
+const NO_OBJECT: u64 = u64::MAX;
 
 /// Some promised versions. Equal parts need the same files.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -65,8 +67,9 @@ impl Needs {
             Self::Delta(_, life) | Self::Log(_, life) => *life,
             Self::Iceberg(_) => LogLife::default(),
         };
+        // An object that was removed before it was written has met a clock that was set back.
         object.modified <= life.to
-            && object.removed.is_none_or(|removed| removed > life.from)
+            && object.removed.is_none_or(|removed| removed > life.from || removed < object.modified)
             && self.has_key(bucket, &object.key)
     }
 }
@@ -200,7 +203,7 @@ impl Rewriter {
         })
     }
 
-    async fn find_object(
+    pub(super) async fn find_object(
         &self,
         view: ReadView,
         (bucket, key): (&str, &str),
@@ -234,24 +237,29 @@ impl Rewriter {
         Ok(has_key(&all))
     }
 
-    /// Whether an object that was written at a time may have taken the place of a published one.
-    async fn may_replace(
+    /// Whether the object with this commit order and time may be another than the published one.
+    async fn may_be_unpublished(
         &self,
-        table: &SharedTable,
+        (view, table): (&ControlView, &SharedTable),
         object: (&str, &str),
-        written: TimestampMs,
+        (order, written): (u64, TimestampMs),
     ) -> Result<bool, Error> {
-        if !table.is_held_back()
-            || matches!(table.source, TableSource::Uniform(_))
-            || table.published.as_ref().is_some_and(|pin| written <= super::delta::files_time(pin))
-        {
+        if let Some(pin) = &table.published {
+            let files = PublishedFiles::of_pin(table.source.bucket(), pin, LogLife::default());
+            return Ok(files
+                .order_in(object.0)
+                .map_or(written > files.time.to, |bound| order > bound));
+        }
+        let Some(until) = super::published::delayed_until(view, table) else {
             return Ok(false);
-        }
-        let before = LogLife::default().until(TimestampMs(written.0.saturating_sub(1)));
-        match self.reader.table_store().with_view(before.view()).head(object.0, object.1).await {
-            Err(StoreError::NotFound { .. }) => Ok(false),
-            found => Ok(found?.modified < written),
-        }
+        };
+        let before = if view.has_level(ACCESS_INTENT)? {
+            ReadView::UpTo { order: order.saturating_sub(1), removed_after: TimestampMs(0) }
+        } else {
+            LogLife::default().until(TimestampMs(written.0.saturating_sub(1))).view()
+        };
+        Ok(written > until
+            || self.find_object(before, object).await?.is_some_and(|found| found.identity < order))
     }
 }
 
@@ -262,27 +270,37 @@ impl RetainedFiles for Rewriter {
         view: &ControlView,
         table: &SharedTable,
         object: (&str, &str),
-        live: Option<TimestampMs>,
+        live: Option<(u64, TimestampMs)>,
     ) -> Result<Option<u64>, lakeport_object::Error> {
         let find = async {
-            if let Some(written) = live
-                && !self.may_replace(table, object, written).await?
+            if let Some(live) = live
+                && !self.may_be_unpublished((view, table), object, live).await?
             {
                 return Ok(None);
             }
-            if !self.is_promised(view, table, object).await? {
+            // The catalog writes metadata for recipients after the publication.
+            let is_promised = self.is_promised(view, table, object).await?;
+            if !is_promised
+                && (live.is_none() || [".json", ".avro"].iter().any(|end| object.1.ends_with(end)))
+            {
                 return Ok(None);
             }
             let last = self.find_object(ReadView::WITH_RETAINED, object).await?;
-            // Only a name that several files have had is worth reading the log for.
+            // Only a name that several files may have had is worth reading the log for.
             if let Some(last) = &last
-                && self.may_replace(table, object, last.modified).await?
-                && let Some(head) = self.delta_head(view, table).await?
+                && self
+                    .may_be_unpublished((view, table), object, (last.identity, last.modified))
+                    .await?
+                && let Some(files) =
+                    self.head(view, table).await?.and_then(|head| head.files.clone())
             {
-                return self.find_object(head.files_view, object).await;
+                return match files.find(self.reader.table_store(), object.0, object.1).await {
+                    Err(StoreError::NotFound { .. }) => Ok(Some(NO_OBJECT)),
+                    found => Ok(Some(found?.identity)),
+                };
             }
-            Ok(last)
+            Ok::<_, Error>(last.map(|found| found.identity))
         };
-        Ok(find.await.map_err(not_now)?.map(|found| found.identity))
+        find.await.map_err(not_now)
     }
 }

@@ -67,7 +67,10 @@ impl Pinned {
         this.propose(command::Kind::CreateShare(share)).await;
         let version =
             PublishedVersion { version: 3, table_id: "id".into(), ..PublishedVersion::default() };
-        let publish = Some(Publish { delta: [(UUID.simple().to_string(), version)].into() });
+        let publish = Some(Publish {
+            delta: [(UUID.simple().to_string(), version)].into(),
+            ..Publish::default()
+        });
         this.propose(command::Kind::UpdateShare(UpdateShare {
             share_id: ID.clone(),
             publish,

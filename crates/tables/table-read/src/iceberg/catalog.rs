@@ -317,7 +317,7 @@ impl<'a> CatalogTable<'a> {
         Ok(from)
     }
 
-    fn row(&self, version: u64) -> Result<DeltaVersionRow, Error> {
+    pub fn row(&self, version: u64) -> Result<DeltaVersionRow, Error> {
         if let Some(head) = &self.head
             && (head.is_reference || head.states.contains_key(&version))
         {

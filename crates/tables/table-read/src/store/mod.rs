@@ -203,7 +203,8 @@ impl ReadOnlyStore {
     pub fn for_files(&self, view: ReadView) -> Self {
         let now = TimestampMs(u64::MAX);
         let later = match view {
-            ReadView::AsOf { at, removed_after } if at < now => {
+            ReadView::AsOf { at, .. } if at == now => None,
+            ReadView::AsOf { removed_after, .. } | ReadView::UpTo { removed_after, .. } => {
                 self.store.with_view(ReadView::AsOf { at: now, removed_after })
             }
             _ => None,

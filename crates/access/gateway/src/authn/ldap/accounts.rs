@@ -6,7 +6,10 @@ use crate::authn::error::AuthError;
 use crate::authn::principal::Principal;
 use crate::gateway::Gateway;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, User, basis_absent, basis_revision, ldap_name};
+use lakeport_metadata::control::{
+    ACCESS_INTENT, ControlView, User, basis_absent, basis_revision, ldap_name,
+    ldap_name_of_namesake,
+};
 use lakeport_proto::control::{LdapState, PutUser, UserRow, command};
 use lakeport_types::TimestampMs;
 
@@ -14,6 +17,8 @@ use lakeport_types::TimestampMs;
 #[derive(Clone, Debug)]
 pub struct LdapIdentity {
     pub(crate) username: String,
+    /// The current one, normalised.
+    pub(crate) dn: Option<String>,
     /// `None` if an access key proved it.
     pub(crate) session: Option<LdapSession>,
 }
@@ -28,9 +33,9 @@ pub(crate) struct LdapSession {
 
 impl LdapIdentity {
     pub(crate) fn of(user: &User, session: Option<LdapSession>) -> Option<Box<Self>> {
-        user.ldap
-            .as_ref()
-            .map(|account| Box::new(Self { username: account.username.clone(), session }))
+        user.ldap.as_ref().map(|account| {
+            Box::new(Self { username: account.username.clone(), dn: user.dn(), session })
+        })
     }
 }
 
@@ -62,15 +67,26 @@ impl Gateway {
     pub fn ldap_user_update(
         &self,
         view: &ControlView,
+        name: &str,
         found: &LdapUser,
     ) -> Result<Option<command::Kind>, LdapError> {
-        let name = ldap_name(&found.dn);
-        let old = view.user(&name)?.map(UserRow::from);
-        let mut row = old.clone().unwrap_or(UserRow { name, enabled: true, ..UserRow::default() });
+        let old = view.user(name)?.map(UserRow::from);
+        let mut row = old.clone().unwrap_or(UserRow {
+            name: name.to_owned(),
+            enabled: true,
+            ..UserRow::default()
+        });
+        if view.has_level(ACCESS_INTENT)? {
+            let account = row.ldap.get_or_insert_default();
+            account.dn.clone_from(&found.label);
+            if found.is_disabled && account.entry_id.is_empty() {
+                account.entry_id = found.entry_id.clone().into();
+            }
+        }
         if found.is_disabled {
             return Ok(put(old.as_ref(), suspended(row, LdapState::LdapDisabled)));
         }
-        row.groups = mapped_groups(view, found)?;
+        row.groups.clone_from(&found.groups);
         let account = row.ldap.get_or_insert_default();
         if account.state() != LdapState::LdapActive || account.entry_id != found.entry_id {
             let mut session_id = vec![0_u8; 16];
@@ -128,12 +144,29 @@ impl Gateway {
     }
 }
 
-/// The names of the user's groups that have policies. Only these are stored, since every request reads them.
-pub(super) fn mapped_groups(view: &ControlView, user: &LdapUser) -> Result<Vec<String>, LdapError> {
-    let mut names = Vec::new();
-    for dn in &user.groups {
-        let group = view.group(&ldap_name(dn))?.filter(|group| !group.policies.is_empty());
-        names.extend(group.map(|group| group.name));
+/// The ID by which a user is followed; empty if only the DN counts. A user who went missing below feature level 19 is not
+/// followed, or the upgrade would bring back keys and policies that a move had ended.
+pub(super) fn followed_id(user: &User) -> &[u8] {
+    let account =
+        user.ldap.as_ref().filter(|account| !(user.is_missing() && account.dn.is_empty()));
+    account.map_or(&[], |account| &account.entry_id)
+}
+
+/// The name of the row that an entry has, or will get.
+pub(super) fn name_of(view: &ControlView, found: &LdapUser) -> Result<String, LdapError> {
+    let (name, id) = (ldap_name(&found.dn), found.entry_id.as_slice());
+    let holder = view.user(&name)?;
+    if id.is_empty()
+        || !view.has_level(ACCESS_INTENT)?
+        || holder.iter().any(|user| followed_id(user) == id)
+    {
+        return Ok(name);
     }
-    Ok(names)
+    if let Some(moved) = view.find_ldap_user(|user| followed_id(user) == id)? {
+        return Ok(moved.name);
+    }
+    let is_taken = holder
+        .and_then(|user| user.ldap)
+        .is_some_and(|other| !other.entry_id.is_empty() && other.entry_id != id);
+    Ok(if is_taken { ldap_name_of_namesake(&found.dn, id) } else { name })
 }

@@ -1,14 +1,14 @@
-//! Connections to the directory, and the searches for users and groups.
+//! Connections to the directory, and the searches for users.
 
 use super::config::{LdapConfig, LdapTransport, fill, is_below};
-use super::entry::{Entry, IDS, STATUS};
+use super::entry::{Entry, IDS, PRIMARY_GROUP, STATUS, id_filter};
 use super::error::LdapError;
 use bytes::Bytes;
 use lakeport_metadata::control::limits::{LABEL_BYTES_MAX, LDAP_GROUPS_MAX};
 use lakeport_metadata::control::normalize_dn;
 use lakeport_types::TimestampMs;
-use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapResult, Scope, StdStream};
-use std::collections::{BTreeMap, BTreeSet};
+use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapResult, Scope, SearchOptions, StdStream};
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -32,16 +32,22 @@ const NO_SUCH_OBJECT: u32 = 32;
 const INVALID_DN_SYNTAX: u32 = 34;
 /// invalidCredentials, and what servers answer for locked accounts and those without a password.
 const BIND_REFUSALS: [u32; 6] = [49, 19, NO_SUCH_OBJECT, 48, 50, 53];
+/// Users whose status is read when a configuration is tested.
+const SAMPLED_USERS: i32 = 20;
+
 /// Asks for no attributes.
 const ONLY_DN: &str = "1.1";
 
-/// A user as the directory has them now. Of a disabled one, only the DN is known.
+/// A user as the directory has them now. A disabled one has no name and no groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LdapUser {
     /// Normalised.
     pub dn: String,
     pub username: String,
-    /// Normalised DNs, in order.
+    /// The DN as the server spells it, which may not find the normalised one.
+    pub(super) label: String,
+    pub(super) primary_group: Option<Vec<u8>>,
+    /// The stored names of their groups that have policies, once those have been looked up.
     pub groups: Vec<String>,
     pub is_disabled: bool,
     pub entry_id: Vec<u8>,
@@ -123,7 +129,7 @@ impl Directory {
         let socket = open_socket(url.authority()).await.map_err(|error| error.to_string())?;
         let settings = settings.set_std_stream(StdStream::Tcp(socket));
         let (driver, ldap) = LdapConnAsync::from_url_with_settings(settings, &url).await.map_err(|error| {
-            format!("TLS failed ({error}): check the CA, the host name, and whether the port is for LDAPS or StartTLS")
+            format!("TLS failed ({error}): check the CA, that the certificate has the host name as a subject alternative name (Samba's default one has none), and whether the port is for LDAPS or StartTLS")
         })?;
         let driver = tokio::spawn(driver.drive()).abort_handle();
         let connection = Connection { ldap, driver, config: Arc::clone(&self.config), now };
@@ -150,7 +156,7 @@ async fn open_socket(server: &str) -> std::io::Result<std::net::TcpStream> {
 pub(super) struct Connection {
     ldap: Ldap,
     driver: AbortHandle,
-    config: Arc<LdapConfig>,
+    pub(super) config: Arc<LdapConfig>,
     now: TimestampMs,
 }
 
@@ -193,20 +199,27 @@ impl Connection {
         crate::audit::detail(&format_args!("dn={:?}", entry.dn));
         let result = self.bind(&entry.dn, password).await.map_err(unavailable)?;
         if BIND_REFUSALS.contains(&result.rc) {
+            // Active Directory says here that a password has expired or must be changed.
+            let text = result.text.replace(password, "...");
+            crate::audit::detail(&format_args!(
+                "result={} reason={:?}",
+                result.rc,
+                text.trim_end_matches('\0')
+            ));
             return Err(LdapError::InvalidCredentials);
         }
         if result.rc != SUCCESS {
             return Err(unavailable(format!("a bind failed with result code {}", result.rc)));
         }
         self.bind_for_lookups().await.map_err(unavailable)?;
-        self.user_of(&entry).await
+        self.user_of(&entry)
     }
 
     /// Returns all entries or an error, never a part; `None` if the base does not exist.
     ///
     /// Continuation references are skipped. Active Directory adds them to every search at the root of a domain, and
     /// following one would send the lookup account's password to a server that nobody has configured.
-    async fn search(
+    pub(super) async fn search(
         &self,
         base: &str,
         scope: Scope,
@@ -238,14 +251,14 @@ impl Connection {
         found.map_err(|why| unavailable(format!("a search in {base:?} failed: {why}")))
     }
 
-    async fn search_users(
+    pub(super) async fn search_entries(
         &self,
         base: &str,
         scope: Scope,
         filter: &str,
     ) -> Result<Vec<Entry>, LdapError> {
         let mut attributes: Vec<String> =
-            IDS.into_iter().chain(STATUS).map(str::to_owned).collect();
+            IDS.into_iter().chain(STATUS).chain(PRIMARY_GROUP).map(str::to_owned).collect();
         attributes
             .extend(self.config.name_attributes().iter().map(|name| name.attribute.to_owned()));
         Ok(self.search(base, scope, filter, attributes).await?.unwrap_or_default())
@@ -270,14 +283,34 @@ impl Connection {
         self.check_any_base(&self.config.user_base_dns).await
     }
 
-    pub(super) async fn has_group(&self, dn: &str) -> Result<bool, LdapError> {
-        Ok(is_below(dn, &self.config.group_base_dns) && self.exists(dn).await?)
+    /// Fails if the first few users hide their status. The lookup account may read its own.
+    pub(super) async fn check_status_is_shown(&self) -> Result<(), LdapError> {
+        let (filter, attributes) = (self.config.any_user_filter(), [&IDS[..], &STATUS].concat());
+        // Groups have a `sAMAccountName` too, and no status.
+        let filter = format!("(&(objectClass=person)(!(objectClass=computer)){filter})");
+        for base in &self.config.user_base_dns {
+            let mut ldap = self.ldap.clone();
+            let search = ldap
+                .with_search_options(SearchOptions::new().sizelimit(SAMPLED_USERS))
+                .search(base, Scope::Subtree, &filter, &attributes);
+            // A server that refuses so broad a search still has each user checked at sign-in.
+            let Ok(Ok(found)) = timeout(OPERATION_TIMEOUT, search).await else { continue };
+            let (hidden, shown): (Vec<_>, Vec<_>) = found
+                .0
+                .into_iter()
+                .filter_map(|item| Entry::parse(item.0))
+                .partition(Entry::hides_status);
+            if let Some(entry) = hidden.first().filter(|_| hidden.len() >= shown.len()) {
+                return Err(LdapError::StatusHidden(entry.dn.clone()));
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn entry_named(&self, name: &str) -> Result<Option<Entry>, LdapError> {
         let (filter, mut found) = (fill(&self.config.user_filter, name, ""), BTreeMap::new());
         for base in &self.config.user_base_dns {
-            for entry in self.search_users(base, Scope::Subtree, &filter).await? {
+            for entry in self.search_entries(base, Scope::Subtree, &filter).await? {
                 // Bases may overlap.
                 found.insert(normalize_dn(&entry.dn), entry);
             }
@@ -293,46 +326,62 @@ impl Connection {
         }
     }
 
-    pub(super) async fn user_at(&self, dn: &str) -> Result<Option<LdapUser>, LdapError> {
-        if !is_below(dn, &self.config.user_base_dns) {
-            return Ok(None);
+    /// The entry with an ID, which is looked for at its last DN first. Without an ID it is the one that has this DN.
+    pub(super) async fn locate(
+        &self,
+        (dn, id): (&str, &[u8]),
+        bases: &[String],
+        filter: &str,
+    ) -> Result<Option<Entry>, LdapError> {
+        let is_it = |entry: &Entry| id.is_empty() || entry.id() == id;
+        if normalize_dn(dn).is_some_and(|dn| is_below(&dn, bases))
+            && let Some(entry) =
+                self.search_entries(dn, Scope::Base, filter).await?.pop().filter(is_it)
+        {
+            return Ok(Some(entry));
         }
-        let found = self.search_users(dn, Scope::Base, &self.config.any_user_filter()).await?;
-        match found.first() {
-            Some(entry) => self.user_of(entry).await.map(Some),
-            None => Ok(None),
+        for base in bases.iter().filter(|_| !id.is_empty()) {
+            let found = self
+                .search_entries(base, Scope::Subtree, &format!("(&{}{filter})", id_filter(id)))
+                .await?;
+            if let Some(entry) = found.into_iter().find(is_it) {
+                return Ok(Some(entry));
+            }
         }
+        Ok(None)
     }
 
-    pub(super) async fn user_of(&self, entry: &Entry) -> Result<LdapUser, LdapError> {
+    /// As [`Self::locate`]. It searches for no group.
+    pub(super) async fn user_at(&self, dn: &str, id: &[u8]) -> Result<Option<LdapUser>, LdapError> {
+        let found = self
+            .locate((dn, id), &self.config.user_base_dns, &self.config.any_user_filter())
+            .await?;
+        found.map(|entry| self.user_of(&entry)).transpose()
+    }
+
+    pub(super) fn user_of(&self, entry: &Entry) -> Result<LdapUser, LdapError> {
         let unusable = |why: &str| unavailable(format!("the entry {:?} {why}", entry.dn));
         let dn = normalize_dn(&entry.dn).ok_or_else(|| unusable("has too long a DN"))?;
+        let user =
+            LdapUser { dn, label: entry.dn.clone(), entry_id: entry.id(), ..LdapUser::default() };
         if entry.is_disabled(self.now) {
-            return Ok(LdapUser { dn, is_disabled: true, ..LdapUser::default() });
+            return Ok(LdapUser { is_disabled: true, ..user });
         }
-        let (username, entry_id) = (entry.username(&self.config.name_attributes()), entry.id());
-        let username = username.filter(|name| name.len() + entry_id.len() <= LABEL_BYTES_MAX);
+        if entry.hides_status() {
+            return Err(LdapError::StatusHidden(user.label));
+        }
+        let username = entry.username(&self.config.name_attributes());
+        let username = username.filter(|name| name.len() + user.entry_id.len() <= LABEL_BYTES_MAX);
         let username = username.ok_or_else(|| {
             unusable(
                 "shows the lookup account no name in the attribute that the user filter compares",
             )
         })?;
-        let filter = fill(&self.config.group_filter, &username, &entry.dn);
-        let mut groups = BTreeSet::new();
-        for base in &self.config.group_base_dns {
-            let found =
-                self.search(base, Scope::Subtree, &filter, vec![ONLY_DN.to_owned()]).await?;
-            // Without the base the user might lose a group that has a Deny.
-            for group in found.ok_or_else(|| missing_base(base))? {
-                groups.extend(normalize_dn(&group.dn));
-            }
-        }
-        let groups = groups.into_iter().collect();
-        Ok(LdapUser { dn, username, groups, is_disabled: false, entry_id })
+        Ok(LdapUser { username, primary_group: entry.primary_group(), ..user })
     }
 }
 
-fn missing_base(base: &str) -> LdapError {
+pub(super) fn missing_base(base: &str) -> LdapError {
     LdapError::Config(format!(
         "the base DN {base:?} does not exist, or the lookup account may not read it"
     ))

@@ -8,8 +8,9 @@ use time::OffsetDateTime;
 
 /// Attributes that tell an entry from a later one with the same DN.
 pub(super) const IDS: [&str; 3] = ["objectGUID", "nsUniqueId", "entryUUID"];
-/// What [`Entry::is_disabled`] reads.
-pub(super) const STATUS: [&str; 6] = [
+/// What [`Entry::is_disabled`] and [`Entry::hides_status`] read.
+pub(super) const STATUS: [&str; 7] = [
+    "sAMAccountName",
     "userAccountControl",
     "accountExpires",
     "pwdAccountLockedTime",
@@ -17,6 +18,9 @@ pub(super) const STATUS: [&str; 6] = [
     "pwdEndTime",
     "nsAccountLock",
 ];
+/// What [`Entry::primary_group`] reads.
+pub(super) const PRIMARY_GROUP: [&str; 2] = ["objectSid", "primaryGroupID"];
+
 /// The flag ACCOUNTDISABLE of `userAccountControl`.
 const ACCOUNT_DISABLED: i128 = 2;
 /// `accountExpires` counts units of 100 ns from the year 1601, which began this long before 1970.
@@ -77,6 +81,18 @@ impl Entry {
         })
     }
 
+    /// Every account of Active Directory has `userAccountControl`, so one without it hides it from the lookup account.
+    pub(super) fn hides_status(&self) -> bool {
+        self.value("objectGUID").and(self.value("sAMAccountName")).is_some()
+            && self.text("userAccountControl").is_none_or(|flags| flags.parse::<i128>().is_err())
+    }
+
+    /// The SID of the primary group, whose `member` attribute does not list this user: the user's own, with another last part.
+    pub(super) fn primary_group(&self) -> Option<Vec<u8>> {
+        let (domain, _) = self.value("objectSid")?.split_last_chunk::<4>()?;
+        Some([domain, &self.text("primaryGroupID")?.parse::<u32>().ok()?.to_le_bytes()].concat())
+    }
+
     /// A lockout after wrong passwords does not count, or anybody could stop a user's access keys by guessing.
     pub(super) fn is_disabled(&self, now: TimestampMs) -> bool {
         let windows_now = (i128::from(now.0) + WINDOWS_EPOCH_MS) * 10_000;
@@ -88,6 +104,23 @@ impl Entry {
             || (1..=windows_now).contains(&self.number("accountExpires"))
             || self.text("pwdEndTime").is_some_and(|end| has_passed(end, now))
             || self.text("nsAccountLock").is_some_and(|flag| flag.eq_ignore_ascii_case("true"))
+    }
+}
+
+/// A filter for the entries in which an attribute has these bytes.
+pub(super) fn equals(attribute: &str, value: &[u8]) -> String {
+    format!(
+        "({attribute}={})",
+        value.iter().map(|byte| format!("\\{byte:02x}")).collect::<String>()
+    )
+}
+
+/// A filter for the entry with an ID. The length tells which attribute that came from, so that the server can use its index.
+pub(super) fn id_filter(id: &[u8]) -> String {
+    match id.len() {
+        16 => equals(IDS[0], id),
+        35 => equals(IDS[1], id),
+        _ => format!("(|{})", IDS.map(|attribute| equals(attribute, id)).concat()),
     }
 }
 

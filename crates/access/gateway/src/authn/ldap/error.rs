@@ -12,6 +12,11 @@ pub enum LdapError {
     /// The directory gave no answer that can be used.
     #[error("the LDAP directory is unavailable: {0}")]
     Unavailable(String),
+    #[error(
+        "the lookup account can't read userAccountControl of {0:?}, so it can't tell whether that account is disabled: \
+         give it the permission \"Read account restrictions\" on users"
+    )]
+    StatusHidden(String),
     #[error("the LDAP user name or password is incorrect, or the account is disabled")]
     InvalidCredentials,
     /// The password is correct, but the user may not sign in.
@@ -38,7 +43,9 @@ impl From<MetadataError> for LdapError {
 impl HasClass for LdapError {
     fn class(&self) -> ErrorClass {
         match self {
-            Self::NotConfigured | Self::Config(_) => ErrorClass::InvalidInput,
+            Self::NotConfigured | Self::Config(_) | Self::StatusHidden(_) => {
+                ErrorClass::InvalidInput
+            }
             Self::Unavailable(_) | Self::NotRecorded(_) => ErrorClass::Unavailable,
             Self::InvalidCredentials => ErrorClass::Unauthenticated,
             Self::Refused(_) => ErrorClass::Forbidden,

@@ -11,6 +11,7 @@ mod client;
 mod config;
 mod entry;
 mod error;
+mod groups;
 mod sign_in;
 
 pub use accounts::{LdapIdentity, suspend_ldap_user};
@@ -25,9 +26,10 @@ use crate::gateway::Gateway;
 use arc_swap::ArcSwapOption;
 use client::{Connection, Directory};
 use futures::future::{BoxFuture, join_all};
-use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, LDAP_CONFIG, normalize_dn};
-use lakeport_proto::control::{Basis, PutSealedSecret, command};
+use lakeport_metadata::control::{
+    ACCESS_INTENT, ControlView, Group, LDAP_CONFIG, User, ldap_dn, normalize_dn,
+};
+use lakeport_proto::control::{Basis, LdapGroup, PutSealedSecret, command};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
@@ -36,7 +38,10 @@ const SIGN_INS_MAX: usize = 32;
 /// Searches in flight on one connection, to hide the round trips to a distant server.
 const SEARCHES_MAX: usize = 8;
 
-/// What the directory has under a DN; `None` if it has no such user.
+/// The same for searches of groups, which take longer, and may wait for each other at the server.
+const GROUP_SEARCHES_MAX: usize = 2;
+
+/// `None` if the directory has no such user.
 type Lookup = Result<Option<LdapUser>, LdapError>;
 
 pub(crate) struct LdapClient {
@@ -100,54 +105,128 @@ impl Gateway {
             for base in config.user_base_dns.iter().chain(&config.group_base_dns) {
                 connection.check_any_base(std::slice::from_ref(base)).await?;
             }
-            Ok(())
+            connection.check_status_is_shown().await
         })
     }
 
-    /// Looks a user up by their DN, or else by the name that they sign in with.
-    pub fn find_ldap_user<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Lookup> {
-        Box::pin(async move {
-            let view = self.metadata.control(Freshness::Linearizable).await?;
-            let connection = self.connect_to_ldap(&view).await?;
-            if let Some(dn) = normalize_dn(name) {
-                return connection.user_at(&dn).await;
-            }
-            match connection.entry_named(name).await? {
-                Some(entry) => connection.user_of(&entry).await.map(Some),
-                None => Ok(None),
-            }
-        })
-    }
-
-    /// Whether there is an entry with this DN below one of the groups' base DNs.
-    pub fn ldap_group_exists<'a>(&'a self, dn: &'a str) -> BoxFuture<'a, Result<bool, LdapError>> {
-        Box::pin(async move {
-            let view = self.metadata.control(Freshness::Linearizable).await?;
-            let connection = self.connect_to_ldap(&view).await?;
-            match normalize_dn(dn) {
-                Some(dn) => connection.has_group(&dn).await,
-                None => Ok(false),
-            }
-        })
-    }
-
-    /// Looks up normalised DNs over one connection. The results are in their order.
-    pub fn find_ldap_users<'a>(
+    /// Looks a user up by their DN, or else by the name that they sign in with. Also returns the name of their row.
+    pub fn find_ldap_user<'a>(
         &'a self,
         view: &'a ControlView,
-        dns: &'a [String],
-    ) -> BoxFuture<'a, Result<Vec<Lookup>, LdapError>> {
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Option<(String, LdapUser)>, LdapError>> {
         Box::pin(async move {
             let connection = self.connect_to_ldap(view).await?;
-            // Before and after, or a lookup account that lost its rights would make every user look removed.
-            connection.check_user_bases().await?;
-            let mut found = Vec::with_capacity(dns.len());
-            for dns in dns.chunks(SEARCHES_MAX) {
-                let lookups = join_all(dns.iter().map(|dn| connection.user_at(dn)));
-                found.extend(lookups.await);
+            let found = match normalize_dn(name) {
+                Some(dn) => match connection.user_at(&dn, &[]).await? {
+                    None => connection.user_at(name, &[]).await?,
+                    found => found,
+                },
+                None => connection
+                    .entry_named(name)
+                    .await?
+                    .map(|entry| connection.user_of(&entry))
+                    .transpose()?,
+            };
+            let Some(mut user) = found else {
+                return Ok(None);
+            };
+            let name = accounts::name_of(view, &user)?;
+            connection.add_groups((view, &groups::mapped_groups(view)?), &name, &mut user).await?;
+            Ok(Some((name, user)))
+        })
+    }
+
+    /// The DNs of a user's groups, with or without policies.
+    pub fn all_ldap_groups<'a>(
+        &'a self,
+        view: &'a ControlView,
+        user: &'a LdapUser,
+    ) -> BoxFuture<'a, Result<Vec<String>, LdapError>> {
+        Box::pin(async move { self.connect_to_ldap(view).await?.all_groups(user).await })
+    }
+
+    /// The group with this DN below one of the groups' base DNs.
+    pub fn find_ldap_group<'a>(
+        &'a self,
+        view: &'a ControlView,
+        dn: &'a str,
+    ) -> BoxFuture<'a, Result<Option<LdapGroup>, LdapError>> {
+        Box::pin(async move {
+            let connection = self.connect_to_ldap(view).await?;
+            match connection.group_at(&normalize_dn(dn).unwrap_or_default()).await? {
+                None => connection.group_at(dn).await,
+                found => Ok(found),
             }
-            connection.check_user_bases().await?;
+        })
+    }
+
+    /// The groups that have policies, each with its entry as it is now.
+    pub fn follow_ldap_groups<'a>(
+        &'a self,
+        view: &'a ControlView,
+    ) -> BoxFuture<'a, Result<Vec<(Group, LdapGroup)>, LdapError>> {
+        Box::pin(async move {
+            let (connection, mut found) = (self.connect_to_ldap(view).await?, Vec::new());
+            for group in groups::mapped_groups(view)? {
+                let entry = connection.follow_group(&group).await?;
+                found.push((group, entry));
+            }
+            // Or a lookup account that lost its rights would make every group look removed.
+            for base in &connection.config.group_base_dns {
+                connection.check_any_base(std::slice::from_ref(base)).await?;
+            }
             Ok(found)
         })
     }
+
+    /// Looks up stored users over one connection. The results are in their order.
+    pub fn find_ldap_users<'a>(
+        &'a self,
+        view: &'a ControlView,
+        users: &'a [User],
+        with_groups: bool,
+    ) -> BoxFuture<'a, Result<Vec<Lookup>, LdapError>> {
+        Box::pin(async move {
+            let (connection, mapped) =
+                (self.connect_to_ldap(view).await?, groups::mapped_groups(view)?);
+            let (mapped, mut found) =
+                (with_groups.then_some(mapped.as_slice()), Vec::with_capacity(users.len()));
+            // Before and after, or a lookup account that lost its rights would make every user look removed.
+            connection.check_user_bases().await?;
+            for users in users.chunks(if with_groups { GROUP_SEARCHES_MAX } else { SEARCHES_MAX }) {
+                found.extend(
+                    join_all(users.iter().map(|user| follow_user(&connection, view, user, mapped)))
+                        .await,
+                );
+            }
+            if !with_groups {
+                connection.check_user_bases().await?;
+            }
+            Ok(found)
+        })
+    }
+}
+
+async fn follow_user(
+    connection: &Connection,
+    view: &ControlView,
+    user: &User,
+    mapped: Option<&[Group]>,
+) -> Lookup {
+    let id = if view.has_level(ACCESS_INTENT)? { accounts::followed_id(user) } else { &[] };
+    let label = user.ldap.as_ref().map(|account| account.dn.as_str()).filter(|dn| !dn.is_empty());
+    let Some(mut found) =
+        connection.user_at(label.or(ldap_dn(&user.name)).unwrap_or_default(), id).await?
+    else {
+        return Ok(None);
+    };
+    // The DN alone may lead to an entry that is another user here.
+    if id.is_empty() && accounts::name_of(view, &found)? != user.name {
+        return Ok(None);
+    }
+    if let Some(mapped) = mapped {
+        connection.add_groups((view, mapped), &user.name, &mut found).await?;
+    }
+    Ok(Some(found))
 }

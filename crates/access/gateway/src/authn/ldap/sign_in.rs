@@ -1,15 +1,16 @@
 //! From a name and a password to a principal.
 
-use super::accounts::{LdapSession, mapped_groups};
-use super::client::{LdapUser, OPERATION_TIMEOUT};
+use super::accounts::{LdapSession, name_of};
+use super::client::OPERATION_TIMEOUT;
 use super::error::LdapError;
+use super::groups::mapped_groups;
 use crate::authn::error::AuthError;
 use crate::authn::principal::Principal;
 use crate::authn::sessions::SESSION_TTL_MAX;
 use crate::gateway::Gateway;
 use futures::future::BoxFuture;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, ldap_name};
+use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::{Reason, command, outcome};
 use std::net::IpAddr;
 
@@ -38,7 +39,11 @@ impl Gateway {
             match &result {
                 Ok(_) => self.issue_rate.proven(address),
                 Err(LdapError::InvalidCredentials) => self.issue_rate.refused(address),
-                Err(error @ (LdapError::Unavailable(_) | LdapError::Config(_))) => {
+                Err(
+                    error @ (LdapError::Unavailable(_)
+                    | LdapError::Config(_)
+                    | LdapError::StatusHidden(_)),
+                ) => {
                     tracing::warn!(%error, "an LDAP sign-in could not be checked");
                     let advice = "try again later; the server's log has the reason";
                     return Err(LdapError::Unavailable(advice.to_owned()));
@@ -72,56 +77,55 @@ impl Gateway {
             if user.is_disabled {
                 return Err(LdapError::InvalidCredentials);
             }
+            let (name, mapped) = (name_of(&view, &user)?, mapped_groups(&view)?);
+            connection.add_groups((&view, &mapped), &name, &mut user).await?;
             // So the rows don't grow with people who have no use for this store.
-            if view.user(&ldap_name(&user.dn))?.is_none() && mapped_groups(&view, &user)?.is_empty()
-            {
+            if view.user(&name)?.is_none() && user.groups.is_empty() {
                 return Err(LdapError::Refused(NO_POLICY));
             }
-            let Some(update) = self.ldap_user_update(&view, &user)? else {
-                return self.signed_in_by_ldap(&view, &user);
-            };
-            let is_recorded = self.record_ldap_user(&view, update).await?;
-            view = self.metadata.control(Freshness::Linearizable).await?;
-            if !is_recorded || self.ldap_user_update(&view, &user)?.is_some() {
-                let again = connection.user_at(&user.dn).await?;
-                let again = again.filter(|again| again.entry_id == user.entry_id);
-                user = again.ok_or(LdapError::InvalidCredentials)?;
+            if let Some(update) = self.ldap_user_update(&view, &name, &user)? {
+                self.record_ldap_user(&view, update).await?;
+                view = self.metadata.control(Freshness::Linearizable).await?;
             }
+            if self.ldap_user_update(&view, &name, &user)?.is_none()
+                && mapped_groups(&view)? == mapped
+            {
+                return self.signed_in_by_ldap(&view, &name);
+            }
+            user = connection
+                .user_at(&user.label, &user.entry_id)
+                .await?
+                .ok_or(LdapError::InvalidCredentials)?;
         }
         Err(LdapError::NotRecorded("it is being changed, try again".to_owned()))
     }
 
-    /// Returns `false` if another change came first.
+    /// Does nothing if another change came first.
     async fn record_ldap_user(
         &self,
         view: &ControlView,
         update: command::Kind,
-    ) -> Result<bool, LdapError> {
+    ) -> Result<(), LdapError> {
         if view.is_read_only() {
             return Err(LdapError::Refused(
                 "this store is read-only, and has no current record of this LDAP user: sign in at the primary first",
             ));
         }
         let outcome::Kind::Refused(refused) = self.metadata.propose_control(update).await? else {
-            return Ok(true);
+            return Ok(());
         };
         match refused.reason() {
-            Reason::StaleRevision | Reason::AlreadyExists | Reason::NoSuchGroup => Ok(false),
+            Reason::StaleRevision | Reason::AlreadyExists | Reason::NoSuchGroup => Ok(()),
             _ => Err(LdapError::NotRecorded(refused.detail)),
         }
     }
 
-    fn signed_in_by_ldap(
-        &self,
-        view: &ControlView,
-        user: &LdapUser,
-    ) -> Result<Principal, LdapError> {
-        let name = ldap_name(&user.dn);
-        let account = view.user(&name)?.and_then(|user| user.ldap).unwrap_or_default();
+    fn signed_in_by_ldap(&self, view: &ControlView, name: &str) -> Result<Principal, LdapError> {
+        let account = view.user(name)?.and_then(|user| user.ldap).unwrap_or_default();
         let id = <[u8; 16]>::try_from(&account.session_id[..]).unwrap_or_default();
         let session =
             LdapSession { id, expires: view.now(self.clock.wall()).plus(SESSION_TTL_MAX) };
-        let principal = self.ldap_principal_in(view, &name, session)?;
+        let principal = self.ldap_principal_in(view, name, session)?;
         let principal = principal.ok_or(LdapError::Refused(BLOCKED))?;
         if matches!(&principal, Principal::User { policies, .. } if policies.is_empty()) {
             return Err(LdapError::Refused(NO_POLICY));

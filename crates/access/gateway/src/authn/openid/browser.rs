@@ -1,7 +1,8 @@
 //! Signs people in through their browser: OpenID Connect's authorization code flow, with PKCE.
 
-use super::fetch::CodeRequest;
+use super::fetch::{CodeRequest, Tokens};
 use super::identity::role_arn;
+use super::jwt::{Jwt, find};
 use crate::authn::principal::Principal;
 use crate::gateway::Gateway;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
@@ -10,6 +11,7 @@ use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures::future::BoxFuture;
+use lakeport_metadata::Freshness;
 use lakeport_metadata::control::IdentityProvider;
 use std::net::IpAddr;
 
@@ -59,6 +61,30 @@ impl SignIn<'_> {
         })
     }
 
+    /// A verified ID token that lacks the policy claim, with the claims of the userinfo endpoint. Okta has groups only there.
+    async fn with_userinfo<'t>(
+        &self,
+        gateway: &Gateway,
+        id_token: &'t str,
+        access_token: Option<String>,
+    ) -> Option<Jwt<'t>> {
+        let lacks_claim = |jwt: &Jwt<'_>| {
+            self.provider.role_policies.is_empty()
+                && find(&jwt.claims, &self.provider.policy_claim).is_none()
+        };
+        let mut jwt = Jwt::read(id_token).ok().filter(lacks_claim)?;
+        let claims =
+            gateway.openid.fetcher.userinfo(&self.provider.config_url, &access_token?).await;
+        let claims = claims.inspect_err(|error| tracing::warn!(%error, "failed to read a user's claims at the userinfo endpoint"));
+        // OpenID Connect Core 5.3.2: a response about another subject must not be used.
+        for (name, value) in
+            claims.ok().filter(|claims| claims.get("sub") == jwt.claims.get("sub"))?
+        {
+            jwt.claims.entry(name).or_insert(value);
+        }
+        Some(jwt)
+    }
+
     /// Exchanges the code that the browser came back with for an ID token, and verifies that.
     pub fn finish<'a>(
         &'a self,
@@ -82,13 +108,19 @@ impl SignIn<'_> {
                 verifier: &self.derive(gateway, "verifier"),
                 redirect_uri: self.redirect_uri,
             };
-            let token = gateway.openid.fetcher.id_token(&self.provider.config_url, &request);
-            let token = token.await.map_err(|error| error.to_string())?;
+            let token = gateway.openid.fetcher.tokens(&self.provider.config_url, &request);
+            let Tokens { id_token: token, access_token } =
+                token.await.map_err(|error| error.to_string())?;
             if !nonce_of(&token).is_some_and(|nonce| is(&nonce, "nonce")) {
                 return Err("the provider's ID token is not for this sign-in".to_owned());
             }
             let role = role_arn(&self.provider.name);
-            let identity = gateway.web_identity(&token, Some(&role), address).await;
+            let mut identity = gateway.web_identity(&token, Some(&role), address).await;
+            if identity.is_ok()
+                && let Some(jwt) = self.with_userinfo(gateway, &token, access_token).await
+            {
+                identity = gateway.identity_of(&jwt, Some(&role), Freshness::Linearizable).await;
+            }
             identity.map(Principal::WebIdentity).map_err(|error| error.to_string())
         })
     }

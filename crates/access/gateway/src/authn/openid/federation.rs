@@ -31,7 +31,8 @@ impl Federations {
         {
             return Ok(tokens);
         }
-        let tokens: Arc<[Token]> = view.tokens_of_issuer(issuer)?.into();
+        let tokens: Arc<[Token]> =
+            [view.tokens_of_issuer(issuer)?, view.tokens_of_alias(issuer)?].concat().into();
         // Anybody can name issuers that don't exist.
         if !tokens.is_empty() {
             self.0.insert(issuer.to_owned(), (revision, Arc::clone(&tokens)));
@@ -42,13 +43,20 @@ impl Federations {
 
 impl Gateway {
     /// Checks that `url` is an issuer that publishes signing keys, and returns the `iss` of its
-    /// tokens. The error is worded for the administrator who named it.
-    pub fn find_issuer<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<String, String>> {
+    /// tokens, and that of its access tokens if it differs. The error is worded for the administrator who named it.
+    pub fn find_issuer<'a>(
+        &'a self,
+        url: &'a str,
+    ) -> BoxFuture<'a, Result<(String, Option<String>), String>> {
         Box::pin(async move {
             let found = self.find_provider(url).await?;
             // Keys are looked up by the issuer alone, so no provider can speak for another.
             if config_url(&found.issuer).is_ok_and(|own| own == found.config_url) {
-                return Ok(found.issuer);
+                let alias = self.openid.fetcher.access_token_issuer(&found.config_url).await;
+                let alias = alias
+                    .map_err(|error| error.to_string())?
+                    .filter(|alias| *alias != found.issuer);
+                return Ok((found.issuer, alias));
             }
             let issuer: String = found.issuer.escape_debug().take(SUBJECT_MAX).collect();
             Err(format!("the discovery document names a different issuer, {issuer}: use that URL"))
@@ -68,6 +76,34 @@ impl Gateway {
         })
     }
 
+    /// The issuer of these policies whose keys have signed a JWT. Any provider can declare another's name as its
+    /// `access_token_issuer`, so a signature counts only for the signer's own policies.
+    async fn signer<'t>(&self, jwt: &Jwt<'_>, tokens: &'t [Token]) -> Result<&'t str, AuthError> {
+        let (mut tried, mut refusal) = (Vec::new(), None);
+        for issuer in
+            tokens.iter().flat_map(|token| &token.federation).map(|policy| policy.issuer.as_str())
+        {
+            if !tried.contains(&issuer)
+                && let Ok(config_url) = &config_url(issuer)
+            {
+                match self
+                    .openid
+                    .check_signature(
+                        jwt,
+                        KeySource { id: Uuid::nil(), config_url, issuer, jwks: "" },
+                    )
+                    .await
+                {
+                    Ok(()) => return Ok(issuer),
+                    Err(error) => refusal = refusal.or(Some(rejected(error))),
+                }
+                tried.push(issuer);
+            }
+        }
+        Err(refusal
+            .unwrap_or(AuthError::Rejected("its issuer (iss) is not configured for any recipient")))
+    }
+
     /// The oldest unexpired policy that accepts a JWT, and the JWT's subject and claims. A later policy can't take over its callers.
     pub(crate) async fn federated(
         &self,
@@ -77,12 +113,7 @@ impl Gateway {
         let jwt = Jwt::read(text).map_err(rejected)?;
         let issuer = jwt.issuer().map_err(rejected)?;
         let tokens = self.federations.of(view, issuer)?;
-        let config_url = config_url(issuer).ok().filter(|_| !tokens.is_empty());
-        let config_url = config_url
-            .ok_or(AuthError::Rejected("its issuer (iss) is not configured for any recipient"))?;
-        let keys = KeySource { id: Uuid::nil(), config_url: &config_url, issuer, jwks: "" };
-        let signed = self.openid.check_signature(&jwt, keys).await;
-        signed.map_err(rejected)?;
+        let signer = self.signer(&jwt, &tokens).await?;
         // Only now: a forged token must not learn what is accepted.
         let now = view.now(self.clock.wall());
         jwt.check_times(now).map_err(rejected)?;
@@ -91,7 +122,8 @@ impl Gateway {
         for token in tokens.iter() {
             let Some(policy) = token.federation.as_ref().filter(|policy| {
                 let mut accepted = policy.audiences.iter();
-                accepted.any(|audience| audiences.contains(&audience.as_str()))
+                policy.issuer == signer
+                    && accepted.any(|audience| audiences.contains(&audience.as_str()))
             }) else {
                 continue;
             };

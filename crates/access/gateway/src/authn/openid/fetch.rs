@@ -9,6 +9,7 @@ use lakeport_types::{Secret, root_cause};
 use reqwest::{Client, RequestBuilder};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
 use std::path::PathBuf;
 use std::time::Duration;
 use url::{Url, form_urlencoded};
@@ -32,8 +33,8 @@ pub(super) enum FetchError {
     Client(String),
     #[error("{url} can't be read: {why}")]
     Unanswered { url: Url, why: String },
-    #[error("{url} returned {status}")]
-    Status { url: Url, status: StatusCode },
+    #[error("{url} returned {status}{reason}")]
+    Status { url: Url, status: StatusCode, reason: String },
     #[error("{url} is {what}")]
     Document { url: Url, what: &'static str },
     #[error("the discovery document is for a different issuer, {0}")]
@@ -47,6 +48,9 @@ struct Discovered {
     jwks_uri: String,
     authorization_endpoint: Option<String>,
     token_endpoint: Option<String>,
+    userinfo_endpoint: Option<String>,
+    /// The `iss` of the access tokens of AD FS.
+    access_token_issuer: Option<String>,
 }
 
 /// Exchanges an authorization code.
@@ -60,8 +64,17 @@ pub(super) struct CodeRequest<'a> {
 }
 
 #[derive(Deserialize)]
-struct Tokens {
-    id_token: String,
+pub(super) struct Tokens {
+    pub(super) id_token: String,
+    pub(super) access_token: Option<String>,
+}
+
+/// An error response of RFC 6749.
+#[derive(Deserialize)]
+struct Refusal {
+    error: String,
+    #[serde(default)]
+    error_description: String,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -119,12 +132,43 @@ impl Fetcher {
         Ok([authorization, sign_in_url(config_url, discovered.token_endpoint)?])
     }
 
-    /// The ID token for an authorization code, not verified yet.
-    pub(super) async fn id_token(
+    pub(super) async fn access_token_issuer(
+        &self,
+        config_url: &str,
+    ) -> Result<Option<String>, FetchError> {
+        Ok(self
+            .discover(config_url)
+            .await?
+            .2
+            .access_token_issuer
+            .filter(|name| name.len() <= URL_MAX))
+    }
+
+    /// The claims at the userinfo endpoint; none if the provider has no such endpoint.
+    pub(super) async fn userinfo(
+        &self,
+        config_url: &str,
+        access_token: &str,
+    ) -> Result<Map<String, Value>, FetchError> {
+        let (client, config_url, discovered) = self.discover(config_url).await?;
+        let Some(url) =
+            discovered.userinfo_endpoint.map(|text| keys_url(&config_url, &text)).transpose()?
+        else {
+            return Ok(Map::new());
+        };
+        let claims = send(client.get(url.clone()).bearer_auth(access_token), &url).await?;
+        serde_json::from_slice(&claims).map_err(|_| FetchError::Document {
+            url,
+            what: "not a userinfo endpoint that returns JSON",
+        })
+    }
+
+    /// The tokens for an authorization code, not verified yet.
+    pub(super) async fn tokens(
         &self,
         config_url: &str,
         request: &CodeRequest<'_>,
-    ) -> Result<String, FetchError> {
+    ) -> Result<Tokens, FetchError> {
         let (client, config_url, discovered) = self.discover(config_url).await?;
         let url = sign_in_url(config_url, discovered.token_endpoint)?;
         let form = form_urlencoded::Serializer::new(String::new())
@@ -145,7 +189,7 @@ impl Fetcher {
         }
         let tokens = serde_json::from_slice::<Tokens>(&send(post.body(form), &url).await?);
         let what = "not a token endpoint that returns an ID token";
-        tokens.map(|tokens| tokens.id_token).map_err(|_| FetchError::Document { url, what })
+        tokens.map_err(|_| FetchError::Document { url, what })
     }
 
     /// The keys of an issuer.
@@ -229,7 +273,16 @@ async fn send(request: RequestBuilder, url: &Url) -> Result<Vec<u8>, FetchError>
     let request = request.header(ACCEPT, "application/json");
     let mut answer = request.send().await.map_err(unanswered)?;
     if answer.status() != StatusCode::OK {
-        return Err(FetchError::Status { url: url.clone(), status: answer.status() });
+        let refusal = serde_json::from_slice::<Refusal>(
+            &answer.chunk().await.ok().flatten().unwrap_or_default(),
+        );
+        let reason = refusal
+            .map(|why| sanitize(format!(": {} {}", why.error, why.error_description).trim_end()));
+        return Err(FetchError::Status {
+            url: url.clone(),
+            status: answer.status(),
+            reason: reason.unwrap_or_default(),
+        });
     }
     let mut document = Vec::new();
     while let Some(piece) = answer.chunk().await.map_err(unanswered)? {

@@ -74,7 +74,7 @@ impl State {
         let source = source.map_err(|error| unreadable(&error))?;
         let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
         let head = api.rewriter.head(&view, shared).await.map_err(|error| unreadable(&error))?;
-        let source = head.as_ref().map_or(source.clone(), |head| head.locate(source));
+        let source = head.as_ref().map_or(source.clone(), |head| head.locate_in_bucket(source));
         let snapshot = api
             .reader
             .open(&source, head.map_or(At::Latest, |head| At::Version(head.version)))

@@ -5,14 +5,15 @@
 
 use super::{READING_MAX, REMOVALS_MAX, ShareDiscovery, next_rest};
 use crate::error::AdminError;
-use crate::shares::lineage::{self, Withheld};
 use crate::shares::terms::Terms;
 use crate::table_check::new_row;
+use lakeport_access_model::lineage;
+use lakeport_access_model::withheld::{self, Candidate, Rows, Withheld};
 use lakeport_jobs::Failure;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::limits::COMMAND_BYTES_MAX;
 use lakeport_metadata::control::{
-    ControlView, IcebergSource, Publishing, SHARE_HISTORY, SharedTable, TableSource,
+    ACCESS_INTENT, ControlView, IcebergSource, Publishing, SHARE_HISTORY, SharedTable, TableSource,
 };
 use lakeport_proto::control::{
     AlterTable, EntryRow, NewTable, PendingSuccessor, SetSchemaSource, TableName, UpdateShare,
@@ -76,7 +77,7 @@ impl Successor {
 
 /// Whether recipients keep a table until its successor is published.
 pub(super) fn is_held(view: &ControlView, table: &SharedTable) -> Result<bool, AdminError> {
-    Ok(table.options.by_name
+    Ok((table.options.by_name || (table.discovered && view.has_level(ACCESS_INTENT)?))
         && (is_pinned(table) || matches!(table.publishing, Publishing::Delayed(_)))
         && view.has_level(SHARE_HISTORY)?)
 }
@@ -87,11 +88,9 @@ fn is_pinned(table: &SharedTable) -> bool {
 
 /// Discovery itself replaces the other Iceberg tables of a source.
 fn is_followed(view: &ControlView, table: &SharedTable) -> Result<bool, AdminError> {
-    Ok(table.options.by_name
-        && (is_delta(table)
-            || !table.discovered
-            || pending(table).is_some()
-            || is_held(view, table)?))
+    Ok((table.options.by_name && (is_delta(table) || !table.discovered))
+        || pending(table).is_some()
+        || is_held(view, table)?)
 }
 
 fn pending(table: &SharedTable) -> Option<&PendingSuccessor> {
@@ -110,7 +109,17 @@ fn is_withheld(
         return Ok(false);
     };
     let tables = view.tables(share, None, usize::MAX)?;
-    Ok(Withheld::in_share(view, (share, &tables), &source)?.reason(&table.name, Some(id)).is_some())
+    let withheld = Withheld::of(
+        view,
+        (share, &tables),
+        &mut Rows::of(view, share)?,
+        (&table.schema, &source),
+    )?;
+    let former_names =
+        &lineage::entry_of(view, &source.bucket, id)?.unwrap_or_default().former_names;
+    Ok(withheld
+        .reason(Candidate { name: &table.name, former_names, id: Some(id), is_shared: false })
+        .is_some())
 }
 
 /// Has a source remember a discovered table that leaves it without a successor.
@@ -119,6 +128,9 @@ fn remember(
     (share, table): (Uuid, &SharedTable),
     command: &mut UpdateShare,
 ) -> Result<(), AdminError> {
+    if table.is_declared() {
+        command.withhold.push(withheld::row_of(view, table, false)?.into());
+    }
     let source = match command.set_sources.pop_if(|set| set.schema == table.schema) {
         Some(set) => set.source,
         None => view.schema(share, &table.schema)?.and_then(|schema| schema.source),
@@ -214,7 +226,10 @@ impl Followed {
                 Some(known) => *known,
                 None => {
                     let mut tables = view.tables(share.id, None, usize::MAX)?;
-                    tables.retain(|table| table.options.by_name);
+                    tables.retain(|table| {
+                        table.options.by_name
+                            || (table.discovered && table.is_held_back() && !is_pinned(table))
+                    });
                     Watched {
                         revision: share.revision,
                         is_polled: tables
@@ -363,7 +378,11 @@ impl ShareDiscovery {
             return Ok(view.successor(source)?.map(|entry| Successor::of_entry(source, &entry)));
         }
         match self.rewriter.identify(&table.source, &table.options).await {
-            Ok((id, _)) if lineage::own_id(table).as_ref() == Some(&id) => Ok(None),
+            Ok((id, _))
+                if !table.options.by_name || lineage::own_id(table).as_ref() == Some(&id) =>
+            {
+                Ok(None)
+            }
             Ok((table_id, version)) => {
                 let found = PendingSuccessor { table_id, version, ..PendingSuccessor::default() };
                 Ok(Some(Successor { source: table.source.clone(), found }))

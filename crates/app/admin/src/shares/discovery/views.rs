@@ -5,6 +5,7 @@
 use super::{ShareDiscovery, TICK};
 use crate::error::{AdminError, of_storage};
 use crate::shares::iceberg_views::{Definition, compare, metadata_location, options, report};
+use crate::shares::terms::Terms;
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::limits::TABLE_OPTIONS_BYTES_MAX;
@@ -213,8 +214,8 @@ impl ShareDiscovery {
             .map_err(AdminError::invalid)?;
         view.pending = shortened(&view.pending);
         let is_same = view.columns == old.columns && view.row_filter == old.row_filter;
-        let mut new = TableOptions { view: Some(view), ..options::without_view(&table.options) };
-        options::impose(&mut new)?;
+        let mut new =
+            options::with_view(Terms::of_table(table), Some(view))?.for_cluster(control)?.options;
         options::validate(&new)?;
         if !is_same {
             // The comparison went by names, so it holds only while they mean the same columns.

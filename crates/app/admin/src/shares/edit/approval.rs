@@ -2,14 +2,16 @@
 
 use super::Edit;
 use crate::error::AdminError;
-use crate::shares::iceberg_views::{options::without_view, report};
-use crate::shares::rule;
+use crate::shares::iceberg_views::{
+    options::{with_view, without_view},
+    report,
+};
 use crate::shares::terms::{Terms, kept_filters};
 use crate::shares::view::table_view;
 use crate::table_check::{Source, requested};
 use lakeport_admin_api::{StartVersion, TableOptionsView};
 use lakeport_diagnostics::shell_word;
-use lakeport_metadata::control::{SharedTable, TableSource};
+use lakeport_metadata::control::{OwnOptions, SharedTable, TableSource, ViewState};
 use lakeport_table_read::Error as TableError;
 
 impl Edit<'_> {
@@ -17,16 +19,16 @@ impl Edit<'_> {
     /// it keeps its id, its published version and its history.
     pub(crate) async fn approve_view(
         &mut self,
-        table: &SharedTable,
+        (table, reviewed): (&SharedTable, Option<u64>),
         change: &TableOptionsView,
     ) -> Result<(), AdminError> {
         let (name, old) = (format!("{}.{}", table.schema, table.name), Terms::of_table(table));
         if table.options.view.is_none() {
             return Err(AdminError::invalid(format!("'{name}' is not a view")));
         }
-        let mut own = old.clone().own();
-        own.options.view = None;
-        let mut new = own.changed(change, false)?;
+        self.check_reviewed(table, reviewed)?;
+        let no_source = OwnOptions::default();
+        let mut new = with_view(old.clone(), None)?.changed(change, &no_source, false)?;
         let named = table_view(self.view, table)?.source;
         let mut base = requested(&named)?;
         self.admin.resolve_view((self.caller, self.view), &mut base, &mut new).await?;
@@ -52,14 +54,35 @@ impl Edit<'_> {
         self.authorize(&name, &base, &old, &new).await?;
         let source = Source::find(self.view, &table.schema, &table.name, table.source.clone())?;
         self.verify_other_options(&source, table, change).await?;
-        rule::impose(&self.rule, &mut new.options)?;
-        new.validate(false)?;
+        let mut new = self.with_rule((&old, new), &no_source, false)?;
+        if self.closure(&source, &old).await?.is_some() {
+            new.options.n_reopenings += 1;
+        }
         new.options.schema_binding.clear();
         let check = Box::pin(self.read((&source, Some(table)), change, &mut new)).await?;
         self.checks.push(check);
         self.estimate(&name, &table.source, &new.options).await;
         self.expose(name, &new);
-        self.push_alteration(table, &new);
+        self.push_alteration(table, &new)
+    }
+
+    /// Refuses another version than the one that the request names, or than the one at the share's revision that it requires.
+    /// The definition is read from the same state, so a later change waits for its own approval.
+    fn check_reviewed(&self, table: &SharedTable, reviewed: Option<u64>) -> Result<(), AdminError> {
+        let current = report::version(self.view, table)?;
+        let is_pending = table.options.view.iter().any(|view| !view.pending.is_empty());
+        let has_changed =
+            match (reviewed, crate::condition::required(), self.view.view_state(table)?) {
+                (Some(_), ..) => reviewed != current,
+                (None, None, _) | (None, _, ViewState::ViewGone) => false,
+                (None, required, state) => {
+                    state == ViewState::Outdated || (is_pending && current > required)
+                }
+            };
+        if has_changed {
+            let error = AdminError::stale(&format!("view '{}.{}'", table.schema, table.name));
+            return Err(error.with_remedy("review it again with `lakeport share info ALIAS/SHARE`, and approve the version that this names"));
+        }
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use super::Edit;
 use crate::error::{AdminError, of_storage};
-use lakeport_metadata::control::{Publishing, SHARE_RULE, SharedTable, TableSource};
+use lakeport_metadata::control::{ACCESS_INTENT, Publishing, SHARE_RULE, SharedTable, TableSource};
 use lakeport_proto::control::PublishedVersion;
 use lakeport_table_read::{CatalogTable, Error as TableError};
 use lakeport_types::{ErrorClass, HasClass};
@@ -20,7 +20,12 @@ impl Edit<'_> {
             if self.view.lost_bucket(&table)?.is_some() {
                 continue;
             }
-            let pin = match self.pin_of(&table).await {
+            let (key, has_orders) =
+                (table.id.simple().to_string(), self.view.has_level(ACCESS_INTENT)?);
+            if has_orders && matches!(table.publishing, Publishing::Delayed(_)) {
+                self.command.seen_until_ms.insert(key.clone(), table.timeline.visible_until_ms);
+            }
+            let mut pin = match self.pin_of(&table).await {
                 Ok(Some(pin)) => pin,
                 Ok(None) | Err(TableError::NotPublished { .. }) => continue,
                 // A damaged table must not keep its owner from stopping the others.
@@ -34,7 +39,15 @@ impl Edit<'_> {
                     return Err(of_storage(error).about(&about));
                 }
             };
-            let key = table.id.simple().to_string();
+            pin.late_files_ms.take_if(|_| !has_orders);
+            if pin.is_reference {
+                pin.files_order = self
+                    .admin
+                    .rewriter
+                    .order_to_pin(self.view, table.source.bucket())
+                    .await
+                    .map_err(of_storage)?;
+            }
             self.command.visible.insert(key.clone(), pin.version);
             self.command.frozen.insert(key, pin);
         }

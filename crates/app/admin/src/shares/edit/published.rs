@@ -65,7 +65,7 @@ impl Edit<'_> {
 
     /// Refuses options that close the version which recipients read. They pass if the old ones close that or the latest
     /// version, or else the owner could neither change them nor publish. The share's warnings then name the table. They
-    /// also pass for a discovered table, which a refusal would remove.
+    /// also pass for a table that is changed through its source, which a refusal would remove.
     async fn keep_open(
         &self,
         held: SharedTable,
@@ -79,7 +79,7 @@ impl Edit<'_> {
             _ => return Ok(()),
         };
         if let Some(old) = old
-            && (old.discovered
+            && (self.is_implicit(old)
                 || rewriter.check(&old.source, &old.options).await.is_err()
                 || rewriter.check_published(self.view, old).await.is_err())
         {
@@ -135,21 +135,10 @@ impl Edit<'_> {
     /// A table that this edit adds.
     fn unsaved(&self, source: &Source, terms: &Terms) -> SharedTable {
         SharedTable {
-            id: self.admin.new_uuid(),
-            schema: String::new(),
-            name: String::new(),
-            source: source.table.clone(),
             history: terms.history,
-            start_version: 0,
-            generation: 0,
             added: self.admin.gateway.clock().wall(),
-            description: String::new(),
             options: terms.options.clone(),
-            discovered: false,
-            buckets: Vec::new(),
-            publishing: Publishing::Immediate,
-            published: None,
-            timeline: Default::default(),
+            ..SharedTable::new(self.admin.new_uuid(), ("", ""), source.table.clone())
         }
     }
 }

@@ -39,6 +39,18 @@ impl Addressed {
 }
 
 impl Edit<'_> {
+    /// Why a table is closed under these terms, if it is.
+    pub(super) async fn closure(
+        &self,
+        source: &Source,
+        terms: &Terms,
+    ) -> Result<Option<AdminError>, AdminError> {
+        match source.check(&self.admin.rewriter, &self.name, &mut terms.options.clone()).await {
+            Err(error) if error.class() == ErrorClass::InvalidInput => Ok(Some(error)),
+            other => other.map(|_| None),
+        }
+    }
+
     /// Setting one filter binds all to the current schema. For a closed table that would open columns which the owner has
     /// not looked at. Returns whether the table stays closed, with the binding that it has.
     pub(super) async fn stays_closed(
@@ -51,9 +63,8 @@ impl Edit<'_> {
         if binding.is_empty() || (addressed == Addressed::Itself && !sets_filters(change)) {
             return Ok(false);
         }
-        let closed = match source.check(rewriter, &self.name, &mut old.options.clone()).await {
-            Err(error) if error.class() == ErrorClass::InvalidInput => error,
-            other => return other.map(|_| false),
+        let Some(closed) = self.closure(source, old).await? else {
+            return Ok(false);
         };
         if addressed == Addressed::Itself && old.options.view.is_some() {
             return Err(AdminError::invalid(report::cause_of(&closed.body().message))
@@ -67,6 +78,7 @@ impl Edit<'_> {
             )));
         }
         if addressed != Addressed::Implicitly {
+            new.options.n_reopenings += 1;
             self.reopened.push(name.to_owned());
             return Ok(false);
         }
@@ -76,6 +88,7 @@ impl Edit<'_> {
                 .carry_binding((&source.table, &new.options, source.retained.as_ref()), binding);
             if let Ok(carried) = carried.await {
                 new.options.schema_binding = carried;
+                new.options.n_reopenings += 1;
                 return Ok(false);
             }
         }

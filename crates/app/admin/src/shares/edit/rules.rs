@@ -2,6 +2,7 @@
 
 use super::Edit;
 use super::published::is_reference;
+use super::rebinding::Addressed;
 use crate::error::AdminError;
 use crate::share_access::{may_read_share, may_retain};
 use crate::shares::iceberg_views::options::{NAMES_REMEDY, without_view};
@@ -11,7 +12,8 @@ use lakeport_admin_api::{ShareRuleView, ShareView, TableOptionsView};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::replicated::MASK_KEY;
 use lakeport_metadata::control::{
-    ControlView, Publishing, Restrictions, SHARE_HISTORY, ShareRule, basis_absent, fold_name,
+    ControlView, OwnOptions, Publishing, Restrictions, SHARE_HISTORY, ShareRule, basis_absent,
+    fold_name,
 };
 use lakeport_proto::control::{PutSealedSecret, UpdateShare, command};
 use lakeport_share_rewrite::{has_hash_mask, parameters};
@@ -60,17 +62,13 @@ impl Edit<'_> {
     }
 
     /// Adds the share's rule to the terms that a request gives in place of `old`.
-    pub(super) fn impose_rule(
+    pub(super) fn with_rule(
         &self,
-        old: &Terms,
-        mut new: Terms,
+        (old, new): (&Terms, Terms),
+        base: &OwnOptions,
         is_delta: bool,
     ) -> Result<Terms, AdminError> {
-        // A client may send back the options that it was shown, which include the rule.
-        if !self.states_rule && !new.options.exempt {
-            new.options.inherited.clone_from(&old.options.inherited);
-        }
-        rule::impose(&self.rule, &mut new.options)?;
+        let mut new = new.derived(base, &self.rule)?;
         if Restrictions::of(&new.options).filters != Restrictions::of(&old.options).filters {
             new.options.schema_binding.clear();
         }
@@ -78,17 +76,24 @@ impl Edit<'_> {
         Ok(new)
     }
 
-    /// The terms of a table or source after a change of its own options.
+    /// The terms of a table or source after a change of its own options, or of its source's, which are now `base`.
     pub(super) fn changed_terms(
         &mut self,
         (name, old): (&str, &Terms),
-        change: &TableOptionsView,
+        (change, addressed): (&TableOptionsView, Addressed),
+        base: &OwnOptions,
         is_delta: bool,
     ) -> Result<Terms, AdminError> {
-        let new = old.clone().own().changed(change, is_delta);
-        let new = new.and_then(|new| self.impose_rule(old, new, is_delta));
+        let new = match addressed {
+            Addressed::Itself => old.changed(change, base, is_delta),
+            Addressed::Confirmed | Addressed::Implicitly => old.following(change, base, is_delta),
+        };
+        let new = new.and_then(|new| self.with_rule((old, new), base, is_delta));
         let new = new.map_err(|error| error.about(&format!("table '{name}'")))?;
-        if !self.states_rule && rule::overrides(change, &without_view(&new.options)) {
+        if !self.states_rule
+            && new.options.inherited.is_some()
+            && rule::overrides(change, &without_view(&new.options))
+        {
             self.overridden.push(name.to_owned());
         }
         Ok(new)

@@ -118,10 +118,8 @@ impl Admin {
             ErrorClass::InvalidInput => error.about(&about).or_remedy(REMEDY),
             _ => error,
         })?;
-        options::refuse_column_list(&terms.options)?;
         (source.namespace, source.table) = (base.levels, base.name);
-        terms.options.view = Some(view);
-        options::impose(&mut terms.options)?;
+        *terms = options::with_view(terms.clone(), Some(view))?;
         terms.validate(false)
     }
 }

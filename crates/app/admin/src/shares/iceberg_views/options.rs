@@ -1,64 +1,29 @@
-//! Merges a view into the options of its base table, around their own filter and the share's rule.
-//!
-//! A shared view has no column list of its own, so the options include the view exactly if they
-//! have one.
+//! The options of a table that is shared through a view.
 
 use crate::error::AdminError;
-use crate::shares::rule::check_syntax;
-use lakeport_metadata::control::TableOptions;
+use crate::shares::terms::Terms;
+use lakeport_metadata::control::{OwnOptions, SharedView, TableOptions};
 
 /// For an option that does not fit the base table.
 pub(crate) const NAMES_REMEDY: &str =
     "the masks, exclusions and filters of a shared view name the columns of its base table";
 
-/// Adds the columns and the filter of their view to options.
-pub(crate) fn impose(options: &mut TableOptions) -> Result<(), AdminError> {
-    lift(options);
-    let Some(view) = &options.view else {
-        return Ok(());
-    };
-    if view.columns.is_empty() {
-        // An empty column list would share every column.
-        return Err(AdminError::invalid("the view has no columns"));
-    }
-    options.columns = view.columns.iter().map(|column| column.source.clone()).collect();
-    if options.row_filter.is_empty() {
-        options.row_filter.clone_from(&view.row_filter);
-    } else if !view.row_filter.is_empty() {
-        // Or else `a) OR (b` would escape from the view.
-        check_syntax(&options.row_filter)?;
-        options.row_filter = format!("({}) AND ({})", view.row_filter, options.row_filter);
-    }
-    Ok(())
-}
-
-/// Undoes [`impose`].
-pub(crate) fn lift(options: &mut TableOptions) {
-    let Some(view) = options.view.as_ref().filter(|_| !options.columns.is_empty()) else {
-        return;
-    };
-    options.columns.clear();
-    let rest = options.row_filter.strip_prefix(&format!("({}) AND (", view.row_filter));
-    if let Some(own) = rest.and_then(|rest| rest.strip_suffix(')')) {
-        options.row_filter = own.to_owned();
-    } else if options.row_filter == view.row_filter {
-        options.row_filter.clear();
-    }
+/// The terms of a table that was added by name, under the same rule and another view.
+pub(crate) fn with_view(mut terms: Terms, view: Option<SharedView>) -> Result<Terms, AdminError> {
+    let (base, rule) = (OwnOptions::default(), terms.options.inherited.clone().unwrap_or_default());
+    terms.own(&base);
+    terms.options.view = view;
+    terms.derived(&base, &rule)
 }
 
 /// The options that apply besides the view.
 pub(crate) fn without_view(options: &TableOptions) -> TableOptions {
-    let mut options = options.clone();
-    lift(&mut options);
-    TableOptions { view: None, ..options }
-}
-
-pub(crate) fn refuse_column_list(own: &TableOptions) -> Result<(), AdminError> {
-    if own.columns.is_empty() {
-        return Ok(());
-    }
-    Err(AdminError::invalid("a shared view can't have a column list")
-        .with_remedy("change the view, or withhold columns with --exclude-columns"))
+    let terms =
+        options.view.as_ref().map(|_| Terms { options: options.clone(), ..Terms::default() });
+    // Options that combine with a view also combine without it.
+    terms
+        .and_then(|terms| with_view(terms, None).ok())
+        .map_or_else(|| options.clone(), |terms| terms.options)
 }
 
 /// Refuses options that contradict their view.
@@ -94,43 +59,31 @@ pub(crate) fn validate(options: &TableOptions) -> Result<(), AdminError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shares::rule;
-    use lakeport_metadata::control::{ShareRule, SharedView, ViewColumn};
+    use lakeport_metadata::control::{ShareRule, ViewColumn};
 
-    fn options(of_view: &str, own: &str) -> TableOptions {
+    fn view(filter: &str) -> SharedView {
         let columns = vec![ViewColumn { source: "mail".into(), name: "contact".into() }];
-        let view = SharedView { columns, row_filter: of_view.into(), ..SharedView::default() };
-        TableOptions { view: Some(view), row_filter: own.into(), ..TableOptions::default() }
+        SharedView { columns, row_filter: filter.into(), ..SharedView::default() }
     }
 
     #[test]
-    fn the_view_the_rule_and_the_own_filter_stay_separable() {
-        for (of_view, of_rule, own, expected) in [
-            ("", "", "", ""),
-            ("v = 1", "", "", "v = 1"),
-            ("", "", "o = 1", "o = 1"),
-            ("v = 1", "", "v = 1", "(v = 1) AND (v = 1)"),
-            ("v = 1", "v = 1", "", "(v = 1) AND (v = 1)"),
-            ("v = 1", "r = 1", "o = 1", "(v = 1) AND ((r = 1) AND (o = 1))"),
+    fn the_view_applies_beside_the_rule_and_the_own_filter() {
+        for (of_view, of_rule, own, exempt, expected) in [
+            ("", "", "o = 1", false, "o = 1"),
+            ("v = 1", "r = 1", "", true, "v = 1"),
+            ("v = 1", "v = 1", "", false, "(v = 1) AND (v = 1)"),
+            ("v = 1", "r = 1", "o = 1", false, "(v = 1) AND ((r = 1) AND (o = 1))"),
         ] {
-            let of_share = ShareRule { row_filter: of_rule.into(), ..ShareRule::default() };
-            let mut all = options(of_view, own);
-            for _ in 0..2 {
-                rule::impose(&of_share, &mut all).unwrap();
-                assert_eq!(all.row_filter, expected);
-                assert_eq!(all.columns, ["mail"]);
-            }
-            rule::lift(&mut all);
-            assert_eq!(all, options(of_view, own));
+            let rule = ShareRule { row_filter: of_rule.into(), ..ShareRule::default() };
+            let options =
+                TableOptions { row_filter: own.into(), exempt, ..TableOptions::default() };
+            let table = Terms { options, ..Terms::default() }
+                .derived(&OwnOptions::default(), &rule)
+                .unwrap();
+            let all = with_view(table.clone(), Some(view(of_view))).unwrap().options;
+            assert_eq!((all.row_filter.as_str(), all.columns.len()), (expected, 1));
+            assert_eq!(without_view(&all), table.options);
         }
-    }
-
-    #[test]
-    fn no_option_escapes_from_the_view() {
-        assert!(impose(&mut options("v = 1", "a = 1) OR (b = 1")).is_err());
-        let mut exempt = TableOptions { exempt: true, ..options("v = 1", "") };
-        rule::impose(&ShareRule::default(), &mut exempt).unwrap();
-        assert_eq!((exempt.row_filter.as_str(), exempt.columns.len()), ("v = 1", 1));
     }
 
     #[test]
@@ -143,7 +96,8 @@ mod tests {
             ("contact.domain", false),
         ] {
             let excluded_columns = excluded.split(',').map(str::to_owned).collect();
-            let all = TableOptions { excluded_columns, ..options("", "") };
+            let all =
+                TableOptions { excluded_columns, view: Some(view("")), ..TableOptions::default() };
             assert_eq!(validate(&all).is_ok(), is_valid, "{excluded}");
         }
     }

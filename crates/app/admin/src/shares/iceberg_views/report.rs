@@ -24,11 +24,38 @@ pub(crate) fn definition(view: &SharedView) -> ViewDefinition {
         columns: columns.collect(),
         row_filter: Some(view.row_filter.clone()).filter(|text| !text.is_empty()),
         pending: Some(view.pending.clone()).filter(|text| !text.is_empty()),
+        version: None,
     }
 }
 
-pub(crate) fn approval(table: &SharedTable) -> Code<'_> {
-    Code::ViewChanged { schema: &table.schema, table: &table.name }
+/// What an approval names: the revision of the catalog's view that has the name of a shared one. `None` if there is none, or
+/// the share does not describe that definition yet.
+pub(crate) fn version(
+    control: &ControlView,
+    table: &SharedTable,
+) -> Result<Option<u64>, AdminError> {
+    match &table.options.view {
+        Some(view) if control.view_state(table)? != ViewState::Outdated => Ok(control
+            .iceberg_view(table.source.bucket(), &view.namespace, &view.name)?
+            .map(|(_, entry)| entry.revision)),
+        _ => Ok(None),
+    }
+}
+
+/// The remedy for a view that waits or is closed: its words, and its diagnostic.
+pub(crate) fn approval(
+    control: &ControlView,
+    table: &SharedTable,
+) -> Result<(String, Diagnostic), AdminError> {
+    let mut diagnostic =
+        Diagnostic::inline(Code::ViewChanged { schema: &table.schema, table: &table.name });
+    if let Some(version) = version(control, table)? {
+        let word = shell_word(&format!("{}/{}@{version}", table.schema, table.name));
+        diagnostic.advice = format!(
+            "Pass `--approve-view {word}` to `lakeport share update` to share this version of the view"
+        );
+    }
+    Ok((diagnostic.advice.clone(), diagnostic))
 }
 
 /// The message about a table that a schema change has closed, without the remedy for tables.
@@ -55,7 +82,7 @@ pub(crate) fn closure(
             view.table
         ),
     };
-    Ok(Some(format!("the view is closed, because {why}. {}", approval(table).advice())))
+    Ok(Some(format!("the view is closed, because {why}. {}", approval(control, table)?.0)))
 }
 
 /// About the views that wait or are closed, and those whose base table a namespace shares.
@@ -64,7 +91,7 @@ pub(crate) fn warnings(
     tables: &[SharedTable],
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Result<Vec<String>, AdminError> {
-    let discovered = tables.iter().filter(|table| table.discovered);
+    let discovered = tables.iter().filter(|table| !table.is_declared());
     let discovered: BTreeMap<_, _> = discovered.map(|table| (own_id(table), table)).collect();
     let mut all = Vec::new();
     for table in tables {
@@ -72,8 +99,8 @@ pub(crate) fn warnings(
             continue;
         };
         let name = format!("{}.{}", table.schema, table.name);
+        let (advice, diagnostic) = approval(control, table)?;
         let waiting = (!view.pending.is_empty()).then(|| {
-            let advice = approval(table).advice();
             format!("a change of the view waits for approval: {}. {advice}", view.pending)
         });
         if control.view_state(table)? == ViewState::Outdated {
@@ -83,7 +110,7 @@ pub(crate) fn warnings(
             ));
         } else if let Some(message) = closure(control, table)?.or(waiting) {
             all.push(format!("{name}: {message}"));
-            diagnostics.push(Diagnostic::inline(approval(table)));
+            diagnostics.push(diagnostic);
         }
         if let Some(base) = discovered.get(&own_id(table)) {
             let (schema, table) = (base.schema.as_str(), base.name.as_str());
@@ -115,7 +142,7 @@ pub(crate) fn list_omitted(
             continue;
         };
         let id = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
-        let max = crate::shares::discovery::CANDIDATES_MAX;
+        let max = lakeport_access_model::sources::CANDIDATES_MAX;
         let mut views = control.entries(id, &source.namespace, EntryKind::EntryView, None, max)?;
         if shared.is_none() && !views.is_empty() {
             let tables = control.tables(share, None, usize::MAX)?.into_iter();

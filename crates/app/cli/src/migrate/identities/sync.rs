@@ -126,6 +126,7 @@ async fn put_group(
     let group = wanted.unwrap_or(&empty);
     let members: BTreeSet<String> = found.iter().flat_map(|group| group.members.clone()).collect();
     let change = api::UserGroupChange {
+        expected_members: None,
         policies: Some(group.policies.iter().cloned().collect()),
         description: Some(DESCRIPTION.to_owned()),
         enabled: Some(group.enabled),

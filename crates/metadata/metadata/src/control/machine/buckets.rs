@@ -9,7 +9,10 @@ use super::change::{Applied, Area, Change, Stop, check_basis, refuse};
 use super::check;
 use super::warehouses::{bucket_is_gone, check_no_warehouse};
 use crate::control::keys as key;
-use crate::control::limits::{BUCKET_DELETE_TAKEOVER_MS, BUCKET_SETTINGS_BYTES_MAX, BUCKETS_MAX};
+use crate::control::limits::{
+    BUCKET_DELETE_TAKEOVER_MS, BUCKET_SETTINGS_BYTES_MAX, BUCKETS_MAX, FORMER_POLICIES_MAX,
+};
+use crate::control::rows::{decode, scan};
 use bytes::Bytes;
 use lakeport_proto::control::outcome::Kind as OutcomeKind;
 use lakeport_proto::control::{
@@ -156,6 +159,7 @@ pub(super) fn finish_delete(change: &mut Change<'_>, command: &FinishDeleteBucke
     }
     if !is_standby(change) {
         bucket_is_gone(change, &row)?;
+        keep_last_access(change, &row.name)?;
         change.delete(&key::name(key::BUCKET_ACCESS, &row.name));
     }
     if row.deleted.is_none() {
@@ -168,6 +172,27 @@ pub(super) fn finish_delete(change: &mut Change<'_>, command: &FinishDeleteBucke
     }
     change.delete(&key::name(key::BUCKET, &row.name));
     Ok(super::change::done(revision))
+}
+
+/// Keeps the policy of a deleted bucket for a restore from a replica, whose copy of it may be older.
+fn keep_last_access(change: &mut Change<'_>, name: &str) -> Result<(), Stop> {
+    let what = "bucket access";
+    if super::nodes::feature_level(change)? >= crate::control::ACCESS_INTENT
+        && let Some(access) =
+            change.lookup::<BucketAccessRow>(what, &key::name(key::BUCKET_ACCESS, name))?
+    {
+        let mut kept = Vec::new();
+        for (row_key, value) in scan(change.rows(), &[key::FORMER_BUCKET_ACCESS], None, usize::MAX)?
+        {
+            kept.push((decode::<BucketAccessRow>(what, &row_key, value)?.revision, row_key));
+        }
+        if let Some((_, oldest)) = kept.iter().min().filter(|_| kept.len() >= FORMER_POLICIES_MAX) {
+            change.delete(oldest);
+        }
+        let last = BucketAccessRow { revision: change.now_ms(), ..access };
+        change.put(&key::name(key::FORMER_BUCKET_ACCESS, name), &last);
+    }
+    Ok(())
 }
 
 /// As [`finish_delete`], but the bucket stays under an internal name. There, all that looks after the store's own buckets

@@ -4,6 +4,7 @@ use super::policies::{check_attached, put_holdings};
 use crate::control::keys::{self as key, Holding};
 use crate::control::ldap::check_stored_name;
 use crate::control::limits::GROUPS_MAX;
+use crate::control::rows::scan;
 use lakeport_proto::control::{DeleteGroup, GroupRow, PutGroup, Reason};
 
 /// Makes a group, or replaces what is known of one. Its members are named by the users.
@@ -16,6 +17,18 @@ pub(super) fn put_group(change: &mut Change<'_>, command: PutGroup) -> Applied {
     let there: Option<GroupRow> = change.lookup("group", &row_key)?;
     let current = there.as_ref().map(|r| r.revision);
     check_basis(command.based_on.as_ref(), current, "the group")?;
+    if let Some(expected) = command.expected_members {
+        let prefix = key::holders(Holding::GroupOfUser, &row.name);
+        let members = scan(change.rows(), &prefix, None, expected.names.len() + 1)?;
+        if !members
+            .iter()
+            .map(|(key, _)| &key[prefix.len()..])
+            .eq(expected.names.iter().map(String::as_bytes))
+        {
+            return Err(refuse(Reason::StaleRevision, "the members of the group have changed"));
+        }
+    }
+    row.ldap = row.ldap.or_else(|| there.as_ref()?.ldap.clone());
     if there.is_none() {
         change.grow(|c| &mut c.n_groups, GROUPS_MAX, "groups")?;
     }

@@ -33,6 +33,13 @@ pub(super) fn apply(change: &mut Change<'_>, resume: &ResumeSharing) -> Result<(
                 None => row.buckets.push(restored.clone()),
             }
         }
+        // Restored files have new commit orders, and a restored bucket counts its own.
+        if let Some(pin) =
+            row.published.as_mut().filter(|pin| pin.files_order.or(pin.late_files_ms).is_some())
+        {
+            pin.files_order.take_if(|_| resume.bucket.is_some());
+            pin.late_files_ms = Some(change.now_ms());
+        }
         row.generation = generation;
         if let Some(last) = resume.last_version {
             renumber(change, id, &mut row, last)?;

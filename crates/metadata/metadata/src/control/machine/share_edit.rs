@@ -11,6 +11,7 @@ use crate::control::level::PROTECTION;
 use crate::control::limits::{
     LOCATION_BYTES_MAX, NAMESPACE_LEVELS_MAX, SCHEMA_SOURCE_BYTES_MAX, SCHEMAS_PER_SHARE_MAX,
     SHARED_TABLES_MAX, TABLE_OPTIONS_BYTES_MAX, TABLES_PER_SHARE_MAX, VOLUMES_PER_SHARE_MAX,
+    WITHHELD_PER_SHARE_MAX,
 };
 use crate::control::names::{check_shared_name, fold_name};
 use crate::control::rows::{decode, scan};
@@ -18,7 +19,7 @@ use bytes::Bytes;
 use lakeport_proto::control::{
     AlterTable, BoundBucket, BucketRow, NewSchema, NewTable, Reason, SchemaRow, SetSchemaSource,
     ShareRow, SharedView, TableIdRow, TableName, TableOptions, TableRow, UniformSource, VolumeRow,
-    new_table, table_row,
+    WithheldRow, new_table, table_row,
 };
 use lakeport_types::BucketName;
 use prost::Message;
@@ -262,6 +263,36 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         Ok(())
     }
 
+    /// Deletes and puts the rows of withheld tables.
+    pub(super) fn withhold(
+        &mut self,
+        released: &[Bytes],
+        rows: &[WithheldRow],
+    ) -> Result<(), Stop> {
+        let share = self.share_id;
+        let key_of = |id: &Bytes| {
+            check::id("table", id).map(|id| key::uuid_pair(key::WITHHELD_TABLE, share, id))
+        };
+        for id in released {
+            self.change.delete(&key_of(id)?);
+        }
+        for row in rows {
+            let table = row.table.clone().unwrap_or_default();
+            checked_source(table.source)?;
+            self.change.put(&key_of(&table.table_id)?, row);
+        }
+        let all = key::uuid(key::WITHHELD_TABLE, share);
+        if !rows.is_empty()
+            && self.change.count(&all, WITHHELD_PER_SHARE_MAX + 1)? > WITHHELD_PER_SHARE_MAX
+        {
+            let detail = format!(
+                "the share has reached the limit of {WITHHELD_PER_SHARE_MAX} removed and excluded tables"
+            );
+            return Err(refuse(Reason::LimitReached, detail));
+        }
+        Ok(())
+    }
+
     /// The bucket that has a name now, from the level on at which shares record it.
     fn bind(&self, name: &str) -> Result<Option<BoundBucket>, Stop> {
         if feature_level(self.change)? < PROTECTION {
@@ -365,13 +396,16 @@ fn for_recipients(options: Option<&TableOptions>) -> TableOptions {
         lineage: None,
         exempt: false,
         inherited: None,
+        own: None,
         ..options.cloned().unwrap_or_default()
     }
 }
 
 /// The proposer validates them against the table.
 fn check_options(options: Option<&TableOptions>) -> Result<(), Stop> {
-    let bytes = options.map_or(0, Message::encoded_len);
+    // The own options repeat parts of the effective ones, and don't count again.
+    let own = options.and_then(|options| options.own.as_ref()).map_or(0, Message::encoded_len);
+    let bytes = options.map_or(0, Message::encoded_len) - own;
     check::at_most("the table's option list", bytes, TABLE_OPTIONS_BYTES_MAX)
 }
 

@@ -62,6 +62,7 @@ pub(super) fn create_share(change: &mut Change<'_>, command: CreateShare) -> App
     for source in command.sources {
         edit.set_source(source)?;
     }
+    edit.withhold(&[], &command.withhold)?;
     edit.finish()?;
     Ok(put_share(change, id, share))
 }
@@ -86,6 +87,8 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
         && command.publishing.is_none()
         && command.publish.is_none()
         && command.rule.is_none()
+        && command.withhold.is_empty()
+        && command.release.is_empty()
         && command.owner.is_empty();
     if nothing_listed && !command.set_description {
         return Ok(OutcomeKind::Share(share));
@@ -126,12 +129,15 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
     for table in command.alter_tables {
         edit.alter_table(table)?;
     }
+    edit.withhold(&command.release, &command.withhold)?;
+    let is_new_mode = command.publishing.is_some();
     if let Some(publishing) = command.publishing {
+        edit.refuse_withdrawal(&command.frozen, &command.seen_until_ms)?;
         edit.set_publishing(publishing, &command.visible)?;
         edit.freeze(command.frozen)?;
     }
     if let Some(publish) = command.publish {
-        edit.publish(publish)?;
+        edit.publish(publish, is_new_mode)?;
     }
     edit.finish()?;
     Ok(put_share(change, id, share))
@@ -173,9 +179,10 @@ fn remove_tables(change: &mut Change<'_>, share: Uuid) -> Result<(), Stop> {
         change.delete(&key::hash(key::VOLUME_ID, &row.volume_id));
         change.delete(&volume_key);
     }
-    let schemas = key::uuid(key::SCHEMA, share);
-    for (schema_key, _) in scan(change.rows(), &schemas, None, usize::MAX)? {
-        change.delete(&schema_key);
+    for tag in [key::SCHEMA, key::WITHHELD_TABLE] {
+        for (row_key, _) in scan(change.rows(), &key::uuid(tag, share), None, usize::MAX)? {
+            change.delete(&row_key);
+        }
     }
     Ok(())
 }

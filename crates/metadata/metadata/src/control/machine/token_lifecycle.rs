@@ -47,6 +47,9 @@ pub(super) fn issue_token(change: &mut Change<'_>, command: IssueToken) -> Appli
     create_token(change, token)?;
     if let Some(policy) = &settings.federation {
         change.put_raw(&key::token_of_issuer(&policy.issuer, id), &[]);
+        if !policy.access_token_issuer.is_empty() {
+            change.put_raw(&key::token_of_alias(&policy.access_token_issuer, id), &[]);
+        }
     }
     let mut row = get_token(change, id)?;
     row.settings = Some(settings);

@@ -100,6 +100,9 @@ pub(super) fn delete_token(change: &mut Change<'_>, id: Uuid) -> Result<(), Stop
     change.shrink(|c| &mut c.n_tokens);
     if let Some(policy) = row.settings.and_then(|settings| settings.federation) {
         change.delete(&key::token_of_issuer(&policy.issuer, id));
+        if !policy.access_token_issuer.is_empty() {
+            change.delete(&key::token_of_alias(&policy.access_token_issuer, id));
+        }
     }
     change.delete(&key::uuid_pair(key::TOKEN_OF_RECIPIENT, recipient_id, id));
     change.delete(&key::hash(key::TOKEN_HASH, &row.secret_hash));

@@ -1,7 +1,8 @@
 use super::shape::{RowShapeError, time_or_none};
+use crate::control::{ldap_dn, normalize_dn};
 use bytes::Bytes;
 use lakeport_proto::control::{
-    AccessKeyRow, GroupRow, LdapAccount, LdapState, PolicyRow, Sealed, UserRow,
+    AccessKeyRow, GroupRow, LdapAccount, LdapGroup, LdapState, PolicyRow, Sealed, UserRow,
 };
 use lakeport_types::TimestampMs;
 
@@ -21,7 +22,32 @@ pub struct User {
     pub ldap: Option<LdapAccount>,
 }
 
+/// The normalised DN in a label, or else in a name.
+fn current_dn(name: &str, label: Option<&String>) -> Option<String> {
+    label.and_then(|dn| normalize_dn(dn)).or_else(|| ldap_dn(name).map(str::to_owned))
+}
+
+impl Group {
+    /// The DN at which a directory's group was last found.
+    pub fn dn(&self) -> Option<String> {
+        current_dn(&self.name, self.ldap.as_ref().map(|entry| &entry.dn))
+    }
+
+    pub fn is_missing(&self) -> bool {
+        self.ldap.iter().any(|entry| entry.is_missing)
+    }
+}
+
 impl User {
+    /// The DN at which a directory's user was last found.
+    pub fn dn(&self) -> Option<String> {
+        current_dn(&self.name, self.ldap.as_ref().map(|account| &account.dn))
+    }
+
+    pub fn is_missing(&self) -> bool {
+        self.ldap.iter().any(|account| account.state() == LdapState::LdapMissing)
+    }
+
     /// Whether neither an administrator nor the user's directory has disabled them.
     pub fn is_active(&self) -> bool {
         self.enabled && self.ldap.iter().all(|account| account.state() == LdapState::LdapActive)
@@ -39,6 +65,8 @@ pub struct Group {
     pub created: TimestampMs,
     pub updated: TimestampMs,
     pub revision: u64,
+    /// `None` for a local group, and for a directory's until its entry has been looked up.
+    pub ldap: Option<LdapGroup>,
 }
 
 /// An access key. Its secret is sealed.
@@ -125,10 +153,28 @@ impl From<GroupRow> for Group {
             name: row.name,
             enabled: row.enabled,
             policies: row.policies,
+            ldap: row.ldap,
             description: row.description,
             created: TimestampMs(row.created_ms),
             updated: TimestampMs(row.updated_ms),
             revision: row.revision,
+        }
+    }
+}
+
+impl From<Group> for GroupRow {
+    fn from(group: Group) -> Self {
+        let Group { name, enabled, policies, description, created, updated, revision, ldap } =
+            group;
+        Self {
+            name,
+            enabled,
+            policies,
+            description,
+            created_ms: created.0,
+            updated_ms: updated.0,
+            revision,
+            ldap,
         }
     }
 }

@@ -11,6 +11,7 @@ mod secrets;
 mod shape;
 mod share;
 mod token;
+mod withheld;
 
 pub use bucket::Bucket;
 pub use given_up::GIVEN_UP_AUTOMATICALLY;
@@ -28,3 +29,4 @@ pub use shape::RowShapeError;
 pub use share::{IcebergSource, Schema, Share, SharedTable, SharedTableRef, TableSource, Volume};
 pub use token::{Federation, LastUse, RateLimits, Recipient, RemovedToken, Token, TokenKind};
 pub use token::{Properties, properties_row};
+pub use withheld::WithheldTable;

@@ -2,8 +2,8 @@ use super::Publishing;
 use super::shape::{RowShapeError, uuid, uuid_or_none};
 use bytes::Bytes;
 use lakeport_proto::control::{
-    BoundBucket, PublishedVersion, SchemaRow, SchemaSource, ShareRow, ShareRule, TableIdRow,
-    TableOptions, TableRow, Timeline, UniformSource, VolumeRow, table_row,
+    BoundBucket, OwnOptions, PublishedVersion, SchemaRow, SchemaSource, ShareRow, ShareRule,
+    TableIdRow, TableOptions, TableRow, Timeline, UniformSource, VolumeRow, table_row,
 };
 use lakeport_restrictions::Restrictions;
 use lakeport_types::TimestampMs;
@@ -144,6 +144,33 @@ pub struct SharedTable {
 }
 
 impl SharedTable {
+    /// A table that is not in a share yet, without options or history.
+    pub fn new(id: Uuid, (schema, name): (&str, &str), source: TableSource) -> Self {
+        Self {
+            id,
+            schema: schema.to_owned(),
+            name: name.to_owned(),
+            source,
+            history: false,
+            start_version: 0,
+            generation: 0,
+            added: TimestampMs(0),
+            description: String::new(),
+            options: TableOptions::default(),
+            discovered: false,
+            buckets: Vec::new(),
+            publishing: Publishing::Immediate,
+            published: None,
+            timeline: Timeline::default(),
+        }
+    }
+
+    /// Whether the owner has added it by name, or given it options besides those of its source.
+    pub fn is_declared(&self) -> bool {
+        !self.discovered
+            || self.options.own.as_ref().is_some_and(|own| *own != OwnOptions::default())
+    }
+
     /// What is withheld of it, by its own options and by its share.
     pub fn restrictions(&self) -> Restrictions<'_> {
         let Self {
@@ -183,6 +210,12 @@ impl SharedTable {
     /// Whether recipients may read every retained version.
     pub fn has_all_versions(&self) -> bool {
         !self.restrictions().withholds_versions()
+    }
+
+    /// The highest version that recipients are known to have been shown. A later one must wait for its whole delay, even if
+    /// a clock that was set back has dated it before `Timeline.visible_until_ms`.
+    pub fn last_shown(&self) -> Option<u64> {
+        self.timeline.next_version.checked_sub(1).max(self.timeline.visible_version)
     }
 
     /// Whether it may have commits that recipients must not see yet.

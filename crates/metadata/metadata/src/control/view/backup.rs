@@ -4,10 +4,10 @@ use super::ControlView;
 use crate::control::keys as key;
 use crate::control::read_error::ReadError;
 use crate::control::restore::RESTORE_SETTING;
-use crate::control::rows::decode;
+use crate::control::rows::{decode, lookup, scan};
 use bytes::Bytes;
 use lakeport_kv::Direction;
-use lakeport_proto::control::{BucketRow, EntryRow};
+use lakeport_proto::control::{BucketAccessRow, BucketRow, EntryRow};
 use prost::Message;
 use std::ops::Bound;
 
@@ -16,6 +16,22 @@ impl ControlView {
     /// may delete shards or table files.
     pub fn is_restore_pending(&self) -> bool {
         !matches!(self.setting_value(RESTORE_SETTING), Ok(None))
+    }
+
+    /// The keys that begin with a prefix, with their values.
+    pub fn raw_rows(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, ReadError> {
+        scan(self.rows(), prefix, None, usize::MAX)
+    }
+
+    /// The policy that a bucket of this name had when it was deleted, if that was after a time.
+    pub fn former_bucket_access(
+        &self,
+        name: &str,
+        after_ms: u64,
+    ) -> Result<Option<BucketAccessRow>, ReadError> {
+        let row: Option<BucketAccessRow> =
+            lookup(self.rows(), "bucket access", &key::name(key::FORMER_BUCKET_ACCESS, name))?;
+        Ok(row.filter(|row| row.revision >= after_ms))
     }
 
     /// The number of buckets, without the store's own.

@@ -1,10 +1,12 @@
 use super::ControlView;
 use crate::control::keys::{self as key, Holding};
+use crate::control::ldap_name;
 use crate::control::limits::{ACCESS_KEYS_PER_USER_MAX, IDENTITY_PROVIDERS_MAX};
 use crate::control::model::{AccessKey, Group, IdentityProvider, PolicyDocument, User};
 use crate::control::read_error::ReadError;
 use crate::control::rows::{corrupt, rest_as_text, scan};
 use lakeport_iam::BuiltInPolicy;
+use lakeport_iam::statements::Statements;
 use lakeport_proto::control::{AccessKeyRow, GroupRow, IdentityProviderRow, PolicyRow, UserRow};
 use lakeport_types::TimestampMs;
 
@@ -95,22 +97,46 @@ impl ControlView {
     /// in name order. A policy or group that is named and not there is [`ReadError::Corrupt`]: a
     /// deny in it must not be lost.
     pub fn policies_of(&self, user: &User) -> Result<Vec<PolicyDocument>, ReadError> {
-        let mut names = user.policies.clone();
+        let (mut names, mut denying) = (user.policies.clone(), Vec::new());
         for name in &user.groups {
             let group = self.group(name)?;
             let group =
                 group.ok_or_else(|| corrupt("group of a user", &key::name(key::GROUP, name)))?;
-            if group.enabled {
+            if group.enabled && group.ldap.is_some_and(|entry| entry.is_missing) {
+                denying.extend(group.policies);
+            } else if group.enabled {
                 names.extend(group.policies);
             }
         }
         names.sort();
         names.dedup();
-        let documents = names.iter().map(|name| {
+        let attached = |name: &String| {
             self.policy(name)?
                 .ok_or_else(|| corrupt("attached policy", &key::name(key::POLICY, name)))
+        };
+        // A group that has vanished from its directory grants nothing, and its last members keep its denials.
+        let denials = denying.iter().map(|name| {
+            let whole = attached(name)?;
+            let document = Statements::of(&whole.document).only_denies().user_policy();
+            Ok(PolicyDocument { name: format!("{name} (Deny statements)"), document, ..whole })
         });
-        documents.collect()
+        names.iter().map(attached).chain(denials).collect()
+    }
+
+    /// The directory's groups. Their names have a common prefix, so they follow each other.
+    pub fn ldap_groups(&self) -> Result<Vec<Group>, ReadError> {
+        self.list::<GroupRow, _>("group", &key::name(key::GROUP, &ldap_name("")), None, usize::MAX)
+    }
+
+    /// The first of the directory's users that passes a test. It may read all of them.
+    pub fn find_ldap_user(&self, is_it: impl Fn(&User) -> bool) -> Result<Option<User>, ReadError> {
+        let all: Vec<User> = self.list::<UserRow, _>(
+            "user",
+            &key::name(key::USER, &ldap_name("")),
+            None,
+            usize::MAX,
+        )?;
+        Ok(all.into_iter().find(is_it))
     }
 
     /// An identity provider, enabled or not.

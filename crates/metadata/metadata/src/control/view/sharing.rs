@@ -1,13 +1,27 @@
 use super::ControlView;
 use crate::control::keys as key;
-use crate::control::model::{Recipient, Schema, Share, SharedTable, SharedTableRef, Token};
+use crate::control::model::{
+    Recipient, Schema, Share, SharedTable, SharedTableRef, Token, WithheldTable,
+};
 use crate::control::names::fold_name;
 use crate::control::read_error::ReadError;
 use crate::control::rows::{corrupt, exists, lookup_uuid, scan, scan_uuids};
-use lakeport_proto::control::{RecipientRow, SchemaRow, ShareRow, TableIdRow, TableRow, TokenRow};
+use lakeport_proto::control::{
+    RecipientRow, SchemaRow, ShareRow, TableIdRow, TableRow, TokenRow, WithheldRow,
+};
 use uuid::Uuid;
 
 impl ControlView {
+    /// The tables that a share keeps its sources from discovering.
+    pub fn withheld_tables(&self, share: Uuid) -> Result<Vec<WithheldTable>, ReadError> {
+        self.list::<WithheldRow, _>(
+            "withheld table",
+            &key::uuid(key::WITHHELD_TABLE, share),
+            None,
+            usize::MAX,
+        )
+    }
+
     /// A share by its name, without regard to case.
     pub fn share(&self, name: &str) -> Result<Option<Share>, ReadError> {
         let name_key = key::folded(key::SHARE_NAME, name);

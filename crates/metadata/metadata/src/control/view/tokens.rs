@@ -22,10 +22,19 @@ impl ControlView {
 
     /// The federation policies of an issuer, oldest first.
     pub fn tokens_of_issuer(&self, issuer: &str) -> Result<Vec<Token>, ReadError> {
-        let (what, prefix) = ("token of an issuer", key::tokens_of_issuer(issuer));
+        self.tokens_under(&key::tokens_of_issuer(issuer))
+    }
+
+    /// The same for the issuers that declare this `access_token_issuer`.
+    pub fn tokens_of_alias(&self, alias: &str) -> Result<Vec<Token>, ReadError> {
+        self.tokens_under(&key::tokens_of_alias(alias))
+    }
+
+    fn tokens_under(&self, prefix: &[u8]) -> Result<Vec<Token>, ReadError> {
+        let what = "token of an issuer";
         let mut tokens = Vec::new();
-        for id in scan_uuids(self.rows(), what, &prefix, None, usize::MAX)? {
-            tokens.push(self.token(id)?.ok_or_else(|| corrupt(what, &prefix))?);
+        for id in scan_uuids(self.rows(), what, prefix, None, usize::MAX)? {
+            tokens.push(self.token(id)?.ok_or_else(|| corrupt(what, prefix))?);
         }
         tokens.sort_by_key(|token| (token.created, token.id));
         Ok(tokens)

@@ -200,7 +200,7 @@ impl<'r> Past<'r> {
         mut current: Option<VersionRow>,
         cost: &mut Cost,
     ) -> Result<Option<VersionRow>, ApplyError> {
-        let ReadView { at_ms, removed_after_ms, commit_order, is_recovery } = self.view;
+        let ReadView { at_ms, removed_after_ms, commit_order, is_recovery, max_order } = self.view;
         if is_recovery {
             return self.select_for_recovery(key, current, cost);
         }
@@ -212,7 +212,10 @@ impl<'r> Past<'r> {
             if commit_order == Some(version.commit_order) {
                 return Ok(Some(row).filter(is_object));
             }
-            if commit_order.is_some() || version.modified_ms > at_ms {
+            if max_order.is_some_and(|max| version.commit_order <= max) && !version.delete_marker {
+                return Ok((!(1..=removed_after_ms).contains(&version.removed_ms)).then_some(row));
+            }
+            if commit_order.or(max_order).is_some() || version.modified_ms > at_ms {
                 continue;
             }
             let removed_ms = Some(version.removed_ms).filter(|ms| (1..=at_ms).contains(ms));

@@ -1,78 +1,76 @@
 //! Repeats what took access away from users.
 
-use super::policy::{Document, Relation};
 use super::{Step, Subject, Work, digest_of, earlier_end, except};
 use crate::manifest::print_time;
+use lakeport_access_model::intersect::stand_in_name;
 use lakeport_admin_api::{Access, AccessObject as Object};
+use lakeport_iam::statements::{Statements, intersect};
 use lakeport_metadata::ApplyError;
 use lakeport_metadata::control::{ControlView, LDAP_CONFIG, ldap_dn};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
     AccessKeyRow, DeleteAccessKey, DeleteIdentityProvider, DeleteUser, GroupRow,
-    IdentityProviderRow, PutAccessKey, PutBucketAccess, PutGroup, PutIdentityProvider, PutPolicy,
-    PutSealedSecret, PutUser, UserRow,
+    IdentityProviderRow, LdapAccount, PutAccessKey, PutBucketAccess, PutGroup, PutIdentityProvider,
+    PutPolicy, PutSealedSecret, PutUser, UserRow,
 };
 
-const MIXED: &str = "it both gives and takes access, or can't be compared: put it again";
-
-/// Whether a policy or a group has a `Deny`, in the backup or later. Losing such a one can give access.
-fn denies(
-    view: &ControlView,
-    all: &[Subject],
+/// Adds the statements that a policy or a group has in the backup, and has had later.
+fn add_statements(
+    found: &mut Statements,
+    (view, all): (&ControlView, &[Subject]),
     object: &Object,
     name: &str,
-) -> Result<bool, ApplyError> {
+) -> Step {
     let later = all.iter().filter(|subject| subject.object == *object && subject.name == name);
     let later = later.flat_map(|subject| subject.states.iter().flatten());
     if *object == Object::Policy {
         let stored = view.policy(name)?.map(|policy| policy.document);
-        let mut documents =
-            later.filter_map(|state| state.policy.as_deref()).chain(stored.as_deref());
-        return Ok(documents.any(|text| Document::parse(text).is_none_or(|policy| policy.denies())));
+        later
+            .filter_map(|state| state.policy.as_deref())
+            .chain(stored.as_deref())
+            .for_each(|text| found.add(text));
+        return Ok(());
     }
     let stored = view.group(name)?.map(|group| group.policies).unwrap_or_default();
-    for policy in later.flat_map(|state| &state.policies).chain(&stored) {
-        if denies(view, all, &Object::Policy, policy)? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+    let mut policies = later.flat_map(|state| &state.policies).chain(&stored);
+    policies.try_for_each(|policy| add_statements(found, (view, all), &Object::Policy, policy))
 }
 
-/// A key without a policy has all permissions of its owner.
-fn key_relation(old: Option<&str>, new: Option<&str>) -> Relation {
-    match (old, new) {
-        (_, None) => Relation::NotTighter,
-        (None, Some(_)) => Relation::Tighter,
-        (Some(old), Some(new)) => relation(old, new),
-    }
-}
-
-fn relation(old: &str, new: &str) -> Relation {
-    let documents = Document::parse(old).zip(Document::parse(new));
-    documents.map_or(Relation::Mixed, |(old, new)| new.relative_to(&old))
+/// What is left of a policy once a later version applies too; `None` if that takes nothing away.
+fn tightened(old: &str, last: &str, write: impl Fn(&Statements) -> String) -> Option<String> {
+    Some(intersect(last, old, write)).filter(|both| both != old)
 }
 
 impl Work<'_> {
-    /// Takes away the policies or groups that the last state lacks. A change of one with a `Deny` is only listed.
+    /// Takes away the policies and groups that the last state lacks. The Deny statements of those that only one state has are
+    /// attached as a new policy. Returns what it has done.
     fn detach(
         &mut self,
-        (holder, all): (&Subject, &[Subject]),
-        object: &Object,
-        held: &mut Vec<String>,
-        last: &[String],
+        all: &[Subject],
+        [policies, groups]: [&mut Vec<String>; 2],
+        last: &Access,
     ) -> Result<Vec<String>, ApplyError> {
-        let (view, mut done) = (self.view()?, Vec::new());
-        for (names, verb) in [(except(last, held), "added"), (except(held, last), "removed")] {
-            for name in names {
-                if denies(&view, all, object, &name)? {
-                    let change = format!("{object} {name}, which has a Deny, was {verb}");
-                    self.list(&holder.object, &holder.name, &change, false);
-                } else if held.contains(&name) {
-                    held.retain(|other| *other != name);
-                    done.push(format!("{object} {name} removed"));
-                }
+        let (view, mut done, mut differing) = (self.view()?, Vec::new(), Statements::default());
+        for (object, held, last) in [
+            (Object::Policy, &mut *policies, &last.policies),
+            (Object::Group, groups, &last.groups),
+        ] {
+            for name in [except(last, held), except(held, last)].concat() {
+                add_statements(&mut differing, (&view, all), &object, &name)?;
+                done.extend(held.contains(&name).then(|| format!("{object} {name} removed")));
+                held.retain(|other| *other != name);
             }
+        }
+        if differing.has_deny() {
+            let document = differing.only_denies().user_policy();
+            let name = stand_in_name(&document);
+            done.push(format!(
+                "the Deny statements of its changed policies and groups attached as policy {name}"
+            ));
+            policies.retain(|other| *other != name);
+            policies.push(name.clone());
+            // If this is refused, so is the attachment, which is then listed.
+            self.control.apply(Kind::PutPolicy(PutPolicy { name, document, based_on: None }))?;
         }
         Ok(done)
     }
@@ -84,17 +82,30 @@ impl Work<'_> {
         all: &[Subject],
     ) -> Step {
         let (object, name) = (&subject.object, &subject.name);
-        let Some(mut user) = self.view()?.user(name)? else {
+        // The directory would admit a user whom the backup does not know, without a block or a Deny.
+        let unknown = ldap_dn(name)
+            .and(last)
+            .map(|_| UserRow { name: name.clone(), enabled: true, ..UserRow::default() }.into());
+        let Some(mut user) = self.view()?.user(name)?.or(unknown) else {
             return Ok(());
         };
         // A later user of the same name is somebody else.
-        let Some(last) = last.filter(|_| !subject.was_removed) else {
+        let Some(last) = last.filter(|_| !subject.was_removed || user.revision == 0) else {
             let delete = Kind::DeleteUser(DeleteUser { name: user.name, based_on: None });
             return self.apply(object, name, "removed", delete);
         };
-        let mut done =
-            self.detach((subject, all), &Object::Policy, &mut user.policies, &last.policies)?;
-        done.extend(self.detach((subject, all), &Object::Group, &mut user.groups, &last.groups)?);
+        let mut last = last.clone();
+        if ldap_dn(name).is_some() {
+            // The directory is asked for the groups that the user has joined.
+            last.groups.retain(|group| user.groups.contains(group));
+        }
+        let mut done = self.detach(all, [&mut user.policies, &mut user.groups], &last)?;
+        let newest = self
+            .newest
+            .filter(|_| user.revision == 0)
+            .map(|newest| newest.user(name))
+            .transpose()?;
+        let entry = newest.flatten().and_then(|user| user.ldap);
         let is_disabled = user.enabled && last.enabled == Some(false);
         done.extend(is_disabled.then(|| "disabled".to_owned()));
         let row = UserRow {
@@ -103,6 +114,11 @@ impl Work<'_> {
             policies: user.policies,
             groups: user.groups,
             description: user.description,
+            ldap: entry.map(|LdapAccount { entry_id, dn, .. }| LdapAccount {
+                entry_id,
+                dn,
+                ..LdapAccount::default()
+            }),
             ..UserRow::default()
         };
         let put = Kind::PutUser(PutUser { user: Some(row), based_on: None });
@@ -116,31 +132,37 @@ impl Work<'_> {
         last: Option<&Access>,
         all: &[Subject],
     ) -> Step {
-        let view = self.view()?;
-        // The directory would give an LDAP group its members back.
-        let emptied = ldap_dn(&subject.name).map(|_| Access::default());
-        let last = last.or(emptied.as_ref());
-        let (Some(mut group), Some(last)) = (view.group(&subject.name)?, last) else {
+        // The directory would give an LDAP group its members, even if only one state has the group.
+        let (name, is_ldap) = (&subject.name, ldap_dn(&subject.name).is_some());
+        let ldap = self
+            .newest
+            .map(|newest| newest.group(name))
+            .transpose()?
+            .flatten()
+            .and_then(|group| group.ldap);
+        let unknown = is_ldap.then(|| GroupRow {
+            name: name.clone(),
+            enabled: true,
+            ldap,
+            ..GroupRow::default()
+        });
+        let row = self.view()?.group(name)?.map(GroupRow::from).or(unknown);
+        let (Some(mut row), Some(mut last)) =
+            (row, last.cloned().or(is_ldap.then(Access::default)))
+        else {
             return Ok(());
         };
-        let mut done =
-            self.detach((subject, all), &Object::Policy, &mut group.policies, &last.policies)?;
-        if group.enabled && last.enabled == Some(false) {
-            if denies(&view, all, &Object::Group, &subject.name)? {
-                self.list(&subject.object, &subject.name, "it has a Deny, and was disabled", false);
-            } else {
-                group.enabled = false;
-                done.push("disabled".to_owned());
-            }
+        // A disabled group neither allows nor denies.
+        let is_disabled = last.enabled == Some(false);
+        last.policies.retain(|_| !is_disabled);
+        let mut policies = if row.enabled { row.policies.clone() } else { Vec::new() };
+        let mut done = self.detach(all, [&mut policies, &mut Vec::new()], &last)?;
+        if policies.is_empty() && is_disabled && row.enabled {
+            (row.enabled, done) = (false, vec!["disabled".to_owned()]);
+        } else {
+            (row.enabled, row.policies) = (true, policies);
         }
-        let row = GroupRow {
-            name: group.name,
-            enabled: group.enabled,
-            policies: group.policies,
-            description: group.description,
-            ..GroupRow::default()
-        };
-        let put = Kind::PutGroup(PutGroup { group: Some(row), based_on: None });
+        let put = Kind::PutGroup(PutGroup { group: Some(row), ..PutGroup::default() });
         self.apply_all(subject, &done, put)
     }
 
@@ -157,15 +179,16 @@ impl Work<'_> {
         let was_replaced =
             subject.before.as_ref().is_some_and(|before| before.document != last.document)
                 && digest_of(&key.sealed_secret) != last.document;
-        let relation = key_relation(key.policy.as_deref(), last.policy.as_deref());
+        // A key without a policy has all permissions of its owner.
+        let policy = last.policy.as_ref().and_then(|last| match &key.policy {
+            Some(old) => tightened(old, last, Statements::user_policy),
+            None => Some(last.clone()),
+        });
         let disabled = match (key.enabled, last.enabled == Some(false), was_replaced) {
             (true, _, true) => {
                 Some("disabled, because its secret was replaced: set the secret again")
             }
             (true, true, false) => Some("disabled"),
-            (true, false, false) if relation == Relation::Mixed => {
-                Some("disabled, because its policy was replaced: set the policy again")
-            }
             _ => None,
         };
         let end = earlier_end(last, key.expires);
@@ -176,8 +199,8 @@ impl Work<'_> {
             expires_ms: end.or(key.expires).map_or(0, |end| end.0),
             ..key.into()
         };
-        if relation == Relation::Tighter {
-            row.policy = last.policy.clone().unwrap_or_default();
+        if let Some(policy) = policy {
+            row.policy = policy;
             done.push("policy tightened".to_owned());
         }
         let put = Kind::PutAccessKey(PutAccessKey { key: Some(row), based_on: None });
@@ -252,9 +275,11 @@ impl Work<'_> {
         let (Some(old), Some(new)) = (old, last.and_then(|last| last.policy.as_ref())) else {
             return Ok(());
         };
-        let put =
-            Kind::PutPolicy(PutPolicy { name: old.name, document: new.clone(), based_on: None });
-        self.tighten(subject, (&old.document, new), put)
+        let Some(document) = tightened(&old.document, new, Statements::user_policy) else {
+            return Ok(());
+        };
+        let put = Kind::PutPolicy(PutPolicy { name: old.name, document, based_on: None });
+        self.apply(&subject.object, &subject.name, "tightened", put)
     }
 
     pub(super) fn bucket_policy(&mut self, subject: &Subject, last: Option<&Access>) -> Step {
@@ -265,26 +290,19 @@ impl Work<'_> {
         };
         let mut access = view.bucket_access(&bucket.name)?.unwrap_or_default();
         let new = last.and_then(|last| last.policy.clone()).unwrap_or_default();
-        let old = std::mem::replace(&mut access.policy, new.clone());
+        let Some(policy) = tightened(&access.policy, &new, |both| both.bucket_policy(&bucket.name))
+        else {
+            return Ok(());
+        };
+        let change = if policy.is_empty() { "removed" } else { "tightened" };
+        access.policy = policy;
         let put = Kind::PutBucketAccess(PutBucketAccess {
             name: bucket.name,
             bucket_id: bucket.id.0,
             access: Some(access),
             based_on: None,
         });
-        self.tighten(subject, (&old, &new), put)
-    }
-
-    fn tighten(&mut self, subject: &Subject, (old, new): (&str, &str), put: Kind) -> Step {
-        match relation(old, new) {
-            Relation::Tighter if new.is_empty() => {
-                self.apply(&subject.object, &subject.name, "removed", put)?
-            }
-            Relation::Tighter => self.apply(&subject.object, &subject.name, "tightened", put)?,
-            Relation::Mixed => self.list(&subject.object, &subject.name, MIXED, false),
-            Relation::NotTighter => {}
-        }
-        Ok(())
+        self.apply(&subject.object, &subject.name, change, put)
     }
 
     fn apply_all(&mut self, subject: &Subject, done: &[String], command: Kind) -> Step {

@@ -1,14 +1,15 @@
-//! Repeats the revocations and locks that the audit journals have and a backup lacks.
+//! Repeats the revocations and locks that a backup lacks, from the newest access snapshot and from the audit journals.
 //!
 //! Only the last state of each object counts, so a grant that was revoked and given again stays.
 //!
-//! **Invariants:** nobody gets access that neither the backup nor the journal's last state gives, no lock is weakened,
+//! **Invariants:** nobody gets more access than the last state of either gives, no lock is weakened,
 //! and every node computes the same rows from the same surveys.
 
 mod identity;
 mod locks;
-mod policy;
 mod sharing;
+mod snapshot;
+mod tables;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +17,7 @@ pub use locks::LockReplay;
 
 use super::journal::{Entry, parse_time};
 use super::survey::Survey;
+use crate::access_snapshot::NewestAccess;
 use crate::error::Error;
 use crate::manifest::Summary;
 use lakeport_admin_api::{Access, AccessObject as Object, digest_of};
@@ -74,6 +76,8 @@ struct Subject {
     before: Option<Access>,
     /// Its last certain state, and those that later changes may have given it. `None`: removed.
     states: Vec<Option<Access>>,
+    /// Its last state before any removal.
+    seen: Option<Access>,
     was_removed: bool,
     /// No command of an owner has changed it.
     is_discovered: bool,
@@ -82,6 +86,8 @@ struct Subject {
 /// The rows being changed, and the list of what is done.
 struct Work<'a> {
     control: &'a mut OfflineControl,
+    /// The access snapshot, if it is newer than the backup.
+    newest: Option<&'a ControlView>,
     restrictions: Vec<Restriction>,
 }
 
@@ -120,15 +126,25 @@ impl Replay {
 
     /// Repeats the revocations in the control rows of a backup, which had this revision. `locks` has seen all its index rows.
     pub fn run(
-        self,
+        mut self,
         control: &mut OfflineControl,
-        revision: u64,
+        (revision, newest): (u64, NewestAccess),
         locks: LockReplay,
     ) -> Result<Replayed, Error> {
+        self.gaps.extend(newest.gaps);
+        let newest = newest.view.as_ref().filter(|newest| newest.revision() > revision);
+        let mut work = Work { control, newest, restrictions: Vec::new() };
+        if let Some(newest) = newest {
+            self.entries.extend(work.differences(newest).map_err(Error::failed)?);
+            self.entries.sort_by_key(|entry| (entry.revision, entry.time_ms));
+            work.follow_shares(newest).map_err(Error::failed)?;
+        }
         let later = self.entries.iter().filter(|entry| self.is_later(entry, revision));
         let later: Vec<&Entry> = later.collect();
-        let mut work = Work { control, restrictions: Vec::new() };
         work.repeat(&subjects(&later)).map_err(Error::failed)?;
+        if let Some(newest) = newest {
+            work.intersect(newest).map_err(Error::failed)?;
+        }
         for erasure in later.iter().flat_map(|entry| &entry.erasures) {
             let row = erasure.clone().into_row();
             let name = format!("{}/{}", row.bucket, row.prefix);
@@ -219,6 +235,7 @@ fn subjects(entries: &[&Entry]) -> Vec<Subject> {
                 subject.states.clear();
             }
             subject.states.push(change.after.clone());
+            subject.seen = access.cloned();
             subject.was_removed |= change.after.is_none();
             subject.is_discovered &= entry.is_discovery;
         }
@@ -236,8 +253,8 @@ impl Work<'_> {
                     Object::Recipient => self.recipient(subject, state),
                     Object::Grant => self.grant(subject, state),
                     Object::Token => self.token(subject, state),
-                    Object::Source => self.source(subject, state, subjects),
-                    Object::Table => self.table(subject, state),
+                    Object::Source => self.source(subject, state),
+                    Object::Table => self.table(subject, state, subjects),
                     Object::Volume => self.volume(subject, state),
                     Object::IdentityProvider => self.provider(subject, state),
                     Object::Policy => self.policy(subject, state),

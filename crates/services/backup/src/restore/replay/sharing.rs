@@ -5,18 +5,14 @@ use crate::manifest::print_time;
 use bytes::Bytes;
 use lakeport_admin_api::{Access, AccessObject as Object};
 use lakeport_metadata::control::{
-    Aspect, ControlView, Publishing, ReadError, Recipient, Restrictions, SchemaSource, Share,
-    SharedTable, TableOptions, fold_name, properties_row,
+    ControlView, Publishing, ReadError, Recipient, Share, properties_row,
 };
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
-    AlterTable, PutRecipient, RecipientSettings, RemoveRecipient, RemoveShare, RemoveToken,
-    RevokeShare, SetSchemaSource, TableName, UpdateShare,
+    PutRecipient, RecipientSettings, RemoveRecipient, RemoveShare, RemoveToken, RevokeShare,
+    TableName, UpdateShare,
 };
 use uuid::Uuid;
-
-const FILTERED: &str = "removed, because its columns or filters were restricted and the audit log has no filter text: \
-                        share it again with them";
 
 fn bytes_of(id: Uuid) -> Bytes {
     Bytes::copy_from_slice(id.as_bytes())
@@ -34,7 +30,7 @@ fn find_share(
 }
 
 /// The share of a table, volume or source, its schema, and its name there.
-fn locate<'a>(
+pub(super) fn locate<'a>(
     view: &ControlView,
     subject: &'a Subject,
 ) -> Result<Option<(Share, &'a str, &'a str)>, ReadError> {
@@ -45,88 +41,20 @@ fn locate<'a>(
     Ok(view.share_by_id(id)?.map(|share| (share, schema, name)))
 }
 
-fn update(share: &Share) -> UpdateShare {
+pub(super) fn update(share: &Share) -> UpdateShare {
     UpdateShare { share_id: bytes_of(share.id), ..UpdateShare::default() }
 }
 
-fn table_name(schema: &str, table: &str) -> TableName {
+pub(super) fn table_name(schema: &str, table: &str) -> TableName {
     TableName { schema: schema.to_owned(), table: table.to_owned() }
 }
 
-fn set_source(schema: &str, source: Option<SchemaSource>) -> Vec<SetSchemaSource> {
-    let schema = schema.to_owned();
-    vec![SetSchemaSource { schema, source }]
-}
-
-/// What makes a source exclude a table; nothing if there is none, or it does already.
-fn excluding(schema: &str, source: Option<SchemaSource>, table: &str) -> Vec<SetSchemaSource> {
-    let table = table.to_owned();
-    let Some(mut source) = source.filter(|source| !source.exclude.contains(&table)) else {
-        return Vec::new();
-    };
-    source.exclude.push(table);
-    set_source(schema, Some(source))
-}
-
 /// Whether the name has come to mean other data. A renamed table keeps its ID, and a rebuilt one its name.
-fn has_other_source(subject: &Subject, last: &Access) -> bool {
+pub(super) fn has_other_source(subject: &Subject, last: &Access) -> bool {
     subject.before.as_ref().is_some_and(|before| {
         before.source != last.source
             && (before.source_id.is_none() || before.source_id != last.source_id)
     })
-}
-
-/// Whether the last state may withhold a column or row that these options give.
-fn withholds_more(options: &TableOptions, last: &Access) -> bool {
-    Restrictions::of(options).filters.bypasses(&last.restrictions().filters)
-        || (last.closed && options.view.as_ref().is_some_and(|view| !view.closed))
-}
-
-/// Turns off what the last state has off, and says what that was.
-fn narrow(
-    (history, start_version): (&mut bool, &mut u64),
-    options: &mut TableOptions,
-    last: &Access,
-) -> Vec<String> {
-    let last = last.restrictions();
-    let widenings =
-        Restrictions::of(options).with_history(*history, *start_version).widenings(&last);
-    let mut done = Vec::new();
-    for widening in widenings {
-        match (widening.aspect, last.history_from) {
-            (Aspect::History, None) => {
-                *history = false;
-                done.push("history turned off".to_owned());
-            }
-            (Aspect::History, Some(start)) => {
-                *start_version = start;
-                done.push(format!("history starts at version {start}"));
-            }
-            (Aspect::StoredFiles, _) => {
-                options.rewrite = true;
-                done.push("rewriting turned on".to_owned());
-            }
-            (Aspect::DirectoryAccess, _) => {
-                options.directory_access = false;
-                done.push("directory access turned off".to_owned());
-            }
-            (Aspect::ByName, _) => {
-                options.by_name = false;
-                done.push("sharing by name turned off".to_owned());
-            }
-            (Aspect::Locations, _) => {
-                for location in except(&options.allowed_locations, last.allowed_locations) {
-                    options.allowed_locations.retain(|other| *other != location);
-                    done.push(format!("{location} no longer allowed"));
-                }
-            }
-            // These are repeated by removing the table, or for its share or source.
-            (Aspect::ColumnsOrRows | Aspect::Publishing | Aspect::Tables, _) => {}
-            // The backup's binding fits the backup's tables.
-            (Aspect::Binding, _) => {}
-        }
-    }
-    done
 }
 
 impl Work<'_> {
@@ -136,10 +64,7 @@ impl Work<'_> {
             return Ok(());
         };
         if let Some(last) = last {
-            if share.restrictions().filters.bypasses(&last.restrictions().filters) {
-                let change = "its rule was changed, and the audit log has no filter text: set the rule again before you add tables";
-                self.list(&subject.object, &share.name, change, false);
-            }
+            self.rule(&share, last)?;
             // A mode that this release does not know publishes nothing.
             let wanted =
                 last.publish.as_ref().map(|text| text.parse().unwrap_or(Publishing::Manual));
@@ -153,6 +78,34 @@ impl Work<'_> {
         let remove =
             Kind::RemoveShare(RemoveShare { share_id: bytes_of(share.id), based_on: None });
         self.apply(&subject.object, &share.name, "removed", remove)
+    }
+
+    /// Makes the rule at least as strict as the last one, for tables that are added or discovered after the restore.
+    fn rule(&mut self, share: &Share, last: &Access) -> Step {
+        let newest = self.newest.map(|newest| newest.share_by_id(share.id)).transpose()?.flatten();
+        if newest
+            .iter()
+            .chain([share])
+            .any(|known| !known.restrictions().filters.is_wider_than(&last.restrictions().filters))
+        {
+            return Ok(());
+        }
+        let (mut rule, mut change) = (share.rule.clone().unwrap_or_default(), "rule set again");
+        rule.masks.extend(last.masks.clone());
+        rule.excluded_columns.extend(except(&last.excluded_columns, &rule.excluded_columns));
+        if [(&rule.row_filter, &last.row_filter), (&rule.partition_filter, &last.partition_filter)]
+            .iter()
+            .any(|(text, digest)| digest.is_some() && digest_of(text) != **digest)
+        {
+            "FALSE".clone_into(&mut rule.row_filter);
+            change = "its rule now passes no row, because the audit log has no filter text: set the rule again before you add tables";
+        }
+        self.apply(
+            &Object::Share,
+            &share.name,
+            change,
+            Kind::UpdateShare(UpdateShare { rule: Some(rule), ..update(share) }),
+        )
     }
 
     pub(super) fn recipient(&mut self, subject: &Subject, last: Option<&Access>) -> Step {
@@ -249,99 +202,6 @@ impl Work<'_> {
         Ok(())
     }
 
-    pub(super) fn source(
-        &mut self,
-        subject: &Subject,
-        last: Option<&Access>,
-        all: &[Subject],
-    ) -> Step {
-        let view = self.view()?;
-        let Some((share, schema, _)) = locate(&view, subject)? else {
-            return Ok(());
-        };
-        let Some(mut source) = view.schema(share.id, schema)?.and_then(|schema| schema.source)
-        else {
-            return Ok(());
-        };
-        let mut discovered = view.tables_of_schema(share.id, schema, None, usize::MAX)?;
-        discovered.retain(|table| table.discovered);
-        let mut options = source.options.take().unwrap_or_default();
-        let (name, mut command) = (format!("{}/{}", share.name, subject.name), update(&share));
-        let is_filtered = last.is_some_and(|last| withholds_more(&options, last));
-        let Some(last) = last.filter(|last| !is_filtered && !has_other_source(subject, last))
-        else {
-            command.set_sources = set_source(schema, None);
-            command.remove_tables =
-                discovered.iter().map(|t| table_name(schema, &t.name)).collect();
-            let change = if is_filtered { FILTERED } else { "removed" };
-            return self.apply(&subject.object, &name, change, Kind::UpdateShare(command));
-        };
-        let mut done = narrow((&mut source.history, &mut 0), &mut options, last);
-        let excluded = except(&last.exclude, &source.exclude);
-        done.extend(excluded.iter().map(|pattern| format!("{pattern} excluded")));
-        if done.is_empty() {
-            return Ok(());
-        }
-        // Discovery would follow the source too, but only after recipients can read.
-        for table in discovered {
-            let full_name = fold_name(&format!("{schema}.{}", table.name));
-            let has_left = |other: &Subject| {
-                other.object == Object::Table
-                    && other.owner == subject.owner
-                    && other.states.contains(&None)
-                    && fold_name(&other.name) == full_name
-            };
-            match !excluded.is_empty() && all.iter().any(has_left) {
-                true => command.remove_tables.push(table_name(schema, &table.name)),
-                false => command.alter_tables.extend(altered(table, last).map(|(alter, _)| alter)),
-            }
-        }
-        source.exclude.extend(excluded);
-        source.options = Some(options);
-        command.set_sources = set_source(schema, Some(source));
-        self.apply(&subject.object, &name, &done.join(", "), Kind::UpdateShare(command))
-    }
-
-    pub(super) fn table(&mut self, subject: &Subject, last: Option<&Access>) -> Step {
-        let view = self.view()?;
-        // Discovery follows the catalog and the buckets, which are restored too.
-        let Some((share, schema, name)) =
-            locate(&view, subject)?.filter(|_| !subject.is_discovered)
-        else {
-            return Ok(());
-        };
-        let (label, mut command) = (format!("{}/{}", share.name, subject.name), update(&share));
-        let source = view.schema(share.id, schema)?.and_then(|schema| schema.source);
-        let Some(table) = view.table(share.id, schema, name)? else {
-            // It was created after the backup. When it is written again, discovery would share it whole.
-            let is_withheld = |source: &SchemaSource| {
-                last.is_none_or(|last| {
-                    Restrictions::of_source(source).bypasses(&last.restrictions())
-                })
-            };
-            command.set_sources = excluding(schema, source.filter(is_withheld), name);
-            if command.set_sources.is_empty() {
-                return Ok(());
-            }
-            let change = "excluded, because it was removed or restricted";
-            return self.apply(&subject.object, &label, change, Kind::UpdateShare(command));
-        };
-        let is_filtered = last.is_some_and(|last| withholds_more(&table.options, last));
-        let Some(last) = last.filter(|last| !is_filtered && !has_other_source(subject, last))
-        else {
-            command.remove_tables = vec![table_name(schema, name)];
-            // Or else discovery would bring it back, without any restriction.
-            command.set_sources = excluding(schema, source, name);
-            let change = if is_filtered { FILTERED } else { "removed" };
-            return self.apply(&subject.object, &label, change, Kind::UpdateShare(command));
-        };
-        let Some((alter, done)) = altered(table, last) else {
-            return Ok(());
-        };
-        command.alter_tables = vec![alter];
-        self.apply(&subject.object, &label, &done, Kind::UpdateShare(command))
-    }
-
     pub(super) fn volume(&mut self, subject: &Subject, last: Option<&Access>) -> Step {
         let view = self.view()?;
         let Some((share, schema, name)) = locate(&view, subject)? else {
@@ -358,18 +218,4 @@ impl Work<'_> {
         let label = format!("{}/{}", share.name, subject.name);
         self.apply(&subject.object, &label, "removed", remove)
     }
-}
-
-/// The change that leaves a table no more than the last state gives, in words too; `None` if it has no more.
-fn altered(mut table: SharedTable, last: &Access) -> Option<(AlterTable, String)> {
-    let done = narrow((&mut table.history, &mut table.start_version), &mut table.options, last);
-    let alter = AlterTable {
-        schema: table.schema,
-        table: table.name,
-        history: table.history,
-        start_version: table.start_version,
-        description: table.description,
-        options: Some(table.options),
-    };
-    (!done.is_empty()).then(|| (alter, done.join(", ")))
 }

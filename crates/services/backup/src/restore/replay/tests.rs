@@ -1,10 +1,13 @@
-use super::policy::{Document, Relation};
 use super::*;
 use crate::manifest::{BackupId, print_time};
 use crate::restore::Journal;
 use bytes::Bytes;
 use lakeport_admin_api::{AuditOutcome, AuditRecord, BASE};
 use lakeport_env::SeededRandom;
+use lakeport_iam::statements::Statements;
+use lakeport_kv::{Family, Kv, MemKv};
+use lakeport_metadata::control::ControlMachine;
+use lakeport_metadata::{ApplyContext, Overlay, StateMachine};
 use lakeport_proto::control::{
     CreateShare, CreateToken, DeltaSource, IndexGroupRow, Initialize, NewTable, NodeRow, PutPolicy,
     PutRecipient, PutUser, SchemaSource, SetSchemaSource, UserRow, new_table,
@@ -53,6 +56,28 @@ fn share() -> CreateShare {
     }
 }
 
+fn bootstrapped() -> OfflineControl {
+    let command = Kind::Initialize(Initialize {
+        cluster_id: bytes(SHARE),
+        feature_level: PROTECTION,
+        nodes: vec![NodeRow { node_id: 1, feature_level: PROTECTION, ..NodeRow::default() }],
+        index_groups: vec![IndexGroupRow {
+            index_group: 1,
+            voters: vec![1],
+            ..IndexGroupRow::default()
+        }],
+        ..Initialize::default()
+    });
+    let (empty, mut control) = (MemKv::new().rows(Family("rows")), OfflineControl::default());
+    let (mut rows, context) =
+        (Overlay::new(&*empty), ApplyContext { index: 0, term: 0, stamp: TimestampMs(0) });
+    ControlMachine.apply(&mut rows, context, &ControlMachine::encode(command)).unwrap();
+    for (key, value) in rows.into_changes() {
+        control.change(key, value).unwrap();
+    }
+    control
+}
+
 /// A share of a prefix with two tables, its recipient with a token, and a user with an Allow and a Deny.
 fn backed_up() -> OfflineControl {
     let put_policy = |name: &str, effect| {
@@ -62,19 +87,8 @@ fn backed_up() -> OfflineControl {
             based_on: None,
         })
     };
-    let mut control = OfflineControl::default();
+    let mut control = bootstrapped();
     for command in [
-        Kind::Initialize(Initialize {
-            cluster_id: bytes(SHARE),
-            feature_level: PROTECTION,
-            nodes: vec![NodeRow { node_id: 1, feature_level: PROTECTION, ..NodeRow::default() }],
-            index_groups: vec![IndexGroupRow {
-                index_group: 1,
-                voters: vec![1],
-                ..IndexGroupRow::default()
-            }],
-            ..Initialize::default()
-        }),
         Kind::CreateShare(share()),
         Kind::PutRecipient(PutRecipient {
             recipient_id: bytes(RECIPIENT),
@@ -106,8 +120,13 @@ fn backed_up() -> OfflineControl {
 }
 
 /// A change by a node whose clock is an hour behind the backup's.
-fn record(revision: u64, object: &str, name: &str, after: Value) -> AuditRecord {
-    let before = json!({ "recipient": "acme" });
+fn record(revision: u64, object: &str, name: &str, mut after: Value) -> AuditRecord {
+    let mut before = json!({ "recipient": "acme" });
+    for state in [&mut before, &mut after] {
+        if object == "table" && state.is_object() {
+            state["source"] = name.replace("s.", "s3://lake/").into();
+        }
+    }
     let change = json!({ "object": object, "name": name, "before": before, "after": after });
     AuditRecord {
         time: print_time(TimestampMs(BACKUP_MS - 3_600_000)),
@@ -143,7 +162,8 @@ fn restore(feature_level: u32, records: Vec<AuditRecord>) -> (ControlView, Vec<b
     let surveys: Vec<Survey> = records.into_iter().rev().map(survey).collect();
     let (replay, mut control) = (Replay::new(&backup, &surveys), backed_up());
     let (locks, revision) = (replay.locks(), control.view().unwrap().revision());
-    let listed = replay.run(&mut control, revision, locks).unwrap().restrictions;
+    let listed =
+        replay.run(&mut control, (revision, Default::default()), locks).unwrap().restrictions;
     let repeated = listed.iter().map(|one| one.repeatable).collect();
     (control.view().unwrap(), repeated)
 }
@@ -222,9 +242,11 @@ fn a_rotated_token_ends_and_a_user_keeps_a_deny() {
         record(LATER, "token", &TOKEN.to_string(), json!({ "expiresAt": print_time(end) }));
     let user = record(LATER, "user", "ann", json!({ "enabled": true, "policies": ["readwrite"] }));
     let (view, listed) = restore(PROTECTION, vec![rotated, user]);
-    assert_eq!(listed, [true, false, true]);
+    assert_eq!(listed, [true, true]);
     assert_eq!(view.token(TOKEN).unwrap().unwrap().expires, Some(end));
-    assert_eq!(view.user("ann").unwrap().unwrap().policies, ["closed"]);
+    let [kept] = &view.user("ann").unwrap().unwrap().policies[..] else { panic!("one policy") };
+    let kept = Statements::of(&view.policy(kept).unwrap().unwrap().document);
+    assert!(kept.is_within(&Statements::of(&policy(&[("Deny", "s3:*")]))));
 }
 
 #[test]
@@ -252,9 +274,7 @@ fn records_of_an_earlier_release_are_read_by_their_path() {
 
 #[test]
 fn a_policy_is_tighter_only_if_it_evidently_gives_nothing_new() {
-    let relation = |old: &str, new: &str| {
-        Document::parse(new).unwrap().relative_to(&Document::parse(old).unwrap())
-    };
+    let is_within = |new: &str, old: &str| Statements::of(new).is_within(&Statements::of(old));
     let (all, get) = (("Allow", "s3:*"), ("Allow", "s3:GetObject"));
     for (loose, tight) in [
         (policy(&[all]), policy(&[get])),
@@ -262,11 +282,10 @@ fn a_policy_is_tighter_only_if_it_evidently_gives_nothing_new() {
         (policy(&[get]), String::new()),
         (String::new(), policy(&[("Deny", "s3:*")])),
     ] {
-        assert_eq!(relation(&loose, &tight), Relation::Tighter);
-        assert_eq!(relation(&tight, &loose), Relation::NotTighter);
+        assert!(is_within(&tight, &loose) && !is_within(&loose, &tight));
     }
-    let other = policy(&[("Allow", "s3:PutObject")]);
-    assert_eq!(relation(&policy(&[get]), &other), Relation::Mixed);
-    let inverted = policy(&[get]).replace("Action", "NotAction");
-    assert_eq!(relation(&policy(&[get]), &inverted), Relation::Mixed);
+    let own = policy(&[get]);
+    for other in [policy(&[("Allow", "s3:PutObject")]), own.replace("Action", "NotAction")] {
+        assert!(!is_within(&own, &other) && !is_within(&other, &own));
+    }
 }

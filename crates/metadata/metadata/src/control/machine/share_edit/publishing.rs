@@ -37,6 +37,29 @@ impl ShareEdit<'_, '_> {
         })
     }
 
+    /// Refuses to pin a delayed table before a version that a recipient has been given since the proposer looked.
+    pub(in crate::control::machine) fn refuse_withdrawal(
+        &mut self,
+        frozen: &BTreeMap<String, PublishedVersion>,
+        seen_until_ms: &BTreeMap<String, u64>,
+    ) -> Result<(), Stop> {
+        if seen_until_ms.is_empty() {
+            return Ok(());
+        }
+        self.change_tables(|_, row| {
+            let (key, timeline) = (key_of(row)?, row.timeline.clone().unwrap_or_default());
+            let was_read =
+                seen_until_ms.get(&key).is_some_and(|seen| *seen != timeline.visible_until_ms);
+            if was_read && timeline.visible_version > frozen.get(&key).map(|pin| pin.version) {
+                return Err(refuse(
+                    Reason::StaleRevision,
+                    "a recipient has read a later version meanwhile",
+                ));
+            }
+            Ok(())
+        })
+    }
+
     /// Pins the versions that recipients had under the earlier mode. Other tables stay hidden.
     pub(in crate::control::machine) fn freeze(
         &mut self,
@@ -53,15 +76,24 @@ impl ShareEdit<'_, '_> {
         })
     }
 
-    /// Iceberg versions are read here, between two commits, so a transaction is published whole or not at all.
+    /// All Iceberg versions are those of one revision, so a transaction is published whole or not at all.
     pub(in crate::control::machine) fn publish(
         &mut self,
         mut publish: Publish,
+        is_new_mode: bool,
     ) -> Result<(), Stop> {
         self.require_manual()?;
         self.change_tables(|edit, row| {
             let version = match &row.source {
-                Some(table_row::Source::Uniform(source)) => edit.latest_of(source)?,
+                Some(table_row::Source::Uniform(source)) => {
+                    // Recipients of a share that is being pinned may have read a commit that the proposer has not seen.
+                    let latest = edit.version_of(source, None)?.map(|latest| latest.version);
+                    let given = publish
+                        .iceberg
+                        .remove(&key_of(row)?)
+                        .filter(|given| !is_new_mode || Some(given.version) == latest);
+                    edit.version_of(source, given)?
+                }
                 _ => publish.delta.remove(&key_of(row)?),
             };
             edit.pin(row, version);
@@ -92,17 +124,22 @@ impl ShareEdit<'_, '_> {
         });
     }
 
-    pub(super) fn latest_of(
+    /// Adds its state to the given version of an Iceberg table, or to the latest one.
+    pub(super) fn version_of(
         &self,
         source: &UniformSource,
+        given: Option<PublishedVersion>,
     ) -> Result<Option<PublishedVersion>, Stop> {
         let Some((warehouse, entry)) = bound_tables::find(self.change, source)? else {
             return Ok(None);
         };
-        let (uuid, version) = (check::id("table", &entry.uuid)?, entry.delta_version);
+        let (uuid, version) = (
+            check::id("table", &entry.uuid)?,
+            given.as_ref().map_or(entry.delta_version, |given| given.version),
+        );
         let state_key = key::delta_version(warehouse, uuid, version);
         let state: Option<DeltaVersionRow> = self.change.lookup("table version", &state_key)?;
-        Ok(Some(PublishedVersion { version, state, ..PublishedVersion::default() }))
+        Ok(Some(PublishedVersion { version, state, ..given.unwrap_or_default() }))
     }
 
     fn change_tables(

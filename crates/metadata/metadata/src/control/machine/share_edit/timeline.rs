@@ -63,7 +63,7 @@ impl ShareEdit<'_, '_> {
             Some(Mode::Manual(_) | Mode::Reference(_)) => None,
         };
         if let (Some(0), Some(table_row::Source::Uniform(source))) = (delay_ms, &row.source) {
-            visible = self.latest_of(source)?.map(|latest| latest.version);
+            visible = self.version_of(source, None)?.map(|latest| latest.version);
         }
         let earliest_ms = row.timeline.get_or_insert_default().since_ms;
         if let Some((delay_ms, last_version)) = delay_ms.zip(visible) {

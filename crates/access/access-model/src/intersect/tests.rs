@@ -1,7 +1,7 @@
 //! Random histories of the primary. An independent model decides what each state permits.
 
+use super::Result;
 use super::{Narrowed, Overlay, State, key_of, narrow};
-use crate::error::Result;
 use bytes::Bytes;
 use lakeport_env::{Randomness, SeededRandom};
 use lakeport_iam::{BucketPolicy, EvalContext, Network, Policy, built_in_policy, evaluate};

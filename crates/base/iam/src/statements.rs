@@ -1,12 +1,15 @@
-//! The intersection of policy documents: what both allow, and what either denies.
+//! The one comparison of policies, and their intersection: what both allow, and what either denies.
+//!
+//! A statement that no single other one covers counts as a difference.
 
-use super::{common, covers, is_subset};
-use lakeport_iam::{BucketPolicy, Policy};
+use crate::{BucketPolicy, Policy};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// Marks the statement of a document that would otherwise have none.
 const PLACEHOLDER: &str = "LakeportAllowsNothingYet";
+
+const EVERYBODY: &str = "everybody";
 
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Statement {
@@ -29,6 +32,24 @@ fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null())
 }
 
+/// Whether a pattern certainly matches all that another does.
+pub fn covers(wide: &str, narrow: &str) -> bool {
+    let stem = wide.strip_suffix('*').filter(|stem| !stem.ends_with('$'));
+    wide == narrow || stem.is_some_and(|stem| narrow.starts_with(stem))
+}
+
+/// The entries of each list that one of the other covers; `new` itself if `old` covers all of it.
+pub fn common(old: &[String], new: &[String], covers: fn(&str, &str) -> bool) -> Vec<String> {
+    let is_in = |list: &[String], one: &str| list.iter().any(|wide| covers(wide, one));
+    let mut both: Vec<String> = new.iter().filter(|one| is_in(old, one)).cloned().collect();
+    for one in old {
+        if is_in(new, one) && !is_in(&both, one) {
+            both.push(one.clone());
+        }
+    }
+    both
+}
+
 /// The values of an element that applies only where it does with both lists.
 fn both_values(
     name: &str,
@@ -39,7 +60,7 @@ fn both_values(
         true => new.iter().chain(old.iter().filter(|one| !new.contains(one))).cloned().collect(),
         false => common(old, new, covers),
     };
-    (!both.is_empty() || is_subset(new, old)).then_some(both)
+    (!both.is_empty() || new.iter().all(|one| old.contains(one))).then_some(both)
 }
 
 impl Statement {
@@ -88,24 +109,62 @@ impl Statement {
     fn is_within(&self, others: &[Self]) -> bool {
         others.iter().any(|other| self.and(other).as_ref() == Some(self))
     }
+
+    /// An element or its negation, in words.
+    fn element(&self, name: &str) -> Option<String> {
+        let negated = || {
+            Some(format!("everything but {}", self.lists.get(&format!("Not{name}"))?.join(", ")))
+        };
+        self.lists.get(name).map(|list| list.join(", ")).or_else(negated)
+    }
+
+    fn principal(&self) -> Option<String> {
+        self.element("Principal")
+            .map(|names| if names == "*" { EVERYBODY.to_owned() } else { names })
+    }
+
+    fn in_words(&self) -> String {
+        let mut words = Vec::from_iter(self.element("Action"));
+        words.extend(self.element("Resource").map(|resources| format!("on {resources}")));
+        words.extend(self.principal().map(|who| format!("to {who}")));
+        words.extend(self.json("").get("Condition").map(|condition| format!("if {condition}")));
+        words.join(" ")
+    }
+}
+
+/// The statements of `own` that none of `others` covers.
+fn beyond<'a>(
+    own: &'a [Statement],
+    others: &'a [Statement],
+) -> impl Iterator<Item = &'a Statement> {
+    own.iter().filter(|one| !one.is_within(others))
+}
+
+/// How policies differ from earlier ones, in words.
+#[derive(Debug, Default)]
+pub struct Difference {
+    pub widens: Vec<String>,
+    pub narrows: Vec<String>,
+    /// Those of the differing statements, which only bucket policies have.
+    pub principals: Vec<String>,
 }
 
 /// The statements of any number of documents.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Statements {
+pub struct Statements {
     allows: Vec<Statement>,
     denies: Vec<Statement>,
 }
 
 impl Statements {
     /// The document was validated when it was stored. An empty one has no statements.
-    pub(super) fn of(document: &str) -> Self {
+    pub fn of(document: &str) -> Self {
         let mut all = Self::default();
         all.add(document);
         all
     }
 
-    pub(super) fn add(&mut self, document: &str) {
+    pub fn add(&mut self, document: &str) {
         let json: Value = serde_json::from_str(document).unwrap_or_default();
         for statement in items(&json["Statement"]).iter().filter(|one| **one != placeholder()) {
             match statement["Effect"].as_str() {
@@ -116,21 +175,47 @@ impl Statements {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.allows.is_empty() && self.denies.is_empty()
     }
 
-    pub(super) fn has_deny(&self) -> bool {
+    pub fn has_deny(&self) -> bool {
         !self.denies.is_empty()
     }
 
     /// Whether these certainly allow no more and deny no less.
-    pub(super) fn is_within(&self, other: &Self) -> bool {
-        self.allows.iter().all(|one| one.is_within(&other.allows))
-            && other.denies.iter().all(|one| one.is_within(&self.denies))
+    pub fn is_within(&self, other: &Self) -> bool {
+        beyond(&self.allows, &other.allows)
+            .chain(beyond(&other.denies, &self.denies))
+            .next()
+            .is_none()
     }
 
-    pub(super) fn and(&self, other: &Self) -> Self {
+    /// What `new` grants and what it withdraws, compared with these.
+    pub fn compare(&self, new: &Self) -> Difference {
+        let mut difference = Difference::default();
+        for (own, others, verb, is_wider) in [
+            (&new.allows, &self.allows, "now allows", true),
+            (&new.denies, &self.denies, "now denies", false),
+            (&self.allows, &new.allows, "loses the statement that allows", false),
+            (&self.denies, &new.denies, "loses the statement that denies", true),
+        ] {
+            for one in beyond(own, others) {
+                let lines = if is_wider { &mut difference.widens } else { &mut difference.narrows };
+                lines.push(format!("{verb} {}", one.in_words()));
+                difference.principals.extend(one.principal());
+            }
+        }
+        difference
+    }
+
+    #[must_use]
+    pub fn only_denies(self) -> Self {
+        Self { allows: Vec::new(), ..self }
+    }
+
+    #[must_use]
+    pub fn and(&self, other: &Self) -> Self {
         let mut both = Self { allows: Vec::new(), denies: self.denies.clone() };
         both.denies.extend(other.denies.iter().filter(|one| !one.is_within(&self.denies)).cloned());
         for own in &self.allows {
@@ -139,7 +224,7 @@ impl Statements {
                 continue;
             }
             for one in other.allows.iter().filter_map(|theirs| own.and(theirs)) {
-                if both.allows.len() < lakeport_iam::STATEMENTS_MAX && !both.allows.contains(&one) {
+                if both.allows.len() < crate::STATEMENTS_MAX && !both.allows.contains(&one) {
                     both.allows.push(one);
                 }
             }
@@ -147,7 +232,7 @@ impl Statements {
         both
     }
 
-    pub(super) fn drop_allows_for_everybody(&mut self) {
+    pub fn drop_allows_for_everybody(&mut self) {
         let names_all = |list: &Vec<String>| list.iter().any(|name| name == "*");
         self.allows.retain(|one| !one.lists.get("Principal").is_some_and(names_all));
     }
@@ -158,7 +243,7 @@ impl Statements {
     }
 
     /// It denies everything if the statements exceed the limits of a document.
-    pub(super) fn user_policy(&self) -> String {
+    pub fn user_policy(&self) -> String {
         let text = if self.is_empty() { document(&placeholder()) } else { self.text() };
         match Policy::parse(&text) {
             Ok(_) => text,
@@ -167,7 +252,7 @@ impl Statements {
     }
 
     /// As [`Self::user_policy`]; empty without statements.
-    pub(super) fn bucket_policy(&self, bucket: &str) -> String {
+    pub fn bucket_policy(&self, bucket: &str) -> String {
         let text = if self.is_empty() { String::new() } else { self.text() };
         if text.is_empty() || BucketPolicy::parse(&text, bucket).is_ok() {
             return text;
@@ -187,7 +272,7 @@ fn document(statements: &Value) -> String {
 }
 
 /// The narrower of two documents, or else their intersection as `write` prints it.
-pub(super) fn intersect(old: &str, new: &str, write: impl Fn(&Statements) -> String) -> String {
+pub fn intersect(old: &str, new: &str, write: impl Fn(&Statements) -> String) -> String {
     let (before, after) = (Statements::of(old), Statements::of(new));
     if after.is_within(&before) {
         new.to_owned()
@@ -198,9 +283,39 @@ pub(super) fn intersect(old: &str, new: &str, write: impl Fn(&Statements) -> Str
     }
 }
 
-/// Nodes cache parsed policies by revision, so a document that the primary does not have needs one of its own. It has
-/// 53 bits, which JSON parsers read exactly.
-pub(super) fn revision_of(document: &str) -> u64 {
-    let hash = blake3::hash(document.as_bytes());
-    hash.as_bytes()[..6].iter().fold(16, |number, byte| number << 8 | u64::from(*byte))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn widens(old: &Value, new: &Value) -> bool {
+        let [old, new] = [old, new].map(|statement| Statements::of(&document(statement)));
+        assert_eq!(old.compare(&new).widens.is_empty(), new.is_within(&old));
+        !new.is_within(&old)
+    }
+
+    #[test]
+    fn only_what_is_known_to_be_narrower_does_not_widen() {
+        let of = |effect: &str, action: &str, on: &str| json!({ "Effect": effect, "Action": action, "Resource": on });
+        let conditional = |effect: &str| {
+            let mut statement = of(effect, "s3:*", "a");
+            statement["Condition"] = json!({ "Bool": { "aws:SecureTransport": true } });
+            statement
+        };
+        for (narrow, wide) in [
+            (json!([]), of("Allow", "s3:Get*", "a")),
+            (of("Allow", "s3:Get*", "a"), of("Allow", "s3:*", "a")),
+            (of("Allow", "s3:*", "a/b/*"), of("Allow", "s3:*", "a/*")),
+            (of("Allow", "s3:*", "${aws:username}/b/*"), of("Allow", "s3:*", "${aws:username}/*")),
+            (conditional("Allow"), of("Allow", "s3:*", "a")),
+            (of("Deny", "s3:*", "a"), conditional("Deny")),
+            (of("Deny", "s3:*", "a/*"), of("Deny", "s3:*", "a/b")),
+            (of("Deny", "s3:*", "a"), json!([])),
+        ] {
+            assert!(widens(&narrow, &wide) && !widens(&wide, &narrow), "{narrow} {wide}");
+        }
+        for field in ["Principal", "NotAction", "NotResource"] {
+            let [a, b] = ["a", "b"].map(|value| json!({ "Effect": "Allow", field: value }));
+            assert!(widens(&a, &b) && widens(&b, &a) && !widens(&a, &a), "{field}");
+        }
+    }
 }

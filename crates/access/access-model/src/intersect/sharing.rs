@@ -2,121 +2,41 @@
 //!
 //! Of two definitions the narrower one applies. If neither is known to be narrower, the table is closed.
 
-use super::{Merge, Side, id_in, is_subset, key_of};
-use crate::error::Result;
+use super::Result;
+use super::{Merge, Side, id_in, key_of};
 use lakeport_metadata::control::replicated::{WITHHELD_GENERATION, tag};
+use lakeport_metadata::control::{self, Restrictions};
 use lakeport_proto::control::publishing::Mode;
 use lakeport_proto::control::table_row::Source;
 use lakeport_proto::control::{
-    Publishing, SchemaRow, SchemaSource, ShareRow, ShareRule, TableIdRow, TableOptions, TableRow,
-    Timeline, VolumeRow,
+    Publishing, SchemaRow, SchemaSource, ShareRow, TableIdRow, TableOptions, TableRow, Timeline,
+    VolumeRow, WithheldRow,
 };
 
 fn narrower<'a, T>(old: &'a T, new: &'a T, is_within: fn(&T, &T) -> bool) -> Option<&'a T> {
     if is_within(new, old) { Some(new) } else { is_within(old, new).then_some(old) }
 }
 
-/// Whether SQL has one of these words, be it in a string.
-pub(super) fn has_word(sql: &str, words: &[&str]) -> bool {
-    let mut all = sql.split(|c: char| !c.is_ascii_alphabetic() && c != '_');
-    all.any(|one| words.iter().any(|word| one.eq_ignore_ascii_case(word)))
-}
-
-fn is_filter_within(a: &str, b: &str) -> bool {
-    let continues = |long: &str, short: &str, word: &str| {
-        let next = long.strip_prefix(short).and_then(|rest| rest.get(..word.len()));
-        next.is_some_and(|next| next.eq_ignore_ascii_case(word)) && !long.contains("--")
-    };
-    a == b
-        || b.is_empty()
-        || continues(b, a, " or ")
-        || continues(a, b, " and ") && !has_word(a, &["or"])
-}
-
-fn is_rule_within(a: &ShareRule, b: &ShareRule) -> bool {
-    is_filter_within(&a.row_filter, &b.row_filter)
-        && is_filter_within(&a.partition_filter, &b.partition_filter)
-        && b.masks.iter().all(|(column, mask)| a.masks.get(column) == Some(mask))
-        && is_subset(&b.excluded_columns, &a.excluded_columns)
-}
-
-/// It names every field, so that a new option has to be classified.
-fn rule_of(options: &TableOptions) -> ShareRule {
-    let TableOptions {
-        row_filter,
-        partition_filter,
-        masks,
-        excluded_columns,
-        // Compared by the caller.
-        columns: _,
-        schema_binding: _,
-        allowed_locations: _,
-        directory_access: _,
-        rewrite: _,
-        self_contained: _,
-        by_name: _,
-        exempt: _,
-        view: _,
-        // They permit nothing.
-        delete_protection: _,
-        maintenance_interval_secs: _,
-        start_was_current: _,
-        numbering: _,
-        lineage: _,
-        inherited: _,
-    } = options.clone();
-    ShareRule { row_filter, partition_filter, masks, excluded_columns, absent_columns: Vec::new() }
-}
-
-fn are_options_within(a: Option<&TableOptions>, b: Option<&TableOptions>) -> bool {
-    let none = TableOptions::default();
-    let (a, b) = (a.unwrap_or(&none), b.unwrap_or(&none));
-    let mut rules = (rule_of(a), rule_of(b));
-    // The same names may mean other columns now.
-    let is_rebound = a.schema_binding != b.schema_binding
-        && (&rules.0, &a.columns) == (&rules.1, &b.columns)
-        && (rules.0 != ShareRule::default() || !a.columns.is_empty());
-    if a.view.is_some() && lakeport_table_read::filter_implies(&a.row_filter, &b.row_filter) {
-        // The primary follows a stricter view on the same proof.
-        rules.1.row_filter.clear();
-    }
-    let is_closed = |options: &TableOptions| options.view.as_ref().is_some_and(|view| view.closed);
-    is_rule_within(&rules.0, &rules.1)
-        && is_closed(a) >= is_closed(b)
-        && !is_rebound
-        && (b.columns.is_empty() || !a.columns.is_empty() && is_subset(&a.columns, &b.columns))
-        && is_subset(&a.allowed_locations, &b.allowed_locations)
-        && a.directory_access <= b.directory_access
-        && a.by_name <= b.by_name
-        && a.exempt <= b.exempt
-        // Original files still have deleted rows and dropped columns.
-        && (a.rewrite || a.self_contained) >= (b.rewrite || b.self_contained)
-}
-
 fn mode(publishing: Option<&Publishing>) -> Option<&Mode> {
     publishing?.mode.as_ref()
 }
 
-fn is_mode_within(a: Option<&Publishing>, b: Option<&Publishing>) -> bool {
-    match (mode(a), mode(b)) {
-        (Some(Mode::DelaySecs(a)), Some(Mode::DelaySecs(b))) => a >= b,
-        (Some(Mode::Manual(_) | Mode::DelaySecs(_)), None) => true,
-        (a, b) => a == b,
-    }
+fn with_mode<'a>(own: Option<Restrictions<'a>>, mode: Option<&Publishing>) -> Restrictions<'a> {
+    let publishing = control::Publishing::from(mode.cloned()).text().map(Into::into);
+    Restrictions { publishing, ..own.unwrap_or_default() }
 }
 
 fn is_share_within(a: &ShareRow, b: &ShareRow) -> bool {
-    let rule = |share: &ShareRow| share.rule.clone().unwrap_or_default();
-    is_rule_within(&rule(a), &rule(b))
-        && is_mode_within(a.publishing.as_ref(), b.publishing.as_ref())
+    let [a, b] = [a, b].map(|row| {
+        with_mode(row.rule.as_ref().map(Restrictions::of_rule), row.publishing.as_ref())
+    });
+    !a.is_wider_than(&b)
 }
 
 fn is_source_within(a: &SchemaSource, b: &SchemaSource) -> bool {
     (a.bucket_id, &a.bucket, &a.namespace, &a.prefix)
         == (b.bucket_id, &b.bucket, &b.namespace, &b.prefix)
-        && is_subset(&b.exclude, &a.exclude)
-        && a.history <= b.history
-        && are_options_within(a.options.as_ref(), b.options.as_ref())
+        && !Restrictions::of_source(a).is_wider_than(&Restrictions::of_source(b))
 }
 
 fn is_same_table(a: &TableRow, b: &TableRow) -> bool {
@@ -133,10 +53,21 @@ fn is_same_table(a: &TableRow, b: &TableRow) -> bool {
 }
 
 fn is_table_within(a: &TableRow, b: &TableRow) -> bool {
-    a.history <= b.history
-        && a.start_version >= b.start_version
-        && is_mode_within(a.publishing.as_ref(), b.publishing.as_ref())
-        && are_options_within(a.options.as_ref(), b.options.as_ref())
+    let is_closed = |row: &TableRow| {
+        row.options.iter().flat_map(|options| &options.view).any(|view| view.closed)
+    };
+    let [own, other] = [a, b].map(|row| {
+        with_mode(row.options.as_ref().map(Restrictions::of), row.publishing.as_ref())
+            .with_history(row.history, row.start_version)
+    });
+    // Even without history, a table is not served while its published version is below its start version.
+    a.start_version >= b.start_version && is_closed(a) >= is_closed(b) && !own.is_wider_than(&other)
+}
+
+/// Without what is specific to one table, so that it can be compared with a source or with a predecessor.
+fn unbound(options: Option<&TableOptions>, history: bool) -> Restrictions<'_> {
+    let own = options.map(Restrictions::of).unwrap_or_default().with_history(history, 0);
+    Restrictions { binding: None, n_reopenings: 0, numbering: None, ..own }
 }
 
 impl Merge<'_> {
@@ -204,16 +135,23 @@ impl Merge<'_> {
 
     /// Whether the replica's own source and rule would share a table just so, if it were promoted.
     fn would_discover(&self, key: &[u8], table: &TableRow) -> Result<bool> {
-        let folded = lakeport_metadata::control::fold_name(&table.schema);
+        let folded = control::fold_name(&table.schema);
         let schema = key_of(tag::SCHEMA, [id_in(key), folded.as_bytes()].concat());
         let source = self.get::<SchemaRow>(Side::Old, &schema)?.and_then(|row| row.source);
         let is_held = |key: &[u8]| self.result.rows.contains_key(key);
+        let own = unbound(table.options.as_ref(), table.history);
+        for key in self.differing_under(&key_of(tag::WITHHELD_TABLE, id_in(key))) {
+            if let Some(WithheldRow { table: Some(earlier), is_removed }) =
+                self.get(Side::Old, &key)?
+                && (&earlier.schema, &earlier.name) == (&table.schema, &table.name)
+                && (is_removed
+                    || own.is_wider_than(&unbound(earlier.options.as_ref(), earlier.history)))
+            {
+                return Ok(false);
+            }
+        }
         let is_as_source = |source: SchemaSource| {
-            let unbound = |options: Option<TableOptions>| {
-                options.map(|options| TableOptions { schema_binding: String::new(), ..options })
-            };
-            let (own, whole) = (unbound(table.options.clone()), unbound(source.options));
-            table.history <= source.history && are_options_within(own.as_ref(), whole.as_ref())
+            !own.is_wider_than(&unbound(source.options.as_ref(), source.history))
         };
         Ok(table.discovered
             && source.is_some_and(is_as_source)
@@ -267,6 +205,18 @@ impl Merge<'_> {
         self.edit(&key_of(tag::TABLE_ID, &row.table_id), |id: &mut TableIdRow| {
             id.generation = row.generation
         })
+    }
+
+    /// A removed table stays withheld for as long as its exclusion does.
+    pub(super) fn withheld_table(&mut self, key: &[u8]) -> Result<()> {
+        let is_removed = |side| {
+            self.get::<WithheldRow>(side, key).map(|row| row.is_some_and(|row| row.is_removed))
+        };
+        let has_share = self.new.row(&key_of(tag::SHARE, id_in(key)))?.is_some();
+        if is_removed(Side::Old)? && !is_removed(Side::New)? && has_share && self.is_granted(key)? {
+            self.set(key, self.old[key].clone())?;
+        }
+        Ok(())
     }
 
     pub(super) fn volume(&mut self, key: &[u8]) -> Result<()> {

@@ -1,8 +1,7 @@
 //! Recipients, with their properties, grants and tokens.
 
-use super::sharing::has_word;
+use super::Result;
 use super::{Merge, Side, common, common_limit, covers, earlier, id_in, key_of};
-use crate::error::Result;
 use lakeport_iam::Network;
 use lakeport_metadata::control::replicated::tag;
 use lakeport_proto::control::{GrantRow, RecipientRow, ShareRow, TableRow, TokenRow};
@@ -20,6 +19,12 @@ fn covers_range(wide: &str, narrow: &str) -> bool {
         || bits(wide) <= bits(narrow)
             && wide.contains(':') == narrow.contains(':')
             && Network::parse(wide).zip(first).is_some_and(|(wide, first)| wide.contains(first))
+}
+
+/// Whether SQL has one of these words, be it in a string.
+fn has_word(sql: &str, words: &[&str]) -> bool {
+    let mut all = sql.split(|c: char| !c.is_ascii_alphabetic() && c != '_');
+    all.any(|one| words.iter().any(|word| one.eq_ignore_ascii_case(word)))
 }
 
 /// Whether fewer values of a property may let more rows pass.

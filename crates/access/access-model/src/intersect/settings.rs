@@ -1,7 +1,7 @@
 //! The settings that decide who is admitted, or for how long. The others are sent at once.
 
+use super::Result;
 use super::{Merge, Side, common, key_of, name_in};
-use crate::error::Result;
 use lakeport_metadata::control::replicated::tag;
 use lakeport_proto::control::SettingRow;
 use lakeport_settings::{self as settings, Setting};

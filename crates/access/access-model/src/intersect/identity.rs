@@ -1,9 +1,9 @@
 //! Users, groups, access keys, policies, identity providers and bucket policies.
 
-use super::policy::{Statements, intersect, revision_of};
+use super::Result;
 use super::{Merge, Side, common, common_limit, covers, earlier, key_of, name_in};
-use crate::error::{Error, Result};
 use bytes::Bytes;
+use lakeport_iam::statements::{Statements, intersect};
 use lakeport_iam::{BucketPolicy, built_in_policy};
 use lakeport_metadata::control::replicated::{holder_keys, tag};
 use lakeport_metadata::control::{IdentityProvider, ldap_dn};
@@ -34,12 +34,19 @@ impl Attached {
 }
 
 /// The name of a policy that stands in for attachments which changed.
-fn stand_in_name(document: &str) -> String {
+pub fn stand_in_name(document: &str) -> String {
     format!("withheld-{}", &blake3::hash(document.as_bytes()).to_hex()[..32])
 }
 
+/// Nodes cache parsed policies by revision, so a document that neither state has needs one of its own. It has 53 bits, which JSON
+/// parsers read exactly.
+fn revision_of(document: &str) -> u64 {
+    let hash = blake3::hash(document.as_bytes());
+    hash.as_bytes()[..6].iter().fold(16, |number, byte| number << 8 | u64::from(*byte))
+}
+
 fn model(provider: &IdentityProviderRow) -> Result<IdentityProvider> {
-    provider.clone().try_into().map_err(|_| Error::malformed("an identity provider"))
+    provider.clone().try_into().map_err(|_| "the row of an identity provider is damaged".into())
 }
 
 /// The keys that are in both JSON Web Key Sets.

@@ -1,45 +1,60 @@
-//! The intersection of two states of the access lane: a replica's ("old"), and the primary's ("new").
+//! The intersection of two states of access. It is expressed as changes of the "new" one, which is about to be served: the
+//! primary's on a replica whose data is behind, or a backup's. The "old" one is the replica's, or the newest before the restore.
 //!
 //! **Invariants:** the result permits a request only if both states do. It is valid control state, with matching
 //! indexes and counts, because the replica can be promoted at any moment. What is new arrives disabled where a row can
 //! express that, so that an operator need not create it again.
 
 mod identity;
-mod policy;
 mod recipients;
-mod report;
+mod remedies;
 mod settings;
 mod sharing;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use report::{WITHHELD_KEY, has_grants, is_withholding, shares_ahead_of_data, warnings};
+pub use identity::stand_in_name;
+pub use remedies::describe;
 
-use crate::error::{Error, Result};
-use crate::wire::Subject;
 use bytes::Bytes;
+use lakeport_iam::statements::{common, covers};
+use lakeport_metadata::control::ReadError;
 use lakeport_metadata::control::replicated::tag;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A row that can't be read, with the error of its [`State`].
+pub type Error = Box<dyn std::error::Error + Send + Sync>;
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// An object that permits less than in the new state.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Subject {
+    /// The first key byte of its kind of row.
+    pub kind: u8,
+    pub name: String,
+    /// Whether it permits nothing.
+    pub is_closed: bool,
+}
+
 /// The rows in which a state differs from the primary's; `None` for one that it lacks.
-pub(crate) type Overlay = BTreeMap<Bytes, Option<Bytes>>;
+pub type Overlay = BTreeMap<Bytes, Option<Bytes>>;
 
 /// The primary's rows.
-pub(crate) trait State {
+pub trait State {
     fn row(&self, key: &[u8]) -> Result<Option<Bytes>>;
     fn keys_under(&self, prefix: &[u8]) -> Result<Vec<Bytes>>;
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Narrowed {
-    pub(crate) rows: Overlay,
-    subjects: BTreeSet<Subject>,
+pub struct Narrowed {
+    pub rows: Overlay,
+    pub subjects: BTreeSet<Subject>,
     /// Policies that only the replica has. All other counters equal the primary's.
-    pub(crate) n_extra_policies: u64,
+    pub n_extra_policies: u64,
 }
 
-pub(crate) fn narrow(old: &Overlay, new: &dyn State) -> Result<Narrowed> {
+pub fn narrow(old: &Overlay, new: &dyn State) -> Result<Narrowed> {
     let mut merge = Merge { old, new, result: Narrowed::default() };
     // In key order, so a row is merged after the share, table or recipient that it belongs to.
     for (key, value) in old {
@@ -58,6 +73,7 @@ pub(crate) fn narrow(old: &Overlay, new: &dyn State) -> Result<Narrowed> {
             tag::SCHEMA => merge.schema(key)?,
             tag::TABLE => merge.table(key)?,
             tag::VOLUME => merge.volume(key)?,
+            tag::WITHHELD_TABLE => merge.withheld_table(key)?,
             tag::RECIPIENT => merge.recipient(key)?,
             tag::GRANT => merge.grant(key)?,
             tag::TOKEN => merge.token(key)?,
@@ -93,7 +109,10 @@ impl Merge<'_> {
             Side::Merged => self.result.rows.get(key),
         };
         let value = own.map_or_else(|| self.new.row(key), |value| Ok(value.clone()))?;
-        value.map(M::decode).transpose().map_err(|_| Error::malformed("a control row"))
+        value
+            .map(M::decode)
+            .transpose()
+            .map_err(|_| ReadError::Corrupt { what: "row", key: key.to_vec() }.into())
     }
 
     fn both<M: Message + Default>(&self, key: &[u8]) -> Result<(Option<M>, Option<M>)> {
@@ -133,7 +152,7 @@ impl Merge<'_> {
     }
 
     fn note(&mut self, kind: u8, name: String, is_closed: bool) {
-        self.result.subjects.insert(Subject { kind: kind.into(), name, is_closed });
+        self.result.subjects.insert(Subject { kind, name, is_closed });
     }
 
     /// For a row whose key is its name.
@@ -161,28 +180,6 @@ fn id_in(key: &[u8]) -> &[u8] {
 /// The earlier of two expiry times, of which 0 is never.
 fn earlier(a: u64, b: u64) -> u64 {
     if a == 0 || b == 0 { a.max(b) } else { a.min(b) }
-}
-
-fn is_subset<T: PartialEq>(part: &[T], whole: &[T]) -> bool {
-    part.iter().all(|one| whole.contains(one))
-}
-
-/// Whether a pattern certainly matches all that another does.
-fn covers(wide: &str, narrow: &str) -> bool {
-    let stem = wide.strip_suffix('*').filter(|stem| !stem.ends_with('$'));
-    wide == narrow || stem.is_some_and(|stem| narrow.starts_with(stem))
-}
-
-/// The entries of each list that one of the other covers; `new` itself if `old` covers all of it.
-fn common(old: &[String], new: &[String], covers: fn(&str, &str) -> bool) -> Vec<String> {
-    let is_in = |list: &[String], one: &str| list.iter().any(|wide| covers(wide, one));
-    let mut both: Vec<String> = new.iter().filter(|one| is_in(old, one)).cloned().collect();
-    for one in old {
-        if is_in(new, one) && !is_in(&both, one) {
-            both.push(one.clone());
-        }
-    }
-    both
 }
 
 /// As [`common`], where an empty list admits everything. `None` if nothing is left.

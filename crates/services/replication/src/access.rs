@@ -1,11 +1,11 @@
 //! A replica's list of what it withholds. It is committed with the rows that it describes.
 
-use super::Narrowed;
 use crate::error::{Error, Result};
 use crate::rows::PAGE_BYTES;
 use crate::sender::{Link, changed_keys};
 use crate::wire::{Call, RowKeys, Subject, Withheld};
 use bytes::Bytes;
+use lakeport_access_model::intersect::{Narrowed, describe};
 use lakeport_metadata::control::replicated::tag;
 use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW};
 use lakeport_proto::control::Lane;
@@ -14,19 +14,25 @@ use std::collections::BTreeMap;
 
 pub(crate) const WITHHELD_KEY: &[u8] = &[tag::WITHHELD];
 
-impl Narrowed {
-    /// The value under [`WITHHELD_KEY`].
-    pub(crate) fn report(&self, granted: Option<u64>) -> Option<Bytes> {
-        let mut bytes = 0;
-        let fitting = self.subjects.iter().take_while(|subject| {
+/// The value under [`WITHHELD_KEY`].
+pub(crate) fn report(held: &Narrowed, granted: Option<u64>) -> Option<Bytes> {
+    let mut bytes = 0;
+    let fitting = held
+        .subjects
+        .iter()
+        .map(|one| Subject {
+            kind: one.kind.into(),
+            name: one.name.clone(),
+            is_closed: one.is_closed,
+        })
+        .take_while(|subject| {
             bytes += subject.encoded_len();
             bytes < PAGE_BYTES
         });
-        let subjects: Vec<_> = fitting.cloned().collect();
-        let n_unlisted = (self.subjects.len() - subjects.len()) as u64;
-        let row = Withheld { granted, subjects, n_unlisted };
-        (!self.rows.is_empty()).then(|| row.encode_to_vec().into())
-    }
+    let subjects: Vec<_> = fitting.collect();
+    let n_unlisted = (held.subjects.len() - subjects.len()) as u64;
+    let row = Withheld { granted, subjects, n_unlisted };
+    (!held.rows.is_empty()).then(|| row.encode_to_vec().into())
 }
 
 fn decode(value: Option<Bytes>) -> Result<Option<Withheld>> {
@@ -69,66 +75,6 @@ pub(crate) async fn has_grants(link: &Link, view: &ControlView) -> Result<bool> 
     })
 }
 
-/// A heading, and the remedy.
-fn describe(subject: &Subject) -> (&'static str, &'static str) {
-    match (u8::try_from(subject.kind).unwrap_or_default(), subject.is_closed) {
-        (tag::SETTING, _) => ("Settings that keep a stricter value", "`lakeport admin config set`"),
-        (tag::USER, true) => ("Disabled users", "`lakeport admin user update ALIAS/USER --enable`"),
-        (tag::USER, false) => (
-            "Users whose policies or groups changed",
-            "`lakeport admin user update ALIAS/USER --policy POLICY` and `lakeport admin group update`",
-        ),
-        (tag::GROUP, _) => {
-            ("Groups whose policies or state changed", "`lakeport admin group update`")
-        }
-        (tag::ACCESS_KEY, true) => {
-            ("Disabled access keys", "`lakeport admin key update ALIAS/KEY --enable`")
-        }
-        (tag::ACCESS_KEY, false) => {
-            ("Access keys that keep stricter limits", "`lakeport admin key update`")
-        }
-        (tag::POLICY, _) => {
-            ("Policies that permit less", "`lakeport admin policy update` or `delete`")
-        }
-        (tag::IDENTITY_PROVIDER, _) => (
-            "Identity providers that are disabled or admit less",
-            "`lakeport admin idp openid update`",
-        ),
-        (tag::BUCKET_ACCESS, _) => (
-            "Buckets that keep a stricter policy or public access block",
-            "PutBucketPolicy, PutPublicAccessBlock or their Delete requests",
-        ),
-        (tag::SCHEMA, true) => (
-            "Schemas that no longer follow their namespace or prefix",
-            "`lakeport share update ALIAS/SHARE --add`, with their restrictions",
-        ),
-        (tag::TABLE, true) => (
-            "Closed tables and volumes",
-            "`lakeport share update ALIAS/SHARE --reattach SCHEMA/NAME`",
-        ),
-        (tag::SHARE | tag::SCHEMA | tag::TABLE, _) => {
-            ("Shares and tables that keep stricter options", "`lakeport share update`")
-        }
-        (tag::PUBLICATION, _) => {
-            ("Tables without their last publication", "`lakeport share publish ALIAS/SHARE`")
-        }
-        (tag::RECIPIENT, true) => {
-            ("Suspended recipients", "`lakeport recipient resume ALIAS/RECIPIENT`")
-        }
-        (tag::RECIPIENT, false) => {
-            ("Recipients with fewer properties or addresses", "`lakeport recipient update`")
-        }
-        (tag::GRANT, _) => {
-            ("Shares that are not granted", "`lakeport recipient grant ALIAS/RECIPIENT SHARE`")
-        }
-        (tag::TOKEN, _) => (
-            "Tokens that count as expired or admit less",
-            "`lakeport recipient token create` or `lakeport share token create`",
-        ),
-        _ => ("Other changes", "the commands that made them"),
-    }
-}
-
 /// What this store withholds as a replica, or withheld when it was promoted.
 pub(crate) fn warnings(view: &ControlView) -> Result<Vec<String>> {
     let mut lines = Vec::new();
@@ -141,7 +87,7 @@ pub(crate) fn warnings(view: &ControlView) -> Result<Vec<String>> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for subject in &withheld.subjects {
             groups
-                .entry(describe(subject))
+                .entry(describe(u8::try_from(subject.kind).unwrap_or_default(), subject.is_closed))
                 .or_default()
                 .push(format!("'{}'", subject.name.escape_debug()));
         }

@@ -1,0 +1,150 @@
+//! The names that tables have in a shared namespace or prefix, and its exclusions.
+
+use lakeport_metadata::control::{
+    ControlView, ReadError, SchemaSource, TableSource, fold_name, limits::TABLES_PER_SHARE_MAX,
+};
+use lakeport_proto::control::{EntryKind, EntryRow};
+use uuid::Uuid;
+
+/// Tables or folders of one source: twice what a share can hold, to leave room for exclusions.
+pub const CANDIDATES_MAX: usize = 2 * TABLES_PER_SHARE_MAX as usize;
+
+pub fn is_delta(source: &SchemaSource) -> bool {
+    source.namespace.is_empty()
+}
+
+pub fn folder_url(bucket: &str, prefix: &str) -> String {
+    match prefix {
+        "" => format!("s3://{bucket}"),
+        prefix => format!("s3://{bucket}/{prefix}"),
+    }
+}
+
+/// `s3://BUCKET/PREFIX` or `WAREHOUSE/NAMESPACE`.
+pub fn source_location(source: &SchemaSource) -> String {
+    match is_delta(source) {
+        true => folder_url(&source.bucket, &source.prefix),
+        false => format!("{}/{}", source.bucket, source.namespace.join(".")),
+    }
+}
+
+/// What the keys under a prefix begin with.
+pub fn key_prefix(source: &SchemaSource) -> String {
+    match source.prefix.as_str() {
+        "" => String::new(),
+        prefix => format!("{prefix}/"),
+    }
+}
+
+/// Whether a table is in a source, or could be renamed or copied into it.
+pub fn is_in_reach(source: &SchemaSource, table: &TableSource) -> bool {
+    table.bucket() == source.bucket
+        && matches!(table, TableSource::Delta { .. }) == is_delta(source)
+}
+
+/// The name in a source that a table's row records. An Iceberg table may have been renamed since.
+pub fn recorded_name<'a>(source: &SchemaSource, table: &'a TableSource) -> Option<&'a str> {
+    match table {
+        _ if !is_in_reach(source, table) => None,
+        TableSource::Delta { location, .. } => location
+            .strip_prefix(&key_prefix(source))
+            .filter(|name| !name.is_empty() && !name.contains('/')),
+        TableSource::Uniform(table) => {
+            (table.namespace == source.namespace).then_some(&table.table)
+        }
+    }
+}
+
+/// A table with the name that it has now; `None` if it was dropped from the catalog.
+pub fn current(view: &ControlView, table: &TableSource) -> Result<Option<TableSource>, ReadError> {
+    let TableSource::Uniform(mut source) = table.clone() else {
+        return Ok(Some(table.clone()));
+    };
+    Ok(view.shared_entry(&source)?.map(|(_, entry)| {
+        (source.namespace, source.table) = (entry.levels, entry.name);
+        TableSource::Uniform(source)
+    }))
+}
+
+/// The name that a table has in a source, if it is there.
+pub fn name_in(
+    view: &ControlView,
+    source: &SchemaSource,
+    table: &TableSource,
+) -> Result<Option<String>, ReadError> {
+    Ok(current(view, table)?.and_then(|table| recorded_name(source, &table).map(str::to_owned)))
+}
+
+/// The tables of a namespace, up to one more than [`CANDIDATES_MAX`]. A prefix has none.
+pub fn entries(view: &ControlView, source: &SchemaSource) -> Result<Vec<EntryRow>, ReadError> {
+    let Some(warehouse) = view.warehouse(&source.bucket)?.filter(|_| !is_delta(source)) else {
+        return Ok(Vec::new());
+    };
+    let id = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
+    view.entries(id, &source.namespace, EntryKind::EntryTable, None, CANDIDATES_MAX + 1)
+}
+
+/// The sources of a share, with the names of their schemas.
+pub fn of_share(view: &ControlView, share: Uuid) -> Result<Vec<(String, SchemaSource)>, ReadError> {
+    let schemas = view.schemas(share, None, usize::MAX)?.into_iter();
+    Ok(schemas.filter_map(|schema| Some((schema.name, schema.source?))).collect())
+}
+
+/// The exclusions without wildcards, folded.
+pub fn excluded_names(source: &SchemaSource) -> impl Iterator<Item = String> {
+    source
+        .exclude
+        .iter()
+        .filter(|pattern| !pattern.contains(['*', '?']))
+        .map(|name| fold_name(name))
+}
+
+pub fn is_excluded(source: &SchemaSource, name: &str) -> bool {
+    let chars = |text: &str| fold_name(text).chars().collect::<Vec<_>>();
+    let name = chars(name.trim());
+    source.exclude.iter().any(|pattern| is_match(&chars(pattern), &name))
+}
+
+/// Matches `*` and `?`, backtracking only to the last `*`.
+fn is_match(pattern: &[char], name: &[char]) -> bool {
+    let (mut p, mut n, mut retry) = (0, 0, None);
+    while n < name.len() {
+        match (pattern.get(p), retry) {
+            (Some('*'), _) => {
+                p += 1;
+                retry = Some((p, n));
+            }
+            (Some(&c), _) if c == '?' || c == name[n] => (p, n) = (p + 1, n + 1),
+            (_, Some((after_star, from))) => {
+                (p, n) = (after_star, from + 1);
+                retry = Some((p, n));
+            }
+            (_, None) => return false,
+        }
+    }
+    pattern[p..].iter().all(|&c| c == '*')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exclusions() {
+        for (pattern, name, expected) in [
+            ("tmp_*", "TMP_orders", true),
+            ("tmp_*", "tmp_", true),
+            ("tmp_*", "my_tmp_orders", false),
+            ("*_v?", "a_v_b_v2", true),
+            ("*_v?", "a_v", false),
+            ("a*b*c", "abxbxc", true),
+            ("orders", "orders2", false),
+            ("[a]", "[a]", true),
+            ("grö?e", "GRÖßE", true),
+        ] {
+            let source =
+                SchemaSource { exclude: vec![pattern.to_owned()], ..SchemaSource::default() };
+            assert_eq!(is_excluded(&source, name), expected, "{pattern} {name}");
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! The steps of an edit that concern a shared namespace or prefix, and its discovered tables.
+
+use super::rebinding::Addressed;
+use super::{Edit, check_name};
+use crate::error::AdminError;
+use crate::share_access::{may_read_source, may_write};
+use crate::shares::source::{self, is_excluded, name_in, source_location};
+use crate::shares::terms::{Terms, sets_filters};
+use crate::shares::view::some_of;
+use lakeport_access_model::lineage::withholds_more;
+use lakeport_access_model::sources;
+use lakeport_access_model::withheld::rebuilt;
+use lakeport_admin_api::TableOptionsView;
+use lakeport_metadata::control::{OwnOptions, SchemaSource, SharedTable, fold_name};
+use lakeport_proto::control::SetSchemaSource;
+use lakeport_types::{ErrorClass, HasClass};
+use std::collections::BTreeSet;
+
+impl Edit<'_> {
+    /// The source of a schema after the steps so far.
+    pub(crate) fn source_of(&self, schema: &str) -> Result<Option<SchemaSource>, AdminError> {
+        Ok(
+            match self
+                .command
+                .set_sources
+                .iter()
+                .rfind(|set| fold_name(&set.schema) == fold_name(schema))
+            {
+                Some(set) => set.source.clone(),
+                None => self.view.schema(self.id, schema)?.and_then(|schema| schema.source),
+            },
+        )
+    }
+
+    /// Announces that a discovered table will be altered after its source, which therefore leaves its options alone.
+    pub(crate) fn alter_later(&mut self, table: &SharedTable) {
+        self.named.insert(table.id);
+    }
+
+    /// The schemas whose sources this edit sets, or for which it may lift a restriction that withholds other tables. They are
+    /// discovered at once, so that a plan has those tables.
+    pub(super) fn schemas_to_discover(&self) -> Result<BTreeSet<String>, AdminError> {
+        let set = self.command.set_sources.iter().filter(|set| set.source.is_some());
+        let mut schemas: BTreeSet<String> = set.map(|set| set.schema.clone()).collect();
+        let tables = self.view.limited_to(&self.command(None)).tables(self.id, None, usize::MAX)?;
+        let affects_all = !schemas.is_empty() || !self.command.release.is_empty();
+        for (schema, source) in sources::of_share(self.view, self.id)? {
+            if (affects_all && !source.skipped.is_empty())
+                || tables.iter().any(|table| withholds_more(table, &source))
+            {
+                schemas.insert(schema);
+            }
+        }
+        Ok(schemas)
+    }
+
+    /// Whether a table is changed only through its source.
+    pub(super) fn is_implicit(&self, table: &SharedTable) -> bool {
+        table.discovered && !self.named.contains(&table.id)
+    }
+
+    /// Gives a schema a source in place of any that it has. Call it after the steps for single tables.
+    pub(crate) async fn add_source(
+        &mut self,
+        schema: &str,
+        mut new: SchemaSource,
+    ) -> Result<(), AdminError> {
+        check_name(schema)?;
+        may_read_source(self.caller, &new).await?;
+        source::bind(self.view, &mut new)?;
+        let terms = self.with_rule(
+            (&Terms::default(), Terms::of_source(&new)),
+            &OwnOptions::default(),
+            source::is_delta(&new),
+        )?;
+        new.options = Some(terms.clone().for_cluster(self.view)?.options);
+        if source::is_delta(&new) {
+            may_write(
+                self.caller,
+                (&new.bucket, &new.prefix),
+                &Terms::default().options,
+                &terms.options,
+            )
+            .await?;
+            self.admin.discovery.check_prefix(&new).await?;
+        }
+        self.remove_discovered(schema)?;
+        self.expose(format!("{schema}.*"), &terms);
+        self.push_source(schema, Some(new));
+        Ok(())
+    }
+
+    /// Changes the exclusions and options of a source, and its discovered tables with it. `change` leads from the options
+    /// of `old` to those of `new`. Call it after the steps for single tables.
+    pub(crate) async fn alter_source(
+        &mut self,
+        schema: &str,
+        (old, mut new): (&SchemaSource, SchemaSource),
+        change: &TableOptionsView,
+    ) -> Result<(), AdminError> {
+        let (name, was, no_source) =
+            (format!("{schema}.*"), Terms::of_source(old), OwnOptions::default());
+        let mut terms = self.changed_terms(
+            (&name, &was),
+            (change, Addressed::Itself),
+            &no_source,
+            source::is_delta(&new),
+        )?;
+        terms.allow_absent(change.absent_columns.as_deref());
+        let terms = terms.derived(&no_source, &self.rule)?;
+        new.options = Some(terms.clone().for_cluster(self.view)?.options);
+        let only_excludes =
+            change.is_empty() && old.exclude.iter().all(|p| new.exclude.contains(p));
+        if !only_excludes {
+            may_read_source(self.caller, &new).await?;
+            may_write(
+                self.caller,
+                (&new.bucket, &new.prefix),
+                &Terms::of_source(old).options,
+                &terms.options,
+            )
+            .await?;
+            self.expose(format!("{schema}.*"), &terms);
+        }
+        let (mut n_altered, mut refusal, mut unfit) = (0, None, Vec::new());
+        let addressed = Addressed::through(old, &new, change);
+        if addressed == Addressed::Confirmed {
+            self.confirmed.insert(fold_name(schema));
+        }
+        let new = SchemaSource { former: old.former.clone(), ..new };
+        if new != *old {
+            self.push_source(schema, Some(new.clone()));
+        }
+        for table in self.discovered(schema)? {
+            let now =
+                name_in(self.view, &new, &table.source)?.filter(|name| !is_excluded(old, name));
+            if now.iter().chain([&table.name]).any(|name| is_excluded(&new, name)) {
+                self.withhold(&table, rebuilt(&table.name).is_none())?;
+            } else if self.is_implicit(&table) && (!change.is_empty() || self.changes_rule()) {
+                match Box::pin(self.altered_through_source(&table, change, addressed)).await {
+                    Ok(terms) => {
+                        self.push_alteration(&table, &terms)?;
+                        n_altered += 1;
+                    }
+                    // The next round of discovery lists it as skipped, with this reason.
+                    Err(error)
+                        if !table.is_declared()
+                            && matches!(
+                                error.class(),
+                                ErrorClass::InvalidInput | ErrorClass::NotFound
+                            ) =>
+                    {
+                        self.remove_table(schema, &table.name);
+                        refusal.get_or_insert(error);
+                        unfit.push(format!("{schema}.{}", table.name));
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        if let Some(error) = refusal.filter(|_| n_altered == 0) {
+            return Err(
+                error.about(&format!("the options fit no table of {}", source_location(&new)))
+            );
+        }
+        if !unfit.is_empty() && self.changes_rule() {
+            let why = "no longer shared, because the share's rule does not fit";
+            self.cautions.push(format!("{}: {why}", some_of(&unfit)));
+        }
+        Ok(())
+    }
+
+    /// A change of a source neither lifts a table's own restrictions, nor confirms their columns.
+    async fn altered_through_source(
+        &mut self,
+        table: &SharedTable,
+        change: &TableOptionsView,
+        addressed: Addressed,
+    ) -> Result<Terms, AdminError> {
+        if !table.is_declared() {
+            return Ok(self.altered(table, change, addressed).await?.0);
+        }
+        let own = Terms::of_table(table).overrides();
+        let addressed = if sets_filters(&own) { Addressed::Implicitly } else { addressed };
+        let start_version = change.start_version.filter(|_| own.start_version.is_none());
+        let (terms, _) = self
+            .altered(table, &TableOptionsView { start_version, ..change.clone() }, addressed)
+            .await?;
+        let mut kept = terms.overrides().restricting().into_iter().zip(change.restricting());
+        if kept.any(|(own, given)| own.is_given && given.is_given) {
+            self.keeping_own.push(format!("{}.{}", table.schema, table.name));
+        }
+        Ok(terms)
+    }
+
+    /// Removes the source of a schema with its discovered tables.
+    pub(crate) fn remove_source(&mut self, schema: &str) -> Result<(), AdminError> {
+        self.remove_discovered(schema)?;
+        self.push_source(schema, None);
+        Ok(())
+    }
+
+    fn remove_discovered(&mut self, schema: &str) -> Result<(), AdminError> {
+        for table in self.discovered(schema)? {
+            self.withhold(&table, false)?;
+        }
+        Ok(())
+    }
+
+    /// The discovered tables of a schema that this edit has not removed.
+    fn discovered(&self, schema: &str) -> Result<Vec<SharedTable>, AdminError> {
+        let mut tables = self.view.tables_of_schema(self.id, schema, None, usize::MAX)?;
+        tables.retain(|table| table.discovered && !self.is_removed(schema, &table.name));
+        Ok(tables)
+    }
+
+    pub(super) fn push_source(&mut self, schema: &str, source: Option<SchemaSource>) {
+        let schema = schema.to_owned();
+        self.command.set_sources.push(SetSchemaSource { schema, source });
+    }
+}

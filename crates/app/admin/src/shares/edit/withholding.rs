@@ -1,0 +1,197 @@
+//! Keeps the rows of withheld tables in step with an edit.
+
+use super::Edit;
+use crate::error::AdminError;
+use lakeport_access_model::lineage::{self, is_same_table};
+use lakeport_access_model::sources::{
+    self, is_excluded, is_in_reach, recorded_name, source_location,
+};
+use lakeport_access_model::withheld::{Rows, restricts_more, row_of};
+use lakeport_metadata::control::limits::COMMAND_BYTES_MAX;
+use lakeport_metadata::control::{
+    ACCESS_INTENT, ControlView, SchemaSource, SharedTable, TableSource, WithheldTable, fold_name,
+};
+use lakeport_proto::control::WithheldRow;
+use prost::Message;
+
+type Sources = [(String, SchemaSource)];
+
+/// The source that a schema has among these, if that is the same namespace or prefix.
+fn find<'a>(
+    all: &'a Sources,
+    (schema, source): &(String, SchemaSource),
+) -> Option<&'a SchemaSource> {
+    let is_same = |other: &SchemaSource| source_location(other) == source_location(source);
+    all.iter().find(|(name, other)| name == schema && is_same(other)).map(|(_, source)| source)
+}
+
+impl Edit<'_> {
+    /// Takes a table out of the share. Unless it `is_removed`, its source may discover it again, with its own options.
+    pub(crate) fn withhold(
+        &mut self,
+        table: &SharedTable,
+        is_removed: bool,
+    ) -> Result<(), AdminError> {
+        self.remove_table(&table.schema, &table.name);
+        self.remember(table, is_removed)
+    }
+
+    /// The same for a table that is not served, or that leaves with its schema.
+    pub(crate) fn remember(
+        &mut self,
+        table: &SharedTable,
+        is_removed: bool,
+    ) -> Result<(), AdminError> {
+        if lineage::restricts_discovery(table) || (is_removed && table.options.view.is_none()) {
+            self.withheld.push(row_of(self.view, table, is_removed)?);
+        }
+        Ok(())
+    }
+
+    /// The discovered table of this name that has own options, and is not in its source now.
+    pub(crate) fn waiting(
+        &self,
+        schema: &str,
+        name: &str,
+    ) -> Result<Option<SharedTable>, AdminError> {
+        let Some(source) = self.view.schema(self.id, schema)?.and_then(|schema| schema.source)
+        else {
+            return Ok(None);
+        };
+        Ok(Rows::of(self.view, self.id)?.waiting((schema, &source), name).next().cloned())
+    }
+
+    /// Call it after all steps.
+    pub(super) fn update_withheld(&mut self) -> Result<(), AdminError> {
+        let before = sources::of_share(self.view, self.id)?;
+        if !self.view.has_level(ACCESS_INTENT)?
+            || (before.is_empty() && self.command.set_sources.is_empty())
+        {
+            return Ok(());
+        }
+        let Some(state) = self.preview()? else {
+            return Ok(());
+        };
+        let (after, mut rows) =
+            (sources::of_share(&state, self.id)?, Rows::of(self.view, self.id)?);
+        for row in std::mem::take(&mut self.withheld) {
+            if self.is_needed(&state, &after, &row)? {
+                rows.add(row);
+            } else {
+                rows.all.remove(&row.table.id);
+            }
+        }
+        for gone in
+            before.iter().filter(|old| find(&after, old).is_none() && !old.1.former.is_empty())
+        {
+            if after.iter().any(|(_, other)| restricts_more(&gone.1, other)) {
+                rows.add(self.former_tables(gone)?);
+            }
+        }
+        self.release_added(&state, &mut rows)?;
+        rows.all.retain(|_, row| {
+            after.iter().any(|(_, source)| is_in_reach(source, &row.table.source))
+        });
+        for source in &after {
+            let old = find(&before, source);
+            if old.is_none_or(|old| old.exclude != source.1.exclude) {
+                self.follow_exclusions(&mut rows, old, source)?;
+            }
+        }
+        rows.write(&mut self.command);
+        Ok(())
+    }
+
+    /// A removed table needs no row if it stays shared through another source, or if it was dropped and had no restriction.
+    fn is_needed(
+        &self,
+        state: &ControlView,
+        after: &Sources,
+        row: &WithheldTable,
+    ) -> Result<bool, AdminError> {
+        let table = &row.table;
+        for (schema, source) in after.iter().filter(|_| !table.discovered) {
+            if let Some(name) = recorded_name(source, &table.source)
+                && state.table(self.id, schema, name)?.is_some_and(|twin| !twin.is_declared())
+            {
+                return Ok(false);
+            }
+        }
+        Ok(table.discovered
+            || after.iter().any(|(_, source)| lineage::withholds_more(table, source))
+            || sources::current(state, &table.source)?.is_some())
+    }
+
+    /// A restricted source withholds the tables that were moved from it to another. This row does that once it is gone.
+    fn former_tables(
+        &self,
+        (schema, source): &(String, SchemaSource),
+    ) -> Result<WithheldTable, AdminError> {
+        let all = if sources::is_delta(source) {
+            TableSource::Delta {
+                bucket: source.bucket.clone(),
+                location: sources::key_prefix(source) + "*",
+            }
+        } else {
+            TableSource::Uniform(lineage::named(&source.bucket, &source.namespace, "*"))
+        };
+        let mut table = SharedTable::new(self.admin.new_uuid(), (schema, "*"), all);
+        table.options.lineage = Some(lineage::extended(self.view, &table, source.former.clone())?);
+        Ok(WithheldTable { table, is_removed: true })
+    }
+
+    /// A table that is added by name takes the place of its row, unless that also withholds other tables, or is another schema's.
+    fn release_added(&self, state: &ControlView, rows: &mut Rows) -> Result<(), AdminError> {
+        for added in &self.command.add_tables {
+            let Some(added) = state.table(self.id, &added.schema, &added.name)? else { continue };
+            let inherited = lineage::ids(&added);
+            rows.all.retain(|_, WithheldTable { table, is_removed }| {
+                let is_replaced = if *is_removed {
+                    !table.discovered
+                        && lineage::restricts_discovery(&added)
+                        && is_same_table(&table.source, &added.source)
+                        && lineage::ids(table).iter().all(|id| inherited.contains(id))
+                } else {
+                    fold_name(&table.name) == fold_name(&added.name)
+                };
+                !is_replaced || fold_name(&table.schema) != fold_name(&added.schema)
+            });
+        }
+        Ok(())
+    }
+
+    /// Releases the tables that a source no longer excludes, and withholds those that it excludes now.
+    fn follow_exclusions(
+        &mut self,
+        rows: &mut Rows,
+        old: Option<&SchemaSource>,
+        (schema, new): &(String, SchemaSource),
+    ) -> Result<(), AdminError> {
+        rows.all.retain(|_, WithheldTable { table, is_removed }| {
+            let is_own = !table.discovered || fold_name(&table.schema) == fold_name(schema);
+            let Some(name) = recorded_name(new, &table.source).filter(|_| is_own) else {
+                return true;
+            };
+            let is_included =
+                !is_excluded(new, name) && old.is_none_or(|old| is_excluded(old, name));
+            *is_removed = is_excluded(new, name) || (*is_removed && !is_included);
+            !is_included || (table.discovered && table.is_declared())
+        });
+        let is_new =
+            |name: &str| is_excluded(new, name) && !old.is_some_and(|old| is_excluded(old, name));
+        rows.write(&mut self.command);
+        let mut bytes = self.command.encoded_len();
+        for row in rows.missing(self.view, (schema, new), is_new, || self.admin.new_uuid())? {
+            bytes += WithheldRow::from(row.clone()).encoded_len();
+            if bytes > COMMAND_BYTES_MAX * 3 / 4 {
+                self.cautions.push(format!(
+                    "{schema}.*: the exclusions match too many tables to remember. Those from '{}' on are withheld only while their names match",
+                    row.table.name
+                ));
+                break;
+            }
+            rows.add(row);
+        }
+        Ok(())
+    }
+}
