@@ -78,3 +78,12 @@ def test_tables_of_one_name_and_the_end_of_the_period(store):
     store.cli("admin", "config", "set", "it", "iceberg.undrop_period", "1s")
     first.catalog.purge_table("n.first")
     wait_for(lambda: not keys(store, first), "the purge follows the period")
+
+
+def test_a_drop_can_require_that_nothing_was_committed_since(store):
+    table = create(store)
+    seen = table.metadata_location
+    table.append(ROWS)
+    url = table.catalog.url("namespaces/n/tables/t")
+    for location, status in (seen, 409), (table.metadata_location, 204):
+        assert table.catalog._session.delete(url, params={"ifMetadataLocation": location}).status_code == status

@@ -234,8 +234,6 @@ def test_a_rule_by_clicks_with_properties_and_the_doctor(site, visit, other):
     ui.fill(Row_filter="id < 4")
     ui.check("options-under-rule", "All 2 rows")
     ui.click("Save")
-    # Filters can't be compared, so any other one counts as wider.
-    ui.give_access()
     saved(ui)
     ui.click("Options s.i")
     expect(ui.top().get_by_label("Row filter", exact=True)).to_have_value("id < 4")

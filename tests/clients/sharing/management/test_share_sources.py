@@ -46,7 +46,7 @@ def test_a_namespace(cli, share, warehouse, namespace):  # noqa: F811
     assert share.options()["c"] == {"history": True}
     assert "single table" in share.refusal("--start-version", "current")
     share.update("--remove", "s/*")
-    assert share.tables() == ["b", "spaced"]
+    assert share.tables() == ["spaced"]
 
 
 @pytest.mark.ci

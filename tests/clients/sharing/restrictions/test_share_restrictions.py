@@ -165,9 +165,13 @@ def test_a_copy_of_a_filtered_delta_table_is_not_discovered(owner):
     assert owner.offered() == {"orders": ["a1"]}
 
 
-def test_an_iceberg_table_that_is_shared_by_name_survives_a_rebuild(owner, cli):
+@pytest.mark.parametrize("is_discovered", [False, True])
+def test_an_iceberg_table_that_is_shared_by_name_survives_a_rebuild(owner, cli, is_discovered):
     owner.create("t")
     owner.share.create(f"*:{owner.iceberg}")
+    closed = {} if is_discovered else {"t": None}
+    if not is_discovered:
+        owner.run("update", "--add", f"s:t:{owner.iceberg}:t")
     owner.run("update", "--table", "s/t", "--by-name", "on", "--history", "on", "--columns", "id", *ACME)
     before, (url,) = owner.table(), owner.urls()
 
@@ -188,11 +192,11 @@ def test_an_iceberg_table_that_is_shared_by_name_survives_a_rebuild(owner, cli):
     # A successor without the filter's column is closed, and so is a predecessor that returns with other columns.
     owner.catalog.drop_table((owner.ns, "t"))
     owner.create("t", orders("3").drop_columns("tenant"))
-    assert owner.offered() == {"t": None} and "no column 'tenant'" in owner.table()["closed"]
+    assert owner.offered() == closed and "no column 'tenant'" in cli("share", "info", owner.share.path, "--json")
     owner.swap_columns("earlier")
     owner.catalog.drop_table((owner.ns, "t"))
     owner.rename("earlier", "t")
-    assert owner.offered() == {"t": None}
+    assert owner.offered() == closed
     owner.catalog.drop_table((owner.ns, "t"))
     owner.create("t", orders("4"))
     assert owner.offered() == {"t": ["a4"]}

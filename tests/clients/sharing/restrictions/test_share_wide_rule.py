@@ -73,11 +73,11 @@ def test_discovered_and_rebuilt_tables_inherit_it_or_are_withheld(store):
     assert reader.ids("plain") == [3] and reader.ask("lookup").status_code == 404
 
     owner.update("--table", "s/i", "--by-name", "on")
-    for rows, status in (ROWS, 200), (ROWS.drop_columns("tenant"), 400):
+    for rows, status in (ROWS, 200), (ROWS.drop_columns("tenant"), 404):
         owner.catalog.drop_table("n.i")
         create(owner, "i", rows)
         wait_for(lambda status=status: reader.ask("i").status_code == status, "the successor is taken over")
-        assert status == 400 or reader.rows("i") == [{"id": 3, "tenant": "b"}]
+        assert status == 404 or reader.rows("i") == [{"id": 3, "tenant": "b"}]
     owner.update("--remove-rule")
     assert reader.ids("lookup") == reader.ids("later") == [1, 2, 3]
 

@@ -1,0 +1,87 @@
+"""A file is known by its commit order, so writing another one under its name publishes nothing."""
+
+import io
+
+import duckdb
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+import requests
+from deltalake import convert_to_deltalake, write_deltalake
+from harness.movable_clock import MovableClock
+from harness.rule_owner import Owner
+from harness.rule_readers import data_files, status_of, vended
+from harness.store import Store
+
+
+@pytest.fixture
+def store(tmp_path):
+    made = Store(tmp_path, n_drives=1)
+    made.clock = MovableClock(made)
+    yield made.start()
+    made.close()
+
+
+def rows(n, **more):
+    return pa.table({"id": [n], "note": [f"note {n}"], **more})
+
+
+def put(store, url, table):
+    pq.write_table(table, file := io.BytesIO())
+    store.s3().put_object(Bucket=url.split("/")[2], Key=url.split("/", 3)[3], Body=file.getvalue())
+
+
+def with_landing_file(store):
+    owner = Owner(store, rows(1))
+    owner.iceberg().delete()
+    put(store, url := f"s3://{owner.name}/landing/daily.parquet", rows(1))
+    store.cli("table", "location", "add", f"{owner.path}/n/i", url.rpartition("/")[0])
+    owner.iceberg().add_files([url])
+    return owner, url
+
+
+@pytest.mark.parametrize("options", [[], ["--mask", "note=redact"]], ids=["plain", "masked"])
+@pytest.mark.parametrize("modes", [["manual"], ["delay:1h"], ["delay:1h", "manual"]], ids="-".join)
+def test_published_files_hold_when_they_are_overwritten_and_the_clock_is_set_back(store, modes, options):
+    owner, url = with_landing_file(store)
+    reader = owner.share(*options).recipient()
+    for mode in modes:
+        owner.update("--publish", mode)
+    store.clock.move(seconds=-60)
+    owner.iceberg().delete()
+    for name in url, *owner.delta().file_uris():
+        put(store, name, rows(2))
+    owner.iceberg().add_files([url])
+    write_deltalake(owner.location, rows(3), mode="append", storage_options=store.storage_options())
+    assert (reader.ids("i"), reader.ids("d")) == ([1], [1])
+    if modes[-1] == "manual":
+        store.cli("share", "publish", owner.path)
+        assert reader.ids("i") == [2]
+
+
+def test_a_column_list_holds_for_an_overwritten_file(store):
+    owner, url = with_landing_file(store)
+    reader = owner.share("--columns", "id,note").recipient()
+    assert reader.ids("i") == reader.ids("d") == [1]
+    loaded, urls = reader.iceberg("i"), [file["url"] for table in "id" for file in reader.lines(table)]
+    listed = data_files(loaded)
+    for name in url, *owner.delta().file_uris():
+        put(store, name, rows(1, salary=["withheld"]))
+    urls += [file["url"] for table in "id" for file in reader.lines(table)]
+    assert not any(b"salary" in requests.get(one, timeout=60).content for one in urls)
+    assert url not in listed and status_of(vended(loaded), url) == 403
+
+
+@pytest.mark.parametrize("options", [["--columns", "id,client"], ["--rewrite", "on"]], ids=lambda words: words[0])
+def test_no_copy_of_a_large_file_has_an_unused_category(store, tmp_path, options):
+    owner, path = Owner(store, rows(1)), tmp_path / "export.parquet"
+    query = "SELECT range AS id, 'kept'::ENUM('kept', 'unused') AS client, md5(range::TEXT) AS pad FROM range(50000)"
+    duckdb.sql(query).write_parquet(str(path))
+    store.s3().upload_file(str(path), owner.name, "large/export.parquet")
+    convert_to_deltalake(f"s3://{owner.name}/large", storage_options=store.storage_options())
+    store.cli("share", "create", owner.path, "s", f"t:delta:{owner.name}:large", *options)
+    loaded = (reader := owner.recipient()).iceberg("t")
+    bodies = [requests.get(file["url"], timeout=60).content for file in reader.lines("t")]
+    bodies += [loaded.io.new_input(name).open().read() for name in data_files(loaded)]
+    found = [pq.read_table(io.BytesIO(body), read_dictionary=["client"])["client"].chunk(0).dictionary.to_pylist() for body in bodies]
+    assert path.stat().st_size > 1 << 20 and found == [["kept"]] * 2 and "unused" not in str(reader.lines("t"))
