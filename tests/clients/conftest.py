@@ -57,10 +57,11 @@ def own_store(tmp_path):
     """Starts a separate server, for tests that change settings or restart it: `own_store(args=[...], env={...})`."""
     started = []
 
-    def start(**options):
+    def start(binary=None, **options):
         home = tmp_path / f"store{len(started)}"
         home.mkdir()
         started.append(Store(home, **options))
+        started[-1].binary = binary or started[-1].binary
         return started[-1].start()
 
     yield start

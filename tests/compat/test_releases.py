@@ -70,11 +70,32 @@ def check_bucket_metrics(store):
     wait_for(agree, "the bucket metrics agree with the listings")
 
 
+def access(store):
+    """What every recipient and user may read, after a round of discovery."""
+    found = {}
+    for name in (share["name"] for share in store.cli_json("share", "list", "it")):
+        for schema in store.cli_json("share", "sync", f"it/{name}")[0]["schemas"]:
+            found[name, schema["name"]] = [schema.get(part) for part in ("source", "tables", "volumes")]
+    for kind in ["recipient"], ["admin", "user"], ["admin", "group"]:
+        for one in store.cli_json(*kind, "list", "it"):
+            parts = "shares", "properties", "suspended", "enabled", "policies", "groups"
+            found[kind[-1], one["name"]] = [one.get(part) for part in parts]
+    return found
+
+
+def check_conversion(store):
+    """Any change of a row converts it to own options, and derives the effective ones again."""
+    for share in store.cli_json("share", "list", "it"):
+        plan = store.cli_json("share", "update", f"it/{share['name']}", "--delete-protection", "off", "--dry-run")[0]
+        assert not any(plan.get(part) for part in ("changes", "widens", "narrows")), plan
+
+
 def test_everything_stored_reads_the_same(sites, recorded):
     """While the store is held at the release's feature level, and after it has risen to this binary's."""
     store, standby = sites
     check_bucket_metrics(store)
     assert list(release.contents(store, standby)) == expected(recorded)
+    before = access(store)
     if standby:
         assert counted(store, "lakeport_replication_comparisons_total") == 0, "the standby's backlog comes from the change logs"
         raise_feature_level(standby)
@@ -85,13 +106,17 @@ def test_everything_stored_reads_the_same(sites, recorded):
     if standby:
         distributed.connect(store, standby)
     assert list(release.contents(store, standby)) == [line for line in expected(recorded) if "delete of a pinned file" not in line]
+    assert before and access(store) == before
+    check_conversion(store)
 
 
 @pytest.mark.usefixtures("standby")
 def test_pending_events_are_delivered_and_new_ones_follow(store, recorded):
     s3, key = store.s3(), {"Bucket": "split", "Key": "z/deleted.csv"}
     with distributed.receiving(store) as receiver:
-        assert distributed.events(store, receiver) == expected(recorded, events=True)
+        pending = expected(recorded, events=True)
+        # Discovery updates this share once after the upgrade, to record its removed table.
+        assert [line for line in distributed.events(store, receiver) if line in pending or " share=discovered " not in line] == pending
         s3.delete_object(**key, VersionId=s3.put_object(**key)["VersionId"])
         lines = [line for line in distributed.events(store, receiver) if "split/z/deleted.csv" in line]
     assert [line.split()[2] for line in lines] == ["ObjectCreated:Put", "ObjectRemoved:Delete"] * 2

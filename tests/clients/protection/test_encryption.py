@@ -267,6 +267,7 @@ def test_keys_move_to_vault_whose_outage_loses_nothing(own_store, vault, tmp_pat
     store.args += ["--kms-vault-url", url, "--kms-cache-ttl", "1s"]
     store.restart()
     assert store.cli_json("admin", "kms", "rotate", "it", "--rewrap-only")[0]["buckets"] == 1
+    wait_for(lambda: "vault token create -orphan" in store.log(), "a token with a parent is reported")
     store.terminate()
     (tmp_path / "keys").unlink()
     store.start()

@@ -3,29 +3,47 @@
 import datetime as dt
 import json
 import secrets
+import shutil
 
 import pyarrow as pa
 import pytest
 import requests
 from deltalake import write_deltalake
 from governance import refusal
+from harness.gauges import metric
+from harness.last_release import built
 from harness.rule_owner import Owner
+from harness.store import BINARY, wait_for
+from harness.view_owner import ViewOwner, staff
 
 PUBLIC = {"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::lake/open"}]}
+SOURCES = pytest.mark.parametrize("source", ["journal", "snapshot"])
+RELEASE = built("1a1af416")
+NEEDS_RELEASE = pytest.mark.skipif(not RELEASE, reason="needs the binary of 1a1af416: run `make last-release RELEASE=1a1af416`")
+WRITERS = pytest.mark.parametrize(("source", "binary"), [("journal", BINARY), ("snapshot", BINARY),
+                                                        pytest.param("journal", RELEASE, marks=NEEDS_RELEASE)],
+                                  ids=["journal", "snapshot", "release"])
 
 
-def back_up(store):
-    """Returns a function that restores the backup, and returns the report."""
+def back_up(store, source="journal"):
+    """Returns a function that restores the backup, and returns the report. Only `source` knows what has changed since."""
     key, folder = store.home / "backup.key", str(store.home / "backups")
     key.write_text(secrets.token_hex(32))
     store.cli("admin", "backup", "configure", "it", folder, "--key-file", str(key), "--every", "off")
     store.cli("admin", "backup", "create", "it")
 
     def restore(*options):
+        if source == "snapshot" and not metric(store, "lakeport_restore_pending"):
+            revision = store.cli_json("admin", "group", "create", "it", "last-change")[0]["revision"]
+            wait_for(lambda: metric(store, "lakeport_backup_access_revision") >= revision, "the access snapshot is written")
         store.terminate()
+        for path in [f"{folder}/access"] if source == "journal" else list(store.drives[0].glob("**/audit")):
+            shutil.rmtree(path, ignore_errors=True)
         words = ["restore", folder, *map(str, store.drives), "--key-file", str(key), "--overwrite-metadata", "--yes"]
         report = store.cli_json("admin", "backup", *words, *options)[0]
+        store.binary = BINARY
         store.start()
+        wait_for(lambda: metric(store, "lakeport_restore_pending"), "the restore is pending")
         return report
 
     return restore
@@ -43,7 +61,8 @@ def visible(profile):
 
 
 @pytest.mark.ci
-def test_revocations_are_repeated_unless_that_is_turned_off(own_store):
+@SOURCES
+def test_revocations_are_repeated_unless_that_is_turned_off(own_store, source):
     store = own_store(n_drives=1)
     s3, cli = store.s3(), store.cli
     s3.create_bucket(Bucket="lake")
@@ -68,7 +87,7 @@ def test_revocations_are_repeated_unless_that_is_turned_off(own_store):
         users = [user["name"] for user in store.cli_json("admin", "user", "list", "it")]
         return {name: visible(token["profile"]) for name, token in tokens.items()}, anonymous, users
 
-    before, restore = access(), back_up(store)
+    before, restore = access(), back_up(store, source)
     cli("share", "remove", "it/gone")
     cli("recipient", "revoke", "it/kept", "revoked", "main")
     cli("recipient", "grant", "it/kept", "main")
@@ -84,10 +103,11 @@ def test_revocations_are_repeated_unless_that_is_turned_off(own_store):
     listed = restore("--no-replay")
     assert access() == before
     report = restore()
-    assert report["restrictions"] == listed["restrictions"] and report["auditGaps"] == []
+    assert report["restrictions"] == listed["restrictions"] and (source == "snapshot" or report["auditGaps"] == [])
     assert all(one["repeatable"] for one in report["restrictions"])
     cli("share", "sync", "it/main")
-    assert access() == ({"kept": ["main.a"], "removed": 401, "suspended": 403, "rotated": 401, "single": 401}, 403, [])
+    kept = ["main.a", "main.b"] if source == "snapshot" else ["main.a"]
+    assert access() == ({"kept": kept, "removed": 401, "suspended": 403, "rotated": 401, "single": 401}, 403, [])
     assert refusal(store.s3((key["accessKey"], key["secretKey"])).list_buckets)[0] == 403
 
 
@@ -102,6 +122,49 @@ def test_later_masks_properties_and_pins_are_not_undone(own_store):
     assert kept.ask("d").status_code == 404
     store.cli("share", "publish", owner.path)
     assert (kept.ids("d"), kept.ask("i").status_code, changed.ask("d").status_code) == (hashes, 404, 403)
+
+
+@WRITERS
+def test_a_restore_undoes_no_mask_view_or_rule(own_store, source, binary):
+    store = own_store(n_drives=1, binary=binary)
+    owner = ViewOwner(store, "SELECT id, mail, salary FROM i")
+    reader = owner.share_view()
+    owner.update("--add", f"s:*:iceberg:{owner.name}:n")
+    owner.update("--add", f"s:people:iceberg:{owner.name}:n:i", "--mask", "salary=null")
+    restore = back_up(store, source)
+    owner.update("--table", "s/people", "--mask", "mail=null")
+    owner.define("SELECT id FROM i")
+    owner.info()
+    owner.update("--rule", "--row-filter", "id = 1")
+    restore()
+    owner.catalog.create_table("n.later", staff().schema).append(staff())
+    store.cli("share", "sync", owner.path)
+    rows = {table["name"]: reader.pandas(table["name"]) for schema in owner.info()["schemas"] for table in schema["tables"]}
+    kept = {"v": [{"id": 1}], "people": [{"id": 1, "region": "apac", "mail": None, "salary": None}], "later": staff().to_pylist()[1:2]}
+    assert (rows, owner.info()["rule"]["rowFilter"]) == ((kept, "id = 1") if source == "snapshot" else ({}, "FALSE"))
+
+
+@WRITERS
+def test_a_restore_keeps_later_denials_and_what_both_policies_allow(own_store, source, binary):
+    store = own_store(n_drives=1, binary=binary)
+
+    def put_policy(verb, name, effect, keys):
+        statement = {"Effect": effect, "Action": "s3:GetObject", "Resource": [f"arn:aws:s3:::lake/{key}" for key in keys]}
+        (store.home / name).write_text(json.dumps({"Statement": [statement]}))
+        store.cli("admin", "policy", verb, "it", name, str(store.home / name))
+
+    store.s3().create_bucket(Bucket="lake")
+    for name in "abcd":
+        store.s3().put_object(Bucket="lake", Key=name)
+    put_policy("create", "some", "Allow", "abc")
+    store.cli("admin", "user", "create", "it", "ann", "--policy", "some")
+    key, restore = store.cli_json("admin", "key", "create", "it", "ann")[0], back_up(store, source)
+    put_policy("update", "some", "Allow", "bcd")
+    put_policy("create", "not-c", "Deny", "c")
+    store.cli("admin", "user", "update", "it", "ann", "--policy", "some", "--policy", "not-c")
+    assert all(one["repeatable"] for one in restore()["restrictions"])
+    s3 = store.s3((key["accessKey"], key["secretKey"]))
+    assert s3.get_object(Bucket="lake", Key="b") and [refusal(s3.get_object, Bucket="lake", Key=name)[0] for name in "acd"] == [403] * 3
 
 
 def test_holds_and_longer_retention_are_repeated(own_store):
