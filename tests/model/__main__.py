@@ -24,6 +24,7 @@ from .streams.events import EVENTS
 from .streams.sequence import NAMES, run_streams
 from .streams.spark import run_spark
 from .violations import KINDS
+from .widenings import events as widenings
 
 STEPS = 25
 # With --streams. Few enough that the workers end at about the same time.
@@ -45,18 +46,22 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--keep", type=Path, metavar="FOLDER", help="keep the drive and log of failed seeds there")
     parser.add_argument("--verbose", action="store_true", help="also print the steps of seeds that pass")
     mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--access", action="store_true", help="test that only planned widenings give a recipient more, instead of protection")
     mode.add_argument("--streams", action="store_true", help="test consumers that keep checkpoints, instead of protection")
     mode.add_argument("--spark", action="store_true", help="the same with real Spark, and a fixed sequence of events")
-    parser.add_argument("--only", action="append", default=[], choices=NAMES, metavar="NAME",
-                        help=f"in those modes, leave out the other consumers or events (repeatable): {', '.join(NAMES)}")
+    names = list(dict.fromkeys([*NAMES, *(event.__name__ for event in widenings.WEIGHTS), "fail_over"]))
+    parser.add_argument("--only", action="append", default=[], choices=names, metavar="NAME",
+                        help=f"in those modes, leave out the other consumers or events (repeatable): {', '.join(names)}")
     parser.add_argument("--nodes", type=seeds, default=[1], help="in those modes, the sizes of the store, such as 1,4 (default: 1)")
     options = parser.parse_args()
-    if not (options.streams or options.spark) and (options.only or options.nodes != [1]):
-        parser.error("--only and --nodes need --streams or --spark")
+    if not (options.streams or options.spark) and ((options.only and not options.access) or options.nodes != [1]):
+        parser.error("--nodes needs --streams or --spark, and --only needs one of them or --access")
     return options
 
 
 def scenario(options: argparse.Namespace) -> Scenario:
+    if options.access:
+        return partial(widenings.run_widenings, n_steps=options.steps, only=frozenset(options.only))
     if options.spark:
         return partial(run_spark, only=frozenset(options.only))
     if options.streams:
@@ -73,6 +78,7 @@ def print_outcome(outcome: Outcome, n_nodes: int, options: argparse.Namespace) -
         print(f"  {kind}: {first}{f' (and {len(others)} more)' if others else ''}")
     if outcome.violations:
         flags = [f"--steps {options.steps}"] * (options.steps != STEPS) + [f"--ignore {kind}" for kind in options.ignore]
+        flags += ["--access"] * options.access
         flags += ["--streams"] * options.streams + [f"--only {name}" for name in options.only] + [f"--nodes {n_nodes}"] * (n_nodes > 1)
         target = "spark-streams" if options.spark else "model"
         print(f"  repeat it with: make {target} SEEDS={outcome.seed}" + (f" MODEL='{' '.join(flags)}'" if flags else ""))
@@ -127,7 +133,8 @@ def main() -> int:
                 for outcome in results:
                     if outcome.violations or options.verbose:
                         print_outcome(outcome, n_nodes, options)
-    names = [event.__name__ for event in EVENTS] if options.streams else [action.name for action in ACTIONS]
+    events = widenings.EVENTS if options.access else EVENTS if options.streams else []
+    names = [event.__name__ for event in events] or [action.name for action in ACTIONS]
     print_summary(outcomes, names, time.monotonic() - began)
     return int(any(outcome.violations for outcome in outcomes))
 

@@ -120,3 +120,26 @@ def test_stream_faults_of_an_earlier_release_are_found(fault):
     selection, violation = STREAM_FAULTS[fault]
     done = run("--streams", "--steps", "14", "--seeds", *selection.split(), binary=built("566f0a91"))
     assert re.search(rf"^  {violation}", done.stdout, re.MULTILINE), done.stdout + done.stderr
+
+
+@pytest.mark.ci
+def test_only_planned_widenings_give_more_through_a_restore_and_a_failover():
+    done = run("--access", "--seeds", "2,3", "--steps", "12")
+    assert done.returncode == 0 and "restore 1, fail_over 1" in done.stdout, done.stdout + done.stderr
+
+
+ACCESS_FAULTS = {
+    "a restore unmasks a table": ("4 --steps 16 --only restore --only add_by_name --only restrict_table",
+                                  r"restore the backup.*\n  widened-without-plan: s\.b has .*ssn"),
+    "a rebuild publishes a removed table": ("1,2 --only remove --only rebuild", r"widened-without-plan: s\.\w__dbt_tmp"),
+    "an own mask ends with the rule": ("1 --steps 20 --only set_rule --only restrict_table --only remove_rule",
+                                       r"--remove-rule.*\n  own-restriction-lost"),
+}
+
+
+@pytest.mark.skipif(not built("1a1af416"), reason="needs the binary of 1a1af416: run `make last-release RELEASE=1a1af416`")
+@pytest.mark.parametrize("fault", ACCESS_FAULTS)
+def test_access_faults_of_an_earlier_release_are_found(fault):
+    selection, violation = ACCESS_FAULTS[fault]
+    done = run("--access", "--seeds", *selection.split(), binary=built("1a1af416"))
+    assert re.search(violation, done.stdout), done.stdout + done.stderr

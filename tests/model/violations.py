@@ -12,6 +12,8 @@ KINDS = {
     "stale-url": "a file URL works although its data is no longer shared, or was erased",
     "outsider-admitted": "a revoked token or a refused address got in",
     "widening-unreported": "a command widened access and did not say so",
+    "widened-without-plan": "a recipient sees what was withheld, and no plan has named that widening",
+    "own-restriction-lost": "a restriction that was set on a table has ended with a rule or with an option of its namespace",
     "dry-run-differs": "a dry run changed something, or did not have the outcome of its command",
     "stale-edit": "an edit that was based on an earlier revision got no conflict, or changed something",
     "share-unreadable": "a recipient can't read what is shared",
