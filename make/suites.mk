@@ -101,6 +101,10 @@ test-packages: dist last-release ## Install the packages in a namespace; run the
 test-reference: build venv balancers clients $(if $(SPARK4_JARS),spark4) ## The reference deployment in namespaces; SPARK4_JARS=… adds Spark, and TPCH_SCALE=8 large tables (as root)
 	@LAKEPORT_SPARK_JARS="$(SPARK4_JARS)" SPARK_HOME="$(SPARK4)/pyspark" PYTHONPATH="$(SPARK4):$$PYTHONPATH" $(PYTEST) --timeout=3600 tests/deployment/test_reference.py
 
+test-samba: build venv ## LDAP sign-in with Debian's Samba as a domain controller, in a network namespace (as root)
+	@deploy/setup.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules iproute2
+	@unshare --net sh -c 'ip link set lo up && $(PYTEST) tests/deployment/test_samba.py'
+
 test-chart: venv ## Install and upgrade the Helm chart on a Kubernetes control plane without kubelets (micromamba)
 	@test -x "$(CLIENTS)/kubernetes/bin/helm" || micromamba create -q -y -p "$(CLIENTS)/kubernetes" --override-channels -c conda-forge \
 	  kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 kubernetes-helm=4.2.0

@@ -106,7 +106,7 @@ def wait_refused(store, *all_credentials):
 
 def sync_failures(store):
     jobs = store.cli_json("admin", "cluster", "health", "it", check=False)[0]["background_jobs"][0]["jobs"]
-    return next(job["failures"] for job in jobs if job["name"] == "ldap-sync")
+    return sum(job["failures"] for job in jobs if job["name"] in ("ldap-sync", "ldap-groups"))
 
 
 @pytest.mark.ci
@@ -233,6 +233,9 @@ def test_posix_groups_and_a_truncated_list_of_groups(store, directory):
     assert reads(store, ana) and not writes(store, ana)
     for n in range(1, 52):
         add_group(n)
+    assert reads(store, sign_in(store, "ana")), "only groups with policies are searched"
+    for n in range(1, 52):
+        attach(store, "readonly", "--group", group_dn(f"g{n}"))
     assert ask(store, "ana").status_code == 400 and "sizeLimitExceeded" in store.log()
     directory.delete(BOB)
     wait_refused(store, bob)
@@ -391,3 +394,27 @@ def test_a_restore_repeats_revocations(store, directory, tmp_path):
     assert reads(store, ana) and not writes(store, ana) and not reads(store, bob)
     directory.start()
     assert reads(store, sign_in(store, "ana"))
+
+
+@pytest.mark.ci
+def test_access_follows_entries_and_not_their_names(store, directory):
+    directory.add_group("Temps", ANA)
+    attach(store, put_policy(store, "no-writes", "Deny", "s3:PutObject", "*"), "--group", group_dn("Temps"))
+    attach(store, "consoleAdmin", "--user", "bob")
+    credentials = new_key(store, "ana"), sign_in(store, "ana")
+    directory.rename(group_dn("Temps"), group_dn("External"))
+    for group in "Staff", "External":
+        directory.set_members(group, ANA, user_dn("anna"))
+    directory.rename(ANA, user_dn("anna"))
+    directory.delete(BOB)
+    directory.add_user("bob")
+    check_users(store)
+    assert all(reads(store, who) and not writes(store, who) for who in credentials) and ask(store, "bob").status_code == 403
+
+    directory.delete(group_dn("External"))
+    wait_for(lambda: sync_failures(store), "the missing group is reported")
+    assert all(reads(store, who) and not writes(store, who) for who in credentials)
+    ldap(store, "policy detach", "no-writes", "--group", f"ldap:{group_dn('temps')}")
+    assert writes(store, credentials[0])
+    store.cli("admin", "user", "update", "it", f"ldap:{user_dn('anna').lower()}", "--disable")
+    wait_refused(store, *credentials)

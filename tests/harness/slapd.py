@@ -62,6 +62,14 @@ def ldif(name: str, values: str | list[str]) -> str:
     return "".join(f"{name}:: {base64.b64encode(value.encode()).decode()}\n" for value in ([values] if isinstance(values, str) else values))
 
 
+def make_certificates(home: Path) -> None:
+    """Writes `ca.pem`, and `server.pem` with `server.key` for 127.0.0.1."""
+    signed = "-CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+    for name, options in ("ca", ""), ("server", signed):
+        command = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN={name} {options}"
+        subprocess.run([*command.split(), "-keyout", f"{name}.key", "-out", f"{name}.pem"], cwd=home, check=True, capture_output=True)
+
+
 class Slapd:
     """`with Slapd(folder) as directory` starts it, without users and groups. Its certificate is for 127.0.0.1 only."""
 
@@ -72,10 +80,7 @@ class Slapd:
         self.port, self.tls_port = free_port(), free_port()
         self.env = os.environ | {"LD_LIBRARY_PATH": str(next(INSTALLED.glob("usr/lib/*-linux-gnu"))), "LDAPNOINIT": "1"}
         (home / "slapd.conf").write_text(CONFIGURATION.format(root=INSTALLED, home=home, suffix=SUFFIX))
-        signed = "-CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
-        for name, options in ("ca", ""), ("server", signed):
-            command = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN={name} {options}"
-            subprocess.run([*command.split(), "-keyout", f"{name}.key", "-out", f"{name}.pem"], cwd=home, check=True, capture_output=True)
+        make_certificates(home)
 
     def __enter__(self) -> Self:
         try:
@@ -124,6 +129,10 @@ class Slapd:
     def replace(self, dn: str, **attributes: str | list[str]) -> None:
         """An empty list removes the attribute."""
         self.change(dn, "modify", "".join(f"replace: {name}\n{ldif(name, values)}-\n" for name, values in attributes.items()))
+
+    def rename(self, dn: str, to: str) -> None:
+        rdn, parent = to.split(",", 1)
+        self.change(dn, "modrdn", f"newrdn: {rdn}\ndeleteoldrdn: 1\nnewsuperior: {parent}\n")
 
     def delete(self, dn: str) -> None:
         self.change(dn, "delete")

@@ -6,12 +6,14 @@ import ssl
 import subprocess
 import threading
 import uuid
+from urllib.parse import parse_qsl, urlsplit
 
 import boto3
 import pytest
 import requests
 from botocore.exceptions import ClientError
 from conftest import ENDPOINT
+from harness.recipient_tools import call
 from harness.store import wait_for
 
 from identity.test_web_identity import APPLICATION, Provider, assume
@@ -135,3 +137,38 @@ def test_a_provider_behind_a_proxy_whose_discovery_url_has_a_query(own_store, pr
     assert response.ok, response.text
     assert tunnels and all(head.startswith("CONNECT localhost:1 ") and "Basic " in head for head in tunnels)
     assert "open-sesame" not in store.log()
+
+
+def test_groups_that_entra_has_left_out_are_named_as_the_cause(provider, add):
+    add("claim_name=groups", "allowed_policies=readwrite")
+    with pytest.raises(ClientError, match="too many"):
+        assume(provider.token("", _claim_names={"groups": "src1"}))
+
+
+def test_the_access_token_issuer_of_ad_fs_counts_only_for_its_own_policies(own_store, provider):
+    store, other, alias = own_store(n_drives=1), Provider(), f"{provider.issuer}/adfs/services/trust"
+    for name, issuer in ("acme", provider), ("other", other):
+        issuer.metadata = {"access_token_issuer": alias}
+        store.cli("recipient", "create", f"it/{name}")
+        store.cli("recipient", "token", "create", f"it/{name}", "--issuer", issuer.issuer, "--audience", APPLICATION, "--subject", name)
+    shares = f"{store.endpoint}/_delta-sharing/v1/shares"
+    tokens = [signer.token("", iss=alias, sub=name) for signer in (provider, other) for name in ("acme", "other")]
+    assert [call(shares, token).status_code for token in tokens] == [200, 401, 401, 200]
+    other.server.shutdown()
+
+
+def test_the_console_reads_groups_at_the_userinfo_endpoint(console_store, provider):
+    store = console_store(n_drives=1)
+    provider.metadata = {f"{name}_endpoint": f"{provider.issuer}/{name}" for name in ("authorization", "token", "userinfo")}
+    store.cli("admin", "idp", "openid", "add", "it", "okta", f"config_url={provider.issuer}", f"client_id={APPLICATION}",
+              "claim_name=groups", "allowed_policies=diagnostics")
+    for subject, status in ("anna", 200), ("somebody else", 403):
+        with requests.Session() as browser:
+            started = browser.get(f"{store.console}/oidc/start?provider=okta", allow_redirects=False)
+            asked = dict(parse_qsl(urlsplit(started.headers["location"]).query))
+            provider.documents = {"/token": {"id_token": provider.token("", nonce=asked["nonce"]), "access_token": "opaque"},
+                                  "/userinfo": {"sub": subject, "groups": ["diagnostics"]}}
+            ended = browser.get(asked["redirect_uri"], params={"code": "c", "state": asked["state"]}, allow_redirects=False)
+            assert ended.is_redirect, ended.text
+            token = {"x-csrf-token": browser.get(f"{store.console}/api/session").json()["csrfToken"]}
+            assert browser.get(f"{store.console}/api/admin/info", headers=token).status_code == status

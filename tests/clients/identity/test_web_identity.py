@@ -75,19 +75,25 @@ class Provider:
     def __init__(self):
         self.keys = [RsaKey(), EcKey()]
         self.discovery = "/.well-known/openid-configuration"
+        # More fields of the discovery document, and more documents by their paths.
+        self.metadata, self.documents = {}, {}
         provider = self
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self):
                 documents = {
-                    provider.discovery: {"issuer": provider.issuer, "jwks_uri": f"{provider.issuer}/keys"},
+                    provider.discovery: {"issuer": provider.issuer, "jwks_uri": f"{provider.issuer}/keys"} | provider.metadata,
                     "/keys": {"keys": [key.public() for key in provider.keys]},
-                }
+                } | provider.documents
                 body = json.dumps(documents.get(self.path, {})).encode()
                 self.send_response(200 if self.path in documents else 404)
                 self.send_header("Content-Length", str(len(body)))
                 self.end_headers()
                 self.wfile.write(body)
+
+            def do_POST(self):
+                self.rfile.read(int(self.headers["Content-Length"]))
+                self.do_GET()
 
             def log_message(self, *_):
                 pass
