@@ -7,6 +7,8 @@ from harness.gauges import metric
 from harness.store import wait_for
 from minio_server import ROOT, Minio
 
+pytestmark = pytest.mark.release_only("needs a MinIO server")
+
 
 @pytest.mark.needs("minio")
 def test_uploads_have_checksums_and_a_later_revocation_is_restored(own_store, tmp_path, request):

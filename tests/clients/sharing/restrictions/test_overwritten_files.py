@@ -59,6 +59,7 @@ def test_published_files_hold_when_they_are_overwritten_and_the_clock_is_set_bac
         assert reader.ids("i") == [2]
 
 
+@pytest.mark.ci
 def test_a_column_list_holds_for_an_overwritten_file(store):
     owner, url = with_landing_file(store)
     reader = owner.share("--columns", "id,note").recipient()
