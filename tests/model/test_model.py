@@ -131,7 +131,7 @@ def test_only_planned_widenings_give_more_through_a_restore_and_a_failover():
 ACCESS_FAULTS = {
     "a restore unmasks a table": ("4 --steps 16 --only restore --only add_by_name --only restrict_table",
                                   r"restore the backup.*\n  widened-without-plan: s\.b has .*ssn"),
-    "a rebuild publishes a removed table": ("1,2 --only remove --only rebuild", r"widened-without-plan: s\.\w__dbt_tmp"),
+    "a rebuild publishes a removed table": ("3 --only remove --only rebuild", r"widened-without-plan: s\.\w__dbt_tmp"),
     "an own mask ends with the rule": ("1 --steps 20 --only set_rule --only restrict_table --only remove_rule",
                                        r"--remove-rule.*\n  own-restriction-lost"),
 }
