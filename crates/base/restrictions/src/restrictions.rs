@@ -22,8 +22,10 @@ pub struct Restrictions<'a> {
     pub numbering: Option<&'a str>,
     /// Whether recipients get plain Parquet files, rewritten where necessary.
     pub rewrites_files: bool,
-    /// The first version that is shared; `None` if only the latest one is.
-    pub history_from: Option<u64>,
+    /// Whether versions before the published one are shared.
+    pub history: bool,
+    /// No earlier version is shared, not even the published one.
+    pub start_version: u64,
     /// When commits are published, unless that is at once.
     pub publishing: Option<Cow<'a, str>>,
     /// The version that was last published by hand.
@@ -85,7 +87,8 @@ impl<'a> Restrictions<'a> {
                 || *self_contained
                 || filters.withholds_columns()
                 || filters.withholds_rows_within_files(),
-            history_from: Some(0),
+            history: true,
+            start_version: 0,
             publishing: None,
             published_version: None,
             exclude: &[],
@@ -129,7 +132,7 @@ impl<'a> Restrictions<'a> {
 
     #[must_use]
     pub fn with_history(self, history: bool, start_version: u64) -> Self {
-        Self { history_from: history.then_some(start_version), ..self }
+        Self { history, start_version, ..self }
     }
 
     /// Whether anything is withheld: a column, a row, a version, a table, or what is left of
@@ -138,7 +141,8 @@ impl<'a> Restrictions<'a> {
         let Self {
             filters: _,
             rewrites_files: _,
-            history_from: _,
+            history: _,
+            start_version: _,
             publishing: _,
             exclude,
             // These qualify a filter, the history or the publishing mode.
@@ -166,7 +170,7 @@ impl<'a> Restrictions<'a> {
 
     /// Whether earlier or recent versions are withheld.
     pub fn withholds_versions(&self) -> bool {
-        self.history_from != Some(0) || self.publishing.is_some()
+        !self.history || self.start_version > 0 || self.publishing.is_some()
     }
 
     /// Whether recipients may get anything that they don't get under `other`. Restrictions that
@@ -181,7 +185,7 @@ impl<'a> Restrictions<'a> {
         let gives_withheld_data = |widening: &Widening| match widening.aspect {
             Aspect::ColumnsOrRows | Aspect::History | Aspect::StoredFiles => true,
             // Each table gets its own binding, and the publishing mode of the share.
-            Aspect::Binding | Aspect::Publishing => false,
+            Aspect::Binding | Aspect::Publishing | Aspect::PublishedStart => false,
             Aspect::DirectoryAccess | Aspect::ByName | Aspect::Locations | Aspect::Tables => false,
         };
         self.widenings(other).iter().any(gives_withheld_data)
@@ -195,7 +199,8 @@ impl<'a> Restrictions<'a> {
             n_reopenings,
             numbering,
             rewrites_files,
-            history_from,
+            history,
+            start_version: start,
             publishing,
             published_version,
             exclude,
@@ -215,17 +220,23 @@ impl<'a> Restrictions<'a> {
             "its columns and filters now refer to the table's current schema",
         );
         let numbering = when(
-            history_from.and(old.history_from).is_some()
+            *history
+                && old.history
                 && old.numbering.zip(*numbering).is_some_and(|(was, now)| was != now),
             "now shares the history of the table that has replaced it",
         );
-        let history = history_from.and_then(|start| match old.history_from {
-            None => Some(format!("now shares history, from version {start}")),
-            Some(was) if start < was => {
+        let was = old.start_version;
+        let is_held_back = publishing.is_some() || old.publishing.is_some();
+        let published_start = (!history && is_held_back && *start < was).then(|| {
+            format!("its published version is now shared from version {start} on, not {was}")
+        });
+        let history = match (*history, old.history) {
+            (true, false) => Some(format!("now shares history, from version {start}")),
+            (true, true) if *start < was => {
                 Some(format!("history now starts at version {start}, not {was}"))
             }
-            Some(_) => None,
-        });
+            _ => None,
+        };
         let stored_files = when(
             old.rewrites_files && !rewrites_files,
             "files are now served as stored, with any deleted rows and dropped columns in them",
@@ -246,6 +257,7 @@ impl<'a> Restrictions<'a> {
             (Aspect::Binding, binding),
             (Aspect::Binding, numbering),
             (Aspect::History, history),
+            (Aspect::PublishedStart, published_start),
             (Aspect::StoredFiles, stored_files),
             (Aspect::DirectoryAccess, directory),
             (Aspect::ByName, by_name),

@@ -74,6 +74,15 @@ fn versions_are_withheld_by_history_and_by_publishing() {
 }
 
 #[test]
+fn a_start_version_withholds_the_published_version_of_a_table_without_history() {
+    let from = |start| Restrictions::default().with_history(false, start);
+    let pinned = |start| Restrictions { publishing: Some("manual".into()), ..from(start) };
+    assert_eq!(aspects(&pinned(0), &pinned(3)), [Aspect::PublishedStart]);
+    assert!(!pinned(3).is_wider_than(&pinned(0)));
+    assert!(!from(0).is_wider_than(&Restrictions::default().with_history(true, 3)));
+}
+
+#[test]
 fn a_change_that_only_narrows_is_not_wider() {
     let filtered = |text: &str| options(|o| o.row_filter = text.into());
     let listed = |name: &str| options(|o| o.columns = vec![name.into()]);

@@ -11,6 +11,8 @@ pub enum Aspect {
     Publishing,
     /// Earlier versions.
     History,
+    /// The published version of a table without history, which a later start version withheld.
+    PublishedStart,
     /// Deleted rows and dropped columns in the files as they are stored.
     StoredFiles,
     /// Every object in the table's folder.

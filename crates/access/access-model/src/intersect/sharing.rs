@@ -60,8 +60,7 @@ fn is_table_within(a: &TableRow, b: &TableRow) -> bool {
         with_mode(row.options.as_ref().map(Restrictions::of), row.publishing.as_ref())
             .with_history(row.history, row.start_version)
     });
-    // Even without history, a table is not served while its published version is below its start version.
-    a.start_version >= b.start_version && is_closed(a) >= is_closed(b) && !own.is_wider_than(&other)
+    is_closed(a) >= is_closed(b) && !own.is_wider_than(&other)
 }
 
 /// Without what is specific to one table, so that it can be compared with a source or with a predecessor.

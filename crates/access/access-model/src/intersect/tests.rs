@@ -198,14 +198,17 @@ impl World {
             directory_access: c.mostly(),
             ..Default::default()
         };
+        let history = c.mostly();
+        // Without history, a start version matters only to a table that holds versions back.
+        let has_start = history || publishing.as_ref().is_some_and(|own| own.mode.is_some());
         let table = row::TableRow {
             table_id: ID.into(),
             source: Some(row::table_row::Source::Delta(row::DeltaSource {
                 location: c.mostly().to_string(),
                 ..Default::default()
             })),
-            history: c.mostly(),
-            start_version: c.pick(&[0, 1]),
+            history,
+            start_version: if has_start { c.pick(&[0, 1]) } else { 1 },
             options: Some(options),
             publishing,
             published: version

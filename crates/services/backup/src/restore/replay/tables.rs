@@ -104,14 +104,14 @@ fn narrow(
         Restrictions::of(options).with_history(*history, *start_version).widenings(last);
     let mut done = Vec::new();
     for widening in widenings {
-        match (widening.aspect, last.history_from) {
-            (Aspect::History, None) => {
-                *history = false;
+        match (widening.aspect, last.history) {
+            (Aspect::History, false) => {
+                (*history, *start_version) = (false, last.start_version.max(*start_version));
                 done.push("history turned off".to_owned());
             }
-            (Aspect::History, Some(start)) => {
-                *start_version = start;
-                done.push(format!("history starts at version {start}"));
+            (Aspect::History | Aspect::PublishedStart, _) => {
+                *start_version = last.start_version;
+                done.push(format!("history starts at version {start_version}"));
             }
             (Aspect::StoredFiles, _) => {
                 options.rewrite = true;
