@@ -36,8 +36,34 @@ const FAILURE_TTL: Duration = Duration::from_secs(1);
 /// A key of 256 bits.
 pub type Key = Secret<[u8; 32]>;
 
-/// A result, and until when it may be reused.
-type Cached = Arc<Mutex<Option<(Result<Key, Error>, Instant)>>>;
+type Cached = Arc<Mutex<Option<CacheEntry>>>;
+
+/// A key is refreshed after half of its lifetime, so that it outlasts a short outage, such as an election in Vault.
+struct CacheEntry {
+    result: Result<Key, Error>,
+    refresh_at: Instant,
+    expires_at: Instant,
+}
+
+impl CacheEntry {
+    fn refreshed(
+        old: Option<Self>,
+        result: Result<Key, Error>,
+        ttl: Duration,
+        now: Instant,
+    ) -> Self {
+        let retry_at = now + FAILURE_TTL;
+        match (old.filter(|old| now < old.expires_at), result) {
+            (_, result @ Ok(_)) => {
+                Self { result, refresh_at: now + ttl / 2, expires_at: now + ttl }
+            }
+            (Some(old), Err(Error::Unavailable(_))) => {
+                Self { refresh_at: retry_at.min(old.expires_at), ..old }
+            }
+            (_, result) => Self { result, refresh_at: retry_at, expires_at: retry_at },
+        }
+    }
+}
 
 /// A master key, without its material.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +92,7 @@ impl std::fmt::Debug for Kms {
 }
 
 impl Kms {
-    /// An unwrapped key is reused for `cache_ttl`.
+    /// An unwrapped key is reused for at most `cache_ttl`.
     pub fn new(file: KeyFile, vault: Option<Vault>, cache_ttl: Duration) -> Self {
         Self {
             file,
@@ -143,15 +169,12 @@ impl Kms {
         let new = || Ok::<_, Error>(Cached::default());
         let entry = self.cache.get_or_insert_with(wrapped, new)?;
         let mut entry = entry.lock().await;
-        if let Some((result, until)) = &*entry
-            && Instant::now() < *until
-        {
-            return result.clone();
+        if let Some(known) = entry.as_ref().filter(|known| Instant::now() < known.refresh_at) {
+            return known.result.clone();
         }
         let result = counted("unwrap", Box::pin(self.unwrap_now(name, wrapped)).await);
-        let ttl = result.as_ref().map_or(FAILURE_TTL, |_| self.cache_ttl);
-        *entry = Some((result.clone(), Instant::now() + ttl));
-        result
+        let refreshed = CacheEntry::refreshed(entry.take(), result, self.cache_ttl, Instant::now());
+        entry.insert(refreshed).result.clone()
     }
 
     /// As [`Self::unwrap`], without the cache.

@@ -182,3 +182,17 @@ fn key_ids_of_all_clients_name_the_same_key() {
         assert_eq!(key_name(id), Err(Error::InvalidName), "{id:?}");
     }
 }
+
+#[test]
+fn a_cached_key_outlasts_an_outage_but_not_its_lifetime() {
+    let (ttl, start) = (Duration::from_mins(1), tokio::time::Instant::now());
+    let is_usable_after = |seconds, error| {
+        let known = crate::CacheEntry::refreshed(None, Ok(Key::new([7; 32])), ttl, start);
+        assert_eq!(known.refresh_at, start + ttl / 2);
+        let now = start + Duration::from_secs(seconds);
+        crate::CacheEntry::refreshed(Some(known), Err(error), ttl, now).result.is_ok()
+    };
+    assert!(is_usable_after(59, Error::Unavailable(String::new())));
+    assert!(!is_usable_after(60, Error::Unavailable(String::new())));
+    assert!(!is_usable_after(30, Error::Missing(String::new())));
+}
