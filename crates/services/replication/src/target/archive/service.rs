@@ -16,6 +16,8 @@ use std::time::Duration;
 pub(super) const SPARE: &str = "spare/";
 /// An object that fails so often, while the service answers for another, counts as damaged.
 const READ_RETRIES: Backoff = Backoff::constant(Duration::from_millis(500)).attempts(4);
+/// R2 and Google Cloud Storage take one write of a name per second, and some names are written in every round.
+const THROTTLED_RETRIES: Backoff = Backoff::constant(Duration::from_secs(1)).attempts(4);
 /// The remedy of an error that is never taken for damage.
 const THROTTLED: &str = "wait, or raise the service's request limit";
 
@@ -86,8 +88,14 @@ impl Archive {
 
     /// Unlike [`Self::put`], it makes no room.
     pub(super) async fn put_once(&self, name: &str, bytes: Bytes) -> Result<()> {
-        let put = self.store.put(&self.path(name), bytes.into()).await;
-        put.map(drop).map_err(|error| self.failure(&error))
+        let mut retries = THROTTLED_RETRIES.start();
+        loop {
+            let put = self.store.put(&self.path(name), bytes.clone().into()).await;
+            match put.map_err(|error| self.failure(&error)) {
+                Err(error) if error.remedy == THROTTLED && retries.wait().await => {}
+                put => return put.map(drop),
+            }
+        }
     }
 
     pub(super) async fn delete_one(&self, name: &str) -> Result<()> {
