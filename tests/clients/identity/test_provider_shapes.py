@@ -145,6 +145,15 @@ def test_groups_that_entra_has_left_out_are_named_as_the_cause(provider, add):
         assume(provider.token("", _claim_names={"groups": "src1"}))
 
 
+def test_staff_sign_in_with_both_issuers_of_ad_fs(provider, add):
+    alias = f"{provider.issuer}/adfs/services/trust"
+    provider.metadata = {"access_token_issuer": alias}
+    add("allowed_policies=readonly")
+    assert all(assume(provider.token("readonly", iss=issuer))["Credentials"] for issuer in (provider.issuer, alias))
+    with pytest.raises(ClientError, match="issuer"):
+        assume(provider.token("readonly", iss=""))
+
+
 def test_the_access_token_issuer_of_ad_fs_counts_only_for_its_own_policies(own_store, provider):
     store, other, alias = own_store(n_drives=1), Provider(), f"{provider.issuer}/adfs/services/trust"
     for name, issuer in ("acme", provider), ("other", other):

@@ -11,10 +11,12 @@ use axum::extract::{Path, State};
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use lakeport_admin_api as api;
-use lakeport_gateway::{Caller, Resource, check_jwks, role_arn};
+use lakeport_gateway::{Caller, ProviderFound, Resource, check_jwks, role_arn};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{IdentityProvider, PROTECTION, check_identity_name};
+use lakeport_metadata::control::{
+    ACCESS_INTENT, IdentityProvider, PROTECTION, check_identity_name,
+};
 use lakeport_proto::control::{
     DeleteIdentityProvider, GroupPolicy, IdentityProviderRow, PutIdentityProvider, command,
 };
@@ -99,7 +101,7 @@ async fn locate(
     name: &str,
     spec: &api::IdentityProviderSpec,
     there: Option<&IdentityProvider>,
-) -> Result<(String, String), AdminError> {
+) -> Result<ProviderFound, AdminError> {
     let invalid = |why: &str| AdminError::invalid(format!("identity provider '{name}': {why}"));
     if !spec.jwks.is_empty() {
         check_jwks(&spec.jwks).map_err(|why| {
@@ -109,14 +111,20 @@ async fn locate(
             Some(there) if there.config_url == spec.config_url => &there.issuer,
             _ => &spec.config_url,
         };
-        return Ok((spec.config_url.clone(), issuer.clone()));
+        let (config_url, issuer) = (spec.config_url.clone(), issuer.clone());
+        return Ok(ProviderFound { config_url, issuer, access_token_issuer: None });
     }
     let known = there.filter(|there| there.config_url == spec.config_url && there.jwks.is_empty());
-    match known.map(|known| (known.config_url.clone(), known.issuer.clone())) {
+    let known = known.map(|known| ProviderFound {
+        config_url: known.config_url.clone(),
+        issuer: known.issuer.clone(),
+        access_token_issuer: None,
+    });
+    match known {
         // Disabling one must not wait for its timeout.
         Some(known) if !spec.enabled => Ok(known),
         known => match (admin.gateway.find_provider(&spec.config_url).await, known) {
-            (Ok(found), _) => Ok((found.config_url, found.issuer)),
+            (Ok(found), _) => Ok(found),
             (Err(_), Some(known)) => Ok(known),
             (Err(why), None) => Err(invalid(&why).with_remedy(
                 "set config_url to the URL of the issuer or of its discovery document; it must be reachable from the \
@@ -132,7 +140,16 @@ async fn row(
     spec: api::IdentityProviderSpec,
     there: Option<IdentityProvider>,
 ) -> Result<IdentityProviderRow, AdminError> {
-    let (config_url, issuer) = locate(admin, &name, &spec, there.as_ref()).await?;
+    let ProviderFound { config_url, issuer, access_token_issuer } =
+        locate(admin, &name, &spec, there.as_ref()).await?;
+    // An update never makes a provider accept another kind of token.
+    let access_token_issuer = match &there {
+        Some(there) if there.issuer == issuer => there.access_token_issuer.clone(),
+        _ if admin.engine.has_level(ACCESS_INTENT).await? => {
+            access_token_issuer.unwrap_or_default()
+        }
+        _ => String::new(),
+    };
     let mut group_policies = Vec::new();
     for (group, policies) in spec.group_policies {
         group_policies.extend(
@@ -158,6 +175,7 @@ async fn row(
         enabled: spec.enabled,
         config_url,
         issuer,
+        access_token_issuer,
         audiences: spec.client_ids,
         policy_claim,
         allowed_policies: spec.allowed_policies,

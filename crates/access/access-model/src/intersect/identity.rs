@@ -240,7 +240,8 @@ impl Merge<'_> {
         new: &IdentityProviderRow,
     ) -> Result<Option<IdentityProviderRow>> {
         let kind = |row: &IdentityProviderRow| {
-            let names = [&row.issuer, &row.config_url, &row.policy_claim].map(String::clone);
+            let names = [&row.issuer, &row.access_token_issuer, &row.config_url, &row.policy_claim]
+                .map(String::clone);
             let grants = [&row.role_policies, &row.allowed_policies].map(Vec::is_empty);
             (row.enabled, row.provider_id.clone(), names, grants, row.group_policies.is_empty())
         };

@@ -747,6 +747,9 @@ pub struct IdentityProviderRow {
     /// the value /NAME in the claim names the policy NAME
     #[prost(bool, tag = "212")]
     pub group_paths: bool,
+    /// feature level 19: the `iss` of its access tokens if it differs, as in AD FS
+    #[prost(string, tag = "213")]
+    pub access_token_issuer: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupPolicy {

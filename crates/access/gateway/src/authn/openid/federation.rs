@@ -52,11 +52,7 @@ impl Gateway {
             let found = self.find_provider(url).await?;
             // Keys are looked up by the issuer alone, so no provider can speak for another.
             if config_url(&found.issuer).is_ok_and(|own| own == found.config_url) {
-                let alias = self.openid.fetcher.access_token_issuer(&found.config_url).await;
-                let alias = alias
-                    .map_err(|error| error.to_string())?
-                    .filter(|alias| *alias != found.issuer);
-                return Ok((found.issuer, alias));
+                return Ok((found.issuer, found.access_token_issuer));
             }
             let issuer: String = found.issuer.escape_debug().take(SUBJECT_MAX).collect();
             Err(format!("the discovery document names a different issuer, {issuer}: use that URL"))

@@ -228,7 +228,11 @@ fn choose(
     role: Option<&str>,
 ) -> Result<IdentityProvider, WebIdentityError> {
     let issuer = jwt.issuer()?;
-    let of_issuer = |provider: &IdentityProvider| provider.enabled && provider.issuer == issuer;
+    let of_issuer = |provider: &IdentityProvider| {
+        provider.enabled
+            && !issuer.is_empty()
+            && (provider.issuer == issuer || provider.access_token_issuer == issuer)
+    };
     let mut found: Vec<IdentityProvider> = providers.into_iter().filter(of_issuer).collect();
     if found.is_empty() {
         return Err(WebIdentityError::Invalid(
@@ -242,6 +246,10 @@ fn choose(
         ));
     }
     found.retain(|provider| role.is_none_or(|role| role == provider.name));
+    // Any provider can declare another's name as its `access_token_issuer`, which must not lock that one out.
+    if found.iter().any(|provider| provider.issuer == issuer) {
+        found.retain(|provider| provider.issuer == issuer);
+    }
     match (found.pop(), found.is_empty()) {
         (Some(provider), true) => Ok(provider),
         (Some(_), false) => Err(WebIdentityError::NoRights(

@@ -40,6 +40,8 @@ pub struct ProviderFound {
     pub config_url: String,
     /// What its tokens say as `iss`.
     pub issuer: String,
+    /// The `iss` of its access tokens, if that differs.
+    pub access_token_issuer: Option<String>,
 }
 
 /// Validates a key set that is to be stored with a provider. The error is worded for the operator.
@@ -66,7 +68,10 @@ impl Gateway {
             if keys.is_empty() {
                 return Err(format!("{config_url} publishes no supported signing keys"));
             }
-            Ok(ProviderFound { config_url, issuer })
+            let other = self.openid.fetcher.access_token_issuer(&config_url).await;
+            let access_token_issuer =
+                other.map_err(|error| error.to_string())?.filter(|other| *other != issuer);
+            Ok(ProviderFound { config_url, issuer, access_token_issuer })
         })
     }
 }

@@ -16,6 +16,8 @@ pub struct IdentityProvider {
     pub config_url: String,
     /// What its tokens say as `iss`.
     pub issuer: String,
+    /// The `iss` of its access tokens; empty unless that differs.
+    pub access_token_issuer: String,
     /// What its tokens must be for: client ids, at least one.
     pub audiences: Vec<String>,
     /// The claim that names policies; empty when there are role policies.
@@ -104,6 +106,7 @@ impl TryFrom<IdentityProviderRow> for IdentityProvider {
             enabled: row.enabled,
             config_url: row.config_url,
             issuer: row.issuer,
+            access_token_issuer: row.access_token_issuer,
             audiences: row.audiences,
             policy_claim: row.policy_claim,
             allowed_policies: row.allowed_policies,

@@ -253,6 +253,7 @@ impl Work<'_> {
             enabled: false,
             config_url: old.config_url,
             issuer: old.issuer,
+            access_token_issuer: old.access_token_issuer,
             audiences: old.audiences,
             policy_claim: old.policy_claim,
             allowed_policies: old.allowed_policies,
