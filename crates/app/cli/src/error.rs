@@ -91,6 +91,11 @@ impl ClientError {
         Self::Usage { message: message.into(), remedy: remedy.into() }
     }
 
+    /// Whether the server has refused the request itself, so that it would refuse it again.
+    pub(crate) fn is_rejection(&self) -> bool {
+        matches!(self, Self::Refused { status, .. } if *status != 429 && (*status < 500 || *status == 501))
+    }
+
     /// A command whose arguments do not have its `form`.
     pub(crate) fn wrong_form(message: impl Into<String>, form: &str) -> Self {
         Self::usage(message, format!("write {form}"))

@@ -112,7 +112,7 @@ async fn put(
     if !context.change.dry_run {
         // The change itself reports why it is refused.
         let deletes = match api.plan(&api::PUT_SETTING, [&key], &request).await {
-            Err(error) if matches!(error, ClientError::Network { .. }) => return Err(error),
+            Err(error) if !error.is_rejection() => return Err(error),
             plan => plan.unwrap_or_default().deletes,
         };
         deletes.iter().for_each(|line| context.out.warning(line));
