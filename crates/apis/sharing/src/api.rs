@@ -186,7 +186,9 @@ impl SharingApi {
                         (share.id, table.clone()),
                         &recipient.attributes,
                     );
-                    let table = resolved.await.map_err(|error| Error::of_table(&table, error))?;
+                    let mut table =
+                        resolved.await.map_err(|error| Error::of_table(&table, error))?;
+                    table.limit_to_grant(&view, reader)?;
                     return Ok(FoundTable { view, share, table, reader });
                 }
             }

@@ -49,6 +49,15 @@ impl ReadView {
     /// The current object, or else the newest one that the store still has.
     pub const WITH_RETAINED: Self =
         Self::AsOf { at: TimestampMs(u64::MAX), removed_after: TimestampMs(0) };
+
+    /// The same view without the retained objects that were removed by a time.
+    #[must_use]
+    pub fn without_removed_by(mut self, time: TimestampMs) -> Self {
+        if let Self::AsOf { removed_after, .. } | Self::UpTo { removed_after, .. } = &mut self {
+            *removed_after = time.max(*removed_after);
+        }
+        self
+    }
 }
 
 /// Names a retained object within its bucket.

@@ -1,6 +1,6 @@
 //! Lets a recipient continue a read where it stopped, or tells it that it can't (`docs/internals/adr/0024-share-history.md`).
 
-use crate::reads::Reader;
+use crate::reads::{Reader, from_version};
 use crate::rewriter::Rewriter;
 use crate::rules::ResolvedTable;
 use crate::slots::{Slots, has_variable_filter, scope_of};
@@ -9,7 +9,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::limits::READER_BYTES_MAX;
-use lakeport_proto::control::{DayLease, ListingScope, ReaderRow, ShareHistory};
+use lakeport_proto::control::{
+    DayLease, ListingScope, PromiseKind, ReaderRow, RecordRead, ShareHistory,
+};
 use lakeport_table_read::{Error, rewrites_files};
 
 /// The different filters under which one recipient's promised versions can have been listed.
@@ -126,7 +128,9 @@ impl Rewriter {
             let Some(history) = view.share_history().filter(|_| table.history) else {
                 return Ok(());
             };
-            self.renew_promise(&view, table).await?;
+            // A stream that waits for a commit lists its last batch again when it restarts.
+            let renewal = RecordRead { renews: true, ..RecordRead::default() };
+            self.record_promise((&view, &table.table, reader), renewal).await?;
             let row = reader.of_streams().row(&view, table)?;
             let has_former_order = has_former_order((&view, history), table, (reader, &row))?;
             let n_resets = row.n_resets + u64::from(needs_reset(table, &row, has_former_order));
@@ -157,7 +161,10 @@ impl Rewriter {
             };
             let stream = table.stream.as_ref().filter(|_| is_named);
             if stream.is_some() || listed.has_commits() {
-                self.record_read(view, table, versions.0).await?;
+                let kind =
+                    if listed.has_commits() { PromiseKind::Changes } else { PromiseKind::Snapshot };
+                self.record_promise((view, &table.table, reader), from_version(versions.0, kind))
+                    .await?;
             }
             if has_missed_fork(view, table, reader)? {
                 let mark = |row: &mut ReaderRow| row.fork_revision = history.fork_revision;

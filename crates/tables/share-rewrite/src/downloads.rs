@@ -6,6 +6,7 @@ use crate::copies::Job;
 use crate::delegate::Request;
 use crate::internal;
 use crate::plan::Plan;
+use crate::retention::granted_at;
 use crate::rewriter::Rewriter;
 use crate::rules::Rules;
 use async_trait::async_trait;
@@ -21,7 +22,7 @@ use lakeport_object::ReadView;
 use lakeport_table_read::{
     At, Body, CatalogTable, Error, StoreError, TableReader, VectorObject, VirtualVector, needs_view,
 };
-use lakeport_types::{ByteRange, ErrorClass, HasClass};
+use lakeport_types::{ByteRange, ErrorClass, HasClass, TimestampMs};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -37,6 +38,8 @@ pub(crate) struct Granted {
     pub(crate) share: Uuid,
     pub(crate) table: SharedTable,
     pub(crate) is_for_iceberg: bool,
+    /// When the recipient got the share; zero for the store's own work.
+    pub(crate) since: TimestampMs,
 }
 
 struct Downloads(Arc<Rewriter>);
@@ -92,7 +95,8 @@ impl VirtualFiles for Downloads {
         // It may be cached or retained, but it ends with its source unless that is promised.
         let exists = match reader.table_store().head(&source.0, &source.1).await {
             Err(StoreError::NotFound { .. }) => {
-                self.0.is_promised(&view, &table, (&source.0, &source.1)).await
+                let since = granted_at(&view, grant).map_err(|error| error.class())?;
+                self.0.is_promised(&view, &table, (&source.0, &source.1), since).await
             }
             found => found.map(|_| true).map_err(Error::from),
         };
@@ -108,7 +112,8 @@ impl VirtualFiles for Downloads {
         grant: &Grant,
         path: &str,
     ) -> Result<Box<dyn VirtualFile>, ErrorClass> {
-        let table = self.0.granted_table(grant.table_id).await?;
+        let mut table = self.0.granted_table(grant.table_id).await?;
+        table.since = granted_at(&table.view, grant).map_err(|error| error.class())?;
         self.0.download(table, path).await.map_err(|error| unserved(&error))
     }
 }
@@ -166,8 +171,8 @@ impl Rewriter {
             Some(source) => source,
             None => Box::pin(copy.find_source()).await?,
         };
-        let Granted { view, table, .. } = &copy.granted;
-        match self.has_source(&source, view, std::slice::from_ref(table)).await? {
+        let Granted { view, table, since, .. } = &copy.granted;
+        match self.has_source(&source, view, std::slice::from_ref(table), *since).await? {
             true => Ok(Box::new(Download { copy, source })),
             false => Err(gone(path)),
         }
@@ -227,7 +232,13 @@ impl Rewriter {
             };
             let table = view.table(found.share, &found.schema, &found.name);
             if let Some(table) = table.map_err(|error| error.class())? {
-                return Ok(Granted { view, share: found.share, table, is_for_iceberg: false });
+                return Ok(Granted {
+                    view,
+                    share: found.share,
+                    table,
+                    is_for_iceberg: false,
+                    since: TimestampMs(0),
+                });
             }
         }
         Err(ErrorClass::NotFound)
@@ -265,7 +276,7 @@ struct Download {
 
 impl Listed {
     async fn rules(&self) -> Result<Rules, Error> {
-        let Granted { view, share, table, is_for_iceberg } = &self.granted;
+        let Granted { view, share, table, is_for_iceberg, .. } = &self.granted;
         let rules =
             self.rewriter.rules(view, (*share, table), self.entry.arguments.clone()).await?;
         Ok(if *is_for_iceberg { rules.for_iceberg() } else { rules })

@@ -12,7 +12,7 @@ use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, IcebergSource, SharedTable, TableSource};
 use lakeport_object::{DeleteItem, ListObjects, ObjectInfo, ObjectsPage, ReadView};
 use lakeport_table_read::{Error, StoreError};
-use lakeport_types::ObjectKey;
+use lakeport_types::{ObjectKey, TimestampMs};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -24,6 +24,12 @@ pub struct Erased {
     pub files: u64,
     /// Their bytes, before erasure coding.
     pub bytes: u64,
+}
+
+impl std::ops::AddAssign for Erased {
+    fn add_assign(&mut self, other: Self) {
+        *self = Self { files: self.files + other.files, bytes: self.bytes + other.bytes };
+    }
 }
 
 fn is_dropped(view: &ControlView, folder: &str) -> Result<bool, Error> {
@@ -108,15 +114,12 @@ impl Rewriter {
         source: &'a TableSource,
     ) -> BoxFuture<'a, Result<Erased, Error>> {
         Box::pin(async move {
-            let retained = self.erase_retained(source).await?;
+            let mut erased = self.erase_retained(source).await?;
             self.unstored.clear();
             self.listings.clear();
-            let unknown = self.cache.erase("").await?;
-            let own = self.cache.erase(&folder_of(source)).await?;
-            Ok(Erased {
-                files: own.files + unknown.files + retained.files,
-                bytes: own.bytes + unknown.bytes + retained.bytes,
-            })
+            erased += self.cache.erase("").await?;
+            erased += self.cache.erase(&folder_of(source)).await?;
+            Ok(erased)
         })
     }
 
@@ -191,12 +194,13 @@ impl Rewriter {
         object: &SourceObject,
         view: &ControlView,
         tables: &[SharedTable],
+        granted: TimestampMs,
     ) -> Result<bool, Error> {
         if self.is_readable(object, ReadView::Live).await? {
             return Ok(true);
         }
         for table in tables {
-            if self.is_promised(view, table, (&object.bucket, &object.key)).await? {
+            if self.is_promised(view, table, (&object.bucket, &object.key), granted).await? {
                 return self.is_readable(object, ReadView::CommitOrder(object.identity)).await;
             }
         }
@@ -229,7 +233,7 @@ impl Rewriter {
                 let source = cache.entry(name).await?.and_then(|(entry, _)| entry.object);
                 if let Some(source) = source
                     && let tables = self.tables_around(&view, &source.bucket, &source.key)?
-                    && self.has_source(&source, &view, &tables).await == Ok(false)
+                    && self.has_source(&source, &view, &tables, TimestampMs(0)).await == Ok(false)
                 {
                     cache.delete(FILES, name).await?;
                     cache.delete(ENTRIES, name).await?;

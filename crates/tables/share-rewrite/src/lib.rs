@@ -66,7 +66,7 @@ pub use filter::parameters;
 pub use iceberg::{IcebergCopies, SnapshotChain};
 pub use preview::{Export, ExportFormat, MaskedField, Preview, TableNotes};
 pub use reads::Reader;
-pub use retention::{iceberg_sources, locations_of};
+pub use retention::{RetainedBytes, iceberg_sources, locations_of};
 pub use rewriter::Rewriter;
 pub use rules::{ResolvedTable, has_hash_mask};
 pub use schema::KeptTypes;

@@ -238,7 +238,13 @@ impl Prefill {
         let names = LOCAL_COPIES_PREPARE.get(&view);
         let is_wanted = view.share_by_id(share)?.is_some_and(|found| is_named(&names, &found.name))
             && view.is_shared(share, table.id, table.generation)?;
-        Ok(is_wanted.then(|| Granted { view, share, table: table.clone(), is_for_iceberg: false }))
+        Ok(is_wanted.then(|| Granted {
+            view,
+            share,
+            table: table.clone(),
+            is_for_iceberg: false,
+            since: lakeport_types::TimestampMs(0),
+        }))
     }
 
     async fn download(

@@ -3,11 +3,12 @@
 use crate::rewriter::Rewriter;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use lakeport_metadata::control::{ControlView, PROMISE_RENEWALS, SharedTable};
+use lakeport_metadata::control::{BOUNDED_RETENTION, ControlView, SharedTable, promises};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::control::history_command::Kind;
 use lakeport_proto::control::{
-    ForgetHistory, HistoryCommand, PutReader, ReaderRow, Reason, RecordRead, command, outcome,
+    ForgetHistory, HistoryCommand, PromiseKind, PutReader, ReaderRow, Reason, RecordRead, command,
+    outcome,
 };
 use lakeport_table_read::{Error, StoreError};
 use uuid::Uuid;
@@ -55,8 +56,8 @@ fn read_of(view: &ControlView, table: &SharedTable) -> RecordRead {
     }
 }
 
-fn is_recent(read: &RecordRead, time_ms: u64) -> bool {
-    time_ms + read.window_ms / PROMISE_RENEWALS > read.now_ms
+pub(crate) fn from_version(first: u64, kind: PromiseKind) -> RecordRead {
+    RecordRead { first_version: Some(first), kind: kind.into(), ..RecordRead::default() }
 }
 
 impl Rewriter {
@@ -69,7 +70,7 @@ impl Rewriter {
         if !is_recording(view) {
             return Ok(true);
         }
-        let is_promise = matches!(kind, Kind::Read(_));
+        let is_promise = matches!(&kind, Kind::Read(read) if read.erased_below == 0);
         let command = command::Kind::History(HistoryCommand { kind: Some(kind) });
         let proposed = self.cache.gateway.metadata().propose_control(command).await;
         // A full store still serves reads. Without its promise, a reader risks an error later, but no wrong row.
@@ -86,34 +87,45 @@ impl Rewriter {
         }
     }
 
-    /// Promises that the versions from `first` on stay readable for the history window.
-    pub fn record_read<'a>(
-        &'a self,
-        view: &'a ControlView,
-        table: &'a SharedTable,
-        first: u64,
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            let read = RecordRead { first_version: Some(first), ..read_of(view, table) };
-            let mut promises = table.timeline.promises.iter();
-            if promises.any(|old| old.first_version <= first && is_recent(&read, old.made_ms)) {
-                return Ok(());
-            }
-            self.record(view, Kind::Read(read)).await.map(drop)
-        })
+    /// Records a new or renewed promise, of which `read` has the versions.
+    pub(crate) async fn record_promise(
+        &self,
+        (view, table, reader): (&ControlView, &SharedTable, Reader),
+        read: RecordRead,
+    ) -> Result<(), Error> {
+        let RecordRead { first_version, renews, kind, loads_from, .. } = read;
+        let mut read = RecordRead { first_version, renews, ..read_of(view, table) };
+        if view.has_level(BOUNDED_RETENTION)? {
+            let reader = Bytes::copy_from_slice(reader.of_streams().recipient.as_bytes());
+            read = RecordRead { reader, kind, loads_from, ..read };
+        }
+        if !promises::is_recorded(&table.timeline.promises, &read) {
+            self.record(view, Kind::Read(read)).await?;
+        }
+        Ok(())
     }
 
-    /// Extends the last promise for a stream that waits for a commit, because it lists its last batch again when it restarts.
-    pub(crate) async fn renew_promise(
+    /// Promises a reader the changes from version `first` on for the history window.
+    pub fn promise_changes<'a>(
+        &'a self,
+        asked: (&'a ControlView, &'a SharedTable, Reader),
+        first: u64,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.record_promise(asked, from_version(first, PromiseKind::Changes)))
+    }
+
+    /// Records that rows of the versions below one were erased.
+    pub(crate) async fn record_erased(
         &self,
         view: &ControlView,
         table: &SharedTable,
+        erased_below: u64,
     ) -> Result<(), Error> {
-        let read = RecordRead { renews: true, ..read_of(view, table) };
-        if table.timeline.promises.last().is_none_or(|last| is_recent(&read, last.renewed_ms)) {
-            return Ok(());
+        if table.timeline.erased_below < erased_below && view.has_level(BOUNDED_RETENTION)? {
+            self.record(view, Kind::Read(RecordRead { erased_below, ..read_of(view, table) }))
+                .await?;
         }
-        self.record(view, Kind::Read(read)).await.map(drop)
+        Ok(())
     }
 
     /// Records that a delayed table has shown a version, so that no clock takes it back.

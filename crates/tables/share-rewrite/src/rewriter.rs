@@ -322,12 +322,16 @@ impl Rewriter {
         (source, options): Shared<'_>,
         snapshot: &TableSnapshot,
     ) -> Arc<Context> {
+        let mut table = snapshot.table.clone();
+        table.files_view = table
+            .files_view
+            .without_removed_by(lakeport_types::TimestampMs(options.promised.deleted_after_ms));
         Arc::new(Context {
             rewriter: Arc::clone(self),
             reader: Arc::clone(&self.reader),
             source: source.clone(),
             options: options.clone(),
-            table: snapshot.table.clone(),
+            table,
         })
     }
 }

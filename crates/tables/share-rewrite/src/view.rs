@@ -28,6 +28,8 @@ use uuid::Uuid;
 
 /// How many times the files that are rewritten at once are listed together. Cores idle while the last ones finish.
 const ROUNDS_PER_CHUNK: usize = 4;
+/// The listed size of a file that is gone. Spark would skip an empty one without an error.
+const LOST_FILE_BYTES: u64 = 1_024;
 /// Files that are listed together where most need only a check, or are in other partitions.
 const CHECKED_PER_CHUNK: usize = 1_024;
 /// A table's size is exact if that takes rewriting no more than this. Clients ask for it before every read.
@@ -218,6 +220,7 @@ impl TableView {
         let slots = self.slots.clone().filter(|slots| batch.version >= slots.first_version);
         // A stream from before the store kept a history has a position that depends on the bytes of copies.
         let may_splice = slots.is_some() || self.slots.is_none();
+        let is_for_stream = slots.as_ref().is_some_and(|slots| slots.is_for_stream);
         Box::pin(async move {
             if mapping.is_none() && slots.is_none() {
                 return Ok(ListedFiles { batch: batch.files, rows, labels: Vec::new() });
@@ -225,8 +228,9 @@ impl TableView {
             let commit = (batch.version, batch.commit.map(|(_, action)| action));
             let (mut batch, mut labels) = (batch.files.take(&rows)?, Vec::new());
             if let Some(mapping) = mapping {
-                let mut files =
-                    Arc::clone(&mapping).files(commit, batch.clone(), may_splice).await?;
+                let mut files = Arc::clone(&mapping)
+                    .files(commit, batch.clone(), (may_splice, is_for_stream))
+                    .await?;
                 if let Some(slots) = slots {
                     labels = mapping.fill_slots(&slots, commit, &batch, &mut files)?;
                 }
@@ -438,7 +442,7 @@ impl TableMapping {
         (version, action): (u64, Option<FileAction>),
         batch: Arc<FileBatch>,
         at: usize,
-        may_splice: bool,
+        (may_splice, is_for_stream): (bool, bool),
     ) -> Result<Option<Mapped>, Error> {
         let (plan, row) = (self.plan_of(version), batch.row(at));
         let Some((file, all_pass)) = self.candidate(version, action, &row)? else {
@@ -475,12 +479,19 @@ impl TableMapping {
         let has_rows = match has_rows.await {
             Err(Error::Store(StoreError::NotFound { key })) => {
                 if self.reads_removed || action != Some(FileAction::Remove) {
-                    let what = format!(
-                        "a data file of version {version} was deleted, usually by a vacuum: '{key}'"
-                    );
-                    return Err(Error::Unsupported { what });
+                    // A stream lists its last batch again at each start, and reads none of it, so it gets a URL that
+                    // fails. The partition of a file that may have no rows for the recipient must not be named.
+                    if !is_for_stream || !all_pass && !mapped.file.partition_values.is_empty() {
+                        tracing::warn!(
+                            version,
+                            key,
+                            "a data file of a shared table was deleted, usually by a vacuum"
+                        );
+                        return Err(Error::FilesDeleted { version });
+                    }
+                    mapped.file.size = LOST_FILE_BYTES;
                 }
-                // A stream only has to learn that something was removed.
+                // Of a removed file, a stream only has to learn that there was one.
                 let name = self.context.hash(&[file.path.as_bytes()]).to_hex();
                 mapped.file.path = ViewFile::rewritten_path(&name);
                 mapped.content = Some(String::new());
@@ -563,13 +574,17 @@ impl TableMapping {
         self: Arc<Self>,
         (version, action): (u64, Option<FileAction>),
         batch: FileBatch,
-        may_splice: bool,
+        (may_splice, is_for_stream): (bool, bool),
     ) -> Result<Vec<Option<Mapped>>, Error> {
         let (n_files, batch) = (batch.len(), Arc::new(batch));
         let at_once = self.context.rewriter.files_at_once();
         let file = move |at| {
-            let file =
-                Arc::clone(&self).file((version, action), Arc::clone(&batch), at, may_splice);
+            let file = Arc::clone(&self).file(
+                (version, action),
+                Arc::clone(&batch),
+                at,
+                (may_splice, is_for_stream),
+            );
             file.boxed()
         };
         let files = stream::iter(0..n_files).map(file).buffered(at_once);
@@ -607,8 +622,11 @@ impl TableMapping {
         };
         let mut totals = Totals::default();
         for batch in small {
-            for Mapped { file, .. } in
-                Arc::clone(&self).files((version, None), batch, true).await?.iter().flatten()
+            for Mapped { file, .. } in Arc::clone(&self)
+                .files((version, None), batch, (true, false))
+                .await?
+                .iter()
+                .flatten()
             {
                 totals.n_files += 1;
                 totals.bytes += file.size;

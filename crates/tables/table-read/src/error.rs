@@ -14,7 +14,7 @@ pub enum Error {
     NoSuchVersion { version: u64, latest: u64 },
     /// The commit was cleaned up, as writers do after some weeks.
     #[error(
-        "version {version} is no longer in the table's log; the earliest available version is {earliest}"
+        "version {version} is no longer in the table's log; the earliest available version is {earliest}. A stream must reload the table, with a new checkpoint"
     )]
     CleanedUp { version: u64, earliest: u64 },
     /// Writers did not write down which rows they changed.
@@ -28,8 +28,14 @@ pub enum Error {
     /// More commits than one query goes through.
     #[error("versions {start} to {end} are too many for one query: request fewer at once")]
     TooManyVersions { start: u64, end: u64 },
+    #[error(
+        "a data file of version {version} was deleted, usually by a vacuum: reload the table, and give a stream a new checkpoint"
+    )]
+    FilesDeleted { version: u64 },
     /// What the version was made of is gone.
-    #[error("version {version} is no longer available: its snapshot has expired")]
+    #[error(
+        "version {version} is no longer available: its snapshot has expired. A stream must reload the table, with a new checkpoint"
+    )]
     Expired { version: u64 },
     /// The changes of a version of an Iceberg table can't be served. The text names no path, column or value.
     #[error("the changes of version {version} are not available: {why}")]
@@ -115,6 +121,7 @@ impl HasClass for Error {
             | Self::NoChangeData { .. }
             | Self::TooManyVersions { .. }
             | Self::Expired { .. }
+            | Self::FilesDeleted { .. }
             | Self::ChangesUnavailable { .. }
             | Self::NoSuchTimestamp { .. }
             | Self::Unsupported { .. }

@@ -85,6 +85,10 @@ pub struct EarlierVersions {
     pub(crate) anchors: BTreeMap<u64, String>,
     /// From this version on, each may be pinned. A pin needs its own file, because the catalog may forget its anchors.
     pub(crate) first_pinnable: Option<u64>,
+    /// If set, only these versions keep all their files.
+    pub(crate) snapshots: Option<Vec<u64>>,
+    /// Files that were deleted by then are not read.
+    pub(crate) deleted_after: TimestampMs,
 }
 
 impl EarlierVersions {
@@ -241,6 +245,9 @@ impl IcebergState {
     }
 }
 
+/// Limits files to those that these snapshots have added.
+type AddedBy<'a> = Option<&'a HashSet<i64>>;
+
 /// The keys of the files that some versions of an Iceberg table need.
 #[derive(Default)]
 pub struct IcebergFiles {
@@ -262,12 +269,19 @@ impl IcebergFiles {
         split_uri(uri).is_some_and(|(_, key)| self.keys.insert(self.hasher.hash_one(key)))
     }
 
-    fn add_entries(&mut self, files: &Files, manifest: &ManifestFile) -> Result<(), Error> {
+    fn add_entries(
+        &mut self,
+        files: &Files,
+        manifest: &ManifestFile,
+        added_by: AddedBy<'_>,
+    ) -> Result<(), Error> {
         let explain = |error| explain(&manifest.path, error);
         let mut reader =
             ManifestReader::open(files.open(&manifest.path)?, manifest).map_err(explain)?;
         while let Some(entry) = reader.next_entry().map_err(explain)? {
-            if entry.is_live() {
+            if entry.is_live()
+                && added_by.zip(entry.snapshot_id).is_none_or(|(ids, id)| ids.contains(&id))
+            {
                 self.add(entry.file.path);
             }
             if self.keys.len() > PROMISED_FILES_MAX {
@@ -279,13 +293,18 @@ impl IcebergFiles {
         Ok(())
     }
 
-    fn add_snapshot(&mut self, files: &Files, snapshot: &Snapshot) -> Result<(), Error> {
+    fn add_snapshot(
+        &mut self,
+        files: &Files,
+        snapshot: &Snapshot,
+        added_by: AddedBy<'_>,
+    ) -> Result<(), Error> {
         if snapshot.manifest_list().is_some_and(|list| !self.add(list)) {
             return Ok(());
         }
         for manifest in unless_lost(manifests_of(files, snapshot))?.unwrap_or_default() {
             if self.add(&manifest.path) {
-                unless_lost(self.add_entries(files, &manifest))?;
+                unless_lost(self.add_entries(files, &manifest, added_by))?;
             }
         }
         Ok(())
@@ -298,10 +317,35 @@ impl IcebergFiles {
         for file in earlier.needed_files(&|file| read_earlier(files, file, table.uuid()))? {
             all.add(file);
         }
-        for at in 0..earlier.versions.len() {
-            for snapshot in earlier.available(at, &table) {
-                all.add_snapshot(files, snapshot)?;
+        // Each manifest is read once, so the snapshots that keep all their files go first.
+        let (mut others, mut appends, mut previous) =
+            (Vec::new(), HashSet::new(), None::<&Snapshot>);
+        for (at, (version, _)) in earlier.versions.iter().enumerate() {
+            let is_whole = earlier.snapshots.as_ref().is_none_or(|all| all.contains(version));
+            let mut snapshots = earlier.available(at, &table);
+            snapshots.sort_by_key(|snapshot| (snapshot.sequence_number, snapshot.timestamp_ms));
+            for snapshot in snapshots {
+                let follows =
+                    previous.is_some_and(|previous| snapshot.parent_id == Some(previous.id));
+                match snapshot.operation().filter(|_| follows && !is_whole) {
+                    Some("append") => drop(appends.insert(snapshot.id)),
+                    Some("replace") => {}
+                    // The rows that a delete has removed can be in any file.
+                    _ => {
+                        for whole in previous.into_iter().chain([snapshot]) {
+                            all.add_snapshot(files, whole, None)?;
+                        }
+                    }
+                }
+                others.push(snapshot);
+                previous = Some(snapshot);
             }
+            if let Some(snapshot) = previous.filter(|_| is_whole) {
+                all.add_snapshot(files, snapshot, None)?;
+            }
+        }
+        for snapshot in others {
+            all.add_snapshot(files, snapshot, Some(&appends))?;
         }
         Ok(all)
     }
@@ -384,7 +428,7 @@ impl TableReader {
         let files = self.files_in(folder);
         let read = move |cancel: &Cancel| {
             let (mut all, files) = (IcebergFiles::default(), files.until(cancel));
-            snapshots.iter().try_for_each(|snapshot| all.add_snapshot(&files, snapshot))?;
+            snapshots.iter().try_for_each(|snapshot| all.add_snapshot(&files, snapshot, None))?;
             Ok(all)
         };
         Box::pin(self.pool.run(SURVEY_DEADLINE, read))

@@ -27,7 +27,8 @@ use std::time::Instant;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
-const FILE_DELETED: &str = "This data file of the shared table was deleted. Query the table again. If it still lists the \
+const FILE_DELETED: &str = "This data file of the shared table was deleted. A stream must reload the table, with a new \
+    checkpoint. Query the table again. If it still lists the \
                             file, ask the provider to restore the file or an earlier version of the table.";
 
 /// The label of requests at the node that their URL names. Only that node keeps a local copy.
@@ -210,6 +211,10 @@ pub(crate) struct Refusal {
 }
 
 impl Refusal {
+    pub(crate) fn deleted() -> Self {
+        Self { message: FILE_DELETED, ..Self::new(StatusCode::NOT_FOUND, "NoSuchKey") }
+    }
+
     pub(crate) fn new(status: StatusCode, code: &'static str) -> Self {
         Self { status, code, message: code, content_range: None }
     }
@@ -271,7 +276,7 @@ impl From<Error> for Refusal {
             _ => match error.class() {
                 ErrorClass::NotFound => {
                     tracing::warn!(%error, "a shared table names a data file that does not exist");
-                    Self { message: FILE_DELETED, ..Self::new(StatusCode::NOT_FOUND, "NoSuchKey") }
+                    Self::deleted()
                 }
                 ErrorClass::Unavailable | ErrorClass::Throttled => {
                     Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable")

@@ -20,8 +20,8 @@ pub trait RetainedFiles: Send + Sync {
     /// live one. `live` has the commit order and the time of that.
     async fn promised_object(
         &self,
-        view: &ControlView,
-        table: &SharedTable,
+        table: (&ControlView, &SharedTable),
+        grant: &Grant,
         object: (&str, &str),
         live: Option<(u64, TimestampMs)>,
     ) -> Result<Option<u64>, Error>;
@@ -91,7 +91,7 @@ impl Gateway {
             return Ok(None);
         };
         let object = (request.bucket.name.as_str(), request.key.as_str());
-        let found = files.promised_object(&view, &table, object, live).await?;
+        let found = files.promised_object((&view, &table), grant, object, live).await?;
         Ok(found.map(|order| request.bucket.with_view(ReadView::CommitOrder(order))))
     }
 }

@@ -141,9 +141,7 @@ pub(crate) async fn answer(
 impl From<ErrorClass> for Refusal {
     fn from(class: ErrorClass) -> Self {
         match class {
-            ErrorClass::NotFound | ErrorClass::InvalidInput => {
-                Self::new(StatusCode::NOT_FOUND, "NoSuchKey")
-            }
+            ErrorClass::NotFound | ErrorClass::InvalidInput => Self::deleted(),
             ErrorClass::PreconditionFailed => {
                 Self::new(StatusCode::PRECONDITION_FAILED, "PreconditionFailed")
             }

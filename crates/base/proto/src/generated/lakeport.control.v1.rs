@@ -3257,9 +3257,12 @@ pub struct Timeline {
     /// of versions that were held back
     #[prost(message, repeated, tag = "8")]
     pub releases: ::prost::alloc::vec::Vec<Promise>,
+    /// feature level 20: earlier versions are listed without the bounds of their files
+    #[prost(uint64, tag = "9")]
+    pub erased_below: u64,
 }
 /// This version and all later ones stay readable for some time after `renewed_ms`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Promise {
     #[prost(uint64, tag = "1")]
     pub first_version: u64,
@@ -3267,6 +3270,13 @@ pub struct Promise {
     pub made_ms: u64,
     #[prost(uint64, tag = "3")]
     pub renewed_ms: u64,
+    /// Feature level 20:
+    ///
+    /// a recipient's UUID; nil: the tokens of the share; empty: any recipient
+    #[prost(bytes = "bytes", tag = "4")]
+    pub reader: ::prost::bytes::Bytes,
+    #[prost(enumeration = "PromiseKind", tag = "5")]
+    pub kind: i32,
 }
 /// Each of these versions became visible `delay_ms` after its commit, but between the two times.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3427,6 +3437,19 @@ pub struct RecordRead {
     /// of a delayed table at `now_ms`
     #[prost(uint64, optional, tag = "7")]
     pub visible_version: ::core::option::Option<u64>,
+    /// Feature level 20:
+    ///
+    /// of the new or renewed promise
+    #[prost(bytes = "bytes", tag = "8")]
+    pub reader: ::prost::bytes::Bytes,
+    #[prost(enumeration = "PromiseKind", tag = "9")]
+    pub kind: i32,
+    /// withdraws the reader's ICEBERG_LOAD promises of earlier versions
+    #[prost(uint64, tag = "10")]
+    pub loads_from: u64,
+    /// raises that of the timeline
+    #[prost(uint64, tag = "11")]
+    pub erased_below: u64,
 }
 /// Refused unless the row has the stored revision.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4112,6 +4135,42 @@ impl Lane {
         match value {
             "LANE_ACCESS" => Some(Self::Access),
             "LANE_CATALOG" => Some(Self::Catalog),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum PromiseKind {
+    /// every file of the versions
+    AllFiles = 0,
+    /// only the files of their changes
+    Changes = 1,
+    /// those, and every file of the first version
+    Snapshot = 2,
+    /// as SNAPSHOT, made for a client that may only scan
+    IcebergLoad = 3,
+}
+impl PromiseKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::AllFiles => "ALL_FILES",
+            Self::Changes => "CHANGES",
+            Self::Snapshot => "SNAPSHOT",
+            Self::IcebergLoad => "ICEBERG_LOAD",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ALL_FILES" => Some(Self::AllFiles),
+            "CHANGES" => Some(Self::Changes),
+            "SNAPSHOT" => Some(Self::Snapshot),
+            "ICEBERG_LOAD" => Some(Self::IcebergLoad),
             _ => None,
         }
     }

@@ -6,11 +6,11 @@
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
     AlterTable, DriveState, EntryChange, NewTable, SetDriveState, SetSchemaSource, TableOptions,
-    UpdateShare, entry_change, new_table, site_command,
+    UpdateShare, entry_change, history_command, new_table, site_command,
 };
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 19;
+pub const FEATURE_LEVEL: u32 = 20;
 /// Shares refer to catalog tables by UUID instead of by name.
 pub const SHARED_BY_UUID: u32 = 4;
 /// A node may hold more positions of a closed placement group than the group's limit per node (s),
@@ -77,6 +77,8 @@ pub const SHARED_VIEWS: u32 = 18;
 /// Shares store own options and withheld tables, published files are known by their commit order, and LDAP users and groups by
 /// their entry IDs.
 pub const ACCESS_INTENT: u32 = 19;
+/// Promises name their recipient, index groups measure their space by holder, and erasures are purged from the drives.
+pub const BOUNDED_RETENTION: u32 = 20;
 
 /// Returns the feature level that the cluster must have reached before `command` may be proposed.
 /// Below that level, a node of an older version could stop at the command, or ignore fields that it
@@ -161,10 +163,15 @@ fn level_without_options(command: &Kind) -> u32 {
         Kind::UpdateShare(u) if u.rule.is_some() || !u.frozen.is_empty() => SHARE_RULE,
         _ if has_sharing_rules(command) => SHARING_RULES,
         Kind::PutMasterKey(_) | Kind::SetClock(_) => PROTECTION,
-        Kind::History(lakeport_proto::control::HistoryCommand {
-            kind: Some(lakeport_proto::control::history_command::Kind::Resume(_)),
-        }) => RECOVERY_WINDOW,
-        Kind::History(_) => SHARE_HISTORY,
+        Kind::History(history) => match &history.kind {
+            Some(history_command::Kind::Resume(_)) => RECOVERY_WINDOW,
+            Some(history_command::Kind::Read(read))
+                if !read.reader.is_empty() || read.erased_below > 0 =>
+            {
+                BOUNDED_RETENTION
+            }
+            _ => SHARE_HISTORY,
+        },
         Kind::HideBucket(_) | Kind::PutErasure(_) => RECOVERY_WINDOW,
         Kind::Edit(_) => SHARE_RULE,
         Kind::RetirePlacementGroups(_) => RETIRED_LAYOUTS,
@@ -236,6 +243,9 @@ fn has_access_intent(command: &Kind) -> bool {
         }
         Kind::PutGroup(put) => {
             put.expected_members.is_some() || put.group.iter().any(|row| row.ldap.is_some())
+        }
+        Kind::PutIdentityProvider(put) => {
+            put.provider.iter().any(|row| !row.access_token_issuer.is_empty())
         }
         Kind::IssueToken(issue) => issue
             .settings

@@ -14,7 +14,7 @@ use crate::downloads::gone;
 use crate::files::{SourceBatch, SourceItem};
 use crate::internal;
 use crate::plan::Plan;
-use crate::reads::Reader;
+use crate::reads::{Reader, from_version};
 use crate::rewriter::Rewriter;
 use crate::rules::ResolvedTable;
 use crate::slots::{may_pass, plan_of_scope, scope_of};
@@ -24,9 +24,9 @@ use futures::future::BoxFuture;
 use lakeport_gateway::{Attributes, CONVERTED_FOLDER, GENERATED_FOLDER, split_generated};
 use lakeport_iceberg_format::{ManifestList, Snapshot, TableMetadata};
 use lakeport_metadata::control::{
-    ControlView, PROMISE_RENEWALS, SHARE_RULE, SharedTable, TableSource,
+    BOUNDED_RETENTION, ControlView, PROMISE_RENEWALS, SHARE_RULE, SharedTable, TableSource,
 };
-use lakeport_proto::control::{ChainLink, IcebergChain, ReaderRow};
+use lakeport_proto::control::{ChainLink, IcebergChain, PromiseKind, ReaderRow, RecordRead};
 use lakeport_table_read::{
     At, ChangesOf, Error, FileAction, IcebergState, TableSnapshot, commit_path,
 };
@@ -434,8 +434,11 @@ impl SnapshotChain {
         let Some((first, last)) = links.first().zip(links.last()) else {
             return Ok(None);
         };
-        let promised = self.view.promised(&self.table)?.from_version;
-        let is_promised = promised.is_some_and(|from| from <= first.version);
+        let mut promised = self.view.promised_to_streams(&self.table)?;
+        promised.push(self.view.held(&self.table, true));
+        let is_promised = promised.iter().any(|part| {
+            part.snapshots.is_none() && part.from_version.is_some_and(|from| from <= first.version)
+        });
         // Without a promise, a vacuum deletes files that a new stream begins with.
         if !is_promised && links[1..].iter().any(|link| !link.operation.is_empty()) {
             return Ok(None);
@@ -486,6 +489,17 @@ impl SnapshotChain {
         self.rewriter.update_reader(&self.table, self.reader.of_streams(), touch).await.map(drop)
     }
 
+    pub(super) async fn promise(&self, read: RecordRead) -> Result<(), Error> {
+        self.rewriter.record_promise((&self.view, &self.table.table, self.reader), read).await
+    }
+
+    /// Whether the recipient may have read the table incrementally, which earlier feature levels did not record.
+    pub(super) fn may_be_followed(&self) -> Result<bool, Error> {
+        let has_earlier_promise =
+            self.table.timeline.promises.iter().any(|promise| promise.reader.is_empty());
+        Ok(self.read_ms > 0 || has_earlier_promise || !self.view.has_level(BOUNDED_RETENTION)?)
+    }
+
     fn was_read_within(&self, age_ms: u64) -> bool {
         self.read_ms + age_ms > self.view.clock().running_time().0
     }
@@ -508,7 +522,7 @@ impl SnapshotChain {
                 Err(_) => return Ok(false),
             }
         }
-        self.rewriter.record_read(&self.view, &self.table, first).await?;
+        self.promise(from_version(first, PromiseKind::AllFiles)).await?;
         Ok(true)
     }
 
@@ -609,7 +623,7 @@ impl SnapshotChain {
             let ((id, rest), appends) = (parts.ok_or_else(|| gone(name))?, self.appends());
             let at = appends.iter().position(|append| id.parse() == Ok(append.id));
             let at = at.ok_or_else(|| gone(name))?;
-            self.rewriter.record_read(&self.view, &self.table, appends[0].version).await?;
+            self.promise(from_version(appends[0].version, PromiseKind::AllFiles)).await?;
             self.record_stream().await;
             let first = appends[..=at].iter().rposition(|append| append.after.is_none());
             let file = self.generate(&appends[first.unwrap_or(0)..=at], name).await;
@@ -622,7 +636,7 @@ impl SnapshotChain {
     }
 
     /// If this fails, the next delete begins a new chain.
-    async fn record_stream(&self) {
+    pub(super) async fn record_stream(&self) {
         if !is_upgraded(&self.view)
             || self.was_read_within(self.view.history_window_ms() / PROMISE_RENEWALS)
         {

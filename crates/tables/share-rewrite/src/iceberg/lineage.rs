@@ -10,11 +10,12 @@ use super::chain::{PREFIX, SnapshotChain};
 use super::links::{Append, hash_of};
 use super::{KEPT, Listing};
 use crate::downloads::gone;
+use crate::reads::from_version;
 use bytes::Bytes;
 use lakeport_iceberg_format::{Json, Snapshot, TableMetadata};
 use lakeport_metadata::control::PROMISE_RENEWALS;
 use lakeport_object::ReadView;
-use lakeport_proto::control::ChainLink;
+use lakeport_proto::control::{ChainLink, PromiseKind, RecordRead};
 use lakeport_table_read::low_level::split_uri;
 use lakeport_table_read::{At, CatalogTable, Error, IcebergState, StoreError};
 use serde_json::{Value, json};
@@ -25,6 +26,9 @@ use std::sync::Arc;
 const LINKS_PER_WINDOW: u64 = 4;
 /// New streams renew the promise of the first link. It is dropped after so many windows all the same.
 const WINDOWS_MAX: u64 = 2;
+/// A recipient that has only scanned gets a new link when so many versions have expired, and keeps the one before it.
+/// That is enough for a stream that goes on from the recipient's previous load.
+const VERSIONS_PER_SCAN_LINK: u64 = 8;
 /// Snapshots whose files are looked up together. A stream usually needs only the last few.
 const SNAPSHOTS_PER_LISTING: usize = 32;
 
@@ -187,6 +191,7 @@ impl Lineage {
         while !links.is_empty() && self.is_lost(chain, &links[0]).await? {
             links.remove(0);
         }
+        let is_followed = chain.may_be_followed()?;
         let last = links.last().and_then(|last| self.position(last));
         let mut at = last.unwrap_or_else(|| self.start(chain));
         if let Some(link) = links.last() {
@@ -196,6 +201,7 @@ impl Lineage {
             let n_versions = self.ancestors[next].commit.version.saturating_sub(link.version);
             if is_older(link, window_ms / LINKS_PER_WINDOW)
                 || n_versions > SnapshotChain::VERSIONS_MAX / LINKS_PER_WINDOW
+                || !is_followed && n_versions > VERSIONS_PER_SCAN_LINK
             {
                 at = next;
             }
@@ -203,7 +209,6 @@ impl Lineage {
         let Some(oldest) = self.ancestors.get(at) else {
             return Ok(links);
         };
-        chain.rewriter.record_read(view, &chain.table, oldest.first_promised()).await?;
         if last != Some(at) {
             links.push(ChainLink {
                 version: oldest.commit.version,
@@ -212,6 +217,12 @@ impl Lineage {
                 ..ChainLink::default()
             });
         }
+        if !is_followed {
+            links.drain(..links.len().saturating_sub(2));
+        }
+        let loads_from = links.first().filter(|_| !is_followed).map_or(0, |link| link.version);
+        let load = from_version(oldest.first_promised(), PromiseKind::IcebergLoad);
+        chain.promise(RecordRead { loads_from, ..load }).await?;
         Ok(links)
     }
 
@@ -273,7 +284,8 @@ impl Lineage {
         let root = self.served(chain).first().ok_or_else(|| gone(name))?;
         let base = root.base().filter(|base| name.starts_with(&format!("{PREFIX}{}-", base.id)));
         let base = base.ok_or_else(|| gone(name))?;
-        chain.rewriter.record_read(&chain.view, &chain.table, root.first_promised()).await?;
+        chain.promise(from_version(root.first_promised(), PromiseKind::Snapshot)).await?;
+        chain.record_stream().await;
         chain.generate(&[base], name).await
     }
 

@@ -443,6 +443,7 @@ impl Rewriter {
                 share: grant.share_id,
                 table: table.clone(),
                 is_for_iceberg: true,
+                since: crate::retention::granted_at(view, grant)?,
             };
             let mut file = self.download(granted.clone(), name).await;
             // Its entry was not stored, so that a listing has it, or was erased, so that a new listing writes it.

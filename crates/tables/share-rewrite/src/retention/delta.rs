@@ -216,7 +216,17 @@ impl Rewriter {
         }
         let first = self.first_promised(&log, &rules.promised).await?;
         if first.is_some_and(|first| first <= version) {
-            return Ok(log);
+            // Logs are cleaned up oldest first, so one commit tells whether that happened before the reader's grant.
+            let granted = lakeport_types::TimestampMs(rules.promised.deleted_after_ms);
+            let since = log.with_views(log.log_view.without_removed_by(granted), log.files_view);
+            let is_hidden = granted.0 > 0
+                && self.reader.find_commit(&since, version).await?.is_none()
+                && self.reader.find_commit(&log, version).await?.is_some();
+            return Ok(if is_hidden {
+                live.with_views(ReadView::Live, log.files_view)
+            } else {
+                log
+            });
         }
         if let Some(head) = head
             && self.reader.find_commit(&log, head.version).await?

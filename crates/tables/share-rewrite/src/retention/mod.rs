@@ -4,16 +4,21 @@
 //! delete never waits for the table's metadata. A job then releases what no promised version needs (`release`, `needs`).
 //! Retained objects are read only for promised versions (`delta`, and [`lakeport_table_read::CatalogTable::with_promised`]).
 //!
-//! **Invariants:** an object is released only when it is known to be unneeded, or its owner erases it. The latest version
+//! **Invariants:** an object that a published or pending version may need is released only if its owner erases it. What only
+//! streams need lasts at most the history window after its deletion, and gives way when space is short. The latest version
 //! of a share that publishes every commit is read from live objects.
 
 mod delta;
 mod locations;
 mod needs;
 mod published;
+mod readers;
 mod release;
+mod survey;
 
 pub use locations::{iceberg_sources, locations_of};
+pub(crate) use readers::granted_at;
+pub use survey::RetainedBytes;
 
 use crate::rewriter::Rewriter;
 use locations::Locations;
@@ -32,8 +37,8 @@ type Recent = (Instant, Vec<Arc<Needs>>);
 pub(crate) struct Retention {
     locations: Mutex<Option<Arc<Locations>>>,
     parts: Cache<Part, Arc<Needs>>,
-    /// By shared table and the revision of what it shares.
-    recent: Cache<(Uuid, u64), Recent>,
+    /// By shared table, the revision of what it shares, and whether they include what streams need.
+    recent: Cache<(Uuid, u64, bool), Recent>,
 }
 
 impl Retention {

@@ -3,11 +3,12 @@
 use super::delta::during;
 use super::locations::iceberg_sources;
 use super::not_now;
+use super::readers::granted_at;
 use crate::rewriter::Rewriter;
 use crate::table::delta_table_ref;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
-use lakeport_gateway::RetainedFiles;
+use lakeport_gateway::{Grant, RetainedFiles};
 use lakeport_metadata::control::{ACCESS_INTENT, ControlView, Promised, SharedTable, TableSource};
 use lakeport_object::{ObjectInfo, ReadView};
 use lakeport_table_read::low_level::NeededFiles;
@@ -35,6 +36,7 @@ pub(super) enum Part {
         life: LogLife,
         /// As for [`lakeport_table_read::TableReader::promised_files`].
         versions: (u64, Option<u64>),
+        only_changes: bool,
         /// The identity of the last one's commit.
         commit: Option<u64>,
     },
@@ -98,9 +100,16 @@ impl Rewriter {
         log: TableRef,
         life: LogLife,
         versions: (u64, Option<u64>),
+        only_changes: bool,
     ) -> Result<Part, Error> {
         let commit = self.reader.find_commit(&log, versions.1.unwrap_or(versions.0)).await?;
-        Ok(Part::Delta { log, life, versions, commit: commit.map(|commit| commit.identity) })
+        Ok(Part::Delta {
+            log,
+            life,
+            versions,
+            only_changes,
+            commit: commit.map(|commit| commit.identity),
+        })
     }
 
     async fn delta_parts(
@@ -116,7 +125,8 @@ impl Rewriter {
                 promised.versions.iter().copied().filter(|version| *version != head.version);
             for version in others.chain([head.version]) {
                 parts.push(
-                    self.delta_part(head.locate(live.clone()), served, (version, None)).await?,
+                    self.delta_part(head.locate(live.clone()), served, (version, None), false)
+                        .await?,
                 );
             }
         }
@@ -138,26 +148,33 @@ impl Rewriter {
             }
             if let Some(first) = self.first_promised(&log, promised).await? {
                 let first = if life.from > served.from { 0 } else { first.min(last) };
-                parts.push(self.delta_part(log, life, (first, Some(last))).await?);
+                for version in promised.snapshots.iter().flatten() {
+                    parts.push(self.delta_part(log.clone(), life, (*version, None), false).await?);
+                }
+                parts.push(
+                    self.delta_part(log, life, (first, Some(last)), promised.snapshots.is_some())
+                        .await?,
+                );
             }
         }
         Ok(parts)
     }
 
-    /// What a table needs, including all commits that were acknowledged before `view`.
+    /// What some versions of a table need, including all commits that were acknowledged before `view`.
     pub(super) async fn needs(
         &self,
         view: &ControlView,
         table: &SharedTable,
+        promised: &[Promised],
     ) -> Result<Vec<Arc<Needs>>, Error> {
         let TableSource::Delta { bucket, location } = &table.source else {
-            return self.read_needs(view, table).await;
+            return self.read_needs(view, table, promised).await;
         };
         // The view of the last log has no end. If the folder is rebuilt meanwhile, it shows the files of the new table.
         let live = delta_table_ref(bucket, location, &table.options);
         for _ in 0..READS_MAX {
             let last = self.reader.log_before(&live, None).await?;
-            let needs = self.read_needs(view, table).await;
+            let needs = self.read_needs(view, table, promised).await;
             if self.reader.log_before(&live, None).await? == last {
                 return needs;
             }
@@ -169,28 +186,31 @@ impl Rewriter {
         &'a self,
         view: &'a ControlView,
         table: &'a SharedTable,
+        promised: &'a [Promised],
     ) -> BoxFuture<'a, Result<Vec<Arc<Needs>>, Error>> {
         Box::pin(async move {
-            let promised = view.promised(table)?;
-            let parts = match &table.source {
-                _ if promised.is_empty() => Vec::new(),
-                TableSource::Delta { bucket, location } => {
-                    let live = delta_table_ref(bucket, location, &table.options);
-                    let head = match self.delta_head(view, table).await {
-                        Err(Error::NotATable { .. } | Error::NotPublished { .. }) => None,
-                        head => head?,
-                    };
-                    self.delta_parts(&live, head.as_deref(), &promised).await?
-                }
-                TableSource::Uniform(_) => iceberg_parts(view, table, &promised)?,
-            };
+            let mut parts = Vec::new();
+            for promised in promised.iter().filter(|promised| !promised.is_empty()) {
+                parts.extend(match &table.source {
+                    TableSource::Delta { bucket, location } => {
+                        let live = delta_table_ref(bucket, location, &table.options);
+                        let head = match self.delta_head(view, table).await {
+                            Err(Error::NotATable { .. } | Error::NotPublished { .. }) => None,
+                            head => head?,
+                        };
+                        self.delta_parts(&live, head.as_deref(), promised).await?
+                    }
+                    TableSource::Uniform(_) => iceberg_parts(view, table, promised)?,
+                });
+            }
             let mut all = Vec::new();
             for part in parts {
                 let read = async {
                     Ok::<_, Error>(Arc::new(match part.clone() {
-                        Part::Delta { log, life, versions, .. } => {
-                            Needs::Delta(self.reader.promised_files(&log, versions).await?, life)
-                        }
+                        Part::Delta { log, life, versions, only_changes, .. } => Needs::Delta(
+                            self.reader.promised_files(&log, versions, only_changes).await?,
+                            life,
+                        ),
                         Part::Log(table, life) => Needs::Log(table, life),
                         Part::Iceberg(state) => {
                             Needs::Iceberg(self.reader.promised_iceberg_files(state).await?)
@@ -215,11 +235,13 @@ impl Rewriter {
     }
 
     /// Whether a promised version of a table has the file at a bucket and key, and the store still has that.
+    /// A file that only streams need must have been deleted within the history window, and after `granted`.
     pub(crate) async fn is_promised(
         &self,
         view: &ControlView,
         table: &SharedTable,
         object: (&str, &str),
+        granted: TimestampMs,
     ) -> Result<bool, Error> {
         if view.promised(table)?.is_empty()
             || self.find_object(ReadView::WITH_RETAINED, object).await?.is_none()
@@ -228,11 +250,17 @@ impl Rewriter {
         }
         let has_key =
             |all: &[Arc<Needs>]| all.iter().any(|needs| needs.has_key(object.0, object.1));
-        let (recent, name) = (&self.retention.recent, (table.id, table.data_revision()));
+        let oldest =
+            TimestampMs(view.clock().running_time().0.saturating_sub(view.history_window_ms()));
+        let for_streams = ReadView::WITH_RETAINED.without_removed_by(granted.max(oldest));
+        let is_recent = self.find_object(for_streams, object).await?.is_some();
+        let (recent, name) = (&self.retention.recent, (table.id, table.data_revision(), is_recent));
         if recent.get(&name).is_some_and(|(at, all)| at.elapsed() < TRUSTED_FOR && has_key(&all)) {
             return Ok(true);
         }
-        let all = self.needs(view, table).await?;
+        let mut promised = if is_recent { view.promised_to_streams(table)? } else { Vec::new() };
+        promised.push(view.held(table, true));
+        let all = self.needs(view, table, &promised).await?;
         recent.insert(name, (Instant::now(), all.clone()));
         Ok(has_key(&all))
     }
@@ -267,11 +295,14 @@ impl Rewriter {
 impl RetainedFiles for Rewriter {
     async fn promised_object(
         &self,
-        view: &ControlView,
-        table: &SharedTable,
+        (view, table): (&ControlView, &SharedTable),
+        grant: &Grant,
         object: (&str, &str),
         live: Option<(u64, TimestampMs)>,
     ) -> Result<Option<u64>, lakeport_object::Error> {
+        if let Err(error) = self.note_download((view, table), grant, object.1).await {
+            tracing::warn!(%error, "failed to record a stream of a shared table");
+        }
         let find = async {
             if let Some(live) = live
                 && !self.may_be_unpublished((view, table), object, live).await?
@@ -279,7 +310,8 @@ impl RetainedFiles for Rewriter {
                 return Ok(None);
             }
             // The catalog writes metadata for recipients after the publication.
-            let is_promised = self.is_promised(view, table, object).await?;
+            let is_promised =
+                self.is_promised(view, table, object, granted_at(view, grant)?).await?;
             if !is_promised
                 && (live.is_none() || [".json", ".avro"].iter().any(|end| object.1.ends_with(end)))
             {

@@ -1,7 +1,7 @@
-//! Releases retained objects: when no promise covers them, and when their owner erases them.
+//! Releases retained objects: when no promise covers them, when space is short, and when their owner erases them.
 
-use super::locations::{Locations, locations_of, table_by_id};
-use super::needs::Needs;
+use super::locations::locations_of;
+use super::survey::{Keep, Need, Survey};
 use crate::cache::folder_of;
 use crate::erasure::Erased;
 use crate::rewriter::Rewriter;
@@ -9,10 +9,10 @@ use futures::future::BoxFuture;
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{PROMISE_RENEWALS, SHARE_HISTORY, TableSource};
-use lakeport_object::{BucketHandle, ObjectInfo, Retained, RetainedName};
+use lakeport_object::{BucketHandle, Retained, RetainedName};
 use lakeport_table_read::{Error, StoreError};
-use lakeport_types::BucketName;
-use std::collections::{BTreeSet, HashMap};
+use lakeport_types::{BucketName, TimestampMs};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -24,9 +24,9 @@ const PAUSE_PER_ROUND: u32 = 5;
 const PAUSE_MAX: Duration = Duration::from_mins(5);
 /// Promises also end without any change, so everything is checked at least this often.
 const SWEEP_EVERY: Duration = Duration::from_mins(30);
-/// Retained objects that are checked together. Each check reads all promised versions of a table that has had a commit since
-/// the last one, which a streaming writer's table always has.
-const CHECKED_AT_ONCE: usize = 50_000;
+/// Files give way in steps of this part of the history window, which bounds the memory for ordering them.
+const GIVE_WAY_STEPS: u64 = 1 << 20;
+const ALL: TimestampMs = TimestampMs(u64::MAX);
 const FIRST_COMMIT: &str = "_delta_log/00000000000000000000.json";
 
 #[derive(Default)]
@@ -38,7 +38,7 @@ struct Progress {
     kept: HashMap<String, (Retained, u64)>,
 }
 
-fn unavailable(error: impl std::fmt::Display) -> Error {
+pub(super) fn unavailable(error: impl std::fmt::Display) -> Error {
     StoreError::Unavailable { what: format!("the retained files: {error}") }.into()
 }
 
@@ -106,7 +106,7 @@ impl Rewriter {
         Ok(())
     }
 
-    async fn existing_bucket(&self, name: &str) -> Result<Option<BucketHandle>, Error> {
+    pub(super) async fn existing_bucket(&self, name: &str) -> Result<Option<BucketHandle>, Error> {
         // Internal buckets have other names, and retain nothing.
         let Ok(name) = BucketName::new(name) else {
             return Ok(None);
@@ -130,7 +130,7 @@ impl Rewriter {
         let known = last.kept.remove(&name);
         if usage.objects > 0
             && (known == Some((usage, promises))
-                || self.release(&bucket, "", None).await? == Erased::default())
+                || self.release_unpromised(&bucket, "").await? == Erased::default())
         {
             last.kept.insert(name, (usage, promises));
         }
@@ -143,7 +143,9 @@ impl Rewriter {
         bucket: &'a BucketHandle,
         prefix: &'a str,
     ) -> BoxFuture<'a, Result<Erased, Error>> {
-        Box::pin(self.release(bucket, prefix, None))
+        Box::pin(async move {
+            self.release(bucket, prefix, Keep::promised(&self.catalog().await?), ALL).await
+        })
     }
 
     /// Releases what is retained for the shares of a source table. Files that another table has promised too stay.
@@ -162,92 +164,80 @@ impl Rewriter {
         let mut all = Erased::default();
         for (bucket, prefix) in found.into_iter().flatten().collect::<BTreeSet<_>>() {
             if let Some(bucket) = self.existing_bucket(&bucket).await? {
-                let erased = self.release(&bucket, &prefix, Some(&folder)).await?;
-                all = Erased { files: all.files + erased.files, bytes: all.bytes + erased.bytes };
+                let keep = Keep { erased: Some(&folder), ..Keep::promised(&view) };
+                all += self.release(&bucket, &prefix, keep, ALL).await?;
             }
         }
         Ok(all)
     }
 
-    /// `erasing` is the [`folder_of`] a table whose promises don't count.
+    /// Releases what only streams need, oldest first, until that adds up to `bytes` or nothing is left.
+    pub fn give_way(&self, bytes: u64) -> BoxFuture<'_, Result<Erased, Error>> {
+        Box::pin(async move {
+            let (view, mut by_time, mut all) =
+                (self.catalog().await?, BTreeMap::<u64, u64>::new(), Erased::default());
+            // A standby follows the releases of its primary.
+            if view.is_read_only() {
+                return Ok(all);
+            }
+            let step_ms = (view.history_window_ms() / GIVE_WAY_STEPS).max(1);
+            let (keep, mut buckets) = (
+                Keep { superseded: false, streams_after: TimestampMs(u64::MAX), erased: None },
+                Vec::new(),
+            );
+            for name in self.locations(&view)?.buckets.keys() {
+                let Some(bucket) = self.existing_bucket(name).await? else { continue };
+                let mut survey = Survey::new(self, &bucket, "", keep);
+                while let Some(objects) = survey.next().await? {
+                    for (object, _) in objects.iter().filter(|(_, need)| *need != Need::Published) {
+                        *by_time
+                            .entry(object.removed.unwrap_or_default().0.next_multiple_of(step_ms))
+                            .or_default() += object.size;
+                    }
+                }
+                buckets.push(bucket);
+            }
+            let mut sum = 0;
+            let due = by_time.into_iter().take_while(|(_, size)| {
+                sum += size;
+                sum - size < bytes
+            });
+            let Some((through_ms, _)) = due.last() else { return Ok(all) };
+            for bucket in &buckets {
+                all += self.release(bucket, "", keep, TimestampMs(through_ms)).await?;
+            }
+            Ok(all)
+        })
+    }
+
+    /// Releases the objects that were removed by `through`, and that are not needed.
     async fn release(
         &self,
         bucket: &BucketHandle,
         prefix: &str,
-        erasing: Option<&str>,
+        keep: Keep<'_>,
+        through: TimestampMs,
     ) -> Result<Erased, Error> {
-        let engine = &self.cache.engine;
-        let (mut erased, mut after, mut first_commits) = (Erased::default(), None, Vec::new());
-        let mut listed = Vec::new();
-        loop {
-            let page =
-                engine.list_retained(bucket, prefix, after.as_ref()).await.map_err(unavailable)?;
-            listed.extend(page.objects);
-            after = page.next;
-            if after.is_some() && listed.len() < CHECKED_AT_ONCE {
-                continue;
-            }
-            let (mut names, objects) = (Vec::new(), std::mem::take(&mut listed));
-            for object in self.unneeded(bucket.name.as_str(), objects, erasing).await? {
-                erased.files += u64::from(!object.delete_marker);
-                erased.bytes += object.size;
+        let (mut erased, mut first_commits) = (Erased::default(), Vec::new());
+        let (engine, mut survey) = (&self.cache.engine, Survey::new(self, bucket, prefix, keep));
+        while let Some(objects) = survey.next().await? {
+            let mut names = Vec::new();
+            for (object, _) in objects
+                .iter()
+                .filter(|(object, need)| *need == Need::None && object.removed <= Some(through))
+            {
+                erased += Erased { files: u64::from(!object.delete_marker), bytes: object.size };
                 // These go last, because they tell the logs of a folder apart.
                 let list = if object.key.ends_with(FIRST_COMMIT) {
                     &mut first_commits
                 } else {
                     &mut names
                 };
-                list.push(RetainedName::from(&object));
+                list.push(RetainedName::from(object));
             }
-            if after.is_none() {
-                names.append(&mut first_commits);
-            }
-            if !names.is_empty() {
-                engine.release_retained(bucket, &names).await.map_err(unavailable)?;
-            }
-            if after.is_none() {
-                return Ok(erased);
-            }
+            engine.release_retained(bucket, &names).await.map_err(unavailable)?;
         }
-    }
-
-    /// Tables are read after the objects were listed, so every version that had one of them is known.
-    async fn unneeded(
-        &self,
-        bucket: &str,
-        objects: Vec<ObjectInfo>,
-        erasing: Option<&str>,
-    ) -> Result<Vec<ObjectInfo>, Error> {
-        if objects.is_empty() {
-            return Ok(objects);
-        }
-        let view = self.catalog().await?;
-        let locations = Locations::read(&view)?;
-        let mut by_table: HashMap<_, Vec<usize>> = HashMap::new();
-        for (at, object) in objects.iter().enumerate() {
-            for id in locations.around(bucket, &object.key) {
-                by_table.entry(id).or_default().push(at);
-            }
-        }
-        let mut is_needed = vec![false; objects.len()];
-        for (id, inside) in by_table {
-            let table = table_by_id(&view, id)?;
-            let Some(table) = table.filter(|table| Some(&*folder_of(&table.source)) != erasing)
-            else {
-                continue;
-            };
-            let all = self.needs(&view, &table).await.inspect_err(|error| {
-                tracing::warn!(%error, bucket, table = table.name, "a shared table can't be read, so all its deleted files stay retained");
-            });
-            for at in inside {
-                let has_it = |needs: &Arc<Needs>| needs.has_object(bucket, &objects[at]);
-                is_needed[at] |= all.as_ref().map_or(true, |all| all.iter().any(has_it));
-            }
-        }
-        Ok(objects
-            .into_iter()
-            .zip(is_needed)
-            .filter_map(|(object, is_needed)| (!is_needed).then_some(object))
-            .collect())
+        engine.release_retained(bucket, &first_commits).await.map_err(unavailable)?;
+        Ok(erased)
     }
 }

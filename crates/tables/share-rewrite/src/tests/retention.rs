@@ -126,7 +126,10 @@ async fn only_promised_files_are_served_and_stay_retained() {
         let pinned = Pinned::new(history).await;
         let (view, table) = (pinned.rewriter.catalog().await.unwrap(), pinned.table().await);
         for key in FILES {
-            let is_served = pinned.rewriter.is_promised(&view, &table, (BUCKET, key)).await;
+            let is_served = pinned
+                .rewriter
+                .is_promised(&view, &table, (BUCKET, key), lakeport_types::TimestampMs(u64::MAX))
+                .await;
             assert_eq!(is_served, Ok(promised.contains(&key)), "{key}, history: {history}");
         }
         assert_eq!(pinned.left_by_release().await, promised);
@@ -167,4 +170,13 @@ async fn a_request_keeps_its_log_when_the_folder_is_rebuilt() {
         let mut files = pinned.rewriter.reader.files(&earlier).await.unwrap();
         while files.next().await.transpose().unwrap().is_some() {}
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn published_and_pending_versions_never_give_way() {
+    let pinned = Pinned::new(true).await;
+    let retained = pinned.rewriter.retained_bytes(Some(UUID)).await.unwrap();
+    assert_eq!((retained.published, retained.for_streams), (8, 4));
+    assert_eq!(pinned.rewriter.give_way(u64::MAX).await.unwrap().files, 3);
+    assert_eq!(pinned.left_by_release().await, FILES[3..]);
 }

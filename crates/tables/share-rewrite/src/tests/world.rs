@@ -227,6 +227,7 @@ impl World {
             share: Uuid::nil(),
             table: shared.clone(),
             is_for_iceberg: false,
+            since: lakeport_types::TimestampMs(0),
         }
     }
 

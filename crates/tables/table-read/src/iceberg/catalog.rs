@@ -124,6 +124,8 @@ impl<'a> CatalogTable<'a> {
         let pinned = self.promised.versions.iter().copied();
         Ok(Arc::new(EarlierVersions {
             versions,
+            snapshots: self.promised.snapshots.clone(),
+            deleted_after: lakeport_types::TimestampMs(self.promised.deleted_after_ms),
             later_files: later.collect::<Result<_, _>>()?,
             anchors: anchors.collect::<Result<_, _>>()?,
             first_pinnable: pinned.chain(delayed.map(Option::unwrap_or_default)).min(),

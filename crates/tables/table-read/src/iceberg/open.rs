@@ -236,8 +236,8 @@ impl IcebergState {
     pub fn table_ref(&self) -> Result<TableRef, Error> {
         let outside = || Error::OutsidePath { path: self.location.clone() };
         let mut folder = TableRef::of_uri(&self.location).ok_or_else(outside)?;
-        if self.earlier.is_some() {
-            folder.files_view = ReadView::WITH_RETAINED;
+        if let Some(earlier) = &self.earlier {
+            folder.files_view = ReadView::WITH_RETAINED.without_removed_by(earlier.deleted_after);
         }
         Ok(folder.with_locations(self.further_locations.iter().cloned()))
     }

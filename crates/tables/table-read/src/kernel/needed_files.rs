@@ -1,7 +1,7 @@
 //! The objects without which a version of a Delta table can't be read: its data files, their deletion vectors,
 //! and the log from the last checkpoint on.
 
-use super::columns::{DeletionVector, strings};
+use super::columns::{DeletionVector, column, strings};
 use super::commits::{file_column, part, read_commits, structure, text};
 use super::error::explain;
 use super::{Cancel, KernelSnapshot, load, scan_files};
@@ -10,10 +10,10 @@ use crate::limits::{SNAPSHOT_DEADLINE, SURVEY_DEADLINE};
 use crate::reader::{At, TableReader};
 use crate::snapshot::Log;
 use crate::table_ref::{TableRef, VectorLocation};
-use arrow::array::{Array, StructArray};
+use arrow::array::{Array, AsArray, StructArray};
 use delta_kernel::Engine;
 use delta_kernel::engine::arrow_data::ArrowEngineData;
-use delta_kernel::schema::StructField;
+use delta_kernel::schema::{DataType, StructField};
 use futures::future::BoxFuture;
 use percent_encoding::percent_decode_str;
 use std::hash::{BuildHasher, RandomState};
@@ -132,11 +132,11 @@ impl NeededFiles {
         self
     }
 
-    /// Of a version, or of the latest.
+    /// Of a version, or of the latest. It has only the log unless `with_data` is set.
     fn read(
         log: &Log,
         table: TableRef,
-        version: Option<u64>,
+        (version, with_data): (Option<u64>, bool),
         cancel: &Cancel,
     ) -> Result<Self, Error> {
         let engine = &*log.engine;
@@ -153,6 +153,9 @@ impl NeededFiles {
         for name in sidecars(engine, &kernel)? {
             needed.add(&needed.table.key(&format!("{LOG}{SIDECARS}{name}")));
         }
+        if !with_data {
+            return Ok(needed.sorted());
+        }
         let mut added = Ok(());
         scan_files(engine, kernel, cancel, |batch| {
             added =
@@ -162,15 +165,17 @@ impl NeededFiles {
         added.map(|()| needed.sorted())
     }
 
-    /// The same with all files that these commits name.
+    /// The same with the files that these commits name, optionally without those of compactions.
     fn extended(
         mut self,
         engine: &dyn Engine,
         (first, last): (u64, u64),
+        only_changes: bool,
         cancel: &Cancel,
     ) -> Result<Self, Error> {
         let vector = structure([text("storageType"), text("pathOrInlineDv")])?;
-        let add = structure([text("path"), StructField::nullable("deletionVector", vector)])?;
+        let flag = StructField::nullable("dataChange", DataType::BOOLEAN);
+        let add = structure([text("path"), flag, StructField::nullable("deletionVector", vector)])?;
         let cdc = StructField::nullable("cdc", structure([text("path")])?);
         let remove = StructField::nullable("remove", add.clone());
         let schema = structure([file_column(), StructField::nullable("add", add), remove, cdc])?;
@@ -183,7 +188,10 @@ impl NeededFiles {
                 let (paths, vectors) = (strings(files, "path")?, part(files, "deletionVector")?);
                 let (kinds, vector_paths) =
                     (strings(vectors, "storageType")?, strings(vectors, "pathOrInlineDv")?);
-                for row in (0..paths.len()).filter(|row| paths.is_valid(*row)) {
+                let flags = column(files, "dataChange")?.as_boolean_opt().filter(|_| only_changes);
+                let is_wanted =
+                    |row| flags.is_none_or(|flags| flags.is_null(row) || flags.value(row));
+                for row in (0..paths.len()).filter(|row| paths.is_valid(*row) && is_wanted(*row)) {
                     let vector = kinds
                         .is_valid(row)
                         .then(|| DeletionVector::at(kinds.value(row), vector_paths.value(row)));
@@ -241,10 +249,10 @@ impl TableReader {
             let read = move |cancel: &_| {
                 let first = match known {
                     Some(known) => Arc::unwrap_or_clone(known),
-                    None => NeededFiles::read(&log, table, Some(version), cancel)?,
+                    None => NeededFiles::read(&log, table, (Some(version), true), cancel)?,
                 };
                 let versions = (first.version + 1, last);
-                first.extended(&*log.engine, versions, cancel)
+                first.extended(&*log.engine, versions, false, cancel)
             };
             self.pool.run(SNAPSHOT_DEADLINE, read).await.map(Arc::new)
         })
@@ -256,6 +264,7 @@ impl TableReader {
         &'a self,
         table: &'a TableRef,
         (first, last): (u64, Option<u64>),
+        only_changes: bool,
     ) -> BoxFuture<'a, Result<Option<NeededFiles>, Error>> {
         Box::pin(async move {
             let wanted = first;
@@ -268,14 +277,20 @@ impl TableReader {
                 }
                 (found, _) => found?,
             };
-            let has_changes =
-                first.version > wanted && self.find_commit(table, first.version).await?.is_some();
+            let has_changes = (first.version > wanted || only_changes && wanted == 0)
+                && self.find_commit(table, first.version).await?.is_some();
             let read = move |cancel: &_| {
                 let (log, start) = (first.log()?, first.version + u64::from(!has_changes));
-                let needed =
-                    NeededFiles::read(log, first.table.clone(), Some(first.version), cancel)?;
+                let needed = NeededFiles::read(
+                    log,
+                    first.table.clone(),
+                    (Some(first.version), !only_changes),
+                    cancel,
+                )?;
                 match last {
-                    Some(last) => needed.extended(&*log.engine, (start, last), cancel),
+                    Some(last) => {
+                        needed.extended(&*log.engine, (start, last), only_changes, cancel)
+                    }
                     None => Ok(needed),
                 }
             };
@@ -304,7 +319,7 @@ impl TableReader {
             }
             // The cached snapshot may be older than the last checkpoint, so the log is listed again.
             let table = table.clone();
-            let read = move |cancel: &_| NeededFiles::read(&log, table, None, cancel);
+            let read = move |cancel: &_| NeededFiles::read(&log, table, (None, true), cancel);
             self.pool.run(SNAPSHOT_DEADLINE, read).await.map(Arc::new)
         })
     }

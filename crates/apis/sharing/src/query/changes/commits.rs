@@ -89,14 +89,14 @@ impl Read<'_> {
 
     /// Refuses changes that don't exist yet. The client will ask again, so they are promised to it.
     async fn nothing_yet<T>(&self, refusal: TableError) -> Result<T, Error> {
-        let (view, table, _) = self.found.for_history();
+        let (view, table, reader) = self.found.for_history();
         let latest = self.api.latest_version(table).await?;
         // After a fork, a client that asks by time may hold commits that no longer exist.
         if matches!(refusal, TableError::NoSuchTimestamp { .. }) {
             let source = self.api.open(table, At::Latest).await?;
             self.check_known(&source, (latest + 1, Some(latest + 1))).await?;
         }
-        self.api.tables.record_read(view, table, latest).await?;
+        self.api.tables.promise_changes((view, &**table, reader), latest).await?;
         Err(refusal.into())
     }
 

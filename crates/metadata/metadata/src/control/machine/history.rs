@@ -4,8 +4,9 @@ use super::change::{Applied, Change, Stop, done, refuse};
 use super::check;
 use super::nodes::feature_level;
 use crate::control::keys as key;
-use crate::control::level::SHARE_HISTORY;
-use crate::control::limits::{PROMISES_MAX, READER_BYTES_MAX};
+use crate::control::level::{BOUNDED_RETENTION, SHARE_HISTORY};
+use crate::control::limits::READER_BYTES_MAX;
+use crate::control::promises;
 use crate::control::rows::{decode, scan, scan_uuids};
 use crate::control::view::{PROMISE_RENEWALS, PUBLISHED_CHANGES_MS};
 use bytes::Bytes;
@@ -22,6 +23,9 @@ const PAGE: usize = 1_000;
 const LINKED_AT_ONCE_MAX: usize = 500_000;
 /// The longest history window. A reader may have been away during all forks within it.
 const FORKS_MS: u64 = 366 * 86_400_000;
+
+/// A stream may be one history window behind, and then pause for another.
+const READ_WINDOWS_MAX: u64 = 2;
 
 /// Starts to keep the history of shared tables, once all nodes can.
 pub(super) fn begin(change: &mut Change<'_>) -> Result<(), Stop> {
@@ -110,8 +114,11 @@ pub(super) fn is_promised(
         let covers = |all: &[Promise], kept_ms| {
             all.iter().any(|p| p.first_version <= version + 1 && p.renewed_ms + kept_ms > now_ms)
         };
+        // A reader that asks for the same old version again and again must not make the catalog grow without end.
+        let is_too_old = superseded_ms + READ_WINDOWS_MAX * timeline.kept_ms < now_ms
+            && feature_level(change)? >= BOUNDED_RETENTION;
         if table.history
-            && (covers(&timeline.promises, timeline.kept_ms)
+            && (covers(&timeline.promises, timeline.kept_ms) && !is_too_old
                 || covers(&timeline.releases, PUBLISHED_CHANGES_MS)
                 || table.published.is_some_and(|published| published.version <= version + 1))
         {
@@ -128,18 +135,6 @@ fn find(change: &Change<'_>, id: Uuid) -> Result<Option<(Vec<u8>, TableRow)>, St
     };
     let table_key = key::table(check::id("share", &found.share_id)?, &found.schema, &found.name);
     Ok(change.lookup("shared table", &table_key)?.map(|row| (table_key, row)))
-}
-
-/// Promises the versions from one on for `kept_ms`. The list stays sorted by version and by time.
-pub(super) fn promise(all: &mut Vec<Promise>, first_version: u64, now_ms: u64, kept_ms: u64) {
-    all.retain(|old| old.first_version < first_version && old.renewed_ms + kept_ms > now_ms);
-    let is_full = all.len() >= PROMISES_MAX;
-    match all.last_mut() {
-        Some(last) if is_full || last.made_ms + kept_ms / PROMISES_MAX as u64 > now_ms => {
-            last.renewed_ms = last.renewed_ms.max(now_ms);
-        }
-        _ => all.push(Promise { first_version, made_ms: now_ms, renewed_ms: now_ms }),
-    }
 }
 
 pub(super) fn apply(change: &mut Change<'_>, command: HistoryCommand) -> Applied {
@@ -170,12 +165,8 @@ fn record_read(change: &mut Change<'_>, read: &RecordRead) -> Result<(), Stop> {
         return Ok(());
     }
     timeline.kept_ms = read.window_ms + read.window_ms / PROMISE_RENEWALS;
-    if let Some(first) = read.first_version {
-        promise(&mut timeline.promises, first, read.now_ms, timeline.kept_ms);
-    }
-    if let Some(last) = timeline.promises.last_mut().filter(|_| read.renews) {
-        last.renewed_ms = last.renewed_ms.max(read.now_ms);
-    }
+    promises::record(&mut timeline.promises, read, timeline.kept_ms);
+    timeline.erased_below = timeline.erased_below.max(read.erased_below);
     let mode = table.publishing.as_ref().and_then(|publishing| publishing.mode.as_ref());
     if let (Some(version), Some(Mode::DelaySecs(secs))) = (read.visible_version, mode) {
         let until_ms = read.now_ms.saturating_sub(secs * 1_000);

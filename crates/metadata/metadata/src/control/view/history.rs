@@ -2,10 +2,11 @@
 
 use super::ControlView;
 use crate::control::keys as key;
+use crate::control::promises::is_of_snapshot;
 use crate::control::rows::{decode, lookup, scan};
 use crate::control::{Publications, Publishing, ReadError, SharedTable};
 use bytes::Bytes;
-use lakeport_proto::control::{PublicationRow, ReaderRow, ShareHistory};
+use lakeport_proto::control::{Promise, PromiseKind, PublicationRow, ReaderRow, ShareHistory};
 use lakeport_settings_core::SHARING_HISTORY_WINDOW;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -18,6 +19,8 @@ pub(crate) const PUBLISHED_CHANGES_MS: u64 = 7 * DAY_MS;
 const SUPERSEDED_MS: u64 = DAY_MS;
 /// A promise is recorded again this many times within the window, and so lasts that much longer.
 pub const PROMISE_RENEWALS: u64 = 16;
+/// Finding the files of each snapshot takes a scan. With more than so many, all files of the versions are kept instead.
+const SNAPSHOTS_MAX: usize = 16;
 const PAGE: usize = 256;
 
 /// The versions of a shared table that stay readable whatever its writers delete. The changes of a version also need the one
@@ -30,12 +33,20 @@ pub struct Promised {
     pub from_time: Option<i64>,
     /// Single versions.
     pub versions: Vec<u64>,
+    /// If set, only these versions keep all their files. The others keep those of their changes.
+    pub snapshots: Option<Vec<u64>>,
+    /// The reader gets no file that was deleted by this time, in milliseconds since the epoch.
+    pub deleted_after_ms: u64,
 }
 
 impl Promised {
     pub fn is_empty(&self) -> bool {
-        *self == Self::default()
+        self.from_version.is_none() && self.from_time.is_none() && self.versions.is_empty()
     }
+}
+
+fn has_ranges(table: &SharedTable) -> bool {
+    table.history && !table.published.as_ref().is_some_and(|pin| pin.is_reference)
 }
 
 impl ControlView {
@@ -58,15 +69,81 @@ impl ControlView {
         self.delayed_until(delay).max(table.timeline.visible_until_ms.cast_signed())
     }
 
-    /// The result shrinks as time passes, without a new revision.
-    pub fn promised(&self, table: &SharedTable) -> Result<Promised, ReadError> {
+    fn has_reader(&self, share: Uuid, reader: &[u8]) -> Result<bool, ReadError> {
+        let Ok(id) = Uuid::from_slice(reader) else {
+            return Ok(!self.recipients_of_share(share, None, 1)?.is_empty());
+        };
+        if !id.is_nil() {
+            return self.is_granted(id, share);
+        }
+        let mut after = None;
+        while let Some(id) = self.recipients_of_share(share, after, 1)?.pop() {
+            if self.recipient(id)?.is_some_and(|found| found.name.is_none()) {
+                return Ok(true);
+            }
+            after = Some(id);
+        }
+        Ok(false)
+    }
+
+    /// The first `max` promises, by version, that have neither run out nor lost their reader.
+    fn reads<'a>(&self, table: &'a SharedTable, max: usize) -> Result<Vec<&'a Promise>, ReadError> {
         let (now_ms, window_ms) = (self.clock().running_time().0, self.history_window_ms());
-        let grace_ms =
-            window_ms.min(if table.history { PUBLISHED_CHANGES_MS } else { SUPERSEDED_MS });
-        let kept_ms = window_ms + window_ms / PROMISE_RENEWALS;
-        let reads =
-            table.timeline.promises.iter().filter(|read| read.renewed_ms + kept_ms > now_ms);
-        let mut firsts: Vec<u64> = reads.map(|read| read.first_version).collect();
+        let is_due = |read: &&Promise| {
+            has_ranges(table) && read.renewed_ms + window_ms + window_ms / PROMISE_RENEWALS > now_ms
+        };
+        let (mut due, mut found) =
+            (Vec::from_iter(table.timeline.promises.iter().filter(is_due)), Vec::new());
+        due.sort_by_key(|read| read.first_version);
+        if !due.is_empty()
+            && let Some(shared) = self.table_by_id(table.id)?
+        {
+            for read in due {
+                if found.len() < max && self.has_reader(shared.share, &read.reader)? {
+                    found.push(read);
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// The versions that are held, or promised to a reader. The result shrinks as time passes, without a new revision.
+    pub fn promised(&self, table: &SharedTable) -> Result<Promised, ReadError> {
+        let mut promised = self.held(table, true);
+        let read =
+            self.reads(table, 1)?.pop().map(|read| read.first_version.max(table.start_version));
+        promised.from_version = promised.from_version.into_iter().chain(read).min();
+        Ok(promised)
+    }
+
+    /// What streams and readers of changes need. It lasts at most the history window after its deletion.
+    pub fn promised_to_streams(&self, table: &SharedTable) -> Result<Vec<Promised>, ReadError> {
+        let reads = self.reads(table, usize::MAX)?;
+        let firsts = |is_wanted: fn(PromiseKind) -> bool| {
+            reads
+                .iter()
+                .filter(move |read| is_wanted(read.kind()))
+                .map(|read| read.first_version.max(table.start_version))
+        };
+        let mut snapshots: Vec<u64> = firsts(is_of_snapshot).collect();
+        snapshots.dedup();
+        let further = snapshots.drain(snapshots.len().min(SNAPSHOTS_MAX)..);
+        let from_version = firsts(|kind| kind == PromiseKind::AllFiles).chain(further).min();
+        let first = firsts(|_| true).next().filter(|first| Some(*first) != from_version);
+        let changes =
+            Promised { from_version: first, snapshots: Some(snapshots), ..Promised::default() };
+        let all = [Promised { from_version, ..Promised::default() }, changes];
+        Ok(all.into_iter().filter(|part| !part.is_empty()).collect())
+    }
+
+    /// The published and pending versions of a pinned or delayed table, and optionally the recently superseded ones.
+    pub fn held(&self, table: &SharedTable, with_superseded: bool) -> Promised {
+        let (now_ms, window_ms) = (self.clock().running_time().0, self.history_window_ms());
+        let grace_ms = match (with_superseded, table.history) {
+            (false, _) => 0,
+            (true, true) => window_ms.min(PUBLISHED_CHANGES_MS),
+            (true, false) => window_ms.min(SUPERSEDED_MS),
+        };
         let mut promised = Promised::default();
         if let Publishing::Delayed(delay) = table.publishing {
             promised.from_time = Some(self.delayed_until(delay) - grace_ms.cast_signed());
@@ -79,15 +156,18 @@ impl ControlView {
                 promised.versions.push(published.previous_version);
             }
         }
-        if table.history && !table.published.as_ref().is_some_and(|pin| pin.is_reference) {
-            firsts.extend(&promised.versions);
+        if has_ranges(table) {
+            // A range includes the version before it.
+            let mut firsts = Vec::from_iter(
+                promised.versions.iter().map(|version| version + u64::from(!with_superseded)),
+            );
             let releases = table.timeline.releases.iter();
             let recent = releases.filter(|release| release.renewed_ms + grace_ms > now_ms);
             firsts.extend(recent.map(|release| release.first_version));
             promised.from_version =
                 firsts.into_iter().min().map(|first| first.max(table.start_version));
         }
-        Ok(promised)
+        promised
     }
 
     /// When these versions of a table became visible.

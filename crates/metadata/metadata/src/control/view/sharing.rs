@@ -145,6 +145,16 @@ impl ControlView {
         Ok(recipients)
     }
 
+    /// When a share was granted to a recipient, in milliseconds since the epoch.
+    pub fn granted_ms(&self, recipient: Uuid, share: Uuid) -> Result<Option<u64>, ReadError> {
+        let row = crate::control::rows::lookup(
+            self.rows(),
+            "grant",
+            &key::uuid_pair(key::GRANT, recipient, share),
+        )?;
+        Ok(row.map(|row: lakeport_proto::control::GrantRow| row.granted_ms))
+    }
+
     pub fn is_granted(&self, recipient: Uuid, share: Uuid) -> Result<bool, ReadError> {
         let grant = key::uuid_pair(key::GRANT, recipient, share);
         exists(self.rows(), &grant)

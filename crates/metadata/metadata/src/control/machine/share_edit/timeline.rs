@@ -3,8 +3,8 @@
 use super::ShareEdit;
 use crate::control::keys as key;
 use crate::control::machine::change::Stop;
-use crate::control::machine::history::promise;
 use crate::control::model::unrecorded;
+use crate::control::promises::promise;
 use crate::control::view::PUBLISHED_CHANGES_MS;
 use lakeport_proto::control::publishing::Mode;
 use lakeport_proto::control::{PublicationRow, PublishedVersion, TableRow, Timeline, table_row};

@@ -1,0 +1,73 @@
+//! What a recipient's grant and its downloads mean for retention.
+
+use crate::iceberg::SnapshotChain;
+use crate::reads::Reader;
+use crate::rewriter::Rewriter;
+use crate::rules::ResolvedTable;
+use lakeport_gateway::Grant;
+use lakeport_metadata::control::{
+    BOUNDED_RETENTION, ControlView, ReadError, SharedTable, TableSource,
+};
+use lakeport_table_read::{CatalogTable, Error};
+use lakeport_types::TimestampMs;
+
+/// A scan reads the manifest list of the current snapshot within this time after its load.
+const SCAN_PLANNED_WITHIN_MS: i64 = 60_000;
+
+/// When the recipient of a URL or of credentials got its share.
+pub(crate) fn granted_at(view: &ControlView, grant: &Grant) -> Result<TimestampMs, Error> {
+    let Some(token) = view.token(grant.token_id)? else {
+        return Ok(TimestampMs(u64::MAX));
+    };
+    Ok(TimestampMs(view.granted_ms(token.recipient, grant.share_id)?.unwrap_or(u64::MAX)))
+}
+
+impl ResolvedTable {
+    /// Hides the files that were deleted before a reader's grant. The versions of a pinned or delayed table may need
+    /// them, so there each download is checked instead.
+    pub fn limit_to_grant(&mut self, view: &ControlView, reader: Reader) -> Result<(), ReadError> {
+        if !self.rules.promised.is_empty() && !self.is_held_back() {
+            let granted_ms = view.granted_ms(reader.recipient, reader.share)?.unwrap_or(u64::MAX);
+            // Nothing that old is retained, and recipients without a limit share their cached versions.
+            let is_recent =
+                granted_ms.saturating_add(view.history_window_ms()) > view.clock().running_time().0;
+            self.rules.promised.deleted_after_ms = if is_recent { granted_ms } else { 0 };
+        }
+        Ok(())
+    }
+}
+
+impl Rewriter {
+    /// Records that a recipient follows an Iceberg table, if it downloads the manifest list of an earlier snapshot.
+    pub(super) async fn note_download(
+        &self,
+        (view, table): (&ControlView, &SharedTable),
+        grant: &Grant,
+        key: &str,
+    ) -> Result<(), Error> {
+        let id = key
+            .rsplit_once("/snap-")
+            .and_then(|(_, name)| name.split('-').next()?.parse::<i64>().ok());
+        if let (Some(id), TableSource::Uniform(source)) = (id, &table.source)
+            && SnapshotChain::has_own_snapshots(view, table)
+            && view.has_level(BOUNDED_RETENTION)?
+            && let Some(token) = view.token(grant.token_id)?
+            && let Some(found) = CatalogTable::find(view, source)?
+        {
+            let is_named =
+                view.recipient(token.recipient)?.is_some_and(|found| found.name.is_some());
+            let reader =
+                Reader { share: grant.share_id, recipient: token.recipient, is_named }.of_streams();
+            if reader.row(view, table)?.chain_read_ms > 0 {
+                return Ok(());
+            }
+            let now_ms = view.clock().running_time().0;
+            let first =
+                found.committed_by(now_ms.cast_signed() - SCAN_PLANNED_WITHIN_MS)?.unwrap_or(0);
+            if found.versions_from(first)?.iter().all(|row| row.snapshot_id != Some(id)) {
+                self.update_reader(table, reader, |row| row.chain_read_ms = now_ms).await?;
+            }
+        }
+        Ok(())
+    }
+}

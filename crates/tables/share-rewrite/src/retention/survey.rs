@@ -1,0 +1,182 @@
+//! Finds out what each retained object is needed for.
+
+use super::locations::{Locations, table_by_id};
+use super::release::unavailable;
+use crate::cache::folder_of;
+use crate::rewriter::Rewriter;
+use futures::future::BoxFuture;
+use lakeport_metadata::control::{ControlView, SharedTable};
+use lakeport_object::{BucketHandle, ObjectInfo, RetainedName};
+use lakeport_table_read::Error;
+use lakeport_types::TimestampMs;
+use std::collections::HashMap;
+use uuid::Uuid;
+
+/// Retained objects that are checked together. Each check reads all promised versions of a table that has had a commit since
+/// the last one, which a streaming writer's table always has.
+const CHECKED_AT_ONCE: usize = 50_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Need {
+    None,
+    /// By a stream, or by a version that a publication has superseded.
+    Stream,
+    /// By the published or a pending version of a pinned or delayed table.
+    Published,
+}
+
+/// Which needs count besides [`Need::Published`].
+#[derive(Clone, Copy)]
+pub(super) struct Keep<'a> {
+    pub(super) superseded: bool,
+    /// Streams keep only what was removed after this time.
+    pub(super) streams_after: TimestampMs,
+    /// The [`folder_of`] a table that keeps nothing at all.
+    pub(super) erased: Option<&'a str>,
+}
+
+impl Keep<'_> {
+    /// Nothing ages while the cluster time is paused.
+    pub(super) fn promised(view: &ControlView) -> Self {
+        let now = view.cluster_time().unwrap_or_default();
+        Self {
+            superseded: true,
+            streams_after: TimestampMs(now.0.saturating_sub(view.history_window_ms())),
+            erased: None,
+        }
+    }
+}
+
+/// The deleted files that shares retain, before erasure coding.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RetainedBytes {
+    /// For published and pending versions. They never give way.
+    pub published: u64,
+    pub for_streams: u64,
+}
+
+/// A walk over the retained objects with a prefix.
+pub(super) struct Survey<'a> {
+    rewriter: &'a Rewriter,
+    bucket: &'a BucketHandle,
+    prefix: &'a str,
+    keep: Keep<'a>,
+    /// The only share whose tables count.
+    share: Option<Uuid>,
+    after: Option<RetainedName>,
+    is_done: bool,
+}
+
+impl<'a> Survey<'a> {
+    pub(super) fn new(
+        rewriter: &'a Rewriter,
+        bucket: &'a BucketHandle,
+        prefix: &'a str,
+        keep: Keep<'a>,
+    ) -> Self {
+        Self { rewriter, bucket, prefix, keep, share: None, after: None, is_done: false }
+    }
+
+    /// Tables are read after the objects were listed, so every version that had one of them is known.
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<(ObjectInfo, Need)>>, Error> {
+        let (engine, mut objects) = (&self.rewriter.cache.engine, Vec::new());
+        while !self.is_done && objects.len() < CHECKED_AT_ONCE {
+            let page = engine
+                .list_retained(self.bucket, self.prefix, self.after.as_ref())
+                .await
+                .map_err(unavailable)?;
+            objects.extend(page.objects.into_iter().map(|object| (object, Need::None)));
+            (self.is_done, self.after) = (page.next.is_none(), page.next);
+        }
+        if objects.is_empty() {
+            return Ok(None);
+        }
+        let view = self.rewriter.catalog().await?;
+        let (locations, mut by_table) = (Locations::read(&view)?, HashMap::<_, Vec<usize>>::new());
+        for (at, (object, _)) in objects.iter().enumerate() {
+            for id in locations.around(self.bucket.name.as_str(), &object.key) {
+                by_table.entry(id).or_default().push(at);
+            }
+        }
+        for (id, inside) in by_table {
+            if let Some(table) = table_by_id(&view, id)?
+                && Some(&*folder_of(&table.source)) != self.keep.erased
+                && (self.share.is_none()
+                    || self.share == view.table_by_id(id)?.map(|found| found.share))
+            {
+                Box::pin(self.add_needs((&view, &table), &mut objects, &inside)).await?;
+            }
+        }
+        Ok(Some(objects))
+    }
+
+    /// A table that can't be read is taken to need all objects in its locations.
+    async fn add_needs(
+        &self,
+        (view, table): (&ControlView, &SharedTable),
+        objects: &mut [(ObjectInfo, Need)],
+        inside: &[usize],
+    ) -> Result<(), Error> {
+        let (bucket, Keep { superseded, streams_after, .. }) =
+            (self.bucket.name.as_str(), self.keep);
+        for (need, promised, removed_after) in [
+            (Need::Published, vec![view.held(table, false)], None),
+            (Need::Stream, Vec::from_iter(superseded.then(|| view.held(table, true))), None),
+            (Need::Stream, view.promised_to_streams(table)?, Some(streams_after)),
+        ] {
+            let mut open = inside.to_vec();
+            open.retain(|at| {
+                objects[*at].1 < need
+                    && (removed_after.is_none() || objects[*at].0.removed > removed_after)
+            });
+            if open.is_empty() || promised.iter().all(|part| part.is_empty()) {
+                continue;
+            }
+            let all = self.rewriter.needs(view, table, &promised).await.inspect_err(|error| {
+                tracing::warn!(%error, bucket, table = table.name, "a shared table can't be read, so all its deleted files stay retained");
+            });
+            for at in open {
+                if all.as_ref().map_or(true, |all| {
+                    all.iter().any(|needs| needs.has_object(bucket, &objects[at].0))
+                }) {
+                    objects[at].1 = need;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Rewriter {
+    /// What one share retains, or all of them. A file that several shares need counts for each of them.
+    pub fn retained_bytes(
+        &self,
+        share: Option<Uuid>,
+    ) -> BoxFuture<'_, Result<RetainedBytes, Error>> {
+        Box::pin(async move {
+            let (view, mut sum) = (self.catalog().await?, RetainedBytes::default());
+            let is_own = |id: &Uuid| {
+                share.is_none()
+                    || view.table_by_id(*id).ok().flatten().map(|found| found.share) == share
+            };
+            for (name, tables) in &self.locations(&view)?.buckets {
+                if tables.values().flatten().any(is_own)
+                    && let Some(bucket) = self.existing_bucket(name).await?
+                {
+                    let mut survey =
+                        Survey { share, ..Survey::new(self, &bucket, "", Keep::promised(&view)) };
+                    while let Some(objects) = survey.next().await? {
+                        for (object, need) in objects {
+                            match need {
+                                Need::Published => sum.published += object.size,
+                                Need::Stream => sum.for_streams += object.size,
+                                Need::None => {}
+                            }
+                        }
+                    }
+                }
+            }
+            Ok(sum)
+        })
+    }
+}
