@@ -149,6 +149,10 @@ impl Kv for RocksKv {
         self.store.flush()
     }
 
+    fn purge(&self) -> Result<(), String> {
+        self.store.purge().map_err(|error| format!("metadata in {}: {error}", self.store.name))
+    }
+
     fn check_space(&self) -> Result<(), Error> {
         self.store.check_headroom(Headroom::Reserve)
     }

@@ -1,3 +1,5 @@
+mod purge;
+
 use crate::columns::column;
 use crate::errors::open_error;
 use crate::home::{Evidence, Home, Site};
@@ -11,7 +13,7 @@ use crate::ticker::Ticker;
 use crate::wal_mark::{MarkKey, highest_mark};
 use lakeport_kv::{Error, Family, Headroom, Op, WriteBatch};
 use metrics::counter;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use rocksdb::{ColumnFamilyDescriptor, DB, DEFAULT_COLUMN_FAMILY_NAME, WriteOptions};
 use std::io;
 use std::path::PathBuf;
@@ -32,6 +34,9 @@ pub(crate) struct Store {
     mark_key: MarkKey,
     condition: Arc<Condition>,
     reclaimer: Option<Arc<Reclaimer>>,
+    families: Vec<Family>,
+    /// Held exclusively while obsolete logs are emptied.
+    writing: RwLock<()>,
     tickers: Vec<Ticker>,
     /// Every sequence number up to this one is known to be flushed.
     flushed_through: AtomicU64,
@@ -106,6 +111,8 @@ impl Store {
         let step_bytes = options.sizes(&site.database).compaction as u64;
         let reclaimer = || Arc::new(Reclaimer::new(&db, families, step_bytes));
         let mut store = Self {
+            families: families.to_vec(),
+            writing: RwLock::default(),
             reclaimer: options.reclaims_space.then(reclaimer),
             db: Arc::new(db),
             condition: Arc::new(Condition {
@@ -165,6 +172,7 @@ impl Store {
         // The batch gets numbers above every one given out before, so that when it is flushed,
         // at least these are.
         let through = self.db.latest_sequence_number() + batch.len() as u64;
+        let _writing = self.writing.read();
         self.db.write_opt(raw, &options).map_err(|error| self.suspend_or_fail(&error))?;
         if let Some(reclaimer) = &self.reclaimer {
             reclaimer.note(batch);

@@ -89,6 +89,12 @@ pub trait Kv: Send + Sync + 'static {
     /// Makes every batch written before this call durable.
     fn flush(&self) -> Result<(), Error>;
 
+    /// Removes from the store's files all values that were deleted or overwritten before this call. It may rewrite the
+    /// whole store. The error says why some remain.
+    fn purge(&self) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Tells whether a small write would be refused for lack of space now. Reads and writes no file.
     fn check_space(&self) -> Result<(), Error> {
         Ok(())

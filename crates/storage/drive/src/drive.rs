@@ -269,6 +269,16 @@ impl Drive {
         self.space.totals(census.live, census.dead)
     }
 
+    /// The space of segments that is allocated, and that the map has not seen written yet.
+    pub fn preallocated_bytes(&self) -> u64 {
+        let rows = self
+            .segments
+            .unsealed()
+            .into_iter()
+            .filter_map(|segment| self.map.segment((segment.number(), segment.incarnation())));
+        rows.map(|row| self.sizes.segment_bytes.saturating_sub(row.live + row.dead())).sum()
+    }
+
     pub(crate) fn label(&self) -> String {
         self.identity.drive.to_string()
     }

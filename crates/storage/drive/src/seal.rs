@@ -3,7 +3,7 @@ use crate::error::Error;
 use crate::extent::{ExtentRecord, Kind};
 use crate::map::{ExtentMap, Liveness, Mark};
 use crate::segment::{FIRST_EXTENT, Found, Phase, Scanner, Segment, write_directory};
-use lakeport_env::{ALIGN, round_up};
+use lakeport_env::{ALIGN, AlignedBuf, round_up};
 use std::sync::Arc;
 
 /// Unused space behind the extents is worth a punch from this size on.
@@ -47,12 +47,17 @@ impl Drive {
             None => self.contents_left_over(segment).await?,
         };
         let (records, end) = (&contents.records, contents.end);
+        let unused = directory_offset(segment, records).saturating_sub(end);
+        // A recycled segment has deleted bytes there, which no punch of a dead extent would reach.
+        if (1..TRIM_BYTES).contains(&unused) {
+            let zeros = AlignedBuf::zeroed(usize::try_from(unused).unwrap_or(ALIGN));
+            self.device.write(segment.file(), end, zeros).await?;
+        }
         write_directory(&self.device, &self.keyring, segment, records, end).await?;
         let mut gaps = 0;
         for (offset, len) in &contents.gaps {
             gaps += self.give_back(segment, *offset, *len).await?;
         }
-        let unused = directory_offset(segment, records).saturating_sub(end);
         let trimmed = match unused >= TRIM_BYTES {
             true => self.give_back(segment, end, unused).await?,
             false => 0,

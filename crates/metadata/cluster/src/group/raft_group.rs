@@ -24,7 +24,7 @@ use openraft::errors::{InitializeError, RaftError};
 use openraft::{Config, LinearizerOption, RaftMetrics, SnapshotPolicy};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -54,6 +54,7 @@ pub(crate) struct RaftGroup {
     plane: Plane,
     raft: RaftHandle,
     log: Arc<GroupLog>,
+    erased_through: Arc<AtomicU64>,
     state: Arc<GroupState>,
     /// Confirms that this node leads, and how far the log is committed.
     log_reads: Arc<ReadIndex<u64>>,
@@ -113,7 +114,9 @@ impl RaftGroup {
             let (proposals, queue) = Proposals::new(plane, deps.settings.propose_timeout);
             let batcher = Batcher::new(plane, raft.clone(), queue, leadership.clone());
             let barrier = batcher.barrier();
+            let erased_through = Arc::<AtomicU64>::default();
             let retention = Retention {
+                erased_through: Arc::clone(&erased_through),
                 plane,
                 raft: raft.clone(),
                 log: log.clone(),
@@ -139,6 +142,7 @@ impl RaftGroup {
                 log_reads,
                 copy_reads,
                 proposals,
+                erased_through,
                 barrier,
                 leadership,
                 fatal: deps.fatal.clone(),
@@ -384,6 +388,19 @@ impl RaftGroup {
     pub(crate) fn log_end(&self) -> Option<u64> {
         let last = self.log.ends().1.map(|id| id.index);
         last.max(self.state.applied().0.map(|id| id.index))
+    }
+
+    /// Removes the entries that are committed by now from this node's log. Returns `false` if the time has run out.
+    pub(crate) async fn purge_log(&self, allowed: Duration) -> Result<bool, MetadataError> {
+        self.confirm(allowed).await?;
+        let index = self.state.applied().0.map_or(0, |id| id.index);
+        self.erased_through.store(index, Ordering::Relaxed);
+        let purged = async {
+            while self.log.ends().0.map_or(0, |id| id.index) < index {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        Ok(tokio::time::timeout(allowed, purged).await.is_ok())
     }
 
     pub(crate) fn state(&self) -> &GroupState {

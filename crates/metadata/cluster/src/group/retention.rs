@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The log may grow beyond what is kept by one part in eight before it is cut, so that a cut is rare.
@@ -47,6 +48,8 @@ pub(crate) struct Retention {
     pub(crate) state: Arc<GroupState>,
     pub(crate) kept: KeptLog,
     pub(crate) holds: Arc<LogHolds>,
+    /// The entries up to this index go as soon as the followers have them, because they may hold erased objects.
+    pub(crate) erased_through: Arc<AtomicU64>,
     /// The origin of the node's heartbeats, so that all groups check their logs in one wake-up.
     pub(crate) origin: tokio::time::Instant,
 }
@@ -120,7 +123,9 @@ impl Retention {
         } else {
             None
         };
-        let Some(upto) = plan(self.kept, first, last, bytes_after)?.max(early) else {
+        let erased = Some(self.erased_through.load(Ordering::Relaxed).min(last))
+            .filter(|index| *index >= first.max(1));
+        let Some(upto) = plan(self.kept, first, last, bytes_after)?.max(early).max(erased) else {
             return Ok(None);
         };
         let held_bytes = if is_short { HELD_BYTES_WHEN_SHORT } else { HELD_BYTES };

@@ -227,6 +227,23 @@ impl ClusterNode {
         })
     }
 
+    /// Removes all entries that are committed by now from this node's Raft logs. A node that is down then needs snapshots.
+    pub async fn purge_logs(&self) -> Result<(), String> {
+        let groups = self.groups.all();
+        let purges: Vec<_> = groups
+            .iter()
+            .map(|group| group.purge_log(std::time::Duration::from_secs(30)))
+            .collect();
+        match futures::future::try_join_all(purges)
+            .await
+            .map_err(|error| error.to_string())?
+            .contains(&false)
+        {
+            true => Err("a node that is catching up still needs the Raft log".to_owned()),
+            false => Ok(()),
+        }
+    }
+
     pub fn cluster(&self) -> ClusterId {
         self.identity.cluster
     }

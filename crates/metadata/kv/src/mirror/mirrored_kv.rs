@@ -136,6 +136,12 @@ impl Kv for MirroredKv {
         self.shared.queue.submit(empty, Durability::Synced, commit)
     }
 
+    fn purge(&self) -> Result<(), String> {
+        self.flush().map_err(|error| error.to_string())?;
+        let copies = self.shared.readers.read().clone();
+        copies.iter().try_for_each(|copy| copy.kv.purge())
+    }
+
     fn check_space(&self) -> Result<(), Error> {
         self.shared.check_headroom(Headroom::Reserve, |kv| kv.check_space())
     }

@@ -12,6 +12,7 @@
 
 mod compact;
 mod punch;
+mod purge;
 mod release;
 mod state;
 mod survey;

@@ -29,17 +29,18 @@ impl Drive {
         if let Some(row) = self.map.segment(used) {
             state.punched.insert(used, (row.live, row.dead()));
         }
-        Ok(Some(punched))
+        Ok(Some(punched.unwrap_or(0)))
     }
 
-    async fn punch_dead(
+    /// Returns the bytes given back, or `None` if the dead extents stay.
+    pub(super) async fn punch_dead(
         &self,
         state: &mut ReclaimState,
         used: SegmentUse,
         punched_before: u64,
-    ) -> Result<u64, Error> {
+    ) -> Result<Option<u64>, Error> {
         let Some(segment) = self.open_to_reclaim(used).await? else {
-            return Ok(0);
+            return Ok(None);
         };
         let Some(survey) = self.survey(&segment).await? else {
             self.device.count_bitrot();
@@ -47,20 +48,20 @@ impl Drive {
                 segment = segment.number(),
                 "segment directory is corrupt; its space cannot be reclaimed"
             );
-            return Ok(0);
+            return Ok(None);
         };
         // From here on a reader that finds its bytes gone looks into the map again.
         self.moves.fetch_add(1, Ordering::SeqCst);
         for (offset, len) in joined(&survey.dead) {
             if !self.device.punch(segment.file(), offset, len).await? {
                 state.no_punch = true;
-                return Ok(0);
+                return Ok(None);
             }
         }
         let total = survey.dead.iter().map(ExtentRecord::footprint).sum();
         self.map.change(move |map| map.punched(used, total)).await?;
         self.space.refresh(&self.device).await?;
-        Ok(total.saturating_sub(punched_before))
+        Ok(Some(total.saturating_sub(punched_before)))
     }
 }
 
