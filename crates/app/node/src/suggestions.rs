@@ -7,8 +7,8 @@ use crate::layout::Layout;
 use lakeport_metadata::control::{ClusterMap, ControlView, Node, ReadError};
 use lakeport_proto::control::NodeState;
 use lakeport_settings::{
-    ICEBERG_UNDROP_PERIOD, RANGES_AUTO, REBALANCE, REBUILD_AFTER, REBUILD_MAX_DRIVES,
-    REBUILD_MAX_NODES, REPLICA_RECOVERY_WINDOW, SCRUB_EVERY,
+    DEFAULT_RECOVERY_WINDOW, ICEBERG_UNDROP_PERIOD, RANGES_AUTO, REBALANCE, REBUILD_AFTER,
+    REBUILD_MAX_DRIVES, REBUILD_MAX_NODES, REPLICA_RECOVERY_WINDOW, SCRUB_EVERY,
 };
 
 pub(crate) fn suggestions(view: &ControlView) -> Result<Vec<String>, ReadError> {
@@ -34,6 +34,12 @@ fn never_enabled(view: &ControlView, is_cluster: bool) -> Result<Vec<String>, Re
             RANGES_AUTO.name(),
             "on-demand",
             "large or busy buckets are not split over index groups",
+        ),
+        (
+            has_catalog || !view.is_read_only() && view.counters().n_shared_tables > 0,
+            DEFAULT_RECOVERY_WINDOW.name(),
+            "1d",
+            "warehouses and buckets with shared tables get no recovery window by default",
         ),
         (
             has_catalog,

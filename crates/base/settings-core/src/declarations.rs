@@ -13,6 +13,13 @@ settings! {
         parse: |text| parse::duration(text, "5s", "30d"),
     }
 
+    DEFAULT_RECOVERY_WINDOW: Option<Duration> {
+        name: "recovery_window.default",
+        default: "off",
+        help: "The recovery window of warehouses and of buckets with shared tables, unless they have had one set, 1s to 365d, or off; a new store sets 1d",
+        parse: |text| parse::duration_or_off(text, "1s", "365d"),
+    }
+
     REPLICA_RECOVERY_WINDOW: Option<Duration> {
         name: "replication.recovery_window",
         default: "7d",

@@ -9,9 +9,9 @@ use lakeport_types::Geometry;
 use std::time::Duration;
 
 pub use lakeport_settings_core::{
-    CLOCK_MAX_DOWNTIME, ENCRYPTION_DEFAULT, FEATURE_LEVEL_HOLD, MULTIPART_EXPIRY, RANGES_AUTO,
-    RANGES_SPLIT_OBJECTS, RANGES_SPLIT_WRITES, REBALANCE, REPLICA_RECOVERY_WINDOW,
-    SHARING_HISTORY_WINDOW, STANDBY_TIMEOUT,
+    CLOCK_MAX_DOWNTIME, DEFAULT_RECOVERY_WINDOW, ENCRYPTION_DEFAULT, FEATURE_LEVEL_HOLD,
+    MULTIPART_EXPIRY, RANGES_AUTO, RANGES_SPLIT_OBJECTS, RANGES_SPLIT_WRITES, REBALANCE,
+    REPLICA_RECOVERY_WINDOW, SHARING_HISTORY_WINDOW, STANDBY_TIMEOUT,
 };
 
 settings! {
@@ -277,11 +277,13 @@ settings! {
 
     REPLICA_RECOVERY_WINDOW,
 
+    DEFAULT_RECOVERY_WINDOW,
+
     // The default is where garbage collection shortens its grace, so released space comes back within minutes.
     RECOVERY_MIN_FREE_PERCENT: u64 {
         name: "recovery_window.min_free_percent",
         default: "10",
-        help: "Free space of the fullest drive below which recovery windows give way, oldest first, 3 to 100",
+        help: "Free space of the fullest drive below which the deleted files of streams, and then recovery windows, give way, oldest first, 3 to 100",
         parse: |text| Some(parse::count(text)?).filter(|n| (3..=100).contains(n)).ok_or_else(|| "must be from 3 to 100".to_owned()),
     }
 

@@ -51,7 +51,10 @@ pub(crate) async fn create_warehouse(req: CatalogRequest) -> Result<Response, Er
         once: once(&req, &view)?,
     });
     match decide(&req.api, command).await {
-        Ok(Outcome::Warehouse(row)) => Ok(json(&warehouse_json(&row))),
+        Ok(Outcome::Warehouse(row)) => {
+            req.api.engine.try_default_window(&row.name).await;
+            Ok(json(&warehouse_json(&row)))
+        }
         Ok(other) => Err(Error::unexpected(&other)),
         Err(error) => {
             // A refusal removes the new bucket again. After an unknown outcome it may already be in
