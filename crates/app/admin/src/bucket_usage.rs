@@ -1,4 +1,4 @@
-//! The size and object counts of buckets, which the index keeps exact.
+//! The size and object counts of buckets, which the index keeps exact, and what else takes space.
 
 use crate::buckets::{COUNTING_MAX, find};
 use crate::error::AdminError;
@@ -7,18 +7,29 @@ use crate::router::Admin;
 use crate::routes::Routes;
 use axum::Json;
 use axum::extract::{Path, State};
+use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::Action;
-use lakeport_metadata::control::REPLICATION;
+use lakeport_jobs::Failure;
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{BOUNDED_RETENTION, REPLICATION};
 use lakeport_object::{BucketEntry, BucketHandle, Error};
 use lakeport_types::BucketName;
+use std::sync::Arc;
 use tokio::time::Instant;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(&api::GET_BUCKET_USAGE, get).on(&api::LIST_BUCKET_USAGE, list)
+    routes
+        .on(&api::GET_BUCKET_USAGE, get)
+        .on(&api::LIST_BUCKET_USAGE, list)
+        .on(&api::GET_SPACE, space)
+        .on(&api::GET_SHARE_RETENTION, of_share)
 }
+
+pub(crate) type MeasureSpace =
+    Arc<dyn Fn() -> BoxFuture<'static, Result<api::SpaceUsage, Failure>> + Send + Sync>;
 
 /// Buckets of a page. Each takes a read of its index groups.
 const PAGE_MAX: usize = 1_000;
@@ -50,6 +61,7 @@ async fn usage_of(
         usage = engine.bucket_usage(bucket).await?;
     }
     let retained = engine.retained_usage(bucket).await?;
+    let window = engine.recovery_window(bucket).await?;
     Ok(api::BucketUsage {
         bucket: bucket.name.to_string(),
         bytes: usage.bytes,
@@ -58,7 +70,8 @@ async fn usage_of(
         delete_markers: usage.delete_markers,
         retained_bytes: retained.bytes,
         retained_objects: retained.objects,
-        recovery_window: None,
+        recovery_window: (window.period_ms > 0)
+            .then(|| crate::recovery_window::describe(bucket.name.to_string(), &window)),
         complete: usage.is_complete,
     })
 }
@@ -72,10 +85,38 @@ async fn get(
         caller.authorize(&Resource::Bucket(name.clone())).await?;
     }
     let (bucket, deadline) = (find(&admin, &name).await?, Instant::now() + COUNTING_MAX);
-    let window = admin.engine.recovery_window(&bucket).await?;
-    let recovery_window =
-        (window.period_ms > 0).then(|| crate::recovery_window::describe(name, &window));
-    Ok(Json(api::BucketUsage { recovery_window, ..usage_of(&admin, &bucket, deadline).await? }))
+    Ok(Json(usage_of(&admin, &bucket, deadline).await?))
+}
+
+async fn space(
+    State(admin): State<Admin>,
+    caller: Caller,
+) -> Result<Json<api::SpaceUsage>, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    if !admin.engine.has_level(BOUNDED_RETENTION).await? {
+        return Err(AdminError::needs_upgrade(
+            "measuring the drives' space needs feature level 20".to_owned(),
+        ));
+    }
+    (admin.space_usage)().await.map(Json).map_err(|error| AdminError::unavailable(error.0))
+}
+
+async fn of_share(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(name): Path<String>,
+) -> Result<Json<api::ShareRetention>, AdminError> {
+    crate::share_access::authorize_on_share(&caller, &name).await?;
+    let share = crate::shares::find(&admin.control(Freshness::Linearizable).await?, &name)?;
+    let retained = admin
+        .rewriter
+        .retained_bytes(Some(share.id))
+        .await
+        .map_err(|error| AdminError::unavailable(error.to_string()))?;
+    Ok(Json(api::ShareRetention {
+        published_bytes: retained.published,
+        stream_bytes: retained.for_streams,
+    }))
 }
 
 async fn list(

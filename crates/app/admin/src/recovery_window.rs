@@ -11,8 +11,9 @@ use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource, audit};
 use lakeport_iam::Action;
 use lakeport_object::{ListVersions, RecoveryWindow};
-use lakeport_proto::control::ErasureRow;
+use lakeport_proto::control::{ErasureRow, command, new_table};
 use lakeport_types::{BucketName, ObjectKey, TimestampMs};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -23,6 +24,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&api::CREATE_ERASURE, create_erasure)
         .on(&api::LIST_ERASURES, list_erasures)
 }
+
+const BACKUPS_WAIT: Duration = Duration::from_secs(10);
 
 /// Rounds up to the second, so that a restore accepts the printed time.
 fn print_start(at: TimestampMs) -> String {
@@ -44,6 +47,21 @@ pub(crate) fn describe(bucket: String, window: &RecoveryWindow) -> api::Recovery
         held_bytes: window.held.bytes,
         held_versions: window.held.objects,
     }
+}
+
+/// The buckets of the Delta tables that a command adds to a share.
+pub(crate) fn shared_by(command: &command::Kind) -> BTreeSet<String> {
+    let added = match command {
+        _ if crate::plan::is_planning() => &[][..],
+        command::Kind::CreateShare(create) => &create.tables,
+        command::Kind::UpdateShare(update) => &update.add_tables,
+        _ => &[],
+    };
+    let buckets = added.iter().filter_map(|table| match table.source.as_ref()? {
+        new_table::Source::Delta(source) => Some(source.bucket.clone()),
+        new_table::Source::Uniform(_) => None,
+    });
+    buckets.collect()
 }
 
 pub(crate) async fn may_change(caller: &Caller, bucket: &str) -> Result<bool, AdminError> {
@@ -112,7 +130,36 @@ async fn list(
 /// Does an erasure that is authorised already.
 pub(crate) async fn erase(admin: &Admin, row: ErasureRow) -> Result<api::Erasure, AdminError> {
     let row = admin.replication.begin_erasure(row).await?;
-    Ok(admin.replication.finish_erasure(row).await?)
+    let mut erasure = admin.replication.finish_erasure(row).await?;
+    add_backups(admin, std::slice::from_mut(&mut erasure)).await?;
+    Ok(erasure)
+}
+
+/// Backups contain the objects that are small enough to be stored in the metadata.
+async fn add_backups(admin: &Admin, erasures: &mut [api::Erasure]) -> Result<(), AdminError> {
+    if erasures.is_empty() || admin.backups.status().await?.config.is_none() {
+        return Ok(());
+    }
+    let listed =
+        tokio::time::timeout(BACKUPS_WAIT, admin.backups.list()).await.ok().and_then(Result::ok);
+    for erasure in erasures {
+        let n_earlier = listed
+            .as_ref()
+            .map(|all| all.backups.iter().filter(|backup| backup.created_at <= erasure.at).count());
+        let reason = match n_earlier {
+            Some(0) => continue,
+            Some(n) => format!(
+                "objects of up to 16 KiB in the backups made by {} ({n}), until these expire or you delete them",
+                erasure.at
+            ),
+            None => {
+                "objects of up to 16 KiB in earlier backups, whose location can't be listed now"
+                    .to_owned()
+            }
+        };
+        erasure.remains.push(api::Remainder { holder: api::Holder::Backups, reason });
+    }
+    Ok(())
 }
 
 async fn create_erasure(
@@ -178,5 +225,6 @@ async fn list_erasures(
     if erasures.is_empty() {
         caller.authorize(&Resource::Server).await?;
     }
+    add_backups(&admin, &mut erasures).await?;
     Ok(Json(api::Erasures { erasures }))
 }

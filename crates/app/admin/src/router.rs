@@ -72,6 +72,8 @@ pub struct AdminSettings {
     pub jobs: Arc<dyn JobBoard>,
     pub drives: Arc<dyn DriveReplacer>,
     pub drive_space: DriveSpaces,
+    /// Measures the drives of all nodes.
+    pub space_usage: crate::bucket_usage::MeasureSpace,
     /// Knows who votes.
     pub control_voters: ControlVoters,
     /// Reaches the nodes that lead groups of the metadata.

@@ -200,7 +200,23 @@ pub fn run(args: ShareArgs, context: &Context) -> Task<'_> {
                 let name = args.parse("table share info ALIAS/SHARE")?;
                 let store = context.api(&name.alias)?;
                 let share = store.get(&api::GET_SHARE, [&name.share]).await?;
-                context.out.result("Share", &share, || info_text(&share))?;
+                // An earlier release has no such route.
+                let retained = store
+                    .get(&api::GET_SHARE_RETENTION, [&name.share])
+                    .await
+                    .ok()
+                    .filter(|bytes| *bytes != api::ShareRetention::default());
+                let mut object = serde_json::json!(share);
+                let mut text = info_text(&share);
+                if let Some(retained) = retained {
+                    let [published, streams] = [retained.published_bytes, retained.stream_bytes]
+                        .map(crate::admin::human_bytes);
+                    text = format!(
+                        "{text}\n\nDeleted files retained: {published} for published and pending versions, {streams} for streams"
+                    );
+                    object["retained"] = serde_json::json!(retained);
+                }
+                context.out.result("Share", &object, || text)?;
                 if let Some(note) = history_note(&share) {
                     context.out.note(note);
                 }

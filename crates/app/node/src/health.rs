@@ -60,6 +60,7 @@ pub(crate) struct NodeHealth {
     pub(crate) layout_notices: Arc<RwLock<Vec<String>>>,
     suggestions: RwLock<Vec<String>>,
     pub(crate) window_notices: RwLock<Vec<String>>,
+    pub(crate) space_notice: RwLock<Option<String>>,
     pub(crate) replication_notices: RwLock<Vec<String>>,
     kms: Arc<Kms>,
 }
@@ -80,6 +81,7 @@ impl NodeHealth {
             layout_notices: Arc::default(),
             suggestions: RwLock::default(),
             window_notices: RwLock::default(),
+            space_notice: RwLock::default(),
             replication_notices: RwLock::default(),
             kms,
             node,
@@ -145,6 +147,7 @@ impl NodeHealth {
             self.rebuilds.all(),
             self.layout_notices.read().clone(),
             self.backup_notices.read().clone(),
+            Vec::from_iter(self.space_notice.read().clone()),
             self.window_notices.read().clone(),
             self.replication_notices.read().clone(),
             self.suggestions.read().clone(),

@@ -47,6 +47,7 @@ mod sealing;
 mod secrets;
 mod service;
 mod setup;
+mod space;
 mod start;
 mod store;
 mod suggestions;

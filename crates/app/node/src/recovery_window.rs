@@ -1,17 +1,16 @@
-//! The jobs that look after recovery windows: expiry, unfinished erasures, lack of space, and the health notices
-//! about that and about replication.
+//! The jobs that look after recovery windows: expiry, unfinished erasures, the default window, and the health notices
+//! about windows and about replication.
 
 use crate::health::NodeHealth;
 use lakeport_jobs::{Failure, Job, JobSet};
-use lakeport_kv::{Headroom, Kv};
 use lakeport_lifecycle::Lifecycle;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::RECOVERY_WINDOW;
 use lakeport_object::Retained;
 use lakeport_proto::control::SiteRole;
-use lakeport_proto::index::{MeasureWindows, answer, query};
 use lakeport_replication::Replication;
-use lakeport_settings::{RECOVERY_MIN_FREE_PERCENT, REPLICA_RECOVERY_WINDOW};
+use lakeport_settings::{DEFAULT_RECOVERY_WINDOW, REPLICA_RECOVERY_WINDOW};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -20,29 +19,12 @@ const EVERY: Duration = Duration::from_secs(2);
 /// A round that asks about each bucket is followed by a pause this many times as long.
 const PAUSE_PER_ROUND: u32 = 20;
 const PAUSE_MAX: Duration = Duration::from_mins(5);
-/// Below this percentage of free space, writes are refused or about to be.
-const FULL_PERCENT: u64 = 3;
-/// The windows may hold the free space divided by this. Where other files fill a drive, releasing so little would not help.
-const NEGLIGIBLE_PART: u64 = 10;
-/// That does not apply if an operator asks for more free space than the default.
-const STRICT_ABOVE_PERCENT: u64 = 10;
-/// To estimate what windows take in the index: the rows of a version, and the size up to which its body is in them.
-const ROWS_BYTES: u64 = 512;
-const SMALL_BYTES: u64 = 16 << 10;
-/// Releasing less makes no room there.
-const NEGLIGIBLE_METADATA_BYTES: u64 = 8 << 20;
-/// How long released bytes may take to become free space: the grace of garbage while space is short, and a compaction.
-const FREED_WITHIN: Duration = Duration::from_mins(7);
-const FREED_WHEN_FULL_WITHIN: Duration = Duration::from_secs(150);
-/// How long a drive may take for that once all garbage is collected.
-const RECLAIMED_WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub(crate) struct Windows {
     store: Arc<Lifecycle>,
     replication: Arc<Replication>,
     health: Arc<NodeHealth>,
-    kv: Arc<dyn Kv>,
     is_leader: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
@@ -52,32 +34,11 @@ struct Progress {
     followed: Option<(Option<Duration>, u64)>,
     /// The erasures that the round before found unfinished. A newer one is left to its request.
     unfinished: Vec<u64>,
+    /// The revision of shares, buckets and settings, and the number of warehouses, when all had their default window.
+    defaulted: Option<(u64, u64)>,
 }
 
-/// What was released and is not free space yet. Without it, one shortage would empty all windows.
-/// Free space itself does not tell, since it rises and falls with refused writes and compactions.
-#[derive(Default)]
-struct Pending {
-    releases: Vec<(Instant, u64)>,
-    /// When garbage was last known to wait for its collection.
-    garbage_at: Option<Instant>,
-}
-
-impl Pending {
-    /// How much more to release for a shortage of `lacking` bytes.
-    fn uncovered(&mut self, lacking: u64, patience: Duration, now: Instant) -> u64 {
-        let may_come = self.garbage_at.is_some_and(|at| now - at < RECLAIMED_WITHIN);
-        self.releases.retain(|(at, _)| may_come && now - *at < patience);
-        lacking.saturating_sub(self.releases.iter().map(|(_, bytes)| bytes).sum())
-    }
-
-    fn add(&mut self, bytes: u64, now: Instant) {
-        self.releases.push((now, bytes));
-        self.garbage_at = Some(now);
-    }
-}
-
-fn pause_after(began: Instant) -> Duration {
+pub(crate) fn pause_after(began: Instant) -> Duration {
     (began.elapsed() * PAUSE_PER_ROUND).clamp(EVERY, PAUSE_MAX)
 }
 
@@ -90,14 +51,12 @@ impl Windows {
     pub(crate) fn start(
         jobs: &mut JobSet,
         (store, replication, health): (&Arc<Lifecycle>, &Arc<Replication>, &Arc<NodeHealth>),
-        kv: Arc<dyn Kv>,
         is_leader: Arc<dyn Fn() -> bool + Send + Sync>,
     ) {
         let (store, replication, health) =
             (Arc::clone(store), Arc::clone(replication), Arc::clone(health));
-        let windows = Self { store, replication, health, kv, is_leader };
+        let windows = Self { store, replication, health, is_leader };
         jobs.spawn("recovery-expiry", &windows, Self::expire);
-        jobs.spawn("recovery-space", &windows, Self::make_room);
         jobs.spawn("recovery-watch", &windows, Self::watch);
         jobs.every("replication-watch", EVERY, &windows, |windows| async move {
             let notice = windows.replication.health_notice().await;
@@ -148,107 +107,28 @@ impl Windows {
         if !view.is_restore_pending() {
             publish(engine.expire_windows().await?);
         }
+        let counters = view.counters();
+        let state = Some((
+            view.shares_revision()
+                .max(counters.buckets_revision)
+                .max(counters.settings_revision)
+                .max(site.revision),
+            counters.n_warehouses,
+        ));
+        if last.defaulted != state && DEFAULT_RECOVERY_WINDOW.get(&view).is_some() {
+            let mut names: BTreeSet<_> =
+                view.warehouses(None, usize::MAX)?.into_iter().map(|row| row.name).collect();
+            view.for_each_shared_table(|_, table| {
+                names.insert(table.source.bucket().to_owned());
+            })?;
+            let mut is_done = true;
+            for name in names {
+                // It fails beside another change of the bucket, and is then repeated.
+                is_done &= engine.give_default_window(&name).await.is_ok();
+            }
+            last.defaulted = state.filter(|_| is_done);
+        }
         Ok(result?)
-    }
-
-    async fn make_room(self, job: Job) {
-        job.allow_long_rounds();
-        metrics::counter!("lakeport_recovery_window_gave_way_bytes_total").increment(0);
-        let (mut data, mut metadata_at) = (Pending::default(), None);
-        loop {
-            job.round_after(EVERY, async {
-                self.room_for_data(&mut data).await?;
-                self.room_for_metadata(&mut metadata_at).await
-            })
-            .await;
-        }
-    }
-
-    async fn room_for_data(&self, pending: &mut Pending) -> Result<(), Failure> {
-        if !(self.is_leader)() {
-            return Ok(());
-        }
-        let (engine, view) =
-            (&self.store.engine, self.store.metadata.control(Freshness::Confirmed).await?);
-        // Until a restore is confirmed, nothing that is released becomes free space.
-        let map = view.map()?.filter(|_| !view.is_restore_pending());
-        let Some(free) = map.as_ref().and_then(|map| engine.least_free_percent(map)) else {
-            return Ok(());
-        };
-        if let Some(map) = map.filter(|_| !pending.releases.is_empty()) {
-            for group in map.index_groups.keys() {
-                if engine.garbage_queue(*group).await?.writes > 0 {
-                    pending.garbage_at = Some(Instant::now());
-                }
-            }
-        }
-        let least = RECOVERY_MIN_FREE_PERCENT.get(&view);
-        // Nobody knows how much a refused writer still has to write.
-        let (wanted, patience) = if free < FULL_PERCENT {
-            (2 * least, FREED_WHEN_FULL_WITHIN)
-        } else {
-            (least, FREED_WITHIN)
-        };
-        let drives = engine.drive_space();
-        let one_percent: u64 = drives.iter().map(|(_, total)| total / 100).sum();
-        // Releasing an object also frees its parity, which is the margin until the next shortage.
-        let lacking = wanted.saturating_sub(free).saturating_mul(one_percent);
-        let mut bytes = pending.uncovered(lacking, patience, Instant::now());
-        if bytes > 0 && least <= STRICT_ABOVE_PERCENT {
-            let least_free = drives.iter().map(|(free, _)| *free).min().unwrap_or(0);
-            let negligible = least_free / NEGLIGIBLE_PART * drives.len() as u64;
-            bytes = bytes.min(self.held().await?.bytes.saturating_sub(negligible));
-        }
-        let released = self.give_way(bytes).await?;
-        if released > 0 {
-            pending.add(released, Instant::now());
-        }
-        Ok(())
-    }
-
-    /// Small objects are stored in the index, whose drives only their own node watches. A quarter goes at a time.
-    async fn room_for_metadata(&self, last: &mut Option<Instant>) -> Result<(), Failure> {
-        if self.kv.headroom() < Headroom::Enough
-            && last.is_none_or(|at| at.elapsed() >= FREED_WHEN_FULL_WITHIN)
-        {
-            *last = Some(Instant::now());
-            let held = self.held().await?;
-            let is_mostly_inline = held.bytes <= held.objects.saturating_mul(SMALL_BYTES);
-            let in_index = held.objects.saturating_mul(ROWS_BYTES)
-                + if is_mostly_inline { held.bytes } else { 0 };
-            if in_index >= NEGLIGIBLE_METADATA_BYTES {
-                self.give_way(held.bytes / 4 + 1).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// It runs in every round while space is short, so it asks each group and not about each bucket.
-    async fn held(&self) -> Result<Retained, Failure> {
-        let (metadata, mut held) = (&self.store.metadata, Retained::default());
-        let view = metadata.control(Freshness::Confirmed).await?;
-        let has_level = view.has_level(RECOVERY_WINDOW)?;
-        let Some(map) = view.map()?.filter(|_| has_level) else { return Ok(held) };
-        for group in map.index_groups.keys() {
-            let ask = query::Kind::MeasureWindows(MeasureWindows::default());
-            if let answer::Kind::Windows(usage) = metadata.query_index(*group, ask).await? {
-                usage.buckets.iter().for_each(|bucket| held += bucket.held.unwrap_or_default());
-            }
-        }
-        Ok(held)
-    }
-
-    async fn give_way(&self, bytes: u64) -> Result<u64, Failure> {
-        let Retained { objects, bytes } = self.store.engine.give_way(bytes).await?;
-        if objects > 0 {
-            tracing::warn!(
-                versions = objects,
-                bytes,
-                "space is short, so recovery windows gave way, oldest first"
-            );
-            metrics::counter!("lakeport_recovery_window_gave_way_bytes_total").increment(bytes);
-        }
-        Ok(bytes)
     }
 
     async fn watch(self, job: Job) {
@@ -264,28 +144,6 @@ impl Windows {
             })
             .await;
             job.idle(job.pause(pause_after(began).max(self.health.until_next_look()))).await;
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_shortage_is_covered_once_unless_the_space_does_not_come() {
-        let (mut pending, start) = (Pending::default(), Instant::now());
-        let flapping = [(0, 50, 50), (2, 10, 0), (4, 50, 0), (6, 70, 20), (400, 70, 0)];
-        let (overdue, collected) = ((421, 70, 50), (460, 30, 30));
-        for (seconds, lacking, released) in flapping.into_iter().chain([overdue, collected]) {
-            let now = start + Duration::from_secs(seconds);
-            if seconds < collected.0 {
-                pending.garbage_at = Some(now);
-            }
-            assert_eq!(pending.uncovered(lacking, FREED_WITHIN, now), released, "at {seconds}");
-            if released > 0 {
-                pending.add(released, now);
-            }
         }
     }
 }

@@ -17,6 +17,7 @@ use crate::replace::Replacer;
 use crate::restore::sweep_after_restore;
 use crate::sealing::KeyRotation;
 use crate::setup::{Setup, Store, first_view};
+use crate::space::Space;
 use anyhow::{Context, Result};
 use futures::FutureExt;
 use futures::future::{OptionFuture, join};
@@ -69,6 +70,7 @@ pub(crate) struct Service {
     kms: (Arc<Kms>, Engine),
     budgets: Budgets,
     rewriter: Arc<Rewriter>,
+    space: Space,
     audit: (Audit, TableAccess),
     console: Arc<Console>,
     apis: Apis,
@@ -207,7 +209,22 @@ impl Service {
         let key_rotation = KeyRotation::new(setup, &store);
         let replication = replication(setup, &store, &gateway, &engine);
         replication.restore_tables_with(catalog_api);
+        let space = Space {
+            engine: engine.clone(),
+            rewriter: Arc::clone(&rewriter),
+            metadata: store.node.client(),
+            node: Arc::clone(&store.node),
+            kv: Arc::clone(&store.kv),
+            drives: Arc::clone(&store.drives),
+            health: Arc::clone(&health),
+            peers: links.as_ref().map(|links| Arc::clone(&links.peers)),
+        };
+        if let Some(links) = &links {
+            space.serve_peers(&links.services);
+        }
+        let measured = space.clone();
         let admin = lakeport_admin::router(AdminSettings {
+            space_usage: Arc::new(move || Box::pin(measured.clone().usage())),
             replication: Arc::clone(&replication),
             audit: audit.clone(),
             backups: Arc::new(backups.clone()),
@@ -269,6 +286,7 @@ impl Service {
             replication,
             kms,
             budgets,
+            space,
             rewriter,
             audit: (audit, audit_table),
             apis,
@@ -327,7 +345,8 @@ impl Service {
         self.replication.start(&mut jobs);
         crate::usage::start(&mut jobs, &self.lifecycle, is_leader.clone());
         let parts = (&self.lifecycle, &self.replication, &self.health);
-        Windows::start(&mut jobs, parts, self.store.kv.clone(), is_leader.clone());
+        Windows::start(&mut jobs, parts, is_leader.clone());
+        self.space.start(&mut jobs);
         self.rewriter.start_releasing(&mut jobs, is_leader.clone());
         self.rewriter.start(&mut jobs, is_leader);
         self.rewriter.start_preparing(&mut jobs, self.store.node.node());

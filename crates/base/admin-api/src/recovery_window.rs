@@ -106,8 +106,11 @@ pub struct Erasure {
     pub done_here: bool,
     /// The replicas that still have to do it.
     pub pending_replicas: Vec<String>,
-    /// This store and all its replicas have done it.
+    /// This store and all its replicas have done it, so nobody can read the versions. See `remains` for their bytes.
     pub complete: bool,
+    /// Where erased bytes may still be. When it is empty, they are gone.
+    #[serde(default)]
+    pub remains: Vec<Remainder>,
     /// Versions and delete markers that this request has erased in this store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub erased_versions: Option<u64>,
@@ -116,6 +119,16 @@ pub struct Erasure {
     pub erased_bytes: Option<u64>,
     /// What this request has left.
     pub warnings: Vec<String>,
+}
+
+/// Bytes that an erasure has not removed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Remainder {
+    /// Who keeps them.
+    pub holder: crate::Holder,
+    /// Why, and what removes them.
+    pub reason: String,
 }
 
 /// The unfinished erasures, and the last 1,000 finished ones.

@@ -3,7 +3,7 @@
 use crate::config::{REPLICA, ReplicaConfig, Stored};
 use crate::error::{Error, Result};
 use crate::node::Replication;
-use lakeport_admin_api as api;
+use lakeport_admin_api::{self as api, Holder};
 use lakeport_backup::print_time;
 use lakeport_backup::restore::erasure_detail;
 use lakeport_gateway::audit;
@@ -19,10 +19,59 @@ const RECORDS_MAX: usize = 10_000;
 /// The status must come even if an index group does not respond.
 const WINDOWS_WAIT: Duration = Duration::from_secs(2);
 
+/// Why a holder may still have bytes of an erasure.
+fn remainder(holder: Holder, row: &ErasureRow, replicas: &[Stored<ReplicaConfig>]) -> Vec<String> {
+    let (purge, is_applied) = (row.purge.clone().unwrap_or_default(), row.applied_ms != 0);
+    let (is_left, reason) = match holder {
+        // An erasure covers only what is deleted. That of a table records what it has had to leave.
+        Holder::Objects => return row.left.clone(),
+        // Its request deals with these, and names a published version that stays among what it has left.
+        Holder::RewriteCache | Holder::PublishedVersions | Holder::Streams => return Vec::new(),
+        // They are not deleted yet.
+        Holder::Uploads => return Vec::new(),
+        Holder::RecoveryWindows => {
+            (!is_applied, "recovery windows, until this store has done the erasure")
+        }
+        Holder::ReplicationBacklog => (
+            purge.released_ms == 0 && !replicas.is_empty(),
+            "deleted objects that wait for a replica, until it has caught up",
+        ),
+        Holder::Garbage => (
+            !purge.is_collected,
+            "shards on the drives, until garbage collection after garbage.grace and the next scheduled backup",
+        ),
+        // They are swept within the shortest grace of garbage.
+        Holder::LocalCopies => return Vec::new(),
+        // Each node purges its metadata together with its segments.
+        Holder::Metadata => return Vec::new(),
+        Holder::Segments => (
+            !purge.is_done,
+            "segment and metadata files, until the job erasure-purge has run on every node",
+        ),
+        Holder::Replicas => {
+            let pending = replicas.iter().filter(|replica| !purge.replicas.contains(&replica.id));
+            return pending
+                .map(|replica| {
+                    format!("replica {}, until it has erased and purged its drives", replica.name())
+                })
+                .collect();
+        }
+        // Only the admin API can list them.
+        Holder::Backups => return Vec::new(),
+    };
+    Vec::from_iter(is_left.then(|| reason.to_owned()))
+}
+
 fn describe(row: &ErasureRow, replicas: &[Stored<ReplicaConfig>]) -> api::Erasure {
     let pending = replicas.iter().filter(|replica| !row.replicas.contains(&replica.id));
     let pending_replicas: Vec<_> = pending.map(|replica| replica.name().to_owned()).collect();
+    let remains = Holder::ALL.iter().flat_map(|&holder| {
+        remainder(holder, row, replicas)
+            .into_iter()
+            .map(move |reason| api::Remainder { holder, reason })
+    });
     api::Erasure {
+        remains: remains.collect(),
         id: row.id,
         bucket: row.bucket.clone(),
         key: row.is_key.then(|| row.prefix.clone()),
@@ -113,8 +162,8 @@ impl Replication {
         Ok(view.erasures(0)?.iter().map(|row| describe(row, &replicas)).collect())
     }
 
-    /// The record makes this store pass the erasure on after a promotion.
-    pub(crate) async fn erase_as_standby(&self, row: ErasureRow) -> Result<()> {
+    /// The record makes this store pass the erasure on after a promotion. Returns whether the drives are purged.
+    pub(crate) async fn erase_as_standby(&self, row: ErasureRow) -> Result<bool> {
         let before = row.id.checked_sub(1).ok_or_else(|| Error::malformed("an erasure"))?;
         let known = self.view().await?.erasures(before)?;
         if !known.first().is_some_and(|known| known.id == row.id && known.applied_ms != 0) {
@@ -124,10 +173,12 @@ impl Replication {
         let all = self.view().await?.erasures(0)?;
         let finished = all.iter().rev().filter(|one| one.applied_ms != 0).skip(RECORDS_MAX);
         let forget: Vec<u64> = finished.map(|one| one.id).collect();
+        let is_purged =
+            all.iter().any(|one| one.id == row.id && one.purge.iter().any(|purge| purge.is_done));
         if !forget.is_empty() {
             self.deps.engine.record_erasure(row, forget).await?;
         }
-        Ok(())
+        Ok(is_purged)
     }
 
     /// A sentence for operators while recovery windows are shorter than their periods for lack of space.

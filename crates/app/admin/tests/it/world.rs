@@ -228,6 +228,7 @@ impl World {
             healer: healer.clone(),
             jobs: Arc::new(healer),
             drives: Arc::new(Replaced),
+            space_usage: Arc::new(|| Box::pin(async { Ok(Default::default()) })),
             drive_space: Arc::new(move || spaces(n_nodes, n_drives)),
             groups: Arc::new(Led(Arc::clone(&index_voters))),
             builds: Arc::new(|_| Box::pin(async { Some(build()) })),

@@ -159,6 +159,11 @@ fn pending(erasure: &api::Erasure) -> String {
     here.into_iter().chain(replicas).collect::<Vec<_>>().join(", ")
 }
 
+/// One line for each holder that still has bytes of an erasure.
+pub(crate) fn remains(erasure: &api::Erasure) -> String {
+    erasure.remains.iter().flat_map(|one| ["\n  - ", &one.reason]).collect()
+}
+
 pub(crate) fn erasure_text(erasure: &api::Erasure, alias: &str) -> String {
     let what = if erasure.key.is_some() { "of the key" } else { "under" };
     let mut text = format!("Erasure of the retained versions {what} {}", path_of(erasure));
@@ -166,7 +171,11 @@ pub(crate) fn erasure_text(erasure: &api::Erasure, alias: &str) -> String {
         text = format!("{text}: {n} erased in this store ({})", human_bytes(bytes));
     }
     match erasure.complete {
-        true => format!("{text}. It is complete."),
+        true if erasure.remains.is_empty() => format!("{text}. It is complete."),
+        true => format!(
+            "{text}.\nNobody can read them now. Their bytes remain in:{}\nSee `lakeport admin erase {alias} --list`.",
+            remains(erasure)
+        ),
         false => format!(
             "{text}.\nStill to do it: {}. See `lakeport admin erase {alias} --list`.",
             pending(erasure)
@@ -182,7 +191,15 @@ pub(super) async fn erase(args: EraseArgs, context: &Context) -> Result<(), Clie
         all.retain(|erasure| bucket.is_empty() || erasure.bucket == bucket);
         return context.out.list("Erasure", &all, &["TIME", "PATH", "STATE"], |one| {
             let state = if one.complete {
-                "complete".to_owned()
+                let more = if one.remains.len() > 1 {
+                    format!(" (and {} more; see --json)", one.remains.len() - 1)
+                } else {
+                    String::new()
+                };
+                one.remains.first().map_or_else(
+                    || "complete".to_owned(),
+                    |first| format!("bytes remain in {}{more}", first.reason),
+                )
             } else {
                 format!("waits for {}", pending(one))
             };
@@ -212,8 +229,8 @@ pub(super) async fn erase(args: EraseArgs, context: &Context) -> Result<(), Clie
         tokio::time::sleep(POLL_EVERY).await;
         let all = client.get(&api::LIST_ERASURES, []).await?.erasures;
         if let Some(now) = all.into_iter().find(|one| one.id == erasure.id) {
-            let api::Erasure { done_here, pending_replicas, complete, .. } = now;
-            erasure = api::Erasure { done_here, pending_replicas, complete, ..erasure };
+            let api::Erasure { done_here, pending_replicas, complete, remains, .. } = now;
+            erasure = api::Erasure { done_here, pending_replicas, complete, remains, ..erasure };
         }
     }
     context.out.done("Erasure", &erasure, &erasure_text(&erasure, alias))?;

@@ -14,10 +14,17 @@ pub(crate) struct UsageArgs {
     /// ALIAS for all buckets, or ALIAS/BUCKET
     #[arg(value_name = "ALIAS[/BUCKET]")]
     target: String,
+    /// Show only what takes the space of the drives, also with --json
+    #[arg(long)]
+    drives: bool,
 }
 
 pub(super) async fn run(args: UsageArgs, context: &Context) -> Result<(), ClientError> {
-    let buckets = read(args.target.trim_end_matches('/'), context).await?;
+    let target = args.target.trim_end_matches('/');
+    if args.drives {
+        return drives(target, "", context).await;
+    }
+    let buckets = read(target, context).await?;
     if buckets.iter().any(|usage| !usage.complete) {
         context.out.warning(
             "some buckets of an earlier release are not counted yet: finish the upgrade, and run this again",
@@ -37,9 +44,47 @@ pub(super) async fn run(args: UsageArgs, context: &Context) -> Result<(), Client
         }
         row.resize(before_retained, "-".to_owned());
         row.push(human_bytes(usage.retained_bytes));
-        row.extend(usage.recovery_window.as_ref().map(super::recovery_window::summary));
+        row.extend(has_windows.then(|| {
+            usage
+                .recovery_window
+                .as_ref()
+                .map_or_else(|| "-".to_owned(), super::recovery_window::summary)
+        }));
         row
-    })
+    })?;
+    // Programs expect one kind of JSON line, and a caller may be allowed to see only some buckets.
+    if !target.contains('/') && !context.out.json {
+        match drives(target, "\n", context).await {
+            Err(error) if !error.is_rejection() => {
+                context.out.warning(&format!("the drives can't be measured: {error}"))
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+async fn drives(alias: &str, separator: &str, context: &Context) -> Result<(), ClientError> {
+    let space = context.api(alias)?.get(&api::GET_SPACE, []).await?;
+    if !space.missing_nodes.is_empty() {
+        context.out.warning(&format!(
+            "nodes {:?} did not respond, so their drives are left out",
+            space.missing_nodes
+        ));
+    }
+    let held = space
+        .holders
+        .iter()
+        .filter(|held| held.bytes > 0)
+        .map(|held| (held.label.as_str(), held.bytes));
+    let rows = held.chain([
+        ("Other", space.other_bytes),
+        ("Used", space.used_bytes),
+        ("Free", space.free_bytes),
+    ]);
+    let rows = rows.map(|(label, bytes)| vec![label.to_owned(), human_bytes(bytes)]);
+    let text = crate::output::table(&["ON THE DRIVES", "WITH PARITY"], rows);
+    context.out.result("SpaceUsage", &space, || format!("{separator}{text}"))
 }
 
 pub(super) async fn read(

@@ -3564,6 +3564,31 @@ pub struct ErasureRow {
     /// the ids of those that have done it
     #[prost(string, repeated, tag = "10")]
     pub replicas: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Feature level 20:
+    #[prost(message, optional, tag = "11")]
+    pub purge: ::core::option::Option<Purge>,
+    /// what the erasure of a table has left, and why
+    #[prost(string, repeated, tag = "12")]
+    pub left: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// How far the bytes of an erasure have left the drives.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Purge {
+    /// by then all of them were garbage; 0: not yet
+    #[prost(uint64, tag = "1")]
+    pub released_ms: u64,
+    /// that garbage is gone
+    #[prost(bool, tag = "2")]
+    pub is_collected: bool,
+    /// those that have purged their drives since
+    #[prost(uint64, repeated, tag = "3")]
+    pub nodes: ::prost::alloc::vec::Vec<u64>,
+    /// all nodes have
+    #[prost(bool, tag = "4")]
+    pub is_done: bool,
+    /// the ids of those that have purged theirs
+    #[prost(string, repeated, tag = "5")]
+    pub replicas: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Adds a row, with a new id if it has none, or adds its progress to the stored one. The outcome's revision is the id.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -1084,7 +1084,7 @@ pub struct Refused {
 pub struct Query {
     #[prost(
         oneof = "query::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 230, 10, 11, 12, 13, 15, 280, 300, 301, 302, 303, 340, 341, 530, 531, 460, 342"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 230, 10, 11, 12, 13, 15, 280, 300, 301, 302, 303, 340, 341, 530, 531, 460, 461, 342"
     )]
     pub kind: ::core::option::Option<query::Kind>,
 }
@@ -1152,6 +1152,9 @@ pub mod query {
         /// feature level 16
         #[prost(message, tag = "460")]
         MeasureWindows(super::MeasureWindows),
+        /// feature level 20
+        #[prost(message, tag = "461")]
+        MeasureSpace(super::MeasureSpace),
         /// a bucket id, or 0 for all buckets; Retained
         #[prost(uint64, tag = "342")]
         RetainedUsage(u64),
@@ -1351,7 +1354,7 @@ pub struct ListBodies {
 pub struct Answer {
     #[prost(
         oneof = "answer::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 280, 281, 282, 283, 284, 300, 301, 302, 340, 341, 460, 530, 531, 20"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 280, 281, 282, 283, 284, 300, 301, 302, 340, 341, 460, 461, 530, 531, 20"
     )]
     pub kind: ::core::option::Option<answer::Kind>,
 }
@@ -1407,6 +1410,8 @@ pub mod answer {
         Retained(super::Retained),
         #[prost(message, tag = "460")]
         Windows(super::WindowUsage),
+        #[prost(message, tag = "461")]
+        Space(super::GroupSpace),
         #[prost(message, tag = "530")]
         Occupied(super::Occupied),
         #[prost(message, tag = "531")]
@@ -2700,6 +2705,41 @@ pub struct WindowHolding {
     pub held: ::core::option::Option<Retained>,
     #[prost(uint64, tag = "3")]
     pub oldest_ms: u64,
+}
+/// The sums of longer tables are extrapolated from their first `rows_max` rows. That of parts is then a lower bound.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MeasureSpace {
+    #[prost(uint32, tag = "1")]
+    pub rows_max: u32,
+}
+/// Sizes are those before erasure coding.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupSpace {
+    #[prost(uint64, tag = "1")]
+    pub version_bytes: u64,
+    /// for shares
+    #[prost(uint64, tag = "2")]
+    pub retained_bytes: u64,
+    /// without what shares retain too
+    #[prost(uint64, tag = "3")]
+    pub window_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub upload_bytes: u64,
+    /// of removed versions that wait for a replica
+    #[prost(uint64, tag = "5")]
+    pub backlog_bytes: u64,
+    #[prost(uint64, tag = "6")]
+    pub garbage_bytes: u64,
+    /// no version that waits was removed before
+    #[prost(uint64, optional, tag = "7")]
+    pub backlog_since_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "8")]
+    pub garbage_since_ms: ::core::option::Option<u64>,
+    /// some removed bodies are not queued as garbage yet
+    #[prost(bool, tag = "9")]
+    pub is_releasing: bool,
+    #[prost(uint64, tag = "10")]
+    pub last_stamp_ms: u64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -172,6 +172,11 @@ fn level_without_options(command: &Kind) -> u32 {
             }
             _ => SHARE_HISTORY,
         },
+        Kind::PutErasure(put)
+            if put.row.iter().any(|row| row.purge.is_some() || !row.left.is_empty()) =>
+        {
+            BOUNDED_RETENTION
+        }
         Kind::HideBucket(_) | Kind::PutErasure(_) => RECOVERY_WINDOW,
         Kind::Edit(_) => SHARE_RULE,
         Kind::RetirePlacementGroups(_) => RETIRED_LAYOUTS,

@@ -701,6 +701,9 @@ pub struct Response {
     /// Of a `Resume`.
     #[prost(uint64, tag = "25")]
     pub resume_at: u64,
+    /// Of an `Erase`, from feature level 20 on: the erased bytes have left the replica's drives.
+    #[prost(bool, tag = "46")]
+    pub is_purged: bool,
 }
 /// What the leader asks of another node.
 #[derive(Clone, PartialEq, ::prost::Message)]

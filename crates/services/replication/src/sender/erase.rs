@@ -4,15 +4,23 @@ use super::Session;
 use crate::error::Result;
 use crate::wire::{Call, Erase};
 use bytes::Bytes;
-use lakeport_proto::control::ErasureRow;
+use lakeport_metadata::control::BOUNDED_RETENTION;
+use lakeport_proto::control::{ErasureRow, Purge};
 
 impl Session<'_> {
     /// An erasure waits until the replica has every removal before it. Otherwise that would retain them afterwards.
     pub(super) async fn send_erasures(&mut self) -> Result<()> {
         let (id, rows) = (self.id().to_owned(), self.node.recent_view().await?.erasures(0)?);
+        let has_level = self.node.recent_view().await?.has_level(BOUNDED_RETENTION)?;
+        // A standby purges in order, so a round asks only until it finds an erasure that is not purged.
+        let mut asks = has_level;
         for row in rows {
             // Either side may have been rolled back since.
-            if row.id <= self.checkpoint.erased && row.replicas.contains(&id) {
+            let is_erased = row.id <= self.checkpoint.erased && row.replicas.contains(&id);
+            if is_erased
+                && !(asks
+                    && row.purge.iter().any(|purge| purge.is_done && !purge.replicas.contains(&id)))
+            {
                 continue;
             }
             if row.applied_ms == 0
@@ -21,15 +29,27 @@ impl Session<'_> {
             {
                 break;
             }
-            let row = ErasureRow { applied_ms: 0, replicas: Vec::new(), ..row };
-            let mut next = Some(Bytes::new());
+            let row = ErasureRow {
+                applied_ms: 0,
+                replicas: Vec::new(),
+                purge: None,
+                left: Vec::new(),
+                ..row
+            };
+            let (mut next, mut is_purged) = (Some(Bytes::new()), false);
             while let Some(cursor) = next {
                 let response = self.call(Call::Erase(Erase { row: row.clone(), cursor })).await?;
                 next = Some(response.next).filter(|next| !next.is_empty());
+                is_purged = response.is_purged && has_level;
             }
+            asks &= is_purged;
+            if is_erased && !is_purged {
+                continue;
+            }
+            let purge = is_purged.then(|| Purge { replicas: vec![id.clone()], ..Purge::default() });
             self.checkpoint.erased = self.checkpoint.erased.max(row.id);
             self.save().await?;
-            let done = ErasureRow { replicas: vec![id.clone()], ..row };
+            let done = ErasureRow { replicas: vec![id.clone()], purge, ..row };
             self.node.deps.engine.record_erasure(done, Vec::new()).await?;
         }
         Ok(())

@@ -190,7 +190,7 @@ impl Target for Standby<'_> {
             }
             Call::Erase(erase) => {
                 self.check_session(session)?;
-                node.erase_as_standby(erase.row).await?;
+                response.is_purged = node.erase_as_standby(erase.row).await?;
             }
             Call::Apply(_) | Call::Past(_) => return Err(Error::malformed("the request")),
         }

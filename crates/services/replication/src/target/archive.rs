@@ -363,7 +363,9 @@ impl Target for Archive {
             Call::Probe(probe) => response.digests = self.probe(probe, session != 0).await?,
             Call::Resume(item) => response.resume_at = self.uploaded_bytes(*item).await?,
             Call::DropUnfinished(()) => self.drop_unfinished().await?,
-            Call::Erase(erase) => response.next = self.erase(&erase).await?,
+            Call::Erase(erase) => {
+                (response.next, response.is_purged) = (self.erase(&erase).await?, true)
+            }
             // The checkpoint has the gaps.
             Call::Gap(_) => {}
             Call::TakeOver(_) => return Err(Error::invalid("a copy in S3 can't become a primary")),

@@ -1,9 +1,28 @@
 use crate::engine::Engine;
+use crate::error::Error;
+use lakeport_metadata::Freshness;
 use lakeport_metadata::control::ClusterMap;
 use lakeport_proto::control::DriveState as MapState;
+use lakeport_proto::index::{GroupSpace, MeasureSpace, answer, query};
 use lakeport_shard::{DriveState, DriveStatus};
 
 impl Engine {
+    /// What each index group keeps on the drives, reading at most `rows_max` rows of a table. Needs feature level 20.
+    pub async fn space_of_groups(&self, rows_max: u32) -> Result<Vec<GroupSpace>, Error> {
+        let mut all = Vec::new();
+        for group in self.map(Freshness::Confirmed).await?.index_groups.keys() {
+            match self
+                .metadata()
+                .query_index(*group, query::Kind::MeasureSpace(MeasureSpace { rows_max }))
+                .await?
+            {
+                answer::Kind::Space(space) => all.push(space),
+                other => return Err(Error::unexpected("Space", &other)),
+            }
+        }
+        Ok(all)
+    }
+
     /// The free and total bytes of each drive that responds.
     pub fn drive_space(&self) -> Vec<(u64, u64)> {
         let drives = self.shards().drives().into_iter();

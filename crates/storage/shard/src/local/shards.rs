@@ -57,6 +57,11 @@ impl LocalShards {
         }
     }
 
+    /// What [`Self::set_disposable_bytes`] has set.
+    pub fn disposable_bytes(&self, drive: DriveId) -> u64 {
+        self.slot(drive).map_or(0, |slot| slot.disposable_bytes.load(Ordering::Relaxed))
+    }
+
     fn slot(&self, drive: DriveId) -> Option<Arc<Slot>> {
         self.drives.read().get(&drive).cloned()
     }

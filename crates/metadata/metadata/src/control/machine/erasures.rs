@@ -5,6 +5,12 @@ use crate::control::keys as key;
 use crate::control::rows::scan;
 use lakeport_proto::control::{ErasureRow, PutErasure};
 
+fn unite<T: Ord>(all: &mut Vec<T>, more: Vec<T>) {
+    all.extend(more);
+    all.sort();
+    all.dedup();
+}
+
 pub(super) fn put(change: &mut Change<'_>, command: PutErasure) -> Applied {
     let mut row = command.row.unwrap_or_default();
     if row.id == 0 {
@@ -17,9 +23,16 @@ pub(super) fn put(change: &mut Change<'_>, command: PutErasure) -> Applied {
     let row_key = key::number64(key::ERASURE, row.id);
     if let Some(there) = change.lookup::<ErasureRow>("erasure", &row_key)? {
         row.applied_ms = row.applied_ms.max(there.applied_ms);
-        row.replicas.extend(there.replicas);
-        row.replicas.sort();
-        row.replicas.dedup();
+        unite(&mut row.replicas, there.replicas);
+        unite(&mut row.left, there.left);
+        if let Some(there) = there.purge {
+            let purge = row.purge.get_or_insert_default();
+            purge.released_ms = purge.released_ms.max(there.released_ms);
+            purge.is_collected |= there.is_collected;
+            purge.is_done |= there.is_done;
+            unite(&mut purge.nodes, there.nodes);
+            unite(&mut purge.replicas, there.replicas);
+        }
     }
     for id in command.forget {
         change.delete(&key::number64(key::ERASURE, id));

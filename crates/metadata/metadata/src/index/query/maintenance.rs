@@ -18,7 +18,7 @@ use prost::Message;
 
 const WHAT: &str = "write row";
 
-fn write_row(rows: &dyn Rows, id: &WriteId) -> Result<Option<Reference>, ApplyError> {
+pub(super) fn write_row(rows: &dyn Rows, id: &WriteId) -> Result<Option<Reference>, ApplyError> {
     read_message(rows, &keys::write(id), WHAT)
 }
 

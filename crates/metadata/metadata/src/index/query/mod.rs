@@ -19,6 +19,7 @@ mod parts;
 mod ranges;
 mod raw;
 mod retained;
+mod space;
 mod view;
 mod window;
 
@@ -50,6 +51,7 @@ pub(super) fn run(
         QueryKind::LookupInView(q) => lookup::in_view(rows, &q).map(encode),
         QueryKind::ListRetained(q) => retained::list(rows, &q).map(encode),
         QueryKind::RetainedUsage(bucket_id) => retained::usage(rows, bucket_id).map(encode),
+        QueryKind::MeasureSpace(q) => space::measure(rows, q.rows_max as usize).map(encode),
         QueryKind::MeasureWindows(q) => window::measure(rows, q).map(encode),
         QueryKind::ListObjects(q) => list_objects::run(rows, deleted, &q),
         QueryKind::ListVersions(q) => list_versions::run(rows, &q),
