@@ -55,7 +55,7 @@ pub use manifest::{
     ColumnFacts, DataFile, DeletedAs, Entry, EntryStatus, FieldSummary, FileContent, IdentityField,
     ListedManifest, ManifestCopier, ManifestCounts, ManifestFile, ManifestHead, ManifestList,
     ManifestReader, ManifestWriter, NewDataFile, PartitionKey, count_manifests,
-    read_listed_manifests, read_manifest_list,
+    read_listed_manifests, read_manifest_list, redact_manifest,
 };
 pub use partition::{PartitionField, PartitionSpec};
 pub use refs::{MAIN, SnapshotRef};

@@ -27,6 +27,7 @@ mod file_io;
 mod iceberg_commit;
 mod iceberg_rewrite;
 pub mod import;
+mod redact;
 pub mod restore;
 mod retry;
 
@@ -57,6 +58,7 @@ pub use iceberg_rewrite::{
     Selection, SkipReason, Skipped, StoredFile, Survey, SurveyedFile, rewrite_files, survey_files,
 };
 pub use lakeport_table_read::arrays;
+pub use redact::{MetadataFile, RedactError};
 pub use retry::{COMMIT_TRIES, back_off};
 
 /// Most files that an overwrite removes. Its commit is built in memory, and names each of them.

@@ -17,7 +17,7 @@ pub(crate) struct Container<R> {
     input: R,
     codec: Codec,
     /// The sync marker that follows each block.
-    sync: [u8; 16],
+    pub(crate) sync: [u8; 16],
     pub(crate) schema: Schema,
     pub(crate) metadata: HashMap<String, Vec<u8>>,
 }

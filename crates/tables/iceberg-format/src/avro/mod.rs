@@ -11,5 +11,5 @@ mod write;
 
 pub(crate) use container::{Block, Container};
 pub(crate) use cursor::{Cursor, Position};
-pub(crate) use schema::{Field, NodeId, Schema};
+pub(crate) use schema::{Field, Node, NodeId, Schema};
 pub(crate) use write::{ContainerWriter, write_bytes, write_items, write_long, write_optional};

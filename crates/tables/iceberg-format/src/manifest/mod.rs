@@ -10,6 +10,7 @@ mod identity;
 mod list;
 mod partition_key;
 mod reader;
+mod redact;
 mod write;
 mod writer;
 
@@ -22,5 +23,6 @@ pub use list::{
 };
 pub use partition_key::PartitionKey;
 pub use reader::ManifestReader;
+pub use redact::redact_manifest;
 pub use write::{ColumnFacts, NewDataFile};
 pub use writer::{ManifestHead, ManifestWriter};
