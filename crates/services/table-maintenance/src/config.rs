@@ -38,6 +38,8 @@ pub(crate) struct Config {
     is_enabled: (bool, Level),
     /// All numeric settings of the job, in the order of [`Job::numbers`].
     numbers: Vec<(Number, u64, Level)>,
+    /// Only for a run that is a step of an erasure.
+    pub(crate) erasure: Option<crate::erase::Erasure>,
 }
 
 impl Config {
@@ -63,6 +65,7 @@ impl Config {
     fn new(job: Job, layers: [(Level, JobConfig); 3]) -> Self {
         let numbers = job.numbers().iter();
         let mut config = Self {
+            erasure: None,
             job,
             is_enabled: (false, Level::Default),
             numbers: numbers.map(|(n, own)| (*n, *own, Level::Default)).collect(),

@@ -9,12 +9,13 @@
 //!
 //! **Invariant:** no file is deleted that a snapshot of the table refers to, that a writer may be
 //! about to commit, or that a reader may still be reading. A file counts as needed unless it is
-//! known not to be.
+//! known not to be. Only an erasure ([`erase`]) does not wait for readers.
 
 mod board;
 mod compact;
 mod config;
 mod delta;
+mod erase;
 mod expire;
 mod health;
 mod job_config;

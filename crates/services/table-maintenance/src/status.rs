@@ -3,6 +3,7 @@
 
 use crate::board::{Board, RunState};
 use crate::config::Config;
+use crate::erase::Erasure;
 use crate::health::Health;
 use crate::job_config::parse_job;
 use crate::progress::ProgressReport;
@@ -12,8 +13,9 @@ use crate::work::Work;
 use crate::{exemption, exemption_from};
 use axum::response::Response;
 use lakeport_catalog::extension::{
-    CatalogApi, CatalogRequest, Error, Kind, Site, json, location_of,
+    CatalogApi, CatalogRequest, Error, Kind, Name, Site, json, location_of,
 };
+use lakeport_iam::Action;
 use lakeport_settings::maintenance::Job;
 use lakeport_table_write::RewriteMode;
 use lakeport_types::NodeId;
@@ -31,6 +33,9 @@ const UNREACHABLE: &str =
 /// Query parameters of a compaction run.
 const REWRITE_ALL: &str = "rewriteAll";
 const TRUNCATE_TIMESTAMPS: &str = "truncateTimestamps";
+/// Makes a run a step of an erasure.
+const ERASE: &str = "erase";
+const UNCOMMITTED: &str = "uncommitted";
 
 /// `GET …/tables/{table}/maintenance/{job}/status`
 pub(crate) async fn status(board: Arc<Board>, req: CatalogRequest) -> Result<Response, Error> {
@@ -74,7 +79,19 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
     if let Some(why) = exemption_from(mode, &table.metadata) {
         return Err(Error::invalid(why));
     }
-    let config = Config::of(job, &view, &warehouse.row, Some(&table.metadata))?;
+    let mut config = Config::of(job, &view, &warehouse.row, Some(&table.metadata))?;
+    if req.flag(ERASE)? {
+        // It destroys history without any grace.
+        let levels = req.levels(&view)?;
+        req.entry(
+            &view,
+            &warehouse,
+            &Name::table(&levels, req.param("table")),
+            Action::DeleteTable,
+        )
+        .await?;
+        config.erasure = Some(Erasure { takes_uncommitted: req.flag(UNCOMMITTED)? });
+    }
     // A view pins old rows, and a job may take long.
     drop(view);
     let Ok(_lock) = board.manual_run.try_acquire() else {

@@ -12,6 +12,7 @@
 //! stay marked, and the first run after their locks end deletes them.
 
 use crate::config::Config;
+use crate::erase::{expire_history, is_metadata};
 use crate::progress::{Amount, Progress};
 use crate::runs::Counts;
 use crate::{cluster_time, exemption, reading_time};
@@ -71,6 +72,10 @@ struct TableState<'a> {
     /// The number of files that are kept because another table can't be read, and that table's
     /// name.
     doubtful: (u64, String),
+    /// In an erasure, the files of the snapshots before their expiry. No writer is about to commit these.
+    committed: Option<Needed<'a>>,
+    /// What an erasure has to leave: snapshots, files that may be uncommitted, and files that the table has not written.
+    n_left: [u64; 3],
 }
 
 #[derive(Default)]
@@ -132,7 +137,13 @@ impl TableState<'_> {
         let reasons = reasons.iter().filter(|(n_files, _)| *n_files > 0);
         let reasons = reasons
             .map(|(n_files, why)| format!("not deleted: {n_files} unreferenced files, {why}"));
-        reasons.collect::<Vec<_>>().join("; ")
+        let left = self.n_left.iter().zip([
+            "other snapshots, of tags, branches, staged commits or a sink's last commit: remove them, or let the sink commit",
+            "unreferenced files that a running job may still commit: if nobody is writing, pass --uncommitted",
+            "unreferenced files that the table has not written itself: delete them",
+        ]);
+        let left = left.filter(|(n, _)| **n > 0).map(|(n, what)| format!("{n} {what}"));
+        reasons.chain(left).collect::<Vec<_>>().join("; ")
     }
 }
 
@@ -151,8 +162,16 @@ impl Sweep<'_> {
             sink_commits_ms: Vec::new(),
             spared: (0, String::new()),
             doubtful: (0, String::new()),
+            committed: None,
+            n_left: [0; 3],
         };
         self.catch_up(&mut known).await?;
+        if self.config.erasure.is_some() {
+            known.n_left[0] = expire_history(self.api, self.warehouse, row).await? as u64;
+            known.committed = Some(std::mem::replace(&mut known.needed, Needed::new(self.site)));
+            known.state.clear();
+            self.catch_up(&mut known).await?;
+        }
         for location in &locations {
             self.sweep(Site { location, ..self.site }, &mut known).await?;
         }
@@ -200,7 +219,7 @@ impl Sweep<'_> {
             let waiting = marked.iter().filter(|mark| locked.contains(&mark.commit_order));
             found.marks.extend(waiting.cloned());
         }
-        if found.marks != marked {
+        if found.marks != marked && self.config.erasure.is_none() {
             site.write(MARKS, &found.marks).await?;
         }
         Ok(())
@@ -274,11 +293,22 @@ impl Sweep<'_> {
                 let name = known.folders.name_in(location, &object.key);
                 let is_own = own <= object.commit_order
                     && name.is_some_and(|name| known.is_of_table(name, &object));
-                if !is_own
-                    || !is_old
-                    || known.needed.has(&object.key)
-                    || known.may_be_pending(&object)
+                let mut is_due = is_old && !known.may_be_pending(&object);
+                if known.needed.has(&object.key) {
+                    continue;
+                }
+                if let Some((erasure, committed)) =
+                    self.config.erasure.zip(known.committed.as_ref())
                 {
+                    if is_metadata(&object.key) {
+                        continue;
+                    }
+                    let was_committed = committed.has(&object.key);
+                    is_due |= was_committed || erasure.takes_uncommitted;
+                    known.n_left[1] += u64::from(is_own && !is_due);
+                    known.n_left[2] += u64::from(!is_own && was_committed);
+                }
+                if !is_own || !is_due {
                     continue;
                 }
                 let borrowed = match &mut borrowed {
@@ -292,6 +322,7 @@ impl Sweep<'_> {
                 // A mark with a future timestamp came from a wrong clock, and is replaced.
                 let mark = mark.filter(|mark| !is_future(mark.since_ms, self.now));
                 match mark.filter(|mark| mark.commit_order == object.commit_order) {
+                    _ if self.config.erasure.is_some() => found.old.push(object),
                     Some(mark) if is_past(mark.since_ms, wait_ms) => found.old.push(object),
                     Some(mark) => found.marks.push(Mark::clone(mark)),
                     None if room > 0 => {

@@ -108,6 +108,7 @@ impl Work<'_> {
         match job {
             Job::Compaction => {
                 if mode == RewriteMode::Compact
+                    && config.erasure.is_none()
                     && let Some(why) =
                         undone::pause(site, &api.latest_table(warehouse, row).await?.metadata)
                             .await?

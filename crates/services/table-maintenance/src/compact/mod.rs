@@ -122,7 +122,10 @@ impl Compaction<'_> {
         self.progress.count(compacted(&Attempt::default()));
         if self.mode == RewriteMode::Compact {
             // A data file that can't be rewritten must not let delete files and manifests pile up.
-            let data = Box::pin(self.compact(&run, &mut left)).await;
+            let data = match self.config.erasure {
+                Some(_) => Box::pin(self.rewrite_all(&run, &mut left)).await,
+                None => Box::pin(self.compact(&run, &mut left)).await,
+            };
             let deletes = Box::pin(self.compact_deletes(&run, &mut left)).await;
             data.and(deletes)?;
             return left.end();
@@ -166,7 +169,12 @@ impl Compaction<'_> {
         let setup = self.setup(run, (&row, &base.metadata), bytes_max)?;
         let selection = Selection {
             mode: self.mode,
-            small_bytes: small_bytes(setup.target_bytes),
+            small_bytes: if self.config.erasure.is_some() {
+                0
+            } else {
+                small_bytes(setup.target_bytes)
+            },
+            takes_any_delete: self.config.erasure.is_some(),
             run: run.to_owned(),
         };
         let table = Arc::new(base.metadata.clone());

@@ -43,6 +43,18 @@ pub struct SkippedFile {
 }
 
 impl DeltaMaintenance {
+    /// Whether a file of the latest version has deleted rows.
+    pub async fn has_deletion_vectors(&self) -> Result<bool, MaintenanceError> {
+        let snapshot = self.reader.open(&self.table, At::Latest).await?;
+        let mut files = self.reader.files(&snapshot).await?;
+        while let Some(batch) = files.next().await {
+            if batch?.rows().any(|row| row.deletion_vector().is_some()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Looks for files to be put together up to this size, and for such with deleted rows. Fails
     /// with [`MaintenanceError::Refused`] for a table that a rewrite would not preserve.
     pub async fn plan_compaction(

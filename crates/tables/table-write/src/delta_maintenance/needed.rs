@@ -137,7 +137,7 @@ impl DeltaMaintenance {
         let add_earlier = move |cancel: &Cancel| {
             let scanned = log.scan_removed(|file| {
                 // Whose time is not known may be young.
-                let is_young = file.removed_ms.is_none_or(|removed| removed >= cutoff_ms);
+                let is_young = file.removed_ms.unwrap_or(i64::MAX - 1) >= cutoff_ms;
                 if is_young {
                     return needed.add_earlier(&table, file.path, file.vector);
                 }

@@ -124,9 +124,22 @@ impl DeltaMaintenance {
         retention: Duration,
         commit_time: Duration,
     ) -> Result<Garbage, MaintenanceError> {
+        self.find(Some(retention), commit_time).await
+    }
+
+    /// The same for all files that the latest version does not have, whatever dates their writers have given them.
+    pub async fn find_history(&self, commit_time: Duration) -> Result<Garbage, MaintenanceError> {
+        self.find(None, commit_time).await
+    }
+
+    async fn find(
+        &self,
+        retention: Option<Duration>,
+        commit_time: Duration,
+    ) -> Result<Garbage, MaintenanceError> {
         let snapshot = self.reader.open(&self.table, At::Latest).await?;
         check_sweepable(&snapshot)?;
-        if retention > retention_of(&snapshot)? {
+        if retention > Some(retention_of(&snapshot)?) {
             return Err(MaintenanceError::refused(format!(
                 "the retention is longer than the table's log records removed files: raise the property {RETENTION_PROPERTY} first"
             )));
@@ -136,7 +149,7 @@ impl DeltaMaintenance {
             let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
             now_ms.saturating_sub(age_ms)
         };
-        let (cutoff_ms, uncommitted_ms) = (before(retention), before(commit_time));
+        let (cutoff_ms, uncommitted_ms) = (retention.map_or(i64::MAX, before), before(commit_time));
         let needed = self.needed(&snapshot, cutoff_ms, uncommitted_ms);
         let needed = needed.await?;
         let list = temporary_file(&self.scratch)?;

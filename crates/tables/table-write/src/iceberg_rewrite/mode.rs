@@ -25,6 +25,8 @@ pub struct Selection {
     pub mode: RewriteMode,
     /// Files below this size are small.
     pub small_bytes: u64,
+    /// Whether a single deleted row makes a file due.
+    pub takes_any_delete: bool,
     /// The start of the names of this run's own files, which [`RewriteMode::All`] does not rewrite again.
     pub run: String,
 }

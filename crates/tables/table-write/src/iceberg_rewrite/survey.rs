@@ -278,7 +278,9 @@ impl Look<'_> {
     fn by_position(&self, target: &DeleteTarget<'_>, deletes: &Applicable) -> Result<u64, Error> {
         let all = deletes.vector.iter().chain(&deletes.positions);
         let at_most = all.fold(0, |sum: u64, d| sum.saturating_add(d.n_records));
-        if deletes.positions.is_empty() || !is_much(at_most, target.n_records) {
+        if deletes.positions.is_empty()
+            || !(self.selection.takes_any_delete || is_much(at_most, target.n_records))
+        {
             return Ok(at_most);
         }
         let (index, columns) = (&self.survey.deletes, &self.survey.columns);
@@ -301,6 +303,7 @@ impl Look<'_> {
                 + share(wear.of_partition, of_scope)
                 + share(wear.of_table, self.n_rows);
             file.is_due |= is_much(u64::try_from(deleted).unwrap_or(u64::MAX), file.n_records);
+            file.is_due |= self.selection.takes_any_delete && wear.is_any();
             match file.is_due || file.size < self.selection.small_bytes {
                 true => survey.files.push(file),
                 false => survey.leave(&scope, file.sequence_number),

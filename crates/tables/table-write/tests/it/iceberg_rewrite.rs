@@ -44,8 +44,12 @@ async fn survey(lake: &Lake, name: &str) -> Arc<Survey> {
 async fn survey_with(lake: &Lake, name: &str, metadata: &[u8]) -> Arc<Survey> {
     let location = lake.story(name).last().location;
     let table = Arc::new(TableMetadata::parse(metadata).unwrap());
-    let selection =
-        Selection { mode: RewriteMode::Compact, small_bytes: u64::MAX, run: "new".to_owned() };
+    let selection = Selection {
+        mode: RewriteMode::Compact,
+        small_bytes: u64::MAX,
+        takes_any_delete: false,
+        run: "new".to_owned(),
+    };
     let survey = survey_files(&lake.reader, &folder(&location), table, selection).await;
     survey.unwrap().unwrap()
 }
