@@ -52,6 +52,7 @@ mod signing_key;
 mod skipped_events;
 mod table_check;
 mod table_clients;
+mod table_erasure;
 mod tables;
 mod tokens;
 mod user_groups;

@@ -22,6 +22,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&api::PUT_RECOVERY_WINDOW, put)
         .on(&api::LIST_RECOVERY_WINDOWS, list)
         .on(&api::CREATE_ERASURE, create_erasure)
+        .on(&api::ERASE_TABLE, crate::table_erasure::erase)
         .on(&api::LIST_ERASURES, list_erasures)
 }
 

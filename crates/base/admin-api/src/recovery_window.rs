@@ -12,6 +12,8 @@ routes! {
     LIST_RECOVERY_WINDOWS: Get "/recovery-windows", DataUsageInfo, () => RecoveryWindows;
     /// Erase the retained versions of a key, prefix or deleted bucket, here and on all replicas
     CREATE_ERASURE: Post "/buckets/{name}/erasures", RecoveryWindow, ErasureSpec => Erasure;
+    /// Erase all traces of a table's deleted files; also needs `s3:PutObject` and `s3:DeleteObjectVersion` on its files
+    ERASE_TABLE: Post "/buckets/{name}/table-erasures", RecoveryWindow, TableErasureSpec => TableErasure;
     /// List erasures, with the replicas that still have to do them
     LIST_ERASURES: Get "/erasures", RecoveryWindow, () => Erasures;
 }
@@ -136,5 +138,35 @@ pub struct Remainder {
 #[serde(rename_all = "camelCase")]
 pub struct Erasures {
     /// Oldest first.
+    pub erasures: Vec<Erasure>,
+}
+
+/// A table of a bucket or warehouse. It needs either `location`, or `namespace` and `table`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct TableErasureSpec {
+    /// The folder of a Delta table.
+    pub location: Option<String>,
+    /// The levels of an Iceberg table's namespace.
+    pub namespace: Vec<String>,
+    /// Its name.
+    pub table: Option<String>,
+    /// What the caller could not rewrite or delete beforehand. The erasure is then never reported as complete.
+    pub left: Vec<String>,
+    /// Change nothing.
+    pub dry_run: bool,
+}
+
+/// The result of erasing a table's deleted files.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TableErasure {
+    /// Commits, checkpoints and manifests that have lost statistics or predicates. A dry run does not count them.
+    pub redacted_files: u64,
+    /// Noncurrent versions in the table's folders that were deleted, or would be.
+    pub deleted_versions: u64,
+    /// What stays until its owner acts, and then erases again.
+    pub left: Vec<String>,
+    /// One for each folder of the table; none in a dry run.
     pub erasures: Vec<Erasure>,
 }

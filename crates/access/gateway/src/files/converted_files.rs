@@ -58,7 +58,7 @@ impl FileNames {
     }
 
     /// The key of the file that has a name, whatever table it belongs to. `None` if this store has not made the name.
-    pub(crate) fn key_of(&self, bucket: &str, name: &str) -> Option<String> {
+    pub fn key_of(&self, bucket: &str, name: &str) -> Option<String> {
         let (parent, last) = name.rsplit_once('/')?;
         let parent = parent.strip_suffix(FILES)?.strip_suffix('/')?;
         let folder = parent.strip_suffix(CONVERTED_FOLDER)?;

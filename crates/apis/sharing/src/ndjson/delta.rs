@@ -76,9 +76,9 @@ pub(super) fn file(
     out.extend_from_slice(b",\"size\":");
     json::number(out, row.size());
     write_change(out, action, label.map_or(row.modification_time(), |label| label.modified));
-    if let Some(stats) = row.stats() {
+    if let Some(stats) = lines.stats(row) {
         out.extend_from_slice(b",\"stats\":");
-        json::string(out, stats);
+        json::string(out, &stats);
     }
     if let Some(vector) = &vector {
         write_vector(out, lines, table, vector)?;

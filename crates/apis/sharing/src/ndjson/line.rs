@@ -176,9 +176,20 @@ pub(crate) struct FileLines {
     pub(crate) urls: FileSigner,
     /// Whether the client misreads a large file that one commit removes and adds with another deletion vector.
     pub(crate) misreads_pairs: bool,
+    /// Whether the files may have had rows that were erased since.
+    pub(crate) omits_bounds: bool,
 }
 
 impl FileLines {
+    pub(super) fn stats<'a>(&self, row: &'a FileRow<'_>) -> Option<std::borrow::Cow<'a, str>> {
+        if !self.omits_bounds {
+            return row.stats().map(Into::into);
+        }
+        let n_records =
+            serde_json::from_str::<serde_json::Value>(row.stats()?).ok()?["numRecords"].as_u64()?;
+        Some(format!(r#"{{"numRecords":{n_records}}}"#).into())
+    }
+
     /// Writes one line: of a file that a snapshot has, or of what a commit did with it. Refuses a
     /// file outside of the table, or one that this format would show wrongly.
     pub(crate) fn write(

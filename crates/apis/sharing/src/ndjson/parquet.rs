@@ -75,9 +75,9 @@ pub(super) fn file(
     json::string_map(out, row.partition_values());
     out.extend_from_slice(b",\"size\":");
     json::number(out, row.size());
-    if let Some(stats) = row.stats() {
+    if let Some(stats) = lines.stats(row) {
         out.extend_from_slice(b",\"stats\":");
-        json::string(out, stats);
+        json::string(out, &stats);
     }
     lines.common(out);
     out.extend_from_slice(b"}}\n");

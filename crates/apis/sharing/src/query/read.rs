@@ -406,14 +406,19 @@ impl<'a> Read<'a> {
             Versioned { version: snapshot.version, timestamp: snapshot.timestamp }
                 .published(&publications),
         );
+        // Changes also list files of the version before them.
+        let omits_bounds = is_named
+            && first.saturating_sub(self.changes.is_some().into())
+                < found.table.timeline.erased_below;
         let lines = FileLines {
+            omits_bounds,
             urls: urls.await?,
             misreads_pairs: self.capabilities.is_python && head.has_changed_vectors,
             format,
             versioned,
         };
-        // Hints are for snapshots only.
-        let hints = Some(request).filter(|_| self.changes.is_none());
+        // Hints are for snapshots only, and would tell whether a file had an erased value.
+        let hints = Some(request).filter(|_| self.changes.is_none() && !omits_bounds);
         let rows_left = token.map_or(hints.and_then(QueryRequest::row_limit), |t| t.rows_left);
         let selection = Selection::new(files, head.view, &found.table, hints, rows_left, page);
         let echo_end = self.capabilities.end_stream_action;

@@ -10,6 +10,7 @@ use axum::extract::{Path, State};
 use lakeport_admin_api::ErasedCopies;
 use lakeport_gateway::Caller;
 use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{TableLocations, TableSource};
 use lakeport_proto::control::ErasureRow;
 
 pub(super) async fn erase(
@@ -31,12 +32,26 @@ pub(super) async fn erase(
         erased_bytes: erased.bytes,
         ..ErasedCopies::default()
     };
+    if admin.rewriter.serves_deleted_rows(&view, &found).await != Ok(false) {
+        done.warnings.push("recipients may still read deleted rows, in earlier versions or behind deletion vectors: to erase these too, run `lakeport table erase-deleted` on the table".to_owned());
+    }
     if view.is_read_only() || !admin.engine.has_recovery_window().await? {
         return Ok(Json(done));
     }
     let has_replicas = admin.replication.has_replicas(&view)?;
+    let entry = match &found.source {
+        TableSource::Uniform(source) => {
+            view.published_entry(source)?.map(|(_, entry)| TableLocations::of(&entry))
+        }
+        TableSource::Delta { .. } => None,
+    };
     let locations = lakeport_share_rewrite::locations_of(&view, &found);
     for (bucket, folder) in locations.map_err(|error| AdminError::unavailable(error.to_string()))? {
+        admin
+            .rewriter
+            .withhold_earlier_bounds(&bucket, &folder)
+            .await
+            .map_err(|error| AdminError::unavailable(error.to_string()))?;
         let only_deleted = view.bucket(&bucket)?.is_none();
         let has_window =
             view.deleted_buckets()?.iter().flat_map(|b| &b.deleted).any(|b| b.name == bucket)
@@ -49,10 +64,12 @@ pub(super) async fn erase(
             )));
             continue;
         }
-        let prefix = if folder.is_empty() { folder } else { folder + "/" };
+        let is_key = entry.as_ref().is_some_and(|locations| locations.is_file(&folder));
+        let prefix = if folder.is_empty() || is_key { folder } else { folder + "/" };
         let row = ErasureRow {
             bucket,
             prefix,
+            is_key,
             only_deleted,
             spares_promised: true,
             ..ErasureRow::default()

@@ -116,7 +116,8 @@ impl Entry {
         self.is_legacy = !OPAQUE_ACTIONS.contains(&action) && segments != ["signing-key"];
         if matches!(
             segments[..],
-            ["buckets", _, "erasures"] | ["shares", _, "schemas", _, "tables", _, "copies"]
+            ["buckets", _, "erasures" | "table-erasures"]
+                | ["shares", _, "schemas", _, "tables", _, "copies"]
         ) {
             let erasures = Erasure::all_in(detail);
             self.is_legacy = erasures.is_some();

@@ -9,6 +9,7 @@
 //! of a share that publishes every commit is read from live objects.
 
 mod delta;
+mod erased;
 mod locations;
 mod needs;
 mod published;

@@ -52,7 +52,7 @@ pub(super) enum Needs {
 }
 
 impl Needs {
-    fn has_key(&self, bucket: &str, key: &str) -> bool {
+    pub(super) fn has_key(&self, bucket: &str, key: &str) -> bool {
         match self {
             Self::Delta(files, _) => {
                 files.as_ref().is_some_and(|files| files.contains_in(bucket, key))
@@ -327,6 +327,13 @@ impl RetainedFiles for Rewriter {
                     self.head(view, table).await?.and_then(|head| head.files.clone())
             {
                 return match files.find(self.reader.table_store(), object.0, object.1).await {
+                    // An erasure has replaced the published manifest by one without some bounds, which has its time.
+                    Err(StoreError::NotFound { .. })
+                        if object.1.rsplit('.').next() == Some("avro")
+                            && last.modified <= files.time.to =>
+                    {
+                        Ok(None)
+                    }
                     Err(StoreError::NotFound { .. }) => Ok(Some(NO_OBJECT)),
                     found => Ok(Some(found?.identity)),
                 };

@@ -181,10 +181,7 @@ impl Rewriter {
                 return Ok(all);
             }
             let step_ms = (view.history_window_ms() / GIVE_WAY_STEPS).max(1);
-            let (keep, mut buckets) = (
-                Keep { superseded: false, streams_after: TimestampMs(u64::MAX), erased: None },
-                Vec::new(),
-            );
+            let (keep, mut buckets) = (Keep::PUBLISHED, Vec::new());
             for name in self.locations(&view)?.buckets.keys() {
                 let Some(bucket) = self.existing_bucket(name).await? else { continue };
                 let mut survey = Survey::new(self, &bucket, "", keep);
@@ -211,7 +208,7 @@ impl Rewriter {
     }
 
     /// Releases the objects that were removed by `through`, and that are not needed.
-    async fn release(
+    pub(super) async fn release(
         &self,
         bucket: &BucketHandle,
         prefix: &str,

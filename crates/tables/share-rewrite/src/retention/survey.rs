@@ -36,6 +36,9 @@ pub(super) struct Keep<'a> {
 }
 
 impl Keep<'_> {
+    pub(super) const PUBLISHED: Self =
+        Self { superseded: false, streams_after: TimestampMs(u64::MAX), erased: None };
+
     /// Nothing ages while the cluster time is paused.
     pub(super) fn promised(view: &ControlView) -> Self {
         let now = view.cluster_time().unwrap_or_default();
