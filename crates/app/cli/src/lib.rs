@@ -15,6 +15,7 @@ mod confirm;
 mod delta_maintenance;
 pub mod demo;
 mod doctor;
+mod erase_deleted;
 mod error;
 mod expiry;
 mod import;

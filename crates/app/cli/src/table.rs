@@ -76,6 +76,8 @@ enum Noun {
     Checkpoint(delta_maintenance::CheckpointArgs),
     /// Delete files that no retained version of a Delta table needs
     Vacuum(delta_maintenance::VacuumArgs),
+    /// Erase a table's deleted rows for good: from its history, shares, replicas and the drives
+    EraseDeleted(crate::erase_deleted::EraseArgs),
     /// Print the catalog configuration for Spark, Trino, PyIceberg or DuckDB
     Config(config::ConfigArgs),
     /// What AIStor's `mc table` can do besides: not part of this version
@@ -127,6 +129,7 @@ pub fn run(args: TableArgs, context: &Context) -> Task<'_> {
             Noun::Maintenance(args) => maintenance::run(args, context).await,
             Noun::Optimize(args) => delta_maintenance::optimize(args, context).await,
             Noun::Checkpoint(args) => delta_maintenance::checkpoint(args, context).await,
+            Noun::EraseDeleted(args) => Box::pin(crate::erase_deleted::run(args, context)).await,
             Noun::Vacuum(args) => delta_maintenance::vacuum(args, context).await,
             Noun::Config(args) => config::run(&args, context).await,
             Noun::Tag(args) => Err(args.refused()),

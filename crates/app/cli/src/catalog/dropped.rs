@@ -177,7 +177,8 @@ impl Selection {
             let message =
                 format!("no dropped table '{}' is within an undrop period", name.rendered());
             let remedy = format!(
-                "{see}. Tables are kept only while the setting iceberg.undrop_period is on. If the files remain, use \
+                "{see}. Tables are kept only while the setting iceberg.undrop_period is on. Within the warehouse's \
+                 recovery window, run `lakeport admin restore run ALIAS/WAREHOUSE --table NAMESPACE/TABLE --at TIME`. If the files remain, use \
                  `lakeport table register`"
             );
             return Err(

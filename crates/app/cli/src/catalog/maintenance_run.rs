@@ -38,29 +38,9 @@ pub(super) async fn run_now(args: &RunArgs, context: &Context) -> Result<(), Cli
     let job = job.name();
     let form = "table maintenance run ALIAS/WAREHOUSE/NAMESPACE/TABLE --type TYPE";
     let subject = Subject::table(&args.words, form, context).await?;
-    let mut before = subject.status_of(job).await?;
-    let mut display = ProgressDisplay::new(context.out);
-    // The run that is in progress may be an ordinary one.
-    while args.rewrite_all && before["status"] == "Running" {
-        context.out.note("waiting for the compaction in progress");
-        before = end_of(&subject, job, &before, &mut display).await?;
-    }
-    let ended = if before["status"] == "Running" {
-        context.out.note("the job is already running");
-        None
-    } else {
-        start(&subject, job, args, &mut display).await?
-    };
-    let ended = match ended {
-        Some(ended) => ended,
-        None => end_of(&subject, job, &before, &mut display).await?,
-    };
-    drop(display);
-    // The status of a job that is disabled otherwise says so, and not how its last run ended.
-    let run = ended.get("lastRun").unwrap_or(&ended);
-    if !run["failureMessage"].is_null() {
-        return Err(ClientError::job_failed(job, text(run, "failureMessage")));
-    }
+    let flags =
+        [("rewriteAll", args.rewrite_all), ("truncateTimestamps", args.truncate_timestamps)];
+    let ended = run_to_end(&subject, job, &flags, context).await?;
     let warning = text(&ended, "warningMessage");
     if !warning.is_empty() {
         context.out.warning(&warning);
@@ -79,22 +59,78 @@ pub(super) async fn run_now(args: &RunArgs, context: &Context) -> Result<(), Cli
     context.out.done("MaintenanceRun", &object, &text)
 }
 
+/// The steps of an erasure that the catalog does. Returns what they have left.
+pub(crate) async fn erase_history(
+    table: &str,
+    takes_uncommitted: bool,
+    context: &Context,
+) -> Result<Vec<String>, ClientError> {
+    let subject = Subject::table(
+        &[table.to_owned()],
+        "table erase-deleted ALIAS/WAREHOUSE/NAMESPACE/TABLE",
+        context,
+    )
+    .await?;
+    let (flags, mut left) = ([("erase", true), ("uncommitted", takes_uncommitted)], Vec::new());
+    for job in [Job::Compaction, Job::Files] {
+        let ended = run_to_end(&subject, job.name(), &flags, context).await?;
+        let run = ended.get("lastRun").unwrap_or(&ended);
+        context.out.note(&format!("{}: {}", job.name(), result(run)));
+        left.extend(
+            [text(&ended, "warningMessage"), text(run, "warningMessage")]
+                .into_iter()
+                .find(|warning| !warning.is_empty()),
+        );
+    }
+    Ok(left)
+}
+
+/// Runs a job with the flags that are set, and returns its status at the end.
+async fn run_to_end(
+    subject: &Subject,
+    job: &str,
+    flags: &[(&str, bool)],
+    context: &Context,
+) -> Result<Value, ClientError> {
+    let query: Vec<_> =
+        flags.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (*name, "true")).collect();
+    let mut before = subject.status_of(job).await?;
+    let mut display = ProgressDisplay::new(context.out);
+    // The run that is in progress may be an ordinary one.
+    while !query.is_empty() && before["status"] == "Running" {
+        context.out.note("waiting for the run in progress");
+        before = end_of(subject, job, &before, &mut display).await?;
+    }
+    let ended = if before["status"] == "Running" {
+        context.out.note("the job is already running");
+        None
+    } else {
+        start(subject, job, &query, &mut display).await?
+    };
+    let ended = match ended {
+        Some(ended) => ended,
+        None => end_of(subject, job, &before, &mut display).await?,
+    };
+    drop(display);
+    // The status of a job that is disabled otherwise says so, and not how its last run ended.
+    let run = ended.get("lastRun").unwrap_or(&ended);
+    if !run["failureMessage"].is_null() {
+        return Err(ClientError::job_failed(job, text(run, "failureMessage")));
+    }
+    Ok(ended)
+}
+
 /// Has it done, and shows how far it is. Returns what came of it; `None` if it takes longer than the store lets a
 /// client wait: it goes on.
 async fn start(
     subject: &Subject,
     job: &str,
-    args: &RunArgs,
+    query: &[(&str, &str)],
     display: &mut ProgressDisplay,
 ) -> Result<Option<Value>, ClientError> {
     let path = subject.path(&[job, "run"]);
     let nothing = json!({});
-    let flags = [
-        args.rewrite_all.then_some(("rewriteAll", "true")),
-        args.truncate_timestamps.then_some(("truncateTimestamps", "true")),
-    ];
-    let query: Vec<_> = flags.into_iter().flatten().collect();
-    let requested = subject.catalog.attempt(Method::POST, &path, &query, &nothing);
+    let requested = subject.catalog.attempt(Method::POST, &path, query, &nothing);
     tokio::pin!(requested);
     let answer = loop {
         tokio::select! {
@@ -108,7 +144,7 @@ async fn start(
         }
     };
     match answer {
-        Ok(answer) if args.rewrite_all && answer["rewriteAll"] != true => Err(ClientError::JobFailed {
+        Ok(answer) if query.contains(&("rewriteAll", "true")) && answer["rewriteAll"] != true => Err(ClientError::JobFailed {
             job: job.to_owned(),
             message: "the server does not support --rewrite-all and ran an ordinary compaction: upgrade it".to_owned(),
         }),

@@ -14,14 +14,14 @@ mod maintenance_status;
 pub(crate) mod migrate;
 mod names;
 pub(crate) mod namespace;
-mod shared;
+pub(crate) mod shared;
 pub(crate) mod table;
 mod table_text;
 pub(crate) mod view;
 pub(crate) mod warehouse;
 
 pub(crate) use api::Catalog;
-pub(crate) use maintenance_run::compact;
+pub(crate) use maintenance_run::{compact, erase_history};
 pub(crate) use names::{Entry, Namespace, parse_entry};
 pub(crate) use table::EntryRoute;
 

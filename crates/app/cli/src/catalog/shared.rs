@@ -27,6 +27,20 @@ pub(super) async fn shares_in(
     list_matches(&list, |shared| is_in(shared, warehouse, with_bucket))
 }
 
+/// Warns if deleting the objects at a path of a bucket affects shared Delta tables. The catalog guards its own tables' files.
+pub(crate) async fn warn_of_shares(alias: &str, name: &str, path: &str, context: &Context) {
+    let is_inside = |outer: &str, inner: &str| {
+        outer.is_empty()
+            || format!("{inner}/").starts_with(&format!("{}/", outer.trim_end_matches('/')))
+    };
+    let is_affected = |shared: &TableView| matches!(&shared.source, TableRef::Delta { bucket, location } if bucket == name && (is_inside(path, location) || is_inside(location, path)));
+    if let Some(shares) =
+        all_shares(alias, context).await.and_then(|list| list_matches(&list, is_affected))
+    {
+        context.out.warning(&format!("recipients of these shares read tables there: {shares}"));
+    }
+}
+
 async fn all_shares(alias: &str, context: &Context) -> Option<ShareList> {
     context.api(alias).ok()?.get(&LIST_SHARES, []).await.ok()
 }

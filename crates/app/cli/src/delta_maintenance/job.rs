@@ -22,6 +22,7 @@ pub(super) enum Work {
     Optimize { target_bytes: u64, is_dry: bool },
     Checkpoint,
     Vacuum(Sweep),
+    Erase { is_dry: bool, takes_uncommitted: bool },
 }
 
 #[derive(Clone, Copy)]
@@ -50,7 +51,8 @@ pub(super) struct Job {
 
 impl Job {
     /// Does the work, on a thread that may wait.
-    pub(super) fn run(&self, work: Work) -> Result<(), ClientError> {
+    /// Returns what an erasure has left.
+    pub(super) fn run(&self, work: Work) -> Result<Vec<String>, ClientError> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(REQUEST_THREADS)
             .enable_all()
@@ -71,9 +73,72 @@ impl Job {
                 }
                 Work::Checkpoint => self.checkpoint(&maintenance).await,
                 Work::Vacuum(sweep) => self.vacuum(&maintenance, sweep).await,
+                Work::Erase { is_dry, takes_uncommitted } => {
+                    return self
+                        .erase(&maintenance, is_dry, takes_uncommitted)
+                        .await
+                        .map_err(|error| self.explain(&error));
+                }
             }
+            .map(|()| Vec::new())
         });
         runtime.block_on(work)
+    }
+
+    /// Rewrites the files that have deletion vectors, and deletes all files that the latest version does not have.
+    async fn erase(
+        &self,
+        maintenance: &DeltaMaintenance,
+        is_dry: bool,
+        takes_uncommitted: bool,
+    ) -> Result<Vec<String>, MaintenanceError> {
+        let (mut left, verb) = (Vec::new(), if is_dry { "would be" } else { "are" });
+        while maintenance.has_deletion_vectors().await? {
+            // With this target size, only a deletion vector makes a file worth rewriting.
+            let plan = maintenance.plan_compaction(0).await?;
+            self.out.note(&format!(
+                "{} files ({}) {verb} rewritten without their deleted rows",
+                plan.n_files(),
+                human_bytes(plan.bytes())
+            ));
+            if is_dry {
+                break;
+            }
+            let (has_more, progress) = (plan.is_partial, Progress::new(plan.bytes(), self.out));
+            let done = maintenance.compact(plan, |bytes| progress.add(bytes)).await?;
+            if done.n_removed == 0 || !has_more {
+                left.extend(done.skipped.first().map(|file| {
+                    format!(
+                        "rows behind the deletion vectors of {} files that can't be rewritten: {}",
+                        done.skipped.len(),
+                        file.reason
+                    )
+                }));
+                left.extend((done.n_left > 0).then(|| format!("rows behind the deletion vectors of {} files that another writer has changed meanwhile", done.n_left)));
+                break;
+            }
+        }
+        self.clock.wait_out_rounding(Duration::ZERO).await;
+        let garbage = maintenance
+            .find_history(if takes_uncommitted { Duration::ZERO } else { COMMIT_TIME })
+            .await?;
+        self.out.note(&format!(
+            "{} files ({}) of earlier versions {verb} deleted",
+            garbage.n_files,
+            human_bytes(garbage.bytes)
+        ));
+        left.extend((garbage.n_uncommitted > 0).then(|| {
+            format!("{} unreferenced files that a running job may still commit: if nobody is writing, pass --uncommitted", garbage.n_uncommitted)
+        }));
+        if !is_dry {
+            let progress = Progress::new(garbage.bytes, self.out);
+            let n_kept = garbage.n_files
+                - maintenance.delete(&garbage, |bytes| progress.add(bytes)).await?.0;
+            left.extend(
+                (n_kept > 0).then(|| format!("{n_kept} files that a new version has added again")),
+            );
+        }
+        Ok(left)
     }
 
     async fn optimize(

@@ -113,6 +113,17 @@ pub(crate) async fn vacuum(args: VacuumArgs, context: &Context) -> Result<(), Cl
     look_after(&args.tables, work, None, context).await
 }
 
+/// The steps of an erasure that change a Delta table's data files. Returns what they have left.
+pub(crate) async fn erase(
+    word: &str,
+    is_dry: bool,
+    takes_uncommitted: bool,
+    context: &Context,
+) -> Result<Vec<String>, ClientError> {
+    look_after_one(parse_table(word)?, Work::Erase { is_dry, takes_uncommitted }, None, context)
+        .await
+}
+
 /// Does the work on one table after the other. What is wrong with one is no reason to leave the others.
 async fn look_after(
     words: &[String],
@@ -127,7 +138,7 @@ async fn look_after(
             Err(error) if error.exit_code() == 5 => {
                 Box::pin(as_iceberg(word, work, kms_key, error, context)).await
             }
-            done => done,
+            done => done.map(drop),
         };
         if let Err(error) = done {
             // The last one is told by who ran the command.
@@ -158,7 +169,7 @@ async fn as_iceberg(
         }
         Work::Optimize { .. } => "leave out the options: `lakeport table maintenance set` and `table encrypt set` configure it".to_owned(),
         Work::Checkpoint => "leave it out: Iceberg has no checkpoints".to_owned(),
-        Work::Vacuum(_) => format!("run `lakeport table maintenance run {} --type snapshots`, and then `--type files`", lakeport_diagnostics::shell_word(word)),
+        Work::Vacuum(_) | Work::Erase { .. } => format!("run `lakeport table maintenance run {} --type snapshots`, and then `--type files`", lakeport_diagnostics::shell_word(word)),
     };
     Err(ClientError::refused(404, not_found.code(), &format!("'{word}' is an Iceberg table"))
         .with_remedy(&remedy))
@@ -169,8 +180,11 @@ async fn look_after_one(
     mut work: Work,
     kms_key: Option<&str>,
     context: &Context,
-) -> Result<(), ClientError> {
-    if matches!(work, Work::Checkpoint | Work::Vacuum(Sweep { is_dry: false, .. })) {
+) -> Result<Vec<String>, ClientError> {
+    if matches!(
+        work,
+        Work::Checkpoint | Work::Erase { .. } | Work::Vacuum(Sweep { is_dry: false, .. })
+    ) {
         check_not_paused(&named.alias, context).await?;
     }
     if let Work::Vacuum(sweep) = &mut work
@@ -180,7 +194,9 @@ async fn look_after_one(
     }
     let store = Store::new(alias_of(&named.alias)?, &context.trust)?;
     let clock = match work {
-        Work::Vacuum(_) => StoreClock::read(&named.alias, &store, context).await?,
+        Work::Vacuum(_) | Work::Erase { .. } => {
+            StoreClock::read(&named.alias, &store, context).await?
+        }
         Work::Optimize { .. } | Work::Checkpoint => StoreClock::local(),
     };
     let word = named.full_path.clone();

@@ -4,6 +4,7 @@ mod copy;
 
 use crate::Task;
 use crate::admin::human_bytes;
+use crate::catalog::shared::warn_of_shares;
 use crate::confirm::confirm;
 use crate::output::escaped;
 use crate::s3::{Page, S3};
@@ -192,6 +193,7 @@ pub fn run(command: ObjectCommand, context: &Context) -> Task<'_> {
             }
             ObjectCommand::Rb { target } => {
                 let target = parse(&target)?.bucket_only()?;
+                warn_of_shares(&target.alias, &target.bucket, "", context).await;
                 target.s3.delete_bucket(&target.bucket).await?;
                 bucket_done(&target, "removed")
             }
@@ -289,6 +291,7 @@ async fn remove(
             &text,
         )
     };
+    warn_of_shares(&target.alias, &target.bucket, &target.key, context).await;
     let is_folder = is_recursive && target.folder() == target.key;
     let is_object = !is_folder && target.size().await?.is_some();
     if is_object {
