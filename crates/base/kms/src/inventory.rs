@@ -213,11 +213,12 @@ impl Kms {
         for (version, (sample, n_buckets)) in uses.forgotten {
             let is_needed = match version.fingerprint {
                 Some(_) if uses.samples.contains_key(&version) => true,
-                None if outage.is_some() => false,
+                // Recovered keys keep their mark, so the version counts as needed until the KMS says that it is gone.
+                None if outage.is_some() => true,
                 _ => match self.presence(&version.name, &sample).await {
                     unknown @ Presence::Unknown(_) if version.fingerprint.is_none() => {
                         outage = Some(unknown);
-                        false
+                        true
                     }
                     presence => presence == Presence::Present,
                 },

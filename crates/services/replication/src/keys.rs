@@ -3,7 +3,7 @@
 use crate::error::{Error, Result};
 use crate::node::Replication;
 use crate::sender::Link;
-use crate::versions::{buckets_of, find_bucket};
+use crate::versions::{buckets_of, deleted_buckets_of, find_any_bucket};
 use crate::wire::{Bucket, BucketRef, Call};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -140,7 +140,7 @@ impl Replication {
 
     async fn lost_keys(&self, link: &Link) -> Result<Vec<Lost>> {
         let (view, mut lost) = (self.view().await?, Vec::new());
-        for (bucket, row) in buckets_of(&view)? {
+        for (bucket, row) in [buckets_of(&view)?, deleted_buckets_of(&view)?].concat() {
             for key in self.deps.engine.bucket_keys(&row).await? {
                 if self.is_master_key_missing(&key.master_key, &key.wrapped).await? {
                     let plain = link.keys_of(&bucket).await?.remove(&key.id).flatten();
@@ -212,8 +212,11 @@ impl Replication {
         if Some(self.plain_key(&key).await?) != *plain {
             return Err(Error::failed("the KMS unwraps another key than it wrapped"));
         }
-        let handle = engine.bucket(&BucketName::new(&bucket.name).map_err(Error::invalid)?).await?;
-        if find_bucket(&self.view().await?, bucket)?.is_some_and(|row| row.id == handle.id) {
+        if let Some(row) = find_any_bucket(&self.view().await?, bucket)?
+            && let handle =
+                engine.bucket(&BucketName::stored(&row.name).map_err(Error::invalid)?).await?
+            && handle.id == row.id
+        {
             engine.set_bucket_settings(&handle, 0, SettingsChange::Key(key)).await?;
         }
         Ok(())

@@ -92,6 +92,35 @@ pub(crate) fn find_bucket(
     Ok(view.bucket(&wanted.name)?.filter(|bucket| bucket.id.0 == id))
 }
 
+/// Those that recovery windows keep, under the names that they had.
+pub(crate) fn deleted_buckets_of(view: &ControlView) -> Result<Vec<(BucketRef, control::Bucket)>> {
+    let offset = view.site()?.bucket_offset;
+    let named = |row: control::Bucket| {
+        Some((
+            BucketRef {
+                id: row.id.0.wrapping_sub(offset),
+                name: row.deleted.as_ref()?.name.clone(),
+            },
+            row,
+        ))
+    };
+    Ok(view.deleted_buckets()?.into_iter().filter_map(named).collect())
+}
+
+/// As [`find_bucket`], also after its deletion.
+pub(crate) fn find_any_bucket(
+    view: &ControlView,
+    wanted: &BucketRef,
+) -> Result<Option<control::Bucket>> {
+    match find_bucket(view, wanted)? {
+        None => Ok(deleted_buckets_of(view)?
+            .into_iter()
+            .find(|(name, _)| name == wanted)
+            .map(|(_, row)| row)),
+        found => Ok(found),
+    }
+}
+
 fn moving(bucket: &BucketRef) -> Error {
     Error::failed(format!("a key range of bucket {} is moving", bucket.name))
 }
@@ -115,7 +144,20 @@ impl Replication {
 
     /// `None` if it is gone.
     pub(crate) async fn export_bucket(&self, wanted: &BucketRef) -> Result<Option<Bucket>> {
-        let Some(bucket) = find_bucket(&self.view().await?, wanted)? else {
+        self.export(wanted, find_bucket(&self.view().await?, wanted)?).await
+    }
+
+    /// The same for a bucket that may be a deleted one.
+    pub(crate) async fn export_any_bucket(&self, wanted: &BucketRef) -> Result<Option<Bucket>> {
+        self.export(wanted, find_any_bucket(&self.view().await?, wanted)?).await
+    }
+
+    async fn export(
+        &self,
+        wanted: &BucketRef,
+        found: Option<control::Bucket>,
+    ) -> Result<Option<Bucket>> {
+        let Some(bucket) = found else {
             return Ok(None);
         };
         let Some(row) = self.bucket_row(&bucket).await? else {

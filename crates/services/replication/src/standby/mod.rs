@@ -186,7 +186,7 @@ impl Target for Standby<'_> {
                     SiteRows::new(node, &node.view().await?, None)?.values(wanted.keys)?
             }
             Call::BucketKeys(bucket) => {
-                response.rows = crate::keys::by_id(node.export_bucket(&bucket).await?)
+                response.rows = crate::keys::by_id(node.export_any_bucket(&bucket).await?)
             }
             Call::Erase(erase) => {
                 self.check_session(session)?;

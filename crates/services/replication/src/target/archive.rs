@@ -353,7 +353,13 @@ impl Target for Archive {
                 response.digests.extend(found.map(bucket_digest));
             }
             Call::BucketKeys(bucket) => {
-                response.rows = crate::keys::by_id(self.bucket_record(bucket.id).await?)
+                let mut record = self.bucket_record(bucket.id).await?;
+                if record.is_none() {
+                    let deleted = self.buckets_named(&bucket.name).await?.into_iter();
+                    record =
+                        deleted.map(|one| one.bucket).find(|one| one.row.bucket_id == bucket.id);
+                }
+                response.rows = crate::keys::by_id(record);
             }
             Call::DropBucket(bucket) => self.drop_bucket(bucket.id).await?,
             Call::Scan(scan) => {

@@ -42,6 +42,18 @@ pub(super) fn begin_create(change: &mut Change<'_>, command: BeginCreateBucket) 
             _ => Err(refuse(Reason::BucketExists, format!("bucket {name} already exists"))),
         };
     }
+    let n_deleted =
+        match super::nodes::feature_level(change)? >= crate::control::BOUNDED_RETENTION {
+            true => change.count(&key::name(key::BUCKET, BucketName::DELETED_PREFIX), usize::MAX)?
+                as u64,
+            false => 0,
+        };
+    if n_deleted > 0 && change.counters.n_buckets + n_deleted >= BUCKETS_MAX {
+        let detail = format!(
+            "the limit of {BUCKETS_MAX} buckets is reached, with {n_deleted} deleted ones in recovery windows: remove these with `lakeport admin erase ALIAS/BUCKET --deleted`"
+        );
+        return Err(refuse(Reason::LimitReached, detail));
+    }
     change.grow(|c| &mut c.n_buckets, BUCKETS_MAX, "buckets")?;
     let index_group = take_index_group(change)?;
     change.counters.last_bucket_id += 1;
