@@ -5,10 +5,18 @@ import { button, confirm, form, input, show } from "../dialog.js";
 import { badge, card, empty, errorNotice, fill, go, h, heading, link, linkButton, meter, muted, notice, route, row, toast } from "../dom.js";
 import { bytes, count, plural, sum, time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
-import { may, permissionsOn } from "../permissions.js";
+import { may, mayOpen, permissionsOn } from "../permissions.js";
 import { upload } from "../upload.js";
 import { maySeeRules, rulesPage } from "./bucket-rules.js";
 import { objectPage } from "./object.js";
+
+/** A sentence that names the shares of the Delta tables in a bucket, or of the one that has a key. It is empty if there are none. */
+async function sharesWarning(bucket, key) {
+  const { shares } = mayOpen("shares") ? await unlessDenied(admin("GET", "/shares"), { shares: [] }) : { shares: [] };
+  const isAffected = (table) => table.bucket === bucket && (!key || !table.location || key.startsWith(`${table.location}/`));
+  const names = shares.filter((share) => share.schemas?.some((schema) => schema.tables?.some(isAffected))).map((share) => share.name);
+  return names.length ? ` Recipients of these shares read tables there: ${names.join(", ")}.` : "";
+}
 
 function createBucket() {
   const name = input("Name", "name", { required: true, hint: "3 to 63 lower-case letters, digits, dots and hyphens." });
@@ -44,7 +52,7 @@ function usageColumns(usage) {
 async function bucketList() {
   const [buckets, warehouses, usage] = await Promise.all([unlessDenied(listBuckets(), null), listWarehouses(), listUsage()]);
   const isWarehouse = new Set(warehouses.map(({ name }) => name));
-  const remove = ({ name }) => () => confirm(`Delete ${name}?`, "Only an empty bucket can be deleted.", "Delete", async () => {
+  const remove = ({ name }) => async () => confirm(`Delete ${name}?`, `Only an empty bucket can be deleted.${await sharesWarning(name)}`, "Delete", async () => {
     await s3("DELETE", path`/${name}`);
     go();
   });
@@ -102,7 +110,7 @@ async function folderPage(bucket, prefix) {
   const uploader = (text, options) => can("s3:PutObject") && uploadButton(text, bucket, prefix, options);
   const entries = [];
   const nameOf = ({ key }) => key.slice(prefix.length);
-  const remove = ({ key, size, etag }) => () => confirm("Delete object?", `${key} is deleted from ${bucket}.`, "Delete", async () => {
+  const remove = ({ key, size, etag }) => async () => confirm("Delete object?", `${key} is deleted from ${bucket}.${await sharesWarning(bucket, key)}`, "Delete", async () => {
     const url = path`/${bucket}/${key}`;
     const state = (length, tag) => ({ size: bytes(Number(length)), ETag: tag, revision: tag.replaceAll('"', "") });
     const reread = () => send("HEAD", `/s3${url}`).then(({ headers }) => state(headers.get("content-length"), headers.get("etag")));

@@ -81,6 +81,20 @@ function jobProgress(job) {
   return [meter(`Progress of job ${job.id}`, job.groupsDone / job.groupsTotal), job.etaS > 0 && h("small", null, `${duration(job.etaS * 1000)} left`)];
 }
 
+/** It loads by itself, since measuring takes a while in a large store. */
+function spaceCard() {
+  const content = h("div", null, muted("Measuring…"));
+  const show = ({ holders, otherBytes, usedBytes, missingNodes }) => fill(content,
+    missingNodes.length > 0 && notice("warn", `The drives of nodes ${missingNodes.join(", ")} are left out.`),
+    grid("holders", [
+      { title: "Held by", value: (held) => held.label },
+      { title: "With parity", value: (held) => held.bytes, cell: (held) => bytes(held.bytes) },
+      { title: "Of used space", value: (held) => held.bytes, cell: (held) => `${Math.round(100 * held.bytes / (usedBytes || 1))} %` },
+    ], [...holders, { label: "Other", bytes: otherBytes }].filter((held) => held.bytes > 0)));
+  admin("GET", "/space").then(show, (error) => fill(content, errorNotice(error)));
+  return card("Used space when this page was opened", content);
+}
+
 export async function clusterPage() {
   const act = (url, done) => async () => {
     await admin("POST", url);
@@ -113,5 +127,5 @@ export async function clusterPage() {
   const poll = () => setTimeout(() => live.isConnected && load().catch((error) => fill(live, errorNotice(error))).then(poll), REFRESH_MS);
   await load();
   poll();
-  return [heading("Cluster", { subtitle: "Updates every five seconds." }), live, notices, jobsCard];
+  return [heading("Cluster", { subtitle: "Updates every five seconds." }), live, notices, may("admin:DataUsageInfo") && spaceCard(), jobsCard];
 }
