@@ -58,6 +58,9 @@ enum Command {
         /// Apply the plan
         #[arg(long)]
         yes: bool,
+        /// Go on although the objects that were written since the last expansion will be unreadable
+        #[arg(long)]
+        forget_layout: bool,
     },
 }
 
@@ -78,10 +81,16 @@ pub fn recover(args: &RecoverArgs) -> Result<()> {
             let copies = read(&store.open()?)?;
             say(&serde_json::to_string(&copies)?)
         }
-        Command::Apply { store, from, yes } => {
+        Command::Apply { store, from, yes, forget_layout } => {
             let kv = store.open()?;
             let plan = plan(from, &read(&kv)?)?;
             show(&plan)?;
+            if plan.forgets_layout && !forget_layout {
+                bail!(
+                    "the surviving control state is from before an expansion, so the objects that were written or re-encoded since would be \
+                     unreadable\n  fix: bring back another node and add its `show` output, or pass --forget-layout to give them up"
+                );
+            }
             match yes {
                 false if plan.steps.is_empty() => Ok(()),
                 false => say("Nothing was changed. Run again with --yes on every surviving node."),

@@ -48,6 +48,9 @@ pub struct GroupCopy {
     pub index: u64,
     /// Who votes, by the last entry that says so.
     pub voters: BTreeSet<u64>,
+    /// The highest placement group that control state knows, or in which an index group has shards; 0 if that is unknown.
+    #[serde(default)]
+    pub last_placement_group: u32,
 }
 
 /// How groups without a majority go on.
@@ -58,6 +61,8 @@ pub struct RecoveryPlan {
     pub steps: Vec<RecoveryStep>,
     /// Index groups of which nobody has a copy: the objects of their buckets are lost.
     pub lost_index_groups: Vec<u32>,
+    /// Whether control state would go back to before an expansion whose layout the index uses.
+    pub forgets_layout: bool,
 }
 
 /// How one group goes on.
@@ -111,7 +116,8 @@ impl NodeCopies {
             return Ok(None);
         };
         let fatal = FatalHook::new(Arc::new(|_| {}));
-        let mut copies = Vec::new();
+        let (mut copies, stored) = (Vec::new(), Stored::read(&**kv)?);
+        let map = stored.as_ref().map(Stored::map).transpose()?.flatten();
         for plane in &row.groups {
             let (log, state) = open_group(*plane, kv, &fatal)?;
             let Some(last) = log.ends().1.max(state.applied().0) else {
@@ -122,12 +128,22 @@ impl NodeCopies {
                     Plane::Control => None,
                     Plane::Index(group) => Some(group.0),
                 },
+                last_placement_group: match plane {
+                    Plane::Control => map
+                        .iter()
+                        .flat_map(|map| map.groups_and_retired())
+                        .map(|(id, _)| id.0)
+                        .max()
+                        .unwrap_or(0),
+                    Plane::Index(_) => {
+                        lakeport_metadata::index::last_placement_group(&*state.view()?)?
+                    }
+                },
                 term: last.leader_id.term,
                 index: last.index,
                 voters: membership(*plane, &log, &state)?.voter_ids().collect(),
             });
         }
-        let stored = Stored::read(&**kv)?;
         Ok(Some(Self {
             cluster: row.identity.cluster.0,
             node: row.identity.node.0,
@@ -184,7 +200,11 @@ pub fn plan(left: &[NodeCopies]) -> Result<RecoveryPlan, PlanError> {
     }
     let all: BTreeSet<u32> = left.iter().flat_map(|n| n.index_groups.clone()).collect();
     let lost = all.into_iter().filter(|id| !best.contains_key(&Some(*id)));
-    let mut plan = RecoveryPlan { steps: Vec::new(), lost_index_groups: lost.collect() };
+    let known = best[&None].0.last_placement_group;
+    let forgets_layout =
+        known > 0 && best.values().any(|(copy, _)| copy.last_placement_group > known);
+    let mut plan =
+        RecoveryPlan { steps: Vec::new(), lost_index_groups: lost.collect(), forgets_layout };
     for (index_group, (copy, node)) in best {
         let lost_voters: BTreeSet<u64> = copy.voters.difference(&survivors).copied().collect();
         if 2 * lost_voters.len() >= copy.voters.len() {
@@ -196,6 +216,7 @@ pub fn plan(left: &[NodeCopies]) -> Result<RecoveryPlan, PlanError> {
             });
         }
     }
+    plan.forgets_layout &= plan.steps.iter().any(|step| step.index_group.is_none());
     Ok(plan)
 }
 
@@ -257,11 +278,26 @@ mod tests {
     use super::*;
 
     fn copy(index_group: Option<u32>, term: u64, index: u64, voters: &[u64]) -> GroupCopy {
-        GroupCopy { index_group, term, index, voters: voters.iter().copied().collect() }
+        GroupCopy {
+            index_group,
+            term,
+            index,
+            voters: voters.iter().copied().collect(),
+            last_placement_group: 8,
+        }
     }
 
     fn node(node: u64, copies: Vec<GroupCopy>) -> NodeCopies {
         NodeCopies { cluster: Uuid::from_u128(1), node, copies, index_groups: vec![1, 2, 3] }
+    }
+
+    #[test]
+    fn a_plan_notices_an_index_that_is_ahead_of_the_layout() {
+        for (last_placement_group, forgets) in [(8, false), (9, true)] {
+            let index = GroupCopy { last_placement_group, ..copy(Some(1), 2, 7, &[3]) };
+            let plan = super::plan(&[node(3, vec![copy(None, 5, 90, &[1, 2, 3]), index])]).unwrap();
+            assert_eq!(plan.forgets_layout, forgets);
+        }
     }
 
     #[test]

@@ -35,6 +35,7 @@ pub(crate) use moved_rows::{held_by_body, held_by_part, held_by_row};
 pub use pointers::{class_of, pointer_folder};
 pub(crate) use query::key_at_position;
 pub use restore::{RestoredRow, restore_changes};
+pub use rows::last_placement_group;
 pub use version_id::VersionId;
 
 const NAME: &str = "index";

@@ -235,3 +235,13 @@ pub(super) fn incarnation_rows(rows: &dyn Rows) -> Result<Vec<Incarnation>, Appl
         })
         .collect()
 }
+
+/// The highest placement group in which an index group has shards; 0 if it has none.
+pub fn last_placement_group(rows: &dyn Rows) -> Result<u32, lakeport_kv::Error> {
+    let (from, to) = ([keys::table::REFERENCED], [keys::table::REFERENCED + 1]);
+    let last = rows
+        .scan(Bound::Included(&from), Bound::Excluded(&to), Direction::Reverse)
+        .next()
+        .transpose()?;
+    Ok(last.and_then(|(key, _)| key[1..].first_chunk().copied()).map_or(0, u32::from_be_bytes))
+}
