@@ -327,11 +327,20 @@ impl Restoration<'_> {
             new_uuid: id_of("entry", &live.uuid)?,
             new_location: None,
         };
-        let new = match commit(Some(&now), &[], &updates(&now, past), &context)? {
+        let mut new = match commit(Some(&now), &[], &updates(&now, past), &context)? {
             Committed::Changed(new) => *new,
             Committed::Unchanged if step == Step::Recreate => return Ok((step, vec![], moved)),
             Committed::Unchanged => return Ok((Step::Nothing, vec![], None)),
         };
+        if api.is_in_backup.get().is_some_and(|is_in| {
+            is_in(
+                view,
+                live.revision,
+                lakeport_types::TimestampMs(now.last_updated_ms().unsigned_abs()),
+            )
+        }) {
+            new.keep_previous_file();
+        }
         let (location, table) = (location_of(live)?, &new.metadata);
         let mut next =
             next_file(&location, table.properties(), Some(file), api.new_uuid(), new.json.into())?;

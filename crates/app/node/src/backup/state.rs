@@ -120,8 +120,12 @@ pub(super) fn is_in_backup(
         return true;
     };
     let precedes = |run: &Run, slack_ms: u64| changed.0 <= run.started_ms.saturating_add(slack_ms);
-    // The status is written when a backup ends.
-    let slack_ms = if row.is_some_and(|row| revision < row.revision) { FREEZE_MS } else { 0 };
+    // The status is written when a backup ends. A transaction can give a row a new revision without changing it.
+    let slack_ms = if row.is_some_and(|row| revision < row.revision || changed <= row.changed) {
+        FREEZE_MS
+    } else {
+        0
+    };
     status.running.is_some_and(|run| precedes(&run, FREEZE_MS))
         || status.last_success.is_some_and(|run| precedes(&run, slack_ms))
 }
