@@ -3,7 +3,7 @@
 //! Compaction then rewrites every file that has a deleted row. The removal of files first expires the history of `main`, and
 //! deletes its data files at once. Manifests stay for streams, and the admin API removes the bounds from them.
 
-use lakeport_catalog::extension::{CatalogApi, Error, Published, Warehouse};
+use lakeport_catalog::extension::{CatalogApi, Error, Published, Warehouse, id_of};
 use lakeport_iceberg_format::{Retention, TableMetadata, TableUpdate};
 use lakeport_proto::control::EntryRow;
 use std::collections::HashSet;
@@ -25,7 +25,7 @@ pub(crate) fn is_metadata(key: &str) -> bool {
     }
 }
 
-/// Expires the ancestors of the current snapshot, and returns how many other snapshots remain. It never removes a tag, a
+/// Expires the earlier snapshots of `main`, and returns how many other snapshots remain. It never removes a tag, a
 /// branch or a staged snapshot, which may be the only copy of its rows.
 pub(crate) async fn expire_history(
     api: &CatalogApi,
@@ -33,12 +33,22 @@ pub(crate) async fn expire_history(
     row: &EntryRow,
 ) -> Result<usize, Error> {
     let published = Published::of(&api.view().await?, (warehouse.name(), row), Duration::ZERO)?;
+    // An earlier expiry can have left a gap among the ancestors, and a rollback leaves them.
+    let versions = api.view().await?.delta_versions(
+        warehouse.id,
+        id_of("entry", &row.uuid)?,
+        0,
+        usize::MAX,
+    )?;
     let (now_ms, n_left) = (api.now().0.cast_signed(), AtomicUsize::new(0));
     let updates = |table: &TableMetadata| {
         let ancestors =
             std::iter::successors(table.current_snapshot(), |one| table.snapshot(one.parent_id?));
-        let ancestors: HashSet<i64> =
-            ancestors.take(table.snapshots().len()).map(|one| one.id).collect();
+        let ancestors: HashSet<i64> = ancestors
+            .take(table.snapshots().len())
+            .map(|one| one.id)
+            .chain(versions.iter().filter_map(|(_, row)| row.snapshot_id))
+            .collect();
         // The negative age covers a writer whose clock is ahead.
         let retention = Retention {
             now_ms,
@@ -59,7 +69,7 @@ pub(crate) async fn expire_history(
             !ids.is_empty()
         });
         n_left.store(
-            table.snapshots().len() - n_expired - usize::from(!ancestors.is_empty()),
+            table.snapshots().len() - n_expired - usize::from(table.current_snapshot().is_some()),
             Ordering::Relaxed,
         );
         updates

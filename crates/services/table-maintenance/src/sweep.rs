@@ -138,7 +138,7 @@ impl TableState<'_> {
         let reasons = reasons
             .map(|(n_files, why)| format!("not deleted: {n_files} unreferenced files, {why}"));
         let left = self.n_left.iter().zip([
-            "other snapshots, of tags, branches, staged commits or a sink's last commit: remove them, or let the sink commit",
+            "other snapshots, of tags, branches, staged commits, pinned or delayed shares, or a sink's last commit: remove them, publish the shares, or let the sink commit",
             "unreferenced files that a running job may still commit: if nobody is writing, pass --uncommitted",
             "unreferenced files that the table has not written itself: delete them",
         ]);

@@ -5,9 +5,12 @@
 
 use arrow::array::{Array, AsArray, BooleanArray, RecordBatch, StructArray};
 use arrow::compute::nullif;
+use arrow::datatypes::{DataType, Fields, Schema, TimeUnit};
 use bytes::Bytes;
 use parquet::arrow::ArrowWriter;
-use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
+use parquet::arrow::arrow_reader::{
+    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder,
+};
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
@@ -158,15 +161,26 @@ fn redact_files(
     Ok((StructArray::try_new(fields, columns, nulls)?, is_changed))
 }
 
+/// Spark's INT96 timestamps are read as nanoseconds by default, which Delta does not have.
+fn without_int96(fields: &Fields) -> Fields {
+    let converted = fields.iter().map(|field| {
+        field.as_ref().clone().with_data_type(match field.data_type() {
+            DataType::Timestamp(TimeUnit::Nanosecond, None) => {
+                DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()))
+            }
+            DataType::Struct(inner) => DataType::Struct(without_int96(inner)),
+            other => other.clone(),
+        })
+    });
+    converted.collect()
+}
+
 fn checkpoint(bytes: &Bytes, is_erased: IsErased<'_>) -> Result<Option<Vec<u8>>, RedactError> {
     let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
+    let stored = ArrowReaderMetadata::load(bytes, options.clone())?;
+    let options =
+        options.with_schema(Arc::new(Schema::new(without_int96(stored.schema().fields()))));
     let reader = ParquetRecordBatchReaderBuilder::try_new_with_options(bytes.clone(), options)?;
-    // It would be written in nanoseconds, which Spark does not read.
-    let has_int96 = reader
-        .parquet_schema()
-        .columns()
-        .iter()
-        .any(|column| column.physical_type() == parquet::basic::Type::INT96);
     let properties = WriterProperties::builder()
         .set_compression(Compression::ZSTD(ZstdLevel::default()))
         .set_dictionary_enabled(false)
@@ -189,9 +203,6 @@ fn checkpoint(bytes: &Bytes, is_erased: IsErased<'_>) -> Result<Option<Vec<u8>>,
             }
         }
         writer.write(&RecordBatch::try_new(schema, columns)?)?;
-    }
-    if is_changed && has_int96 {
-        return Err("it has INT96 timestamps, which can't be written again".into());
     }
     let mut new = writer.into_inner()?;
     // Nothing refers to the place of the footer, so the padding goes before it.

@@ -27,7 +27,8 @@ pub const VIRTUAL_VECTORS: &str = "/_lakeport/dv/";
 pub const REWRITTEN_FILES: &str = "/_lakeport/rewritten/";
 
 const EVICTED: &str = "This rewritten file of the shared table was evicted from the cache and cannot be recreated, or its \
-                       source was deleted. Query the table again.";
+                       source was deleted. Query the table again. If that does not help, a stream must reload the table, \
+                       with a new checkpoint.";
 
 #[async_trait]
 pub trait VirtualFiles: Send + Sync {

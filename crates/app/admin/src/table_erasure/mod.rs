@@ -179,7 +179,7 @@ impl Run<'_> {
             rewriter.withhold_earlier_bounds(&folder.bucket, &prefix).await.map_err(unavailable)?;
             rewriter.release_unpublished(&self.bucket, &prefix).await.map_err(unavailable)?;
             rewriter.erase_copies_under(&folder.bucket, &prefix).await.map_err(unavailable)?;
-            is_held = self.retains_rows(&prefix, is_delta).await?;
+            is_held = is_held && self.retains_rows(&prefix, is_delta).await?;
         }
         self.done.left.extend(is_held.then(|| {
             format!("files of the versions that pinned or delayed shares still serve ({held_back}): publish the shares, or wait for their delay")

@@ -26,7 +26,12 @@ fn copy_file(
             Some(FILE_PATH) => {
                 path = Cursor::new(schema, raw).text(field.node)?.unwrap_or_default()
             }
-            Some(PARTITION) => Cursor::new(schema, raw).canonical(field.node, &mut partition)?,
+            Some(PARTITION) => {
+                let mut cursor = Cursor::new(schema, raw);
+                for value in schema.fields(field.node).unwrap_or_default() {
+                    cursor.canonical(value.node, &mut partition)?;
+                }
+            }
             _ => {}
         }
         values.push(raw);
