@@ -112,7 +112,7 @@ pub struct SpaceUsage {
     pub free_bytes: u64,
     /// Bytes with several holders count once.
     pub holders: Vec<HeldSpace>,
-    /// The rest of `usedBytes`: headers and padding of shards, and orphans.
+    /// The rest of `usedBytes`: orphaned shards, and the error of the estimates.
     pub other_bytes: u64,
     /// Nodes that did not respond, so that their drives are left out.
     pub missing_nodes: Vec<u64>,

@@ -60,11 +60,14 @@ impl Space {
         metrics::counter!("lakeport_retained_gave_way_bytes_total").increment(0);
         let (mut data, mut metadata_at) = (Pending::default(), None);
         loop {
-            job.round_after(EVERY, async {
+            let began = Instant::now();
+            job.round(async {
                 self.room_for_data(&mut data).await?;
                 self.room_for_metadata(&mut metadata_at).await
             })
             .await;
+            // While space stays short, each round reads all that shares retain.
+            job.idle(job.pause(EVERY.max(began.elapsed()))).await;
         }
     }
 

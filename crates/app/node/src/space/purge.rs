@@ -7,7 +7,6 @@
 //! **Invariant:** an erasure is marked as purged only when every node has done all that after the collection.
 
 use super::Space;
-use crate::recovery_window::pause_after;
 use lakeport_jobs::{Failure, Job};
 use lakeport_kv::Kv;
 use lakeport_metadata::Freshness;
@@ -17,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const EVERY: Duration = Duration::from_secs(10);
+const EVERY: Duration = Duration::from_secs(2);
 
 impl Space {
     pub(super) async fn purge(self, job: Job) {
@@ -26,7 +25,7 @@ impl Space {
         loop {
             let began = Instant::now();
             job.round(self.purge_round(&mut seen)).await;
-            job.idle(job.pause(pause_after(began).max(EVERY))).await;
+            job.idle(job.pause(began.elapsed().max(EVERY))).await;
         }
     }
 
@@ -88,6 +87,9 @@ impl Space {
                 !group.is_releasing && group.backlog_since_ms.is_none_or(|ms| ms > applied_ms)
             }) {
                 purge.released_ms = now_ms;
+            }
+            if purge.is_collected && !row.purge.as_ref().is_some_and(|before| before.is_collected) {
+                self.engine.drop_released_parts(purge.released_ms).await?;
             }
             purge.is_done = has_all_nodes(map, &purge);
             if row.purge.replace(purge) != row.purge {

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use lakeport_admin_api::{HeldSpace, Holder, SpaceUsage};
 use lakeport_jobs::{Failure, Job};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{BOUNDED_RETENTION, ClusterMap};
+use lakeport_metadata::control::BOUNDED_RETENTION;
 use lakeport_proto::control::NodeState;
 use lakeport_proto::index::GroupSpace;
 use lakeport_rpc::{Method, Refusal, Router, Services};
@@ -81,12 +81,6 @@ fn scaled(bytes: u64, (numerator, denominator): (u64, u64)) -> u64 {
         .unwrap_or(u64::MAX)
 }
 
-/// The shards of a new stripe, and how many of them have data.
-fn stripe_of(map: &ClusterMap) -> (u64, u64) {
-    let open = map.placement_groups.values().find(|group| group.open);
-    open.map_or((1, 1), |group| (group.positions.len() as u64, group.geometry.data.into()))
-}
-
 impl Space {
     pub(crate) fn serve_peers(&self, services: &Services) {
         Router::new(Arc::clone(&self.drives)).on(MEASURE, measure_for_peer).register(services);
@@ -134,7 +128,9 @@ impl Space {
                 + g.backlog_bytes
                 + g.garbage_bytes
         });
-        let in_shards = scaled(claimed, stripe_of(&map)).min(on_nodes(|node| node.shards));
+        let overhead =
+            (in_groups(|group| group.sampled_shard_bytes), in_groups(|group| group.sampled_bytes));
+        let in_shards = scaled(claimed, overhead).min(on_nodes(|node| node.shards));
         let with_parity = |bytes| scaled(bytes, (in_shards, claimed));
         let held = |holder: &Holder| {
             let bytes = match holder {

@@ -356,7 +356,7 @@ pub struct Command {
     pub source: ::core::option::Option<RequestSource>,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 230, 50, 51, 52, 53, 54, 55, 151, 280, 300, 301, 302, 303, 340, 530, 531, 460"
+        tags = "10, 11, 12, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 230, 50, 51, 461, 52, 53, 54, 55, 151, 280, 300, 301, 302, 303, 340, 530, 531, 460"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -413,6 +413,9 @@ pub mod command {
         /// shards are gone, rows may go
         #[prost(message, tag = "51")]
         DropGarbage(super::DropGarbage),
+        /// some part rows of the objects that were released by this time; feature level 20
+        #[prost(uint64, tag = "461")]
+        DropReleasedSets(u64),
         /// uncommitted writes found by drives
         #[prost(message, tag = "52")]
         QueueOrphans(super::QueueOrphans),
@@ -2740,6 +2743,15 @@ pub struct GroupSpace {
     pub is_releasing: bool,
     #[prost(uint64, tag = "10")]
     pub last_stamp_ms: u64,
+    /// when the oldest object was released whose part rows still exist
+    #[prost(uint64, optional, tag = "11")]
+    pub released_set_ms: ::core::option::Option<u64>,
+    /// of some writes
+    #[prost(uint64, tag = "12")]
+    pub sampled_bytes: u64,
+    /// what their shards take
+    #[prost(uint64, tag = "13")]
+    pub sampled_shard_bytes: u64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -78,7 +78,7 @@ pub(crate) fn index_command_grows(command: &index::command::Kind) -> bool {
         | Kind::ReplicateChange(_)
         | Kind::ReleaseRetained(_)
         | Kind::Window(_)
-        | Kind::DropGarbage(_)
+        | Kind::DropGarbage(_) | Kind::DropReleasedSets(_)
         | Kind::QueueOrphans(_) => false,
     }
 }

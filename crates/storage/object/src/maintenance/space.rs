@@ -3,24 +3,46 @@ use crate::error::Error;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::ClusterMap;
 use lakeport_proto::control::DriveState as MapState;
-use lakeport_proto::index::{GroupSpace, MeasureSpace, answer, query};
+use lakeport_proto::index::{GroupSpace, MeasureSpace, answer, command, outcome, query};
 use lakeport_shard::{DriveState, DriveStatus};
+use lakeport_types::IndexGroupId;
 
 impl Engine {
     /// What each index group keeps on the drives, reading at most `rows_max` rows of a table. Needs feature level 20.
     pub async fn space_of_groups(&self, rows_max: u32) -> Result<Vec<GroupSpace>, Error> {
         let mut all = Vec::new();
         for group in self.map(Freshness::Confirmed).await?.index_groups.keys() {
-            match self
-                .metadata()
-                .query_index(*group, query::Kind::MeasureSpace(MeasureSpace { rows_max }))
-                .await?
-            {
-                answer::Kind::Space(space) => all.push(space),
-                other => return Err(Error::unexpected("Space", &other)),
-            }
+            all.push(self.space_of(*group, rows_max).await?);
         }
         Ok(all)
+    }
+
+    async fn space_of(&self, group: IndexGroupId, rows_max: u32) -> Result<GroupSpace, Error> {
+        match self
+            .metadata()
+            .query_index(group, query::Kind::MeasureSpace(MeasureSpace { rows_max }))
+            .await?
+        {
+            answer::Kind::Space(space) => Ok(space),
+            other => Err(Error::unexpected("Space", &other)),
+        }
+    }
+
+    /// Removes the part rows of the multipart objects that were released by a time. Needs feature level 20.
+    pub async fn drop_released_parts(&self, through_ms: u64) -> Result<(), Error> {
+        for group in self.map(Freshness::Confirmed).await?.index_groups.keys() {
+            while self.space_of(*group, 0).await?.released_set_ms.is_some_and(|ms| ms <= through_ms)
+            {
+                if let outcome::Kind::Refused(refused) = self
+                    .metadata()
+                    .propose_index(*group, command::Kind::DropReleasedSets(through_ms))
+                    .await?
+                {
+                    return Err(Error::of_refusal(&refused, ""));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The free and total bytes of each drive that responds.

@@ -13,12 +13,19 @@ pub(in crate::index) fn run(tx: &mut Tx<'_, '_>) -> Step<()> {
     super::change_log::drop_overflow(tx)?;
     remembered::forget_expired(tx)?;
     releasing::a_few(tx)?;
-    drop_released_set(tx)
+    drop_released_set(tx, tx.stamp_ms)
+}
+
+/// Small parts are stored in their rows, which a purge of erased objects does not wait for.
+pub(super) fn drop_released_sets(tx: &mut Tx<'_, '_>, through_ms: u64) -> Step<()> {
+    const STEPS: usize = 64;
+    let due_ms = through_ms.saturating_add(crate::index::limits::RELEASED_SET_TTL_MS);
+    (0..STEPS).try_for_each(|_| drop_released_set(tx, due_ms))
 }
 
 /// Removes part rows of one released set, and then the set.
-fn drop_released_set(tx: &mut Tx<'_, '_>) -> Step<()> {
-    if tx.group.next_set_ms == 0 || tx.group.next_set_ms > tx.stamp_ms {
+fn drop_released_set(tx: &mut Tx<'_, '_>, due_ms: u64) -> Step<()> {
+    if tx.group.next_set_ms == 0 || tx.group.next_set_ms > due_ms {
         return Ok(());
     }
     let head = [table::RELEASED_SET];
@@ -32,7 +39,7 @@ fn drop_released_set(tx: &mut Tx<'_, '_>) -> Step<()> {
         tx.group.next_set_ms = 0;
         return Ok(());
     };
-    if expires_ms > tx.stamp_ms {
+    if expires_ms > due_ms {
         tx.group.next_set_ms = expires_ms;
         return Ok(());
     }

@@ -78,6 +78,8 @@ pub(super) fn run(tx: &mut Tx<'_, '_>, command: Command) -> Step<Outcome> {
         Command::AbortUpload(c) => uploads::abort(tx, &c),
         Command::MarkDamaged(c) => damage::mark(tx, &c),
         Command::MarkHealed(c) => maintenance::mark_healed(tx, &c),
+        Command::DropReleasedSets(through_ms) => housekeeping::drop_released_sets(tx, through_ms)
+            .map(|()| Outcome::Done(lakeport_proto::index::Done {})),
         Command::DropGarbage(c) => maintenance::drop_garbage(tx, &c),
         Command::QueueOrphans(c) => maintenance::queue_orphans(tx, c),
         Command::RepairTimes(c) => repair_times::apply(tx, &c),

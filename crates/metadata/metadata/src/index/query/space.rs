@@ -4,11 +4,12 @@ use super::maintenance::write_row;
 use crate::ApplyError;
 use crate::index::apply::load_group;
 use crate::index::keys::{self, table};
+use crate::index::limits::RELEASED_SET_TTL_MS;
 use crate::index::rows::{any_with_prefix, read_message, scan_prefix};
 use crate::index::version_row::VersionRow;
 use lakeport_kv::Rows;
 use lakeport_proto::index::answer::Kind as AnswerKind;
-use lakeport_proto::index::{BucketUsage, Change, GroupSpace, Part, Retained};
+use lakeport_proto::index::{BucketUsage, Change, GroupSpace, Part, Reference, Retained};
 use prost::Message;
 
 fn sum<M: Message + Default>(
@@ -22,6 +23,17 @@ fn sum<M: Message + Default>(
         Ok(sum
             + bytes_of(M::decode(value).map_err(|_| ApplyError::corrupt_row("usage row", &key))?))
     })
+}
+
+/// The parity of a partial stripe is as long as its first cell, and each shard has a page of header.
+fn shard_bytes(row: Reference) -> u64 {
+    const PAGE: u64 = 4_096;
+    let write = row.write.unwrap_or_default();
+    let [data, parity, cell] = [write.data, write.parity, write.cell_bytes].map(u64::from);
+    let stripe = (data * cell).max(1);
+    write.size
+        + parity * (write.size / stripe * cell + cell.min(write.size % stripe))
+        + (data + parity) * PAGE
 }
 
 /// What was found in a sample, scaled up to the whole.
@@ -38,8 +50,14 @@ pub(super) fn measure(rows: &dyn Rows, max: usize) -> Result<AnswerKind, ApplyEr
         retained_bytes: sum(rows, table::RETAINED_USAGE, usize::MAX, |row: Retained| row.bytes)?,
         window_bytes: sum(rows, table::RECOVERABLE_USAGE, usize::MAX, |row: Retained| row.bytes)?,
         upload_bytes: sum(rows, table::PART, max, |part: Part| part.size)?,
+        sampled_bytes: sum(rows, table::WRITE, max, |row: Reference| {
+            row.write.map_or(0, |write| write.size)
+        })?,
+        sampled_shard_bytes: sum(rows, table::WRITE, max, shard_bytes)?,
         backlog_bytes: log.retained_bytes,
         is_releasing: group.n_releasing > 0 || any_with_prefix(rows, &[table::OUTBOX])?,
+        released_set_ms: (group.next_set_ms != 0)
+            .then(|| group.next_set_ms.saturating_sub(RELEASED_SET_TTL_MS)),
         last_stamp_ms: group.last_stamp_ms,
         ..GroupSpace::default()
     };
