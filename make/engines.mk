@@ -32,6 +32,9 @@ spark4: spark-venv
 spark-delta: build spark4 ## Spark 4 writes Delta tables with newer features, and checks their maintenance; SPARK4_JARS=… names local jars
 	@$(SPARK4_PYTEST) $(SUITES)/maintenance/test_delta_features_spark.py
 
+spark-erasure: build spark4 ## Spark 4 reads and streams erased tables; SPARK4_JARS=… names the Delta, Iceberg and sharing jars
+	@$(SPARK4_PYTEST) $(SUITES)/protection/test_table_erasure_spark.py
+
 spark-variant: build spark4 ## Spark 4 reads shared variant and geometry columns; SPARK4_JARS=… names local jars
 	@$(SPARK4_PYTEST) $(SUITES)/sharing/formats/test_variant_spark.py
 

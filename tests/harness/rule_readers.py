@@ -86,9 +86,10 @@ class Reader:
         profile = {"shareCredentialsVersion": 1, "endpoint": f"{endpoint}/_delta-sharing/v1", "bearerToken": token}
         self.profile.write_text(json.dumps(profile))
 
-    def ask(self, table: str, tail: str = "query", capabilities: str = FORMATS[0], **body: Any) -> requests.Response:
+    def ask(self, table: str, tail: str = "query", capabilities: str = FORMATS[0], agent: str = "", **body: Any) -> requests.Response:
         url = f"{self.endpoint}/_delta-sharing/v1/shares/{self.share}/schemas/s/tables/{table}/{tail}"
         headers = {"Authorization": f"Bearer {self.token}", "delta-sharing-capabilities": capabilities}
+        headers |= {"User-Agent": agent} if agent else {}
         is_query = tail == "query"
         return requests.request("POST" if is_query else "GET", url, json=body if is_query else None, headers=headers, timeout=120)
 

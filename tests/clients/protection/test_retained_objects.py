@@ -222,6 +222,7 @@ def test_the_scrub_repairs_them(clock):
 
 
 def test_garbage_collection_frees_them_only_after_their_release(clock):
+    clock.store.cli("admin", "config", "set", "it", "recovery_window.default", "off")
     store = clock.store
     tables = [Pinned(store, "plain"), Pinned(store, "versioned", "Enabled")]
 

@@ -240,3 +240,30 @@ fn logs_are_recycled() {
         assert!(text.contains(line), "{line}");
     }
 }
+
+#[test]
+fn a_purge_leaves_no_deleted_value_in_any_file_and_loses_no_write() {
+    const SECRET: &[u8] = b"qx7-Zm4_kW9+vB2";
+    let dir = tempfile::tempdir().unwrap();
+    let kv = open(dir.path()).unwrap();
+    let has_secret = || {
+        let mut contents = files(dir.path()).into_iter().filter_map(|file| fs::read(file).ok());
+        contents.any(|bytes| memchr::memmem::find(&bytes, SECRET).is_some())
+    };
+    for n in 0..4 {
+        let (mut put, mut delete) = (WriteBatch::new(), WriteBatch::new());
+        put.put(F, &b"secret"[..], [&vec![0; 50_000][..], SECRET].concat());
+        delete.delete(F, &b"secret"[..]);
+        kv.write(put, Durability::Synced).unwrap();
+        // In every other round it reaches a table, and not only a log.
+        if n % 2 == 1 {
+            kv.purge().unwrap();
+        }
+        kv.write(delete, Durability::Synced).unwrap();
+        assert!(has_secret());
+        kv.purge().unwrap();
+        assert!(!has_secret());
+        write(&kv, n, Durability::Synced);
+        assert_eq!(batches_found(&open(image(dir.path()).path()).unwrap()).unwrap(), n + 1);
+    }
+}

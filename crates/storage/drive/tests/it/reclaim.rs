@@ -277,3 +277,21 @@ async fn readers_race_with_maintenance() {
         assert!(n_segments(&rig.disk) < 4 + 20 * BLOCK / SEGMENT as usize);
     }
 }
+
+#[tokio::test]
+async fn a_purge_punches_what_maintenance_leaves() {
+    let rig = Rig::new().await;
+    for n in 0..3 {
+        put(&rig.drive, id(n), 9_000).await.unwrap();
+    }
+    rig.drive.delete(&[id(1)]).await.unwrap();
+    rig.maintenance().await;
+    let before = rig.drive.space().reclaimable_bytes;
+    rig.drive.purge().await.unwrap();
+    assert!(rig.drive.space().reclaimable_bytes + 9_000 <= before);
+    put(&rig.drive, id(3), 9_000).await.unwrap();
+    for n in [0, 2, 3] {
+        assert_here(&rig.drive, id(n), 9_000).await;
+    }
+    assert_gone(&rig.drive, id(1)).await;
+}
