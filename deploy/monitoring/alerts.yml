@@ -36,6 +36,17 @@ groups:
           summary: "Drive {{ $labels.drive }} of {{ $labels.instance }} has failed"
           runbook_url: docs/operations/runbooks.md#lakeportdrivefailed
 
+      - alert: LakeportDeletedDataFillsDrives
+        expr: >
+          topk by (job) (1, sum by (job, holder) (lakeport_space_bytes{holder=~"streams|recovery_windows|published_versions|replication_backlog|rewrite_cache|garbage|uploads"}))
+          > on (job) group_left sum by (job) (lakeport_drive_free_bytes) / 10
+          and on (job) min by (job) (lakeport_drive_free_bytes / (lakeport_drive_free_bytes + lakeport_drive_used_bytes)) < 0.2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A drive has less than 20 % free, and the largest holder of hidden bytes is {{ $labels.holder }}"
+          runbook_url: docs/operations/runbooks.md#lakeportdeleteddatafillsdrives
+
       - alert: LakeportDriveNearlyFull
         expr: lakeport_drive_free_bytes / (lakeport_drive_free_bytes + lakeport_drive_used_bytes) < 0.1
         for: 15m

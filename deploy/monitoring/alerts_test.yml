@@ -428,3 +428,20 @@ tests:
             exp_annotations:
               summary: A public listener is running out of connections
               runbook_url: docs/operations/runbooks.md#lakeportpubliclistenerfull
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_drive_free_bytes{job="l",instance="n1",drive="d"}', values: 50x10 15x200}
+      - {series: 'lakeport_drive_used_bytes{job="l",instance="n1",drive="d"}', values: 50x10 85x200}
+      - {series: 'lakeport_space_bytes{job="l",instance="n1",holder="objects"}', values: 50x210}
+      - {series: 'lakeport_space_bytes{job="l",instance="n1",holder="streams"}', values: 30x210}
+      - {series: 'lakeport_space_bytes{job="l",instance="n1",holder="garbage"}', values: 5x210}
+    alert_rule_test:
+      - {alertname: LakeportDeletedDataFillsDrives, eval_time: 10m}
+      - alertname: LakeportDeletedDataFillsDrives
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: l, holder: streams, severity: warning}
+            exp_annotations:
+              summary: A drive has less than 20 % free, and the largest holder of hidden bytes is streams
+              runbook_url: docs/operations/runbooks.md#lakeportdeleteddatafillsdrives
