@@ -83,8 +83,18 @@ pub(crate) async fn run(args: EraseArgs, context: &Context) -> Result<(), Client
         return context.out.result("TableErasurePlan", &plan, || lines.join("\n"));
     }
     spec.dry_run = false;
-    let (mut done, began) =
-        (client.call(&api::ERASE_TABLE, [bucket], &spec).await?, Instant::now());
+    let done = client.call(&api::ERASE_TABLE, [bucket], &spec).await?;
+    report(done, &alias, &args, context).await
+}
+
+/// Waits as long as the user has asked, and says what remains.
+async fn report(
+    mut done: api::TableErasure,
+    alias: &str,
+    args: &EraseArgs,
+    context: &Context,
+) -> Result<(), ClientError> {
+    let (client, name, began) = (context.api(alias)?, &args.table, Instant::now());
     let first_open =
         |done: &api::TableErasure| done.erasures.iter().position(|one| !one.remains.is_empty());
     while done.left.is_empty() && first_open(&done).is_some() && Some(began.elapsed()) < args.wait {

@@ -4,9 +4,10 @@
 //! describes is enabled.
 
 use lakeport_proto::control::command::Kind;
+use lakeport_proto::control::history_command::Kind as History;
 use lakeport_proto::control::{
     AlterTable, DriveState, EntryChange, NewTable, SetDriveState, SetSchemaSource, TableOptions,
-    UpdateShare, entry_change, history_command, new_table, site_command,
+    UpdateShare, entry_change, new_table, site_command,
 };
 
 /// The highest feature level that this version supports.
@@ -85,6 +86,7 @@ pub const BOUNDED_RETENTION: u32 = 20;
 /// does not know.
 pub fn level_of(command: &Kind) -> u32 {
     let of_options = match command {
+        _ if has_bounded_retention(command) => Some(BOUNDED_RETENTION),
         _ if has_access_intent(command) => Some(ACCESS_INTENT),
         Kind::CreateShare(c) => options_in(&c.tables, &[], &c.sources).map(level_of_options).max(),
         Kind::UpdateShare(u) => {
@@ -163,20 +165,10 @@ fn level_without_options(command: &Kind) -> u32 {
         Kind::UpdateShare(u) if u.rule.is_some() || !u.frozen.is_empty() => SHARE_RULE,
         _ if has_sharing_rules(command) => SHARING_RULES,
         Kind::PutMasterKey(_) | Kind::SetClock(_) => PROTECTION,
-        Kind::History(history) => match &history.kind {
-            Some(history_command::Kind::Resume(_)) => RECOVERY_WINDOW,
-            Some(history_command::Kind::Read(read))
-                if !read.reader.is_empty() || read.erased_below > 0 =>
-            {
-                BOUNDED_RETENTION
-            }
-            _ => SHARE_HISTORY,
-        },
-        Kind::PutErasure(put)
-            if put.row.iter().any(|row| row.purge.is_some() || !row.left.is_empty()) =>
-        {
-            BOUNDED_RETENTION
+        Kind::History(history) if matches!(history.kind, Some(History::Resume(_))) => {
+            RECOVERY_WINDOW
         }
+        Kind::History(_) => SHARE_HISTORY,
         Kind::HideBucket(_) | Kind::PutErasure(_) => RECOVERY_WINDOW,
         Kind::Edit(_) => SHARE_RULE,
         Kind::RetirePlacementGroups(_) => RETIRED_LAYOUTS,
@@ -229,6 +221,18 @@ fn level_without_options(command: &Kind) -> u32 {
         Kind::CreateShare(create) => level_of_tables(&create.tables),
         Kind::UpdateShare(update) => level_of_tables(&update.add_tables),
         _ => 1,
+    }
+}
+
+fn has_bounded_retention(command: &Kind) -> bool {
+    match command {
+        Kind::History(history) => {
+            matches!(&history.kind, Some(History::Read(read)) if !read.reader.is_empty() || read.erased_below > 0)
+        }
+        Kind::PutErasure(put) => {
+            put.row.iter().any(|row| row.purge.is_some() || !row.left.is_empty())
+        }
+        _ => false,
     }
 }
 
