@@ -20,6 +20,8 @@ from harness.sites import add_standby, replication
 from harness.store import Store, wait_for
 from harness.volumes import volumes
 
+pytestmark = pytest.mark.release_only("it simulates a year")
+
 DAYS = int(os.environ.get("LAKEPORT_YEAR_DAYS", "365"))
 DRIVE_MIB = 320
 TABLE_BYTES = 16 << 20

@@ -226,7 +226,7 @@ impl<'a> Restrictions<'a> {
             "now shares the history of the table that has replaced it",
         );
         let was = old.start_version;
-        let is_held_back = publishing.is_some() || old.publishing.is_some();
+        let is_held_back = old.publishing.is_some();
         let published_start = (!history && is_held_back && *start < was).then(|| {
             format!("its published version is now shared from version {start} on, not {was}")
         });

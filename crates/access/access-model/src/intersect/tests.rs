@@ -198,17 +198,14 @@ impl World {
             directory_access: c.mostly(),
             ..Default::default()
         };
-        let history = c.mostly();
-        // Without history, a start version matters only to a table that holds versions back.
-        let has_start = history || publishing.as_ref().is_some_and(|own| own.mode.is_some());
         let table = row::TableRow {
             table_id: ID.into(),
             source: Some(row::table_row::Source::Delta(row::DeltaSource {
                 location: c.mostly().to_string(),
                 ..Default::default()
             })),
-            history,
-            start_version: if has_start { c.pick(&[0, 1]) } else { 1 },
+            history: c.mostly(),
+            start_version: c.pick(&[0, 1]),
             options: Some(options),
             publishing,
             published: version
@@ -350,13 +347,21 @@ impl World {
             return all;
         };
         let options = table.options.unwrap();
-        let end = match table.publishing.and_then(|publishing| publishing.mode) {
+        let mode = table.publishing.and_then(|publishing| publishing.mode);
+        // A table that publishes every commit has served each version as its latest one.
+        let first_latest = if mode.is_some() { table.start_version } else { 0 };
+        let end = match mode {
             None => 4,
             Some(Mode::DelaySecs(delay)) => 4 - delay,
             _ => table.published.map_or(0, |published| published.version + 1),
         };
         let mut parts: Vec<_> =
-            (table.start_version..end).map(|version| format!("version {version}")).collect();
+            (first_latest..end).map(|version| format!("latest {version}")).collect();
+        parts.extend(
+            (table.start_version..end)
+                .filter(|_| table.history)
+                .map(|version| format!("version {version}")),
+        );
         parts.extend(table.history.then(|| "history".to_owned()));
         parts.extend(options.directory_access.then(|| "directory".to_owned()));
         parts.extend(["a", "b", "c"].map(String::from).into_iter().filter(|name| {
