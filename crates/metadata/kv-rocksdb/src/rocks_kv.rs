@@ -149,8 +149,8 @@ impl Kv for RocksKv {
         self.store.flush()
     }
 
-    fn purge(&self) -> Result<(), String> {
-        self.store.purge().map_err(|error| format!("metadata in {}: {error}", self.store.name))
+    fn purge(&self, wait: &dyn Fn() -> bool) -> Result<(), String> {
+        self.store.purge(wait).map_err(|error| format!("metadata in {}: {error}", self.store.name))
     }
 
     fn check_space(&self) -> Result<(), Error> {

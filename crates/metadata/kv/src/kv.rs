@@ -91,7 +91,9 @@ pub trait Kv: Send + Sync + 'static {
 
     /// Removes from the store's files all values that were deleted or overwritten before this call. It may rewrite the
     /// whole store. The error says why some remain.
-    fn purge(&self) -> Result<(), String> {
+    ///
+    /// While earlier readers keep old values it calls `wait`, which pauses, or returns `false` to give up.
+    fn purge(&self, _wait: &dyn Fn() -> bool) -> Result<(), String> {
         Ok(())
     }
 

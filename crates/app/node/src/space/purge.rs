@@ -12,11 +12,16 @@ use lakeport_kv::Kv;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{BOUNDED_RETENTION, ClusterMap};
 use lakeport_proto::control::{ErasureRow, NodeState, Purge};
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 const EVERY: Duration = Duration::from_secs(2);
+/// Snapshots and scans of the metadata that began before a purge get 30 seconds.
+const READERS_POLL: Duration = Duration::from_millis(50);
+const READERS_POLLS_MAX: u32 = 600;
 
 impl Space {
     pub(super) async fn purge(self, job: Job) {
@@ -110,7 +115,12 @@ impl Space {
         }
         self.node.purge_logs().await?;
         let kv = Arc::clone(&self.kv);
-        Ok(tokio::task::spawn_blocking(move || kv.purge()).await??)
+        let n_waits = Cell::new(0);
+        let wait = move || {
+            Handle::current().block_on(tokio::time::sleep(READERS_POLL));
+            n_waits.replace(n_waits.get() + 1) < READERS_POLLS_MAX
+        };
+        Ok(tokio::task::spawn_blocking(move || kv.purge(&wait)).await??)
     }
 }
 

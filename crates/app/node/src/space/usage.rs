@@ -14,6 +14,7 @@ use lakeport_rpc::{Method, Refusal, Router, Services};
 use lakeport_settings::RECOVERY_MIN_FREE_PERCENT;
 use lakeport_types::{BucketName, NodeId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -55,7 +56,7 @@ fn allocated_bytes(directory: &Path, skipped: &[PathBuf]) -> u64 {
 async fn measure_node(set: Arc<DriveSet>) -> Option<NodeSpace> {
     let permit = WALKING.acquire().await.ok()?;
     let measure = move || {
-        let mut sum = NodeSpace::default();
+        let (mut sum, mut devices) = (NodeSpace::default(), BTreeSet::new());
         for (id, layout) in set.open_drives() {
             let Some(drive) = set.shards().drive(id) else { continue };
             let space = drive.space();
@@ -64,7 +65,10 @@ async fn measure_node(set: Arc<DriveSet>) -> Option<NodeSpace> {
             sum.local_copies += set.shards().disposable_bytes(id);
             sum.metadata +=
                 allocated_bytes(&layout.home(), &[layout.data(), layout.local_copies()]);
-            sum.free += space.free_bytes;
+            // Drives that are folders can share a file system.
+            if std::fs::metadata(layout.home()).is_ok_and(|home| devices.insert(home.dev())) {
+                sum.free += space.free_bytes;
+            }
         }
         drop(permit);
         sum

@@ -7,25 +7,19 @@ use rocksdb::{BottommostLevelCompaction, CompactOptions, FlushOptions};
 use std::error::Error;
 use std::fs::OpenOptions;
 use std::io::ErrorKind;
-use std::time::{Duration, Instant};
 
-/// How long snapshots and scans that began before the purge are waited for.
-const READERS_WAIT: Duration = Duration::from_secs(30);
-const POLL_EVERY: Duration = Duration::from_millis(50);
 /// No row has this key. Deleting it makes the next flush begin a new log.
 const UNUSED_KEY: &[u8] = b"\xff\xff\xff\xffpurge";
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
-fn wait_for(is_met: impl Fn() -> Outcome<bool>) -> Outcome {
-    let began = Instant::now();
+fn wait_for(wait: &dyn Fn() -> bool, is_met: impl Fn() -> Outcome<bool>) -> Outcome {
     while !is_met()? {
-        if began.elapsed() > READERS_WAIT {
+        if !wait() {
             return Err(
                 "a long read, such as a backup, or a failed compaction still keeps old rows".into(),
             );
         }
-        std::thread::sleep(POLL_EVERY);
     }
     Ok(())
 }
@@ -38,12 +32,12 @@ impl Store {
             .ok_or_else(|| format!("RocksDB has no property {property}"))?)
     }
 
-    pub(crate) fn purge(&self) -> Outcome {
+    pub(crate) fn purge(&self, wait: &dyn Fn() -> bool) -> Outcome {
         self.check_headroom(Headroom::Enough)?;
         let sequence = self.db.latest_sequence_number();
-        wait_for(
-            || Ok(!(1..sequence).contains(&self.number("rocksdb.oldest-snapshot-sequence")?)),
-        )?;
+        wait_for(wait, || {
+            Ok(!(1..sequence).contains(&self.number("rocksdb.oldest-snapshot-sequence")?))
+        })?;
         // Logs are recycled, so the current one has old records behind its end. The second switch is to an emptied one.
         for _ in 0..2 {
             self.switch_log()?;
@@ -62,7 +56,7 @@ impl Store {
         }
         self.condition.space.refresh();
         // A compaction reports no errors, and a scan keeps the tables that it reads.
-        wait_for(|| {
+        wait_for(wait, || {
             Ok(old
                 .iter()
                 .all(|file| !self.database.join(file.name.trim_start_matches('/')).exists()))

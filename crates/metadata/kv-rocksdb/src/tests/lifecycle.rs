@@ -257,11 +257,11 @@ fn a_purge_leaves_no_deleted_value_in_any_file_and_loses_no_write() {
         kv.write(put, Durability::Synced).unwrap();
         // In every other round it reaches a table, and not only a log.
         if n % 2 == 1 {
-            kv.purge().unwrap();
+            kv.purge(&|| true).unwrap();
         }
         kv.write(delete, Durability::Synced).unwrap();
         assert!(has_secret());
-        kv.purge().unwrap();
+        kv.purge(&|| true).unwrap();
         assert!(!has_secret());
         write(&kv, n, Durability::Synced);
         assert_eq!(batches_found(&open(image(dir.path()).path()).unwrap()).unwrap(), n + 1);

@@ -136,10 +136,10 @@ impl Kv for MirroredKv {
         self.shared.queue.submit(empty, Durability::Synced, commit)
     }
 
-    fn purge(&self) -> Result<(), String> {
+    fn purge(&self, wait: &dyn Fn() -> bool) -> Result<(), String> {
         self.flush().map_err(|error| error.to_string())?;
         let copies = self.shared.readers.read().clone();
-        copies.iter().try_for_each(|copy| copy.kv.purge())
+        copies.iter().try_for_each(|copy| copy.kv.purge(wait))
     }
 
     fn check_space(&self) -> Result<(), Error> {
