@@ -412,10 +412,9 @@ def test_a_service_that_takes_one_write_of_a_name_per_second_fails_no_round(site
         return None
 
     service.refuse = throttle
-    for n in range(20):
-        s3.put_object(Bucket="data", Key=f"key-{n}", Body=b"1")
+    wait_for(lambda: s3.put_object(Bucket="data", Key="key", Body=b"1") and len(refused) > 2, "names are written too often")
     wait_current(primary)
-    assert refused and "SlowDown" not in primary.log()
+    assert "SlowDown" not in primary.log()
 
 
 def test_throttling_is_not_taken_for_damage(site):

@@ -104,5 +104,6 @@ def test_a_window_that_was_turned_off_stays_off_and_health_suggests_the_default(
     wait_for(lambda: "recovery_window.default 1d" in str(store.health()), "health suggests it")
     store.cli("admin", "config", "set", "it", "recovery_window.default", "1d")
     off.share()
-    windows = wait_for(lambda: store.cli_json("admin", "recovery-window", "info", "it"), "the job sets the window")
+    wait_for(lambda: store.cli_json("admin", "recovery-window", "info", "it"), "the job sets the window")
+    windows = store.cli_json("admin", "recovery-window", "info", "it")
     assert [(window["bucket"], window["seconds"]) for window in windows] == [(other.name, 86_400)]
