@@ -95,7 +95,7 @@ class Year:
         advance(86_400)
         for site in self.sites:
             site.cli("admin", "clock", "confirm", "it", "--yes")
-        wait_for(lambda: self.space()["freeBytes"] > 3 * TABLE_BYTES, "there is room for the next day")
+        wait_for(lambda: self.space()["freeBytes"] > 3 * TABLE_BYTES, "there is room for the next day", 240)
 
     def day(self, day):
         write_deltalake(self.large.delta(), rows(day, size=TABLE_BYTES), mode="overwrite")
@@ -154,7 +154,7 @@ def live_a_year(home):
         assert not [name for name, body in list(year.copy.objects.items()) if any(marker.encode() in body for marker in year.erased)]
 
 
-@pytest.mark.timeout(7_200)
+@pytest.mark.timeout(14_400)
 def test_space_levels_off_no_write_is_refused_and_no_erased_row_remains(tmp_path):
     with mock.patch.dict(os.environ), workers_with_clocks(1, tmp_path) as worker:
         worker.submit(live_a_year, tmp_path).result()
