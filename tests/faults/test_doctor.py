@@ -128,9 +128,7 @@ def test_tables_and_their_remedies(store):
 
     for item in s3.list_objects_v2(Bucket="lake", Prefix="small/part-")["Contents"]:
         s3.delete_object(Bucket="lake", Key=item["Key"])
-    # The Iceberg endpoint was loaded before and after the compaction, so the share has retained the files.
-    assert doctor(store, "it/t", "--table", "s/small") == {}
-    store.cli("share", "erase-copies", "it/t", "--table", "s/small")
+    # Each run of the doctor is a new recipient, which gets no file that was deleted before it.
     only(doctor(store, "it/t", "--table", "s/small"), "range", "failed", "NoSuchKey")
     s3.put_object(Bucket="lake", Key=f"small/_delta_log/{3:020}.json", Body=b"{not json")
     only(doctor(store, "it/t", "--table", "s/small"), "table", "failed", "no client can read it")
