@@ -95,7 +95,7 @@ class Year:
         advance(86_400)
         for site in self.sites:
             site.cli("admin", "clock", "confirm", "it", "--yes")
-        wait_for(lambda: self.space()["freeBytes"] > 3 * TABLE_BYTES, "there is room for the next day", 240)
+        wait_for(lambda: self.space()["freeBytes"] > 5 * TABLE_BYTES, "there is room for the next day", 240)
 
     def day(self, day):
         write_deltalake(self.large.delta(), rows(day, size=TABLE_BYTES), mode="overwrite")
@@ -120,6 +120,11 @@ class Year:
         if "only streams need gave way" in self.store.log():
             self.first_days.setdefault("eviction", day)
 
+    def control_bytes(self):
+        """The copy's largest segment of access rows has all shares, promises and readers as of its last compaction."""
+        segments = [(name.split("/")[1], len(body)) for name, body in dict(self.copy.objects).items() if name.startswith("rows/")]
+        return max(size for lane, size in segments if lane == min(segments)[0])
+
     def explained(self):
         space, used = self.space(), sum((DRIVE_MIB << 20) - self.disks.free(drive) for drive in self.store.drives)
         return sum(held["bytes"] for held in space["holders"]) / used
@@ -131,20 +136,24 @@ class Year:
 
 def live_a_year(home):
     with contextlib.ExitStack() as stack:
-        year, metadata = Year(home, stack), []
+        year, history = Year(home, stack), []
         for day in range(1, DAYS + 1):
             year.day(day)
             year.night()
-            metadata.append(year.space()["metadata"])
+            if day % 7 == 3:
+                history.append(year.space() | {"control": year.control_bytes()})
+                print(day, {name: history[-1][name] for name in ("usedBytes", "streams", "metadata", "control")}, flush=True)
         assert year.first_days["warning"] < year.first_days["eviction"] < WINDOW_DAYS, year.first_days
         assert "recovery windows gave way" not in year.store.log()
         assert year.current.ids == list(range(1, DAYS + 1))
         assert all("reload" in stream.catch_up() for stream in (year.failing, year.vanished))
         assert year.pinned.recipient().ids("d") == [0]
-        print(year.first_days, f"explained: {year.explained():.3f}", "metadata in MiB:", [size >> 20 for size in metadata[::14]])
+        print(year.first_days, f"explained: {year.explained():.3f}")
         print(year.store.cli("admin", "usage", "it").stdout, flush=True)
         wait_for(lambda: 0.95 < year.explained() < 1.05, "usage explains the drives")
-        assert min(metadata[-DAYS // 4:]) < 1.25 * max(metadata[DAYS // 4:DAYS // 2])
+        # Metadata also has the small files of a table that grows, and the audit journal, which is far from its limit.
+        for name in "usedBytes", "streams", "control":
+            assert history[-1][name] < 1.15 * max(week[name] for week in history[:9]), name
 
         year.store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "1h")
         wait_for(lambda: year.space()["streams"] < TABLE_BYTES, "the warning's remedy frees the space")

@@ -218,6 +218,7 @@ impl Service {
             drives: Arc::clone(&store.drives),
             health: Arc::clone(&health),
             peers: links.as_ref().map(|links| Arc::clone(&links.peers)),
+            timer_speedup: setup.args.timer_speedup,
         };
         if let Some(links) = &links {
             space.serve_peers(&links.services);

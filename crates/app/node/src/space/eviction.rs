@@ -5,7 +5,7 @@ use lakeport_admin_api::Holder;
 use lakeport_jobs::{Failure, Job};
 use lakeport_kv::{Headroom, Kv};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::RECOVERY_WINDOW;
+use lakeport_metadata::control::{ClusterMap, RECOVERY_WINDOW};
 use lakeport_object::Retained;
 use lakeport_proto::index::{MeasureWindows, answer, query};
 use lakeport_settings::RECOVERY_MIN_FREE_PERCENT;
@@ -27,29 +27,32 @@ const NEGLIGIBLE_METADATA_BYTES: u64 = 8 << 20;
 /// How long released bytes may take to become free space: the grace of garbage while space is short, and a compaction.
 const FREED_WITHIN: Duration = Duration::from_mins(7);
 const FREED_WHEN_FULL_WITHIN: Duration = Duration::from_secs(150);
-/// How long a drive may take for that once all garbage is collected.
+/// How long a drive may take for that once the garbage is collected.
 const RECLAIMED_WITHIN: Duration = Duration::from_secs(30);
+const GARBAGE_SAMPLE_ROWS: u32 = 2_000;
 
 /// What was released and is not free space yet. Without it, one shortage would empty all windows.
 /// Free space itself does not tell, since it rises and falls with refused writes and compactions.
 #[derive(Default)]
 struct Pending {
     releases: Vec<(Instant, u64)>,
-    /// When garbage was last known to wait for its collection.
-    garbage_at: Option<Instant>,
+    /// Recent measurements of the bytes that wait for a replica or for garbage collection. No more than that can still come.
+    waiting: Vec<(Instant, u64)>,
+    reclaimed_within: Duration,
 }
 
 impl Pending {
     /// How much more to release for a shortage of `lacking` bytes.
     fn uncovered(&mut self, lacking: u64, patience: Duration, now: Instant) -> u64 {
-        let may_come = self.garbage_at.is_some_and(|at| now - at < RECLAIMED_WITHIN);
-        self.releases.retain(|(at, _)| may_come && now - *at < patience);
-        lacking.saturating_sub(self.releases.iter().map(|(_, bytes)| bytes).sum())
+        self.waiting.retain(|(at, _)| now - *at < self.reclaimed_within);
+        let most = self.waiting.iter().map(|(_, bytes)| *bytes).max().unwrap_or(0);
+        self.releases.retain(|(at, _)| most > 0 && now - *at < patience);
+        lacking.saturating_sub(most.min(self.releases.iter().map(|(_, bytes)| bytes).sum()))
     }
 
     fn add(&mut self, bytes: u64, now: Instant) {
         self.releases.push((now, bytes));
-        self.garbage_at = Some(now);
+        self.waiting.push((now, u64::MAX));
     }
 }
 
@@ -58,7 +61,9 @@ impl Space {
         job.allow_long_rounds();
         metrics::counter!("lakeport_recovery_window_gave_way_bytes_total").increment(0);
         metrics::counter!("lakeport_retained_gave_way_bytes_total").increment(0);
-        let (mut data, mut metadata_at) = (Pending::default(), None);
+        let reclaimed_within = RECLAIMED_WITHIN / self.timer_speedup;
+        let (mut data, mut metadata_at) =
+            (Pending { reclaimed_within, ..Pending::default() }, None);
         loop {
             let began = Instant::now();
             job.round(async {
@@ -82,11 +87,8 @@ impl Space {
             return Ok(());
         };
         if let Some(map) = map.filter(|_| !pending.releases.is_empty()) {
-            for group in map.index_groups.keys() {
-                if engine.garbage_queue(*group).await?.writes > 0 {
-                    pending.garbage_at = Some(Instant::now());
-                }
-            }
+            let bytes = self.waiting_bytes(&map).await?;
+            pending.waiting.push((Instant::now(), bytes));
         }
         let least = RECOVERY_MIN_FREE_PERCENT.get(&view);
         // Nobody knows how much a refused writer still has to write.
@@ -110,6 +112,22 @@ impl Space {
             pending.add(released, Instant::now());
         }
         Ok(())
+    }
+
+    /// `u64::MAX` stands for an unknown amount.
+    async fn waiting_bytes(&self, map: &ClusterMap) -> Result<u64, Failure> {
+        let groups = self.groups(GARBAGE_SAMPLE_ROWS).await?;
+        let mut is_unknown = groups.iter().any(|group| group.is_releasing);
+        if groups.is_empty() {
+            for group in map.index_groups.keys() {
+                is_unknown |= self.engine.garbage_queue(*group).await?.writes > 0;
+            }
+        }
+        Ok(if is_unknown {
+            u64::MAX
+        } else {
+            groups.iter().map(|group| group.garbage_bytes + group.backlog_bytes).sum()
+        })
     }
 
     /// Small objects are stored in the index, whose drives only their own node watches. A quarter goes at a time.
@@ -215,14 +233,17 @@ mod tests {
 
     #[test]
     fn a_shortage_is_covered_once_unless_the_space_does_not_come() {
-        let (mut pending, start) = (Pending::default(), Instant::now());
-        let flapping = [(0, 50, 50), (2, 10, 0), (4, 50, 0), (6, 70, 20), (400, 70, 0)];
-        let (overdue, collected) = ((421, 70, 50), (460, 30, 30));
-        for (seconds, lacking, released) in flapping.into_iter().chain([overdue, collected]) {
+        let (mut pending, start) =
+            (Pending { reclaimed_within: RECLAIMED_WITHIN, ..Pending::default() }, Instant::now());
+        let flapping =
+            [(0, 0, 50, 50), (2, 50, 10, 0), (4, 50, 50, 0), (6, 50, 70, 20), (400, 70, 70, 0)];
+        let (overdue, being_reclaimed, used_up) =
+            ((421, 70, 70, 50), (430, 1, 30, 0), (460, 1, 30, 29));
+        for (seconds, waiting, lacking, released) in
+            flapping.into_iter().chain([overdue, being_reclaimed, used_up])
+        {
             let now = start + Duration::from_secs(seconds);
-            if seconds < collected.0 {
-                pending.garbage_at = Some(now);
-            }
+            pending.waiting.push((now, waiting));
             assert_eq!(pending.uncovered(lacking, FREED_WITHIN, now), released, "at {seconds}");
             if released > 0 {
                 pending.add(released, now);

@@ -32,6 +32,7 @@ pub(crate) struct Space {
     pub(crate) health: Arc<NodeHealth>,
     /// `None` on a single node.
     pub(crate) peers: Option<Arc<Peers>>,
+    pub(crate) timer_speedup: u32,
 }
 
 impl Space {
