@@ -399,6 +399,24 @@ def test_a_version_that_gives_way_during_its_removal_leaves_no_chunks(site):
     assert service.names("bodies/") == []
 
 
+def test_a_version_that_gives_way_as_a_share_retains_it_keeps_its_chunks(site):
+    primary, _, service = site.begin()
+    chunks = site.added(lambda: write_deltalake("s3://data/t", ROWS, storage_options=primary.storage_options()))
+    primary.cli("share", "create", "it/pinned", "s", "t:delta:data:t")
+    primary.cli("share", "update", "it/pinned", "--publish", "manual")
+    wait_current(primary)
+    left = list(chunks)
+
+    def give_way(method, key):
+        while left and method == "PUT" and key.startswith("records/"):
+            del service.objects[left.pop()]
+
+    service.refuse = give_way
+    site.delete(site.s3.list_objects_v2(Bucket="data", Prefix="t/part")["Contents"][0]["Key"])
+    assert chunks and not left and service.names("bodies/") == chunks
+    replication(primary, "verify", "s3", "--data")
+
+
 def test_a_service_that_takes_one_write_of_a_name_per_second_fails_no_round(site):
     primary, s3, service = site.begin()
     written, refused = {}, []

@@ -86,7 +86,15 @@ impl Session<'_> {
             missing = self.differences(missing, false).await?.0;
         }
         self.before_changing(&missing).await?;
-        self.send_as(Action::Repair, missing).await?;
+        self.send_as(Action::Repair, missing.clone()).await?;
+        // A copy's recovery window may have released the chunks just before their new record was there to protect them.
+        missing.retain(|item| {
+            self.config().location.is_some()
+                && item.is_retained()
+                && !self.flow.failed.contains(&name_of(item))
+        });
+        let incomplete = self.differences(missing, false).await?.0;
+        self.send_as(Action::Repair, incomplete).await?;
         self.send_as(Action::Update, items_of(&different)).await?;
 
         let different = self.still_different(different, with_data).await?;

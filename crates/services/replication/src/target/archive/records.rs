@@ -229,7 +229,19 @@ impl Archive {
         Ok(Page { items, damaged, next })
     }
 
-    /// A record of which only the spare is left counts as missing, so that it is repaired.
+    async fn has_chunks(&self, mut record: Item) -> Result<bool> {
+        let chunks = self.chunks(&mut record).concat();
+        if chunks.is_empty() {
+            return Ok(true);
+        }
+        // A release that began before the record was written may still delete them.
+        drop(self.releasing.lock().await);
+        let there = self.list_prefix(&format!("bodies/{}", self.stem(&record))).await?;
+        let there: BTreeSet<String> = there.into_iter().map(|(name, _)| name).collect();
+        Ok(chunks.iter().all(|chunk| there.contains(&chunk.name)))
+    }
+
+    /// A record of which only the spare is left, or a retained one without its chunks, counts as missing, so that it is repaired.
     async fn digest(&self, item: Item, with_data: bool, may_write: bool) -> Result<Bytes> {
         let name = record_name(&self.stem(&item), item.class());
         let Some(found) = if_intact(self.read_one::<Item>(&name).await)? else {
@@ -241,6 +253,9 @@ impl Archive {
             && if_intact(self.read_one::<Item>(&spare).await)?.is_none()
         {
             self.write_one(&spare, &found).await?;
+        }
+        if found.shares_chunks && !self.has_chunks(found.clone()).await? {
+            return Ok(Bytes::new());
         }
         let mut loaded = self.load(found);
         let watch = DamageWatch::over(&mut loaded);
