@@ -339,14 +339,51 @@ def test_a_bucket_that_is_removed_by_force_comes_back(site, source):
     replication(store, "verify", "other")
 
 
+@pytest.mark.parametrize("is_reused", [False, True])
 @pytest.mark.parametrize("source", ["standby", "copy"])
-def test_the_unsent_end_of_a_deleted_bucket_is_refused_in_every_range(site, source):
+def test_the_last_writes_of_a_deleted_bucket_reach_a_replica_that_lags(site, source, is_reused):
+    settle = protect(store := site(), source, site())
+    store.cli("admin", "range", "split", "it/lake", "--at", "m", "--wait")
+    write(s3 := store.s3(), {"gone": b"1", "kept": b"1"})
+    pause(store)
+    write(s3, {"gone": None} | (unsent := {"a": MARKER * 1_000, "z": b"2", "t/metadata/v1.metadata.json": b"3"}))
+    at = moment()
+    remove_by_force(s3)
+    if is_reused:
+        s3.create_bucket(Bucket="lake")
+        write(s3, {"new": b"4"})
+    replication(store, "resume", "other")
+    settle()
+    replication(store, "verify", "other")
+    restore(store, "lake", at, "--from", "other", "--to", "back")
+    assert bodies(s3, "back") == {"kept": b"1"} | unsent
+
+
+@pytest.mark.parametrize("has_window", [False, True])
+def test_the_unsent_key_of_a_deleted_bucket_comes_from_its_window_or_leaves_a_gap(site, has_window):
+    settle = protect(store := site(), "standby", site())
+    store.cli("admin", "recovery-window", "set", "it/lake", "1d" if has_window else "off")
+    pause(store)
+    (s3 := store.s3()).put_object(Bucket="lake", Key="k", Body=MARKER, ServerSideEncryption="AES256")
+    at = moment()
+    remove_by_force(s3)
+    replication(store, "resume", "other")
+    settle()
+    if has_window:
+        restore(store, "lake", at, "--from", "other")
+        assert bodies(s3) == {"k": MARKER}
+    else:
+        assert re.search(r" to \S+Z", refusal(store, "lake", at, "--from", "other"))
+
+
+@pytest.mark.parametrize("source", ["standby", "copy"])
+def test_the_skipped_end_of_a_deleted_bucket_is_refused_in_every_range(site, source):
     settle = protect(store := site(), source, site())
     store.cli("admin", "range", "split", "it/lake", "--at", "m", "--wait")
     # This puts the commit orders of the first range ahead.
     write(s3 := store.s3(), before := {f"a{n}": b"1" for n in range(100)})
     pause(store)
-    write(s3, {"b": b"unsent"})
+    write(s3, {"b": bytes(2 << 20)})
     at = moment()
     write(s3, {"z": b"unsent"})
     remove_by_force(s3)

@@ -326,3 +326,24 @@ def test_resync_repairs_bytes_and_keeps_the_better_copy(pair):
         assert sites.standby.s3().get_object(Bucket=bucket, Key=key)["Body"].read() == body
     found = replication(sites.primary, "verify", "other", "--data", check=False)
     assert ", 1 different" in found.stdout and "can't be read on this store" in found.stdout, found
+
+
+@pytest.mark.parametrize("by", ["log", "comparison"])
+def test_a_standby_retains_a_published_file_before_it_overwrites_it(pair, by):
+    sites = pair()
+    write_deltalake("s3://data/t", ROWS, storage_options=sites.primary.storage_options())
+    sites.primary.cli("share", "create", "it/pinned", "s", "t:delta:data:t")
+    sites.primary.cli("share", "update", "it/pinned", "--publish", "manual")
+    wait_current(sites.primary)
+    [key] = [key for key in sites.keys() if key.endswith(".parquet")]
+    sites.cut()
+    # The overwrite is the last row of the log's first page, and the large object keeps that page from ending.
+    for n in range(998) if by == "log" else []:
+        sites.put(f"{n}", 1)
+    if by == "comparison":
+        sites.overflow()
+    sites.put("large", 64 * MIB)
+    sites.put(key, 1)
+    sites.mend(32 * MIB)
+    wait_for(lambda: sites.standby.s3().head_object(Bucket="data", Key=key)["ContentLength"] == 1, "it is overwritten")
+    assert sites.standby.cli_json("admin", "usage", "it/data")[0]["retainedObjects"] == 1

@@ -1,7 +1,7 @@
 //! Reads this store's buckets and versions in the form that is the same at every site.
 
 use crate::error::{Error, Result};
-use crate::node::{Replication, run_all};
+use crate::node::{Replication, map_of, run_all};
 use crate::rows::short;
 use crate::target::UNREADABLE;
 use crate::wire::{Bucket, BucketRef, Item, Probe, Response, Scan};
@@ -250,23 +250,30 @@ impl Replication {
         }
         let mut retries = MOVE_RETRIES.start();
         loop {
-            let Some(map) = self.ranges(bucket).await? else {
-                return Ok(());
+            let view = self.view().await?;
+            let map = find_bucket(&view, bucket)?.map(|row| view.range_map(&row)).transpose()?;
+            // The change log keeps the versions of a deleted bucket, but nothing says in which groups.
+            let hosts = match &map {
+                Some(map) => map.hosts().to_vec(),
+                None => map_of(&view)?.index_groups.keys().copied().collect(),
             };
+            let bucket_id = bucket.id.wrapping_add(view.site()?.bucket_offset);
+            drop(view);
             // Only after its owner: a removed version stays with the group that removed it.
             for (is_owner, group) in [true, false]
                 .into_iter()
-                .flat_map(|is_owner| map.hosts().iter().map(move |group| (is_owner, *group)))
+                .flat_map(|is_owner| hosts.iter().map(move |group| (is_owner, *group)))
                 .collect::<Vec<_>>()
             {
                 let is_asked = |at: &usize| {
                     found[*at].object.is_none()
-                        && (map.group_of(&items[*at].key) == group) == is_owner
+                        && map.as_ref().is_some_and(|map| map.group_of(&items[*at].key) == group)
+                            == is_owner
                 };
                 let asked: Vec<usize> = wanted.iter().copied().filter(is_asked).collect();
                 for page in asked.chunks(MAX_FOUND_VERSIONS) {
                     let ask = GetVersions {
-                        bucket_id: map.bucket_id.0,
+                        bucket_id,
                         versions: page.iter().map(|at| items[*at].name()).collect(),
                         retained,
                     };
@@ -276,14 +283,17 @@ impl Replication {
                         return Err(Error::malformed("a response of the index"));
                     };
                     for (at, version) in page.iter().zip(answer.versions) {
-                        if is_owner || version.object.is_some() {
+                        if is_owner
+                            || version.removed_order > 0
+                            || map.is_some() && version.object.is_some()
+                        {
                             found[*at] = version;
                         }
                     }
                 }
             }
             wanted.retain(|at| found[*at].object.is_none() && !found[*at].is_owned);
-            if wanted.is_empty() {
+            if wanted.is_empty() || map.is_none() {
                 return Ok(());
             }
             if !retries.wait().await {

@@ -6,9 +6,8 @@ use crate::error::Result;
 use crate::wire::{Action, BucketRef, Call, Gap, Item, Probe};
 use lakeport_change_log::{Heads, Positions, Reader};
 use lakeport_metadata::control::ControlView;
-use lakeport_metadata::index::class_of;
 use lakeport_metadata::ranges::raise_order;
-use lakeport_proto::index::{Change, ChangeKind, FoundVersion, VersionClass};
+use lakeport_proto::index::{FoundVersion, VersionClass};
 use lakeport_types::IndexGroupId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,12 +23,6 @@ const FULL_FOR: Duration = Duration::from_secs(15);
 fn is_dead(own: &FoundVersion, horizon: u64) -> bool {
     (1..=horizon).contains(&own.removed_order)
         && own.object.as_ref().is_some_and(|object| !object.delete_marker)
-}
-
-/// Whether a replica has a change once the data phase has passed it.
-fn adds_data(change: &Change) -> bool {
-    matches!(change.kind(), ChangeKind::Put | ChangeKind::Copy | ChangeKind::Complete)
-        && class_of(&change.key, change.etag.is_empty()) == VersionClass::Data
 }
 
 impl Session<'_> {
@@ -112,44 +105,6 @@ impl Session<'_> {
             self.checkpoint.ledger.add_gap(gap);
         }
         Ok(())
-    }
-
-    /// The last changes of deleted buckets are never sent.
-    pub(super) async fn note_unsent(&mut self, buckets: Vec<BucketRef>) -> Result<()> {
-        if buckets.is_empty() || !self.flow.is_capable {
-            return Ok(());
-        }
-        let (logs, view) = (&self.node.logs, self.node.view().await?);
-        let (offset, end) = (view.site()?.bucket_offset, logs.heads(&view).await?.positions());
-        // Commit orders follow the time only within a group.
-        for (group, last) in end {
-            let (from, mut open) = (self.checkpoint.deletes.clone(), buckets.clone());
-            let sent = self.checkpoint.data.get(&group).copied().unwrap_or(0);
-            let mut reader = Reader::new(logs, from, Positions::from([(group, last)]));
-            while !open.is_empty()
-                && let Some(mut page) = reader.next().await?
-            {
-                page.changes.retain(|change| change.number > sent || !adds_data(change));
-                for change in page.changes {
-                    let id = change.bucket_id.wrapping_sub(offset);
-                    if let Some(at) = open.iter().position(|bucket| bucket.id == id) {
-                        let bucket = Some(open.swap_remove(at));
-                        self.note_gap(bucket, change.stamp_ms, self.node.now_ms()).await?;
-                    }
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// While a replica empties a deleted bucket, that has states which it never had on the primary.
-    pub(super) async fn extend_last_gap(&mut self, bucket: &BucketRef) -> Result<()> {
-        let gaps = self.checkpoint.ledger.gaps.iter();
-        let own = gaps.filter(|gap| gap.bucket.as_ref() == Some(bucket));
-        match own.map(|gap| gap.to_ms).max().filter(|end| *end > self.checkpoint.as_of_ms) {
-            Some(end) => self.note_gap(Some(bucket.clone()), end, self.node.now_ms() + 1).await,
-            None => Ok(()),
-        }
     }
 
     /// Drops deleted buckets and unfinished transfers from a full replica.

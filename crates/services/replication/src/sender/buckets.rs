@@ -1,6 +1,7 @@
 //! Creates and removes a replica's buckets.
 
 use super::aside::is_table_file;
+use super::round::Cut;
 use super::{Session, changed_keys};
 use crate::error::Result;
 use crate::node::run_all;
@@ -21,7 +22,12 @@ const BUCKETS_AT_ONCE: usize = 8;
 
 impl Session<'_> {
     /// Sends the buckets that the replica lacks. Returns those that it should not have, unless a new one needs their name.
-    pub(super) async fn send_buckets(&mut self, view: &ControlView) -> Result<Vec<BucketRef>> {
+    /// With the `cut` of a round, deleted buckets still get their last changes.
+    pub(super) async fn send_buckets(
+        &mut self,
+        view: &ControlView,
+        cut: Option<&Cut>,
+    ) -> Result<Vec<BucketRef>> {
         let theirs = self.call(Call::ListBuckets(())).await?.buckets;
         let mut theirs: BTreeMap<_, _> =
             theirs.into_iter().map(|bucket| (bucket.name.clone(), bucket)).collect();
@@ -43,7 +49,7 @@ impl Session<'_> {
             }
         }
         let gone: Vec<_> = theirs.into_values().collect();
-        self.note_unsent([replaced, gone.clone()].concat()).await?;
+        Box::pin(self.follow_deleted(cut, replaced, gone.clone())).await?;
         self.place_buckets(wanted).await?;
         self.buckets_revision = Some(view.buckets_revision());
         Ok(gone)
@@ -94,9 +100,8 @@ impl Session<'_> {
     }
 
     pub(super) async fn send_bucket(&self, bucket: &BucketRef) -> Result<()> {
-        let found =
-            self.node.export_bucket(bucket).await.map_err(|error| error.about(&bucket.name))?;
-        if let Some(found) = found {
+        let found = self.node.export_any_bucket(bucket).await;
+        if let Some(found) = found.map_err(|error| error.about(&bucket.name))? {
             self.note_keys(&found)?;
             self.put_bucket(found).await.map_err(|error| error.about(&bucket.name))?;
         }
@@ -119,6 +124,15 @@ impl Session<'_> {
     }
 
     async fn drop_empty_bucket(&mut self, bucket: &BucketRef) -> Result<()> {
+        let unsent = self
+            .checkpoint
+            .ledger
+            .set_aside
+            .iter()
+            .filter(|one| one.item.bucket == *bucket && one.extent() != Extent::Bucket);
+        if let Some(since_ms) = unsent.map(|one| one.since_ms).min() {
+            self.note_gap(Some(bucket.clone()), since_ms, self.node.now_ms()).await?;
+        }
         // A standby's window takes a gap only before the drop, and the checkpoint also after it.
         self.extend_last_gap(bucket).await?;
         self.call(Call::DropBucket(bucket.clone())).await?;
@@ -128,7 +142,7 @@ impl Session<'_> {
     }
 
     /// Whether the replica's catalog may lack a change of the warehouse with this name, and any change at all.
-    async fn pending_rows(&self, name: &str) -> Result<(bool, bool)> {
+    pub(super) async fn pending_rows(&self, name: &str) -> Result<(bool, bool)> {
         let keys = changed_keys(&self.node.view().await?, self.lane, self.state.position)?;
         let is_named = |key: &Bytes| matches!(owner_of(key), Some(Owner::Bucket(of)) if of == name);
         Ok(match keys.filter(|_| self.state.source == self.source) {

@@ -19,7 +19,7 @@ use lakeport_change_log::Heads;
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::ranges::raise_order;
 use lakeport_proto::control::Lane;
-use lakeport_proto::index::VersionClass;
+use lakeport_proto::index::{VersionClass, VersionName};
 use lakeport_types::IndexGroupId;
 use prost::Message;
 use std::time::Duration;
@@ -243,7 +243,7 @@ impl Session<'_> {
         let view = self.node.view().await?;
         let is_full = self.is_full() && !at.has_rounds();
         if self.buckets_sent() != view.buckets_revision() || is_full {
-            let gone = Box::pin(self.send_buckets(&view)).await?;
+            let gone = Box::pin(self.send_buckets(&view, None)).await?;
             at.buckets_revision = view.buckets_revision();
             if is_full {
                 Box::pin(self.drop_early(gone)).await?;
@@ -378,8 +378,28 @@ impl Session<'_> {
         if at.pass() != Pass::CopyRetained {
             at.n_compared += page.items.len() as u64;
         }
+        if at.pass() == Pass::CopyData && self.checkpoint.is_consistent {
+            Box::pin(self.copy_retained_of(&page.items)).await?;
+        }
         Box::pin(self.reconcile(page.items, with_data)).await?;
         Ok(page.next)
+    }
+
+    /// Sends the retained versions of these sorted keys, before the replica overwrites them.
+    async fn copy_retained_of(&mut self, items: &[Item]) -> Result<()> {
+        let Some((first, last)) = items.first().zip(items.last()) else { return Ok(()) };
+        let mut cursor: Bytes =
+            VersionName { key: first.key.clone(), commit_order: 0 }.encode_to_vec().into();
+        while !cursor.is_empty() {
+            let scan =
+                Scan { bucket: first.bucket.clone(), class: VersionClass::Retained.into(), cursor };
+            let mut page = self.node.scan(&scan).await?;
+            let is_past = page.items.last().is_some_and(|one| one.key > last.key);
+            cursor = if is_past { Bytes::new() } else { page.next };
+            page.items.retain(|one| items.binary_search_by(|item| item.key.cmp(&one.key)).is_ok());
+            self.reconcile(page.items, false).await?;
+        }
+        Ok(())
     }
 
     /// Removes what this store does not have of one page of the replica. The log has the removals after `last_order`.

@@ -9,6 +9,7 @@ mod backlog;
 mod buckets;
 mod compare;
 mod control;
+mod deleted;
 mod erase;
 mod full_copy;
 mod guard;

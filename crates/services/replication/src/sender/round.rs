@@ -46,17 +46,19 @@ pub(super) struct Flow {
     tidy_again: Option<Instant>,
     /// What this step has set aside.
     pub(super) failed: BTreeSet<Name>,
+    /// The deleted buckets whose last changes this round sends.
+    pub(super) deleted: Vec<BucketRef>,
     refreshed: Option<Instant>,
 }
 
 /// Groups share no clock, so the heads are read three times. What a writer did before a change that one reading
 /// includes is in the next: a delete's pointer, and a pointer's files.
-struct Cut {
+pub(super) struct Cut {
     began_ms: u64,
     /// Versions that were removed up to this order are left out. `deletes` includes all those removals.
     horizon: u64,
-    deletes: Positions,
-    view: ControlView,
+    pub(super) deletes: Positions,
+    pub(super) view: ControlView,
     pointers: Positions,
     data: Heads,
 }
@@ -214,7 +216,7 @@ impl Session<'_> {
         Ok(true)
     }
 
-    fn positions(&mut self, phase: Phase) -> &mut Positions {
+    pub(super) fn positions(&mut self, phase: Phase) -> &mut Positions {
         match phase {
             Phase::Data => &mut self.checkpoint.data,
             Phase::Pointers => &mut self.checkpoint.pointers,
@@ -245,9 +247,10 @@ impl Session<'_> {
         let cut = self.cut().await?;
         self.narrow_access().await?;
         let view = &cut.view;
+        self.flow.deleted.clear();
         let mut gone = match view.buckets_revision() == self.checkpoint.buckets_revision {
             true => Vec::new(),
-            false => Box::pin(self.send_buckets(view)).await?,
+            false => Box::pin(self.send_buckets(view, Some(&cut).filter(|_| !is_full))).await?,
         };
         self.checkpoint.last_order = cut.data.last_order();
         if is_full {
@@ -302,30 +305,14 @@ impl Session<'_> {
 
     async fn replay(&mut self, cut: &Cut, phase: Phase, end: Positions) -> Result<()> {
         let mut reader = Reader::new(&self.node.logs, self.positions(phase).clone(), end.clone());
-        while let Some(page) = reader.next().await? {
+        while let Some(mut page) = reader.next().await? {
             if page.n_missed > 0 {
                 return Err(overflow());
             }
-            let (buckets, items) = self.select(&cut.view, phase, page.changes)?;
-            let changed = buckets.into_values().map(|bucket| (bucket.clone(), Some(bucket)));
-            Box::pin(self.place_buckets(changed.collect())).await?;
-            let mut items = self.skip_dead(items, (cut.horizon, cut.began_ms)).await?;
-            self.check_set_aside(&items).await?;
-            items.retain(|item| !self.is_left_out(&item.bucket) && !self.is_held_back(item));
-            let is_sent = !items.is_empty();
-            if phase == Phase::Pointers {
-                if is_sent && self.checkpoint.ledger.has_skipped {
-                    self.mark_incomplete().await?;
-                }
-                self.send(items, true).await?;
-            } else {
-                let (puts, others): (Vec<_>, _) = items.into_iter().partition(Item::is_put);
-                let (retained, puts) = puts.into_iter().partition(Item::is_retained);
-                // First, since a put may replace the version.
-                Box::pin(self.reconcile(retained, false)).await?;
-                self.send(puts, false).await?;
-                self.send(others, false).await?;
+            if phase == Phase::Data {
+                page.changes.extend(self.retentions_after(reader.positions(), &end).await?);
             }
+            let is_sent = Box::pin(self.send_changes(cut, phase, page.changes)).await?;
             self.positions(phase).clone_from(reader.positions());
             // A pointer that is sent again after the deletes could name a file that is gone.
             if is_sent && (phase == Phase::Pointers || *reader.positions() != end) {
@@ -333,6 +320,48 @@ impl Session<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The row of an overwrite is directly before the one that retains the old version, and a page can end between them.
+    async fn retentions_after(&self, at: &Positions, end: &Positions) -> Result<Vec<Change>> {
+        let mut next = Vec::new();
+        for (group, position) in at {
+            if end.get(group).is_some_and(|last| position < last) {
+                next.extend(self.node.logs.read(*group, *position, 1).await?.changes);
+            }
+        }
+        next.retain(|change| change.kind() == ChangeKind::Retained);
+        Ok(next)
+    }
+
+    /// Returns whether the phase had any versions to send.
+    pub(super) async fn send_changes(
+        &mut self,
+        cut: &Cut,
+        phase: Phase,
+        changes: Vec<Change>,
+    ) -> Result<bool> {
+        let (buckets, items) = self.select(&cut.view, phase, changes)?;
+        let changed = buckets.into_values().map(|bucket| (bucket.clone(), Some(bucket)));
+        Box::pin(self.place_buckets(changed.collect())).await?;
+        let mut items = self.skip_dead(items, (cut.horizon, cut.began_ms)).await?;
+        self.check_set_aside(&items).await?;
+        items.retain(|item| !self.is_left_out(&item.bucket) && !self.is_held_back(item));
+        let is_sent = !items.is_empty();
+        if phase == Phase::Pointers {
+            if is_sent && self.checkpoint.ledger.has_skipped {
+                self.mark_incomplete().await?;
+            }
+            self.send(items, true).await?;
+        } else {
+            let (puts, others): (Vec<_>, _) = items.into_iter().partition(Item::is_put);
+            let (retained, puts) = puts.into_iter().partition(Item::is_retained);
+            // First, since a put may replace the version.
+            Box::pin(self.reconcile(retained, false)).await?;
+            self.send(puts, false).await?;
+            self.send(others, false).await?;
+        }
+        Ok(is_sent)
     }
 
     /// The buckets whose settings changed, and the items, of one phase.
@@ -359,7 +388,7 @@ impl Session<'_> {
             let bucket =
                 BucketRef { id: change.bucket_id.wrapping_sub(offset), name: change.bucket };
             match class {
-                _ if !is_included => {}
+                _ if !is_included && !self.flow.deleted.contains(&bucket) => {}
                 None if phase == Phase::Data && !self.is_left_out(&bucket) => {
                     drop(buckets.insert(bucket.id, bucket))
                 }

@@ -212,7 +212,7 @@ impl Replication {
         for (mut item, version) in transfer.items.into_iter().zip(found) {
             item.object = version.object;
             match (item.action(), &mut item.object) {
-                // Its bucket was deleted, or the log has overflowed. No pointer may follow it.
+                // The log has overflowed. No pointer may follow it.
                 (Action::Put, None) => {
                     return Err(
                         Error::failed("it was deleted before it was sent").about(item.path())
