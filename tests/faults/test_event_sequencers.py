@@ -5,7 +5,10 @@ from contextlib import closing
 import pyarrow as pa
 import pytest
 from deltalake import write_deltalake
+from harness.gauges import metric
+from harness.movable_clock import MovableClock
 from harness.receiver import Receiver
+from harness.sites import add_standby, replication, wait_current
 from harness.store import wait_for
 from test_backup import backup, key_file, lose_metadata
 from test_recover import recover
@@ -48,6 +51,31 @@ def test_after_a_restore_from_a_backup(make_store, receiver, tmp_path):
     lose_metadata(store)
     backup(store, "restore", tmp_path / "backups", *store.drives, *key, "--yes", "--no-replay")
     assert all(new > old for new, old in zip(change(store.start(), receiver, 8), lost, strict=True))
+
+
+@pytest.mark.parametrize("cause", ["clock", "promotion"])
+def test_after_a_restore_from_before(make_store, receiver, tmp_path, cause):
+    store, key = make_store(), key_file(tmp_path / "key")
+    clock = MovableClock(store)
+    subscribe(store.start(), receiver)
+    backup(store, "configure", "it", tmp_path / "backups", *key, "--every", "off")
+    backup(store, "create", "it")
+    if cause == "clock":
+        clock.move(seconds=200)
+    else:
+        add_standby(store, other := make_store().start())
+        wait_current(store)
+        replication(store, "switchover", "other", "--yes")
+        wait_current(other)
+        other.kill()
+        replication(store, "promote", "--yes")
+        revision = metric(store, "lakeport_backup_access_revision")
+    lost = change(store, receiver, 0)
+    wait_for(lambda: cause == "clock" or metric(store, "lakeport_backup_access_revision") > revision, "an access snapshot follows")
+    lose_metadata(store)
+    clock.move()
+    backup(store, "restore", tmp_path / "backups", *store.drives, *key, "--yes")
+    assert all(new > old for new, old in zip(change(store.start(), receiver, 1), lost, strict=True))
 
 
 def test_after_a_recovery_from_a_node_that_was_behind(make_cluster, receiver, tmp_path):

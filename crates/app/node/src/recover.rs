@@ -15,7 +15,7 @@ use lakeport_env::{Clock, SystemClock, SystemRandom};
 use lakeport_kv::Kv;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::ControlView;
-use lakeport_metadata::control::replicated::{EVENT_TARGET_PREFIX, PROMOTION_GAP};
+use lakeport_metadata::control::replicated::PROMOTION_GAP;
 use lakeport_metadata::index::ORDERS_PER_MS;
 use lakeport_metadata::ranges::raise_order;
 use lakeport_proto::control::{HistoryCommand, command, history_command, outcome};
@@ -131,13 +131,17 @@ pub(crate) async fn report_recovery(node: &ClusterNode, kv: &dyn Kv) -> Result<(
     Ok(RecoveryMark(None).write(kv)?)
 }
 
-/// Webhooks may have had events of the lost commits, so the commit orders jump ahead, as in a restore.
+/// Webhooks may have had events of the lost commits, so their sequencers get a new epoch. Below feature level 20 the commit orders
+/// jump ahead instead.
 async fn skip_sequencers(node: &ClusterNode, view: &ControlView, at_ms: u64) -> Result<()> {
-    let has_webhooks =
-        view.sealed_secrets()?.iter().any(|row| row.name.starts_with(EVENT_TARGET_PREFIX));
+    let has_webhooks = view.has_event_targets()?;
     let Some(map) = view.map()?.filter(|_| has_webhooks && !view.is_read_only()) else {
         return Ok(());
     };
+    if let Some(command) = view.raise_sequencer_epoch(1)? {
+        node.client().propose_control(command).await.context("could not record the recovery")?;
+        return Ok(());
+    }
     let floor =
         at_ms.saturating_mul(ORDERS_PER_MS).max(view.site()?.order_floor + PROMOTION_GAP / 2);
     for &group in map.index_groups.keys() {

@@ -15,6 +15,7 @@ use lakeport_admin_api as api;
 use lakeport_backup::print_time;
 use lakeport_change_log::Heads;
 use lakeport_metadata::control::replicated::PROMOTION_GAP;
+use lakeport_metadata::control::sequencers::PROMOTION_STEP;
 use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW};
 use lakeport_metadata::index::ORDERS_PER_MS;
 use lakeport_proto::control::{
@@ -398,7 +399,14 @@ impl Replication {
             ..as_standby(&site, epoch)
         };
         let site = self.with_timelines(site, timelines).await?;
+        let raise =
+            view.raise_sequencer_epoch(PROMOTION_STEP)?.filter(|_| !is_current && !site.is_drill);
         self.set_site(site, is_current, vec![removal(REBUILD)]).await?;
+        if let Some(command) = raise
+            && let Err(error) = self.propose(command).await
+        {
+            tracing::warn!(%error, "if the former primary was restored recently, events may repeat its sequencers");
+        }
         tracing::info!(epoch, "this store is the primary now");
         Ok(epoch)
     }

@@ -83,6 +83,7 @@ async fn restore(node: &OpenNode, request: &Request) -> Result<Report, Error> {
     if request.replay {
         plan.depend_on(&newest);
     }
+    plan.raise_sequencer_epoch(&control.view().map_err(Error::failed)?, &newest)?;
     let me = find_own(&plan, &own)?;
     check(&plan, request, &own)?;
     let mut markers = node.layouts().filter_map(Marker::read);

@@ -29,6 +29,7 @@ pub mod replicated;
 mod restore;
 mod row_names;
 mod rows;
+pub mod sequencers;
 mod table_locations;
 mod view;
 mod zones;

@@ -50,8 +50,15 @@ pub fn holder_keys(row_key: &[u8], policies: &[String], groups: &[String]) -> Ve
 }
 
 /// Settings about the data. The others are about a site's hardware, addresses and operation.
-const SETTINGS: [&str; 6] =
-    ["delta_sharing.", "iceberg.", "lifecycle.", "multipart.", "encryption.", "s3."];
+const SETTINGS: [&str; 7] = [
+    "delta_sharing.",
+    "iceberg.",
+    "lifecycle.",
+    "multipart.",
+    "encryption.",
+    "s3.",
+    super::sequencers::EPOCH_SETTING,
+];
 const SITE_SETTINGS: [&str; 3] =
     ["delta_sharing.endpoint", "delta_sharing.urls", "delta_sharing.rewrite_cache_size"];
 

@@ -5,6 +5,7 @@ use super::survey::{Survey, SurveyedDrive};
 use crate::error::Error;
 use crate::manifest::{BackupId, Summary, print_time};
 use bytes::Bytes;
+use lakeport_metadata::control::sequencers::EPOCH_SETTING;
 use lakeport_metadata::control::{ClusterRows, ControlView, FEATURE_LEVEL, RESTORE_SETTING};
 use lakeport_placement::{first_voters, n_voters};
 use lakeport_proto::control::{DriveRow, DriveState, NodeRow, NodeState, SettingRow, SettingValue};
@@ -123,6 +124,34 @@ impl Plan {
             self.hash =
                 *blake3::keyed_hash(&self.hash, &newest.revision().to_le_bytes()).as_bytes();
         }
+    }
+
+    /// Gives events a later epoch than the backup and the newest access snapshot have.
+    pub fn raise_sequencer_epoch(
+        &mut self,
+        backup: &ControlView,
+        newest: &crate::NewestAccess,
+    ) -> Result<(), Error> {
+        let mut epoch = backup.sequencer_epoch().map_err(Error::failed)?;
+        let last = newest
+            .view
+            .as_ref()
+            .map_or(Ok(0), ControlView::sequencer_epoch)
+            .map_err(Error::failed)?;
+        if last > epoch {
+            // Nodes that disagree on it must not connect.
+            (epoch, self.hash) =
+                (last, *blake3::keyed_hash(&self.hash, &last.to_le_bytes()).as_bytes());
+        }
+        // A node of an earlier release can take part in the restore of an earlier backup, and must write the same rows.
+        if epoch > 0
+            || backup
+                .has_level(lakeport_metadata::control::BOUNDED_RETENTION)
+                .map_err(Error::failed)?
+        {
+            self.put_setting(EPOCH_SETTING, (epoch + 1).to_string(), self.floor / IDS_PER_MS);
+        }
+        Ok(())
     }
 
     /// A value that a counter which stood at `last` in the backup has not had since.
@@ -271,11 +300,20 @@ impl Plan {
     fn mark_pending(&mut self, backup: &Summary, now_ms: u64) -> Result<(), Error> {
         let pending =
             PendingRestore { backup: backup.id.clone(), plan: self.id(), restored_ms: now_ms };
+        self.put_setting(
+            RESTORE_SETTING,
+            serde_json::to_string(&pending).map_err(Error::failed)?,
+            now_ms,
+        );
+        Ok(())
+    }
+
+    fn put_setting(&mut self, key: &str, value: String, now_ms: u64) {
         let row = SettingRow {
-            key: RESTORE_SETTING.to_owned(),
+            key: key.to_owned(),
             current: Some(SettingValue {
                 is_set: true,
-                value: serde_json::to_string(&pending).map_err(Error::failed)?,
+                value,
                 source: "restore".to_owned(),
                 changed_ms: now_ms,
                 revision: self.rows.counters.revision,
@@ -286,7 +324,6 @@ impl Plan {
         if self.rows.settings.insert(row.key.clone(), row).is_none() {
             self.rows.counters.n_settings += 1;
         }
-        Ok(())
     }
 }
 

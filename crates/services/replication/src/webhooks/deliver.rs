@@ -210,7 +210,9 @@ impl Delivery<'_> {
 
     fn events_of(&self, view: &ControlView, changes: Vec<Change>) -> Result<Vec<Event>> {
         let (id, mut events) = (&self.webhook.id, Vec::new());
-        for change in changes {
+        let base = view.sequencer_base()?;
+        for mut change in changes {
+            change.order += base;
             events.extend(Event::of_commit(&change).filter(|_| self.webhook.value.tables));
             if change.rules.iter().any(|rule| rule.target == *id) {
                 let bucket =
@@ -227,7 +229,9 @@ impl Delivery<'_> {
         let Some(after) = at.control else {
             return Ok(false);
         };
-        let (changes, epoch) = (view.changes(after, PAGE_ROWS as usize)?, view.site()?.epoch);
+        let changes = view.changes(after, PAGE_ROWS as usize)?;
+        // Each site counts for itself, and the sequencer must go on rising after a switchover.
+        let base = view.sequencer_base()? + (view.site()?.epoch << 48);
         let (spec, mut events) = (&self.webhook.value, Vec::new());
         for change in &changes {
             at.control = Some(change.number);
@@ -239,8 +243,7 @@ impl Delivery<'_> {
                     .map_or((spec.shares, "shares"), |uuid| (spec.tables, uuid));
                 events.extend(is_wanted.then(|| Event {
                     subject: subject.to_owned(),
-                    // Each site counts for itself, and the sequencer must go on rising after a promotion.
-                    sequencer: (epoch << 48) + change.number.max(change.sequence),
+                    sequencer: base + change.number.max(change.sequence),
                     index,
                     stamp_ms: change.stamp_ms,
                     other: Some(event.clone()),

@@ -4,7 +4,6 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::object_meta::to_tags;
 use futures::future::BoxFuture;
-use lakeport_metadata::control::replicated::EVENT_TARGET_PREFIX;
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::{control, index};
 use lakeport_types::{BucketId, BucketName, IndexGroupId};
@@ -91,8 +90,7 @@ impl Engine {
     /// of events, and a deleted bucket with the same name may have been in any group.
     pub async fn continue_sequencers(&self, group: IndexGroupId) -> Result<(), Error> {
         let view = self.metadata().control(Freshness::Linearizable).await?;
-        let secrets = view.sealed_secrets().map_err(MetadataError::from)?;
-        let has_webhooks = secrets.iter().any(|row| row.name.starts_with(EVENT_TARGET_PREFIX));
+        let has_webhooks = view.has_event_targets().map_err(MetadataError::from)?;
         let Some(map) = view.map().map_err(MetadataError::from)?.filter(|_| has_webhooks) else {
             return Ok(());
         };
