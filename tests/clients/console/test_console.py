@@ -220,6 +220,10 @@ def test_objects_go_up_and_down_unchanged_and_html_never_runs(console_store, tab
     ui.upload("Upload files", tmp_path / "empty")
     ui.see("Replace existing objects?")
     assert store.s3().head_object(Bucket="files", Key="empty")["ContentLength"] == 0
+    store.s3().put_object(Bucket="files", Key="empty", Body=b"other")
+    ui.click("Replace")
+    ui.see("since you were asked")
+    assert store.s3().head_object(Bucket="files", Key="empty")["ContentLength"] == 5
     ui.click("Replace")
     expect(ui.page.get_by_role("cell", name="3 B", exact=True)).to_be_visible()
 

@@ -1,6 +1,6 @@
 // Uploads files, large ones in parts.
 
-import { DIAGNOSTICS, errorOf, inParallel, path, query, s3, session, unreachable, xmlText } from "./api.js";
+import { DIAGNOSTICS, errorOf, inParallel, path, query, s3, send, session, unreachable, xmlText } from "./api.js";
 
 const PART_BYTES = 32 << 20;
 const PARTS_MAX = 10_000;
@@ -51,13 +51,28 @@ async function putInParts(url, file, { condition, ...watch }) {
   }
 }
 
+const keyOf = (prefix, file) => prefix + (file.webkitRelativePath || file.name);
+
+/** The objects that these files would replace, each with the condition that it is unchanged. Reading its ETag needs a permission. */
+export async function existingObjects(bucket, prefix, files) {
+  const found = new Map();
+  await inParallel(files.map((file) => keyOf(prefix, file)), async (key) => {
+    try {
+      found.set(key, { "if-match": (await send("HEAD", path`/s3/${bucket}/${key}`)).headers.get("etag").replace(/^W\//, "") });
+    } catch (error) {
+      if (error.status === 400 || error.status === 403) found.set(key, {});
+    }
+  }, 6);
+  return found;
+}
+
 /** The log of a Delta table goes last and in order, so that readers never find a commit without its files.
- * Unless `mayReplace`, an existing object ends the upload with status 412. */
-export async function upload(bucket, prefix, files, { mayReplace, ...watch }) {
-  const condition = mayReplace ? {} : { "if-none-match": "*" };
-  const named = files.map((file) => ({ file, key: prefix + (file.webkitRelativePath || file.name) })).sort((a, b) => (a.key < b.key ? -1 : 1));
+ * An object that is not as in `replaced` ends the upload with status 412. */
+export async function upload(bucket, prefix, files, { replaced, ...watch }) {
+  const conditionOf = (key) => replaced?.get(key) ?? { "if-none-match": "*" };
+  const named = files.map((file) => ({ file, key: keyOf(prefix, file) })).sort((a, b) => (a.key < b.key ? -1 : 1));
   const isLog = ({ key }) => `/${key}`.includes("/_delta_log/");
-  const one = async ({ file, key }) => (file.size > PART_BYTES ? putInParts : put)(path`/${bucket}/${key}`, file, { condition, ...watch });
+  const one = async ({ file, key }) => (file.size > PART_BYTES ? putInParts : put)(path`/${bucket}/${key}`, file, { condition: conditionOf(key), ...watch });
   await inParallel(named.filter((entry) => !isLog(entry)), one, 3);
   await inParallel(named.filter(isLog), one, 1);
 }

@@ -6,7 +6,7 @@ import { badge, card, empty, errorNotice, fill, go, h, heading, link, linkButton
 import { bytes, count, plural, sum, time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
 import { may, mayOpen, permissionsOn } from "../permissions.js";
-import { upload } from "../upload.js";
+import { existingObjects, upload } from "../upload.js";
 import { maySeeRules, rulesPage } from "./bucket-rules.js";
 import { objectPage } from "./object.js";
 
@@ -72,7 +72,7 @@ async function bucketList() {
 }
 
 /** Closing the dialog cancels the upload. */
-async function uploadFiles(bucket, prefix, files, mayReplace) {
+async function uploadFiles(bucket, prefix, files, replaced) {
   const [total, status, cancel] = [sum(files, (file) => file.size), h("div.stack.tight"), new AbortController()];
   const dialog = show(`Uploading ${plural(files.length, "file")}`, [status, h("small", null, "Closing this dialog cancels the upload.")]);
   dialog.addEventListener("close", () => cancel.abort());
@@ -80,7 +80,7 @@ async function uploadFiles(bucket, prefix, files, mayReplace) {
   const progress = (more) => fill(status, meter("Upload", (sent += more) / total), `${bytes(sent)} of ${bytes(total)}`);
   progress(0);
   try {
-    await upload(bucket, prefix, files, { progress, signal: cancel.signal, mayReplace });
+    await upload(bucket, prefix, files, { progress, signal: cancel.signal, replaced });
     dialog.close();
     toast(`Uploaded ${plural(files.length, "file")}.`);
   } catch (error) {
@@ -88,7 +88,9 @@ async function uploadFiles(bucket, prefix, files, mayReplace) {
     fill(status, errorNotice(error));
     if (error.status === 412) {
       dialog.close();
-      confirm("Replace existing objects?", "The folder has objects with the same names.", "Replace", () => void uploadFiles(bucket, prefix, files, true));
+      const existing = await existingObjects(bucket, prefix, files);
+      const reason = replaced ? "Somebody has written one of these objects since you were asked." : "The folder has objects with the same names.";
+      confirm("Replace existing objects?", reason, "Replace", () => void uploadFiles(bucket, prefix, files, existing));
     }
   }
   forgetInventory();
@@ -99,7 +101,7 @@ function uploadButton(text, bucket, prefix, { isFolder, style }) {
   const onchange = () => {
     const files = [...picker.files];
     picker.value = "";
-    if (files.length) uploadFiles(bucket, prefix, files, false);
+    if (files.length) uploadFiles(bucket, prefix, files);
   };
   const picker = h("input", { type: "file", hidden: true, multiple: true, webkitdirectory: isFolder, onchange });
   return [picker, button(text, () => picker.click(), { style })];

@@ -180,7 +180,9 @@ pub(crate) async fn remove(
     }
     let (alias, folder) = (alias_of(alias)?, shell_word(&format!("{}/", with_alias(&name)?)));
     let store = Arc::new(RemoteTables::new(Store::new(alias.clone(), &context.trust)?, None));
-    let removed = remove_delta(&name, &table, store.clone(), args.if_version.as_deref()).await;
+    let removed =
+        remove_delta(&name, &table, store.clone(), &SystemClock::new(), args.if_version.as_deref())
+            .await;
     let has_others = removed.map_err(|error| match explain(error, &store, &alias.url) {
         error if error.code() == "DamagedTable" => error.with_remedy(&format!(
             "`lakeport rm -r --force {folder}` deletes everything in its folder"

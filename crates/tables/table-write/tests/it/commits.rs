@@ -430,9 +430,25 @@ async fn a_removed_delta_table_leaves_a_table_in_its_folder_alone() {
         let (import, _folder) = import_with(Mode::Overwrite);
         import.into_delta("t", table, lake.store.clone()).await.unwrap();
     }
-    let remove = |version| remove_delta("t", &lake.table, lake.store.clone(), Some(version));
+    let clock = SystemClock::new();
+    let remove =
+        |version| remove_delta("t", &lake.table, lake.store.clone(), &clock, Some(version));
     let kept = lake.store.keys("lake", "some/table/inner/");
     assert_eq!(outcome(remove("0").await), "stale");
     assert!(remove("1").await.unwrap());
     assert_eq!(lake.store.keys("lake", "some/"), kept);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_conditional_removal_loses_a_race_with_a_commit_and_needs_no_write() {
+    for (fault, expected, n_left) in [(Fault::Raced, "stale", 1), (Fault::Denied, "committed", 0)] {
+        let (lake, (import, _folder)) = (Lake::new(), import(false));
+        import.into_delta("t", &lake.table, lake.store.clone()).await.unwrap();
+        let store = Arc::new(Faulty::new(&lake.store, fault));
+        let removed = remove_delta("t", &lake.table, store, &SystemClock::new(), Some("0")).await;
+        assert_eq!(
+            (outcome(removed), lake.store.keys("lake", "some/table/part-").len()),
+            (expected, n_left)
+        );
+    }
 }

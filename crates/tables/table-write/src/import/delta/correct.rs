@@ -7,12 +7,13 @@ use super::super::prepare::Preparation;
 use super::super::{ImportError, Outcome, aside, check_version};
 use super::{Table, log, log_reader, table, unreadable, version_of};
 use crate::arrays::repeat;
-use crate::delta_commit::{Change, Committer, OldFile, Operation, owned};
+use crate::delta_commit::{Change, CommitError, Committer, OldFile, Operation, owned};
 use crate::delta_encryption::of_files;
 use crate::delta_features::is_preserved;
 use crate::delta_maintenance::{FileReader, MaintenanceError};
 use arrow::array::{ArrayRef, StringArray};
 use arrow::compute::{CastOptions, cast_with_options};
+use lakeport_env::Clock;
 use lakeport_table_read::low_level::{Cancel, FileShape};
 use lakeport_table_read::{
     At, DELETE_KEYS_MAX, DeletionVector, Error, ListFrom, SourceEncryption, StoreError,
@@ -163,6 +164,7 @@ fn is_append(info: &Value, version: u64) -> Result<bool, String> {
         (Some("RESTORE"), _) => "has already undone an import",
         (_, Some(mode @ ("Append" | "Overwrite"))) => return Ok(mode == "Append"),
         (Some("OPTIMIZE"), _) => "is a compaction",
+        (Some("PREPARE DROP"), _) => "was left by a removal that failed",
         _ => "changed a description",
     };
     Err(format!("its latest version, {version}, {what}"))
@@ -201,12 +203,33 @@ pub async fn remove_delta(
     name: &str,
     table: &TableRef,
     store: Arc<dyn TableStore>,
+    clock: &dyn Clock,
     if_version: Option<&str>,
 ) -> Result<bool, ImportError> {
     let reader = log_reader(Arc::clone(&store));
     let reader = reader.map_err(|error| ImportError::local("starting threads", error))?;
     let snapshot = reader.open(table, At::Latest).await.map_err(unreadable)?;
     check_version(name, if_version, &version_of(&snapshot))?;
+    if if_version.is_some() && table::check_protocol(&snapshot, is_preserved).is_ok() {
+        // Taking the next version makes the check atomic, and its metadata action fails the transactions that are running.
+        let metadata = Some(log::action(&snapshot.metadata));
+        let operation = Operation::Correct { name: "PREPARE DROP", is_overwrite: false, metadata };
+        let mut committer = Committer::new(&*store, clock, &reader, &snapshot);
+        committer.is_exclusive = true;
+        match Box::pin(committer.commit(&operation, vec![Change::default()])).await {
+            Err(CommitError::Conflict(_)) => {
+                return Err(ImportError::Stale { table: name.to_owned() });
+            }
+            // A table must stay removable from a bucket that takes no writes.
+            Err(
+                CommitError::Table(_) | CommitError::Unsupported(_) | CommitError::Unknown { .. },
+            ) => {
+                let latest = reader.open(table, At::Latest).await.map_err(unreadable)?;
+                check_version(name, if_version, &version_of(&latest))?;
+            }
+            Ok(_) => {}
+        }
+    }
     let files = Arc::clone(&store);
     aside(move || delete_files(&*files, &reader, &snapshot).map_err(unreadable)).await?;
     let list = async |folder: &str| {
