@@ -30,6 +30,7 @@ PLANS = 15
 # The one that brought recovery windows, and restores as of a time.
 RECOVERY_WINDOW = 16
 KAFKA_TARGETS = 18
+BOUNDED_RETENTION = 20
 
 
 @dataclass(frozen=True)

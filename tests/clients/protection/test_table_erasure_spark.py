@@ -42,7 +42,7 @@ def test_spark_reads_and_writes_a_delta_table_with_a_redacted_log(own_store, tmp
     assert len(spark.sql(f"DESCRIBE HISTORY {table}").collect()) == 7
 
 
-@pytest.mark.parametrize("rule", [(), ("--row-filter", "id > 0")], ids=["plain", "filtered"])
+@pytest.mark.parametrize("rule", [(), ("--row-filter", "id <> 0")], ids=["plain", "filtered"])
 def test_streams_that_have_caught_up_restart_after_an_erasure(own_store, tmp_path, rule):
     spark, marker = session(), new_marker()
     spark.conf.unset("spark.sql.streaming.checkpointFileManagerClass")
@@ -52,11 +52,9 @@ def test_streams_that_have_caught_up_restart_after_an_erasure(own_store, tmp_pat
     add_catalog(owner.name, uri=settings["uri"], warehouse=settings["warehouse"], token=reader.token, **{"s3.endpoint": reader.endpoint})
     skipping = {"skipChangeCommits": "true", "streaming-skip-delete-snapshots": "true", "streaming-skip-overwrite-snapshots": "true"}
     sources = {"d": ("deltaSharing", reader.url("d")), "i": ("deltaSharing", reader.url("i")), "own": ("iceberg", f"{owner.name}.s.i")}
-    if rule:
-        # docs/known-faults.md: a stream of generated snapshots must reload.
-        del sources["own"]
+    sources["converted"] = "iceberg", f"{owner.name}.s.d"
 
-    def run_streams():
+    def run_streams(sources=sources):
         found = {}
         for name, (kind, path) in sources.items():
             query = spark.readStream.format(kind).options(**skipping).load(path).writeStream.start(
@@ -76,3 +74,7 @@ def test_streams_that_have_caught_up_restart_after_an_erasure(own_store, tmp_pat
     owner.append(rows(4, "c"))
     assert run_streams() == {name: [*ids, 4] for name, ids in before.items()}
     assert sorted(row.id for row in spark.table(f"{owner.name}.s.i").collect()) == [1, 2, 4]
+    for name in "own", "converted":
+        with pytest.raises(Exception, match=r"rows-were-erased|\.parquet"):
+            run_streams({f"failed-{name}": sources[name]})
+        assert run_streams({f"new-{name}": sources[name]}) == {f"new-{name}": [1, 2, 4]}

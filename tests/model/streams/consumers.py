@@ -226,7 +226,7 @@ def avro_records(data: bytes) -> list[dict[int, Any]]:
         return [dict(flat(file.schema, record)) for record in file]
 
 
-STATUS, SNAPSHOT_ID, FILE_PATH, MANIFEST_PATH, ADDED_SNAPSHOT_ID = 0, 1, 100, 500, 503
+STATUS, SNAPSHOT_ID, FILE_PATH, MANIFEST_PATH, ADDED_SNAPSHOT_ID, ADDED_FILES = 0, 1, 100, 500, 503, 504
 ADDED = 1
 
 
@@ -258,10 +258,14 @@ class IcebergStream(Consumer):
         return dict(reversed(chain))
 
     def added(self, snapshot: Any) -> list[str]:
-        own = snapshot["snapshot-id"]
-        manifests = [one[MANIFEST_PATH] for one in avro_records(self.get(snapshot["manifest-list"])) if one[ADDED_SNAPSHOT_ID] == own]
-        entries = [entry for manifest in manifests for entry in avro_records(self.get(manifest))]
-        paths = [entry[FILE_PATH] for entry in entries if entry[STATUS] == ADDED and entry[SNAPSHOT_ID] in (None, own)]
+        """Spark opens no manifest before the one with its position."""
+        own, paths = snapshot["snapshot-id"], list[str]()
+        position = self.offset[1] if self.offset and self.offset[0] == own else 0
+        manifests = [one for one in avro_records(self.get(snapshot["manifest-list"])) if one[ADDED_SNAPSHOT_ID] == own]
+        while len(manifests) > 1 and len(paths) + manifests[0][ADDED_FILES] <= position:
+            paths += [""] * manifests.pop(0)[ADDED_FILES]
+        entries = [entry for manifest in manifests for entry in avro_records(self.get(manifest[MANIFEST_PATH]))]
+        paths += [entry[FILE_PATH] for entry in entries if entry[STATUS] == ADDED and entry[SNAPSHOT_ID] in (None, own)]
         return paths[:int(snapshot["summary"].get("added-data-files", len(paths)))]
 
     def run(self, batches: int | None, files: int, crashes: bool) -> Iterator[Record]:

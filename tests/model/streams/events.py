@@ -3,6 +3,7 @@
 import datetime as dt
 import random
 from collections.abc import Callable
+from contextlib import nullcontext
 from typing import Any
 
 from deltalake import Field
@@ -19,7 +20,7 @@ from ..actions.rules import MASKS
 from ..data import DATA, DELTA, ICEBERG, NAMESPACE, TENANTS
 from ..engines import identifier
 from ..server import Credentials, Server, checked
-from ..world import SHARE_HISTORY, Standby
+from ..world import BOUNDED_RETENTION, SHARE_HISTORY, Standby
 from .consumers import SCHEMA, SHARE, SharingStream, Stopped
 from .pipeline import DELAY, Cause, Pipeline
 from .terms import COLUMNS, CONDITIONS, today
@@ -434,6 +435,24 @@ def erase(line: Pipeline) -> None:
             for name in line.tables:
                 line.admin("DELETE", f"/shares/{SHARE}/schemas/{SCHEMA}/tables/{name}/copies")
         release(line)
+
+
+@event(0)
+def erase_deleted(line: Pipeline) -> None:
+    """Consumers that have caught up go on, unless that would reveal a partition. Others get their rows or an error."""
+    world = line.world
+    world.require(world.feature_level >= BOUNDED_RETENTION and line.mode == "immediate")
+    delete_row(line)
+    if has_caught_up := world.chance(0.6):
+        line.drain()
+    with world.step("erase the deleted rows"):
+        for table in line.tables.values():
+            done = world.server.cli("table", "erase-deleted", f"it/{table.bucket.name}/{table.path}", "--yes", check=False)
+            if "still remain" not in done.stdout:
+                world.report("command-refused", done.stderr)
+    append(line)
+    with nullcontext() if has_caught_up and not line.options.get("rowFilter") else line.breaking(Cause.ERASURE):
+        line.drain()
 
 
 @event(0.15, 0.7)

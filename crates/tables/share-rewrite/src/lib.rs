@@ -28,6 +28,7 @@ mod eviction;
 mod files;
 mod filter;
 mod iceberg;
+mod known_partitions;
 mod mask;
 mod numbering;
 mod output;

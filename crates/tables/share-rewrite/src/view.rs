@@ -3,6 +3,7 @@
 use crate::changes::{Pairs, survey};
 use crate::copies::Job;
 use crate::files::SourceBatch;
+use crate::known_partitions::KnownPartitions;
 use crate::placeholder::Placeholder;
 use crate::plan::Plan;
 use crate::rewriter::{Context, Rewriter};
@@ -87,7 +88,8 @@ impl TableView {
         if needs_view(&table.options) || head.is_for_rewrite() {
             let rules = Box::pin(rewriter.rules_for_renewal(table, head)).await?;
             let context = rewriter.context((&table.source, &rules), head);
-            mapping = Some(TableMapping::open(context, head, changes).await?);
+            mapping =
+                Some(TableMapping::open(context, head, changes, KnownPartitions::of(table)).await?);
         }
         Ok(Self {
             reader: Arc::clone(&rewriter.reader),
@@ -283,6 +285,7 @@ struct TableMapping {
     unchanged: Unchanged,
     /// Whether the client reads the rows of removed files.
     reads_removed: bool,
+    known_partitions: Option<Box<KnownPartitions>>,
 }
 
 impl TableMapping {
@@ -290,6 +293,7 @@ impl TableMapping {
         context: Arc<Context>,
         source: &Arc<TableSnapshot>,
         changes: Option<(&Arc<Commits>, ChangesView)>,
+        known_partitions: Option<Box<KnownPartitions>>,
     ) -> Result<Arc<Self>, Error> {
         let mut head = context.plan(source).await?;
         let (mut plans, mut pairs, mut uses_vectors) = (BTreeMap::new(), Pairs::default(), false);
@@ -315,6 +319,7 @@ impl TableMapping {
             context,
             plans,
             pairs,
+            known_partitions,
         };
         if let Some((commits, request)) =
             changes.filter(|_| mapping.head.is_plain && !mapping.head.conditions.is_empty())
@@ -480,8 +485,9 @@ impl TableMapping {
             Err(Error::Store(StoreError::NotFound { key })) => {
                 if self.reads_removed || action != Some(FileAction::Remove) {
                     // A stream lists its last batch again at each start, and reads none of it, so it gets a URL that
-                    // fails. The partition of a file that may have no rows for the recipient must not be named.
-                    if !is_for_stream || !all_pass && !mapped.file.partition_values.is_empty() {
+                    // fails. The partition of a file that may have no rows for the recipient must not be revealed.
+                    let may_reveal = !all_pass && !mapped.file.partition_values.is_empty();
+                    if !is_for_stream || may_reveal && !self.knows_partition(&file).await? {
                         tracing::warn!(
                             version,
                             key,
@@ -490,6 +496,8 @@ impl TableMapping {
                         return Err(Error::FilesDeleted { version });
                     }
                     mapped.file.size = LOST_FILE_BYTES;
+                } else if !all_pass {
+                    mapped.file.partition_values.iter_mut().for_each(|(_, value)| *value = None);
                 }
                 // Of a removed file, a stream only has to learn that there was one.
                 let name = self.context.hash(&[file.path.as_bytes()]).to_hex();
@@ -503,6 +511,13 @@ impl TableMapping {
             mapped.file.stats.clear();
         }
         Ok(has_rows.then_some(mapped))
+    }
+
+    async fn knows_partition(&self, file: &SourceFile) -> Result<bool, Error> {
+        match &self.known_partitions {
+            Some(known) => known.contains(&self.context.rewriter, &file.partition_values).await,
+            None => Ok(false),
+        }
     }
 
     /// Adds the placeholders to the files that a batch was mapped to, and returns the labels of all.

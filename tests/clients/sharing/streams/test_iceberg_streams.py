@@ -77,9 +77,12 @@ class Stream:
             if snapshot.summary.operation.value != "append":
                 raise ChangedError
             manifests = [manifest for manifest in snapshot.manifests(table.io) if manifest.added_snapshot_id == snapshot_id]
+            n_skipped = 0
+            while len(manifests) > 1 and n_skipped + manifests[0].added_files_count <= position:
+                n_skipped += manifests.pop(0).added_files_count
             entries = [entry for manifest in manifests for entry in manifest.fetch_manifest_entry(table.io)]
             assert all((entry.status, entry.snapshot_id) == (ManifestEntryStatus.ADDED, snapshot_id) for entry in entries)
-            batch = entries[position:position + n_files]
+            batch = entries[position - n_skipped:][:n_files]
             for entry in batch:
                 with table.io.new_input(entry.data_file.file_path).open() as file:
                     self.ids += pq.read_table(file)["id"].to_pylist()

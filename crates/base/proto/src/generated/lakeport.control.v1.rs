@@ -3334,6 +3334,16 @@ pub struct ReaderRow {
     /// oldest first
     #[prost(message, repeated, tag = "21")]
     pub write_properties: ::prost::alloc::vec::Vec<WriteProperties>,
+    /// feature level 20: of the generated appends that it has read last, oldest first
+    #[prost(message, repeated, tag = "22")]
+    pub append_sizes: ::prost::alloc::vec::Vec<AppendSize>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AppendSize {
+    #[prost(int64, tag = "1")]
+    pub snapshot_id: i64,
+    #[prost(uint64, tag = "2")]
+    pub n_files: u64,
 }
 /// The versions that the Iceberg endpoint has shown as snapshots, oldest first.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -1,7 +1,7 @@
 //! Generates the manifests of a chain's appends. They are never stored, and every node makes the
 //! same bytes.
 
-use super::chain::{PREFIX, SnapshotChain, Source, removes_rows, rows_in_scope};
+use super::chain::{PREFIX, SnapshotChain, Source, is_transient, removes_rows, rows_in_scope};
 use super::links::Append;
 use super::{Listing, check_size};
 use crate::files::{SourceBatch, SourceItem};
@@ -58,7 +58,10 @@ impl SnapshotChain {
             return Ok(Arc::new(Listing::new()));
         }
         let key = self.rewriter.cache.gateway.file_names().rotated_key().unwrap_or_default();
-        let hash = blake3::hash(self.uri(append, &format!("{} {key}", append.id)).as_bytes());
+        let hash = blake3::hash(
+            self.uri(append, &format!("{} {key} {}", append.id, self.table.timeline.erased_below))
+                .as_bytes(),
+        );
         let id = std::array::from_fn(|at| hash.as_bytes()[at]);
         let id = (id, matches!(self.source, Source::Copies(..)));
         self.rewriter.cached_listing(id, age_max, || Box::pin(self.clone().list(append))).await
@@ -67,9 +70,15 @@ impl SnapshotChain {
     async fn list(self, append: Append) -> Result<Listing, Error> {
         let mut listing = Listing::new();
         let manifests = match &self.source {
-            Source::Delta(_) => self.of_delta(append).await?,
-            Source::Iceberg(metadata) => self.of_iceberg(append, metadata).await?,
-            Source::Copies(..) => self.of_copies(append, &mut listing).await?,
+            Source::Delta(_) => self.of_delta(append).await,
+            Source::Iceberg(metadata) => Ok(self.of_iceberg(append, metadata).await?),
+            Source::Copies(..) => self.of_copies(append, &mut listing).await,
+        };
+        let manifests = match manifests {
+            Err(error) if !is_transient(&error) && self.precedes_erasure(append) => {
+                return Box::pin(self.erased_listing(append)).await;
+            }
+            manifests => manifests?,
         };
         let reader = Arc::clone(&self.rewriter.reader);
         let name = move |_: &Cancel| {

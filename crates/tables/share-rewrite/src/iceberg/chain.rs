@@ -26,7 +26,9 @@ use lakeport_iceberg_format::{ManifestList, Snapshot, TableMetadata};
 use lakeport_metadata::control::{
     BOUNDED_RETENTION, ControlView, PROMISE_RENEWALS, SHARE_RULE, SharedTable, TableSource,
 };
-use lakeport_proto::control::{ChainLink, IcebergChain, PromiseKind, ReaderRow, RecordRead};
+use lakeport_proto::control::{
+    AppendSize, ChainLink, IcebergChain, PromiseKind, ReaderRow, RecordRead,
+};
 use lakeport_table_read::{
     At, ChangesOf, Error, FileAction, IcebergState, TableSnapshot, commit_path,
 };
@@ -74,7 +76,8 @@ pub struct SnapshotChain {
     pub(super) view: ControlView,
     pub(super) lineage: Option<Arc<Lineage>>,
     /// The version that was opened, with the time of its commit.
-    head: (u64, i64),
+    pub(super) head: (u64, i64),
+    pub(super) append_sizes: Vec<AppendSize>,
     /// A hash of everything that the links were recorded for.
     identity: u64,
     /// As it is in control state, where it may have another identity or later versions.
@@ -295,6 +298,7 @@ impl SnapshotChain {
             recorded,
             read_ms,
             is_edited,
+            append_sizes: row.append_sizes,
         }))
     }
 
@@ -355,6 +359,7 @@ impl SnapshotChain {
             let name = |id| format!("{PREFIX}{id}-list-{}.avro", first.version);
             let list_of = |append: Append| self.uri(append, &name(append.id));
             links::add_snapshots(metadata, (self.seed(), self.links()), list_of);
+            self.add_sizes(metadata);
         }
     }
 
@@ -478,7 +483,9 @@ impl SnapshotChain {
     async fn check_retained(&self, links: &[ChainLink]) -> Result<(), Error> {
         let check = async {
             for append in links::appends(self.seed(), links) {
-                self.check_files(append).await?;
+                if !self.precedes_erasure(append) {
+                    self.check_files(append).await?;
+                }
             }
             Ok::<_, Error>(())
         };
@@ -623,10 +630,17 @@ impl SnapshotChain {
             let ((id, rest), appends) = (parts.ok_or_else(|| gone(name))?, self.appends());
             let at = appends.iter().position(|append| id.parse() == Ok(append.id));
             let at = at.ok_or_else(|| gone(name))?;
+            if rest == super::erased::ERASED {
+                self.rewriter.drop_erased_links(&self.table, self.reader).await?;
+                return Err(gone(name));
+            }
             self.promise(from_version(appends[0].version, PromiseKind::AllFiles)).await?;
             self.record_stream().await;
             let first = appends[..=at].iter().rposition(|append| append.after.is_none());
-            let file = self.generate(&appends[first.unwrap_or(0)..=at], name).await;
+            let file = match Box::pin(self.record_size(appends[at])).await {
+                Ok(()) => self.generate(&appends[first.unwrap_or(0)..=at], name).await,
+                Err(error) => Err(error),
+            };
             if rest.starts_with("list-") && file.as_ref().is_err_and(|error| !is_transient(error)) {
                 // Its files are lost. The next load begins a chain that a new stream can read.
                 self.replace(Vec::new()).await?;

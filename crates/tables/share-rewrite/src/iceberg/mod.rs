@@ -6,6 +6,7 @@
 
 mod appends;
 mod chain;
+mod erased;
 mod lineage;
 mod links;
 mod names;

@@ -340,6 +340,13 @@ impl RetainedFiles for Rewriter {
             }
             Ok::<_, Error>(last.map(|found| found.identity))
         };
-        find.await.map_err(not_now)
+        let found = find.await.map_err(not_now)?;
+        if live.is_none()
+            && found.is_none()
+            && let Err(error) = self.note_missing_file((view, table), grant, object.1).await
+        {
+            tracing::warn!(%error, "failed to drop the erased snapshots of a shared table");
+        }
+        Ok(found)
     }
 }

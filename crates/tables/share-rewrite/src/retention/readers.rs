@@ -8,6 +8,7 @@ use lakeport_gateway::Grant;
 use lakeport_metadata::control::{
     BOUNDED_RETENTION, ControlView, ReadError, SharedTable, TableSource,
 };
+use lakeport_object::ReadView;
 use lakeport_table_read::{CatalogTable, Error};
 use lakeport_types::TimestampMs;
 
@@ -20,6 +21,12 @@ pub(crate) fn granted_at(view: &ControlView, grant: &Grant) -> Result<TimestampM
         return Ok(TimestampMs(u64::MAX));
     };
     Ok(TimestampMs(view.granted_ms(token.recipient, grant.share_id)?.unwrap_or(u64::MAX)))
+}
+
+fn reader_of(view: &ControlView, grant: &Grant) -> Result<Option<Reader>, Error> {
+    let Some(token) = view.token(grant.token_id)? else { return Ok(None) };
+    let is_named = view.recipient(token.recipient)?.is_some_and(|found| found.name.is_some());
+    Ok(Some(Reader { share: grant.share_id, recipient: token.recipient, is_named }.of_streams()))
 }
 
 impl ResolvedTable {
@@ -38,6 +45,29 @@ impl ResolvedTable {
 }
 
 impl Rewriter {
+    /// An Iceberg table's manifests still name its erased files, so only a download shows that a reader has to reload.
+    pub(super) async fn note_missing_file(
+        &self,
+        (view, table): (&ControlView, &SharedTable),
+        grant: &Grant,
+        key: &str,
+    ) -> Result<(), Error> {
+        let is_own_file = matches!(table.source, TableSource::Uniform(_))
+            && !table.is_filtered()
+            && !key.contains("/metadata/");
+        if is_own_file
+            && table.timeline.erased_below > 0
+            && self
+                .find_object(ReadView::WITH_RETAINED, (table.source.bucket(), key))
+                .await?
+                .is_none()
+            && let Some(reader) = reader_of(view, grant)?
+        {
+            self.drop_erased_links(table, reader).await?;
+        }
+        Ok(())
+    }
+
     /// Records that a recipient follows an Iceberg table, if it downloads the manifest list of an earlier snapshot.
     pub(super) async fn note_download(
         &self,
@@ -51,13 +81,9 @@ impl Rewriter {
         if let (Some(id), TableSource::Uniform(source)) = (id, &table.source)
             && SnapshotChain::has_own_snapshots(view, table)
             && view.has_level(BOUNDED_RETENTION)?
-            && let Some(token) = view.token(grant.token_id)?
+            && let Some(reader) = reader_of(view, grant)?
             && let Some(found) = CatalogTable::find(view, source)?
         {
-            let is_named =
-                view.recipient(token.recipient)?.is_some_and(|found| found.name.is_some());
-            let reader =
-                Reader { share: grant.share_id, recipient: token.recipient, is_named }.of_streams();
             if reader.row(view, table)?.chain_read_ms > 0 {
                 return Ok(());
             }

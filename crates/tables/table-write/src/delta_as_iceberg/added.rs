@@ -64,6 +64,11 @@ impl AddedManifests {
         Ok(())
     }
 
+    /// A manifest without files.
+    pub fn empty(&self) -> Result<(Vec<u8>, ListedManifest), Error> {
+        Ok(self.table.manifest(self.sync)?.finish(String::new(), SEQUENCE_NUMBER))
+    }
+
     /// The size of the manifests that are complete.
     pub fn bytes(&self) -> usize {
         self.done.iter().map(|(bytes, _)| bytes.len()).sum()
