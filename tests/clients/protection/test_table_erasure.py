@@ -18,6 +18,7 @@ from harness.rule_readers import data_files
 from harness.sites import add_standby, wait_current
 from harness.store import Store, wait_for
 from harness.upserts import equality_deletes, position_deletes, row_delta
+from sharing.streams.test_iceberg_streams import Stream
 
 FAST = {"LAKEPORT_TIMER_SPEEDUP": "10"}
 PATHS = {"d": "d", "i": "n/i"}
@@ -98,6 +99,56 @@ def test_no_object_response_or_drive_has_an_erased_row_and_current_streams_go_on
     assert len(owner.delta().to_pyarrow_table()) == len(owner.iceberg().scan().to_arrow()) == 3
     assert "is complete" in erase(owner, "d", "--yes", "--wait", "2m").stdout
     assert files_with([marker], store.drives) == []
+
+
+@pytest.mark.parametrize("rule", [(), pytest.param(("--row-filter", "id > 0"), marks=pytest.mark.ci)], ids=["plain", "filtered"])
+def test_an_iceberg_stream_goes_on_if_it_has_caught_up_and_can_reload_otherwise(store, rule):
+    owner = Owner(store, rows(1, "a"))
+    reader = owner.share(*rule).recipient()
+    current, behind = [[Stream(reader, table) for table in TABLES] for _ in range(2)]
+    assert all(one.read() == [1] for one in current + behind)
+    owner.append(rows(2, "b"))
+    owner.append(rows(3, "gone"))
+    assert all(one.read() == [1, 2, 3] for one in current)
+    owner.delete("id = 3")
+    for table in TABLES:
+        erase(owner, table)
+    owner.append(rows(4, "c"))
+    for goes_on, fails in zip(current, behind, strict=True):
+        assert goes_on.read(skips=["delete", "overwrite"]) == [1, 2, 3, 4]
+        with pytest.raises(OSError, match=r"reload|\.parquet"):
+            fails.read(skips=["delete", "overwrite"])
+        assert Stream(reader, fails.name).read() == [1, 2, 4]
+
+
+def test_an_erased_file_is_listed_only_with_a_partition_that_the_recipient_sees(store):
+    def in_region(region, *notes):
+        return rows(1, *notes).append_column("region", pa.array([region] * len(notes)))
+
+    owner = Owner(store, in_region("eu", "mine"), "region")
+    reader = owner.share("--row-filter", "note = 'mine'").recipient()
+    owner.append(in_region("us", "gone", "mine", "other"))
+    owner.append(in_region("secret", "gone", "other"))
+    assert stream(reader, "d", startingVersion=1).ok
+    owner.delete("note = 'gone'")
+    erase(owner, "d")
+    assert '"region":"us"' in stream(reader, "d", startingVersion=1, endingVersion=1).text
+    assert "secret" not in (refused := stream(reader, "d", startingVersion=2, endingVersion=2)).text and "reload" in refused.text
+    assert "secret" not in stream(reader, "d", startingVersion=3).text
+
+
+def test_it_works_in_a_full_split_bucket_after_a_rename_and_aborts_uploads_only_if_asked(store):
+    (owner, marker), s3 = with_person(store), store.s3()
+    store.cli("admin", "range", "split", owner.path, "--at", "d/part", "--wait")
+    upload = {"Bucket": owner.name, "Key": "d/failed.parquet"}
+    s3.upload_part(**upload, UploadId=s3.create_multipart_upload(**upload)["UploadId"], PartNumber=1, Body=marker)
+    owner.delete(f"note = '{marker}'")
+    owner.catalog.rename_table("n.i", "n.j")
+    store.cli("admin", "quota", "set", owner.path, "1KiB")
+    assert "1 incomplete multipart uploads" in erase(owner, "d", check=False).stdout
+    store.cli("table", "erase-deleted", f"{owner.path}/n/j", "--yes")
+    assert "is complete" in erase(owner, "d", "--yes", "--uncommitted", "--wait", "3m").stdout
+    assert objects_with(marker, s3, owner.name) == files_with([marker], store.drives) == []
 
 
 def test_rows_behind_vectors_and_delete_files_are_erased(store):
@@ -201,3 +252,14 @@ def test_four_nodes_purge_their_drives_and_lose_nothing_in_a_crash(tmp_path, mon
         assert all(ids(reader, table) == [1, 4, 5] for table in TABLES)
     finally:
         cluster.close()
+
+
+def test_erase_copies_reaches_a_location_that_is_a_single_object(store):
+    owner, s3, body = Owner(store, rows(1, "a")).share(), store.s3(), io.BytesIO()
+    pq.write_table(rows(2, "b"), body)
+    s3.put_object(Bucket=owner.name, Key="added.parquet", Body=body.getvalue())
+    store.cli("table", "location", "add", f"{owner.path}/n/i", f"s3://{owner.name}/added.parquet")
+    owner.iceberg().add_files([f"s3://{owner.name}/added.parquet"])
+    s3.put_object(Bucket=owner.name, Key="added.parquet", Body=body.getvalue())
+    [done] = store.cli_json("share", "erase-copies", owner.path, "--table", "s/i")
+    assert [one["erasedVersions"] for one in done["erasures"] if "added.parquet" in str(one)] == [1]

@@ -29,7 +29,7 @@ pub(crate) struct EraseArgs {
     /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
-    /// Also delete young files that no version references. This corrupts the table if a running job then commits them
+    /// Also delete incomplete uploads, and young files that no version references. This corrupts the table if a running job then commits them
     #[arg(long)]
     uncommitted: bool,
     /// Wait this long for the bytes to leave all drives, and fail if any remain
@@ -39,8 +39,14 @@ pub(crate) struct EraseArgs {
 
 pub(crate) async fn run(args: EraseArgs, context: &Context) -> Result<(), ClientError> {
     let (alias, table) = crate::table_path::resolve(&args.table, context).await?;
-    let (client, mut spec) =
-        (context.api(&alias)?, api::TableErasureSpec { dry_run: true, ..Default::default() });
+    let (client, mut spec) = (
+        context.api(&alias)?,
+        api::TableErasureSpec {
+            dry_run: true,
+            uncommitted: args.uncommitted,
+            ..Default::default()
+        },
+    );
     let bucket = match &table.source {
         TableRef::Delta { bucket, location } => {
             spec.location = Some(location.clone());

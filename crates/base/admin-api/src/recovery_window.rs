@@ -153,6 +153,8 @@ pub struct TableErasureSpec {
     pub table: Option<String>,
     /// What the caller could not rewrite or delete beforehand. The erasure is then never reported as complete.
     pub left: Vec<String>,
+    /// Abort the incomplete multipart uploads in the table's folder.
+    pub uncommitted: bool,
     /// Change nothing.
     pub dry_run: bool,
 }

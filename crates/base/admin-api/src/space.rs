@@ -12,7 +12,7 @@ routes! {
 
 macro_rules! holders {
     ($(#[doc = $label:literal] $name:ident = $key:literal,)+) => {
-        /// Everything that can keep bytes. Usage, eviction and erasure each decide about every holder.
+        /// Everything that can keep bytes. Usage, eviction, erasure and key rotation each decide about every holder.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
         #[serde(rename_all = "camelCase")]
         pub enum Holder {
@@ -70,6 +70,27 @@ holders! {
 }
 
 impl Holder {
+    /// What is left to do after the rotation of a master key, which rewraps the keys of all buckets, also of deleted and internal ones.
+    pub fn after_key_rotation(self) -> Option<&'static str> {
+        match self {
+            Self::Backups => Some(
+                "earlier metadata backups still need the key's earlier versions, so keep those",
+            ),
+            Self::Replicas => Some("a standby has master keys of its own, so rotate them there"),
+            Self::Objects
+            | Self::Uploads
+            | Self::PublishedVersions
+            | Self::ReplicationBacklog
+            | Self::LocalCopies
+            | Self::RewriteCache
+            | Self::Streams
+            | Self::RecoveryWindows
+            | Self::Garbage
+            | Self::Segments
+            | Self::Metadata => None,
+        }
+    }
+
     /// How to free its space, if the owner decides about that and listings don't show it.
     pub fn remedy(self) -> Option<&'static str> {
         match self {

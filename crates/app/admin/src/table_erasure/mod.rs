@@ -15,7 +15,7 @@ use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{BOUNDED_RETENTION, ControlView, TableLocations};
-use lakeport_object::{BucketHandle, ListVersions, ObjectInfo};
+use lakeport_object::{BucketHandle, ListUploads, ListVersions, ObjectInfo};
 use lakeport_proto::control::ErasureRow;
 use lakeport_share_rewrite::locations_of;
 use lakeport_table_read::{At, TableRef};
@@ -30,6 +30,7 @@ struct Run<'a> {
     caller: &'a Caller,
     bucket: BucketHandle,
     is_dry: bool,
+    takes_uncommitted: bool,
     done: api::TableErasure,
 }
 
@@ -58,7 +59,14 @@ pub(crate) async fn erase(
         crate::buckets::find(&admin, &name).await?,
         api::TableErasure { left: spec.left.clone(), ..Default::default() },
     );
-    let mut run = Run { admin: &admin, caller: &caller, bucket, is_dry: spec.dry_run, done };
+    let mut run = Run {
+        admin: &admin,
+        caller: &caller,
+        bucket,
+        is_dry: spec.dry_run,
+        takes_uncommitted: spec.uncommitted,
+        done,
+    };
     let folders = run.folders_of(&view, &spec).await?;
     let held_back = held_back_shares(&view, &folders)?;
     drop(view);
@@ -116,7 +124,7 @@ impl Run<'_> {
                     Err(lakeport_table_read::Error::NotATable { .. }) => {
                         Err(AdminError::no_such("NoSuchTable", "table", location))
                     }
-                    opened => opened.map(|_| vec![table]).map_err(unavailable),
+                    opened => opened.map(|_| vec![table]).map_err(crate::error::of_storage),
                 }
             }
             (None, Some(name)) => {
@@ -174,6 +182,7 @@ impl Run<'_> {
             Box::pin(self.redact_all(folder, is_delta)).await?;
         }
         self.delete_noncurrent(&prefix).await?;
+        self.abort_uploads(&prefix).await?;
         let mut is_held = !held_back.is_empty();
         if !self.is_dry {
             rewriter.withhold_earlier_bounds(&folder.bucket, &prefix).await.map_err(unavailable)?;
@@ -201,6 +210,41 @@ impl Run<'_> {
                 return Ok(has_rows);
             }
         }
+    }
+
+    /// A job that failed may have left parts with the rows, and a running one may be writing them.
+    async fn abort_uploads(&mut self, prefix: &str) -> Result<(), AdminError> {
+        let (engine, mut n_left, mut next) = (&self.admin.engine, 0, Some(Default::default()));
+        while let Some((key_marker, upload_marker)) = next {
+            let request = ListUploads {
+                bucket: &self.bucket,
+                prefix: prefix.to_owned(),
+                delimiter: String::new(),
+                key_marker,
+                upload_marker,
+                max_uploads: PAGE,
+            };
+            let page = engine.list_uploads(&request).await?;
+            for upload in page.uploads {
+                if !self.takes_uncommitted {
+                    n_left += 1;
+                } else if !self.is_dry {
+                    self.authorize(Action::AbortMultipartUpload, &upload.key).await?;
+                    let key = lakeport_types::ObjectKey::new(upload.key).map_err(unavailable)?;
+                    engine
+                        .abort_upload(&self.bucket, &key, upload.upload)
+                        .await
+                        .map_err(unavailable)?;
+                }
+            }
+            next = page.next;
+        }
+        self.done.left.extend((n_left > 0).then(|| {
+            format!(
+                "{n_left} incomplete multipart uploads: if nobody is writing, pass --uncommitted"
+            )
+        }));
+        Ok(())
     }
 
     async fn delete_noncurrent(&mut self, prefix: &str) -> Result<(), AdminError> {

@@ -172,7 +172,7 @@ impl Run<'_> {
         request.precondition.if_match = vec![old.etag.clone()];
         let origin = Origin { modified_ms: old.modified.0, ..Origin::default() };
         engine
-            .put_from(request, stream::iter([Ok(bytes)]).boxed(), Exemption::None, Some(origin))
+            .put_from(request, stream::iter([Ok(bytes)]).boxed(), Exemption::Quota, Some(origin))
             .await
             .map_err(unavailable)?;
         // A pinned share would keep the old one, although the new one serves it as well.

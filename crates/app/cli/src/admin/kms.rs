@@ -132,7 +132,11 @@ pub(super) async fn run(args: KmsArgs, context: &Context) -> Result<(), ClientEr
                 "Bucket keys rewrapped with the newest version of '{name}': {}. If it is in a key file, back that up again.",
                 done.buckets
             );
-            context.out.done("MasterKeyRotated", &done, &text)
+            context.out.done("MasterKeyRotated", &done, &text)?;
+            for advice in api::Holder::ALL.iter().filter_map(|holder| holder.after_key_rotation()) {
+                context.out.note(advice);
+            }
+            Ok(())
         }
     }
 }
