@@ -95,6 +95,8 @@ def test_a_standby_that_never_got_the_last_commits_restores_the_table(own_store)
     owner.s3.put_object(Bucket=owner.name, Key="later")
     wait_current(primary)
     standby.terminate()
+    # With this much, the backlog leaves out what is deleted already.
+    owner.s3.put_object(Bucket=owner.name, Key="later", Body=bytes(2 << 20))
     owner.append(rows(2))
     owner.append(rows(3))
     owner.drop_tables()
@@ -183,6 +185,28 @@ def test_every_commit_is_found_although_writers_clean_up(owner):
     for n in 4, 2, 7:
         owner.restore_tables(times[n])
         owner.assert_has(*range(n + 1))
+
+
+def test_the_metadata_file_of_a_backup_outlives_a_restore_and_the_cleanup_after_it(own_store, tmp_path):
+    owner = CarelessOwner(own_store(n_drives=1))
+    cleaning = {"write.metadata.previous-versions-max": "1"}
+    owner.iceberg().transaction().set_properties(cleaning).commit_transaction()
+    at = now()
+    owner.append(rows(2))
+    (tmp_path / "key").write_text(secrets.token_hex(32))
+    owner.store.cli("admin", "backup", "configure", "it", str(tmp_path / "backups"), "--key-file", str(tmp_path / "key"), "--every", "off")
+    owner.store.cli("admin", "backup", "create", "it")
+    files = [owner.iceberg().metadata_location.split("/", 3)[3]]
+    owner.restore_tables(at)
+    owner.store.cli("admin", "backup", "create", "it")
+
+    def is_cleaned_up():
+        owner.append(rows(3))
+        files.append(owner.iceberg().metadata_location.split("/", 3)[3])
+        return set(files[1:]) - set(owner.keys())
+
+    wait_for(is_cleaned_up, "a later metadata file is deleted")
+    assert files[0] in owner.keys()
 
 
 def test_damaged_tables_are_repaired(owner):

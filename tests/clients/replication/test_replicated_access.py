@@ -13,6 +13,7 @@ from harness.rule_owner import TABLES, Owner
 from harness.rule_readers import Reader
 from harness.sites import add_standby, add_user, catalog, replication, status, wait_current
 from harness.store import BINARY, Store, wait_for
+from protection.test_restore_as_of import moment
 
 ROWS = pa.table({"id": [1, 2], "tenant": ["a", "b"]})
 
@@ -272,6 +273,22 @@ def lose_keys(store):
     lost = file.rename(file.with_suffix(".lost"))
     store.start()
     return lost
+
+
+@pytest.mark.parametrize("kind", ["standby", "copy"])
+def test_the_keys_of_a_deleted_bucket_are_recovered(site, kind):
+    primary = with_sealed(site())
+    primary.cli("admin", "recovery-window", "set", "it/sealed", "1d")
+    (add_standby if kind == "standby" else add_copy)(primary, site())
+    wait_current(primary)
+    at = moment()
+    primary.s3().delete_object(Bucket="sealed", Key="old")
+    primary.s3().delete_bucket(Bucket="sealed")
+    wait_current(primary)
+    lose_keys(primary)
+    assert "sealed" in kms(primary, "recover", "--from", "other").stdout
+    primary.cli("admin", "restore", "run", "it/sealed", "--at", at)
+    assert can_read(primary)
 
 
 def test_a_recovered_bucket_counts_when_its_key_is_lost_again(site):

@@ -172,6 +172,23 @@ async fn a_recovered_bucket_key_counts_for_its_version() {
     assert!(counts("").await.is_empty(), "it was given up");
 }
 
+#[tokio::test]
+async fn the_versions_of_recovered_bucket_keys_are_listed_while_vault_is_unusable() {
+    let (store, socket) = (Store::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    store.rows.lock().forgotten =
+        ["a", "b"].map(|name| (name.to_owned(), "vault:v1:AAAA".to_owned())).into();
+    let vault = Vault::new(VaultSettings {
+        url: format!("http://{}", socket.local_addr().unwrap()),
+        mount: "transit".to_owned(),
+        credential: Credential::File(store.dir.path().join("missing")),
+        app_role: None,
+        ca_file: None,
+    });
+    let kms = Kms::new(store.start("").file, Some(vault.unwrap()), Duration::ZERO);
+    let needed = kms.inventory(&store).await.needed;
+    assert_eq!(needed.iter().filter(|one| matches!(one.presence, Presence::Unknown(_))).count(), 2);
+}
+
 #[test]
 fn key_ids_of_all_clients_name_the_same_key() {
     for id in ["pii", "alias/pii", "arn:aws:kms:pii", "arn:aws:kms:us-east-1:123456789012:key/pii"]

@@ -174,3 +174,19 @@ fn lists_page_and_filter() {
     assert_eq!(page("lake-", Some("a"), 10), ["lake-a", "lake-b"]);
     assert_eq!(page("lake-", Some("sea"), 10), Vec::<String>::new());
 }
+
+#[test]
+fn a_deleted_bucket_counts_toward_the_limit_while_a_window_keeps_it() {
+    use lakeport_metadata::control::{BOUNDED_RETENTION, limits::BUCKETS_MAX, replicated::tag};
+    let mut world = crate::publishing::world_at(BOUNDED_RETENTION);
+    let bucket_id = create(&mut world, "gone");
+    world.done(begin_delete("gone", bucket_id));
+    let hidden =
+        world.bucket(Kind::HideBucket(FinishDeleteBucket { name: "gone".to_owned(), bucket_id }));
+    let mut counters = *world.view().counters();
+    counters.n_buckets = BUCKETS_MAX - 1;
+    world.rows.0.insert(vec![tag::COUNTERS], prost::Message::encode_to_vec(&counters).into());
+    world.refused(begin_create("next", "anna"), Reason::LimitReached);
+    world.done(finish_delete(&hidden.name, bucket_id));
+    create(&mut world, "next");
+}
