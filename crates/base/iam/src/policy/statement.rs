@@ -100,8 +100,19 @@ impl Statement {
         if resource.is_none() && (not_action || !actions.0.iter().all(|a| needs_no_resource(a))) {
             return Err("Resource is missing".to_owned());
         }
+        // No request has a KMS action. Catalogs add such statements, with resources and conditions of their own.
+        let is_about_kms = !not_action
+            && effect == Effect::Allow
+            && actions
+                .0
+                .iter()
+                .all(|action| service(action).is_some_and(|name| name.eq_ignore_ascii_case("kms")));
         let actions = actions.0.iter().map(|a| action_pattern(a));
         let actions = actions.collect::<Result<_, _>>()?;
+        if is_about_kms {
+            let (action, resource) = (matcher(actions, false), Some(matcher(Vec::new(), false)));
+            return Ok(Self { sid: raw.sid, effect, action, resource, conditions: Vec::new() });
+        }
         let resource = match resource {
             None => None,
             Some((texts, negated)) => {
