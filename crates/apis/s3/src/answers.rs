@@ -31,6 +31,7 @@ pub(crate) fn error_response(error: S3Error) -> Response<s3s::Body> {
 pub(crate) fn finish(
     answer: Response<s3s::Body>,
     is_head: bool,
+    range: Option<&HeaderValue>,
     path: &str,
     id: &str,
 ) -> Response<Body> {
@@ -58,7 +59,12 @@ pub(crate) fn finish(
         return Response::from_parts(parts, Body::new(body));
     };
     let changed = if !parts.status.is_success() {
-        complete_error(&document, path, id)
+        complete_error(
+            &document,
+            &range_fields(&parts.headers, range).unwrap_or_default(),
+            path,
+            id,
+        )
     } else if parts.extensions.get::<PlainEtag>().is_some() {
         without_quotes(&document)
     } else {
@@ -77,8 +83,17 @@ fn message_of(document: &[u8]) -> Option<HeaderValue> {
     HeaderValue::from_str(&message).ok()
 }
 
+/// AWS's CRT client begins every download with a range, and recognises an empty object by these fields.
+fn range_fields(headers: &http::HeaderMap, range: Option<&HeaderValue>) -> Option<String> {
+    let size = headers.get(header::CONTENT_RANGE)?.to_str().ok()?.strip_prefix("bytes */")?;
+    let range = escape(range?.to_str().ok()?);
+    Some(format!(
+        "<RangeRequested>{range}</RangeRequested><ActualObjectSize>{size}</ActualObjectSize>"
+    ))
+}
+
 /// An error document with a message, the resource and the request id in it.
-fn complete_error(body: &Bytes, path: &str, id: &str) -> Option<Bytes> {
+fn complete_error(body: &Bytes, fields: &str, path: &str, id: &str) -> Option<Bytes> {
     const END: &str = "</Error>";
     let kept = std::str::from_utf8(body).ok()?.strip_suffix(END)?;
     let message = match kept.strip_suffix("</Code>").and_then(|text| text.rsplit_once('>')) {
@@ -87,7 +102,7 @@ fn complete_error(body: &Bytes, path: &str, id: &str) -> Option<Bytes> {
     };
     let resource = escape(path);
     Some(Bytes::from(format!(
-        "{kept}{message}<Resource>{resource}</Resource><RequestId>{id}</RequestId>{END}"
+        "{kept}{message}{fields}<Resource>{resource}</Resource><RequestId>{id}</RequestId>{END}"
     )))
 }
 
@@ -117,7 +132,7 @@ mod tests {
 
     #[tokio::test]
     async fn errors_name_the_cause_and_the_request() {
-        let answer = finish(error_response(s3_error!(AccessDenied)), false, "/b/a&b", "ID");
+        let answer = finish(error_response(s3_error!(AccessDenied)), false, None, "/b/a&b", "ID");
         let length = answer.headers()[header::CONTENT_LENGTH].clone();
         let text = text(answer).await;
         let end = "<Error><Code>AccessDenied</Code><Message>Access Denied</Message>\
@@ -129,7 +144,7 @@ mod tests {
     #[tokio::test]
     async fn head_and_not_modified_have_no_body() {
         for (error, is_head) in [(s3_error!(NoSuchKey), true), (s3_error!(NotModified), false)] {
-            assert_eq!(text(finish(error_response(error), is_head, "/", "ID")).await, "");
+            assert_eq!(text(finish(error_response(error), is_head, None, "/", "ID")).await, "");
         }
     }
 
@@ -138,7 +153,7 @@ mod tests {
         let document = "<A><ETag>&quot;ab-2&quot;</ETag><B/></A>".to_owned();
         let mut answer = Response::new(s3s::Body::from(document));
         answer.extensions_mut().insert(PlainEtag);
-        let answer = finish(answer, false, "/", "ID");
+        let answer = finish(answer, false, None, "/", "ID");
         assert_eq!(text(answer).await, "<A><ETag>ab-2</ETag><B/></A>");
     }
 }

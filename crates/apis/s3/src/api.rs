@@ -11,6 +11,7 @@ use crate::sts::Sts;
 use crate::{answers, cors, wire};
 use axum::body::Body;
 use futures::future::BoxFuture;
+use http::header::RANGE;
 use http::{Method, Request, Response};
 use hyper::body::Incoming;
 use lakeport_gateway::{BucketHosts, Gateway, Principal, RequestBody, RequestClass, RequestInfo};
@@ -110,7 +111,7 @@ impl S3Api {
             let path = request.uri().path().to_owned();
             let started = std::time::Instant::now();
             let is_sts = Sts::takes(&request);
-            let method = request.method().clone();
+            let (method, is_head) = (request.method().clone(), request.method() == Method::HEAD);
             let id = info.map(|info| info.id.to_string()).unwrap_or_default();
             let (parts, body) = request.into_parts();
             let target = wire::target(&parts, &self.hosts);
@@ -118,7 +119,7 @@ impl S3Api {
                 let response = cors::preflight(&self.engine, &self.gateway, &parts, &target);
                 let response = Box::pin(response).await;
                 let response = response.unwrap_or_else(answers::error_response);
-                return answers::finish(response, false, &path, &id);
+                return answers::finish(response, false, None, &path, &id);
             }
             let cors = match parts.headers.contains_key(http::header::ORIGIN) {
                 true => Box::pin(cors::allowed(&self.engine, &self.gateway, &parts, &target))
@@ -133,7 +134,7 @@ impl S3Api {
                 return response;
             }
             let is_listening = target.is_bucket && Listeners::takes(&parts);
-            let class = class_of(&parts, &target);
+            let (class, range) = (class_of(&parts, &target), parts.headers.get(RANGE).cloned());
             let body = RequestBody::new(&parts, Body::new(body));
             let prepared = wire::prepare(&self.auth, parts, body.clone(), &target).await;
             let signer =
@@ -143,7 +144,7 @@ impl S3Api {
                 _ => None,
             });
             let arrival = body.arrival();
-            let finish = |answer| answers::finish(answer, method == Method::HEAD, &path, &id);
+            let finish = |answer| answers::finish(answer, is_head, range.as_ref(), &path, &id);
             let handler = async {
                 match prepared {
                     Ok(request) if is_listening => {
