@@ -47,7 +47,7 @@ pub use delta_maintenance::{
 pub use file_io::FileIo;
 pub use iceberg_commit::{
     Folder, NewDeletes, PartitionTuple, SnapshotBuilder, SnapshotCommit, SnapshotError,
-    SnapshotOperation, StagedSnapshot, current_manifests,
+    SnapshotOperation, StagedSnapshot, current_manifests, with_scheme_of,
 };
 pub use iceberg_rewrite::convert::{
     CONVERTED_DELETES, Converted, DeleteChanges, DeleteId, DeleteSurvey, convert_deletes,

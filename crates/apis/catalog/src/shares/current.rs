@@ -36,6 +36,7 @@ use lakeport_object::{
 };
 use lakeport_share_rewrite::SnapshotChain;
 use lakeport_table_read::At;
+use lakeport_table_write::with_scheme_of;
 use lakeport_types::{ErrorClass, HasClass, ObjectKey};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
@@ -216,7 +217,8 @@ pub(super) async fn metadata(
             true => served.folder.clone(),
             false => copies.generated_folder()?,
         };
-        json["snapshots"][0]["manifest-list"] = format!("{}/{LIST}", folder.url()).into();
+        json["snapshots"][0]["manifest-list"] =
+            with_scheme_of(table.location(), &format!("{}/{LIST}", folder.url())).into();
         if form == Form::AllAdded {
             make_first_snapshot(&mut json, copies.snapshot_id(), served.has_delete_files);
         }
@@ -411,7 +413,7 @@ impl Copies<'_> {
                 let sources: Vec<&str> = sources.iter().map(|m| &*m.manifest.path).collect();
                 put(self.site, &location, bytes, &sources).await?;
             }
-            copied.manifest.path = location.url();
+            copied.manifest.path = with_scheme_of(self.table.location(), &location.url());
             all.push(copied);
             index += n_copied;
         }

@@ -61,11 +61,20 @@ impl Folder {
         let (bucket, location) = split_uri(table.location())?;
         let inside = format!("{location}/");
         let configured = self.configured(table).and_then(|(_, url)| split_uri(url));
-        Some(match configured {
+        let url = match configured {
             Some((same, key)) if same == bucket && key.starts_with(&inside) => {
                 format!("s3://{bucket}/{}", key.trim_end_matches('/'))
             }
             _ => format!("s3://{bucket}/{inside}{}", self.name()),
-        })
+        };
+        Some(with_scheme_of(table.location(), &url))
+    }
+}
+
+/// Gives a URL the scheme of its table's location, such as `s3a://`. Clients choose credentials by that prefix.
+pub fn with_scheme_of(location: &str, url: &str) -> String {
+    match location.split_once("://").zip(url.split_once("://")) {
+        Some(((scheme, _), (_, rest))) => format!("{scheme}://{rest}"),
+        None => url.to_owned(),
     }
 }
