@@ -114,6 +114,7 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("spark/streams", ("spark-streams",), ("java",)),
         Suite("spark/delta", ("spark-delta",), ("java",)),
         Suite("spark/erasure", ("spark-erasure",), ("java",)),
+        Suite("spark/commits", ("spark-commits",), ("java",)),
         Suite("spark/variant", ("spark-variant",), ("java",)),
         Suite("spark/views", ("spark-views",), ("java",)),
         Suite("spark/matrix", ("sharing-matrix",), ("java",)),

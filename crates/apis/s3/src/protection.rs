@@ -14,7 +14,7 @@ use lakeport_table_read::{Error as TableError, KEPT_FOR_PUBLISHING, TableReader,
 use lakeport_types::{ErrorClass, HasClass, ObjectKey};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,16 +83,19 @@ struct Tables {
     /// Whether the store retains the deleted files of published versions.
     retains: bool,
     buckets: HashMap<String, HashMap<String, Vec<SharedAs>>>,
+    /// The bucket and folder of every shared Delta table, protected or not.
+    shared: HashSet<(String, String)>,
 }
 
 impl Tables {
     fn read(view: &ControlView) -> Result<Self, ReadError> {
         let mut buckets: HashMap<String, HashMap<String, Vec<SharedAs>>> = HashMap::new();
-        let retains = view.has_level(SHARE_HISTORY)?;
+        let (retains, mut shared) = (view.has_level(SHARE_HISTORY)?, HashSet::new());
         view.for_each_shared_table(|share, table| {
             let TableSource::Delta { bucket, location } = &table.source else {
                 return;
             };
+            shared.insert((bucket.clone(), location.clone()));
             let published = match (&table.publishing, &table.published) {
                 _ if retains => None,
                 (Publishing::Delayed(delay), _) => Some(Kept::Delayed(*delay)),
@@ -116,7 +119,7 @@ impl Tables {
             }
         })?;
         let revision = view.shares_revision();
-        Ok(Self { revision, retains, buckets })
+        Ok(Self { revision, retains, buckets, shared })
     }
 
     /// The folders of the protected tables that may need an object. Tables can be nested.
@@ -184,6 +187,14 @@ impl DeleteProtection {
     pub(crate) async fn covers(&self, bucket: &str, key: &str) -> Result<bool, Protected> {
         let tables = self.tables(Freshness::Confirmed).await?;
         Ok(!tables.around(bucket, key).is_empty())
+    }
+
+    pub(crate) async fn is_shared(&self, bucket: &str, folder: &str) -> Result<bool, Protected> {
+        Ok(self
+            .tables(Freshness::Confirmed)
+            .await?
+            .shared
+            .contains(&(bucket.to_owned(), folder.to_owned())))
     }
 
     /// Checks the current object of one key.

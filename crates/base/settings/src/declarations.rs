@@ -409,6 +409,13 @@ settings! {
         parse: parse::switch,
     }
 
+    DELTA_COMMIT_GUARD: Option<Duration> {
+        name: "s3.delta_commit_guard",
+        default: "15m",
+        help: "For how long a new commit of a shared Delta table can't be overwritten by another writer's, 1s to 30d, or off",
+        parse: |text| parse::duration_or_off(text, "1s", "30d"),
+    }
+
     CORS_ORIGINS: Vec<String> {
         name: "s3.cors_origins",
         default: "off",

@@ -46,11 +46,11 @@ def refusal(profile, start, end=None):
 
 @pytest.mark.ci
 def test_a_replaced_delta_commit_is_seen_by_plain_and_paged_queries(s3, bucket, shared):
-    def commit(version, name, *more):
+    def commit(version, name, *more, **condition):
         put(s3, bucket, f"t/{name}", rows(1))
         add = {"path": name, "size": 1, "partitionValues": {}, "modificationTime": 1, "dataChange": True}
         body = "\n".join(map(json.dumps, [*more, {"add": add}]))
-        s3.put_object(Bucket=bucket, Key=f"t/_delta_log/{version:020}.json", Body=body)
+        s3.put_object(Bucket=bucket, Key=f"t/_delta_log/{version:020}.json", Body=body, **condition)
 
     def check(*names):
         for options in {}, {"maxFiles": 10}:
@@ -65,7 +65,7 @@ def test_a_replaced_delta_commit_is_seen_by_plain_and_paged_queries(s3, bucket, 
     commit(2, "c")
     profile = shared(f"t:delta:{bucket}:t/")
     check("a", "b", "c")
-    commit(1, "x")
+    commit(1, "x", IfMatch=s3.head_object(Bucket=bucket, Key=f"t/_delta_log/{1:020}.json")["ETag"])
     check("a", "c", "x")
     s3.delete_object(Bucket=bucket, Key=f"t/_delta_log/{1:020}.json")
     commit(1, "y")

@@ -5,13 +5,14 @@
 //! the content that is written, the write is made once more, over just that object: clients send a
 //! request again whose answer was lost, and some don't say so.
 //!
-//! The same holds for everybody at the keys that delete protection keeps.
+//! The same holds for everybody at the keys that delete protection keeps, and at the young commits of shared Delta tables.
 
 use crate::access::S3Caller;
 use crate::api::Operations;
 use crate::convert::names;
 use crate::error::{from_denied, from_engine, from_protected, slow_down};
 use crate::ops::buckets::object_resource;
+use crate::ops::delta_commits::{self, CommitRules};
 use crate::protection::Protected;
 use futures::TryStreamExt;
 use lakeport_checksum::s3::{Algorithm, Hasher, Md5, Md5Digest, multipart_etag};
@@ -34,6 +35,7 @@ pub(crate) struct Overwriting<'a> {
     own: Precondition,
     /// Whether the object has to keep its content.
     keeps: bool,
+    is_young_commit: bool,
 }
 
 impl<'a> Overwriting<'a> {
@@ -43,7 +45,7 @@ impl<'a> Overwriting<'a> {
         s3_caller: &'a S3Caller,
         bucket: &'a BucketHandle,
         key: &str,
-        own: Precondition,
+        mut own: Precondition,
     ) -> S3Result<Self> {
         let object = object_resource(bucket.name.as_str(), key);
         let keeps = api
@@ -53,7 +55,24 @@ impl<'a> Overwriting<'a> {
             .map_err(from_denied)?;
         let key = names::key(key)?;
         let keeps = keeps || (!own.if_none_match_any && is_protected(api, bucket, &key).await?);
-        Ok(Self { api, s3_caller, bucket, key, own, keeps })
+        let mut is_young_commit = false;
+        if !own.if_none_match_any
+            && lakeport_metadata::index::commit_of_file(key.as_str()).is_some()
+        {
+            let rules = Box::pin(CommitRules::of(api, bucket, key.as_str())).await?;
+            // A writer that names the ETag knows what it replaces.
+            (is_young_commit, own.keeps_time) =
+                (rules.keeps_content && own.if_match.is_empty(), rules.keeps_time);
+        }
+        Ok(Self {
+            api,
+            s3_caller,
+            bucket,
+            key,
+            own,
+            keeps: keeps || is_young_commit,
+            is_young_commit,
+        })
     }
 
     /// What the first try is held to.
@@ -209,7 +228,9 @@ impl<'a> Overwriting<'a> {
         let object = object_resource(self.bucket.name.as_str(), self.key.as_str());
         let requested =
             gateway.authorize_overwriting(&s3_caller.principal, &object, &s3_caller.context);
-        requested.await.map_or_else(from_denied, |()| changed())
+        requested.await.map_or_else(from_denied, |()| {
+            if self.is_young_commit { delta_commits::refusal() } else { changed() }
+        })
     }
 }
 

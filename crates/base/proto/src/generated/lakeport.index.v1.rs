@@ -658,6 +658,9 @@ pub struct Precondition {
     /// no condition: the source of this CopyVersion may be in the recovery window. Feature level 16
     #[prost(bool, tag = "40")]
     pub from_window: bool,
+    /// no condition: with the content of the current version, the new one gets its time. Feature level 20
+    #[prost(bool, tag = "461")]
+    pub keeps_time: bool,
 }
 /// The facts by which a lifecycle rule expires a version. All must still hold when the delete is applied.
 #[derive(Clone, PartialEq, ::prost::Message)]

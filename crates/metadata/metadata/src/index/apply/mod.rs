@@ -54,7 +54,9 @@ use lakeport_proto::index::outcome::Kind as Outcome;
 
 pub(super) fn run(tx: &mut Tx<'_, '_>, command: Command) -> Step<Outcome> {
     tx.cause = change_log::Cause::of(&command);
-    tx.retains = retained::is_asked_by(&command);
+    (tx.retains, tx.keeps_time) = precondition::of(&command)
+        .map(|asked| (asked.retain, asked.keeps_time))
+        .unwrap_or_default();
     tx.origin = origin::of(tx, &command)?;
     match command {
         Command::OpenIncarnation(c) => incarnations::open(tx, &c),

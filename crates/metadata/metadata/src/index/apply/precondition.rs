@@ -1,6 +1,17 @@
 use super::{Step, Stop};
 use lakeport_env::Mutant;
+use lakeport_proto::index::command::Kind as Command;
 use lakeport_proto::index::{ObjectVersion, Precondition, Reason};
+
+/// That of a command which can end a key's current version.
+pub(super) fn of(command: &Command) -> Option<&Precondition> {
+    match command {
+        Command::DeleteObject(c) => c.precondition.as_ref(),
+        Command::CopyVersion(c) => c.precondition.as_ref(),
+        Command::CompleteUpload(c) => c.precondition.as_ref(),
+        other => super::origin::commit_of(other).and_then(|c| c.precondition.as_ref()),
+    }
+}
 
 /// Evaluates a precondition against the live object; a delete marker counts as absent.
 ///

@@ -6,25 +6,14 @@
 //! Recovery windows (`window`) keep rows of the same kind in a table of their own, which the views of shares never read.
 
 use super::buckets::{self, Bucket};
-use super::{Step, Tx, change_log, origin, validate, versions};
+use super::{Step, Tx, change_log, validate, versions};
 use crate::index::keys::{self, table};
 use crate::index::limits::MAX_PAGE;
 use crate::index::rows::{self, scan_prefix};
 use crate::index::version_row::VersionRow;
 use bytes::Bytes;
-use lakeport_proto::index::command::Kind as Command;
 use lakeport_proto::index::outcome::Kind as Outcome;
 use lakeport_proto::index::{ChangeKind, ObjectVersion, ReleaseRetained, Retained};
-
-pub(super) fn is_asked_by(command: &Command) -> bool {
-    let precondition = match command {
-        Command::DeleteObject(c) => c.precondition.as_ref(),
-        Command::CopyVersion(c) => c.precondition.as_ref(),
-        Command::CompleteUpload(c) => c.precondition.as_ref(),
-        other => origin::commit_of(other).and_then(|c| c.precondition.as_ref()),
-    };
-    precondition.is_some_and(|precondition| precondition.retain)
-}
 
 /// Retains a version that stops being current, if the command asks for that. Its body gets one more holder.
 pub(super) fn retain(

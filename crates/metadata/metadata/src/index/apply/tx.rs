@@ -73,6 +73,8 @@ pub(crate) struct Tx<'t, 'o> {
     pub(super) origin: Option<Origin>,
     /// Whether the version that stops being current is retained.
     pub(super) retains: bool,
+    /// Whether an overwrite with the same content keeps the time.
+    pub(super) keeps_time: bool,
     /// On a standby, the time of the version that replaces the null version.
     pub(super) replaced_ms: Option<u64>,
     before: GroupRow,
@@ -109,6 +111,7 @@ impl<'t, 'o> Tx<'t, 'o> {
             source: None,
             origin: None,
             retains: false,
+            keeps_time: false,
             replaced_ms: None,
         })
     }

@@ -87,6 +87,13 @@ pub(super) fn put(
             }
         }
     }
+    if let Some(row) = current.as_ref().filter(|row| tx.keeps_time && !row.is_delete_marker()) {
+        let (old, content) =
+            (row.full()?, |one: &ObjectVersion| (one.size, one.has_crc64nvme, one.crc64nvme));
+        if old.has_crc64nvme && content(&old) == content(&object) {
+            object.modified_ms = old.modified_ms;
+        }
+    }
     object.commit_order = tx.next_order();
     object.sequence = object.commit_order;
     if object.is_null_version {
